@@ -1,6 +1,6 @@
 //! Parses the addresses of servers.
 
-use address::{Address, AddressError};
+use wire::address::{Address, AddressError};
 
 /// The default port for clients.
 pub const DEFAULT_PORT: u16 = 7117;

@@ -30,7 +30,6 @@ mod handle; // the blocking and the async client
 
 pub use core::{CallNumber, Timeouts};
 
-pub use address::AddressError;
 pub use answer::{Answer, Cursor, Deleted, Incremented, Reading, StaleReading, Stored, Transacted};
 pub use cache::{Buffered, CacheOptions, Cached, Listing};
 pub use driver::Driver;
@@ -64,6 +63,7 @@ pub use resume_token::{Purpose, ResumeToken};
 pub use tls::{Client as Tls, FileError as TlsError};
 /// The protocol, with the types inside of [`Op`] and [`NodeStatus`].
 pub use wire;
+pub use wire::address::AddressError;
 pub use wire::{
     AccessToken, At, BusyReason, Change, ChangeKind, ClaimState, Compare, Condition, EventsPage,
     EventsRead, KeyEvent, KeyLease, KeyRecord, LeaseId, LeaseKeys, LeaseStatus, LockClaim,

@@ -9,12 +9,12 @@ use std::os::fd::{AsFd as _, AsRawFd, BorrowedFd, RawFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use address::Address;
 use mio::net::TcpStream;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 use resolve::{Lookup, Resolver, without_code};
 use tls::Refusal;
+use wire::address::Address;
 use wire::hello::RefusedReason;
 
 use crate::core::{Action, Answer, CallNumber, ConnectionId, Core};

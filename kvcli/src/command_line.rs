@@ -11,11 +11,11 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use address::{Address, parse_member};
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use clerk::ResumeToken;
 use tls_files::TlsArgs;
 pub(crate) use when::parse_at;
+use wire::address::{Address, parse_member};
 use wire::limits::{HISTORY_BYTES_MAX, HISTORY_BYTES_MIN, TTL_MS_MAX, TTL_MS_MIN};
 use wire::{At, LeaseId, NewLease};
 

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use address::{Address, AddressError};
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
 use clap::{ArgGroup, Parser};
 use hyper::Uri;
+use wire::address::{Address, AddressError};
 use wire::limits::TXN_ITEMS_MAX;
 
 use crate::limits::REQUEST_LEN_MAX;

@@ -28,7 +28,6 @@ use std::io;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use address::Address;
 pub(crate) use admission::certificates::Certificates;
 use admission::error_limits::ErrorLimits;
 use admission::greeting_slots::GreetingSlots;
@@ -60,6 +59,7 @@ pub(crate) use self_check::SelfCheck;
 use signals::{Request, Signals};
 use slow_turns::SlowTurns;
 use stream::{Stream, StreamEnd};
+use wire::address::Address;
 use wire::limits::WELCOME_BODY_LEN_MAX;
 use wire::{Hello, Kind, PeerFrame, Purpose, Refused, RefusedReason, SessionId};
 use work_queues::work_for;

@@ -33,6 +33,7 @@
 #[macro_use]
 mod encoded; // defines a message with its encoding
 
+pub mod address; // `HOST:PORT`
 pub mod client; // messages between clients and nodes
 mod codec; // the encoding of each type of field
 pub mod command; // payloads of log entries

@@ -9,8 +9,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use address::Address;
 use mio::Waker;
+use wire::address::Address;
 
 /// A lookup that takes longer counts as hanging.
 const LOOKUP_WAIT: Duration = Duration::from_millis(250);

@@ -2,13 +2,13 @@
 
 use std::io::Write;
 
-use address::Address;
 use clerk::overview::Row;
 use clerk::{Answer, MemberChange, MemberRole, Overview, Request, Verdict};
 use cli::Service;
 use cli::words::quote;
 use serde::Serialize;
 use wire::NodeStatus;
+use wire::address::Address;
 
 use crate::calls;
 use crate::command_line::settings::{Settings, clerk};

@@ -3,9 +3,9 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 
-use address::Address;
 use data::RealDisk;
 use node::first_entry;
+use wire::address::Address;
 
 use crate::commands::init::{lock, read_identity, wanted};
 use crate::commands::run::{Addresses, End, reachable, serve};

@@ -5,8 +5,8 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use address::Address;
 use tls::Socket;
+use wire::address::Address;
 use wire::limits::WELCOME_BODY_LEN_MAX;
 use wire::{DecodeError, Frame, FrameBuffer, Hello, Invitation};
 

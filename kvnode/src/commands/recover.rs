@@ -5,13 +5,13 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use address::Address;
 use cli::{Progress, Service};
 use data::{Identity, InitError, InitialMember, LockGuard, RealDisk, Recovered};
 use node::Survivor;
 use node::limits::Bounds;
 use raft::{ClusterId, DiskId, EntryId, Index, NodeId};
 use wire::LEVEL_MAX;
+use wire::address::Address;
 
 use crate::commands::first_position;
 use crate::commands::init::{description, lock, open_disk, random_id};

@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use address::Address;
 use cli::Service;
 use data::{Identity, OpenError, Options, Promised, SnapshotDamage, SnapshotFault, Store};
 use loading::Loading;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use node::{Bounds, ImageError, MaxLogBytes, Node, NodeConfig, NodeError};
 use raft::Incarnation;
+use wire::address::Address;
 use wire::{DecodeError, LEVEL_MAX, SessionId};
 
 use crate::commands::first_admin;

@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
-use address::Address;
 use clap::{ArgMatches, FromArgMatches as _};
 use cli::Service;
 use data::{Identity, IdentityError, RealDisk};
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::unistd::{AccessFlags, faccessat};
+use wire::address::Address;
 
 use crate::commands::first_admin;
 use crate::commands::init::RESTORING;

@@ -9,9 +9,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use address::{Address, parse_member, parse_name};
 use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use tracing_subscriber::filter::{LevelFilter, Targets};
+use wire::address::{Address, parse_member, parse_name};
 use wire::limits::MEMBERS_MAX;
 
 /// `kvnode` without arguments prints help. It does not start a server: a forgotten configuration

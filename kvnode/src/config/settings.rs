@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use address::Address;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, FromArgMatches as _};
+use wire::address::Address;
 
 use crate::config::file::{ConfigFile, assignment, example, settings};
 use crate::config::flags::{AddressArgs, FirstStartArgs, Tuning};

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use address::Address;
 use node::limits::{SILENT_ELECTIONS_MAX, TIMEOUT_US_MAX};
 use node::link::{Disconnect, Link, LinkAction, LinkTimeouts, PeerEvent, PeerLinks};
 use raft::{Incarnation, NodeId};
 use wire::Purpose;
+use wire::address::Address;
 
 use super::connection::{CloseReason, ConnectionKey};
 

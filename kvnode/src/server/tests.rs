@@ -3,10 +3,10 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use address::Address;
 use data::RealDisk;
 use node::first_entry;
 use wire::Query;
+use wire::address::Address;
 use wire::limits::HELLO_BODY_LEN_MAX;
 
 use super::*;

@@ -1,8 +1,8 @@
 //! The membership after a change that an operator has asked for, or why it is impossible. Whether
 //! the members answer is checked elsewhere.
 
-use address::{Address, parse_name};
 use raft::{Index, NodeId};
+use wire::address::{Address, parse_name};
 use wire::client::MemberChange;
 use wire::command::{Member, MemberRole};
 use wire::limits::MEMBERS_MAX;

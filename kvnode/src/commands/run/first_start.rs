@@ -10,11 +10,11 @@ use std::ops::ControlFlow;
 use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
 
-use address::Address;
 use data::Identity;
 use mio::net::{TcpListener, TcpStream};
 use node::first_entry;
 use tls::Socket;
+use wire::address::Address;
 use wire::limits::HELLO_BODY_LEN_MAX;
 use wire::{FrameBuffer, Hello, Invitation, PeerHello, Refused, RefusedReason};
 

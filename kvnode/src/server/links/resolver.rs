@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use address::Address;
 use mio::Waker;
+use wire::address::Address;
 
 pub(crate) struct Resolved {
     pub(crate) address: Address,

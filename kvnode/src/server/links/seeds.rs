@@ -8,8 +8,8 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use address::Address;
 use node::limits::SEED_RETRY_US;
+use wire::address::Address;
 use wire::{Hello, PeerHello, Refused, RefusedReason};
 
 use crate::commands::join::greet;

@@ -1,8 +1,7 @@
 //! `NAME=HOST:PORT`: a member of a cluster, as people write it.
 
-use wire::limits::NAME_LEN_MAX;
-
-use crate::Address;
+use super::Address;
+use crate::limits::NAME_LEN_MAX;
 
 /// Parses `NAME=HOST:PORT`. The error says what is wrong and how to write it.
 pub fn parse_member(text: &str) -> Result<(String, Address), String> {

@@ -4,12 +4,12 @@
 //! A host name stays a name. Its addresses can change, so it is looked up for each connection.
 //!
 //! ```
-//! use address::Address;
+//! use wire::address::Address;
 //!
 //! let listen: Address = "[::1]:7217".parse()?;
 //! let endpoint = Address::with_default_port("db1", 7117)?;
 //! assert_eq!((listen.port, endpoint.to_string()), (7217, "db1:7117".to_owned()));
-//! # Ok::<(), address::AddressError>(())
+//! # Ok::<(), wire::address::AddressError>(())
 //! ```
 
 mod member;
@@ -19,7 +19,8 @@ use std::str::FromStr;
 use std::{fmt, io};
 
 pub use member::{parse_member, parse_name};
-use wire::limits::ADDRESS_LEN_MAX;
+
+use crate::limits::ADDRESS_LEN_MAX;
 
 /// Where a socket listens or is reached.
 #[derive(Clone, PartialEq, Eq, Debug)]
