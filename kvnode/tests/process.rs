@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use raft::{ClusterId, DiskId, EntryId, Incarnation, Index, NodeId, Term};
+use test_support::host;
 use wire::limits::{FRAME_BODY_LEN_MAX, VALUE_LEN_MAX};
 use wire::{
     CallId, FrameBuffer, Hello, Op, PeerHello, Purpose, Query, Refused, RefusedReason, Reply,

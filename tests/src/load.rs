@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use checker::{Answer, Call, History, Limits, Op, Outcome, Verdict};
 use clerk::Options;
+use test_support::{effort, host};
 
 use crate::client::{Client, Failed};
 

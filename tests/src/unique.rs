@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use tempfile::TempDir;
+use test_support::host;
 
 /// The ports of a node are fixed, since every node has an address of its own.
 pub const CLIENT_PORT: u16 = 7117;

@@ -3,6 +3,8 @@
 
 use std::time::{Duration, Instant};
 
+use test_support::host;
+
 /// Long enough for anything that needs an election, a restart or a reconnection, on a machine that
 /// is busy compiling and whose disk takes many seconds for one sync.
 pub const WAIT_MAX: Duration = Duration::from_secs(100);

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use test_support::effort;
 use tests::Cluster;
 use tests::load::{AppendHistory, Load};
 use tests::wait::let_pass;

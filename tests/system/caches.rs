@@ -10,6 +10,7 @@ use clerk::{Answer, CacheOptions, Cached, Clerk, Op, Query, Range, Request};
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
+use test_support::effort;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, process, programs};
 

@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::thread;
 
 use clerk::{Clerk, ClerkError, Condition, Op, Options, Range};
+use test_support::effort;
 use tests::dumps::Dumps;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, host, process, wait_until};

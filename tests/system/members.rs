@@ -5,6 +5,7 @@ use std::process::Command;
 
 use launcher::{Node, spawn};
 use serde_json::Value;
+use test_support::effort;
 use tests::load::Load;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, CommandOutput, programs, unique};

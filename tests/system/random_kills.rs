@@ -5,6 +5,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use test_support::effort;
 use tests::client::{Client, Failed};
 use tests::load::Load;
 use tests::wait::{WAIT_MAX, let_pass};

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use clap::builder::PossibleValuesParser;
+use test_support::host;
 
 use crate::{cargo, read, root, shell, target_dir};
 

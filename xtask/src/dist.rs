@@ -196,6 +196,8 @@ fn licences_of_crates() -> Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use test_support::host;
+
     use super::*;
 
     #[test]

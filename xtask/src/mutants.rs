@@ -20,6 +20,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
+use test_support::host;
 
 use crate::workspace::{BUILD_AS_TESTS, temp_dir};
 

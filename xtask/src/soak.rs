@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
+use test_support::host;
 
 use crate::{bench, cargo, labs, mutants, shell, simulate, target_dir};
 

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use test_support::host;
 
 use crate::leftovers::Leftovers;
 use crate::{cargo, root, shell, target_dir, workspace};

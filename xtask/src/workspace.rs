@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use test_support::host;
 
 /// The cargo that has started this program, with the workspace's root as directory.
 pub(crate) fn cargo() -> Command {

@@ -2,10 +2,11 @@
 //! with explicit faults, because the seed itself gives another run when plans are drawn
 //! differently.
 
-use effort::share;
 use sim::{
     Cut, Effect, Fault, LinkQuality, MinorityState, Moment, Plan, Planned, Profile, Report, Target,
 };
+use test_support::effort;
+use test_support::effort::share;
 use wire::LEVEL_MAX;
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
 

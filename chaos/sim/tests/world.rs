@@ -2,6 +2,7 @@
 //! none.
 
 use sim::{Effect, Effects, Fault, FaultKind, Plan, Profile, Reached, run};
+use test_support::effort;
 
 /// As in `chaos`: a simulated second makes thousands of allocations.
 #[global_allocator]

@@ -12,6 +12,7 @@ use fastrand::Rng;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use test_support::effort;
 use tests::wait::{WAIT_MAX, let_pass, wait_until};
 use tests::{CommandOutput, host, process, programs, unique};
 

@@ -7,6 +7,7 @@ use std::thread;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
+use test_support::effort;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{CommandOutput, host, process, programs, unique};
 

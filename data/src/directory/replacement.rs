@@ -195,6 +195,8 @@ impl Disk for NewFiles<'_> {
 
 #[cfg(test)]
 mod tests {
+    use test_support::effort;
+
     use raft::{
         ClusterId, DiskId, EntryHeader, EntryId, EntryKind, Index, NodeId, Save, SaveId, Term,
     };

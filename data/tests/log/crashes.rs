@@ -5,6 +5,7 @@ use data::fake::FakeDisk;
 use data::{Options, SaveStatus, Store, StoreError};
 use fastrand::Rng;
 use raft::HardState;
+use test_support::effort;
 
 use crate::common::{Content, entry, new_disk, open, open_with, save, term_of, vote};
 

@@ -4,6 +4,7 @@
 use data::fake::FakeDisk;
 use data::{OpenError, Record, Recovered, SegmentName, Store, inspect, verify};
 use raft::Index;
+use test_support::effort;
 
 use crate::common::{
     FIRST_SEGMENT, Log, SMALL, batches, entry, identity, open, refused, save, segments_in_use, vote,

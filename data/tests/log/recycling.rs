@@ -4,6 +4,7 @@ use data::fake::FakeDisk;
 use data::{Disk, Identity, OpenError, Record, Store, StoreError};
 use fastrand::Rng;
 use raft::{DiskId, HardState};
+use test_support::effort;
 
 use crate::common::{SMALL, batches, entry, identity, new_disk, save, vote};
 use crate::snapshot_crashes::{CRASHES, recover_through_crashes};

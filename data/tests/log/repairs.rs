@@ -8,6 +8,7 @@ use data::{
     verify,
 };
 use raft::{EntryId, Incarnation, Index, Term};
+use test_support::effort;
 
 use crate::common::*;
 

@@ -5,6 +5,7 @@ use data::fake::FakeDisk;
 use data::{SnapshotMeta, StoreError};
 use fastrand::Rng;
 use raft::{HardState, Term};
+use test_support::effort;
 
 use crate::common::{entry, new_disk, segments_in_use, vote};
 use crate::snapshot_model::{Known, Node};

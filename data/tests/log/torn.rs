@@ -3,6 +3,7 @@
 
 use data::{SaveStatus, Store};
 use raft::HardState;
+use test_support::effort;
 
 use crate::common::{Content, Log, SMALL, entry, identity, open, save, vote};
 use crate::snapshots::{id, take, transfer};

@@ -3,6 +3,7 @@
 use std::io::Read as _;
 
 use serde_json::json;
+use test_support::host;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, programs};
 use tonic::Code;

@@ -9,6 +9,7 @@ use kvetcd::messages::{
     TxnRequest, TxnResponse,
 };
 use serde_json::{Value, json};
+use test_support::{effort, host};
 
 use crate::client::{Client, Reply, mapped, revision};
 use crate::server::{Server, start};

@@ -1,6 +1,7 @@
 //! The models: the start of each search, and the number of events of each kind.
 
 use raft::*;
+use test_support::effort;
 
 use crate::disk::Disk;
 use crate::node::{Event, Node};

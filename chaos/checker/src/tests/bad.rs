@@ -2,6 +2,7 @@
 //! correctly.
 
 use fastrand::Rng;
+use test_support::effort;
 
 use super::make::{Execution, Shape, Workload, found, key, make};
 use crate::history::{Answer, Call, History, Op, Outcome};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use effort::share;
 use fastrand::Rng;
+use test_support::effort::share;
 
 use super::bad::only;
 use super::make::{WORKLOADS, Workload, key, several};

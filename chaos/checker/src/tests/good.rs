@@ -1,6 +1,7 @@
 //! Histories of a single copy must be accepted by every tier, within the limits.
 
 use fastrand::Rng;
+use test_support::effort;
 
 use super::make::{Execution, Shape, WORKLOADS, Workload, make};
 use crate::history::{Answer, Call, History, Op, Outcome};

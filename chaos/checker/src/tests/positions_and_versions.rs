@@ -1,6 +1,7 @@
 //! Contradictory positions and versions in histories where only some operations have them.
 
 use fastrand::Rng;
+use test_support::effort;
 
 use super::good::executions;
 use crate::history::{Answer, Call, History, Op};

@@ -3,6 +3,7 @@
 
 use clerk::{Condition, Op, Query, Request};
 use sim::{ClerkId, Cluster};
+use test_support::effort;
 
 use crate::clients::{
     Behaviour, Clients, check_quiet, check_sizes, conditions, get, get_by, limits, written,

@@ -13,6 +13,8 @@ mod replication; // R-B
 mod scans; // T-B, T-C
 mod snapshots; // R-D
 
+use test_support::effort;
+
 /// A simulated second makes thousands of allocations: with glibc's allocator the longest cases take
 /// a sixth more time.
 #[global_allocator]

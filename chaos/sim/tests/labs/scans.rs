@@ -3,6 +3,7 @@
 
 use clerk::{Answer, Op, Range, Request, WriteOutcome};
 use sim::{ClerkId, Cluster, Conditions, Limits};
+use test_support::effort;
 
 use crate::clients::{Behaviour, Clients, check_quiet, conditions, get_by, put_by, token, written};
 use crate::under_seeds;

@@ -1,5 +1,5 @@
 //! What tests need from the machine, and what they report about it: skipped tests and repeated
-//! runs. It has no dependencies, because `xtask` uses it, too.
+//! runs.
 
 mod facilities; // programs and privileges that some tests need
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
 use std::sync::Mutex;
 
-use crate::succeeds;
+use super::succeeds;
 
 /// Each program that a probe needs, and its Debian package.
 const PACKAGES: [(&str, &str); 19] = [

@@ -1,0 +1,4 @@
+//! What the tests of all crates share. It has no dependencies, because `xtask` uses it, too.
+
+pub mod effort; // how many seeds and rounds a test runs
+pub mod host; // what tests need from the machine
