@@ -8,7 +8,6 @@ mod clean; // `chaos clean`
 mod control; // the protocol between commands and the supervisor
 mod doctor; // `chaos doctor`
 mod enter; // `chaos exec` and `chaos shell`
-mod page; // the status page
 mod show; // `chaos status` as text
 mod supervise; // the supervisor
 mod up; // `chaos up`

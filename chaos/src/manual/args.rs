@@ -1,7 +1,6 @@
 //! The flags of the commands by hand.
 
 use std::ffi::OsString;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -83,9 +82,6 @@ pub(crate) struct UpArgs {
     pub(crate) kvnode: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) system: SystemArgs,
-    /// Where to serve the status page [default: a free port of 127.0.0.1]
-    #[arg(long, value_name = "IP:PORT")]
-    pub(crate) page: Option<SocketAddr>,
     /// How to inject network faults [default: the best method that this host supports]
     #[arg(long, value_enum)]
     pub(crate) net: Option<Backend>,

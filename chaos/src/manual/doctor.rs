@@ -29,7 +29,7 @@ struct Probe {
     try_it: fn() -> Result<String, String>,
 }
 
-const PROBES: [Probe; 11] = [
+const PROBES: [Probe; 9] = [
     Probe { name: "namespaces", lost: "everything: no cluster can be started", try_it: namespaces },
     Probe { name: "processes", lost: "everything: no cluster can be started", try_it: processes },
     Probe { name: "tun", lost: "delay, jitter, reorder, duplicate, rate", try_it: tun },
@@ -40,8 +40,6 @@ const PROBES: [Probe; 11] = [
         try_it: iptables,
     },
     Probe { name: "iptables-statistic", lost: "loss without TUN devices", try_it: statistic },
-    Probe { name: "netem", lost: "nothing: packets are delayed with TUN devices", try_it: netem },
-    Probe { name: "tbf", lost: "nothing: links are slowed down with TUN devices", try_it: tbf },
     Probe { name: "tmpfs", lost: "disk-full", try_it: tmpfs },
     Probe { name: "strace", lost: "slow-disk", try_it: strace },
     Probe { name: "libfaketime", lost: "clock-skew", try_it: libfaketime },
@@ -200,27 +198,6 @@ fn iptables() -> Result<String, String> {
 fn statistic() -> Result<String, String> {
     firewall("-A INPUT -s 10.117.0.1 -m statistic --mode random --probability 0.5 -j DROP")?;
     Ok("DROP with a probability".to_owned())
-}
-
-fn netem() -> Result<String, String> {
-    enter()?;
-    programs::run("tc", ["qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms"], "")
-        .map_err(text)?;
-    Ok("the kernel could delay packets; not used".to_owned())
-}
-
-fn tbf() -> Result<String, String> {
-    enter()?;
-    programs::run(
-        "tc",
-        [
-            "qdisc", "add", "dev", "lo", "root", "tbf", "rate", "1mbit", "burst", "10kb",
-            "latency", "50ms",
-        ],
-        "",
-    )
-    .map_err(text)?;
-    Ok("the kernel could slow links down; not used".to_owned())
 }
 
 fn tmpfs() -> Result<String, String> {

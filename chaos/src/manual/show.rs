@@ -44,9 +44,6 @@ pub(super) fn status(status: &Value) -> String {
             names(fault)
         );
     }
-    if let Some(page) = status["page"].as_str() {
-        let _ = writeln!(text, "status page: {page}");
-    }
     text
 }
 

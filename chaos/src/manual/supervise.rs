@@ -28,8 +28,6 @@ struct Supervisor {
     cluster: Cluster,
     backend: &'static str,
     seed: u64,
-    /// The URL of the status page.
-    page: Option<String>,
     /// The supervisor ends when this process does.
     with: Option<Process>,
 }
@@ -86,13 +84,8 @@ pub(super) fn supervise(args: UpArgs) -> Result<Exit, Failure> {
 }
 
 fn start(args: UpArgs) -> Result<(Supervisor, UnixListener), Failure> {
-    let cannot = |what: &'static str| {
-        move |error: io::Error| Exit::Io.with_message(format!("cannot {what}: {error}"))
-    };
     let with = args.with.map(Process::of).transpose()?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..));
-    // Before this process leaves the network of the machine.
-    let page = super::page::bind(args.page)?;
     let options = Options {
         kvnode: args.kvnode,
         other_kvnode: None,
@@ -109,12 +102,9 @@ fn start(args: UpArgs) -> Result<(Supervisor, UnixListener), Failure> {
     let mut cluster = Cluster::start(options, args.system.load()?, false)?;
     cluster.set_up(args.wait)?;
     let backend = super::show::backend(cluster.network().backend());
-    let listener = listen(&args.dir).map_err(cannot("listen to commands"))?;
-    let page = page
-        .map(|page| super::page::serve(page, args.dir))
-        .transpose()
-        .map_err(cannot("serve the status page"))?;
-    Ok((Supervisor { cluster, backend, seed, page, with }, listener))
+    let listener = listen(&args.dir)
+        .map_err(|error| Exit::Io.with_message(format!("cannot listen to commands: {error}")))?;
+    Ok((Supervisor { cluster, backend, seed, with }, listener))
 }
 
 fn listen(dir: &Path) -> io::Result<UnixListener> {
@@ -204,7 +194,7 @@ impl Supervisor {
 
     fn status(&mut self) -> Result<Value, Failure> {
         self.cluster.turn()?;
-        // Nodes may take seconds to answer, and an open status page must not prolong faults.
+        // Nodes may take seconds to answer, and `chaos status` must not prolong faults.
         let monitor = self.cluster.monitor().clone();
         let (sender, answer) = mpsc::channel();
         std::thread::spawn(move || sender.send(monitor.health()));
@@ -237,7 +227,7 @@ impl Supervisor {
             "nodes": nodes, "headline": health.headline, "verdict": health.verdict,
             "leader": health.leader, "faults": faults, "endpoints": self.cluster.endpoints(),
             "backend": self.backend, "seed": self.seed, "pid": std::process::id(),
-            "clients": clients, "system": system, "page": self.page,
+            "clients": clients, "system": system,
         }))
     }
 

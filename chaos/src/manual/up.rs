@@ -76,7 +76,6 @@ impl UpArgs {
         words.extend(self.with.map(|pid| number("with", u64::from(pid))));
         words.extend(self.system.system.iter().map(|path| flag("system", path.as_os_str())));
         words.extend(self.system.set.iter().map(|setting| flag("set", setting.as_ref())));
-        words.extend(self.page.map(|page| flag("page", page.to_string().as_ref())));
         words.push("--".into());
         words.extend(self.run_args.iter().map(OsString::from));
         words

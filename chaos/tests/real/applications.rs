@@ -1,7 +1,6 @@
-//! The user's own commands on client hosts, and the status page.
+//! The user's own commands on client hosts.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpStream;
 use std::process::Stdio;
 
 use tests::host;
@@ -43,19 +42,12 @@ fn a_command_on_a_client_host_is_paused_killed_and_cut_off() {
 }
 
 #[test]
-fn nodes_serve_http_and_the_status_page_is_reachable_from_outside() {
-    let name = "nodes_serve_http_and_the_status_page_is_reachable_from_outside";
+fn nodes_serve_http_to_client_hosts() {
+    let name = "nodes_serve_http_to_client_hosts";
     if lacks(name) || host::lacks("curl", name) {
         return;
     }
     let up = Up::start_with(1, &["--", "--listen-http", "0.0.0.0:8000"]);
     up.chaos(&["exec", "--", "sh", "-c", "curl -fsS --noproxy '*' $CHAOS_HTTP/livez"])
         .expect_code(0);
-    up.inject("kill n1");
-    let status = up.status();
-    let address = status["page"].as_str().and_then(|url| url.split('/').nth(2)).expect("a URL");
-    let mut browser = TcpStream::connect(address).expect("it listens");
-    browser.write_all(b"GET / HTTP/1.1\r\n\r\n").expect("it reads");
-    let page = std::io::read_to_string(browser).expect("it answers");
-    assert!(page.starts_with("HTTP/1.1 200") && page.contains("<b>kill n1</b>"), "{page}");
 }

@@ -25,8 +25,6 @@ fn doctor_prints_every_feature_and_what_is_missing_without_it() {
         "bridge",
         "iptables",
         "iptables-statistic",
-        "netem",
-        "tbf",
         "tmpfs",
         "strace",
         "libfaketime",

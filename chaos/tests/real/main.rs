@@ -1,7 +1,7 @@
 //! Tests of `chaos` with real processes: every fault has the effect of its name on the nodes and
 //! clients, and nothing is left behind. One program, so that it is linked once.
 
-mod applications; // faults of commands on client hosts, and the status page
+mod applications; // faults of commands on client hosts
 mod cleanup; // nothing is left after a kill at any moment
 mod damage; // faults of processes and their files
 mod docs; // the examples of the documentation
