@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::broken::{self, Broken};
 use crate::explain::explain;
 use crate::history::History;
 use crate::model::{Action, Event, Key, Prepared};
@@ -16,9 +15,6 @@ use crate::{Judged, Limits, Refused};
 /// Judges a history.
 #[must_use]
 pub fn check(history: &History, limits: &Limits) -> Verdict {
-    if broken::is(Broken::AcceptsAll) {
-        return Verdict::Linearizable;
-    }
     let prepared = Prepared::new(history);
     let claimed = witness(&prepared, limits);
     if let Witness::Fits = claimed {

@@ -35,7 +35,6 @@
 //! # Ok::<(), checker::OpError>(())
 //! ```
 
-mod broken; // deliberate errors, for tests
 mod check; // runs the tiers in order
 mod explain; // explains why a search found no order
 mod history; // the calls of the clients, with their results

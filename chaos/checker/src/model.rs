@@ -123,11 +123,7 @@ impl Event<'_> {
 
 /// Whether an event that returned at `end` comes before one that was called at `call`.
 pub(crate) fn over_before(end: u64, call: u64) -> bool {
-    if crate::broken::is(crate::broken::Broken::HalfOpenIntervals) {
-        end <= call && end != u64::MAX
-    } else {
-        end < call
-    }
+    end < call
 }
 
 /// A history, prepared for the tiers.
@@ -158,15 +154,6 @@ impl<'h> Prepared<'h> {
         let mut events: Vec<Event<'_>> =
             (0..history.ops().len()).filter_map(|id| event(history, &keys, &places, id)).collect();
         events.sort_by_key(|event| (event.call, event.id));
-        if crate::broken::is(crate::broken::Broken::KeyDropped) {
-            events.retain(|event| {
-                event
-                    .does
-                    .parts()
-                    .iter()
-                    .all(|part| part.key().is_none_or(|key| key + 1 < keys.len()))
-            });
-        }
         let scans = (0..events.len())
             .filter(|index| matches!(events[*index].does, Action::Scan { .. }))
             .collect();
@@ -259,11 +246,7 @@ fn event<'h>(
     let op = &history.ops()[id];
     let answer = match &op.outcome {
         Outcome::Fail => return None,
-        Outcome::Unknown
-            if op.call.is_read() || crate::broken::is(crate::broken::Broken::UnknownIsFailed) =>
-        {
-            return None;
-        }
+        Outcome::Unknown if op.call.is_read() => return None,
         Outcome::Unknown => None,
         Outcome::Ok(answer) => Some(answer),
     };

@@ -477,7 +477,7 @@ fn bad(seeds: std::ops::Range<u64>) -> Vec<Bad> {
 }
 
 /// Bad histories that are not found, or named wrongly, or not explained.
-pub(super) fn not_caught(seeds: std::ops::Range<u64>) -> Vec<String> {
+fn not_caught(seeds: std::ops::Range<u64>) -> Vec<String> {
     let mut wrong = Vec::new();
     for Bad { what, history, names, .. } in bad(seeds) {
         let bare = history.clone().without_positions();

@@ -223,7 +223,7 @@ fn workload(seed: u64) -> Workload {
 }
 
 /// The number of histories with a wrong verdict, and the number of linearizable ones.
-pub(super) fn disagreements(seeds: std::ops::Range<u64>) -> (Vec<String>, usize) {
+fn disagreements(seeds: std::ops::Range<u64>) -> (Vec<String>, usize) {
     let (mut disagreements, mut linearizable) = (Vec::new(), 0);
     for seed in seeds {
         let mut rng = Rng::with_seed(seed);

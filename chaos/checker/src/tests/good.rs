@@ -47,7 +47,7 @@ pub(super) fn executions(
 }
 
 /// Good histories that are not accepted.
-pub(super) fn rejected(seeds: std::ops::Range<u64>) -> Vec<String> {
+fn rejected(seeds: std::ops::Range<u64>) -> Vec<String> {
     let mut rejected = Vec::new();
     for (seed, shape, execution) in executions(seeds) {
         let history = execution.history();

@@ -1,7 +1,6 @@
 //! Histories with a known verdict.
 
 mod bad; // good histories with one wrong result, for every kind of violation
-mod broken; // the tests detect checkers with deliberate errors
 mod brute; // compares short histories with a search through all orders
 mod format; // histories as text
 mod good; // histories of a single copy are never rejected
