@@ -8,6 +8,7 @@ mod applied; // the nodes' traces of applied writes
 mod args; // the flags
 pub(crate) mod artifacts; // the files of a run
 mod clients; // a thread and a Clerk each
+#[cfg(feature = "kubernetes")]
 mod etcd; // a client of etcd's API
 mod events; // what clients did and saw besides the history
 mod findings; // problems outside the history
@@ -25,6 +26,7 @@ pub(crate) mod scenario; // the settings of a run
 mod service; // whether requests succeeded during faults
 mod sizes; // limits on logs and snapshots
 mod verdict; // the result of a run
+#[cfg(feature = "kubernetes")]
 mod watches; // whether watches kept etcd's guarantees
 mod workload; // the calls of the clients
 
@@ -271,6 +273,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
             artifacts.lines("locks.jsonl", &events).map_err(cannot)?;
             coverage.add(true, locks::judge(&events, &mut found));
         }
+        #[cfg(feature = "kubernetes")]
         Workload::Kubernetes => {
             let mut judge = options.judge();
             coverage.add(true, judge.finish(&mut found));
@@ -406,6 +409,7 @@ fn client_options(
             errors: Arc::default(),
         }),
         workload: scenario.workload,
+        #[cfg(feature = "kubernetes")]
         judge: Arc::default(),
         endpoints,
         clients: scenario.clients,

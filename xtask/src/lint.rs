@@ -16,6 +16,8 @@ pub(crate) fn run() -> Result<()> {
         cargo().args(["package", "--quiet", "--no-verify", "--allow-dirty"]).args(published),
     )?;
     shell::run(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
+    let without_features = "clippy --workspace --bin=chaos --no-default-features -- -D warnings";
+    shell::run(cargo().args(without_features.split(' ')))?;
     bench::lint()?;
     shell::run(cargo().args(["doc", "--workspace", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings"))
 }

@@ -2,7 +2,9 @@
 //! one clock, and their calls go into one history.
 
 mod cached; // clients that read from memory
+#[cfg(feature = "kubernetes")]
 mod controller; // clients that write as Kubernetes does
+#[cfg(feature = "kubernetes")]
 mod informer; // clients that list and watch as Kubernetes does
 mod locks; // clients that take locks
 mod registry; // services that keep leases
@@ -11,7 +13,9 @@ mod watcher; // a client that watches keys
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, Barrier, Mutex, MutexGuard};
+use std::sync::{Arc, Barrier};
+#[cfg(feature = "kubernetes")]
+use std::sync::{Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -23,6 +27,7 @@ use super::events::{Event, EventKind};
 use super::history_stats::STALE_SINCE_NS;
 use super::perform::{Ended, now_ns, perform_request, settle};
 use super::program::{Program, Programs};
+#[cfg(feature = "kubernetes")]
 use super::watches::Judge;
 use super::workload::{NextCall, Rotation, Script, Workload, has_cache, is_stale};
 
@@ -33,6 +38,7 @@ pub(crate) struct ClientOptions {
     /// The clients of a system file; `None`: clerks.
     pub(crate) programs: Option<Programs>,
     /// Takes the records of the workload `kubernetes`.
+    #[cfg(feature = "kubernetes")]
     pub(crate) judge: Arc<Mutex<Judge>>,
     /// `HOST:PORT` of every node.
     pub(crate) endpoints: Vec<String>,
@@ -49,6 +55,7 @@ pub(crate) struct ClientOptions {
     pub(crate) enter: Arc<dyn Fn(usize) -> io::Result<()> + Send + Sync>,
 }
 
+#[cfg(feature = "kubernetes")]
 impl ClientOptions {
     pub(crate) fn judge(&self) -> MutexGuard<'_, Judge> {
         self.judge.lock().expect("nobody panics with it")
@@ -201,7 +208,9 @@ impl Client {
             (Workload::Registry, 2 | 3) => self.serve()?,
             (Workload::Locks, 1) => self.watch_locks()?,
             (Workload::Locks, 2 | 3) => self.take_locks()?,
+            #[cfg(feature = "kubernetes")]
             (Workload::Kubernetes, 1) => self.inform(),
+            #[cfg(feature = "kubernetes")]
             (Workload::Kubernetes, 2 | 3) => self.control(),
             (Workload::Cached, _) if has_cache(self.number) => self.use_caches()?,
             _ => self.follow_script()?,

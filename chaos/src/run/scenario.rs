@@ -142,6 +142,11 @@ impl Scenario {
         };
         let usual = if system.is_some() { Workload::Register } else { Workload::Mixed };
         let workload = args.workload.or(file.workload).unwrap_or(usual);
+        if workload == Workload::Kubernetes && !cfg!(feature = "kubernetes") {
+            let why = "this chaos was built without the workload kubernetes: build it again with \
+                       --features kubernetes";
+            return Err(Exit::Unsupported.with_message(why));
+        }
         if workload == Workload::Kubernetes && system.is_none() {
             let why = "the workload kubernetes needs etcd's API: add --system with kvetcd.toml";
             return Err(Exit::Usage.with_message(why));

@@ -1,6 +1,5 @@
 //! Other systems than kvraft: the shipped ones, and files and clients that are wrong.
 
-use std::cell::Cell;
 use std::path::Path;
 use std::{fs, thread};
 
@@ -89,6 +88,7 @@ fn etcd_is_caught_with_serializable_reads() {
 }
 
 #[test]
+#[cfg(feature = "kubernetes")]
 fn the_gateway_keeps_the_guarantees_of_watches() {
     let name = "the_gateway_keeps_the_guarantees_of_watches";
     if lacks(name) || host::lacks("etcd", name) {
@@ -103,7 +103,7 @@ fn the_gateway_keeps_the_guarantees_of_watches() {
         fault = [{ at = "2s", for = "2s", inject = "kill n1" }]"#;
     fs::write(&file, scenario).expect("a file");
     let system = Path::new(env!("CARGO_MANIFEST_DIR")).join("systems/kvetcd.toml");
-    let seconds = Cell::new(5);
+    let seconds = std::cell::Cell::new(5);
     with_evidence(|| {
         // A loaded machine needs longer to check enough.
         let time = format!("--time={}s", seconds.replace(seconds.get() * 3));
