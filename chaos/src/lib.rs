@@ -32,7 +32,7 @@ pub fn definition() -> clap::Command {
 
 /// The program.
 pub fn main() -> ExitCode {
-    exit_70_on_panic();
+    cli::exit_70_on_panic(print_error);
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
@@ -57,16 +57,12 @@ pub fn main() -> ExitCode {
 
 fn complain(failure: &Failure) -> Exit {
     if failure.exit != Exit::ClosedPipe {
-        // a closed stderr must not change the exit code
-        let _ = writeln!(std::io::stderr(), "chaos: {failure}");
+        print_error(&failure.to_string());
     }
     failure.exit
 }
 
-/// A panic ends the process with exit code 70.
-fn exit_70_on_panic() {
-    std::panic::set_hook(Box::new(|panic| {
-        let _ = writeln!(std::io::stderr(), "chaos: this is a bug: {panic}");
-        std::process::exit(Exit::Internal as i32);
-    }));
+fn print_error(message: &str) {
+    // A closed stderr must not change the exit code.
+    let _ = writeln!(std::io::stderr(), "chaos: {message}");
 }

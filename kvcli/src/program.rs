@@ -1,7 +1,6 @@
 //! The main function. `commands` implements the commands, `exit` defines the exit codes.
 
 use std::ffi::OsString;
-use std::io::{self, Write};
 use std::process::ExitCode;
 
 use crate::calls::shared_clerk::SharedClerk;
@@ -16,7 +15,7 @@ pub fn definition() -> clap::Command {
 
 /// Runs `kvcli` with the arguments of this process.
 pub fn main() -> ExitCode {
-    exit_70_on_panic();
+    cli::exit_70_on_panic(report_bug);
     let words: Vec<OsString> = std::env::args_os().collect();
     if words.first().is_some_and(|name| name == supervisor::NAME) {
         return ExitCode::from(exit::report(supervisor::main(&words[1..]), false));
@@ -39,13 +38,8 @@ pub fn main() -> ExitCode {
     })
 }
 
-/// Gives panics on any thread an exit code of their own, so that they cannot be mistaken for the
-/// result of a write.
-fn exit_70_on_panic() {
-    std::panic::set_hook(Box::new(|panic| {
-        let _ = writeln!(io::stderr(), "kvcli: this is a bug: {panic}"); // ignore errors of stderr
-        std::process::exit(70);
-    }));
+fn report_bug(message: &str) {
+    output::warn(Mode::Plain, message);
 }
 
 #[cfg(test)]
@@ -56,7 +50,7 @@ mod tests {
     fn a_panic_ends_with_70_and_is_called_a_bug() {
         const CHILD: &str = "KVCLI_TEST_PANICS";
         if std::env::var_os(CHILD).is_some() {
-            super::exit_70_on_panic();
+            cli::exit_70_on_panic(super::report_bug);
             panic!("as this test wants it");
         }
         let mut again = Command::new(std::env::current_exe().unwrap());

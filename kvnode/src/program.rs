@@ -19,7 +19,7 @@ pub fn definition() -> clap::Command {
 
 /// Runs `kvnode` with the arguments of this process.
 pub fn main() -> ExitCode {
-    exit_70_on_panic();
+    cli::exit_70_on_panic(logging::finish_with);
     match run_command() {
         Ok(exit) => {
             logging::finish();
@@ -87,14 +87,6 @@ fn run_command() -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Gives panics an exit code of their own.
-fn exit_70_on_panic() {
-    std::panic::set_hook(Box::new(|panic| {
-        logging::finish_with(&format!("this is a bug: {panic}"));
-        std::process::exit(Exit::Internal as i32);
-    }));
-}
-
 #[cfg(test)]
 mod tests {
     use std::process::Command;
@@ -103,7 +95,7 @@ mod tests {
     fn a_panic_ends_with_70_and_is_called_a_bug() {
         const CHILD: &str = "KVNODE_TEST_PANICS";
         if std::env::var_os(CHILD).is_some() {
-            super::exit_70_on_panic();
+            cli::exit_70_on_panic(super::logging::finish_with);
             panic!("as this test wants it");
         }
         let mut again = Command::new(std::env::current_exe().unwrap());
