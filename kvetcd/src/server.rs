@@ -60,7 +60,7 @@ struct Connection {
 
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(options: Options) -> Result<()> {
-    let address = options.listen.look_up().map_err(anyhow::Error::msg).context("--listen")?;
+    let address = tls::look_up(&options.listen).map_err(anyhow::Error::msg).context("--listen")?;
     options.check_exposure(address.ip().is_loopback())?;
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     // The sandbox of the systemd unit forbids it.

@@ -14,9 +14,9 @@
 
 mod member;
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
-use std::{fmt, io};
 
 pub use member::{parse_member, parse_name};
 
@@ -65,25 +65,13 @@ impl Address {
         }
     }
 
-    /// Asks the system for all socket addresses of the host. This can take seconds.
-    pub fn look_up_all(&self) -> io::Result<Vec<SocketAddr>> {
-        let host = match &self.host {
-            Host::Ip(ip) => return Ok(vec![SocketAddr::new(*ip, self.port)]),
+    /// The host as the system's resolver takes it: without port and brackets, but with its
+    /// interface.
+    pub fn host_with_zone(&self) -> String {
+        match &self.host {
             Host::Zoned(ip, zone) => format!("{ip}%{zone}"),
-            Host::Name(name) => name.clone(),
-        };
-        Ok((host, self.port).to_socket_addrs()?.collect())
-    }
-
-    /// The first socket address of the host. This can take seconds, unless the address is a
-    /// [literal](Address::literal).
-    pub fn look_up(&self) -> Result<SocketAddr, String> {
-        if let Some(socket) = self.literal() {
-            return Ok(socket);
+            Host::Ip(_) | Host::Name(_) => self.host(),
         }
-        let no_address = || io::Error::other("the name has no address");
-        let found = self.look_up_all().and_then(|all| all.first().copied().ok_or_else(no_address));
-        found.map_err(|error| format!("cannot resolve {self}: {error}"))
     }
 
     /// The socket address, if no lookup is needed.
@@ -322,14 +310,6 @@ mod tests {
         assert_eq!(address("localhost:1").literal(), Some("127.0.0.1:1".parse().unwrap()));
         assert_eq!(address("[::1]:1").literal(), Some("[::1]:1".parse().unwrap()));
         assert_eq!(address("example.org:1").literal(), None);
-    }
-
-    #[test]
-    fn an_ipv6_zone_is_the_name_of_an_interface() {
-        let found = address("[fe80::1%lo]:1").look_up().unwrap();
-        assert!(matches!(found, SocketAddr::V6(v6) if v6.scope_id() > 0), "{found:?}");
-        let unknown = address("[fe80::1%no-such]:1").look_up().unwrap_err();
-        assert!(unknown.contains("[fe80::1%no-such]:1"), "{unknown}");
     }
 
     #[test]

@@ -65,7 +65,7 @@ impl Resolver {
                 let result = name
                     .parse::<Address>()
                     .map_err(io::Error::other)
-                    .and_then(|address| address.look_up_all());
+                    .and_then(|address| tls::look_up_all(&address));
                 // The receiver may be gone.
                 if sender.send((name, result)).is_ok() {
                     let _ = waker.wake();

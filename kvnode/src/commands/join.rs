@@ -76,7 +76,7 @@ pub(crate) fn greet<T>(
     decode: impl Fn(Frame<'_>) -> Result<T, DecodeError>,
 ) -> anyhow::Result<(T, Socket<TcpStream>)> {
     let stream =
-        TcpStream::connect_timeout(&member.look_up().map_err(anyhow::Error::msg)?, ANSWER_MAX)?;
+        TcpStream::connect_timeout(&tls::look_up(member).map_err(anyhow::Error::msg)?, ANSWER_MAX)?;
     stream.set_read_timeout(Some(ANSWER_MAX))?;
     let mut stream = match tls {
         Some(tls) => tls.connect(stream, named)?,

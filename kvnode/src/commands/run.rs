@@ -385,7 +385,7 @@ pub(crate) fn listen(
     // At boot the address may be configured after this process has started.
     let mut told = String::new();
     let listener = loop {
-        let why = match listen.look_up() {
+        let why = match tls::look_up(listen) {
             Err(error) => error,
             Ok(socket) => match Listener::bind(socket) {
                 Ok(listener) => break listener,

@@ -10,7 +10,6 @@ use cli::Service;
 use data::{Identity, IdentityError, RealDisk};
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::unistd::{AccessFlags, faccessat};
-use wire::address::Address;
 
 use crate::commands::first_admin;
 use crate::commands::init::RESTORING;
@@ -82,7 +81,7 @@ fn check_addresses(identity: &Identity, args: AddressArgs, tuning: &Tuning) -> R
     let own = identity.members.iter().find(|member| member.id == identity.node);
     let peer = args.listen_peer.or_else(|| own?.peer_addr.parse().ok());
     let addresses = [Some(args.listen_client), peer, args.listen_http];
-    let sockets: Vec<SocketAddr> = addresses.iter().flatten().flat_map(Address::look_up).collect();
+    let sockets: Vec<SocketAddr> = addresses.iter().flatten().flat_map(tls::look_up).collect();
     for (place, socket) in sockets.iter().enumerate() {
         if socket.port() != 0 && sockets[..place].contains(socket) {
             return Err(Exit::Config.with_message(format!("two --listen settings name {socket}")));

@@ -19,6 +19,7 @@
 
 mod certificate; // what a certificate says
 mod files; // the configuration of new connections
+mod lookup; // from host names to socket addresses
 mod pem; // reading certificates, keys and revocation lists
 mod refusal; // error messages
 mod socket; // the connection
@@ -27,6 +28,7 @@ mod tests;
 
 pub use certificate::{Certificate, NODE_UNIT};
 pub use files::{Client, Files, Node, Versions, exposed_key};
+pub use lookup::{look_up, look_up_all};
 pub use pem::{FileError, certificates};
 pub use refusal::Refusal;
 pub use socket::{Socket, check_name};

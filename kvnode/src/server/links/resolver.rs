@@ -36,7 +36,7 @@ impl Resolver {
         let (address, sender, waker) =
             (address.clone(), self.sender.clone(), Arc::clone(&self.waker));
         let lookup = move || {
-            let outcome = address.look_up();
+            let outcome = tls::look_up(&address);
             // The receiver may be gone when the node stops.
             let _ = sender.send(Resolved { address, outcome });
             let _ = waker.wake();
