@@ -25,14 +25,12 @@ use clap::{CommandFactory, Parser};
 use command_line::{Cli, Command};
 use exit::{Exit, Failure};
 
-/// The command line, for its manual pages and completions.
-pub fn definition() -> clap::Command {
-    Cli::command()
-}
-
 /// The program.
 pub fn main() -> ExitCode {
     cli::exit_70_on_panic(print_error);
+    if let Some(exit) = cli::write_pages_if_asked(Cli::command, Exit::Usage as u8) {
+        return exit;
+    }
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {

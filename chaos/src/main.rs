@@ -1,5 +1,4 @@
-//! The program `chaos`. All code is in the library, so that `pages` can read the definition of its
-//! command line.
+//! The program `chaos`. All code is in the library.
 
 /// A simulated second makes some 5000 allocations; with glibc's allocator they took a seventh of
 /// all instructions.

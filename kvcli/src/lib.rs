@@ -13,4 +13,4 @@ mod program; // the main function
 mod shell; // `kvcli shell`
 mod supervisor; // controls the processes of a command
 
-pub use program::{definition, main};
+pub use program::main;

@@ -8,17 +8,15 @@ use crate::command_line::settings::VARIABLES;
 use crate::command_line::{self, Cli, Command, Mode, parse};
 use crate::{commands, demo, exit, output, shell, supervisor};
 
-/// The command line, for manual pages and completions.
-pub fn definition() -> clap::Command {
-    command_line::definition()
-}
-
 /// Runs `kvcli` with the arguments of this process.
 pub fn main() -> ExitCode {
     cli::exit_70_on_panic(report_bug);
     let words: Vec<OsString> = std::env::args_os().collect();
     if words.first().is_some_and(|name| name == supervisor::NAME) {
         return ExitCode::from(exit::report(supervisor::main(&words[1..]), false));
+    }
+    if let Some(exit) = cli::write_pages_if_asked(command_line::definition, 2) {
+        return exit;
     }
     ExitCode::from(match parse::parse(&words) {
         // the settings are for clients of other clusters

@@ -35,7 +35,10 @@ const CONFIG: u8 = 78;
 
 /// Runs the program until it gets SIGTERM or SIGINT.
 pub fn main() -> ExitCode {
-    let flags = definition();
+    if let Some(exit) = cli::write_pages_if_asked(options::Options::command, USAGE) {
+        return exit;
+    }
+    let flags = options::Options::command();
     let known: Vec<_> = flags.get_arguments().filter_map(|flag| flag.get_env()?.to_str()).collect();
     cli::unknown_variables("KVETCD_", &known).into_iter().for_each(log);
     let options = match options::Options::try_parse() {
@@ -52,11 +55,6 @@ pub fn main() -> ExitCode {
         _ if error.is::<gateway::Replaced>() => TRY_AGAIN.into(),
         _ => CONFIG.into(),
     }
-}
-
-/// The command line, for manual pages and completions.
-pub fn definition() -> clap::Command {
-    options::Options::command()
 }
 
 /// No client can cause a line, so there are few.

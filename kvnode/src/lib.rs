@@ -8,4 +8,4 @@ mod owner; // root acts as the owner of a data directory
 mod program; // subcommands and exit codes
 mod server; // the event loop
 
-pub use program::{definition, main};
+pub use program::main;

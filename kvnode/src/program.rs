@@ -12,14 +12,13 @@ use crate::config::{check, service, settings};
 use crate::exit::{Exit, Failure, warn};
 use crate::logs::logging;
 
-/// The command line, for manual pages and completions.
-pub fn definition() -> clap::Command {
-    crate::config::flags::definition(|flag| flag)
-}
-
 /// Runs `kvnode` with the arguments of this process.
 pub fn main() -> ExitCode {
     cli::exit_70_on_panic(logging::finish_with);
+    let definition = || crate::config::flags::definition(|flag| flag);
+    if let Some(exit) = cli::write_pages_if_asked(definition, Exit::Usage as u8) {
+        return exit;
+    }
     match run_command() {
         Ok(exit) => {
             logging::finish();

@@ -44,14 +44,7 @@ pub fn kvnode_next() -> PathBuf {
 /// The directory with all programs under test, and those that make packages of them.
 pub fn all() -> PathBuf {
     static DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| {
-        build(&[
-            "--bin=kvnode",
-            "--bin=kvcli",
-            "--bin=kvetcd",
-            "--bin=chaos",
-            "--bin=pages",
-            "--bin=xtask",
-        ])
+        build(&["--bin=kvnode", "--bin=kvcli", "--bin=kvetcd", "--bin=chaos", "--bin=xtask"])
     });
     DIRECTORY.clone()
 }

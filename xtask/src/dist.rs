@@ -234,9 +234,12 @@ END
         }
         let dir = tempfile::tempdir().unwrap();
         let sh = |script| shell::run(Command::new("sh").args(["-ec", script]).current_dir(&dir));
-        let make_programs = r#"echo 'int main() {}' | cc -g -x c -o kvnode -
-            grep -q debug_info kvnode; ln kvnode kvcli; ln kvnode kvetcd; ln kvnode chaos
-            printf '#!/bin/sh\nmkdir -p "$1/zsh/site-functions"' > pages; chmod +x pages"#;
+        // Like our programs, this one makes the folder for zsh when it is asked for its pages.
+        let make_programs = r#"echo 'int main(int count, char **args) {
+                return count == 3 && execlp("sh", "sh", "-c",
+                    "mkdir -p \"$0\"/zsh/site-functions", args[2], NULL);
+            }' | cc -g -include unistd.h -x c -o kvnode -
+            grep -q debug_info kvnode; ln kvnode kvcli; ln kvnode kvetcd; ln kvnode chaos"#;
         sh(make_programs).unwrap();
         run(Some(dir.path().into()), false, Some(dir.path().into())).unwrap();
         let check = "sha256sum *.tar.gz *.deb | cmp - SHA256SUMS; tar xf *.tar.gz; dpkg -x *.deb .

@@ -9,7 +9,7 @@ use crate::shell;
 
 pub(crate) const PROGRAMS: [&str; 4] = ["kvnode", "kvcli", "kvetcd", "chaos"];
 pub(crate) const PACKAGES: &[&str] =
-    &["-p", "kvnode", "-p", "kvcli", "-p", "kvetcd", "-p", "chaos", "-p", "kvraft-pages"];
+    &["-p", "kvnode", "-p", "kvcli", "-p", "kvetcd", "-p", "chaos"];
 
 pub(crate) fn run(prefix: Option<PathBuf>) -> Result<()> {
     let prefix = prefix.map_or_else(default_prefix, Ok)?;
@@ -48,8 +48,9 @@ pub(crate) fn copy_programs(built: &Path, prefix: &Path) -> Result<()> {
         shell::run(strip.arg("--strip-debug").arg(built.join(program)).arg("-o").arg(&new))?;
         std::fs::rename(&new, &place)
             .with_context(|| format!("cannot replace {}", place.display()))?;
+        shell::run(Command::new(&place).arg("--write-pages").arg(prefix.join("share")))?;
     }
-    shell::run(Command::new(built.join("pages")).arg(prefix.join("share")))
+    Ok(())
 }
 
 /// The system's directory if it is writable, otherwise the user's own.

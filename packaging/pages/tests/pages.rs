@@ -1,13 +1,35 @@
 //! The pages, as `man` and the shells read them.
 
+use std::path::Path;
 use std::process::Command;
+
+use tests::{CommandOutput, programs};
+
+const PROGRAMS: [&str; 4] = ["kvnode", "kvcli", "kvetcd", "chaos"];
+
+fn write_pages(program: &str, args: &[&Path]) -> CommandOutput {
+    let mut command = programs::command(programs::all().join(program));
+    command.arg("--write-pages").args(args);
+    CommandOutput::run(command, b"")
+}
+
+#[test]
+fn a_missing_or_unwritable_directory_for_pages_is_reported() {
+    for program in PROGRAMS {
+        let usage_code = if program == "kvcli" { 2 } else { 64 };
+        write_pages(program, &[]).expect_code(usage_code).expect_output(&["--write-pages"]);
+        write_pages(program, &[Path::new("/dev/null")])
+            .expect_code(74)
+            .expect_output(&["cannot write", "/dev/null"]);
+    }
+}
 
 #[test]
 fn every_program_has_manual_pages_and_completions() {
     let share = tempfile::tempdir().unwrap();
-    assert!(
-        Command::new(env!("CARGO_BIN_EXE_pages")).arg(share.path()).status().unwrap().success()
-    );
+    for program in PROGRAMS {
+        write_pages(program, &[share.path()]).expect_code(0);
+    }
     let read = |name: &str| {
         std::fs::read_to_string(share.path().join(name))
             .unwrap_or_else(|error| panic!("{name}: {error}"))

@@ -1,6 +1,7 @@
 //! What the programs share on the command line, such as tables, progress bars and shell quoting.
 
 mod json; // bytes as JSON
+mod pages; // manual pages and completions
 mod panics; // the exit code of a bug
 mod progress; // the progress of a long command
 mod service; // a node that the package runs
@@ -9,6 +10,7 @@ mod variables; // misspelt environment variables
 pub mod words; // splits a line into words, and joins words
 
 pub use json::text_or_base64;
+pub use pages::write_pages_if_asked;
 pub use panics::exit_70_on_panic;
 pub use progress::Progress;
 pub use service::Service;

@@ -1,0 +1,63 @@
+//! `PROGRAM --write-pages DIR`: every program writes its own manual pages and shell completions.
+
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::{Arg, Command, value_parser};
+use clap_complete::{Generator as _, Shell};
+
+/// Each shell, and where it looks for completions below a `share` directory.
+const SHELLS: [(Shell, &str); 3] = [
+    (Shell::Bash, "bash-completion/completions"),
+    (Shell::Zsh, "zsh/site-functions"),
+    (Shell::Fish, "fish/vendor_completions.d"),
+];
+/// `EX_IOERR` of sysexits.h.
+const IO_ERROR: u8 = 74;
+
+/// Writes the pages of a program if the first argument of this process is `--write-pages`, and
+/// then returns the code to exit with: 0, `usage_code` for wrong arguments, or 74 if a file cannot
+/// be written. Errors go to standard error.
+///
+/// The option is not part of `definition`, because it must work without the subcommands and
+/// settings that a program otherwise requires.
+pub fn write_pages_if_asked(definition: fn() -> Command, usage_code: u8) -> Option<ExitCode> {
+    let first = std::env::args_os().nth(1)?;
+    if first.to_string_lossy().split('=').next() != Some("--write-pages") {
+        return None;
+    }
+    let program = definition();
+    let name = program.get_name().to_owned();
+    let option = Arg::new("DIR").long("write-pages").value_parser(value_parser!(PathBuf));
+    let matches = match Command::new(&name).disable_help_flag(true).arg(option).try_get_matches() {
+        Ok(matches) => matches,
+        Err(error) => {
+            let _ = error.print();
+            return Some(usage_code.into());
+        }
+    };
+    let share: &PathBuf = matches.get_one("DIR").expect("it is the first argument");
+    if let Err(error) = write_pages(program, share) {
+        let _ =
+            writeln!(io::stderr(), "{name}: cannot write pages to {}: {error}", share.display());
+        return Some(IO_ERROR.into());
+    }
+    Some(ExitCode::SUCCESS)
+}
+
+fn write_pages(mut program: Command, share: &Path) -> io::Result<()> {
+    let manual = share.join("man/man1");
+    std::fs::create_dir_all(&manual)?;
+    clap_mangen::generate_to(program.clone(), &manual)?;
+    let name = program.get_name().to_owned();
+    for (shell, folder) in SHELLS {
+        // Into memory first, because the generator panics if it cannot write.
+        let mut script = Vec::new();
+        clap_complete::generate(shell, &mut program, &name, &mut script);
+        let dir = share.join(folder);
+        std::fs::create_dir_all(&dir)?;
+        std::fs::write(dir.join(shell.file_name(&name)), script)?;
+    }
+    Ok(())
+}
