@@ -39,6 +39,7 @@ mod many_keys; // load, dump, scan and cas while nodes are killed
 mod members; // members are added, removed and replaced
 mod monitoring; // a real Prometheus with the rules that are shipped
 mod owners; // offline commands that root runs for another user
+mod pages; // manual pages and completions
 mod paused; // a leader that was paused returns no stale value
 mod peer_traffic; // bytes between nodes
 mod proxies;
