@@ -15,7 +15,6 @@ mod context; // the nodes, the terminal and the signals
 mod demo_dir; // the directory of the demo
 mod failover; // kills the leader under load
 mod gateway; // a gateway for etcd's clients
-mod interrupts; // signals
 mod page; // the address of the status page
 mod shell; // commands for the nodes
 mod tour; // the first commands
@@ -27,8 +26,8 @@ use anyhow::Context as _;
 use self::context::{CheckFailed, DemoContext, StdoutFailed, say};
 use self::demo_dir::{DemoDir, NotEmpty};
 use self::gateway::Gateway;
-use self::interrupts::{Interrupted, Interrupts};
 pub(crate) use self::shell::Controls;
+use crate::calls::interrupts::{Interrupted, Interrupts};
 use crate::command_line::DemoArgs;
 
 const NODES: usize = 3;
@@ -44,7 +43,12 @@ pub(crate) fn run(
     args: &DemoArgs,
     shell: impl FnOnce(&mut Controls<'_>) -> anyhow::Result<()>,
 ) -> u8 {
-    let error = match start_and_run(args, shell) {
+    let interrupts = match Interrupts::catch() {
+        // Never dropped, so that a second Ctrl-C cannot cut the cleanup short.
+        Ok(interrupts) => Box::leak(Box::new(interrupts)),
+        Err(failure) => return crate::exit::report(Err(failure), false),
+    };
+    let error = match start_and_run(args, interrupts, shell) {
         Ok(()) => return 0,
         Err(error) => error,
     };
@@ -65,9 +69,9 @@ pub(crate) fn run(
 
 fn start_and_run(
     args: &DemoArgs,
+    interrupts: &'static Interrupts,
     shell: impl FnOnce(&mut Controls<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let interrupts = Interrupts::catch().context("cannot catch signals")?;
     let kvnode = launcher::find_program("kvnode")?;
     let kvcli = std::env::current_exe().context("cannot find our own program")?;
     let dir = match &args.keep {

@@ -13,6 +13,11 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use crate::failure::Failure;
 
+/// A signal has ended a wait.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("interrupted by {0}")]
+pub(crate) struct Interrupted(pub(crate) Signal);
+
 /// Receives signals through a descriptor, instead of ending the process, until it is dropped.
 pub(crate) struct Interrupts {
     signals: SigSet,
@@ -84,15 +89,24 @@ impl Interrupts {
         signal
     }
 
-    /// Sleeps. Returns whether Ctrl-C has ended that early.
-    pub(crate) fn within(&self, time: Duration) -> Result<bool, Failure> {
+    /// Fails once for each signal that has arrived.
+    pub(crate) fn check(&self) -> Result<(), Interrupted> {
+        self.signal().map_or(Ok(()), |signal| Err(Interrupted(signal)))
+    }
+
+    /// Sleeps, and fails as soon as a signal arrives.
+    pub(crate) fn sleep(&self, time: Duration) -> Result<(), Interrupted> {
         let timeout = PollTimeout::try_from(time).unwrap_or(PollTimeout::MAX);
-        match poll(&mut [PollFd::new(self.descriptor.as_fd(), PollFlags::POLLIN)], timeout) {
-            Ok(_) | Err(Errno::EINTR) => Ok(self.came()),
-            Err(error) => {
-                Err(Failure::Local(anyhow::Error::new(error).context("cannot wait for signals")))
-            }
-        }
+        // With one valid descriptor, `poll` fails only if it is interrupted.
+        let _ = poll(&mut [PollFd::new(self.as_fd(), PollFlags::POLLIN)], timeout);
+        self.check()
+    }
+
+    /// Waits until `input` is readable or closed, and fails as soon as a signal arrives.
+    pub(crate) fn wait_readable(&self, input: BorrowedFd<'_>) -> Result<(), Interrupted> {
+        let mut descriptors = [input, self.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+        while poll(&mut descriptors, PollTimeout::NONE) == Err(Errno::EINTR) {}
+        self.check()
     }
 }
 

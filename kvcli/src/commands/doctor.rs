@@ -297,7 +297,7 @@ fn clocks(clerk: &mut Driver, overview: &Overview) -> Result<Vec<Finding>, Failu
     };
     let first = read();
     let interrupts = Interrupts::catch()?;
-    if interrupts.within(CLOCKS_COMPARED_FOR)? {
+    if interrupts.sleep(CLOCKS_COMPARED_FOR).is_err() {
         return Err(Failure::Stopped(interrupts.last()));
     }
     let last = read();

@@ -39,7 +39,7 @@ pub(crate) fn run(clerk: &mut ClerkGuard, settings: &Settings) -> Result<(), Fai
         }
         stdout.flush()?;
         first = false;
-        if interrupts.within(EVERY)? {
+        if interrupts.sleep(EVERY).is_err() {
             return Err(Failure::Stopped(interrupts.last()));
         }
     }

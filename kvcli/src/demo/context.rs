@@ -11,8 +11,8 @@ use cli::words;
 use launcher::{Cluster, ProcessState};
 use wire::{NodeStatus, RoleName};
 
-use super::interrupts::{Interrupted, Interrupts};
 use super::{NODES, RUN_ARGS};
+use crate::calls::interrupts::{Interrupted, Interrupts};
 
 /// Timeout for steps that usually take much less than a second. The machine may be busy and its
 /// disk slow.
@@ -37,7 +37,7 @@ pub(super) struct StdoutFailed(pub(super) io::Error);
 /// See the [module](self).
 pub(super) struct DemoContext {
     pub(super) cluster: Cluster,
-    pub(super) interrupts: Interrupts,
+    pub(super) interrupts: &'static Interrupts,
     /// The path of this program.
     pub(super) kvcli: PathBuf,
     dir: PathBuf,
@@ -63,7 +63,7 @@ impl DemoContext {
     pub(super) fn start(
         kvnode: &Path,
         dir: &Path,
-        interrupts: Interrupts,
+        interrupts: &'static Interrupts,
         kvcli: PathBuf,
     ) -> anyhow::Result<DemoContext> {
         let cluster = start_cluster(kvnode, dir)?;

@@ -9,7 +9,7 @@ use std::time::Instant;
 use launcher::{ProcessState, spawn};
 
 use super::context::{DemoContext, StdoutFailed, say, show};
-use super::interrupts::Interrupted;
+use crate::calls::interrupts::Interrupted;
 
 /// Lets the user control the nodes.
 pub(crate) struct Controls<'a>(pub(super) &'a mut DemoContext);
@@ -61,7 +61,7 @@ impl Controls<'_> {
 
     /// Waits until the descriptor is readable. Fails after a signal that ends the demo.
     pub(crate) fn wait_readable(&self, descriptor: BorrowedFd<'_>) -> anyhow::Result<()> {
-        Ok(self.0.interrupts.readable(descriptor)?)
+        Ok(self.0.interrupts.wait_readable(descriptor)?)
     }
 
     /// Runs a command that begins with `\`. An error ends the demo.

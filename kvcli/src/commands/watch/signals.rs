@@ -71,7 +71,7 @@ impl Signals {
                 self.check()?; // the command may have ended the watch, with `kill $PPID`
                 return stopped.map_or(Ok(report), |signal| Err(Failure::Stopped(signal)));
             }
-            match self.interrupts.within(Duration::MAX)?.then(|| self.interrupts.last()) {
+            match self.interrupts.sleep(Duration::MAX).err().map(|interrupted| interrupted.0) {
                 None | Some(Signal::SIGCHLD) => {}
                 Some(Signal::SIGINT) if stopped.is_some() => {
                     command.order(Order::Grace(Duration::ZERO))
