@@ -25,7 +25,7 @@ pub fn chaos() -> PathBuf {
     all().join("chaos")
 }
 
-/// An example of the crate `clerk`.
+/// An example of the crate `clerk`, or a helper of the tests.
 pub fn example(name: &str) -> PathBuf {
     build(&["--example", name]).join("examples").join(name)
 }
@@ -36,9 +36,9 @@ pub fn kvnode_next() -> PathBuf {
     static DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| {
         let [kvnode, node, wire] = ["kvnode", "kvraft-node", "kvraft-wire"]
             .map(|name| format!("--config=profile.dev.package.{name}.opt-level=0"));
-        build(&["--bin=kvnode-next", "--features=kvnode/next-level", &kvnode, &node, &wire])
+        build(&["--example=kvnode-next", "--features=kvnode/next-level", &kvnode, &node, &wire])
     });
-    DIRECTORY.join("kvnode-next")
+    DIRECTORY.join("examples/kvnode-next")
 }
 
 /// The directory with all programs under test, and those that make packages of them.

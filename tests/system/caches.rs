@@ -176,7 +176,7 @@ struct CacheProcess {
 
 impl CacheProcess {
     fn start(program: &str, cluster: &Cluster, prefix: &str, ttl: Duration) -> CacheProcess {
-        let mut command = programs::command(program);
+        let mut command = programs::command(programs::example(program));
         command
             .args([&cluster.endpoints(), prefix, &ttl.as_millis().to_string()])
             .stdin(Stdio::piped())
@@ -210,10 +210,8 @@ impl CacheProcess {
 #[test]
 fn a_client_that_was_paused_for_longer_than_its_claim_reads_nothing_old() {
     let (cluster, ttl) = (Cluster::start(3), Duration::from_secs(1));
-    let (writer, mut reader) = (
-        cluster.clerk(),
-        CacheProcess::start(env!("CARGO_BIN_EXE_read_cached"), &cluster, "app/k", ttl),
-    );
+    let (writer, mut reader) =
+        (cluster.clerk(), CacheProcess::start("read_cached", &cluster, "app/k", ttl));
     writer.put("app/k", "0").expect("it serves");
     for round in 1..=4 {
         let old = format!("memory {}", round - 1);
@@ -237,8 +235,7 @@ fn a_client_that_was_paused_for_longer_than_its_claim_reads_nothing_old() {
 #[test]
 fn the_buffered_writes_of_a_paused_client_are_dropped_after_writes_of_others() {
     let (cluster, ttl) = (Cluster::start(3), Duration::from_secs(1));
-    let mut client =
-        CacheProcess::start(env!("CARGO_BIN_EXE_write_buffered"), &cluster, "app/", ttl);
+    let mut client = CacheProcess::start("write_buffered", &cluster, "app/", ttl);
     let writer = cluster.clerk();
     wait_until("something is lost", WAIT_MAX, || {
         client.ask("stop");
@@ -268,12 +265,8 @@ fn the_buffered_writes_of_a_killed_client_are_all_applied_or_all_lost() {
     let cluster = Cluster::start(3);
     let reader = cluster.clerk();
     for _ in 0..3 {
-        let mut client = CacheProcess::start(
-            env!("CARGO_BIN_EXE_write_buffered"),
-            &cluster,
-            "app/",
-            Duration::from_secs(1),
-        );
+        let mut client =
+            CacheProcess::start("write_buffered", &cluster, "app/", Duration::from_secs(1));
         for _ in 0..1000 {
             client.ask("");
         }

@@ -55,15 +55,14 @@ fn run_part(part: &str, seed: u64) -> Result<()> {
         "mutants" => mutants::run(seed, None, &[]),
         load => {
             shell::run(
-                cargo()
-                    .args("build --release -p kvnode -p kvcli -p kvraft-tests --bins".split(' ')),
+                cargo().args("build --release --bin=kvnode --bin=kvcli --example=soak".split(' ')),
             )?;
             let programs = target_dir().join("release");
             let temp =
                 std::env::var_os("TMPDIR").map_or_else(|| target_dir().join("tmp"), Into::into);
             std::fs::create_dir_all(&temp)
                 .with_context(|| format!("cannot create {}", temp.display()))?;
-            let mut soak = Command::new(programs.join("soak"));
+            let mut soak = Command::new(programs.join("examples/soak"));
             shell::run(
                 soak.args(load.split('='))
                     .env("KVRAFT_BIN_DIR", programs)
