@@ -32,6 +32,7 @@ fn timeless(text: &str) -> String {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_range_prints_its_seeds_first_and_ends_with_a_summary() {
     let (code, out, err) = run(&["--seeds", "1..25", "--jobs", "2"]);
     assert_eq!((code, err.as_str()), (Some(0), ""), "{out}");
@@ -79,6 +80,7 @@ fn a_range_prints_its_seeds_first_and_ends_with_a_summary() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn the_same_seeds_print_the_same_on_any_number_of_cores() {
     let on = |jobs: &str| {
         let (_, out, _) = run(&[
@@ -150,6 +152,7 @@ fn a_range_into_a_closed_pipe_ends_silently_with_141() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn ctrl_c_ends_a_range_with_130_and_the_summary_so_far() {
     let (mut child, mut out) = start(&["--seeds", "1..1000000", "--profile", "calm"]);
     let mut text = String::new();
@@ -287,6 +290,7 @@ fn replay(line: &str) -> (Option<i32>, String) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_failure_prints_the_last_events_the_rule_and_a_command_that_repeats_it() {
     let (code, lines) = sabotaged(&["--nodes", "5", "--profile", "crash"]);
     let out = lines.join("\n");

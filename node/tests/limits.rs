@@ -265,6 +265,7 @@ fn a_large_history_is_rarely_written_and_its_disk_space_comes_back_with_age() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn compaction_keeps_a_limited_number_of_short_entries() {
     let mut node =
         SingleNode::with(&FakeDisk::new(), |config| config.max_log_bytes = MaxLogBytes::Default);

@@ -42,6 +42,7 @@ impl Machine {
             .args(&control_groups)
             .arg("--");
         let programs = programs::all();
+        let xtask = programs::example("xtask");
         command.arg(root()).arg(&programs);
         command.stdin(Stdio::null()).stdout(Stdio::null());
         let machine =
@@ -51,7 +52,7 @@ impl Machine {
             if ran.stdout.starts_with(b"running") { Ok(()) } else { Err(ran.to_string()) }
         });
         let programs = programs.display();
-        machine.run(&format!("{programs}/xtask dist --quick --programs {programs} /srv"));
+        machine.run(&format!("{} dist --quick --programs {programs} /srv", xtask.display()));
         // After each installation, dpkg would read all manual pages of this system.
         machine.run("rm -f /var/lib/man-db/auto-update");
         machine

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 pub use launcher::command;
 
 static NODE_AND_CLIENT: LazyLock<PathBuf> =
-    LazyLock::new(|| build(&["--bin=kvnode", "--bin=kvcli"]));
+    LazyLock::new(|| given_or_built(&["--bin=kvnode", "--bin=kvcli"]));
 
 /// The `kvnode` under test.
 pub fn kvnode() -> PathBuf {
@@ -30,34 +30,32 @@ pub fn example(name: &str) -> PathBuf {
     build(&["--example", name]).join("examples").join(name)
 }
 
-/// A `kvnode` that supports one more level, as the next version will. It runs for seconds, so it is
-/// not optimised.
+/// A `kvnode` that supports one more level, as the next version will. It needs another build of
+/// most of our crates, so only the full tier may ask for it.
 pub fn kvnode_next() -> PathBuf {
-    static DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| {
-        let [kvnode, node, wire] = ["kvnode", "kvraft-node", "kvraft-wire"]
-            .map(|name| format!("--config=profile.dev.package.{name}.opt-level=0"));
-        build(&["--example=kvnode-next", "--features=kvnode/next-level", &kvnode, &node, &wire])
-    });
-    DIRECTORY.join("examples/kvnode-next")
+    // It runs for seconds, so optimising it would not pay.
+    let [kvnode, node, wire] = ["kvnode", "kvraft-node", "kvraft-wire"]
+        .map(|name| format!("--config=profile.full.package.{name}.opt-level=0"));
+    build(&["--example=kvnode-next", "--features=kvnode/next-level", &kvnode, &node, &wire])
+        .join("examples/kvnode-next")
 }
 
-/// The directory with all programs under test, and those that make packages of them.
+/// The directory with all programs under test.
 pub fn all() -> PathBuf {
-    static DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| {
-        build(&["--bin=kvnode", "--bin=kvcli", "--bin=kvetcd", "--bin=chaos", "--bin=xtask"])
-    });
+    static DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| given_or_built(&["--bins"]));
     DIRECTORY.clone()
 }
 
-/// Builds programs with the profile of this one, and returns their directory. If `KVRAFT_BIN_DIR`
-/// is set, they are taken from there.
+/// Returns the directory in `KVRAFT_BIN_DIR` if that is set, and otherwise builds the programs.
+fn given_or_built(args: &[&str]) -> PathBuf {
+    std::env::var_os("KVRAFT_BIN_DIR").map_or_else(|| build(args), PathBuf::from)
+}
+
+/// Builds programs with the profile of this one, and returns their directory.
 fn build(args: &[&str]) -> PathBuf {
-    if let Some(dir) = std::env::var_os("KVRAFT_BIN_DIR") {
-        return dir.into();
-    }
-    // A test program lies in TARGET/PROFILE/deps, another one in TARGET/PROFILE.
+    // A test program lies in TARGET/PROFILE/deps, an example in TARGET/PROFILE/examples.
     let us = std::env::current_exe().expect("our own path");
-    let dir = us.ancestors().skip(1).find(|dir| !dir.ends_with("deps")).expect("a directory");
+    let dir = us.ancestors().nth(2).expect("a directory");
     let profile = dir.file_name().filter(|name| *name != "debug").unwrap_or("dev".as_ref());
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // Cargo has set these for this test. The build script of `ring` depends on them, so all that
@@ -70,9 +68,9 @@ fn build(args: &[&str]) -> PathBuf {
             cargo.env_remove(name);
         }
     }
-    // With the workspace and any test selected, dependencies get the features that `cargo test`
-    // gives them. So its build is reused, and no later call replaces a program that is running.
-    cargo.args(["build", "--quiet", "--workspace", "--test=explore"]).args(args);
+    // With the whole workspace selected, dependencies get the features that `cargo test` gives
+    // them. So its build is reused, and no later call replaces a program that is running.
+    cargo.args(["build", "--quiet", "--workspace"]).args(args);
     cargo.arg("--profile").arg(profile).arg("--target-dir").arg(dir.parent().expect("a directory"));
     let status = cargo
         .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))

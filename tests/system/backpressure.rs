@@ -96,6 +96,7 @@ fn clients_that_do_not_read_hold_limited_memory_and_others_are_served() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn unfinished_requests_hold_limited_memory_for_a_limited_time() {
     let cluster = node_with_values();
     let before = resident_mib(&cluster);

@@ -184,6 +184,7 @@ fn a_service_that_cannot_repair_its_files_is_not_restarted_and_names_the_damage(
 }
 
 #[test]
+#[ignore = "full tier"]
 fn the_commands_for_operators_work_on_the_installed_package() {
     if host::lacks("systemd", "the_commands_for_operators_work_on_the_installed_package") {
         return;
@@ -212,6 +213,7 @@ fn make_next_version(machine: &Machine) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn an_upgrade_restarts_no_node_a_removal_keeps_the_data_and_a_purge_leaves_nothing() {
     if host::lacks(
         "systemd",

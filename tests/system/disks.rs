@@ -178,6 +178,7 @@ fn while_the_disks_of_both_followers_hang_a_put_is_not_acknowledged() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_leader_whose_disk_hangs_is_replaced_and_not_elected_again() {
     if host::lacks("ptrace", "a_leader_whose_disk_hangs_is_replaced_and_not_elected_again") {
         return;

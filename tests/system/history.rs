@@ -62,6 +62,7 @@ pub(crate) fn add_users(cluster: &mut Cluster) -> String {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_large_delete_is_reverted_after_all_nodes_were_killed() {
     let mut cluster = Cluster::start_with_log(3, 16 << 20);
     let before = fill(&cluster, "app/", 100_000, 100);
@@ -149,6 +150,7 @@ fn the_times_that_the_history_of_a_prefix_shows_lead_to_its_changes() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn memory_comes_back_when_the_history_shrinks() {
     let cluster = Cluster::start_with_log(1, 1 << 30);
     for _ in 0..100 {
@@ -311,6 +313,7 @@ fn disk_bytes(path: &Path) -> u64 {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn memory_and_disk_stay_bounded_under_overwrites_and_appends() {
     let cluster = Cluster::start(1);
     text(&cluster, "cluster history 4MiB");

@@ -72,6 +72,7 @@ fn unfinished(
 }
 
 #[test]
+#[ignore = "full tier"]
 fn delayed_packets_change_nothing_after_a_load_was_resumed() {
     let mut cluster = Cluster::prepare(3);
     let proxies = Proxies::to(&mut cluster);
@@ -136,6 +137,7 @@ fn a_load_is_resumed_after_its_paused_leader_was_resumed() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_load_is_resumed_with_another_leader_before_the_paused_one_returns() {
     under_a_stopped_leader(ResumeTime::BehindTheNextLoad);
 }

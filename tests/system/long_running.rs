@@ -39,6 +39,7 @@ fn add_member(secure: &mut Secure, name: &str) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn locks_leases_caches_and_watches_outlive_all_members_and_credentials() -> Result<(), ClerkError> {
     let mut secure = Secure::prepare(3);
     let (used, dir) = (secure.certs.clone(), secure.cluster.path().to_owned());

@@ -53,6 +53,7 @@ fn put_all(raw: &mut Raw, known: Index, mut random: fastrand::Rng) -> Vec<(CallI
 }
 
 #[test]
+#[ignore = "full tier"]
 fn after_70_000_sessions_the_newest_65_536_are_kept_and_the_others_refused() {
     let mut cluster = Cluster::start_calm(3);
     let leader = cluster.leader();
@@ -108,6 +109,7 @@ fn after_70_000_sessions_the_newest_65_536_are_kept_and_the_others_refused() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn all_of_4_000_idle_connections_still_work_and_their_memory_is_released() {
     if host::lacks("files", "all_of_4_000_idle_connections_still_work_and_their_memory_is_released")
     {

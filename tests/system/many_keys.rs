@@ -63,6 +63,7 @@ fn md5sums() -> String {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_load_whose_leader_is_killed_midway_is_dumped_byte_for_byte() {
     let mut cluster = Cluster::start(3);
     let lines = md5sums();
@@ -101,6 +102,7 @@ fn a_load_whose_leader_is_killed_midway_is_dumped_byte_for_byte() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn ten_thousand_random_binary_pairs_survive_scan_dump_and_load() {
     let mut random = fastrand::Rng::with_seed(3);
     let mut bytes = |len_max| -> Vec<u8> {
@@ -240,6 +242,7 @@ fn increment(cluster: &str) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_counter_updated_by_16_processes_is_exact_although_the_leader_is_killed() {
     const EACH: u64 = 2;
     let mut cluster = Cluster::start(3);
@@ -269,6 +272,7 @@ fn a_counter_updated_by_16_processes_is_exact_although_the_leader_is_killed() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn every_dump_shows_one_point_in_time_during_concurrent_writes() {
     let cluster = Cluster::start_calm(3);
     let dumps = Dumps::of(&cluster, 20_000);
@@ -316,6 +320,7 @@ fn without_a_majority_a_stale_read_works_and_reports_its_age() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_scan_whose_node_dies_midway_returns_the_error_scan_lost() {
     let mut cluster = Cluster::start(3);
     put_all(
@@ -337,6 +342,7 @@ fn a_scan_whose_node_dies_midway_returns_the_error_scan_lost() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn the_keys_of_a_prefix_are_deleted_at_one_position() {
     const COUNT: usize = 25_000;
     let cluster = Cluster::start(3);

@@ -17,6 +17,7 @@ fn write_out(files: &[(String, Vec<u8>)], dir: &Path) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn kvnode_dump_reads_the_disks_of_simulated_nodes() {
     let (mut read, mut snapshots) = (0, 0);
     for seed in 1..=6 {

@@ -48,6 +48,19 @@ fn touch(cluster: &Cluster, seq: u64) -> Reply {
 }
 
 #[test]
+fn a_pinned_level_survives_a_rolling_restart_that_clients_do_not_notice() {
+    let mut cluster = Cluster::start(3);
+    cluster.kvcli(["cluster", "pin-level", &wire::LEVEL_MAX.to_string()]).expect_code(0);
+    let load = start_load(&cluster, None);
+    restart_with(&mut cluster, 0..3, &programs::kvnode());
+    load.finish_without_errors(&cluster.endpoints());
+    let ran = cluster.kvcli(["-o", "json", "cluster", "level"]).expect_code(0);
+    let level: Value = serde_json::from_slice(&ran.stdout).expect("JSON");
+    assert_eq!(level["pinned"], wire::LEVEL_MAX);
+}
+
+#[test]
+#[ignore = "full tier"]
 fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
     let (old, new) = (programs::kvnode(), programs::kvnode_next());
     let mut cluster = Cluster::start(3);

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::{cargo, install, shell, target_dir};
+use crate::{cargo, shell, target_dir, workspace};
 
 /// Builds what the arguments need, and returns the command that measures.
 pub(crate) fn build(args: &[String]) -> Result<Command> {
@@ -15,20 +15,11 @@ pub(crate) fn build(args: &[String]) -> Result<Command> {
     // `tests/judges/install.sh` unpacks etcd here.
     let mut path = vec![target_dir().join("compat/etcd/usr/bin")];
     if !["--programs", "--help", "-h"].into_iter().any(has) {
-        // The packages decide the features of dependencies. With those of `simulate` or `install`,
-        // their builds are reused.
-        let (profile, packages) = if has("--guard") {
-            ("release", &["-p", "kvnode", "-p", "chaos"][..])
+        path.push(if has("--guard") {
+            workspace::build("release", &["kvnode"])?
         } else {
-            ("dist", install::PACKAGES)
-        };
-        shell::run(
-            cargo()
-                .args(["build", "--profile", profile, "--bin", "kvnode"])
-                .args((!has("--guard")).then_some("--bin=kvetcd"))
-                .args(packages),
-        )?;
-        path.push(target_dir().join(profile));
+            workspace::build("dist", &["kvnode", "kvetcd"])?
+        });
     }
     path.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
     bench.args(args).env("PATH", env::join_paths(path)?);

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use clap::builder::PossibleValuesParser;
 use test_support::host;
 
-use crate::{cargo, read, root, shell, target_dir};
+use crate::{read, root, shell, target_dir, workspace};
 
 const PAGE: &str = "docs/testing/etcd.md";
 const MARKS: [&str; 2] = ["<!-- begin judges -->", "<!-- end judges -->"];
@@ -173,12 +173,10 @@ pub(crate) fn run(options: Options) -> Result<()> {
         (Vec::from_iter(JUDGES.iter().filter(is_chosen)), target_dir().join("compat"));
     install_packages(&judges, &options)?;
     let not_run = download(&judges, &dir, &options)?;
-    if options.programs.is_none() {
-        // With these arguments the build of the tests is reused.
-        let programs = ["--bin=kvnode", "--bin=kvcli", "--bin=kvetcd"];
-        shell::run(cargo().args(["build", "--workspace", "--test=explore"]).args(programs))?;
-    }
-    let programs = options.programs.unwrap_or(target_dir().join("debug"));
+    let programs = match options.programs {
+        Some(dir) => dir,
+        None => workspace::build("full", &["kvnode", "kvcli", "kvetcd"])?,
+    };
     let mut table = "| judge | version | passed | excluded |\n|---|---|--:|--:|\n".to_owned();
     let (mut exceptions, mut failed) = (String::new(), Vec::new());
     for Judge { name, title, checks, download, .. } in &judges {

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::install::{PACKAGES, PROGRAMS, copy_programs};
+use crate::install::{PROGRAMS, copy_programs};
 use crate::{cargo, read, root, shell, target_dir};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -43,7 +43,7 @@ pub(crate) fn run(programs: Option<PathBuf>, quick: bool, to: Option<PathBuf>) -
 fn build() -> Result<PathBuf> {
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let mut build = cargo();
-    build.args(["build", "--locked", "--profile", "dist", "--target", &target]).args(PACKAGES);
+    build.args(["build", "--locked", "--profile", "dist", "--target", &target]).arg("--bins");
     shell::run(build.env("RUSTFLAGS", STATIC))?;
     Ok(target_dir().join(target).join("dist"))
 }

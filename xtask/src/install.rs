@@ -5,18 +5,15 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::shell;
+use crate::{shell, workspace};
 
 pub(crate) const PROGRAMS: [&str; 4] = ["kvnode", "kvcli", "kvetcd", "chaos"];
-pub(crate) const PACKAGES: &[&str] =
-    &["-p", "kvnode", "-p", "kvcli", "-p", "kvetcd", "-p", "chaos"];
 
 pub(crate) fn run(prefix: Option<PathBuf>) -> Result<()> {
     let prefix = prefix.map_or_else(default_prefix, Ok)?;
     // As in packages: these take a few minutes longer to build than `--release`, and write about a
     // tenth more per second.
-    shell::run(crate::cargo().args(["build", "--profile", "dist"]).args(PACKAGES))?;
-    copy_programs(&crate::target_dir().join("dist"), &prefix)?;
+    copy_programs(&workspace::build("dist", &PROGRAMS)?, &prefix)?;
     let (bin, share) = (prefix.join("bin"), prefix.join("share"));
     println!("installed {} in {}", PROGRAMS.join(", "), bin.display());
     println!(

@@ -6,17 +6,17 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-use crate::{cargo, read, shell, target_dir, tidy};
+use crate::{read, shell, target_dir, tidy, workspace};
 
 const TABLE: &str = "tests/lab-cases.tsv";
 const TIERS: [&str; 3] = ["unit", "simulation", "real"];
 
 /// The records stay only after a failure.
 pub(crate) fn run(seed: u64, names: &[String]) -> Result<()> {
-    shell::run(cargo().args(["build", "--release", "-p", "kvnode", "-p", "chaos", "--bins"]))?;
+    let built = workspace::build("release", &["kvnode", "chaos"])?;
     let out = target_dir().join(format!("labs-{seed}"));
     let names = if names.is_empty() { real_ids().collect() } else { names.to_vec() };
-    let mut chaos = Command::new(target_dir().join("release/chaos"));
+    let mut chaos = Command::new(built.join("chaos"));
     shell::run(chaos.args(["lab", &format!("--seed={seed}"), "--out"]).arg(&out).args(names))?;
     let _ = std::fs::remove_dir_all(out); // there is none if no case was for real nodes
     Ok(())

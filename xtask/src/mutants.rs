@@ -20,10 +20,12 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
-use test_support::host;
+use test_support::{effort, host};
 
-use crate::workspace::{BUILD_AS_TESTS, temp_dir};
+use crate::workspace::temp_dir;
 
+/// Mutants face the full tier of tests, because some show only in one of many seeds.
+const PROFILE: &str = "--profile=full";
 const TIERS: [&str; 6] = ["script", "unit", "property", "exhaustive", "simulation", "real"];
 /// The tiers whose tests use random seeds.
 const DRAWN: [&str; 3] = ["property", "simulation", "real"];
@@ -467,7 +469,6 @@ impl Sandbox {
         seed: u64,
         seconds_max: u32,
     ) -> Result<CommandOutput> {
-        let mut builds = vec![[program, &["--no-run".to_owned()]].concat()];
         // These tests build the programs that they start, and a failure of that build must not
         // count as a catch.
         let started: &[&str] = match program.last().map(String::as_str) {
@@ -475,9 +476,16 @@ impl Sandbox {
             Some("real") => &["--bin=kvnode", "--bin=kvcli", "--bin=kvetcd", "--bin=chaos"],
             _ => &[],
         };
+        let program = &[program, &[PROFILE.to_owned()]].concat()[..];
+        let mut builds = vec![[program, &["--no-run".to_owned()]].concat()];
         if !started.is_empty() {
-            builds
-                .push(BUILD_AS_TESTS.iter().chain(started).map(|word| word.to_string()).collect());
+            builds.push(
+                ["build", "--workspace", PROFILE]
+                    .iter()
+                    .chain(started)
+                    .map(|word| word.to_string())
+                    .collect(),
+            );
         }
         for build in builds {
             let built = self.cargo(BUILD_S_MAX, &build, seed)?;
@@ -488,7 +496,11 @@ impl Sandbox {
             }
         }
         let filters: Vec<String> = filters.into_iter().cloned().collect();
-        self.cargo(seconds_max, &[program, &["--".to_owned()], &filters].concat(), seed)
+        self.cargo(
+            seconds_max,
+            &[program, &["--".to_owned(), "--include-ignored".to_owned()], &filters].concat(),
+            seed,
+        )
     }
 
     fn cargo(&self, seconds_max: u32, args: &[String], seed: u64) -> Result<CommandOutput> {
@@ -511,7 +523,7 @@ impl Sandbox {
             .env("CARGO_TARGET_DIR", self.dir.join("build"))
             .env("TMPDIR", &self.tmp)
             .env("RUST_BACKTRACE", "0");
-        command.env("CARGO_INCREMENTAL", "1");
+        command.env("CARGO_INCREMENTAL", "1").env(effort::FULL, "1");
         for name in ["KVRAFT_SEED", "PROPTEST_RNG_SEED"] {
             command.env(name, seed.to_string());
         }

@@ -4,8 +4,7 @@
 
 use anyhow::{Context, Result, ensure};
 
-use crate::workspace::BUILD_AS_TESTS;
-use crate::{cargo, shell, target_dir};
+use crate::{shell, workspace};
 
 /// The default length.
 pub(crate) const SECONDS: u64 = 600;
@@ -24,22 +23,16 @@ const PARTS: [(u32, &str, u32); 9] = [
 /// The distance between the first seeds of two parts.
 const SEEDS_APART: u64 = 1_000_000_000;
 
-pub(crate) fn run(dev: bool, seed: u64, seconds: u64) -> Result<()> {
+pub(crate) fn run(profile: &str, seed: u64, seconds: u64) -> Result<()> {
     ensure!(seconds >= 10, "less than 10 s show nothing");
-    let (build, chaos) = if dev {
-        (BUILD_AS_TESTS, "debug/chaos")
-    } else {
-        (["build", "--release", "--package=chaos"], "release/chaos")
-    };
-    shell::run(cargo().args(build).arg("--bin=chaos"))?;
+    let chaos = workspace::build(profile, &["chaos"])?.join("chaos");
     for (command, number) in commands(seed, seconds).into_iter().zip(1..) {
-        shell::run(std::process::Command::new(target_dir().join(chaos)).args(command))
-            .with_context(|| {
-                format!(
-                    "part {number} of {}; `cargo xtask simulate --seed {seed}` repeats all",
-                    PARTS.len()
-                )
-            })?;
+        shell::run(std::process::Command::new(&chaos).args(command)).with_context(|| {
+            format!(
+                "part {number} of {}; `cargo xtask simulate --seed {seed}` repeats all",
+                PARTS.len()
+            )
+        })?;
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
+use test_support::effort;
 use test_support::host;
 
 use crate::{bench, cargo, labs, mutants, shell, simulate, target_dir};
@@ -48,7 +49,7 @@ fn chosen(names: Vec<&str>) -> Result<Vec<&str>> {
 
 fn run_part(part: &str, seed: u64) -> Result<()> {
     match part {
-        "simulate" => simulate::run(false, seed, simulate::SECONDS),
+        "simulate" => simulate::run("release", seed, simulate::SECONDS),
         "explore" => crate::explore(None, &[]),
         "labs" => labs::run(seed, &[]),
         "guard" => shell::run(&mut bench::build(&["--guard".into()])?),
@@ -67,6 +68,7 @@ fn run_part(part: &str, seed: u64) -> Result<()> {
                 soak.args(load.split('='))
                     .env("KVRAFT_BIN_DIR", programs)
                     .env("KVRAFT_SEED", seed.to_string())
+                    .env(effort::FULL, "1")
                     .env("TMPDIR", temp),
             )
         }

@@ -1,10 +1,11 @@
 //! Runs `cargo test` with one seed. Then it lists the skipped tests and the repeated runs, and
 //! checks that nothing is left behind.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use test_support::host;
+use test_support::{effort, host};
 
 use crate::leftovers::Leftovers;
 use crate::{cargo, root, shell, target_dir, workspace};
@@ -19,13 +20,9 @@ pub(crate) fn run(install: bool, full: bool, seed: u64, args: &[String]) -> Resu
     std::fs::write(&notes_file, "")
         .with_context(|| format!("cannot write {}", notes_file.display()))?;
 
-    let mut command = cargo();
-    command.args(["test", "--no-fail-fast"]).args(args);
+    let mut command = cargo_test(full, args);
     command.envs(["KVRAFT_SEED", "PROPTEST_RNG_SEED"].map(|name| (name, seed.to_string())));
     command.env("KVRAFT_RUN", &name).env("TMPDIR", &temp).env(host::NOTES, &notes_file);
-    if !full {
-        command.envs([("KVRAFT_QUICK", "1"), ("PROPTEST_CASES", "26")]);
-    }
     let leftovers =
         || Leftovers::take(&root(), &target_dir(), &temp, &format!("KVRAFT_RUN={name}"));
     let before = leftovers();
@@ -54,6 +51,23 @@ pub(crate) fn run(install: bool, full: bool, seed: u64, args: &[String]) -> Resu
     Ok(())
 }
 
+/// Returns the command that runs a tier. `args` are for Cargo, and after a `--` for the tests.
+fn cargo_test(full: bool, args: &[String]) -> Command {
+    let mut command = cargo();
+    command.args(["test", "--no-fail-fast"]).env_remove(effort::FULL);
+    if full {
+        command.arg("--profile=full").env(effort::FULL, "1");
+    }
+    command.args(args);
+    if !args.iter().any(|arg| arg == "--") {
+        command.arg("--");
+    }
+    if full && !args.iter().any(|arg| arg == "--ignored" || arg == "--include-ignored") {
+        command.arg("--include-ignored");
+    }
+    command
+}
+
 /// The last line of a run in which no test has failed.
 fn verdict(notes: &str, install: bool) -> Result<String> {
     let skipped = notes.lines().filter(|line| line.starts_with(host::SKIPPED)).count();
@@ -68,6 +82,16 @@ fn verdict(notes: &str, install: bool) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_full_tier_is_optimised_and_has_all_tests_and_seeds() {
+        for full in [false, true] {
+            let command = format!("{:?}", cargo_test(full, &[]));
+            for word in ["--profile=full", "--include-ignored", "KVRAFT_FULL=\"1\""] {
+                assert_eq!(command.contains(word), full, "{command}");
+            }
+        }
+    }
 
     #[test]
     fn a_skip_fails_only_with_install_and_a_repeated_run_never() {

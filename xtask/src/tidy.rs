@@ -6,6 +6,8 @@ use anyhow::{Result, bail};
 const COLUMNS_MAX: usize = 100;
 /// A string literal of more bytes may overflow its line.
 const SHORT_LITERAL_LEN_MAX: usize = 70;
+/// Marks a test that the quick tier leaves out, and `cargo xtask test --full` runs.
+const FULL_TIER_ONLY: &str = r#"#[ignore = "full tier"]"#;
 
 pub(crate) fn run() -> Result<()> {
     let mut findings = Vec::new();
@@ -41,8 +43,8 @@ fn check_file(path: &str, text: &str, findings: &mut Vec<String>) {
         if line.chars().count() > COLUMNS_MAX && !is_table && !literals.contains(&number) {
             found("longer than 100 columns");
         }
-        if code.contains("#[ignore") {
-            found("an ignored test: nobody would know if it failed");
+        if code.contains("#[ignore") && code.trim() != FULL_TIER_ONLY {
+            found(&format!("the only way to leave a test out is {FULL_TIER_ONLY}"));
         }
         if is_test && code.contains("thread::sleep(") {
             let reason = "// sleeps because";
@@ -87,6 +89,7 @@ mod tests {
     #[test]
     fn every_rule_reports_its_violation_and_nothing_else() {
         assert_eq!(findings("data/src/lib.rs", "#[ignore = \"slow\"]"), 1);
+        assert_eq!(findings("data/src/lib.rs", FULL_TIER_ONLY), 0);
         for (text, count) in [
             ("// X", 1),
             ("// \"X\"", 1),

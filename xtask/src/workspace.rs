@@ -20,8 +20,6 @@ pub(crate) fn cargo() -> Command {
             command.env_remove(name);
         }
     }
-    // a shell may still have those of a quick run
-    command.env_remove("KVRAFT_QUICK").env_remove("PROPTEST_CASES");
     command
 }
 
@@ -40,9 +38,17 @@ pub(crate) fn target_dir() -> PathBuf {
     }
 }
 
-/// The arguments of cargo that build a program, named after them, as tests do: see
-/// `tests/src/programs.rs`.
-pub(crate) const BUILD_AS_TESTS: [&str; 3] = ["build", "--workspace", "--test=explore"];
+/// Builds programs with a profile of `Cargo.toml`, and returns their directory.
+///
+/// It selects the whole workspace, because the selected packages decide the features of their
+/// dependencies. So all jobs share their builds with each other, and with plain Cargo.
+pub(crate) fn build(profile: &str, programs: &[&str]) -> Result<PathBuf> {
+    let mut command = cargo();
+    command.args(["build", "--workspace", "--profile", profile]);
+    command.args(programs.iter().map(|name| format!("--bin={name}")));
+    crate::shell::run(&mut command)?;
+    Ok(target_dir().join(if profile == "dev" { "debug" } else { profile }))
+}
 
 /// Creates a directory for the files of tests, in memory if possible.
 pub(crate) fn temp_dir(name: &str) -> Result<PathBuf> {

@@ -146,17 +146,20 @@ fn run_range(node_count: usize, seeds: u64) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn three_nodes_are_linearizable_under_random_faults() {
     run_range(3, share(150));
 }
 
 #[test]
+#[ignore = "full tier"]
 fn five_nodes_are_linearizable_under_random_faults() {
     run_range(5, share(100));
 }
 
 /// The default profile rarely draws such a seed.
 #[test]
+#[ignore = "full tier"]
 fn keys_and_values_of_every_size_are_read_as_written() {
     let first = first_seed();
     println!("seeds from {first} on (again with: KVRAFT_SEED={first})");
@@ -195,6 +198,7 @@ fn run_profile(profile: Profile, minima: &[(Count, u64)]) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_damaged_minority_heals_and_breaks_no_promise() {
     run_profile(
         Profile::Damage,
@@ -205,6 +209,7 @@ fn a_damaged_minority_heals_and_breaks_no_promise() {
 /// Every read of all accounts shows the same total, and the history of all transfers is judged as a
 /// whole.
 #[test]
+#[ignore = "full tier"]
 fn transfers_between_accounts_lose_nothing_under_random_faults() {
     run_profile(
         Profile::Bank,
@@ -214,6 +219,7 @@ fn transfers_between_accounts_lose_nothing_under_random_faults() {
 
 /// A follower's view is compared with the state at every position that it reaches.
 #[test]
+#[ignore = "full tier"]
 fn followers_of_keys_with_leases_see_every_change_under_random_faults() {
     run_profile(Profile::Registry, &[(|r| r.followed, share(1_000))]);
 }
@@ -238,6 +244,7 @@ fn old_reads_and_full_transactions_agree_with_the_model_under_random_faults() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_quiet_prefix_is_never_gone_while_busy_keys_lose_their_past() {
     let report = |seed| {
         let mut plan = Plan::draw(seed, 3, Profile::Calm);
@@ -251,11 +258,13 @@ fn a_quiet_prefix_is_never_gone_while_busy_keys_lose_their_past() {
 
 /// After every entry of the log, what each client has in its memory is compared with the state.
 #[test]
+#[ignore = "full tier"]
 fn reads_from_memory_are_never_out_of_date_under_random_faults() {
     run_profile(Profile::Caches, &[(|r| r.cached_reads, share(1_000)), (|r| r.buffered_writes, 0)]);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn overwrites_of_a_large_state_are_done_in_time_while_a_majority_is_healthy() {
     let first = first_seed();
     println!("seeds from {first} on (again with: KVRAFT_SEED={first})");
@@ -274,16 +283,19 @@ fn run_strained(profile: Profile) -> Vec<Report> {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn writes_go_on_while_all_disks_are_slow() {
     assert!(sum(&run_strained(Profile::SlowDisks), |r| r.snapshots) > 0, "inconclusive");
 }
 
 #[test]
+#[ignore = "full tier"]
 fn writes_go_on_between_far_nodes() {
     run_strained(Profile::FarNodes);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn writes_go_on_in_bursts_at_followers() {
     assert!(sum(&run_strained(Profile::Bursts), |r| r.receipts) > 0, "inconclusive");
 }
@@ -301,6 +313,7 @@ fn a_hostile_user_harms_no_other() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_leader_at_its_limit_of_memory_hands_over_to_a_majority_with_higher_limits() {
     let hands_over = |small| {
         let mut plan = Plan {
@@ -318,6 +331,7 @@ fn a_leader_at_its_limit_of_memory_hands_over_to_a_majority_with_higher_limits()
 
 /// The only assumption about clocks: that of a client is at most 5 % slower than that of any node.
 #[test]
+#[ignore = "full tier"]
 fn a_client_with_too_slow_a_clock_reads_old_values_from_memory() {
     let is_old = |seed| {
         let mut plan = Plan::draw(seed, 3, Profile::Caches);
@@ -342,6 +356,7 @@ fn story(seed: u64, faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
 /// to be killed at one of their next disk operations. One reached it during a sync, and was then
 /// paused until the end of the faults.
 #[test]
+#[ignore = "full tier"]
 fn a_planned_kill_happens_even_if_its_sync_returns_after_the_end_of_the_faults() {
     let (target, mut killed) = (Target::All, 0);
     for seed in 1..=share(100) {
@@ -371,6 +386,7 @@ fn a_node_outside_the_final_majority_stays_paused_even_if_it_starts_late() {
 /// Found by seed 1691194066 of an earlier plan (five nodes): all disks were full at the end of the
 /// faults. The leader correctly refused the last writes, and they were not repeated.
 #[test]
+#[ignore = "full tier"]
 fn disks_that_were_full_until_the_end_of_the_faults_accept_writes_again() {
     let mut refused = 0;
     for seed in 1..=share(20) {
@@ -405,6 +421,7 @@ fn long_values_in_transit_on_slow_links_block_nothing_after_the_end_of_the_fault
 }
 
 #[test]
+#[ignore = "full tier"]
 fn machines_that_have_all_moved_find_each_other_if_one_address_is_known() {
     for seed in 1..=share(10).max(2) {
         let moved = Fault::Move {
@@ -493,6 +510,7 @@ fn a_founder_that_founds_the_cluster_again_expels_nobody() {
 
 /// Found by seed 938528837: the second new cluster of a run had the id of the first one.
 #[test]
+#[ignore = "full tier"]
 fn a_second_new_cluster_refuses_the_members_of_the_first() {
     // The node that is left was started more or less often before.
     for starts in 0..=6 {
@@ -524,6 +542,7 @@ fn only_writes_that_no_disk_left_has_are_missing_after_the_loss_of_a_majority() 
 }
 
 #[test]
+#[ignore = "full tier"]
 fn keys_and_leases_end_at_the_same_entry_everywhere_and_never_early() {
     let mut ended_alone = 0;
     for seed in 1..=share(30) {
@@ -542,6 +561,7 @@ fn keys_and_leases_end_at_the_same_entry_everywhere_and_never_early() {
 /// The last write goes to a removed node just before its machine is switched off, and correctly
 /// ends as unknown.
 #[test]
+#[ignore = "full tier"]
 fn a_last_write_that_is_lost_with_a_removed_node_is_made_again() {
     let loses_last_write = |seed| {
         let mut plan = Plan::calm(seed, 3);
@@ -560,6 +580,7 @@ fn a_last_write_that_is_lost_with_a_removed_node_is_made_again() {
 /// Found by seed 174748761: the memory of views was so small that the end of one lease ended a scan
 /// of a quiet cluster.
 #[test]
+#[ignore = "full tier"]
 fn a_last_scan_that_the_end_of_a_lease_has_ended_is_made_again() {
     for seed in 1..=share(200) {
         let mut plan = Plan::calm(seed, 3);
@@ -579,6 +600,7 @@ fn a_quiet_cluster_elects_one_leader_and_keeps_it() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn the_same_seed_gives_the_same_run() {
     for seed in [3, 14, 159] {
         if let Err(failure) = sim::run_twice(&Plan::draw(seed, 3, Profile::Default)) {

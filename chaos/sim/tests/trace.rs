@@ -56,6 +56,7 @@ fn only_the_requested_number_of_last_events_is_kept() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn recording_a_run_for_the_player_does_not_change_it() {
     for seed in 1..=3 {
         let plan = sim::Plan::draw(seed, 3, sim::Profile::default());

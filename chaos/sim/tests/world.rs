@@ -19,6 +19,7 @@ fn effects(profile: Profile, seeds: u64) -> Effects {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn every_fault_has_its_effect() {
     let mut sum = effects(Profile::Storm, 15);
     sum += &effects(Profile::Network, 40);
@@ -68,6 +69,7 @@ fn reached_by_waiting(seed: u64, waiting: bool) -> Reached {
 
 /// Always uses the same seeds, because others may miss a path by chance.
 #[test]
+#[ignore = "full tier"]
 fn faults_that_wait_for_a_condition_reach_it() {
     for path in [
         "a follower gets a read reply for an earlier incarnation",
@@ -107,6 +109,7 @@ fn slow_links_depose_no_leader() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn the_calm_profile_injects_no_faults() {
     let mut effects = effects(Profile::Calm, 5);
     effects[Effect::Gathered] = 0; // it is no fault
@@ -170,6 +173,7 @@ const CAUSES: [(&[FaultKind], &[Effect]); 23] = [
 ];
 
 #[test]
+#[ignore = "full tier"]
 fn excluded_faults_have_no_effect() {
     for (profile, seed) in [(Profile::Storm, 1), (Profile::Storm, 2)]
         .into_iter()

@@ -112,8 +112,10 @@ impl fmt::Display for Case {
             write!(f, "\n  left out: {}", self.note)?;
         }
         self.tests.iter().try_for_each(|(tier, test)| match *tier {
-            "simulation" => write!(f, "\n  in simulation: cargo test --test labs {test}"),
-            _ => write!(f, "\n  as a test: cargo test {test}"),
+            "simulation" => {
+                write!(f, "\n  in simulation: cargo xtask test --full --test labs {test}")
+            }
+            _ => write!(f, "\n  as a test: cargo xtask test --full {test}"),
         })
     }
 }

@@ -48,6 +48,7 @@ fn each_of_several_cases_gets_a_verdict_and_a_report() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn every_call_finishes_after_partitions_restarts_and_lost_packets() {
     if lacks("every_call_finishes_after_partitions_restarts_and_lost_packets") {
         return;

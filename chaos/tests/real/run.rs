@@ -147,6 +147,7 @@ fn no_read_is_stale_while_the_leader_is_cut_off() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn no_write_is_lost_while_one_machine_after_the_other_is_replaced() {
     if lacks("no_write_is_lost_while_one_machine_after_the_other_is_replaced") {
         return;
@@ -164,6 +165,7 @@ fn no_write_is_lost_while_one_machine_after_the_other_is_replaced() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn nodes_find_each_other_after_any_number_of_them_has_moved() {
     if lacks("nodes_find_each_other_after_any_number_of_them_has_moved") {
         return;
@@ -234,6 +236,7 @@ fn no_write_is_lost_while_members_leave_and_return_and_leadership_is_transferred
 }
 
 #[test]
+#[ignore = "full tier"]
 fn clients_notice_nothing_while_nodes_change_between_two_versions() {
     if lacks("clients_notice_nothing_while_nodes_change_between_two_versions") {
         return;

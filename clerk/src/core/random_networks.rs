@@ -306,7 +306,7 @@ impl Walk {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(ProptestConfig::with_cases(test_support::effort::share(400)))]
 
     #[test]
     fn every_call_finishes_once_with_a_correct_outcome(

@@ -196,6 +196,7 @@ impl RandomRuns {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn random_crashes_lose_nothing_and_invent_nothing() {
     let mut total = Counts::default();
     for seed in 0..effort::share(3000) {
@@ -357,6 +358,7 @@ fn a_failed_write_or_sync_stops_the_log_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_crash_at_any_step_towards_a_longer_segment_loses_nothing() {
     // Segments have 2.25 MiB. The longer one holds both huge batches.
     let options = Options { max_log_bytes: Some(9 << 20), ..Options::default() };

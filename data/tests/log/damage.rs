@@ -109,6 +109,7 @@ fn flip_everything(mut log: Log, pattern: u8, stride: usize) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn flipping_all_bits_of_any_byte_before_the_last_batch_is_found() {
     flip_everything(long_log(), 0xff, 1);
 }

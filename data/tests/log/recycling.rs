@@ -80,6 +80,7 @@ fn a_steady_log_needs_no_new_segments_even_across_restarts() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_crash_at_any_step_of_recycling_loses_nothing() {
     let (start, known) = recycled_log();
     // One batch fills a segment to its last byte, and one is too long for it.
@@ -109,6 +110,7 @@ fn a_crash_at_any_step_of_recycling_loses_nothing() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn random_failures_of_a_recycled_log_lose_nothing_and_invent_nothing() {
     let (start, known) = recycled_log();
     for seed in 0..effort::share(500) {

@@ -116,6 +116,7 @@ pub(crate) const CRASHES: [(&str, Crash); 9] = [
 ];
 
 #[test]
+#[ignore = "full tier"]
 fn a_crash_at_any_step_of_a_snapshot_loses_nothing_that_was_acknowledged() {
     let healthy = new_disk();
     fixed_run(&healthy, &mut Known::new()).expect("nothing fails");
@@ -593,6 +594,7 @@ fn a_large_file_is_deleted_in_slices() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_file_whose_deletion_was_interrupted_by_a_crash_is_ignored() {
     let (disk, mut known) = (new_disk(), Known::new());
     let mut node = with_large_files(&disk, &mut known);

@@ -118,6 +118,7 @@ fn a_torn_payload_that_contains_a_batch_is_complete_or_absent() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_torn_first_batch_of_a_segment_is_complete_or_absent() {
     let fill = |log: &mut Log| {
         log.fill_segments(3);
@@ -131,6 +132,7 @@ fn a_torn_first_batch_of_a_segment_is_complete_or_absent() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_torn_batch_longer_than_a_segment_is_complete_or_absent() {
     let mut log = Log::new();
     log.fill_segments(3);

@@ -320,6 +320,7 @@ fn any_frame(random: &mut fastrand::Rng, to: &raft::Raft) -> (Kind, Vec<u8>) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn random_frames_during_slow_syncs_stop_no_node() {
     let (mut taken, mut refused, mut most_entries, mut led) = (0, 0, 0, 0);
     for seed in 0..400 {

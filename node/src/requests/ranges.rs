@@ -61,6 +61,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(test_support::effort::share(256)))]
+
         #[test]
         fn exactly_the_ranges_with_the_key_are_found(
             steps in vec(

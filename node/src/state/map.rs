@@ -239,6 +239,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(test_support::effort::share(256)))]
+
         #[test]
         fn it_behaves_like_the_map_of_the_standard_library(
             steps in vec((0..5, keys(), lens(), keys()), 0..250)
@@ -289,6 +291,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(test_support::effort::share(256)))]
+
         #[test]
         fn a_loaded_map_has_its_keys_and_little_spare_memory(
             lens in btree_map(keys(), lens(), 0..100)

@@ -536,6 +536,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(test_support::effort::share(256)))]
+
         #[test]
         fn slices_of_a_view_show_the_state_at_its_start_despite_writes_between_them(
             before in proptest::collection::vec((0u8..20, any::<u8>()), 0..40),

@@ -396,7 +396,11 @@ fn a_refusal_does_not_name_the_keys_of_another_users_lease() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: test_support::effort::share(256),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn no_reply_tells_a_client_what_its_roles_do_not_allow(

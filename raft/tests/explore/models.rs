@@ -327,6 +327,7 @@ fn elections() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn replication() {
     explore(REPLICATION);
 }
@@ -337,6 +338,7 @@ fn duplicates() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn figure_8() {
     explore(FIGURE_8);
 }
@@ -347,6 +349,7 @@ fn diverged_logs() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn longer_log_of_older_term() {
     explore(LONGER_LOG_OF_OLDER_TERM);
 }
@@ -367,11 +370,13 @@ fn read_rounds() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn restarts() {
     explore(RESTARTS);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn heartbeat_replies() {
     explore(HEARTBEAT_REPLIES);
 }

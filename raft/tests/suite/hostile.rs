@@ -322,9 +322,11 @@ fn any_message() -> impl Strategy<Value = Message> {
 }
 
 proptest! {
-    #![proptest_config(
-        ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() }
-    )]
+    #![proptest_config(ProptestConfig {
+        cases: test_support::effort::share(512),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn random_messages_in_any_role_break_no_invariant(

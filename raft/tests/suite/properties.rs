@@ -427,9 +427,11 @@ fn run(count: u64, events: &[Event]) {
 }
 
 proptest! {
-    #![proptest_config(
-        ProptestConfig { cases: 192, failure_persistence: None, ..ProptestConfig::default() }
-    )]
+    #![proptest_config(ProptestConfig {
+        cases: test_support::effort::share(192),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn three_nodes_stay_safe_and_recover(events in proptest::collection::vec(event(), 1..600)) {

@@ -1,12 +1,14 @@
-//! How many seeds, rounds and clients a test runs. `cargo xtask test` sets `KVRAFT_QUICK`, and
-//! tests run a tenth of them. `cargo xtask test --full`, CI, the mutants and a plain `cargo test`
-//! run all.
+//! How many seeds, rounds and clients a test runs. The quick tier, which is the default, runs a
+//! tenth of them. `cargo xtask test --full` and the mutants run all.
+
+/// The environment variable that asks for the effort of the full tier.
+pub const FULL: &str = "KVRAFT_FULL";
 
 const QUICK_DIVISOR: u8 = 10;
 
-/// A quick run must not expect a rare event.
+/// Whether this is a run of the quick tier, which must not expect a rare event.
 pub fn is_quick() -> bool {
-    std::env::var_os("KVRAFT_QUICK").is_some()
+    std::env::var_os(FULL).is_none()
 }
 
 /// `full`, or in a quick run a tenth of it, but at least 1.

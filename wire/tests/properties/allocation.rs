@@ -106,6 +106,8 @@ fn reading_a_write_allocates_nothing() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(test_support::effort::share(256)))]
+
     #[test]
     fn decoding_any_bytes_allocates_in_proportion_to_their_length(
         bytes in vec(any::<u8>(), 0..2000)

@@ -9,6 +9,8 @@ use wire::limits::{FRAME_BODY_LEN_MAX, HELLO_BODY_LEN_MAX};
 use crate::{checks, strategies};
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(test_support::effort::share(256)))]
+
     #[test]
     fn no_decoder_panics_on_any_bytes(body in vec(any::<u8>(), 0..200)) {
         checks::decoders(&body);

@@ -17,6 +17,8 @@ fn received<T>(frame: &[u8], read: impl FnOnce(Frame<'_>) -> T) -> T {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(test_support::effort::share(256)))]
+
     #[test]
     fn hello(hello in strategies::hello()) {
         let mut out = Vec::new();

@@ -1,4 +1,6 @@
 //! Any well-formed value of each type.
+//!
+//! The large strategies are boxed, so that they fit on the stack of an unoptimised test.
 
 use std::num::NonZeroU64;
 
@@ -216,6 +218,7 @@ pub(crate) fn request() -> impl Strategy<Value = OwnedRequest> {
         1 => any::<Option<u16>>().prop_map(|level| Request::PinLevel { level }),
     ];
     prop_oneof![payload().prop_map(OwnedRequest::Write), other.prop_map(OwnedRequest::Other)]
+        .boxed()
 }
 
 fn query() -> impl Strategy<Value = Query> {
@@ -483,6 +486,7 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
         (index(), vec(user(), 0..4)).prop_map(|(position, users)| Reply::Users { position, users }),
         text(MESSAGE_LEN_MAX).prop_map(|message| Reply::Unavailable { message }),
     ]
+    .boxed()
 }
 
 pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
@@ -592,6 +596,7 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                 }
             },
         )
+        .boxed()
 }
 
 /// A command with bytes of its own.
@@ -967,7 +972,7 @@ pub(crate) fn peer_frame() -> impl Strategy<Value = OwnedPeerFrame> {
             }
         ),
     ];
-    prop_oneof![1 => chunk, 3 => bare.prop_map(OwnedPeerFrame::Bare)]
+    prop_oneof![1 => chunk, 3 => bare.prop_map(OwnedPeerFrame::Bare)].boxed()
 }
 
 /// Any frame, encoded.

@@ -323,6 +323,7 @@ mod tests {
 
     /// Compared each with each, this would take hours.
     #[test]
+    #[ignore = "full tier"]
     fn identical_writes_among_a_million_are_found_quickly() {
         let values: Vec<[u8; 4]> = (0..1_000_000_u32).map(u32::to_be_bytes).collect();
         let events: Vec<Event<'_>> =

@@ -90,11 +90,13 @@ fn k_a1_one_client() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn k_a2_a_thousand_appends_run_at_three_per_heartbeat() {
     driver::a_thousand(Writes::Append, None);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn k_a3_five_clients() {
     own_keys(clients(5), 1);
 }
@@ -137,21 +139,25 @@ fn k_a6_a_minority_answers_no_client_and_serves_them_after_healing() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn k_a7_partitions_and_one_client() {
     own_keys(clients(1).partitions(), 2);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn k_a8_partitions_and_five_clients() {
     own_keys(clients(5).partitions(), 1);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn k_a9_restarts_and_one_client() {
     own_keys(clients(1).restarts(), 2);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn k_a10_restarts_and_five_clients() {
     own_keys(clients(5).restarts(), 1);
 }
@@ -162,6 +168,7 @@ fn k_a11_restarts_and_five_clients_with_loss() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn k_a12_restarts_and_partitions_and_five_clients() {
     own_keys(clients(5).restarts().partitions(), 1);
 }
@@ -172,6 +179,7 @@ fn k_a13_restarts_and_partitions_and_five_clients_with_loss() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn k_a14_all_faults_and_fifteen_clients_with_the_same_keys() {
     random_keys(all_faults(), 2);
 }
@@ -182,21 +190,25 @@ fn k_b1_a_disconnected_node_gets_a_snapshot_and_the_majority_then_needs_it() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn k_b2_one_key_makes_small_snapshots() {
     driver::snapshot_size(Writes::Put);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn k_b3_a_thousand_appends_with_snapshots() {
     driver::a_thousand(Writes::Append, LABS_MAX);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn k_b4_snapshots_and_restarts_and_one_client() {
     own_keys(clients(1).restarts().snapshots(), 2);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn k_b5_snapshots_and_restarts_and_twenty_clients() {
     own_keys(clients(20).restarts().snapshots(), 1);
 }
@@ -217,6 +229,7 @@ fn k_b8_snapshots_and_restarts_and_partitions_and_five_clients_with_loss() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn k_b9_all_faults_and_snapshots_and_fifteen_clients_with_the_same_keys() {
     random_keys(all_faults().snapshots(), 2);
 }

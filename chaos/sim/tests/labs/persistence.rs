@@ -122,6 +122,7 @@ fn offer_to_all(cluster: &mut Cluster, value: &[u8]) -> Option<(usize, Proposal)
 }
 
 #[test]
+#[ignore = "full tier"]
 fn r_c4_entries_of_older_terms_are_not_committed_by_counting_while_leaders_crash() {
     let (cases, lost_sectors) = (Cell::new(0), Cell::new(0));
     under_seeds(6, |seed| {
@@ -216,6 +217,7 @@ fn figure_8_without_crashes(seed: u64, early: Conditions, late: Conditions) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn r_c6_stale_replies_and_stale_appends_do_no_harm() {
     under_seeds(5, |seed| {
         figure_8_without_crashes(seed, Conditions::unreliable(), Conditions::long_reordering())
@@ -224,6 +226,7 @@ fn r_c6_stale_replies_and_stale_appends_do_no_harm() {
 
 /// Not in the lab, whose network never duplicates a message and is never slow.
 #[test]
+#[ignore = "full tier"]
 fn repeated_messages_on_slow_links_do_no_harm() {
     let duplicating = Conditions { duplicate: 0.2, ..Conditions::unreliable() };
     let slow = Conditions { way_us: 75_000..100_000, ..duplicating.clone() };
@@ -323,11 +326,13 @@ fn churn(seed: u64, conditions: Conditions) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn r_c7_applied_commands_survive_churn() {
     under_seeds(3, |seed| churn(seed, Conditions::reliable()));
 }
 
 #[test]
+#[ignore = "full tier"]
 fn r_c8_applied_commands_survive_churn_with_loss() {
     under_seeds(5, |seed| churn(seed, Conditions::unreliable()));
 }

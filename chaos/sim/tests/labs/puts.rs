@@ -114,11 +114,13 @@ fn m_k1_one_client() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn m_k2_a_thousand_puts_run_at_three_per_heartbeat() {
     driver::a_thousand(Writes::Conditional, None);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn m_k3_five_clients() {
     one_key(clients(5), 2);
 }
@@ -139,6 +141,7 @@ fn m_k6_partitions_and_one_client() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn m_k7_partitions_and_five_clients() {
     one_key(clients(5).partitions(), 3);
 }
@@ -149,6 +152,7 @@ fn m_k8_restarts_and_one_client() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn m_k9_restarts_and_five_clients() {
     one_key(clients(5).restarts(), 3);
 }
@@ -159,6 +163,7 @@ fn m_k10_restarts_and_five_clients_with_loss() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn m_k11_restarts_and_partitions_and_five_clients() {
     one_key(clients(5).restarts().partitions(), 3);
 }
@@ -169,6 +174,7 @@ fn m_k12_restarts_and_partitions_and_five_clients_with_loss() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn m_k13_all_faults_and_fifteen_clients_with_a_hundred_keys() {
     contend(100, all_faults(), 3);
 }
@@ -179,11 +185,13 @@ fn m_k14_a_disconnected_node_gets_a_snapshot_and_the_majority_then_needs_it() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn m_k15_one_key_makes_small_snapshots() {
     driver::snapshot_size(Writes::Conditional);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn m_k16_a_thousand_puts_with_snapshots() {
     driver::a_thousand(Writes::Conditional, LABS_MAX);
 }
@@ -194,6 +202,7 @@ fn m_k17_snapshots_and_restarts_and_one_client() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn m_k18_snapshots_and_restarts_and_twenty_clients() {
     one_key(clients(20).restarts().snapshots(), 1);
 }
@@ -214,6 +223,7 @@ fn m_k21_snapshots_and_restarts_and_partitions_and_five_clients_with_loss() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn m_k22_all_faults_and_snapshots_and_fifteen_clients_with_a_hundred_keys() {
     contend(100, all_faults().snapshots(), 3);
 }

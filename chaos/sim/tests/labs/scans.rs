@@ -198,16 +198,19 @@ impl Behaviour for Scanner {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_b1_one_client_puts_and_scans() {
     PutAndScan::QUIET.run(2);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_b2_five_clients_put_and_scan() {
     PutAndScan { clients: 5, ..PutAndScan::QUIET }.run(1);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_b3_an_increasing_share_of_messages_is_dropped() {
     PutAndScan { clients: 5, drops: true, ..PutAndScan::QUIET }.run(3);
 }
@@ -268,31 +271,37 @@ fn t_b5_partitions_and_one_client() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_b6_partitions_and_five_clients() {
     PutAndScan { clients: 5, partitions: true, ..PutAndScan::QUIET }.run(2);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_b7_restarts_and_one_client() {
     PutAndScan { restarts: true, ..PutAndScan::QUIET }.run(2);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_b8_restarts_and_five_clients() {
     PutAndScan { clients: 5, restarts: true, ..PutAndScan::QUIET }.run(1);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_b9_restarts_and_drops_and_five_clients() {
     PutAndScan { clients: 5, restarts: true, drops: true, ..PutAndScan::QUIET }.run(2);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_b10_restarts_and_partitions_and_five_clients() {
     PutAndScan { clients: 5, restarts: true, partitions: true, ..PutAndScan::QUIET }.run(2);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_b11_restarts_and_partitions_and_drops_and_five_clients() {
     PutAndScan { clients: 5, restarts: true, partitions: true, drops: true, ..PutAndScan::QUIET }
         .run(2);
@@ -347,22 +356,26 @@ fn t_c1_a_disconnected_node_gets_new_keys_and_loses_deleted_ones() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_c2_snapshots_and_restarts_and_one_client() {
     PutAndScan { restarts: true, snapshot_every: Some(100), ..PutAndScan::QUIET }.run(2);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_c3_snapshots_and_restarts_and_twenty_clients() {
     PutAndScan { clients: 20, restarts: true, snapshot_every: Some(100), ..PutAndScan::QUIET }
         .run(1);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_c4_snapshots_and_drops_and_five_clients() {
     PutAndScan { clients: 5, drops: true, snapshot_every: Some(100), ..PutAndScan::QUIET }.run(2);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_c5_snapshots_and_restarts_and_drops_and_five_clients() {
     PutAndScan {
         clients: 5,
@@ -375,6 +388,7 @@ fn t_c5_snapshots_and_restarts_and_drops_and_five_clients() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_c6_all_faults_and_snapshots_and_five_clients() {
     PutAndScan {
         clients: 5,
@@ -390,11 +404,13 @@ fn t_c6_all_faults_and_snapshots_and_five_clients() {
 const CHANGES: PutAndScan = PutAndScan { clients: 5, member_changes: true, ..PutAndScan::QUIET };
 
 #[test]
+#[ignore = "full tier"]
 fn t_n20_members_change_with_restarts_and_one_client() {
     PutAndScan { clients: 1, restarts: true, ..CHANGES }.run(1);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_n21_members_change_with_restarts_and_twenty_clients() {
     PutAndScan { clients: 20, restarts: true, ..CHANGES }.run(1);
 }
@@ -405,16 +421,19 @@ fn t_n22_members_change_with_drops() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_n23_members_change_with_drops_and_restarts() {
     PutAndScan { drops: true, restarts: true, ..CHANGES }.run(1);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_n24_members_change_with_drops_and_restarts_and_snapshots() {
     PutAndScan { drops: true, restarts: true, snapshot_every: Some(100), ..CHANGES }.run(1);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn t_n25_members_change_with_all_faults_and_snapshots() {
     PutAndScan {
         drops: true,

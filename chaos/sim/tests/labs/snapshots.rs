@@ -91,11 +91,13 @@ fn r_d3_a_disconnected_node_gets_a_snapshot_while_messages_are_lost() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn r_d4_a_crashed_node_gets_a_snapshot() {
     under_seeds(5, |seed| thirty_rounds(seed, Fault::Crash, Conditions::reliable()));
 }
 
 #[test]
+#[ignore = "full tier"]
 fn r_d5_a_crashed_node_gets_a_snapshot_while_messages_are_lost() {
     under_seeds(5, |seed| thirty_rounds(seed, Fault::Crash, Conditions::unreliable()));
 }

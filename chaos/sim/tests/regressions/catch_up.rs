@@ -125,6 +125,7 @@ fn a_member_catches_up_with_one_snapshot_and_then_the_log_is_short_again() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn several_members_receive_different_snapshots_at_once() {
     let mut loaded = Loaded::new(7);
     for node in loaded.behind.clone() {
@@ -173,6 +174,7 @@ fn a_lost_acknowledgement_of_a_snapshot_does_not_cause_another_transfer() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn entries_are_kept_for_as_long_as_a_member_works_through_the_log() {
     let (mut loaded, node) = Loaded::receiving();
     for _ in 0..3 {
@@ -199,6 +201,7 @@ fn a_member_catches_up_with_the_next_leader() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_receiver_that_dies_or_stalls_holds_neither_the_log_nor_the_writers() {
     let faults: [fn(&mut Loaded, usize); 3] = [
         |loaded, node| loaded.cluster.crash(node),
@@ -216,6 +219,7 @@ fn a_receiver_that_dies_or_stalls_holds_neither_the_log_nor_the_writers() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_leader_that_is_short_of_space_drops_the_entries_and_accepts_writes() {
     let (mut loaded, _) = Loaded::receiving();
     loaded.lose_chunks();
@@ -230,6 +234,7 @@ fn a_leader_that_is_short_of_space_drops_the_entries_and_accepts_writes() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn writers_that_are_faster_than_a_member_are_slowed_until_it_has_caught_up() {
     let (mut loaded, node) = Loaded::receiving();
     loaded.cluster.set_sync_ms(node, 500);
@@ -243,6 +248,7 @@ fn writers_that_are_faster_than_a_member_are_slowed_until_it_has_caught_up() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn only_short_writes_pass_while_writers_wait_for_a_member() {
     let (mut loaded, node) = Loaded::receiving();
     loaded.cluster.set_sync_ms(node, 500);
@@ -261,6 +267,7 @@ fn only_short_writes_pass_while_writers_wait_for_a_member() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_new_member_with_a_slow_disk_gets_its_vote_under_load() {
     let (mut loaded, node) = Loaded::receiving();
     loaded.set_round_trip_ms(2);

@@ -45,6 +45,7 @@ fn wait_repaired(cluster: &mut Cluster, node: usize, repairs: u64) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_node_without_an_intact_source_waits_and_says_what_is_missing() {
     for rot in Rot::ALL {
         let (mut cluster, [leader, holder, behind]) = without_source(rot);
@@ -93,6 +94,7 @@ fn a_node_that_refills_still_refuses_an_older_copy_of_a_peer() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_leader_that_cannot_read_an_entry_for_a_follower_heals_and_leads_on() {
     let (mut cluster, [leader, _, behind]) = held_by_two();
     let (term, clerk) = (cluster.term(leader), cluster.clerk());

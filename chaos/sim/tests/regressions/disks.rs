@@ -71,6 +71,7 @@ fn a_leader_that_cannot_save_a_write_steps_down_and_its_reads_are_answered() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn while_all_disks_are_full_reads_are_answered_and_leaders_rarely_change() {
     let mut cluster = cluster();
     (0..3).for_each(|node| cluster.fill_disk(node));
@@ -94,6 +95,7 @@ fn while_all_disks_are_full_reads_are_answered_and_leaders_rarely_change() {
 
 /// No vote can be saved then, so without this leader there would be none.
 #[test]
+#[ignore = "full tier"]
 fn a_leader_stays_while_no_disk_can_save_its_last_write() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
@@ -108,6 +110,7 @@ fn a_leader_stays_while_no_disk_can_save_its_last_write() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_leader_whose_followers_have_full_disks_refuses_writes_and_answers_reads() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
@@ -138,6 +141,7 @@ fn put_long(key: u8) -> clerk::Request {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_log_is_compacted_before_it_fills_its_disk() {
     let mut cluster = with_disks(12);
     let clerk = cluster.clerk();

@@ -14,6 +14,7 @@ fn limit(cluster: &mut Cluster, node: usize) -> (u64, HistoryLimit) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn the_smallest_member_limits_the_history_also_while_it_is_down() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();

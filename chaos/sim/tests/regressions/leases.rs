@@ -86,6 +86,7 @@ fn a_lease_is_not_restarted_by_the_election_of_a_node_that_has_just_started() {
 /// Others renew the lease all the time, so its deadline does not show the checks whether the retry
 /// ran. They must accept the refusal.
 #[test]
+#[ignore = "full tier"]
 fn a_refused_renewal_stays_refused_if_its_lease_is_granted_before_the_retry() {
     let mut cluster = crate::cluster();
     let (leader, clerk) = (cluster.one_leader(), cluster.clerk());

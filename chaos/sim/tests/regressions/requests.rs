@@ -71,6 +71,7 @@ fn a_confirmed_read_on_a_follower_ends_when_the_follower_loses_its_leader() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_second_of_work_that_is_committed_at_once_causes_no_election() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();

@@ -192,6 +192,7 @@ fn a_node_that_receives_a_snapshot_answers_reads_only_afterwards() {
 /// The transfer begins from the start each time. The leader must not take another snapshot because
 /// of that.
 #[test]
+#[ignore = "full tier"]
 fn a_follower_with_a_full_disk_does_not_make_its_leader_take_snapshots() {
     let (mut cluster, behind) = with_one_behind(8);
     let leader = cluster.one_leader();

@@ -38,6 +38,7 @@ fn assert_fast_failover(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn timeouts_rise_with_trouble_everywhere_and_fall_after_it_with_or_without_writes() {
     for (slow, finding) in
         DISKS_AND_LINKS.into_iter().zip(["its disk is slow", "link to n2 and n3 is slow"])
@@ -63,6 +64,7 @@ fn timeouts_rise_with_trouble_everywhere_and_fall_after_it_with_or_without_write
 }
 
 #[test]
+#[ignore = "full tier"]
 fn one_slow_follower_raises_only_its_own_timeout_until_the_leader_needs_it() {
     for slow in DISKS_AND_LINKS {
         let mut cluster = cluster();
@@ -82,6 +84,7 @@ fn one_slow_follower_raises_only_its_own_timeout_until_the_leader_needs_it() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn rare_writes_to_two_slow_followers_cause_no_further_elections() {
     let mut cluster = cluster();
     let fast = cluster.one_leader();
@@ -106,6 +109,7 @@ fn a_partition_raises_no_timeout() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn leaders_that_hang_again_and_again_are_replaced_as_quickly_as_the_first() {
     let mut cluster = cluster();
     for _ in 0..8 {
@@ -137,6 +141,7 @@ fn a_leader_that_was_paused_and_cut_off_tells_the_true_age_of_its_state() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_leader_with_a_slow_disk_or_slow_links_hands_over_once() {
     for slow in DISKS_AND_LINKS {
         let mut cluster = cluster();
@@ -161,6 +166,7 @@ fn a_slow_leader_stays_if_every_majority_is_slow() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn leadership_moves_ever_more_rarely_if_every_leader_becomes_slow() {
     let mut cluster = cluster();
     let changes = [0, 1].map(|_| {

@@ -157,6 +157,7 @@ fn every_kept_position_reads_as_it_did_also_at_a_node_that_loads_snapshots() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn every_kept_position_reads_as_it_did_while_changes_age() {
     for old_history_bytes in [3_000, 400_000] {
         compare_with_copies(Bounds { history_age_ms: 50, old_history_bytes, ..Bounds::default() });
@@ -253,6 +254,7 @@ fn a_delete_that_is_too_large_to_undo_pushes_out_no_other_changes() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_quiet_prefix_keeps_its_past_however_the_busy_keys_are_named() {
     let names: [fn(u64) -> String; 6] = [
         |_| "svc".into(),

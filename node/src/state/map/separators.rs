@@ -154,6 +154,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(test_support::effort::share(256)))]
+
         #[test]
         fn every_key_is_in_the_range_of_the_last_separator_that_is_not_greater(
             steps in vec((0..3, 1..60_u8, 1..30_usize), 0..300)

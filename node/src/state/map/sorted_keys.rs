@@ -126,6 +126,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(test_support::effort::share(256)))]
+
         #[test]
         fn a_search_agrees_with_comparing_whole_keys_after_any_change(
             prefix in keys(), steps in vec((0..8, keys(), keys()), 0..60)
