@@ -1,10 +1,12 @@
-//! The commit that `kvcli -V` names. There is none in a tree without git, in a vendored copy, or
-//! where git is missing: that is no error.
+//! Tells `kvcli` its level of optimisation, and the commit that `kvcli -V` names. There is no
+//! commit in a tree without git, in a vendored copy, or where git is missing: that is no error.
 
 use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    let opt_level = std::env::var("OPT_LEVEL").expect("Cargo sets it");
+    println!("cargo::rustc-env=KVRAFT_OPT_LEVEL={opt_level}");
     // If this is built inside another repository, the commit of that repository is meaningless
     // here.
     if git(&["rev-parse", "--show-prefix"]).as_deref() != Some("kvcli/") {

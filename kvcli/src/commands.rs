@@ -302,6 +302,10 @@ fn bench(args: &BenchArgs, settings: &Settings) -> Result<(), Failure> {
     };
     let mode = if args.json { Mode::Json } else { settings.mode };
     say(|out| output::bench(out, mode, args, &report))?;
+    // Scripts expect an error in JSON to be the only document on standard error.
+    if report.first_error.is_none() || !matches!(mode, Mode::Json | Mode::Jsonl) {
+        output::warn_if_unoptimised(mode);
+    }
     match &report.first_error {
         Some(first) => Err(Failure::No(format!(
             "{} errors, the first: {}",

@@ -28,7 +28,8 @@ use self::demo_dir::{DemoDir, NotEmpty};
 use self::gateway::Gateway;
 pub(crate) use self::shell::Controls;
 use crate::calls::interrupts::{Interrupted, Interrupts};
-use crate::command_line::DemoArgs;
+use crate::command_line::{DemoArgs, Mode};
+use crate::{exit, output};
 
 const NODES: usize = 3;
 /// A small log, to spare the disk: segments have a quarter of this length, are filled with zeros in
@@ -46,7 +47,7 @@ pub(crate) fn run(
     let interrupts = match Interrupts::catch() {
         // Never dropped, so that a second Ctrl-C cannot cut the cleanup short.
         Ok(interrupts) => Box::leak(Box::new(interrupts)),
-        Err(failure) => return crate::exit::report(Err(failure), false),
+        Err(failure) => return exit::report(Err(failure), false),
     };
     let error = match start_and_run(args, interrupts, shell) {
         Ok(()) => return 0,
@@ -96,6 +97,7 @@ fn run_steps(
     say(&demo.table())?;
     tour::tour(demo)?;
     say("")?;
+    output::warn_if_unoptimised(Mode::Plain);
     failover::failover(demo)?;
     gateway.iter().try_for_each(Gateway::show)?;
     if std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {

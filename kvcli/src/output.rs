@@ -114,6 +114,13 @@ pub(crate) fn warn(mode: Mode, warning: &str) {
     }); // ignore errors of stderr
 }
 
+/// Warns that measured times mean little, if this program was built without optimisation.
+pub(crate) fn warn_if_unoptimised(mode: Mode) {
+    if env!("KVRAFT_OPT_LEVEL") == "0" {
+        warn(mode, "this build is not optimised; to measure speed, use `cargo build --release`");
+    }
+}
+
 /// Writes to standard error in one piece: other processes may write there, too.
 pub(crate) fn at_once(write: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> io::Result<()> {
     let mut text = Vec::new();

@@ -121,7 +121,13 @@ fn without_a_terminal_the_demo_shows_every_step_and_leaves_nothing() {
         output.status,
         String::from_utf8_lossy(&output.stderr)
     );
-    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
+    let warning = match env!("KVRAFT_OPT_LEVEL") {
+        "0" => {
+            "kvcli: this build is not optimised; to measure speed, use `cargo build --release`\n"
+        }
+        _ => "",
+    };
+    assert_eq!(String::from_utf8_lossy(&output.stderr), warning);
 
     let lines: Vec<&str> = stdout.lines().filter(|line| !line.is_empty()).collect();
     assert_eq!(

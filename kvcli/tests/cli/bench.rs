@@ -201,3 +201,11 @@ fn ctrl_c_ends_a_bench_with_130() {
     let ran = CommandOutput::from(running.wait_with_output().unwrap()).expect(130);
     assert!(ran.stdout.is_empty(), "{ran:?}");
 }
+
+#[test]
+fn only_an_unoptimised_build_warns_about_its_figures() {
+    let node = Fake::new(Behaviour::Serves);
+    let ran = run_at(&[&node], [&SHORT[..], &["--json"]].concat()).expect(0);
+    let warns = ran.stderr.starts_with(r#"{"warning":"this build is not optimised"#);
+    assert_eq!(warns, env!("KVRAFT_OPT_LEVEL") == "0", "{ran:?}");
+}
