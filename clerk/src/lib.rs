@@ -4,6 +4,9 @@
 // The blocking client is built on the async one, which only the feature exports.
 #![cfg_attr(not(feature = "async"), allow(dead_code, unreachable_pub))]
 
+#[cfg(not(target_os = "linux"))]
+compile_error!("kvraft runs only on Linux, and so does its Rust client.");
+
 // Without I/O.
 mod answer; // results of calls
 mod backoff; // pauses after failures

@@ -1,9 +1,10 @@
 //! Tests of what Cargo builds in this workspace.
 
 use std::collections::BTreeSet;
+use std::process::Command;
 
-use crate::cargo;
 use crate::install::PROGRAMS;
+use crate::{cargo, root, shell};
 
 /// Returns a line for each crate that these arguments of `cargo tree` select, with its features.
 fn crates_with_features(selection: &str) -> BTreeSet<String> {
@@ -35,4 +36,17 @@ fn cargo_offers_only_the_programs_for_users() {
     let message = String::from_utf8(output.stderr).unwrap();
     let offered = message.lines().filter_map(|line| line.strip_prefix("    "));
     assert_eq!(BTreeSet::from_iter(offered), BTreeSet::from(PROGRAMS));
+}
+
+#[test]
+fn a_build_for_another_system_stops_with_one_sentence() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = dir.path().join("build");
+    let source = root().join("support/cli/build.rs");
+    shell::run(Command::new("rustc").arg(source).arg("-o").arg(&script)).unwrap();
+    for (system, errors) in [("linux", 0), ("macos", 1), ("windows", 1)] {
+        let output = Command::new(&script).env("CARGO_CFG_TARGET_OS", system).output().unwrap();
+        let printed = String::from_utf8(output.stdout).unwrap();
+        assert_eq!(printed.matches("cargo::error=kvraft runs only on Linux").count(), errors);
+    }
 }
