@@ -47,20 +47,33 @@ fn lines(what: &'static str, program: &str, args: &[&str]) -> Vec<String> {
     output.lines().map(|line| format!("{what} {line}")).collect()
 }
 
+/// Sends SIGKILL to all processes with `marker` in their environment, except `spared_pid`.
+pub(crate) fn kill_marked(marker: &str, spared_pid: u32) {
+    let pids = other_pids().filter(|pid| *pid != spared_pid && is_marked(*pid, marker));
+    let pids = Vec::from_iter(pids.map(|pid| pid.to_string())).join(" ");
+    // This fails if one of them has ended meanwhile, but still kills the others.
+    shell::output("sh", &["-c", &format!("kill -KILL {pids}")]);
+}
+
+fn other_pids() -> impl Iterator<Item = u32> {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.filter(|pid| *pid != std::process::id())
+}
+
+fn is_marked(pid: u32, marker: &str) -> bool {
+    let environ = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+    environ.split(|byte| *byte == 0).any(|variable| variable == marker.as_bytes())
+}
+
 fn processes(target: &Path, marker: &str) -> Vec<String> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let Ok(pid) = entry.file_name().to_string_lossy().parse::<u32>() else { continue };
-        if pid == std::process::id() {
-            continue;
-        }
-        let environ = std::fs::read(entry.path().join("environ")).unwrap_or_default();
-        let marked = environ.split(|byte| *byte == 0).any(|variable| variable == marker.as_bytes());
-        let exe = std::fs::read_link(entry.path().join("exe")).unwrap_or_default();
+    for pid in other_pids() {
+        let exe = std::fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
         let ours = exe.starts_with(target)
             && exe.file_name().is_some_and(|name| name == "kvnode" || name == "kvcli");
-        if marked || ours {
-            let command = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
+        if is_marked(pid, marker) || ours {
+            let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             found.push(format!("{pid} {}", String::from_utf8_lossy(&command).replace('\0', " ")));
         }
     }

@@ -1,5 +1,7 @@
-//! Runs `cargo test` with one seed. Then it lists the skipped tests and the repeated runs, and
-//! checks that nothing is left behind.
+//! Runs a tier of tests with one seed. Then it lists the skipped tests, the repeated runs and the
+//! tests that hung, and checks that nothing is left behind.
+
+pub(crate) mod watchdog; // ends tests that hang
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -10,7 +12,13 @@ use test_support::{effort, host};
 use crate::leftovers::Leftovers;
 use crate::{cargo, root, shell, target_dir, workspace};
 
-pub(crate) fn run(install: bool, full: bool, seed: u64, args: &[String]) -> Result<()> {
+pub(crate) fn run(
+    install: bool,
+    full: bool,
+    seed: u64,
+    timeout: Duration,
+    args: &[String],
+) -> Result<()> {
     if install {
         shell::install(host::missing_packages())?;
     }
@@ -23,18 +31,30 @@ pub(crate) fn run(install: bool, full: bool, seed: u64, args: &[String]) -> Resu
     let mut command = cargo_test(full, args);
     command.envs(["KVRAFT_SEED", "PROPTEST_RNG_SEED"].map(|name| (name, seed.to_string())));
     command.env("KVRAFT_RUN", &name).env("TMPDIR", &temp).env(host::NOTES, &notes_file);
-    let leftovers =
-        || Leftovers::take(&root(), &target_dir(), &temp, &format!("KVRAFT_RUN={name}"));
+    let marker = format!("KVRAFT_RUN={name}");
+    let leftovers = || Leftovers::take(&root(), &target_dir(), &temp, &marker);
     let before = leftovers();
-    let tested = shell::run(&mut command);
+    let outcome = watchdog::run(&mut command, &marker, timeout)?;
 
     let notes = std::fs::read_to_string(&notes_file)?;
     println!(
         "\nsummary of `cargo xtask test{} --seed {seed}`:\n{notes}",
         if full { " --full" } else { "" }
     );
+    if outcome.left_out > 0 {
+        println!(
+            "{} heavy tests were left out: `cargo xtask test --full` runs them",
+            outcome.left_out
+        );
+    }
+    for name in &outcome.hung {
+        println!("FAILED: {name} hung (if it is only slow, raise --timeout)");
+    }
+    if !outcome.hung.is_empty() {
+        println!("a killed program cannot report on its other tests: repeat with `-- --skip NAME`");
+    }
     ensure!(
-        tested.is_ok(),
+        outcome.has_passed,
         "cargo test failed, see above; the files of failed tests are kept in {}",
         temp.display()
     );
@@ -64,6 +84,10 @@ fn cargo_test(full: bool, args: &[String]) -> Command {
     }
     if full && !args.iter().any(|arg| arg == "--ignored" || arg == "--include-ignored") {
         command.arg("--include-ignored");
+    }
+    // Even with `--quiet`, the watchdog needs the names of the tests.
+    if !args.iter().any(|arg| arg.starts_with("--format")) {
+        command.arg("--format=pretty");
     }
     command
 }
