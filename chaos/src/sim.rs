@@ -9,6 +9,7 @@ mod records; // `--out`
 pub(crate) mod seeds; // the notation of seed ranges
 mod smaller; // `--shrink`
 mod totals; // the totals of a range
+mod watchdog; // ends a run that is stuck
 
 use std::io;
 
@@ -25,7 +26,8 @@ pub(crate) fn sim(args: &SimArgs) -> Result<Exit, Failure> {
         omissions: args.omissions.omissions(),
         sabotage: args.sabotage,
     };
-    let mut out = io::stdout().lock();
+    watchdog::start(recipe.clone(), interrupt.clone());
+    let mut out = io::stdout(); // not locked, because the watchdog may have to print
     match args.seed {
         Some(seed) => {
             let exit = one::run(&recipe, seed, args, &interrupt, &mut out)?;

@@ -44,3 +44,4 @@ pub use report::trace::Keep;
 pub use run::{Run, explain, repeat, run, run_twice};
 pub use story::{Played, STORIES, Story};
 pub use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
+pub use world::progress::{Progress, progress};

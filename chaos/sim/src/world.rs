@@ -5,6 +5,7 @@
 //! `network`, `clients`, `faults` and `checks`.
 
 pub(crate) mod event; // the events of the simulation
+pub(crate) mod progress; // lets other threads see a run that is stuck
 pub(crate) mod queue; // the event queue
 
 use data::InitialMember;
@@ -150,9 +151,11 @@ impl World {
     /// Handles events until virtual time `end_us`, or until `done`.
     pub(crate) fn until(&mut self, end_us: u64, mut done: impl FnMut(&World) -> bool) -> bool {
         recording::look(self);
+        let gauge = progress::Gauge::new(self.plan.seed, self.now_us);
         while let Some(at_us) = self.events.next_us().filter(|at_us| *at_us < end_us) {
             let Some((sequence, event)) = self.events.pop() else { break };
             self.now_us = at_us;
+            gauge.set(at_us);
             self.trace.fact(at_us ^ sequence.rotate_left(32));
             self.handle(event);
             recording::look(self);

@@ -4,6 +4,7 @@ use std::fmt;
 
 use sim::{Omissions, Plan, Profile};
 
+#[derive(Clone)]
 pub(crate) struct Recipe {
     pub(crate) node_count: usize,
     pub(crate) profile: Profile,

@@ -9,6 +9,11 @@ use crate::machine::clock::Clock;
 use crate::machine::disk::{Process, WatchedDisk};
 use crate::machine::outgoing::Outgoing;
 use crate::report::Report;
+use crate::report::failure::{self, FailureKind};
+
+/// The number of passes of `drive` after which a turn counts as endless. Real turns have far fewer,
+/// because their allowance of work runs out.
+const PASSES_MAX: u32 = 100_000;
 
 /// Where an input comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,6 +49,8 @@ pub(crate) struct Simulated<'a, 'k> {
     pub(crate) truncations: u64,
     /// The node has had an input since the last check.
     pub(crate) is_unchecked: bool,
+    /// How often `drive` was called in this turn.
+    pub(crate) passes: u32,
 }
 
 impl Simulated<'_, '_> {
@@ -119,6 +126,12 @@ impl Environment for Simulated<'_, '_> {
     }
 
     fn drive(&mut self) -> Result<(), NodeError> {
+        self.passes += 1;
+        if self.passes > PASSES_MAX {
+            let node = self.process.raft().id();
+            let detail = format!("{node} still has work after {PASSES_MAX} passes of one turn");
+            failure::broken(FailureKind::Liveness, "every turn must end", detail);
+        }
         let driven = self.process.drive(&mut self.outgoing);
         self.check(); // also if the process ends now: its messages have left already
         self.report.effects[Effect::HalfApplied] += u64::from(self.process.state().is_partial());

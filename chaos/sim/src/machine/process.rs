@@ -412,6 +412,7 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
         report: &mut world.report,
         truncations: 0,
         is_unchecked: has_input,
+        passes: 0,
     };
     let driven = environment.run();
     let Simulated { outgoing, truncations, .. } = environment;
