@@ -33,26 +33,35 @@ impl AppendHistory {
 
     #[track_caller]
     fn check_all_with(&self, mut reader: Client) {
-        let mut history = History::new();
-        for (client, appends) in self.0.iter().enumerate() {
+        let mut ops = self.0.concat();
+        for client in 0..self.0.len() {
             let read = Op::new("reader", Call::Get { key: Load::key(client).into() }, now_ns());
             let value = reader.get(&Load::key(client)).expect("a read");
-            for op in appends.iter().cloned().chain([read.ok(now_ns(), Answer::Value(value))]) {
-                history.push(op).expect("a valid operation");
-            }
+            ops.push(read.ok(now_ns(), Answer::Value(value)));
         }
-        match checker::check(&history, &Limits::default()) {
-            Verdict::Linearizable => {}
-            Verdict::Violation(violation) => panic!("{violation}"),
-            Verdict::Unknown(why) => panic!("{why}"),
-        }
+        assert_linearizable(ops);
         let times_ns = self.0.iter().flatten().filter_map(|op| Some(op.return_ns? - op.call_ns));
         let longest_ms = times_ns.max().unwrap_or(0) / 1_000_000;
         host::report(format!("{} appends; the longest took {longest_ms} ms", self.done()));
     }
 }
 
-fn now_ns() -> u64 {
+/// Panics unless these operations are a linearizable recording.
+#[track_caller]
+pub fn assert_linearizable(ops: impl IntoIterator<Item = Op>) {
+    let mut history = History::new();
+    for op in ops {
+        history.push(op).expect("a valid operation");
+    }
+    match checker::check(&history, &Limits::default()) {
+        Verdict::Linearizable => {}
+        Verdict::Violation(violation) => panic!("{violation}"),
+        Verdict::Unknown(why) => panic!("{why}"),
+    }
+}
+
+/// The clock of all recorded operations: nanoseconds since its first use in this process.
+pub fn now_ns() -> u64 {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     START.elapsed().as_nanos().try_into().expect("less than 500 years")
 }

@@ -80,3 +80,8 @@ pub(crate) fn output(program: &str, args: &[&str]) -> Option<String> {
         .ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
+
+/// Returns a sentence that says so if `program` is not installed.
+pub(crate) fn missing_program(program: &str) -> Option<String> {
+    output(program, &["--version"]).is_none().then(|| format!("{program} is not installed"))
+}

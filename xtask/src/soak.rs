@@ -7,10 +7,10 @@ use anyhow::{Context, Result, bail, ensure};
 use test_support::effort;
 use test_support::host;
 
-use crate::{bench, cargo, labs, mutants, shell, simulate, target_dir};
+use crate::{bench, cargo, labs, mutants, release, root, shell, simulate, target_dir};
 
-/// The parts that are other jobs.
-const JOBS: [&str; 5] = ["simulate", "explore", "labs", "guard", "mutants"];
+/// The parts that have no length.
+const JOBS: [&str; 6] = ["upgrade", "simulate", "explore", "labs", "guard", "mutants"];
 /// The parts of the program `soak`, which puts real nodes under load on a real disk.
 const LOADS: [&str; 9] =
     ["small", "large", "dumps", "idle", "bursts", "kills", "floods", "one-node", "three-nodes"];
@@ -24,9 +24,14 @@ pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
     for part in parts {
         println!("== {part}");
         let start = Instant::now();
-        let outcome = run_part(part, seed).inspect_err(|_| failed.push(part));
-        let outcome =
-            outcome.map_or_else(|error| format!("FAILED: {error:#}"), |()| "passed".to_owned());
+        let outcome = if let Some(reason) = obstacle(part) {
+            format!("not run: {reason}")
+        } else if let Err(error) = run_part(part, seed) {
+            failed.push(part);
+            format!("FAILED: {error:#}")
+        } else {
+            "passed".to_owned()
+        };
         summary += &format!("{part:<14} {:>5} s  {outcome}\n", start.elapsed().as_secs());
     }
     print!("\n{summary}");
@@ -47,6 +52,16 @@ fn chosen(names: Vec<&str>) -> Result<Vec<&str>> {
     Ok(if names.is_empty() { [&LOADS[..], &JOBS].concat() } else { names })
 }
 
+/// Returns the reason if this machine or this clone cannot run a part.
+fn obstacle(part: &str) -> Option<String> {
+    match part {
+        "upgrade" => release::obstacle(&root()),
+        "guard" => shell::missing_program("valgrind"),
+        "mutants" => shell::missing_program("git"),
+        _ => None,
+    }
+}
+
 fn run_part(part: &str, seed: u64) -> Result<()> {
     match part {
         "simulate" => simulate::run("release", seed, simulate::SECONDS),
@@ -54,25 +69,24 @@ fn run_part(part: &str, seed: u64) -> Result<()> {
         "labs" => labs::run(seed, &[]),
         "guard" => shell::run(&mut bench::build(&["--guard".into()])?),
         "mutants" => mutants::run(seed, None, &[]),
-        load => {
-            shell::run(
-                cargo().args("build --release --bin=kvnode --bin=kvcli --example=soak".split(' ')),
-            )?;
-            let programs = target_dir().join("release");
-            let temp =
-                std::env::var_os("TMPDIR").map_or_else(|| target_dir().join("tmp"), Into::into);
-            std::fs::create_dir_all(&temp)
-                .with_context(|| format!("cannot create {}", temp.display()))?;
-            let mut soak = Command::new(programs.join("examples/soak"));
-            shell::run(
-                soak.args(load.split('='))
-                    .env("KVRAFT_BIN_DIR", programs)
-                    .env("KVRAFT_SEED", seed.to_string())
-                    .env(effort::FULL, "1")
-                    .env("TMPDIR", temp),
-            )
+        "upgrade" => {
+            let old_programs = release::build()?;
+            shell::run(build_soak(seed)?.args(["upgrade", "--release"]).arg(old_programs))
         }
+        load => shell::run(build_soak(seed)?.args(load.split('='))),
     }
+}
+
+/// Builds the program `soak` and those that it starts, and returns its command.
+fn build_soak(seed: u64) -> Result<Command> {
+    shell::run(cargo().args("build --release --bin=kvnode --bin=kvcli --example=soak".split(' ')))?;
+    let programs = target_dir().join("release");
+    let temp = std::env::var_os("TMPDIR").map_or_else(|| target_dir().join("tmp"), Into::into);
+    std::fs::create_dir_all(&temp).with_context(|| format!("cannot create {}", temp.display()))?;
+    let mut soak = Command::new(programs.join("examples/soak"));
+    soak.env("KVRAFT_BIN_DIR", programs).env("KVRAFT_SEED", seed.to_string());
+    soak.env(effort::FULL, "1").env("TMPDIR", temp);
+    Ok(soak)
 }
 
 #[cfg(test)]

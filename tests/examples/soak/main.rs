@@ -7,9 +7,11 @@ mod floods; // handshakes that never end
 mod heavy; // small writes from many clients, or large ones
 mod idle; // 4,000 connections that say nothing for long
 mod kills; // SIGKILL while snapshots are taken
+mod upgrade; // from a release to this version, back, and forward again
 mod volume; // gibibytes through overwrites, a restart, a refill and a backup
 
 use std::num::NonZeroU64;
+use std::path::PathBuf;
 use std::process::{ExitCode, Stdio};
 
 use clap::{Parser, ValueEnum};
@@ -20,6 +22,9 @@ struct Args {
     part: Part,
     /// Seconds, rounds or GiB
     length: Option<NonZeroU64>,
+    /// The directory with kvnode and kvcli of the release to upgrade from
+    #[arg(long, required_if_eq("part", "upgrade"))]
+    release: Option<PathBuf>,
 }
 
 #[derive(Clone, ValueEnum)]
@@ -33,6 +38,7 @@ enum Part {
     Floods,
     OneNode,
     ThreeNodes,
+    Upgrade,
 }
 
 fn main() -> ExitCode {
@@ -42,7 +48,7 @@ fn main() -> ExitCode {
         say(panic);
         std::process::abort();
     }));
-    let Args { part, length } = match Args::try_parse() {
+    let Args { part, length, release } = match Args::try_parse() {
         Ok(args) => args,
         Err(error) => {
             eprint!("{error}");
@@ -61,6 +67,7 @@ fn main() -> ExitCode {
         Part::Floods => floods::run(rounds(5)),
         Part::OneNode => volume::run(1, gib(8)),
         Part::ThreeNodes => volume::run(3, gib(2)),
+        Part::Upgrade => upgrade::run(&release.expect("clap requires it")),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -8,11 +8,12 @@ use std::sync::Mutex;
 use super::succeeds;
 
 /// Each program that a probe needs, and its Debian package.
-const PACKAGES: [(&str, &str); 19] = [
+const PACKAGES: [(&str, &str); 20] = [
     ("chromium", "chromium"),
     ("curl", "curl"),
     ("etcd", "etcd-server"),
     ("faketime", "faketime"),
+    ("git", "git"),
     ("haproxy", "haproxy"),
     ("ip", "iproute2"),
     ("iptables", "iptables"),
@@ -61,6 +62,7 @@ fn probe(facility: &str) -> Option<&'static str> {
         "etcd" => ("etcd, curl and python3", succeeds("etcd --version; curl -V; python3 -V")),
         "faketime" => ("faketime and space in /dev/shm", succeeds("faketime -f +1 date")),
         "files" => ("a limit of 5,000 open files (ulimit -Hn)", succeeds("ulimit -Sn 5000")),
+        "git" => ("git and tar", succeeds("git --version; tar --version")),
         "iptables" => ("root and iptables", succeeds("iptables -w -S")),
         "ipv6" => ("IPv6 on loopback", TcpListener::bind("[::1]:0").is_ok()),
         "mount" => (

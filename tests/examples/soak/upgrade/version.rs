@@ -1,0 +1,102 @@
+//! The programs of one version of kvraft.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use tests::cli::LONG_TIMEOUT;
+use tests::{Cluster, CommandOutput, programs};
+
+/// A directory with `kvnode` and `kvcli`.
+pub(super) struct Version {
+    dir: PathBuf,
+    /// For example `0.3.0`.
+    pub(super) number: String,
+}
+
+impl Version {
+    pub(super) fn in_dir(dir: &Path) -> Version {
+        let dir = std::path::absolute(dir).expect("a path");
+        let mut kvcli = programs::command(dir.join("kvcli"));
+        kvcli.arg("--version");
+        let line = printed(CommandOutput::run(kvcli, b""));
+        let number = line.split(' ').nth(1).expect("kvcli VERSION").to_owned();
+        Version { dir, number }
+    }
+
+    pub(super) fn kvnode(&self) -> PathBuf {
+        self.dir.join("kvnode")
+    }
+}
+
+/// The `kvcli` of one version, with its settings. Arguments are separated by spaces.
+#[derive(Clone)]
+pub(super) struct Kvcli {
+    program: PathBuf,
+    endpoints: String,
+    /// The working directory, which has a file `USER.token` for each user.
+    dir: PathBuf,
+    user: Option<String>,
+}
+
+impl Kvcli {
+    pub(super) fn new(version: &Version, cluster: &Cluster, user: &str) -> Kvcli {
+        Kvcli {
+            program: version.dir.join("kvcli"),
+            endpoints: cluster.endpoints(),
+            dir: cluster.path().to_owned(),
+            user: Some(user.to_owned()),
+        }
+    }
+
+    pub(super) fn as_user(&self, user: &str) -> Kvcli {
+        Kvcli { user: Some(user.to_owned()), ..self.clone() }
+    }
+
+    pub(super) fn without_user(&self) -> Kvcli {
+        Kvcli { user: None, ..self.clone() }
+    }
+
+    pub(super) fn at(&self, endpoint: &str) -> Kvcli {
+        Kvcli { endpoints: endpoint.to_owned(), ..self.clone() }
+    }
+
+    /// Adds a user, and saves its token.
+    pub(super) fn add_user(&self, user: &str) {
+        self.run(&format!("user add {user}"));
+        self.run(&format!("user token {user} {user}.token"));
+    }
+
+    /// Returns a command whose children can run the same client as `$KVCLI`.
+    pub(super) fn command(&self, args: &str) -> Command {
+        let mut command = programs::command(&self.program);
+        command.args(args.split(' ')).current_dir(&self.dir).env("KVCLI", &self.program);
+        command.env("KVCLI_ENDPOINTS", &self.endpoints).env("KVCLI_TIMEOUT", LONG_TIMEOUT);
+        if let Some(user) = &self.user {
+            command.env("KVCLI_TOKEN_FILE", format!("{user}.token"));
+        }
+        command
+    }
+
+    pub(super) fn try_run(&self, args: &str) -> CommandOutput {
+        CommandOutput::run(self.command(args), b"")
+    }
+
+    /// Returns the output of a command that must succeed.
+    #[track_caller]
+    pub(super) fn run(&self, args: &str) -> String {
+        printed(self.try_run(args))
+    }
+
+    /// Returns a field of the JSON output of a command that must succeed.
+    #[track_caller]
+    pub(super) fn number(&self, args: &str, field: &str) -> u64 {
+        let output = self.run(&format!("-o json {args}"));
+        let document: serde_json::Value = serde_json::from_str(&output).expect("JSON");
+        document[field].as_u64().unwrap_or_else(|| panic!("no {field} in {document}"))
+    }
+}
+
+#[track_caller]
+fn printed(output: CommandOutput) -> String {
+    String::from_utf8_lossy(&output.expect_code(0).stdout).trim_end().to_owned()
+}

@@ -1,0 +1,58 @@
+//! Builds the programs of the last release from the history of this repository.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::{cargo, root, shell, target_dir};
+
+const VERSION: &str = "0.3.0";
+const COMMIT: &str = "07d52581e09eccb8f681dcf426012d396446cbe6";
+
+/// Returns the reason if the release cannot be built from the clone in `dir` on this machine.
+pub(crate) fn obstacle(dir: &Path) -> Option<String> {
+    if let Some(reason) = ["git", "tar"].into_iter().find_map(shell::missing_program) {
+        return Some(reason);
+    }
+    let found = shell::output("git", &["-C", &dir.to_string_lossy(), "cat-file", "-e", COMMIT]);
+    found.is_none().then(|| {
+        format!(
+            "git does not find commit {COMMIT:.8} (version {VERSION}) here: use a full clone, or \
+             run `git fetch --unshallow`"
+        )
+    })
+}
+
+/// Builds `kvnode` and `kvcli` of the release, and returns their directory.
+pub(crate) fn build() -> Result<PathBuf> {
+    let dir = target_dir().join("releases").join(VERSION);
+    std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    // The files get the time of the commit, so unpacking them again causes no new build.
+    let archive = dir.join("sources.tar");
+    let mut git = Command::new("git");
+    shell::run(git.args(["archive", COMMIT, "--output"]).arg(&archive).current_dir(root()))?;
+    shell::run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&dir))?;
+
+    let mut build = cargo();
+    build.args(["build", "--locked", "--release", "--package=kvnode", "--package=kvcli"]);
+    build.env("CARGO_TARGET_DIR", dir.join("target")).env("CARGO_PROFILE_RELEASE_DEBUG", "false");
+    shell::run(build.current_dir(&dir))?;
+    Ok(dir.join("target/release"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clone_without_the_release_is_told_how_to_get_it() {
+        if test_support::host::lacks("git", "a_clone_without_the_release_is_told_how_to_get_it") {
+            return;
+        }
+        let dir = tempfile::tempdir().unwrap();
+        shell::output("git", &["init", &dir.path().to_string_lossy()]).unwrap();
+        let reason = obstacle(dir.path()).unwrap();
+        assert!(reason.contains(&COMMIT[..8]) && reason.contains("--unshallow"), "{reason}");
+    }
+}
