@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use crate::{read, shell, target_dir, tidy, workspace};
 
 const TABLE: &str = "tests/lab-cases.tsv";
-const TIERS: [&str; 3] = ["unit", "simulation", "real"];
+const KINDS: [&str; 3] = ["unit", "simulation", "real"];
 
 /// The records stay only after a failure.
 pub(crate) fn run(seed: u64, names: &[String]) -> Result<()> {
@@ -48,9 +48,9 @@ fn findings(table: &str, known_tests: &BTreeSet<String>) -> Vec<String> {
         };
         require(missing.remove(id), "no such case, or twice in the table");
         for test in tests.split(' ').filter(|test| *test != "-") {
-            let (tier, name) = test.split_once(':').unwrap_or_default();
+            let (kind, name) = test.split_once(':').unwrap_or_default();
             require(
-                TIERS.contains(&tier) && known_tests.contains(name),
+                KINDS.contains(&kind) && known_tests.contains(name),
                 &format!("no test {test}"),
             );
         }

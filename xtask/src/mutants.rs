@@ -26,8 +26,8 @@ use crate::workspace::temp_dir;
 
 /// Mutants face the full tier of tests, because some show only in one of many seeds.
 const PROFILE: &str = "--profile=full";
-const TIERS: [&str; 6] = ["script", "unit", "property", "exhaustive", "simulation", "real"];
-/// The tiers whose tests use random seeds.
+const KINDS: [&str; 6] = ["script", "unit", "property", "exhaustive", "simulation", "real"];
+/// The kinds whose tests use random seeds.
 const DRAWN: [&str; 3] = ["property", "simulation", "real"];
 /// The number of runs with new seeds before a mutant counts as a survivor: one seed in 35 detects
 /// the rarest, and a run has 150.
@@ -74,7 +74,7 @@ struct Edit {
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 #[serde(try_from = "String")]
 struct Catcher {
-    tier: String,
+    kind: String,
     /// The arguments of `cargo` before the names of tests; they select one test program.
     program: Vec<String>,
     /// A part of the names of its tests.
@@ -108,7 +108,7 @@ pub(crate) fn run(seed: u64, count: Option<u64>, names: &[String]) -> Result<()>
         .collect::<Result<Vec<Sandbox>>>()?;
     println!(
         "{:<52} | {:<10} | {:<72} | {:<10} | {:>7}",
-        "mutant", "tier", "caught by", "seed", "seconds"
+        "mutant", "kind", "caught by", "seed", "seconds"
     );
     let todo = Mutex::new(VecDeque::from_iter(&mutants));
     let tally: Mutex<Tally> = Mutex::new(Tally::default());
@@ -171,7 +171,7 @@ impl Tally {
         let (mut wrongs, mut caught) = (Vec::new(), 0);
         let mut lines = String::new();
         for (catcher, (verdict, drawn, seconds)) in mutant.catchers.iter().zip(verdicts) {
-            let seed = if DRAWN.contains(&catcher.tier.as_str()) {
+            let seed = if DRAWN.contains(&catcher.kind.as_str()) {
                 drawn.to_string()
             } else {
                 "-".to_owned()
@@ -185,13 +185,13 @@ impl Tally {
             };
             lines += &format!(
                 "{:<52} | {:<10} | {shown:<72} | {seed:<10} | {seconds:>7.1}\n",
-                mutant.name, catcher.tier
+                mutant.name, catcher.kind
             );
             match verdict {
                 Verdict::CaughtBy(_) => caught += 1,
                 Verdict::NotHere(_) => {}
                 Verdict::Wrong(why) => {
-                    wrongs.push(format!("{} ({}): {why}", mutant.name, catcher.tier))
+                    wrongs.push(format!("{} ({}): {why}", mutant.name, catcher.kind))
                 }
             }
         }
@@ -293,8 +293,8 @@ impl TryFrom<String> for Catcher {
     type Error = anyhow::Error;
 
     fn try_from(text: String) -> Result<Catcher> {
-        let (tier, test) = text.split_once(": ").context("a test is `TIER: COMMAND`")?;
-        ensure!(TIERS.contains(&tier), "no such tier: {tier}");
+        let (kind, test) = text.split_once(": ").context("a test is `KIND: COMMAND`")?;
+        ensure!(KINDS.contains(&kind), "no such kind: {kind}");
         let words: Vec<String> = test.split_whitespace().map(str::to_owned).collect();
         let is_program = words.len() > 3
             && words[..2] == ["cargo", "test"]
@@ -302,7 +302,7 @@ impl TryFrom<String> for Catcher {
             && words[words.len() - 2] != "--test";
         ensure!(is_program, "its test is not `cargo test PROGRAM NAME`: {test}");
         let [program @ .., filter] = &words[1..] else { unreachable!("more than three words") };
-        Ok(Catcher { tier: tier.to_owned(), program: program.to_vec(), filter: filter.clone() })
+        Ok(Catcher { kind: kind.to_owned(), program: program.to_vec(), filter: filter.clone() })
     }
 }
 
@@ -412,7 +412,7 @@ impl Sandbox {
     /// Runs a test on the applied mutant, with new seeds as long as the mutant survives. Returns
     /// the last seed too.
     fn try_draws(&self, catcher: &Catcher) -> (Verdict, u64) {
-        let draws = if DRAWN.contains(&catcher.tier.as_str()) { DRAWS_MAX } else { 1 };
+        let draws = if DRAWN.contains(&catcher.kind.as_str()) { DRAWS_MAX } else { 1 };
         let mut last = (Verdict::Wrong("it was not tried".to_owned()), self.seed);
         for seed in (0..draws).map(|draw| self.seed + draw * SEEDS_BETWEEN_DRAWS) {
             let ran = self.test(&catcher.program, [&catcher.filter], seed, TEST_S_MAX);
@@ -646,10 +646,10 @@ replace = 'wrong'
     }
 
     #[test]
-    fn a_test_is_split_into_tier_program_and_filter() {
-        let Catcher { tier, program, filter } = &parse(MUTANT).unwrap()[0].catchers[0];
+    fn a_test_is_split_into_kind_program_and_filter() {
+        let Catcher { kind, program, filter } = &parse(MUTANT).unwrap()[0].catchers[0];
         assert_eq!(
-            (tier.as_str(), program.join(" ").as_str(), filter.as_str()),
+            (kind.as_str(), program.join(" ").as_str(), filter.as_str()),
             ("script", "test -p kvraft-raft --test suite", "every_story")
         );
     }
