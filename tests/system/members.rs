@@ -234,9 +234,11 @@ fn an_invalid_change_or_one_that_loses_the_quorum_is_refused_with_a_reason() {
     });
     cluster.kill(other);
     // The leader says no until it has noticed that it is alone; then nobody leads.
-    cluster
-        .kvcli(["--timeout", "1s", "member", "add", &format!("n9={free}")])
-        .expect_one_of(&[1, 3]);
+    tests::wait::repeat("the answer is definite", || {
+        let ran = cluster.kvcli(["--timeout", "1s", "member", "add", &format!("n9={free}")]);
+        // If the second ends while a request is on its way, the client cannot know the outcome.
+        if ran.code == 4 { Err(ran) } else { Ok(ran.expect_one_of(&[1, 3])) }
+    });
     cluster.start_node(other);
     cluster.wait_equal();
     assert!(
