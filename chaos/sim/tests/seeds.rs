@@ -146,7 +146,6 @@ fn run_range(node_count: usize, seeds: u64) {
 }
 
 #[test]
-#[ignore = "full tier"]
 fn three_nodes_are_linearizable_under_random_faults() {
     run_range(3, share(150));
 }
@@ -225,6 +224,7 @@ fn followers_of_keys_with_leases_see_every_change_under_random_faults() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn old_reads_and_full_transactions_agree_with_the_model_under_random_faults() {
     let report = |seed| {
         let mut plan = Plan::draw(seed, 3, Profile::Registry);
@@ -301,6 +301,7 @@ fn writes_go_on_in_bursts_at_followers() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_hostile_user_harms_no_other() {
     let reports: Vec<_> =
         (1..=12).map(|seed| run(&Plan::draw(seed, 3, Profile::Hostile))).collect();

@@ -273,6 +273,7 @@ fn fixed_run(
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_crash_at_any_step_of_a_segment_change_loses_nothing() {
     let disk = new_disk();
     fixed_run(&disk, &mut Content::new(), &mut None).expect("nothing fails");

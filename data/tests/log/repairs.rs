@@ -391,6 +391,7 @@ fn a_torn_record_of_the_reach_leaves_the_one_before() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn the_scrub_finds_damage_in_every_file_and_a_snapshot_repairs_it() {
     for (rot, number) in
         Rot::ALL.into_iter().flat_map(|rot| (0..8).map(move |number| (rot, number)))
