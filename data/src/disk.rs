@@ -4,12 +4,14 @@
 pub(crate) mod direct; // writing the log without the page cache
 pub(crate) mod garbage; // deleting large files in slices
 pub(crate) mod real;
+pub(crate) mod usage; // counts calls and their time
 pub(crate) mod write_buffer; // the memory of direct writes
 
 use std::fmt::Debug;
 use std::io;
 
 use nix::libc;
+use usage::DiskUsage;
 
 use crate::limits::BLOCK_LEN;
 
@@ -44,6 +46,10 @@ pub trait Disk: Debug {
     fn sync_dir(&mut self, dir: &str) -> io::Result<()>;
     /// Duration of the last sync, with that of `write_tail` before it, in microseconds.
     fn last_sync_us(&self) -> u64;
+    /// The calls to this disk and its files so far. A disk that measures nothing reports zeros.
+    fn usage(&self) -> DiskUsage {
+        DiskUsage::default()
+    }
     /// Whether overwriting a file needs new space. Then a full disk can fail a save in a prepared
     /// segment.
     fn is_copy_on_write(&self) -> bool {

@@ -3,7 +3,7 @@
 //!
 //! One save writes one *batch* with one call, and makes it durable with one sync. Batches go into
 //! *segments*, files that have their full length already. This crate knows nothing of elections or
-//! keys. It has no thread, and its only clock measures syncs. All I/O goes through the small
+//! keys. It has no thread, and its only clock times the disk. All I/O goes through the small
 //! [`Disk`] trait, which [`fake::FakeDisk`] simulates with its faults.
 //!
 //! After a crash the log has every batch whose sync had returned, and the next one as a whole or
@@ -85,6 +85,7 @@ pub use directory::lock::{LockError, LockGuard, lock};
 pub use directory::promised::{Promised, Roster};
 pub use directory::replacement::{finish_replacement, replace};
 pub use disk::real::RealDisk;
+pub use disk::usage::{CallTotals, DiskCall, DiskUsage};
 pub use disk::{Disk, File, SyncStatus};
 pub use error::{
     BatchDamage, Damage, IdentityError, Inconsistency, InitError, Missing, OpenError, StoreError,

@@ -24,6 +24,7 @@ use crate::directory::identity::Identity;
 use crate::directory::promised::Promised;
 use crate::directory::starts;
 use crate::disk::garbage::Garbage;
+use crate::disk::usage::DiskUsage;
 use crate::disk::{Disk, File, SyncStatus, is_lost, salvage_file};
 use crate::error::{OpenError, StoreError};
 use crate::limits::{
@@ -486,6 +487,11 @@ impl Store {
     /// Duration of the last sync of any kind, in microseconds.
     pub fn last_disk_sync_us(&self) -> u64 {
         self.disk.last_sync_us()
+    }
+
+    /// The calls to the disk so far.
+    pub fn disk_usage(&self) -> DiskUsage {
+        self.disk.usage()
     }
 
     /// The first entry that can be read, if there is one.

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use data::{CallTotals, DiskCall, DiskUsage};
 use prometheus_client::encoding::{
     EncodeCounterValue, EncodeMetric, MetricEncoder, NoLabelSet, prometheus_text,
 };
@@ -235,6 +236,7 @@ impl Node {
         );
 
         // The disk.
+        add_disk_usage(metrics, &store.disk_usage());
         metrics.0.register(
             "sync_seconds",
             "Time of each sync of the log",
@@ -340,4 +342,17 @@ impl Node {
         );
         metrics.counter("peer_bytes", "Bytes to and from other nodes", counters.peer_bytes);
     }
+}
+
+fn add_disk_usage(metrics: &mut Metrics, usage: &DiskUsage) {
+    let by_kind = |figure: fn(CallTotals) -> u64| {
+        let sample =
+            |call: DiskCall| (vec![("kind", call.name().to_owned())], figure(usage.of(call)));
+        DiskCall::ALL.map(sample).into_iter()
+    };
+    metrics.counters("disk_calls", "Calls to the disk", by_kind(|totals| totals.count));
+    metrics.counters("disk_bytes", "Bytes read and written", by_kind(|totals| totals.bytes));
+    let times = by_kind(|totals| totals.took_us)
+        .map(|(labels, us)| (labels, ConstCounter::new(us as f64 / 1e6)));
+    metrics.0.register("disk_seconds", "Time spent waiting for the disk", Samples(times.collect()));
 }

@@ -1,4 +1,4 @@
-//! A real directory. It measures the duration of syncs.
+//! A real directory. It times and counts every call.
 
 use std::cell::{Cell, RefCell};
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
@@ -19,8 +19,10 @@ use crate::directory::identity::{IDENTITY, IDENTITY_COPY};
 use crate::directory::lock::LOCK;
 use crate::directory::promised::PROMISED;
 use crate::disk::direct::{self, DirectWriter};
+use crate::disk::usage::{DiskCall, DiskUsage};
 use crate::disk::write_buffer::WriteBuffer;
 use crate::disk::{Disk, File, write_zeros};
+use crate::limits::BLOCK_LEN;
 use crate::log::segment::LOG_DIR;
 use crate::snapshot::SNAPSHOT_DIR;
 
@@ -41,12 +43,30 @@ pub struct RealDisk {
 /// Shared by a directory and its open files.
 #[derive(Debug, Default)]
 struct Shared {
-    last_duration: Cell<Duration>,
+    usage: RefCell<DiskUsage>,
+    last_call_us: Cell<u64>,
+    last_sync_us: Cell<u64>,
     /// `write_behind` has blocked, and does nothing until then.
     congested_until: Cell<Option<Instant>>,
     /// From the last closed segment, for the next one.
     free_buffer: RefCell<WriteBuffer>,
     on_read: RefCell<Option<Weak<dyn Fn()>>>,
+}
+
+impl Shared {
+    /// Makes a call to the disk that moves `len` bytes, and counts it. All calls go through here.
+    fn timed<T>(&self, kind: DiskCall, len: usize, call: impl FnOnce() -> T) -> T {
+        let start = Instant::now();
+        let result = call();
+        let took_us = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
+        self.last_call_us.set(took_us);
+        self.usage.borrow_mut().add(kind, len as u64, took_us);
+        result
+    }
+
+    fn metadata<T>(&self, call: impl FnOnce() -> T) -> T {
+        self.timed(DiskCall::Metadata, 0, call)
+    }
 }
 
 impl RealDisk {
@@ -131,9 +151,9 @@ impl RealDisk {
 
     fn open_with(&self, path: &str, options: &OpenOptions) -> io::Result<Box<dyn File>> {
         Ok(Box::new(RealFile {
-            file: options.open(self.path(path))?,
+            file: self.shared.metadata(|| options.open(self.path(path)))?,
             direct: RefCell::default(),
-            write_time: Cell::default(),
+            write_us: Cell::default(),
             shared: self.shared.clone(),
         }))
     }
@@ -146,13 +166,17 @@ impl RealDisk {
 impl Disk for RealDisk {
     fn list(&mut self, dir: &str) -> io::Result<Vec<String>> {
         // No file of ours has a name that is not UTF-8.
-        fs::read_dir(self.path(dir))?
-            .filter_map(|entry| entry.map(|entry| entry.file_name().into_string().ok()).transpose())
-            .collect()
+        self.shared.metadata(|| {
+            fs::read_dir(self.path(dir))?
+                .filter_map(|entry| {
+                    entry.map(|entry| entry.file_name().into_string().ok()).transpose()
+                })
+                .collect()
+        })
     }
 
     fn make_dir(&mut self, dir: &str) -> io::Result<()> {
-        match DirBuilder::new().mode(DIR_MODE).create(self.path(dir)) {
+        match self.shared.metadata(|| DirBuilder::new().mode(DIR_MODE).create(self.path(dir))) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             other => other,
         }
@@ -170,34 +194,40 @@ impl Disk for RealDisk {
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.path(from), self.path(to))
+        self.shared.metadata(|| fs::rename(self.path(from), self.path(to)))
     }
 
     fn remove(&mut self, path: &str) -> io::Result<()> {
-        fs::remove_file(self.path(path))
+        self.shared.metadata(|| fs::remove_file(self.path(path)))
     }
 
     fn sync_dir(&mut self, dir: &str) -> io::Result<()> {
-        let start = Instant::now();
-        let result = fs::File::open(self.path(dir))?.sync_all();
-        self.shared.last_duration.set(start.elapsed());
+        let sync = || fs::File::open(self.path(dir))?.sync_all();
+        let result = self.shared.timed(DiskCall::Sync, 0, sync);
+        self.shared.last_sync_us.set(self.shared.last_call_us.get());
         result
     }
 
     fn is_copy_on_write(&self) -> bool {
         const BTRFS_ZFS_BCACHEFS: [i128; 3] = [0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e];
-        statfs(&self.dir)
+        self.shared
+            .metadata(|| statfs(&self.dir))
             .is_ok_and(|found| BTRFS_ZFS_BCACHEFS.contains(&found.filesystem_type().0.into()))
     }
 
     fn free_bytes(&self) -> Option<u64> {
         // one without a size reports zeros
-        let found = statvfs(&self.dir).ok().filter(|found| found.blocks() > 0)?;
+        let found =
+            self.shared.metadata(|| statvfs(&self.dir)).ok().filter(|found| found.blocks() > 0)?;
         Some(found.blocks_available() * found.fragment_size())
     }
 
     fn last_sync_us(&self) -> u64 {
-        u64::try_from(self.shared.last_duration.get().as_micros()).unwrap_or(u64::MAX)
+        self.shared.last_sync_us.get()
+    }
+
+    fn usage(&self) -> DiskUsage {
+        *self.shared.usage.borrow()
     }
 }
 
@@ -206,7 +236,7 @@ struct RealFile {
     file: fs::File,
     direct: RefCell<Option<DirectWriter>>,
     /// A direct write waits for the disk, so its time counts as part of the next sync.
-    write_time: Cell<Duration>,
+    write_us: Cell<u64>,
     shared: Rc<Shared>,
 }
 
@@ -248,45 +278,49 @@ impl Drop for RealFile {
 
 impl File for RealFile {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        self.fill(offset, buf, |file, offset, buf| file.read_at(buf, offset))
+        self.shared.timed(DiskCall::Read, buf.len(), || {
+            self.fill(offset, buf, |file, offset, buf| file.read_at(buf, offset))
+        })
     }
 
     fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        self.fill(offset, buf, direct::read_some)
+        self.shared.timed(DiskCall::Read, buf.len(), || self.fill(offset, buf, direct::read_some))
     }
 
     fn size(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.len())
+        Ok(self.shared.metadata(|| self.file.metadata())?.len())
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(bytes, offset)
+        self.shared.timed(DiskCall::Write, bytes.len(), || self.file.write_all_at(bytes, offset))
     }
 
     fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        let start = Instant::now();
-        self.direct
-            .borrow_mut()
-            .get_or_insert_with(|| self.new_writer())
-            .write(&self.file, offset, parts)?;
-        self.write_time.update(|time| time + start.elapsed());
+        let len = parts.iter().map(|part| part.len()).sum::<usize>().next_multiple_of(BLOCK_LEN);
+        let mut direct = self.direct.borrow_mut();
+        let writer = direct.get_or_insert_with(|| self.new_writer());
+        self.shared.timed(DiskCall::Write, len, || writer.write(&self.file, offset, parts))?;
+        self.write_us.update(|us| us + self.shared.last_call_us.get());
         Ok(())
     }
 
     fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
-        match fallocate(
-            &self.file,
-            FallocateFlags::empty(),
-            from.cast_signed(),
-            (to - from).cast_signed(),
-        ) {
+        let allocate = || {
+            fallocate(
+                &self.file,
+                FallocateFlags::empty(),
+                from.cast_signed(),
+                (to - from).cast_signed(),
+            )
+        };
+        match self.shared.metadata(allocate) {
             Err(Errno::EOPNOTSUPP | Errno::EINTR) => write_zeros(self, from, to),
             other => Ok(other?),
         }
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len)
+        self.shared.metadata(|| self.file.set_len(len))
     }
 
     #[expect(
@@ -301,9 +335,9 @@ impl File for RealFile {
             return;
         }
         // SAFETY: it accesses no memory of this process.
-        unsafe {
+        self.shared.timed(DiskCall::Write, 0, || unsafe {
             libc::sync_file_range(self.file.as_raw_fd(), offset, len, libc::SYNC_FILE_RANGE_WRITE)
-        };
+        });
         // The call blocks while the queue of the disk is full. Like other work that can wait, it
         // then gets a tenth of the time.
         let took = start.elapsed();
@@ -311,9 +345,9 @@ impl File for RealFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        let start = Instant::now();
-        let result = self.file.sync_data(); // fdatasync also syncs a changed length
-        self.shared.last_duration.set(self.write_time.take() + start.elapsed());
+        // fdatasync also syncs a changed length.
+        let result = self.shared.timed(DiskCall::Sync, 0, || self.file.sync_data());
+        self.shared.last_sync_us.set(self.write_us.take() + self.shared.last_call_us.get());
         result
     }
 }

@@ -1,0 +1,69 @@
+//! Counts the calls that a node makes to its disk, and the time that it waits for them.
+
+/// A kind of call to a disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DiskCall {
+    Read,
+    Write,
+    Sync,
+    /// Opening, listing, renaming, resizing or deleting files, or asking for sizes.
+    Metadata,
+}
+
+impl DiskCall {
+    pub const ALL: [DiskCall; 4] =
+        [DiskCall::Read, DiskCall::Write, DiskCall::Sync, DiskCall::Metadata];
+
+    /// The name in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            DiskCall::Read => "read",
+            DiskCall::Write => "write",
+            DiskCall::Sync => "sync",
+            DiskCall::Metadata => "metadata",
+        }
+    }
+}
+
+/// The totals of the calls of one kind.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct CallTotals {
+    pub count: u64,
+    pub bytes: u64,
+    pub took_us: u64,
+}
+
+impl CallTotals {
+    /// The calls that were made after the totals were `earlier`.
+    pub fn since(self, earlier: CallTotals) -> CallTotals {
+        CallTotals {
+            count: self.count - earlier.count,
+            bytes: self.bytes - earlier.bytes,
+            took_us: self.took_us - earlier.took_us,
+        }
+    }
+}
+
+/// The totals of all calls to a disk since it was opened.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct DiskUsage([CallTotals; DiskCall::ALL.len()]);
+
+impl DiskUsage {
+    /// Counts one call.
+    pub fn add(&mut self, call: DiskCall, bytes: u64, took_us: u64) {
+        let totals = &mut self.0[call as usize];
+        totals.count += 1;
+        totals.bytes += bytes;
+        totals.took_us += took_us;
+    }
+
+    /// The totals of one kind of call.
+    pub fn of(&self, call: DiskCall) -> CallTotals {
+        self.0[call as usize]
+    }
+
+    /// The time that all calls have taken together, in microseconds.
+    pub fn took_us(&self) -> u64 {
+        self.0.iter().map(|totals| totals.took_us).sum()
+    }
+}
