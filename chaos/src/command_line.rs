@@ -130,8 +130,8 @@ pub(crate) struct SimArgs {
     )]
     pub(crate) time: Option<Duration>,
     /// Which faults and workloads to emphasise: default, calm, network, disk, crash, snapshots,
-    /// clients, sizes, bank, registry, caches, storm, damage, large, hostile, slow-disks, far-nodes
-    /// or bursts
+    /// clients, sizes, bank, registry, caches, storm, damage, large, hostile, slow-disks,
+    /// far-nodes, bursts, cloud or outages
     #[arg(long, value_name = "NAME", default_value_t)]
     pub(crate) profile: Profile,
     /// If a seed fails, search for a smaller run that violates the same rule, and print its command

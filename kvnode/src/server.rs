@@ -43,7 +43,7 @@ use limits::{
 };
 use links::resolver::Resolver;
 use links::seeds::Seeds;
-use links::{ConnectionAction, Destination, Links};
+use links::{ConnectionAction, Links};
 use mio::event::Event as Readiness;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Registry, Token};
@@ -336,7 +336,7 @@ impl Server {
             SIGNALS => self.take_signals(),
             WAKER => {
                 while let Some(resolved) = self.resolver.take() {
-                    self.links.resolved(&resolved.address, resolved.outcome);
+                    self.links.resolved(&resolved.address, resolved.outcome, Instant::now());
                 }
             }
             token => {
@@ -584,14 +584,9 @@ impl Server {
             let reason = CloseReason::from(StreamEnd::Error(error));
             links.ended(peer, purpose, None, &reason, now)
         };
-        let socket = match self.links.destination(peer) {
-            Some(Destination::Socket(socket)) => socket,
-            Some(Destination::Lookup(address)) => {
-                self.resolver.ask(&address);
-                failed(&mut self.links, io::Error::other("its name is being looked up"));
-                return;
-            }
-            None => return,
+        let Some(socket) = self.links.destination(peer, |name| self.resolver.ask(name)) else {
+            failed(&mut self.links, io::Error::other("its name is being looked up"));
+            return;
         };
         let state = ConnectionState::Dialled { peer, purpose, connected: false };
         let dialled = mio::net::TcpStream::connect(socket)

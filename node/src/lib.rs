@@ -18,6 +18,7 @@ pub mod limits; // bounds, with their reasons
 pub mod link; // outgoing connections, without their sockets
 mod max_tree; // a search tree for watched ranges and deleted keys
 pub mod metrics; // for Prometheus
+pub mod names; // the addresses of host names
 mod new_cluster; // the data of one member, or of a backup, as the beginning of a new cluster
 mod node; // the whole node, without sockets
 mod other_clusters; // whom a node believes

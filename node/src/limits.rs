@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use wire::limits::{SESSIONS_MAX, SNAPSHOT_CHUNK_LEN_MAX};
+use wire::limits::{MEMBERS_MAX, SESSIONS_MAX, SNAPSHOT_CHUNK_LEN_MAX};
 
 /// Pending writes and reads. Above it, new ones are answered *busy*. This and the other limits of a
 /// `Resource` are divided among the users.
@@ -403,6 +403,10 @@ pub const SILENT_ELECTIONS_MAX: u32 = 10;
 /// Measurements raise the timeout for connecting to this at most. It waits for no disk, and the
 /// kernel repeats an old attempt ever more rarely.
 pub(crate) const CONNECT_MAX: Duration = Duration::from_millis(2_500);
+
+/// Lookups of names that may run at once, each on a thread. That is enough for the present and one
+/// earlier name of every member to hang.
+pub(crate) const LOOKUPS_MAX: usize = 2 * MEMBERS_MAX;
 
 /// First pause before a link is dialled again. It doubles up to one election timeout.
 pub(crate) const REDIAL_MIN: Duration = Duration::from_millis(20);

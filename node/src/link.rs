@@ -249,8 +249,8 @@ impl PeerLinks {
         self.0.iter_mut().for_each(|link| link.heard(now));
     }
 
-    /// The peer has dialled this node, so it is up: dials back without waiting.
-    pub fn peer_dialled(&mut self, now: Instant) {
+    /// Dials without waiting, because the peer has dialled this node, or has a new address.
+    pub fn dial_now(&mut self, now: Instant) {
         self.0.iter_mut().for_each(|link| link.dial_now(now));
     }
 

@@ -23,7 +23,7 @@ mod requests; // requests to a chosen node
 use std::collections::{BTreeMap, BTreeSet};
 
 use clerk::core::Timeouts;
-use node::{ClientId, MaxLogBytes};
+use node::{Bounds, ClientId, MaxLogBytes};
 use raft::{EntryId, Index, Term};
 use wire::command::{Op, SessionId};
 use wire::{KeyRecord, NodeStatus, PeerFrame};
@@ -35,7 +35,6 @@ pub use self::conditions::Conditions;
 pub use self::disks::DiskCopy;
 pub use self::requests::RequestId;
 use crate::checks::end;
-use crate::clients::workload::Workload;
 use crate::clients::{connections, operator};
 use crate::faults::inject;
 use crate::machine::disk::Process;
@@ -90,15 +89,33 @@ pub struct Cluster {
 impl Cluster {
     /// Starts a cluster, and returns when it is formed.
     pub fn new(seed: u64, node_count: usize, conditions: Conditions, limits: Limits) -> Cluster {
-        let mut cluster = Cluster::stopped(seed, node_count, conditions, limits);
+        Cluster::stopped(seed, node_count, conditions, limits).formed()
+    }
+
+    /// Like `new`, but closer to production than to the labs: the disks are cloud volumes,
+    /// connections behave like TCP, and nodes have these bounds and otherwise their defaults.
+    pub fn in_cloud(seed: u64, node_count: usize, bounds: Bounds) -> Cluster {
+        let mut plan = Cluster::scripted_plan(seed, node_count);
+        plan.workload.bounds = bounds;
+        plan.disks.fill(DiskPlan::cloud());
+        plan.network = NetworkPlan::good(node_count);
+        plan.segments_for = 4 << 20;
+        plan.max_log_bytes = MaxLogBytes::Default;
+        plan.max_log_entries = None;
+        Cluster::of_plan(plan, None).formed()
+    }
+
+    /// Starts all nodes, and waits until they have formed the cluster.
+    fn formed(mut self) -> Cluster {
+        let Plan { seed, node_count, .. } = self.world.plan;
         for (node, start_us) in Plan::calm(seed, node_count).starts_us.into_iter().enumerate() {
-            cluster.world.after(start_us, Event::Restart { node, incarnation: 0 });
+            self.world.after(start_us, Event::Restart { node, incarnation: 0 });
         }
         let is_formed = |cluster: &mut Cluster| {
             cluster.world.formed && (0..node_count).all(|node| cluster.status(node).formed)
         };
-        assert!(cluster.run_until(60_000, is_formed), "seed {seed}: the cluster does not form");
-        cluster
+        assert!(self.run_until(60_000, is_formed), "seed {seed}: the cluster does not form");
+        self
     }
 
     /// A cluster whose nodes have never been started.
@@ -109,13 +126,6 @@ impl Cluster {
         limits: Limits,
     ) -> Cluster {
         let mut plan = Plan {
-            starts_us: vec![NEVER_US; node_count],
-            // Scripts check how long calls take, so their clerks have the real timeouts.
-            workload: Workload {
-                clerk_count: 0,
-                timeouts: Timeouts::default(),
-                ..Plan::calm(seed, node_count).workload
-            },
             // Messages are independent of each other, as in the labs: a cut does not break
             // connections, and no part of a lost message arrives.
             network: NetworkPlan {
@@ -134,14 +144,29 @@ impl Cluster {
                 .map_or(128 << 10, |bytes| bytes.clamp(16 << 10, 4 << 20)),
             max_log_bytes: limits.max_log_bytes.map_or(MaxLogBytes::Never, MaxLogBytes::Above),
             max_log_entries: limits.max_log_entries,
-            ..Plan::calm(seed, node_count)
+            ..Cluster::scripted_plan(seed, node_count)
         };
         plan.workload.bounds.turn_work_max = node::limits::TURN_WORK_MAX;
         if limits.max_log_bytes.is_some() {
             plan.workload.bounds.history_bytes_max = 0; // the labs limit the size of snapshots
         }
+        Cluster::of_plan(plan, Some(conditions))
+    }
+
+    /// A plan in which nothing happens by itself.
+    fn scripted_plan(seed: u64, node_count: usize) -> Plan {
+        let mut plan = Plan::calm(seed, node_count);
+        plan.starts_us.fill(NEVER_US);
+        plan.workload.clerk_count = 0;
+        // Scripts check how long calls take, so their clerks have the real timeouts.
+        plan.workload.timeouts = Timeouts::default();
+        plan
+    }
+
+    fn of_plan(plan: Plan, conditions: Option<Conditions>) -> Cluster {
+        let node_count = plan.node_count;
         let mut world = World::new(plan);
-        world.conditions = Some(conditions);
+        world.conditions = conditions;
         world.calm = false;
         Cluster {
             world,
@@ -230,6 +255,19 @@ impl Cluster {
         }
     }
 
+    /// Limits what each connection to this node carries, in a cluster from `in_cloud`.
+    pub fn set_bytes_per_ms(&mut self, node: usize, bytes_per_ms: u64) {
+        let quality = LinkQuality { bytes_per_ms: Some(bytes_per_ms), ..LinkQuality::GOOD };
+        for peer in 0..self.size() {
+            self.world.network.set_temporary_quality(peer, node, Some((0, quality)));
+        }
+    }
+
+    /// Lets all further lookups of this node's name hang.
+    pub fn lose_name(&mut self, node: usize) {
+        self.world.hosts[node].is_nameless = true;
+    }
+
     /// Cuts a node off from all others and from all clients; its process runs on.
     pub fn disconnect(&mut self, node: usize) {
         self.connected[node] = false;
@@ -309,6 +347,11 @@ impl Cluster {
         process::kill(&mut self.world, node, Death::Power, None);
         // As in the labs, connected clients notice at once.
         connections::reset_connections_of(&mut self.world, node);
+    }
+
+    /// Kills the process. Its machine runs on, so peers notice at once.
+    pub fn kill(&mut self, node: usize) {
+        process::kill(&mut self.world, node, Death::Process, None);
     }
 
     /// Starts the process of a node that is down.

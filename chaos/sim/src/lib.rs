@@ -32,6 +32,7 @@ pub use faults::kind::FaultKind;
 pub use faults::{Cut, Fault, Moment, Planned, Target, names};
 pub use machine::view::NodeView;
 pub use network::Traffic;
+pub use plan::disk_speed::DiskSpeed;
 pub use plan::network::{LinkQuality, NetworkPlan};
 pub use plan::profile::{Profile, UnknownProfile};
 pub use plan::shrink::{Omissions, Shrunk, shrink};

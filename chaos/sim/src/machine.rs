@@ -14,6 +14,7 @@ use clock::Clock;
 use data::{FakeDisk, Identity, InitialMember};
 use disk::{Process, WatchedDisk};
 use fastrand::Rng;
+use node::names::Names;
 use outgoing::Sent;
 use raft::{DiskId, EntryId, NodeId};
 
@@ -40,6 +41,10 @@ pub(crate) struct Host {
     /// The highest level that the installed program supports.
     pub(crate) program: u16,
     pub(crate) address: Address,
+    /// What its process knows of the names of its peers.
+    pub(crate) names: Names<Address>,
+    /// Lookups of its own name hang, even while its node is up.
+    pub(crate) is_nameless: bool,
     /// The option `--peer`: the address of another node.
     pub(crate) seed: Option<Address>,
     /// The machine has no power: it does not even refuse connections.
@@ -132,6 +137,8 @@ impl Host {
             process: None,
             program: wire::LEVEL_MAX,
             address: Address::first(node),
+            names: Names::default(),
+            is_nameless: false,
             seed: None,
             has_no_power: true,
             clock: Clock::new(plan.clocks[node].rate_permille),

@@ -6,16 +6,18 @@
 //! numbers that are drawn during a run come from separate streams, one per purpose: leaving out one
 //! fault or one client does not change the random numbers of the others.
 
+pub(crate) mod disk_speed; // how long reads and writes take
 pub(crate) mod network; // the quality of the links
 pub(crate) mod profile; // profiles: which faults a seed may draw
 pub(crate) mod schedule; // draws the faults of a plan
 pub(crate) mod shrink; // finds a smaller plan that fails in the same way
-mod strain; // plans in which a healthy majority is slow or overloaded
+pub(crate) mod strain; // plans in which a healthy majority is slow or overloaded
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use disk_speed::DiskSpeed;
 use fastrand::Rng;
 use network::{LinkQuality, NetworkPlan};
 use node::link::LinkTimeouts;
@@ -48,6 +50,8 @@ pub struct Plan {
     pub ticks: Ticks,
     pub disks: Vec<DiskPlan>,
     pub network: NetworkPlan,
+    /// For each machine, whether lookups of its name hang while its node is down.
+    pub loses_name: Vec<bool>,
     /// The log size for which segments are chosen: a segment is a quarter of this.
     pub segments_for: u64,
     /// The log size in bytes above which a snapshot is taken. Tiny, so that snapshots are frequent.
@@ -90,7 +94,7 @@ pub struct Ticks {
     pub election_ticks: u32,
 }
 
-/// The duration of a disk's syncs.
+/// The speed of a disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DiskPlan {
     /// The node goes on during a save, as a real one does while a save waits for disk space.
@@ -104,6 +108,8 @@ pub struct DiskPlan {
     pub spike_in: u32,
     /// The longest of those.
     pub spike_us_max: u64,
+    /// How long reads and writes take.
+    pub speed: DiskSpeed,
 }
 
 /// The state of a node outside the majority while the majority must serve.
@@ -295,6 +301,7 @@ impl Plan {
             ticks,
             disks,
             network,
+            loses_name: vec![false; node_count],
             segments_for,
             max_log_bytes: max_log_bytes.map_or(MaxLogBytes::Never, MaxLogBytes::Above),
             max_log_entries,
@@ -310,6 +317,8 @@ impl Plan {
             Profile::SlowDisks => plan.make_disks_slow(&mut rng),
             Profile::FarNodes => plan.make_nodes_far(&mut rng),
             Profile::Bursts => plan.make_bursts(&mut rng),
+            Profile::Cloud => plan.make_cloud(&mut rng),
+            Profile::Outages => plan.make_outage(&mut rng),
             Profile::Large => plan.make_large(&mut rng),
             Profile::Hostile => {
                 plan.workload.bounds =
@@ -477,7 +486,13 @@ impl DiskPlan {
             sync_us_max: 1_000,
             spike_in: 0,
             spike_us_max: 0,
+            speed: DiskSpeed::UNLIMITED,
         }
+    }
+
+    /// A common cloud volume.
+    pub fn cloud() -> DiskPlan {
+        DiskPlan { sync_us_min: 500, speed: DiskSpeed::CLOUD, ..DiskPlan::good(false) }
     }
 
     /// Syncs take no time at all.
@@ -498,6 +513,7 @@ impl DiskPlan {
             sync_us_max,
             spike_in,
             spike_us_max: rng.u64(50_000..2_500_000),
+            speed: DiskSpeed::UNLIMITED,
         }
     }
 

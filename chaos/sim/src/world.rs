@@ -175,6 +175,9 @@ impl World {
             Event::Wake { node, incarnation } => process::wake(self, node, incarnation),
             Event::Deliver { packet } => peers::deliver(self, packet),
             Event::Resume { from, to } => peers::resume_link(self, from, to),
+            Event::LookupFailed { node, incarnation, name } => {
+                links::lookup_failed(self, node, incarnation, name)
+            }
             Event::Dialled(dial) => links::dialled(self, dial),
             Event::Greets { dial, to_incarnation } => links::greets(self, dial, to_incarnation),
             Event::Ended { node, incarnation, gone, to_incarnation } => {

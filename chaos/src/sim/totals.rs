@@ -94,7 +94,12 @@ impl Totals {
         let has = |kind: FaultKind| profile.has(kind);
         let has_any = !matches!(
             profile,
-            Profile::Calm | Profile::SlowDisks | Profile::FarNodes | Profile::Bursts
+            Profile::Calm
+                | Profile::SlowDisks
+                | Profile::FarNodes
+                | Profile::Bursts
+                | Profile::Cloud
+                | Profile::Outages
         );
         let must = [
             true,

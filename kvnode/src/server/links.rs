@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use node::limits::{SILENT_ELECTIONS_MAX, TIMEOUT_US_MAX};
 use node::link::{Disconnect, Link, LinkAction, LinkTimeouts, PeerEvent, PeerLinks};
+use node::names::Names;
 use raft::{Incarnation, NodeId};
 use wire::Purpose;
 use wire::address::Address;
@@ -27,6 +28,7 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_micros(900);
 pub(crate) struct Links {
     timeouts: LinkTimeouts,
     peers: BTreeMap<NodeId, Peer>,
+    names: Names<SocketAddr>,
     random: fastrand::Rng,
     /// `None`: a link may want to dial at once.
     polled: Option<Instant>,
@@ -35,8 +37,6 @@ pub(crate) struct Links {
 struct Peer {
     name: String,
     address: Address,
-    /// The last lookup of its name; repeated when a dial fails.
-    resolved: Option<SocketAddr>,
     links: PeerLinks,
     /// By `Purpose::number`.
     slots: [Slot; 3],
@@ -70,16 +70,12 @@ pub(crate) enum ConnectionAction {
     Close { peer: NodeId, purpose: Purpose, key: ConnectionKey, end: Disconnect },
 }
 
-pub(crate) enum Destination {
-    Socket(SocketAddr),
-    Lookup(Address),
-}
-
 impl Links {
     pub(crate) fn new(timeouts: LinkTimeouts, seed: u64) -> Links {
         Links {
             timeouts,
             peers: BTreeMap::new(),
+            names: Names::default(),
             random: fastrand::Rng::with_seed(seed),
             polled: None,
         }
@@ -116,15 +112,12 @@ impl Links {
             match self.peers.get_mut(&id) {
                 Some(peer) => {
                     peer.name = name; // the log corrects what a greeting has claimed
-                    if peer.address != address {
-                        (peer.address, peer.resolved) = (address, None);
-                    }
+                    peer.address = address;
                 }
                 None => {
                     let peer = Peer {
                         name,
                         address,
-                        resolved: None,
                         links: PeerLinks::new(self.timeouts, now),
                         slots: Default::default(),
                         reachability: Reachability::Unknown { since: now },
@@ -136,6 +129,7 @@ impl Links {
                 }
             }
         }
+        self.names.retain(|name| self.peers.values().any(|peer| peer.address.to_string() == name));
         peers
             .into_iter()
             .flat_map(|peer| peer.slots.into_iter().filter_map(|slot| slot.key))
@@ -179,19 +173,37 @@ impl Links {
         Some(&self.peers.get(&peer)?.name)
     }
 
-    pub(crate) fn destination(&self, peer: NodeId) -> Option<Destination> {
-        let peer = self.peers.get(&peer)?;
-        Some(match peer.address.literal().or(peer.resolved) {
-            Some(socket) => Destination::Socket(socket),
-            None => Destination::Lookup(peer.address.clone()),
-        })
+    /// Where to dial a peer now. Calls `look_up` if its name is due for a lookup. `None`: the name
+    /// has no address yet.
+    pub(crate) fn destination(
+        &mut self,
+        peer: NodeId,
+        look_up: impl FnOnce(&Address),
+    ) -> Option<SocketAddr> {
+        let address = &self.peers.get(&peer)?.address;
+        if let Some(socket) = address.literal() {
+            return Some(socket);
+        }
+        let name = address.to_string();
+        if self.names.begin_lookup(&name) {
+            look_up(address);
+        }
+        self.names.address(&name)
     }
 
-    pub(crate) fn resolved(&mut self, address: &Address, outcome: Result<SocketAddr, String>) {
+    /// Takes the outcome of a lookup.
+    pub(crate) fn resolved(
+        &mut self,
+        address: &Address,
+        outcome: Result<SocketAddr, String>,
+        now: Instant,
+    ) {
+        let is_new = self.names.looked_up(&address.to_string(), outcome.as_ref().ok().copied());
         for peer in self.peers.values_mut().filter(|peer| peer.address == *address) {
-            match &outcome {
-                Ok(socket) => peer.resolved = Some(*socket),
-                Err(error) => peer.log_once(error),
+            if let Err(error) = &outcome {
+                peer.log_once(error);
+            } else if is_new {
+                peer.links.dial_now(now);
             }
         }
     }
@@ -269,11 +281,9 @@ impl Links {
             return None;
         }
         slot.key = None;
-        let (was_up, was_greeting, was_plain) = (link.is_up(), link.is_greeting(), slot.is_plain);
+        let was_greeting = link.is_greeting();
+        let was_plain = slot.is_plain;
         let event = link.ended(reason.disconnect(), now, jitter);
-        if !was_up {
-            peer.resolved = None; // the name may have another address by now
-        }
         if purpose == Purpose::Control {
             if was_greeting {
                 peer.is_plain = !was_plain; // it may want the other way
@@ -311,7 +321,7 @@ impl Links {
     pub(crate) fn dial_now(&mut self, peer: NodeId, has_tls: bool, now: Instant) {
         let Some(peer) = self.peers.get_mut(&peer) else { return };
         peer.is_plain = !has_tls;
-        peer.links.peer_dialled(now);
+        peer.links.dial_now(now);
         self.polled = None;
     }
 

@@ -2,6 +2,7 @@
 
 use data::fake::Rot;
 use data::limits::BLOCK_LEN;
+use data::{Disk, DiskCall};
 
 use super::{Cluster, said};
 use crate::faults::inject;
@@ -37,9 +38,23 @@ impl Cluster {
     /// Every sync of a disk takes so long from now on, and its node waits for it.
     pub fn set_sync_ms(&mut self, node: usize, sync_ms: u64) {
         let (host, sync_us) = (&mut self.world.hosts[node], 1000 * sync_ms);
-        host.disk_plan =
-            DiskPlan { sync_us_min: sync_us, sync_us_max: sync_us, ..DiskPlan::instant() };
+        host.disk_plan = DiskPlan {
+            sync_us_min: sync_us,
+            sync_us_max: sync_us,
+            speed: host.disk_plan.speed,
+            ..DiskPlan::instant()
+        };
         host.disk.hold_syncs(host.disk_plan.takes_time());
+    }
+
+    /// Gives the reads of a disk this latency from now on.
+    pub fn set_read_ms(&mut self, node: usize, read_ms: u64) {
+        self.world.hosts[node].disk_plan.speed.read_latency_us = 1000 * read_ms;
+    }
+
+    /// The bytes that were read from this disk since the beginning.
+    pub fn read_bytes(&self, node: usize) -> u64 {
+        self.world.hosts[node].disk.usage().of(DiskCall::Read).bytes
     }
 
     /// Damages every file that contains this text: so many blocks from that place on.

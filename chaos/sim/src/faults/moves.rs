@@ -115,7 +115,7 @@ pub(crate) fn greet_seed(world: &mut World, node: usize, incarnation: u64) {
             record!(world, "n{} has found n{} at {}", node + 1, machine + 1, seed.for_peers());
             world.report.effects[Effect::SeedAnswered] += 1;
             let now = world.hosts[machine].clock.instant(world.now_us);
-            world.network.peer_links(machine, node).peer_dialled(now);
+            world.network.peer_links(machine, node).dial_now(now);
             return links::serve_links(world, machine);
         }
     }

@@ -12,6 +12,7 @@ use crate::machine::disk::Process;
 use crate::machine::process;
 use crate::network::peers;
 use crate::plan::network::LinkQuality;
+use crate::plan::strain::SERVES_US;
 use crate::plan::{DiskPlan, MinorityState, Ticks};
 use crate::report::failure::{FailureKind, broken};
 use crate::report::trace::record;
@@ -44,7 +45,7 @@ fn check_gaps(world: &World) {
     let mut times_us: Vec<u64> = done.filter_map(|call| call.returned_us).collect();
     times_us.sort_unstable();
     // A new cluster gets half as long again, because it has to connect and to form first.
-    let mut since_us = gap_us_max / 2;
+    let mut since_us = (gap_us_max / 2).max(SERVES_US);
     for at_us in times_us.into_iter().chain([world.now_us]) {
         // The pause after a burst is no gap: some write must have been waiting for that long.
         let has_waited = |call: &Call| {
@@ -58,7 +59,7 @@ fn check_gaps(world: &World) {
             );
             broken(FailureKind::Liveness, "a healthy majority must keep writing", detail);
         }
-        since_us = at_us;
+        since_us = at_us.max(SERVES_US);
     }
 }
 

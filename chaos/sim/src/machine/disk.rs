@@ -9,9 +9,10 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use data::limits::BLOCK_LEN;
-use data::{Disk, FakeDisk, File, Recovered, SyncStatus};
+use data::{Disk, DiskCall, DiskUsage, FakeDisk, File, Recovered, SyncStatus};
 use raft::{CoverageMarks, EntryId, HardState, Index, NodeId, Term};
 
+use crate::plan::disk_speed::DiskSpeed;
 use crate::report::failure::must;
 
 /// A running node: the real one, on a simulated disk.
@@ -57,6 +58,9 @@ struct Watch {
     has_started: bool,
     /// Syncs that have returned at once, unlike those of saves.
     plain_syncs: u32,
+    speed: DiskSpeed,
+    /// Reads and writes so far. Syncs are timed by the process.
+    usage: DiskUsage,
     coverage: CoverageMarks,
 }
 
@@ -193,6 +197,11 @@ impl WatchedDisk {
     /// cut before.
     pub(crate) fn take_holds_less(&self) -> bool {
         std::mem::take(&mut self.watch.borrow_mut().holds_less)
+    }
+
+    /// Sets how long reads and writes take from now on.
+    pub(crate) fn set_speed(&self, speed: DiskSpeed) {
+        self.watch.borrow_mut().speed = speed;
     }
 
     /// The number of syncs since the last call, apart from those of saves.
@@ -509,6 +518,11 @@ struct WatchedFile {
 }
 
 impl WatchedFile {
+    fn count(&self, call: DiskCall, len: usize) {
+        let watch = &mut *self.watch.borrow_mut();
+        watch.usage.add(call, len as u64, watch.speed.time_us(call, len as u64));
+    }
+
     fn written(&self, offset: u64, bytes: &[u8]) {
         // Nothing but batches stands behind the header of a segment.
         if HEADER_LEN as u64 <= offset && self.path.starts_with("log/") {
@@ -575,6 +589,10 @@ impl Disk for WatchedDisk {
         self.disk.last_sync_us()
     }
 
+    fn usage(&self) -> DiskUsage {
+        self.watch.borrow().usage
+    }
+
     fn free_bytes(&self) -> Option<u64> {
         self.disk.free_bytes()
     }
@@ -582,10 +600,12 @@ impl Disk for WatchedDisk {
 
 impl File for WatchedFile {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        self.count(DiskCall::Read, buf.len());
         self.file.read_at(offset, buf)
     }
 
     fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        self.count(DiskCall::Read, buf.len());
         self.file.read_direct(offset, buf)
     }
 
@@ -597,6 +617,7 @@ impl File for WatchedFile {
             &[0; BLOCK_LEN][..usize::try_from(end.next_multiple_of(BLOCK_LEN as u64) - end)
                 .expect("less than a block")],
         );
+        self.count(DiskCall::Write, bytes.len());
         let outcome = self.file.write_at(offset, &bytes);
         // A write may fail in the padding, when its batch is complete.
         let is_complete = |header: Header| {
@@ -614,6 +635,7 @@ impl File for WatchedFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.count(DiskCall::Write, bytes.len());
         self.file.write_at(offset, bytes)?;
         self.written(offset, bytes);
         Ok(())

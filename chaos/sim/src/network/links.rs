@@ -14,10 +14,14 @@ use crate::machine::disk::Process;
 use crate::machine::environment::Source;
 use crate::machine::{process, programs};
 use crate::network::Dial;
+use crate::network::addresses::Address;
 use crate::report::failure::must;
 use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::{Death, Event};
+
+/// How long a lookup hangs: glibc makes two attempts of five seconds each.
+const LOOKUP_TIMEOUT_US: u64 = 10_000_000;
 
 fn peers_of(world: &World, node: usize) -> impl Iterator<Item = usize> + use<> {
     (0..world.hosts.len()).filter(move |peer| *peer != node)
@@ -118,13 +122,40 @@ fn receive_pong(world: &mut World, node: usize, peer: usize, purpose: Purpose) {
 // Dials.
 
 fn dial_peer(world: &mut World, from: usize, to: usize, purpose: Purpose) {
-    let address = moves::expected_address(world, from, to).unwrap_or(world.hosts[to].address);
+    let name = moves::expected_address(world, from, to).unwrap_or(world.hosts[to].address);
+    let Some(address) = look_up(world, from, name) else {
+        return link_ended(world, from, to, purpose, Disconnect::Failed);
+    };
     let machine = world.addresses.machine(address);
     if world.network.is_open_both_ways(from, machine) && !world.hosts[machine].has_no_power {
         let number = world.network.connection(from, to, purpose).number;
         let dial =
             Dial { from, incarnation: world.hosts[from].incarnation, to, address, purpose, number };
         after_round_trip(world, from, machine, Event::Dialled(dial));
+    }
+}
+
+/// The address that a node has for a name. A lookup either succeeds at once, or hangs.
+fn look_up(world: &mut World, node: usize, name: Address) -> Option<Address> {
+    let text = name.for_peers();
+    if world.hosts[node].names.begin_lookup(&text) {
+        let machine = world.addresses.machine(name);
+        let named = &world.hosts[machine];
+        let has_gone_down = named.process.is_none() && named.incarnation > 0;
+        if named.is_nameless || has_gone_down && world.plan.loses_name[machine] {
+            let incarnation = world.hosts[node].incarnation;
+            world.after(LOOKUP_TIMEOUT_US, Event::LookupFailed { node, incarnation, name });
+        } else {
+            world.hosts[node].names.looked_up(&text, Some(name));
+        }
+    }
+    world.hosts[node].names.address(&text)
+}
+
+pub(crate) fn lookup_failed(world: &mut World, node: usize, incarnation: u64, name: Address) {
+    if world.hosts[node].incarnation == incarnation {
+        record!(world, "n{} gives up the lookup of {}", node + 1, name.for_peers());
+        world.hosts[node].names.looked_up(&name.for_peers(), None);
     }
 }
 
@@ -220,7 +251,7 @@ pub(crate) fn greets(world: &mut World, dial: Dial, to_incarnation: u64) {
     let from_id = world.hosts[from].identity.node;
     process::pass_input(world, to, Source::Peer, |node| node.link_accepted(from_id, purpose));
     let now = world.hosts[to].clock.instant(world.now_us);
-    world.network.peer_links(to, from).peer_dialled(now);
+    world.network.peer_links(to, from).dial_now(now);
     serve_links(world, to);
 }
 

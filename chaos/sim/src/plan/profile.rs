@@ -49,10 +49,16 @@ pub enum Profile {
     FarNodes,
     /// Bursts of large writes arrive at followers, and nodes stall for moments. Writes must go on.
     Bursts,
+    /// All disks are cloud volumes. One member has a slow disk or a thin link, and then the leader
+    /// may be lost. Writes must go on.
+    Cloud,
+    /// All disks are cloud volumes. One member is away for hundreds or tens of thousands of writes,
+    /// and then catches up. No client may notice.
+    Outages,
 }
 
 impl Profile {
-    pub const ALL: [Profile; 18] = [
+    pub const ALL: [Profile; 20] = [
         Profile::Default,
         Profile::Calm,
         Profile::Network,
@@ -71,6 +77,8 @@ impl Profile {
         Profile::SlowDisks,
         Profile::FarNodes,
         Profile::Bursts,
+        Profile::Cloud,
+        Profile::Outages,
     ];
 
     /// The name on the command line.
@@ -94,6 +102,8 @@ impl Profile {
             Profile::SlowDisks => "slow-disks",
             Profile::FarNodes => "far-nodes",
             Profile::Bursts => "bursts",
+            Profile::Cloud => "cloud",
+            Profile::Outages => "outages",
         }
     }
 
@@ -144,7 +154,9 @@ impl Profile {
             | Profile::Large
             | Profile::SlowDisks
             | Profile::FarNodes
-            | Profile::Bursts => 0,
+            | Profile::Bursts
+            | Profile::Cloud
+            | Profile::Outages => 0,
             Profile::Damage => match kind {
                 Damage | PowerCuts => 100,
                 Wipes | Replacements | Removals | Recoveries => rarely,

@@ -3,7 +3,7 @@
 
 use clerk::core::Timeouts;
 use fastrand::Rng;
-use node::MaxLogBytes;
+use node::{Bounds, MaxLogBytes};
 use wire::limits::VALUE_LEN_MAX;
 
 use crate::clients::workload::{Weights, Workload};
@@ -12,13 +12,17 @@ use crate::plan::network::LinkQuality;
 use crate::plan::{DiskPlan, Plan, Ticks};
 
 /// A cluster without faults serves by then.
-const SERVES_US: u64 = 1_500_000;
+pub(crate) const SERVES_US: u64 = 1_500_000;
 
 /// The longest time without a write on fast machines. It leaves room for a few elections.
 const GAP_US: u64 = 3_000_000;
 
 /// So many slow syncs or round trips are allowed on top of that.
 const GAP_DELAYS: u64 = 20;
+
+/// The longest time without a write while nothing happens to a majority on cloud volumes. It is
+/// less than an election timeout.
+const UNNOTICED_GAP_US: u64 = 250_000;
 
 impl Plan {
     /// See `Profile::SlowDisks`.
@@ -95,6 +99,78 @@ impl Plan {
             let slow_sync = Fault::SlowSyncs { target, sync_us: for_us, count: 1 };
             self.add(at_us, if rng.bool() { slow_sync } else { Fault::Pause { target, for_us } });
         }
+    }
+
+    /// See `Profile::Cloud`.
+    pub(super) fn make_cloud(&mut self, rng: &mut Rng) {
+        let delay_us = rng.u64(20_000..60_000) << rng.u32(0..5);
+        let gap_us = GAP_US + GAP_DELAYS * delay_us * 3 / 4;
+        self.expect_writes(gap_us);
+        self.use_cloud_volumes(rng);
+        self.faulty_us = 3 * gap_us;
+        self.workload.calls_per_s = (2_000_000 / delay_us).clamp(5, 20);
+        let slow = rng.usize(0..self.node_count);
+        match rng.u32(0..3) {
+            0 => {
+                self.disks[slow].sync_us_min = delay_us / rng.u64(1..=2);
+                self.disks[slow].sync_us_max = delay_us;
+            }
+            1 => self.disks[slow].speed.read_latency_us = delay_us / 4,
+            _ => {
+                for peer in 0..self.node_count {
+                    self.network.links[peer * self.node_count + slow].bytes_per_ms = Some(250);
+                }
+            }
+        }
+        let target = Target::Leader;
+        let for_us = rng.u64(0..2 * gap_us);
+        let fault = match rng.u32(0..3) {
+            0 => Fault::Kill { target, moment: Moment::Now, down_us: for_us },
+            1 => Fault::Stop { target, down_us: for_us },
+            _ => Fault::Pause { target, for_us },
+        };
+        self.add(self.faulty_us * 3 / 5, fault);
+    }
+
+    /// See `Profile::Outages`. Tens of thousands of writes take long to simulate, so most seeds
+    /// have fewer.
+    pub(super) fn make_outage(&mut self, rng: &mut Rng) {
+        self.expect_writes(GAP_US);
+        self.use_cloud_volumes(rng);
+        let write_count = match rng.u32(0..256) {
+            0 => rng.u64(10_000..40_000),
+            _ => rng.u64(100..800),
+        };
+        self.workload = Workload {
+            clerk_count: 4,
+            follower_count: 0,
+            calls_per_s: 200,
+            weights: Weights { get: 1, put: 15, ..Weights::default() },
+            hot_keys: 100,
+            bursts: 0.0,
+            short_lived: 0.0,
+            delay_us_max: 1_000,
+            gap_us_max: Some(UNNOTICED_GAP_US),
+            ..self.workload.clone()
+        };
+        // So about half of the members need a snapshot.
+        self.workload.bounds.log_entries_default = rng.u64(write_count / 4..2 * write_count);
+        let down_us = write_count * 1_000_000 / self.workload.calls_per_s;
+        let target = Target::BehindLeader(1);
+        self.add(SERVES_US, Fault::Kill { target, moment: Moment::Now, down_us });
+        self.faulty_us = SERVES_US + down_us + down_us / 4 + 1_000_000;
+    }
+
+    fn use_cloud_volumes(&mut self, rng: &mut Rng) {
+        self.disks.fill(DiskPlan::cloud());
+        self.loses_name.fill_with(|| rng.bool());
+        self.max_log_bytes = MaxLogBytes::Default;
+        self.workload.bounds =
+            Bounds { log_entries_default: rng.u64(50..500), ..Bounds::default() };
+        // Long values would make the time depend on the bandwidth alone.
+        self.workload.padding_len = rng.usize(0..200);
+        self.workload.key_padding_len = 0;
+        self.workload.long_value_len_max = None;
     }
 
     fn expect_writes(&mut self, gap_us_max: u64) {

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use clerk::ResumeToken;
 
+use crate::network::addresses::Address;
 use crate::network::{Dial, Packet};
 
 pub(crate) enum Event {
@@ -36,6 +37,12 @@ pub(crate) enum Event {
     Resume {
         from: usize,
         to: usize,
+    },
+    /// The resolver of a node gives up a lookup that has hung.
+    LookupFailed {
+        node: usize,
+        incarnation: u64,
+        name: Address,
     },
     /// The reply to a connection attempt arrives.
     Dialled(Dial),

@@ -1,5 +1,5 @@
 //! Looks up names without blocking the loop. The system's resolver blocks, so each lookup runs on a
-//! thread of its own, one at a time. A node with literal addresses never starts one.
+//! thread of its own. A node with literal addresses never starts one.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,40 +18,36 @@ pub(crate) struct Resolver {
     waker: Arc<Waker>,
     sender: Sender<Resolved>,
     receiver: Receiver<Resolved>,
-    busy: bool,
 }
 
 impl Resolver {
     /// `waker` wakes the poll when a lookup has finished.
     pub(crate) fn new(waker: Waker) -> Resolver {
         let (sender, receiver) = channel();
-        Resolver { waker: Arc::new(waker), sender, receiver, busy: false }
+        Resolver { waker: Arc::new(waker), sender, receiver }
     }
 
-    /// Starts a lookup, unless one is running: then call it again later.
-    pub(crate) fn ask(&mut self, address: &Address) {
-        if self.busy {
-            return;
-        }
-        let (address, sender, waker) =
-            (address.clone(), self.sender.clone(), Arc::clone(&self.waker));
-        let lookup = move || {
-            let outcome = tls::look_up(&address);
+    /// Starts a lookup. `take` returns its outcome later, even if it could not be started.
+    pub(crate) fn ask(&self, address: &Address) {
+        let sender = self.sender.clone();
+        let waker = Arc::clone(&self.waker);
+        let finish = move |address, outcome| {
             // The receiver may be gone when the node stops.
             let _ = sender.send(Resolved { address, outcome });
             let _ = waker.wake();
         };
-        // If no thread can be started, the next dial asks again.
-        self.busy = std::thread::Builder::new()
-            .name("resolver".to_owned())
-            .stack_size(256 << 10)
-            .spawn(lookup)
-            .is_ok();
+        let lookup = {
+            let finish = finish.clone();
+            let address = address.clone();
+            move || finish(address.clone(), tls::look_up(&address))
+        };
+        let thread = std::thread::Builder::new().name("resolver".to_owned()).stack_size(256 << 10);
+        if let Err(error) = thread.spawn(lookup) {
+            finish(address.clone(), Err(format!("cannot start a thread for the lookup: {error}")));
+        }
     }
 
-    pub(crate) fn take(&mut self) -> Option<Resolved> {
-        let resolved = self.receiver.try_recv().ok()?;
-        self.busy = false;
-        Some(resolved)
+    pub(crate) fn take(&self) -> Option<Resolved> {
+        self.receiver.try_recv().ok()
     }
 }
