@@ -161,9 +161,11 @@ pub(crate) fn recover(
     let (mut repairs, mut coverage) = (Repairs::default(), CoverageMarks::default());
     found.mark(&mut coverage);
     disk.make_dir(LOG_DIR).and_then(|()| disk.sync_dir("")).map_err(open_error(LOG_DIR))?;
-    repairs
-        .repair_copies(disk, identity, &promised, promised.sequence)
-        .map_err(open_error(PROMISED[0]))?;
+    for path in Repairs::COPIED_FILES {
+        repairs
+            .repair_copy(disk, path, identity, &promised, promised.sequence)
+            .map_err(open_error(path))?;
+    }
     for (last, damage) in bad_snapshots {
         let path = snapshot_path(last);
         disk.rename(&path, &(path.clone() + DAMAGED)).map_err(open_error(&path))?;

@@ -13,8 +13,8 @@ use std::collections::VecDeque;
 use std::io;
 
 use raft::{
-    CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnation, Index, Save, SaveId,
-    Start, Terms,
+    CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, InMemory, Incarnation, Index, Save,
+    SaveId, Start, Terms,
 };
 use recording::Recorded;
 pub use repair::Notice;
@@ -461,6 +461,13 @@ impl Store {
     pub fn entry(&mut self, index: Index) -> Result<&[u8], StoreError> {
         self.assert_present(index, index);
         self.get_or_load(index, self.last_index(), READ_AHEAD_LEN_MAX)
+    }
+
+    /// The entries that `entry` and `entries` return without reading the disk.
+    pub fn in_memory(&self) -> InMemory {
+        let newest = self.cache.indexes();
+        let newest_from = if newest.is_empty() { self.last_index().next() } else { newest.start };
+        InMemory { newest_from, loaded: self.loaded.indexes() }
     }
 
     /// One encoded entry, if it is in memory.

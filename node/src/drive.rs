@@ -5,7 +5,7 @@
 #[cfg(test)]
 mod tests;
 
-use data::{SaveStatus, StoreError};
+use data::SaveStatus;
 use raft::{Index, Message, ReadId, Ready};
 use wire::Reply;
 use wire::peer::PeerFrame;
@@ -74,7 +74,7 @@ impl Node {
         self.state.last_applied().index < self.apply_until
     }
 
-    /// Works on the files of the node, with at most one sync. Call it at the end of each turn.
+    /// Works on the files of the node, with one sync or read at most. Call it after each turn.
     pub fn maintain(&mut self) -> Result<(), NodeError> {
         Ok(self.replica.maintain(&self.state)?)
     }
@@ -91,6 +91,7 @@ impl Node {
         }
         self.release_parked();
         self.start_reads();
+        self.replica.raft.set_in_memory(self.replica.store.in_memory());
         Ok(self.replica.raft.take_ready())
     }
 
@@ -101,13 +102,7 @@ impl Node {
             if let Message::Append { entries: metas, .. } = message
                 && let (Some(first), Some(last)) = (metas.first(), metas.last())
             {
-                match self.replica.store.entries(first.index, last.index) {
-                    // As if the message were lost. The repair takes a snapshot, and the follower
-                    // gets that.
-                    Err(StoreError::Corrupt { index, .. })
-                        if index <= self.state.last_applied().index => {}
-                    entries => outbox.send(*to, message, &entries?),
-                }
+                outbox.send(*to, message, &self.replica.store.entries(first.index, last.index)?);
             } else if let Message::InstallSnapshot { term, .. } = *message
                 && let Some(last_included) = self.replica.snapshot_for(*to)
             {
@@ -189,7 +184,7 @@ impl Node {
         for index in (first.0..=last.0).map(Index) {
             let must_reply = added_max < self.state.keyspace.history.added_bytes()
                 && !self.requests.callers.is_empty();
-            if self.applying.is_spent() || must_reply {
+            if self.applying.is_spent() || must_reply || !self.may_fetch_entry(index) {
                 break;
             }
             let entry = self.replica.store.entry(index)?;
@@ -216,6 +211,16 @@ impl Node {
             self.replica.evict(self.state.last_applied().index);
         }
         Ok(())
+    }
+
+    /// Whether this turn can afford to get an entry. One that must be read from the disk takes
+    /// half of the allowance, and needs more than that, so a turn reads only once.
+    fn may_fetch_entry(&mut self, index: Index) -> bool {
+        if !self.replica.store.in_memory().contains(index) {
+            let read_work = self.replica.config.bounds.turn_work_max / 2;
+            self.applying.allow(self.applying.left().saturating_sub(read_work));
+        }
+        !self.applying.is_spent()
     }
 
     /// Does what follows from the applied state: for leases, reads and peers.

@@ -353,11 +353,22 @@ pub(crate) const FILES_MEASURED_EVERY_US: u64 = 100_000;
 /// starts the nodes one by one hardly waits.
 pub const SEED_RETRY_US: u64 = 1_000_000;
 
-/// Syncs that can wait take at most one of this many parts of a node's time.
+/// Syncs that can wait take at most one of this many parts of a node's time. So do the scrub, and
+/// reads for followers.
 pub(crate) const BOOKKEEPING_TIME_PARTS: u64 = 10;
 
-/// A longer sync counts as this long for the pauses of bookkeeping. Otherwise one stall of the disk
-/// would stop it for minutes.
+/// Reads for a follower take one of this many parts of a node's time while that is not enough to
+/// gain on the log.
+pub(crate) const HURRIED_TIME_PARTS: u64 = 2;
+
+/// Reads hurry for this many bytes at most after the writers have slowed down.
+pub(crate) const OWED_READ_BYTES_MAX: u64 = 2 << 20;
+
+/// After this time without a request, reads for followers may use the disk fully.
+pub(crate) const CLIENTS_ACTIVE_US: u64 = 1_000_000;
+
+/// A longer sync or read counts as this long for the pause after it. Otherwise one stall of the
+/// disk would stop paced work for minutes.
 pub(crate) const PACING_SYNC_US_MAX: u64 = 2_000_000;
 
 /// After this time without a save the log is idle, and its reach is recorded.

@@ -208,7 +208,12 @@ impl Node {
         if self.has_work() || self.replica.bookkeeping.wants_turn {
             Some(0)
         } else {
-            self.replica.tell_commit_at_us.into_iter().chain(self.requests.shares.next_us()).min()
+            let times_us = [
+                self.replica.tell_commit_at_us,
+                self.requests.shares.next_us(),
+                self.replica.next_read_us(),
+            ];
+            times_us.into_iter().flatten().min()
         }
     }
 

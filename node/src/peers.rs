@@ -74,6 +74,9 @@ impl Node {
             _ => None,
         };
         let is_heartbeat = matches!(message, Message::Heartbeat { .. });
+        if matches!(message, Message::ReadIndex { .. }) {
+            self.replica.peer_reads.client_asked(self.replica.clock.now_us);
+        }
         self.step(from, message, &checked);
         self.replica.begin_catch_up(from);
         if let Some((term, commit_index)) = leader_commit

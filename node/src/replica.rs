@@ -11,6 +11,7 @@ mod disk_space; // reactions to a full disk
 mod history_limit; // fits the history to the machines
 mod incoming_snapshot; // a snapshot that is being received
 mod level; // the level of the cluster
+mod read_for_peers; // paces the reads for followers that are behind
 pub(crate) mod receive_snapshot; // receiving a snapshot from a peer
 pub(crate) mod repair; // scrubs, repairs and refills
 pub(crate) mod roster; // the members, for a node without its log
@@ -34,6 +35,7 @@ use raft::{
     CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError,
     Raft, SaveId,
 };
+use read_for_peers::PeerReads;
 use repair::Repairs;
 use send_snapshot::SnapshotSender;
 use take_snapshot::OwnSnapshot;
@@ -60,6 +62,7 @@ pub struct Replica {
     pub(crate) timing: Timing,
     pub(crate) repairs: Repairs,
     pub(crate) bookkeeping: Bookkeeping,
+    pub(crate) peer_reads: PeerReads,
     own_snapshot: OwnSnapshot,
     catch_ups: BTreeMap<NodeId, CatchUp>,
     /// While writers are slowed for one of these, the next write passes at this time.
@@ -138,6 +141,7 @@ impl Replica {
             timing: Timing::default(),
             repairs: Repairs::default(),
             bookkeeping: Bookkeeping::default(),
+            peer_reads: PeerReads::default(),
             own_snapshot: OwnSnapshot::default(),
             catch_ups: BTreeMap::new(),
             next_paced_write_us: 0,
@@ -367,6 +371,7 @@ impl Replica {
     pub(crate) fn saved(&mut self, id: SaveId) {
         self.idle_ticks = None;
         self.pace_snapshot();
+        self.peer_reads.log_grew(self.store.last_batch_len());
         self.raft.saved(id);
         self.last_save_us = self.store.last_sync_us();
         self.timing.synced(self.last_save_us, self.clock.now_us);

@@ -87,6 +87,9 @@ impl Node {
             caller,
             hold,
         };
+        if !matches!(request, Request::Status | Request::Members) {
+            self.replica.peer_reads.client_asked(id.received_us);
+        }
         let answer = match request {
             Request::Status | Request::Members => self.serve(id, request),
             _ if let Some(refusal) = self.refusal(&request, has_room) => Some((id, refusal)),

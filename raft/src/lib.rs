@@ -71,6 +71,7 @@ mod raft; // inputs, outputs and the rules for terms: start here
 
 mod election; // timers, pre-votes, votes
 mod floor; // a node that has lost entries
+mod in_memory; // which entries a leader can send
 mod membership_change; // members are added and removed
 mod reads; // linearizable reads without a log entry
 mod replication; // appends, acknowledgements, commit
@@ -83,6 +84,7 @@ mod state_hash; // compares nodes, for exhaustive tests
 
 pub use coverage::CoverageMarks;
 pub use entry::{ENTRY_HEADER_LEN, EntryHeader, EntryHeaderError, EntryKind, EntryMeta};
+pub use in_memory::InMemory;
 pub use invariants::Facts;
 pub use limits::READS_MAX;
 pub use log::LogPositions;

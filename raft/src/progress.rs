@@ -11,6 +11,7 @@
 use alloc::collections::VecDeque;
 use core::hash::{Hash, Hasher};
 
+use crate::in_memory::InMemory;
 use crate::types::Index;
 
 /// What a leader knows of one follower.
@@ -72,9 +73,9 @@ enum SnapshotOffer {
 /// The state of a probe.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Probe {
-    /// To be sent, with as many entries as fit.
+    /// To be sent, with as many entries from memory as fit.
     Due,
-    /// To be repeated without entries: the first may still be on its way over a slow link.
+    /// To be sent without entries: they may still be on their way, or the follower may be down.
     Again,
     /// Waiting for the reply.
     Sent,
@@ -187,6 +188,22 @@ impl Progress {
         }
     }
 
+    /// Like `sending`, if only the entries `in_memory` can be sent.
+    pub(crate) fn sending_from(
+        &self,
+        in_memory: &InMemory,
+        last: Index,
+        max: WindowMax,
+    ) -> NextMessage {
+        match self.sending(last, max) {
+            NextMessage::Entries if !in_memory.contains(self.next_index) => {
+                let must_ask = self.send_empty || !self.is_replicating();
+                if must_ask { NextMessage::Empty } else { NextMessage::Nothing }
+            }
+            message => message,
+        }
+    }
+
     /// An append was sent. `last` is its last entry, or the one before if it is empty; `bytes` is
     /// the length of its entries.
     pub(crate) fn sent(&mut self, last: Index, bytes: usize) {
@@ -278,6 +295,10 @@ impl Progress {
                 self.send_from(self.match_index.max(base).next(), base);
             }
             ReplicationState::Snapshot(_) => {}
+        }
+        // It may be down, and then this happens at every failed dial.
+        if let ReplicationState::Probe(probe) = &mut self.state {
+            *probe = Probe::Again;
         }
     }
 

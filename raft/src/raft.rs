@@ -5,6 +5,7 @@ use core::fmt;
 
 use crate::coverage::CoverageMarks;
 use crate::entry::EntryMeta;
+use crate::in_memory::InMemory;
 use crate::log::LogPositions;
 use crate::membership::{Membership, Replaced};
 use crate::message::{Append, AppendOutcome, Message};
@@ -73,6 +74,7 @@ pub struct Raft {
     pub(crate) rng: fastrand::Rng,
     pub(crate) hard_state: HardState,
     pub(crate) log: LogPositions,
+    pub(crate) in_memory: InMemory,
     /// The newest in the log, committed or not.
     pub(crate) membership: Membership,
     /// The entry that holds it; or, since the start, the last applied entry.
@@ -159,6 +161,7 @@ impl Raft {
             applied_index,
             snapshot,
             log,
+            in_memory: InMemory::default(),
             membership,
             membership_index: applied_index,
             replaced: Replaced::default(),

@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use crate::entry::{ENTRY_HEADER_LEN, EntryKind, EntryMeta};
+use crate::in_memory::InMemory;
 use crate::limits::{GAPS_PER_TIMEOUT, STALLED_ELECTION_TIMEOUTS};
 use crate::log::LogPositions;
 use crate::message::{Append, AppendOutcome, Message, ReadTag};
@@ -143,7 +144,11 @@ impl Raft {
 
     /// Whether this node leads, and the voters for which something holds are a majority. `holds`
     /// also gets the timeout of the peer, in ticks.
-    fn is_majority(&self, holds_here: bool, holds: impl Fn(&Progress, u32) -> bool) -> bool {
+    pub(crate) fn is_majority(
+        &self,
+        holds_here: bool,
+        holds: impl Fn(&Progress, u32) -> bool,
+    ) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         self.membership.is_quorum(|voter| match leader.progress.get(&voter) {
             Some(peer) => holds(peer, self.timeouts.of_peer(voter)),
@@ -212,7 +217,8 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return false };
         let is_sendable = |(peer, progress): (&NodeId, &Progress)| {
             let max = window_max(&self.config, self.timeouts.slowness(*peer));
-            progress.sending(self.log.last_index(), max) != NextMessage::Nothing
+            progress.sending_from(&self.in_memory, self.log.last_index(), max)
+                != NextMessage::Nothing
         };
         leader.heartbeat_due
             || leader.commit_update_due
@@ -254,7 +260,9 @@ impl Raft {
                     .push((*peer, Message::InstallSnapshot { term, last_included: self.snapshot }));
                 progress.offered();
             }
-            while let Some((prev, entries)) = next_append(progress, &self.log, &self.config, max) {
+            while let Some((prev, entries)) =
+                next_append(progress, &self.log, &self.in_memory, &self.config, max)
+            {
                 let last = Index(prev.index.0 + entries.len() as u64);
                 progress.commit_sent = progress.commit_sent.max(commit_index.min(last));
                 let (prev_log_index, prev_log_term) = (prev.index, prev.term);
@@ -464,7 +472,7 @@ impl Raft {
     }
 }
 
-fn window_max(config: &Config, slowness: u32) -> WindowMax {
+pub(crate) fn window_max(config: &Config, slowness: u32) -> WindowMax {
     let bytes = config.inflight_bytes_max.saturating_mul(slowness as usize);
     WindowMax { appends: config.inflight_appends_max, bytes }
 }
@@ -474,10 +482,11 @@ fn window_max(config: &Config, slowness: u32) -> WindowMax {
 fn next_append(
     progress: &mut Progress,
     log: &LogPositions,
+    in_memory: &InMemory,
     config: &Config,
     max: WindowMax,
 ) -> Option<(EntryId, Vec<EntryMeta>)> {
-    let sending = progress.sending(log.last_index(), max);
+    let sending = progress.sending_from(in_memory, log.last_index(), max);
     if !matches!(sending, NextMessage::Empty | NextMessage::Entries) {
         return None;
     }
@@ -488,7 +497,8 @@ fn next_append(
     let prev = EntryId { index: prev_index, term };
     let (mut entries, mut bytes) = (Vec::new(), 0);
     if sending == NextMessage::Entries {
-        for entry in log.from(prev_index.next()) {
+        for entry in log.from(prev_index.next()).take_while(|entry| in_memory.contains(entry.index))
+        {
             // An entry larger than the limit is sent alone.
             if !entries.is_empty() && config.append_bytes_max < bytes + entry.encoded_len() {
                 break;

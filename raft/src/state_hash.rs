@@ -16,6 +16,7 @@ impl Raft {
         let Raft {
             config: _,
             timeouts: _,
+            in_memory: _,    // it only delays appends
             yielded_term: _, // it only ends an attempt early, as a timeout may
             rng: _,
             hard_state,

@@ -110,12 +110,22 @@ pub(crate) fn bad_copies(
     disk: &mut dyn Disk,
     identity: &Identity,
 ) -> io::Result<Vec<&'static str>> {
-    let (mut bytes, mut bad) = (Vec::new(), Vec::new());
+    let mut bad = Vec::new();
     for path in [IDENTITY, IDENTITY_COPY] {
-        salvage(disk, path, 0, IDENTITY_LEN_MAX as u64 + 1, &mut bytes)?;
-        bad.extend((bytes != identity.encode()).then_some(path));
+        bad.extend(is_bad_copy(disk, path, identity)?.then_some(path));
     }
     Ok(bad)
+}
+
+/// Whether this one of the two files lacks the identity.
+pub(crate) fn is_bad_copy(
+    disk: &mut dyn Disk,
+    path: &str,
+    identity: &Identity,
+) -> io::Result<bool> {
+    let mut bytes = Vec::new();
+    salvage(disk, path, 0, IDENTITY_LEN_MAX as u64 + 1, &mut bytes)?;
+    Ok(bytes != identity.encode())
 }
 
 /// Replaces one of the two files atomically. If the disk is full, it is unchanged.

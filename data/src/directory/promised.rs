@@ -80,12 +80,18 @@ impl Promised {
         disk: &mut dyn Disk,
         identity: &Identity,
     ) -> io::Result<[Option<Promised>; 2]> {
-        let mut bytes = Vec::new();
-        let mut read = |path| {
-            salvage(disk, path, 0, PROMISED_LEN_MAX, &mut bytes)
-                .map(|()| Promised::decode(&bytes, identity))
-        };
+        let mut read = |path| Promised::read_copy(disk, identity, path);
         Ok([read(PROMISED[0])?, read(PROMISED[1])?])
+    }
+
+    fn read_copy(
+        disk: &mut dyn Disk,
+        identity: &Identity,
+        path: &str,
+    ) -> io::Result<Option<Promised>> {
+        let mut bytes = Vec::new();
+        salvage(disk, path, 0, PROMISED_LEN_MAX, &mut bytes)?;
+        Ok(Promised::decode(&bytes, identity))
     }
 
     /// Writes both files.
@@ -94,22 +100,21 @@ impl Promised {
         PROMISED.into_iter().try_for_each(|path| self.write_copy(disk, identity, path))
     }
 
-    /// Writes the files that are invalid, or older than `sequence_min`. Returns the invalid ones.
+    /// Writes one of the files if it is invalid, or older than `sequence_min`. Returns whether it
+    /// was invalid.
     pub(crate) fn repair(
         &self,
         disk: &mut dyn Disk,
         identity: &Identity,
+        path: &str,
         sequence_min: u64,
-    ) -> io::Result<Vec<&'static str>> {
-        let mut invalid = Vec::new();
-        for (path, copy) in PROMISED.into_iter().zip(Promised::read_copies(disk, identity)?) {
-            let may_lag = |copy: &Promised| (sequence_min..self.sequence).contains(&copy.sequence);
-            if !copy.as_ref().is_some_and(|copy| copy == self || may_lag(copy)) {
-                self.write_copy(disk, identity, path)?;
-                invalid.extend(copy.is_none().then_some(path));
-            }
+    ) -> io::Result<bool> {
+        let copy = Promised::read_copy(disk, identity, path)?;
+        let may_lag = |copy: &Promised| (sequence_min..self.sequence).contains(&copy.sequence);
+        if !copy.as_ref().is_some_and(|copy| copy == self || may_lag(copy)) {
+            self.write_copy(disk, identity, path)?;
         }
-        Ok(invalid)
+        Ok(copy.is_none())
     }
 
     pub(crate) fn write_copy(

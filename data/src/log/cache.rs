@@ -68,6 +68,11 @@ impl Cache {
         )
     }
 
+    /// The indexes of its entries.
+    pub(crate) fn indexes(&self) -> std::ops::Range<Index> {
+        self.first..Index(self.first.0 + self.starts.len() as u64)
+    }
+
     pub(crate) fn last(&self) -> Option<Index> {
         let count = self.starts.len() as u64;
         (count > 0).then(|| Index(self.first.0 + count - 1))

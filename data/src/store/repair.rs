@@ -9,7 +9,7 @@ use std::io;
 use nix::libc;
 use raft::Index;
 
-use crate::directory::identity::{Identity, bad_copies, write_copy};
+use crate::directory::identity::{IDENTITY, IDENTITY_COPY, Identity, is_bad_copy, write_copy};
 use crate::directory::promised::{PROMISED, Promised};
 use crate::disk::{Disk, is_lost, salvage, salvage_file};
 use crate::error::StoreError;
@@ -43,8 +43,8 @@ pub(crate) struct Repairs {
     pub(super) leaving: Option<SegmentName>,
     /// The last entry that could not be read.
     pub(super) entry: Index,
-    /// The disk had no room for a copy of the identity.
-    lacks_copy: bool,
+    /// The files of the identity for which the disk had no room.
+    lacking_copies: Vec<&'static str>,
     /// Files of a damaged log. They stay until the new log has reached the floor.
     pub(crate) set_aside: Vec<String>,
     /// Or until the new log needs their space.
@@ -53,6 +53,10 @@ pub(crate) struct Repairs {
 }
 
 impl Repairs {
+    /// The small files, each of which exists twice.
+    pub(crate) const COPIED_FILES: [&'static str; 4] =
+        [PROMISED[0], PROMISED[1], IDENTITY, IDENTITY_COPY];
+
     pub(crate) fn found(&mut self, damage: String) {
         if self.damage.as_ref() != Some(&damage) {
             self.notices.push(Notice::Damaged(damage.clone()));
@@ -67,24 +71,30 @@ impl Repairs {
         }
     }
 
-    /// Checks the files that have a copy, and writes the bad ones again.
-    pub(crate) fn repair_copies(
+    /// Checks one of `COPIED_FILES`, and writes it again if it is bad.
+    pub(crate) fn repair_copy(
         &mut self,
         disk: &mut dyn Disk,
+        path: &'static str,
         identity: &Identity,
         promised: &Promised,
         sequence_min: u64,
     ) -> io::Result<()> {
-        let mut bad = promised.repair(disk, identity, sequence_min)?;
-        self.lacks_copy = false;
-        for path in bad_copies(disk, identity)? {
-            bad.push(path);
+        self.lacking_copies.retain(|lacking| *lacking != path);
+        let was_bad = if PROMISED.contains(&path) {
+            promised.repair(disk, identity, path, sequence_min)?
+        } else if is_bad_copy(disk, path, identity)? {
             match write_copy(disk, path, identity) {
-                Err(error) if is_no_space(&error) => self.lacks_copy = true,
+                Err(error) if is_no_space(&error) => self.lacking_copies.push(path),
                 written => written?,
             }
+            true
+        } else {
+            false
+        };
+        if was_bad {
+            self.found(format!("{path}: the file is bad or missing"));
         }
-        bad.into_iter().for_each(|path| self.found(format!("{path}: the file is bad or missing")));
         Ok(())
     }
 }
@@ -103,6 +113,11 @@ impl Store {
     /// Whether the newest snapshot is damaged, so that another must be taken.
     pub fn is_snapshot_damaged(&self) -> bool {
         self.snapshots.is_damaged
+    }
+
+    /// Whether this entry or a later one could not be read, so that the repair will drop it.
+    pub fn is_unreadable_from(&self, index: Index) -> bool {
+        index <= self.repairs.entry
     }
 
     /// The log must be compacted this far to get rid of damage; no further than `covered`. That is
@@ -155,9 +170,9 @@ impl Store {
         if self.repairs.segment.take_if(|segment| *segment < self.oldest).is_some() {
             self.repairs.entry = Index(0);
         }
-        let Repairs { segment, lacks_copy, set_aside, .. } = &self.repairs;
+        let Repairs { segment, lacking_copies, set_aside, .. } = &self.repairs;
         let is_pending = segment.is_some()
-            || *lacks_copy
+            || !lacking_copies.is_empty()
             || !set_aside.is_empty()
             || self.snapshots.is_damaged
             || self.is_below_floor();
@@ -174,35 +189,34 @@ impl Store {
             .is_err_and(|error| matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)))
     }
 
-    /// Checks the next slice of the files. Returns true at the end of a pass; the next call begins
-    /// another.
+    /// Checks the next slice of the files, with one read unless it is damaged. Returns true at the
+    /// end of a pass; the next call begins another.
     pub fn scrub_slice(&mut self) -> Result<bool, StoreError> {
         self.poison_on_error(|store| {
             let newest = store.snapshot().map(|newest| newest.meta.last);
             let mut scrub = match store.repairs.scrub.take() {
                 Some(scrub) => scrub,
                 None => {
-                    store
-                        .repairs
-                        .repair_copies(
-                            &mut *store.disk,
-                            &store.identity,
-                            &store.promised,
-                            store.recorded.in_both(),
-                        )
-                        .map_err(store_error(PROMISED[0], "repair"))?;
                     let snapshot = newest.map(|last| SnapshotCheck {
                         last,
                         decoder: SnapshotDecoder::new(store.identity.cluster_id),
                     });
                     let unsynced = if store.pending.is_some() { store.last_batch_len } else { 0 };
                     Scrub {
+                        copied_files: &Repairs::COPIED_FILES,
                         snapshot,
                         segment: SegmentCheck::new(store.oldest),
                         end: (store.current.header.name, store.used - unsynced),
                     }
                 }
             };
+            if let Some(path) = scrub.copied_files.split_off_first() {
+                let Store { repairs, disk, identity, promised, recorded, .. } = store;
+                repairs.scrub = Some(scrub);
+                let checked =
+                    repairs.repair_copy(&mut **disk, path, identity, promised, recorded.in_both());
+                return checked.map(|()| false).map_err(store_error(path, "repair"));
+            }
             // Files may have been replaced since the last slice.
             scrub.snapshot.take_if(|check| Some(check.last) != newest);
             if scrub.segment.name < store.oldest {

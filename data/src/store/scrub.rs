@@ -15,6 +15,7 @@ use crate::snapshot::{SnapshotDecoder, snapshot_path};
 /// What is left of one pass.
 #[derive(Debug)]
 pub(crate) struct Scrub {
+    pub(crate) copied_files: &'static [&'static str],
     pub(crate) snapshot: Option<SnapshotCheck>,
     pub(crate) segment: SegmentCheck,
     /// Where the log ended when the pass began.

@@ -3,6 +3,7 @@
 //! A node sends no heartbeat while it waits for a sync, so a turn makes at most one of these, at
 //! its end. Work that can wait is also *paced*: each of its syncs is followed by a pause nine times
 //! as long. Work that the log needs in order to go on is *urgent*, and takes one step in each turn.
+//! A turn without such a sync may make one read instead, for a follower or for the scrub.
 
 #[cfg(test)]
 mod tests;
@@ -20,7 +21,7 @@ use crate::state::State;
 pub(crate) struct Bookkeeping {
     /// This turn has made its sync already, to install a snapshot.
     pub(super) has_synced: bool,
-    /// The last turn has made a sync. The next is due at once, because urgent steps may be left.
+    /// The last turn has made a sync or a read. The next is due at once, because steps may be left.
     pub(crate) wants_turn: bool,
     pause_until_us: u64,
     /// Since when `promised` has been behind the log, without being written.
@@ -31,7 +32,6 @@ impl Replica {
     /// Works on the files of the node, a little at a time. Call it at the end of each turn.
     pub(crate) fn maintain(&mut self, state: &State) -> Result<(), StoreError> {
         self.store.set_recycling(self.config.log_limit(self.store.snapshot()));
-        self.maintain_repairs(state)?;
         if !self.store.prepare_will_sync() {
             self.store.prepare_slice()?;
         }
@@ -43,14 +43,17 @@ impl Replica {
         *since_us = is_behind.then_some(since_us.unwrap_or(self.clock.now_us));
 
         // Each step returns whether it has synced. The reach goes first, to bound its lag.
-        self.bookkeeping.wants_turn = std::mem::take(&mut self.bookkeeping.has_synced)
+        let has_synced = std::mem::take(&mut self.bookkeeping.has_synced)
             || self.paced(Replica::reach_step)?
             || self.urgent_step()?
             || self.paced(Replica::deferrable_step)?;
-        if self.bookkeeping.wants_turn {
+        if has_synced {
             self.timing.synced(self.store.last_disk_sync_us(), self.clock.now_us);
         }
+        self.bookkeeping.wants_turn =
+            has_synced || self.read_for_peer(state)? || self.scrub_step()?;
 
+        self.maintain_repairs(state)?;
         self.measure_space(state)?;
         self.store.set_space_short(self.is_space_short(state));
         self.ticked = false;

@@ -11,7 +11,7 @@ use data::{Missing, Notice, StoreError};
 use raft::EntryId;
 
 use crate::event::Event;
-use crate::limits::DAY_US;
+use crate::limits::{BOOKKEEPING_TIME_PARTS, DAY_US, PACING_SYNC_US_MAX};
 use crate::replica::Replica;
 use crate::replica::roster::Roster;
 use crate::state::State;
@@ -83,9 +83,6 @@ impl Replica {
             return Ok(());
         }
         let now_us = self.clock.now_us;
-        if self.repairs.scrub_at_us <= now_us && !self.store.lacks_descriptors() {
-            self.scrub()?;
-        }
         // A leader has all committed entries.
         if self.is_refilling()
             && self.raft.leader().is_some()
@@ -102,16 +99,26 @@ impl Replica {
         Ok(())
     }
 
-    fn scrub(&mut self) -> Result<(), StoreError> {
-        let (now_us, bounds, repairs) = (self.clock.now_us, &self.config.bounds, &mut self.repairs);
+    /// Checks the next slice of the files, if that is due, and returns whether it was. Call
+    /// `maintain_repairs` afterwards.
+    pub(super) fn scrub_step(&mut self) -> Result<bool, StoreError> {
+        let now_us = self.clock.now_us;
+        if !self.ticked || now_us < self.repairs.scrub_at_us || self.store.lacks_descriptors() {
+            return Ok(false);
+        }
+        let (is_at_end, read) = self.measure_read(|replica| replica.store.scrub_slice())?;
+        let bounds = &self.config.bounds;
+        let repairs = &mut self.repairs;
         let took_us = now_us - *repairs.pass_began_us.get_or_insert(now_us);
-        repairs.scrub_at_us = now_us + u64::from(bounds.scrub_ticks) * self.config.tick_us;
-        if self.store.scrub_slice()? {
+        let interval_us = u64::from(bounds.scrub_ticks) * self.config.tick_us;
+        let paced_us = BOOKKEEPING_TIME_PARTS * read.took_us.min(PACING_SYNC_US_MAX);
+        repairs.scrub_at_us = now_us + interval_us.max(paced_us);
+        if is_at_end {
             repairs.scrub_at_us += (bounds.scrub_pause_factor * (took_us + 1_000_000)).min(DAY_US);
             (repairs.pass_began_us, repairs.scrubbed_us) = (None, Some(now_us));
             repairs.scrub_count += 1;
         }
-        Ok(())
+        Ok(true)
     }
 
     pub(crate) fn take_notices(&mut self) {

@@ -2,7 +2,7 @@
 //! missing byte after each chunk, which is the flow control and lets it resume after any break. A
 //! slow peer is sent some chunks ahead.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 
 use data::StoreError;
 use raft::{EntryId, NodeId};
@@ -16,8 +16,9 @@ use crate::state::State;
 /// Transfers to peers.
 #[derive(Default)]
 pub(crate) struct SnapshotSender {
-    /// Peers take turns.
-    transfers: VecDeque<Transfer>,
+    transfers: BTreeMap<NodeId, Transfer>,
+    /// The chunk that the last turn has read.
+    unsent: Option<Chunk>,
     /// A peer has reported this snapshot as damaged.
     suspect: Option<EntryId>,
     /// Such reports are ignored until then: the snapshot has just been taken again.
@@ -26,8 +27,16 @@ pub(crate) struct SnapshotSender {
     chunks_left: u32,
 }
 
-struct Transfer {
+/// The fields of a `PeerFrame::SnapshotChunk`, and its receiver.
+struct Chunk {
     peer: NodeId,
+    last: EntryId,
+    file_len: u64,
+    offset: u64,
+    bytes: Vec<u8>,
+}
+
+struct Transfer {
     last: EntryId,
     /// That of its last request.
     asked_offset: u64,
@@ -54,17 +63,16 @@ impl Replica {
         damaged: bool,
     ) {
         let (sender, now_us) = (&mut self.sender, self.clock.now_us);
-        let place = sender.transfers.iter().take_while(|other| other.peer != peer).count();
         // A request that is no further than the last one means that chunks were lost.
-        let earlier = sender.transfers.remove(place);
+        let earlier = sender.transfers.remove(&peer);
         let (next_offset, is_at_end) = earlier
             .filter(|one| one.last == last && one.asked_offset < offset && offset < one.next_offset)
             .map_or((offset, false), |earlier| (earlier.next_offset, earlier.is_at_end));
         let chunk_count = u64::from(self.raft.peer_slowness(peer).pow(2));
         let window_bytes = chunk_count * self.config.bounds.chunk_bytes_max as u64;
         let transfer =
-            Transfer { peer, last, asked_offset: offset, next_offset, is_at_end, window_bytes };
-        sender.transfers.insert(place, transfer);
+            Transfer { last, asked_offset: offset, next_offset, is_at_end, window_bytes };
+        sender.transfers.insert(peer, transfer);
         if damaged && sender.trusted_until_us <= now_us {
             sender.suspect = Some(last);
         }
@@ -78,7 +86,7 @@ impl Replica {
         }
     }
 
-    /// Sends the requested chunks, up to the limit per tick.
+    /// Sends the chunk that was read last.
     pub(crate) fn send_snapshots(
         &mut self,
         state: &State,
@@ -87,41 +95,34 @@ impl Replica {
         if self.update_catch_ups() {
             self.compact(state)?;
         }
-        let mut bytes = Vec::new();
-        while self.sender.chunks_left > 0
-            && let Some(place) = self.sender.transfers.iter().position(Transfer::is_due)
-            && let Some(transfer) = self.sender.transfers.remove(place)
-        {
-            let Transfer { peer, last, next_offset: offset, .. } = transfer;
-            bytes.clear();
-            // If the snapshot is gone or too long, send nothing: a heartbeat offers a newer one.
-            if let Some(file_len) = self.store.read_snapshot(
-                last,
-                offset,
-                self.config.bounds.chunk_bytes_max,
-                &mut bytes,
-            )? && !self.is_too_long_for(peer, file_len, state)
-            {
-                // For an offset after the end, send the end. The peer has bytes of another file,
-                // and will start again.
-                outbox.send_auxiliary(
-                    peer,
-                    &PeerFrame::SnapshotChunk {
-                        last,
-                        file_len,
-                        offset: offset.min(file_len),
-                        bytes: &bytes,
-                    },
-                );
-                self.sender.chunks_left -= 1;
-                let next_offset = offset + bytes.len() as u64;
-                let is_at_end = bytes.is_empty() || file_len <= next_offset;
-                self.sender.transfers.push_back(Transfer { next_offset, is_at_end, ..transfer });
-            } else {
-                self.coverage.mark("a requested snapshot no longer exists");
-                self.withdraw_snapshot(last);
-            }
+        if let Some(Chunk { peer, last, file_len, offset, bytes }) = self.sender.unsent.take() {
+            let frame = PeerFrame::SnapshotChunk { last, file_len, offset, bytes: &bytes };
+            outbox.send_auxiliary(peer, &frame);
         }
+        Ok(())
+    }
+
+    /// Reads the next chunk for one of the `waiting_peers`.
+    pub(super) fn read_chunk(&mut self, peer: NodeId, state: &State) -> Result<(), StoreError> {
+        let Some(transfer) = self.sender.transfers.remove(&peer) else { return Ok(()) };
+        let Transfer { last, next_offset: offset, .. } = transfer;
+        let mut bytes = Vec::new();
+        let len_max = self.config.bounds.chunk_bytes_max;
+        let file_len = self.store.read_snapshot(last, offset, len_max, &mut bytes)?;
+        // If the snapshot is gone or too long, send nothing: a heartbeat offers a newer one.
+        let Some(file_len) = file_len.filter(|len| !self.is_too_long_for(peer, *len, state)) else {
+            self.coverage.mark("a requested snapshot no longer exists");
+            self.withdraw_snapshot(last);
+            return Ok(());
+        };
+        self.sender.chunks_left -= 1;
+        let next_offset = offset + bytes.len() as u64;
+        let is_at_end = bytes.is_empty() || file_len <= next_offset;
+        self.sender.transfers.insert(peer, Transfer { next_offset, is_at_end, ..transfer });
+        // For an offset after the end, send the end. The peer has bytes of another file, and will
+        // start again.
+        let offset = offset.min(file_len);
+        self.sender.unsent = Some(Chunk { peer, last, file_len, offset, bytes });
         Ok(())
     }
 
@@ -146,6 +147,13 @@ impl SnapshotSender {
     }
 
     pub(crate) fn has_work(&self) -> bool {
-        self.transfers.iter().any(Transfer::is_due) && self.chunks_left > 0
+        self.unsent.is_some()
+    }
+
+    /// The peers for which a chunk may be read now.
+    pub(super) fn waiting_peers(&self) -> impl Iterator<Item = NodeId> {
+        let may_read = self.chunks_left > 0 && self.unsent.is_none();
+        let due = self.transfers.iter().filter(move |(_, transfer)| may_read && transfer.is_due());
+        due.map(|(peer, _)| *peer)
     }
 }

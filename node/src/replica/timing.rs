@@ -27,6 +27,10 @@ pub(crate) struct Timing {
     syncs: Samples,
     /// As of the last tick or slower sync.
     sync: Estimate,
+    /// Reads in the background, which stall the node as syncs do.
+    reads: Samples,
+    /// As of the last tick or read.
+    read: Estimate,
     peers: BTreeMap<NodeId, Peer>,
     /// What a commit would take with this node as the leader. `None`: it hears no majority.
     commit_us: Option<u64>,
@@ -75,6 +79,16 @@ impl Timing {
         }
     }
 
+    pub(super) fn has_read(&mut self, read_us: u64, now_us: u64) {
+        self.reads.add(read_us, now_us);
+        self.read = self.reads.estimate(now_us);
+    }
+
+    /// A long recent wait for the disk, in a sync or in a read.
+    fn stall_us(&self) -> u64 {
+        self.sync.recent_us.max(self.read.recent_us)
+    }
+
     /// A ping was answered after `took_us`.
     pub(crate) fn ponged(&mut self, peer: NodeId, took_us: u64, timings: Timings, now_us: u64) {
         // The ping may have waited for two syncs of the peer, and the pong for this node.
@@ -95,7 +109,7 @@ impl Timing {
     pub(crate) fn own(&self, history_room: Option<HistoryRoom>) -> Timings {
         let millis = |us: u64| u16::try_from(us / 1_000).unwrap_or(u16::MAX);
         Timings {
-            recent_sync_ms: millis(self.sync.recent_us),
+            recent_sync_ms: millis(self.stall_us()),
             next_sync_ms: millis(self.sync.next_us),
             commit_ms: self.commit_us.map_or(u16::MAX, |us| millis(us.max(self.sync.next_us))),
             history_room,
@@ -134,6 +148,7 @@ impl Replica {
         let (now_us, tick_us) = (self.clock.now_us, self.config.tick_us);
         self.timing.listened_us = now_us;
         self.timing.sync = self.timing.syncs.estimate(now_us);
+        self.timing.read = self.timing.reads.estimate(now_us);
         self.timing.peers.retain(|_, peer| {
             peer.silent_ticks += ticks.min(self.config.heartbeat_ticks);
             u64::from(peer.silent_ticks) * tick_us < 2 * TIMEOUT_US_MAX

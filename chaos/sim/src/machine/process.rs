@@ -1,6 +1,7 @@
 //! Starts, drives and kills the processes of the machines.
 
-use data::{FakeDisk, OpenError, Options, Store, StoreError};
+use data::{Disk, DiskCall, FakeDisk, OpenError, Options, Store, StoreError};
+use node::names::Names;
 use node::{Event as NodeEvent, ImageError, Node, NodeConfig, NodeError, TooOld};
 use raft::Incarnation;
 use wire::RefusedReason;
@@ -14,7 +15,7 @@ use crate::machine::environment::{Simulated, Source, TurnKind};
 use crate::machine::outgoing::Outgoing;
 use crate::machine::{Host, programs};
 use crate::network::{links, peers};
-use crate::report::failure::{FailureKind, broken};
+use crate::report::failure::{FailureKind, broken, must};
 use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::{Death, Event};
@@ -25,6 +26,8 @@ const RESTART_US: u64 = 100_000;
 const TURN_US: u64 = 500;
 /// The speed of a processor, in the units of `node::work`.
 const WORK_PER_US: usize = 1_000;
+/// A turn may read its disk once to apply entries, and once for work in the background.
+const TURN_READS_MAX: u64 = 2;
 
 pub(crate) fn start(world: &mut World, node: usize) {
     if world.hosts[node].is_lost {
@@ -41,6 +44,7 @@ pub(crate) fn start(world: &mut World, node: usize) {
         let now = host.disk.fork();
         host.backup.replace(now).into_iter().for_each(|backup| host.disk.restore(backup));
     }
+    host.names = Names::default();
     host.clock.start(now_us, ticks.tick_us);
     (host.paused_until_us, host.planned_death, host.tick_postponed) = (0, None, false);
     (host.syncing, host.overtaken, host.inputs) = (false, false, 0);
@@ -397,6 +401,10 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
         disk.set_sync_us(sync_us);
     }
     disk.take_plain_syncs();
+    disk.set_speed(host.disk_plan.speed);
+    let usage_before = disk.usage();
+    // A start applies the whole log, and a damaged file is read block by block.
+    let may_read_much = matches!(kind, TurnKind::Start) || host.damage.is_some();
     let work_before = running.work_done();
     let applied_before = ledger.last_index();
     let outgoing = Outgoing::new(identity.node, disk, ledger, &mut world.sent);
@@ -421,8 +429,17 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
         running.next_turn_us().map(|due_us| clock.true_us(due_us).max(now_us + TURN_US));
     let syncs = disk.take_plain_syncs();
     host.slow_syncs.0 = host.slow_syncs.0.saturating_sub(syncs);
-    let work_us =
-        u64::from(syncs) * sync_us + ((running.work_done() - work_before) / WORK_PER_US) as u64;
+    let reads = disk.usage().of(DiskCall::Read).since(usage_before.of(DiskCall::Read));
+    must!(
+        may_read_much || reads.count <= TURN_READS_MAX,
+        "a turn must not wait for many reads",
+        "n{} has made {} reads of {} bytes in all",
+        node + 1,
+        reads.count,
+        reads.bytes
+    );
+    let disk_us = u64::from(syncs) * sync_us + disk.usage().took_us() - usage_before.took_us();
+    let work_us = disk_us + ((running.work_done() - work_before) / WORK_PER_US) as u64;
     let holds_less = disk.take_holds_less();
     world.report.truncations += truncations;
     world.report.leader_changes = world.checker.leader_changes;
@@ -491,7 +508,7 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     }
     if let Err(error) = driven {
         die_of(world, node, &error);
-    } else if work_us >= TURN_US {
+    } else if work_us >= TURN_US || disk_us > 0 {
         worked(world, node, work_us);
     }
 }

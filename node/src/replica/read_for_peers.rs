@@ -1,0 +1,116 @@
+//! Decides when a leader reads old entries and snapshots for followers that are behind.
+//!
+//! The node serves nobody while it waits for a read, so a turn makes one at most, of about 256 KiB.
+//! While clients are active, each read is also followed by a pause, unless their writes need the
+//! follower. docs/design/storage.md has the shares of the time.
+
+use data::{CallTotals, DiskCall, StoreError};
+use raft::{Index, NodeId};
+
+use crate::limits::{
+    BOOKKEEPING_TIME_PARTS, CATCH_UP_PACE, CLIENTS_ACTIVE_US, HURRIED_TIME_PARTS,
+    OWED_READ_BYTES_MAX, PACING_SYNC_US_MAX,
+};
+use crate::replica::Replica;
+use crate::state::State;
+
+#[derive(Default)]
+pub(crate) struct PeerReads {
+    /// Clients count as active until then.
+    clients_until_us: u64,
+    /// The end of the pause after the last read.
+    pause_until_us: u64,
+    /// The bytes that must be read for the followers to gain on the log.
+    owed_bytes: u64,
+    /// Followers take turns, and this one has had the last read.
+    last_peer: Option<NodeId>,
+}
+
+impl PeerReads {
+    /// Notes a request of a client, at this node or at a follower.
+    pub(crate) fn client_asked(&mut self, now_us: u64) {
+        self.clients_until_us = now_us + CLIENTS_ACTIVE_US;
+    }
+
+    /// Notes that the log has grown by this many bytes on disk.
+    pub(super) fn log_grew(&mut self, bytes: u64) {
+        self.owed_bytes = (self.owed_bytes + CATCH_UP_PACE * bytes).min(OWED_READ_BYTES_MAX);
+    }
+
+    fn pause_after(&mut self, read: CallTotals, now_us: u64) {
+        self.owed_bytes = self.owed_bytes.saturating_sub(read.bytes);
+        let parts = if self.owed_bytes > 0 { HURRIED_TIME_PARTS } else { BOOKKEEPING_TIME_PARTS };
+        self.pause_until_us = now_us + parts * read.took_us.min(PACING_SYNC_US_MAX);
+    }
+}
+
+/// What a follower waits for.
+#[derive(Clone, Copy)]
+enum Awaited {
+    EntriesFrom(Index),
+    SnapshotChunk,
+}
+
+impl Replica {
+    /// Reads for the next follower, if that is due. The next turn sends the bytes. Returns whether
+    /// there was a read.
+    pub(super) fn read_for_peer(&mut self, state: &State) -> Result<bool, StoreError> {
+        self.raft.set_in_memory(self.store.in_memory());
+        let now_us = self.clock.now_us;
+        let last_peer = self.peer_reads.last_peer;
+        let due = self.awaited_reads().filter(|(peer, _)| self.read_due_us(*peer) <= now_us);
+        let next = due.min_by_key(|(peer, _)| (Some(*peer) <= last_peer, *peer));
+        let Some((peer, awaited)) = next else { return Ok(false) };
+        let ((), read) = self.measure_read(|replica| match awaited {
+            Awaited::EntriesFrom(index) => replica.load_entries(index, state),
+            Awaited::SnapshotChunk => replica.read_chunk(peer, state),
+        })?;
+        self.peer_reads.last_peer = Some(peer);
+        self.peer_reads.pause_after(read, now_us);
+        self.raft.set_in_memory(self.store.in_memory());
+        Ok(true)
+    }
+
+    /// When `read_for_peer` has something to do. The time may be in the past.
+    pub(crate) fn next_read_us(&self) -> Option<u64> {
+        self.awaited_reads().map(|(peer, _)| self.read_due_us(peer)).min()
+    }
+
+    /// Runs a step that reads the disk, and returns its cost, too. The timeouts follow that.
+    pub(super) fn measure_read<T>(
+        &mut self,
+        step: impl FnOnce(&mut Replica) -> Result<T, StoreError>,
+    ) -> Result<(T, CallTotals), StoreError> {
+        let before = self.store.disk_usage().of(DiskCall::Read);
+        let result = step(self)?;
+        let read = self.store.disk_usage().of(DiskCall::Read).since(before);
+        if read.count > 0 {
+            self.timing.has_read(read.took_us, self.clock.now_us);
+        }
+        Ok((result, read))
+    }
+
+    fn awaited_reads(&self) -> impl Iterator<Item = (NodeId, Awaited)> {
+        let entries = self
+            .raft
+            .awaited_entries()
+            .filter(|(_, index)| !self.store.is_unreadable_from(*index))
+            .map(|(peer, index)| (peer, Awaited::EntriesFrom(index)));
+        entries.chain(self.sender.waiting_peers().map(|peer| (peer, Awaited::SnapshotChunk)))
+    }
+
+    fn read_due_us(&self, peer: NodeId) -> u64 {
+        if self.raft.membership().voters.contains(&peer) && self.raft.commits_await_catch_up() {
+            return 0;
+        }
+        self.peer_reads.pause_until_us.min(self.peer_reads.clients_until_us)
+    }
+
+    fn load_entries(&mut self, first: Index, state: &State) -> Result<(), StoreError> {
+        match self.store.entry(first) {
+            // The repair takes a snapshot, and the follower gets that.
+            Err(StoreError::Corrupt { index, .. }) if index <= state.last_applied().index => Ok(()),
+            entry => entry.map(drop),
+        }
+    }
+}

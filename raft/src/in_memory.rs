@@ -1,0 +1,55 @@
+//! Which entries a leader can send without reading its disk.
+//!
+//! Raft sends only those. If a follower needs others, raft says so, and the embedding reads them
+//! when it has the time. So a follower that is far behind cannot keep the leader at its disk.
+
+use core::ops::Range;
+
+use crate::progress::NextMessage;
+use crate::raft::Raft;
+use crate::replication::window_max;
+use crate::types::{Index, NodeId};
+
+/// The entries whose payloads the embedding has in memory. By default it has all.
+#[derive(Clone, Default, Debug)]
+pub struct InMemory {
+    /// It has this entry and all later ones.
+    pub newest_from: Index,
+    /// Older entries that it has read again.
+    pub loaded: Range<Index>,
+}
+
+impl InMemory {
+    /// Whether the entry at this index is in memory.
+    pub fn contains(&self, index: Index) -> bool {
+        self.newest_from <= index || self.loaded.contains(&index)
+    }
+}
+
+impl Raft {
+    /// Limits the entries in the appends of [`Raft::take_ready`] to these.
+    pub fn set_in_memory(&mut self, in_memory: InMemory) {
+        self.in_memory = in_memory;
+    }
+
+    /// The followers that could take entries now if those were in memory, each with the first one
+    /// that it lacks. A follower is listed only once it has answered a probe.
+    pub fn awaited_entries(&self) -> impl Iterator<Item = (NodeId, Index)> {
+        self.progress().filter_map(|(peer, progress)| {
+            let max = window_max(&self.config, self.timeouts.slowness(peer));
+            let is_awaited = progress.is_replicating()
+                && !self.in_memory.contains(progress.next_index())
+                && progress.sending(self.log.last_index(), max) == NextMessage::Entries;
+            is_awaited.then_some((peer, progress.next_index()))
+        })
+    }
+
+    /// Whether this leader can commit only after followers have got old entries or a snapshot.
+    pub fn commits_await_catch_up(&self) -> bool {
+        !self.is_majority(true, |peer, timeout_ticks| {
+            peer.could_lead(timeout_ticks)
+                && peer.is_replicating()
+                && self.in_memory.newest_from <= peer.next_index()
+        })
+    }
+}
