@@ -151,9 +151,10 @@ impl Node {
         }
     }
 
-    /// The leader's process has ended: it closed the connection, and a new dial was refused or
-    /// reached a new incarnation.
+    /// The process of a peer, which may be the leader, has ended: it closed the connection, and a
+    /// new dial was refused or reached a new incarnation.
     pub fn leader_lost(&mut self, node: NodeId) {
+        self.replica.timing.peer_ended(node);
         self.replica.raft.leader_lost(node);
         self.role_may_have_changed();
     }

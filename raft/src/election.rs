@@ -46,7 +46,7 @@ impl Raft {
                 ticks: 0,
                 timeout_ticks: self.rng.u32(QUICK_RETRY_TICKS),
                 quick_attempts_left: Some(left - 1),
-                is_prompt: false,
+                ..Timer::default()
             },
             _ => self.normal_timer(),
         };
@@ -77,6 +77,7 @@ impl Raft {
                 timeout_ticks,
                 quick_attempts_left: Some(QUICK_ATTEMPTS_MAX),
                 is_prompt: true,
+                supporter_ticks: 0,
             },
             true => self.normal_timer(),
         };
@@ -108,9 +109,9 @@ impl Raft {
     /// election is needed.
     pub(crate) fn has_live_leader(&self) -> bool {
         match &self.role {
-            Role::Follower(follower) => {
-                follower.leader.is_some() && follower.timer.ticks < self.election_ticks()
-            }
+            Role::Follower(follower) => follower
+                .leader
+                .is_some_and(|leader| follower.timer.ticks < self.timeouts.of_leader(leader)),
             Role::Leader(_) => true, // it steps down by itself if no majority answers
             Role::PreCandidate(_) | Role::Candidate(_) => false,
         }
@@ -230,16 +231,21 @@ impl Raft {
     /// The ticks after which a timer runs out, given the measured timeout.
     fn stretched(&self, timer: &Timer) -> u64 {
         let ticks = u64::from(timer.timeout_ticks);
+        let measured_ticks = match self.leader() {
+            Some(leader) => self.timeouts.of_leader(leader),
+            None => self.timeouts.majority_ticks.max(timer.supporter_ticks),
+        };
         match (&self.role, timer.quick_attempts_left) {
             // Asking again does no harm, and late answers count for the next attempt.
             (Role::PreCandidate(_), _) => ticks,
             _ if timer.is_prompt => ticks,
             (_, Some(_)) => {
                 let shortest = *QUICK_RETRY_TICKS.start();
-                ticks * u64::from(self.timeouts.majority_ticks.max(shortest)) / u64::from(shortest)
+                ticks * u64::from(measured_ticks.max(shortest)) / u64::from(shortest)
             }
             (_, None) => {
-                ticks * u64::from(self.election_ticks()) / u64::from(self.config.election_ticks)
+                let shortest = self.config.election_ticks;
+                ticks * u64::from(measured_ticks.max(shortest)) / u64::from(shortest)
             }
         }
     }
@@ -380,13 +386,16 @@ impl Raft {
         let reason = tally.reason;
         match self.role.name() {
             RoleName::PreCandidate => {
+                let supporters = tally.answers.keys().filter(|voter| grants(**voter));
+                let timeouts = supporters.filter_map(|voter| self.timeouts.measured(*voter));
+                let supporter_ticks = timeouts.max().unwrap_or(0);
                 // After the loss of a leader's process, keep the election timeout short, too: two
                 // nodes that asked at once must not wait for a whole timeout.
                 let timer = match tally.timer.quick_attempts_left {
                     Some(_) => Timer { ticks: 0, ..tally.timer.clone() },
                     None => self.normal_timer(),
                 };
-                self.become_candidate(timer, reason);
+                self.become_candidate(Timer { supporter_ticks, ..timer }, reason);
             }
             _ => self.become_leader(),
         }

@@ -140,6 +140,14 @@ impl Raft {
         })
     }
 
+    /// Whether a follower has sent nothing since this leader had led for `ticks`, but may still do
+    /// so within its timeout.
+    pub fn awaits_answer_since(&self, ticks: u64) -> bool {
+        self.progress().any(|(peer, progress)| {
+            progress.last_heard <= ticks && progress.is_heard(self.timeouts.of_peer(peer))
+        })
+    }
+
     /// Ticks that this leader has led.
     pub fn led_ticks(&self) -> u64 {
         if let Role::Leader(leader) = &self.role { leader.now } else { 0 }

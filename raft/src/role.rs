@@ -60,6 +60,9 @@ pub(crate) struct Timer {
     pub(crate) quick_attempts_left: Option<u32>,
     /// The leader is known to be gone, so there is no slow message to wait for.
     pub(crate) is_prompt: bool,
+    /// The longest timeout among the voters whose pre-votes have made this node a candidate. It
+    /// waits for their votes, however fast the others used to be.
+    pub(crate) supporter_ticks: u32,
 }
 
 #[derive(Clone, Debug)]

@@ -14,12 +14,14 @@ pub(crate) struct Timeouts {
     min_ticks: u32,
     /// May be below the minimum.
     pub(crate) majority_ticks: u32,
+    /// How long a leader may be silent although its own figures are good.
+    sudden_ticks: u32,
     peer_ticks: Vec<(NodeId, u32)>,
 }
 
 impl Timeouts {
     pub(crate) fn new(min_ticks: u32) -> Timeouts {
-        Timeouts { min_ticks, majority_ticks: 0, peer_ticks: Vec::new() }
+        Timeouts { min_ticks, majority_ticks: 0, sudden_ticks: u32::MAX, peer_ticks: Vec::new() }
     }
 
     pub(crate) fn election_ticks(&self) -> u32 {
@@ -27,8 +29,19 @@ impl Timeouts {
     }
 
     pub(crate) fn of_peer(&self, peer: NodeId) -> u32 {
-        let measured = self.peer_ticks.iter().find(|(id, _)| *id == peer);
-        measured.map_or(0, |(_, ticks)| *ticks).max(self.election_ticks())
+        self.measured(peer).unwrap_or(0).max(self.election_ticks())
+    }
+
+    /// The timeout that follows from this peer's disk and link alone. It may be below the minimum.
+    pub(crate) fn measured(&self, peer: NodeId) -> Option<u32> {
+        self.peer_ticks.iter().find(|(id, _)| *id == peer).map(|(_, ticks)| *ticks)
+    }
+
+    /// How long a follower waits for a heartbeat. Slow followers delay none, so the silence of a
+    /// fast leader counts early, even if the election will be slow.
+    pub(crate) fn of_leader(&self, leader: NodeId) -> u32 {
+        let ticks = self.measured(leader).unwrap_or(u32::MAX).max(self.sudden_ticks);
+        ticks.clamp(self.min_ticks, self.election_ticks())
     }
 
     pub(crate) fn slowness(&self, peer: NodeId) -> u32 {
@@ -47,6 +60,12 @@ impl Raft {
         self.timeouts.majority_ticks = majority_ticks;
         self.timeouts.peer_ticks.clear();
         self.timeouts.peer_ticks.extend(peer_ticks);
+    }
+
+    /// Sets how long to wait for a leader that was fast so far, because trouble has only just begun
+    /// and may have hit it, too. The election timeout is both the default and the limit.
+    pub fn set_sudden_timeout(&mut self, ticks: u32) {
+        self.timeouts.sudden_ticks = ticks;
     }
 
     /// The present election timeout. Each timer runs for this long, or up to twice as long.

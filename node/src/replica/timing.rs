@@ -53,6 +53,8 @@ struct Peer {
     timings: Timings,
     /// Ticks since its last pong in which this node has listened.
     silent_ticks: u32,
+    /// Its process has ended since its last pong.
+    has_ended: bool,
 }
 
 /// Durations of one exchange with a peer, which is a round trip and a sync, in microseconds.
@@ -63,6 +65,10 @@ impl Peer {
 
     fn next_us(&self) -> u64 {
         self.round_trip.next_us + micros(self.timings.next_sync_ms)
+    }
+
+    fn longest_us(&self) -> u64 {
+        self.recent_us().max(self.next_us())
     }
 
     fn steady_us(&self) -> u64 {
@@ -97,7 +103,16 @@ impl Timing {
         let peer = self.peers.entry(peer).or_default();
         peer.round_trips.add(took_us.saturating_sub(waited_us), now_us);
         peer.round_trip = peer.round_trips.estimate(now_us);
-        (peer.timings, peer.silent_ticks) = (timings, 0);
+        peer.timings = timings;
+        peer.silent_ticks = 0;
+        peer.has_ended = false;
+    }
+
+    /// Notes that the process of a peer has ended, so that no timeout relies on its speed.
+    pub(crate) fn peer_ended(&mut self, peer: NodeId) {
+        if let Some(peer) = self.peers.get_mut(&peer) {
+            peer.has_ended = true;
+        }
     }
 
     /// What the peer has said in a pong of the last seconds.
@@ -120,7 +135,7 @@ impl Timing {
 impl Replica {
     /// For status and metrics.
     pub(crate) fn measured(&self) -> Measured {
-        let peers = self.timing.peers.iter().filter(|(id, peer)| self.answers(**id, peer));
+        let peers = self.timing.peers.iter().filter(|(_, peer)| self.answers(peer));
         let round_trips = peers.map(|(id, peer)| RoundTrip {
             peer: *id,
             took_us: peer.round_trip.steady_us,
@@ -153,50 +168,53 @@ impl Replica {
             peer.silent_ticks += ticks.min(self.config.heartbeat_ticks);
             u64::from(peer.silent_ticks) * tick_us < 2 * TIMEOUT_US_MAX
         });
-        let own = self.timing.sync;
-        self.timing.commit_us = self.majority_us(own.next_us, Peer::next_us, Self::answers);
-        // Without a majority that answers, expect the one that did to come back.
+        self.timing.commit_us = self.majority_us(self.timing.sync.next_us, Peer::next_us);
+        let stall_us = self.timing.stall_us();
+        // Without a majority that answers, expect the slowest voter to be needed. The fastest may
+        // be the one that is dead.
         let majority_us = self
-            .majority_us(own.recent_us, Peer::recent_us, Self::answers)
-            .or_else(|| self.majority_us(own.recent_us, Peer::recent_us, |_, _, _| true))
-            .unwrap_or(own.recent_us);
-        let timeout_ticks = |us: u64| {
-            let timeout_us = us.saturating_mul(TIMEOUT_FACTOR).min(TIMEOUT_US_MAX);
-            u32::try_from(timeout_us / tick_us).unwrap_or(u32::MAX)
-        };
+            .majority_us(stall_us, Peer::recent_us)
+            .unwrap_or_else(|| self.voters().map(Peer::recent_us).fold(stall_us, u64::max));
         let peers = self.timing.peers.iter();
         self.raft.set_timeouts(
-            timeout_ticks(majority_us),
-            peers.map(|(id, peer)| (*id, timeout_ticks(peer.recent_us().max(peer.next_us())))),
+            timeout_ticks(majority_us, tick_us),
+            peers.map(|(id, peer)| (*id, timeout_ticks(peer.longest_us(), tick_us))),
         );
+        // A burst often stalls all disks at once. If this disk has been slow for a while, the
+        // figures of the leader show whether its own is, too.
+        let is_sudden = 2 * self.timing.sync.steady_us < stall_us;
+        self.raft.set_sudden_timeout(if is_sudden { timeout_ticks(stall_us, tick_us) } else { 0 });
         self.log_timeout();
     }
 
     /// Whether a peer has sent a pong lately. It stops counting well before its timeout, so that
-    /// the timeouts fit the remaining nodes by then.
-    fn answers(&self, id: NodeId, peer: &Peer) -> bool {
-        peer.silent_ticks <= self.config.heartbeat_ticks + self.raft.peer_timeout_ticks(id) / 2
+    /// the timeouts fit the remaining nodes by then. Only its own figures decide: otherwise the
+    /// longer timeout after its loss would make it count again.
+    fn answers(&self, peer: &Peer) -> bool {
+        let config = &self.config;
+        let timeout_ticks =
+            timeout_ticks(peer.longest_us(), config.tick_us).max(config.election_ticks);
+        !peer.has_ended && peer.silent_ticks <= config.heartbeat_ticks + timeout_ticks / 2
+    }
+
+    /// The measured peers that vote. A new member does not know the voters yet, and takes all.
+    fn voters(&self) -> impl Iterator<Item = &Peer> {
+        let voters = &self.raft.membership().voters;
+        let peers = self.timing.peers.iter();
+        peers.filter(|(id, _)| voters.is_empty() || voters.contains(id)).map(|(_, peer)| peer)
     }
 
     /// The slowest of this node and of the fastest voters that make a majority with it. `None`: too
-    /// few voters count.
-    fn majority_us(
-        &self,
-        own_us: u64,
-        duration_us: fn(&Peer) -> u64,
-        counts: fn(&Replica, NodeId, &Peer) -> bool,
-    ) -> Option<u64> {
-        let voters = &self.raft.membership().voters;
+    /// few voters answer.
+    fn majority_us(&self, own_us: u64, duration_us: fn(&Peer) -> u64) -> Option<u64> {
         if self.is_sole_voter() {
             return Some(own_us);
         }
-        // A new member does not know the voters yet.
-        let is_voter = |id| voters.is_empty() || voters.contains(id);
-        let peers =
-            self.timing.peers.iter().filter(|(id, peer)| is_voter(id) && counts(self, **id, peer));
-        let mut durations_us: Vec<u64> = peers.map(|(_, peer)| duration_us(peer)).collect();
+        let answering = self.voters().filter(|peer| self.answers(peer));
+        let mut durations_us: Vec<u64> = answering.map(duration_us).collect();
         durations_us.sort_unstable();
-        durations_us.get((voters.len() / 2).saturating_sub(1)).map(|us| own_us.max(*us))
+        let needed_count = self.raft.membership().voters.len() / 2;
+        durations_us.get(needed_count.saturating_sub(1)).map(|us| own_us.max(*us))
     }
 
     /// Reports when the timeout has doubled, and some seconds later when it has halved.
@@ -235,13 +253,18 @@ impl Replica {
     fn faster_leader(&self) -> Option<(NodeId, u64, u64)> {
         let voters = &self.raft.membership().voters;
         let fit = self.timing.peers.iter().filter(|(id, peer)| {
-            self.raft.has_caught_up(**id) && voters.contains(id) && self.answers(**id, peer)
+            self.raft.has_caught_up(**id) && voters.contains(id) && self.answers(peer)
         });
         let (their_us, to) = fit.map(|(id, peer)| (micros(peer.timings.commit_ms), *id)).min()?;
-        let own_us =
-            self.majority_us(self.timing.sync.steady_us, Peer::steady_us, Self::answers)?;
+        let own_us = self.majority_us(self.timing.sync.steady_us, Peer::steady_us)?;
         (2 * their_us + SLOW_LEADER_MARGIN_US < own_us).then_some((to, own_us, their_us))
     }
+}
+
+/// The timeout for something that takes this long.
+fn timeout_ticks(duration_us: u64, tick_us: u64) -> u32 {
+    let timeout_us = duration_us.saturating_mul(TIMEOUT_FACTOR).min(TIMEOUT_US_MAX);
+    u32::try_from(timeout_us / tick_us).unwrap_or(u32::MAX)
 }
 
 fn micros(ms: u16) -> u64 {

@@ -59,13 +59,15 @@ impl Node {
         None
     }
 
-    /// Makes the changes that have waited for a few heartbeats.
+    /// Makes the changes that have waited for a few heartbeats, and until every member has answered
+    /// or has exceeded its timeout.
     pub(crate) fn make_checked_changes(&mut self) {
         let waited = 3 * u64::from(self.replica.config.heartbeat_ticks);
-        let now = self.replica.raft.led_ticks();
+        let raft = &self.replica.raft;
+        let is_due = |since| since + waited <= raft.led_ticks() && !raft.awaits_answer_since(since);
         let (due, waiting) = std::mem::take(&mut self.requests.operators.checking)
             .into_iter()
-            .partition(|checked| checked.since_ticks + waited <= now);
+            .partition(|checked| is_due(checked.since_ticks));
         self.requests.operators.checking = waiting;
         for checked in due {
             let answer = self.make_change(&checked);
