@@ -460,6 +460,8 @@ pub(crate) struct Options {
     pub(crate) dir: PathBuf,
     pub(crate) nodes: usize,
     pub(crate) clients: usize,
+    /// The speed of the nodes' disks, as `--disk` describes it. `None`: that of the real one.
+    pub(crate) disk: Option<String>,
     /// More arguments for `kvnode run`.
     pub(crate) run_args: Vec<String>,
     /// Without such arguments: whether every second node keeps a short log, so that snapshots are

@@ -364,7 +364,7 @@ fn part(text: &str) -> Result<f64, String> {
 }
 
 /// Parses the delay of a packet. Longer delays than an hour are refused: a cut does the same.
-fn time(text: &str) -> Result<Duration, String> {
+pub(crate) fn time(text: &str) -> Result<Duration, String> {
     let time = humantime::parse_duration(text)
         .map_err(|error| format!("{text} is not a duration: {error}"))?;
     if !time.is_zero() && time <= TIME_MAX {
@@ -374,7 +374,7 @@ fn time(text: &str) -> Result<Duration, String> {
     }
 }
 
-fn size(text: &str) -> Result<u64, String> {
+pub(crate) fn size(text: &str) -> Result<u64, String> {
     let size: ByteSize =
         text.parse().map_err(|error| format!("{text} is not a number of bytes: {error}"))?;
     if size.as_u64() > 0 { Ok(size.as_u64()) } else { Err("0 bytes have no effect".to_owned()) }

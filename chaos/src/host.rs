@@ -21,3 +21,4 @@ pub(crate) mod slow_disk; // slow syncs, with strace
 mod switch; // the thread that forwards packets
 mod transit; // packets in transit, and the faults of their links
 pub(crate) mod tun; // a network interface whose other end is a descriptor
+pub(crate) mod volume; // a disk with a bandwidth and slow reads

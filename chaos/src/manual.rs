@@ -24,7 +24,7 @@ use self::control::{Connection, Request};
 use crate::cluster::lock;
 use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
-use crate::host::processes;
+use crate::host::{processes, volume};
 use crate::interrupt::Interrupt;
 use crate::{external, journal};
 
@@ -42,7 +42,16 @@ pub(crate) fn run(command: Command) -> Result<Exit, Failure> {
         Command::Internal(Internal::Hold) => processes::reap_orphans(),
         Command::Internal(Internal::Probe { name }) => doctor::probe(&name),
         Command::Internal(Internal::Supervise(args)) => supervise::supervise(args),
+        Command::Internal(Internal::OnDisk { disk, command }) => {
+            slow_disk_ended(volume::exec_on(&disk, &command))
+        }
+        Command::Internal(Internal::ServeDisk { disk }) => slow_disk_ended(volume::serve(disk)),
     }
+}
+
+fn slow_disk_ended(result: std::io::Result<()>) -> Result<Exit, Failure> {
+    result.map_err(|error| Exit::Io.with_message(format!("the slow disk has failed: {error}")))?;
+    Ok(Exit::Passed)
 }
 
 fn inject(args: &InjectArgs) -> Result<Exit, Failure> {

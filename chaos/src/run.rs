@@ -181,6 +181,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         dir: artifacts.dir().into(),
         nodes: scenario.nodes,
         clients: scenario.clients.min(CLIENT_HOSTS_MAX),
+        disk: scenario.disk.clone(),
         run_args: scenario.node_args.clone(),
         short_logs: true,
         apply_traces: true,

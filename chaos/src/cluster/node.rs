@@ -90,6 +90,8 @@ impl Node {
             [] => RUN_ARGS.map(String::from).into(),
             given => given.to_vec(),
         };
+        node.wrapper =
+            options.disk.as_deref().map(crate::host::volume::wrapper).unwrap_or_default();
         let mut words = options.run_args.iter().flat_map(|arg| arg.split('='));
         let listen_http = words.find(|word| *word == "--listen-http").and_then(|_| words.next());
         let http_port = listen_http.and_then(|listen| listen.rsplit(':').next()?.parse().ok());

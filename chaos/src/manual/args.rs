@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use crate::host::network::{Backend, HOSTS_MAX};
+use crate::host::volume::Volume;
 use crate::system::SystemArgs;
 
 /// A year.
@@ -182,6 +183,14 @@ pub(crate) enum Internal {
     Probe { name: String },
     /// The supervisor.
     Supervise(UpArgs),
+    /// Runs a command on a slow disk.
+    OnDisk {
+        disk: String,
+        #[arg(last = true, required = true)]
+        command: Vec<OsString>,
+    },
+    /// Delays the calls of that command.
+    ServeDisk { disk: Volume },
 }
 
 fn count(text: &str) -> Result<usize, String> {

@@ -92,6 +92,7 @@ fn start(args: UpArgs) -> Result<(Supervisor, UnixListener), Failure> {
         dir: args.dir.clone(),
         nodes: args.nodes,
         clients: args.clients,
+        disk: None,
         run_args: args.run_args,
         short_logs: false,
         apply_traces: false,

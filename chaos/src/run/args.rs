@@ -37,6 +37,10 @@ pub(crate) struct RunArgs {
     /// [default: no limit]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     pub(crate) max_gap: Option<humantime::Duration>,
+    /// Give every node a slow disk for the whole run: cloud, which means
+    /// sync=1ms,read=1ms,rate=125MiB,ops=3000, or some of these with other values
+    #[arg(long, value_name = "SPEED")]
+    pub(crate) disk: Option<String>,
     /// The seed for faults and requests [default: a random one, which is printed]
     #[arg(long)]
     pub(crate) seed: Option<u64>,

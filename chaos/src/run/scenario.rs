@@ -14,7 +14,7 @@ use super::workload::{SLOTS, Workload};
 use crate::cluster::{best_backend, conditions};
 use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
-use crate::host::{clock, programs};
+use crate::host::{clock, programs, volume};
 use crate::system::System;
 
 macro_rules! named {
@@ -37,6 +37,7 @@ const NAMED: &[(&str, &str)] = named![
     "slow-disks-everywhere",
     "far-nodes",
     "bursts",
+    "cloud",
     "clock-jumps",
     "bad-disks",
     "membership"
@@ -76,6 +77,8 @@ pub(crate) struct Scenario {
     pub(crate) fault: Vec<Step>,
     /// The faults were drawn, perhaps in the run that this one replays. Then not each must count.
     pub(crate) drawn: bool,
+    /// The speed of every node's disk, as `--disk` describes it.
+    pub(crate) disk: Option<String>,
     /// More arguments for every `kvnode run`.
     pub(crate) node_args: Vec<String>,
 }
@@ -96,6 +99,7 @@ struct File {
     rate: Option<u32>,
     timeout: Option<String>,
     max_gap: Option<String>,
+    disk: Option<String>,
     faults: Option<Vec<String>>,
     #[serde(default)]
     fault: Vec<FileStep>,
@@ -194,6 +198,7 @@ impl Scenario {
             drawn: file.drawn.unwrap_or(!faults.is_empty()),
             faults,
             fault: steps,
+            disk: args.disk.clone().or(file.disk).map(checked_disk).transpose()?,
             node_args: file.node_args.unwrap_or_default(),
         };
         scenario.check()?;
@@ -242,6 +247,7 @@ impl Scenario {
             faults: Some(Vec::new()),
             drawn: self.drawn.then_some(true),
             fault: steps.iter().map(step).collect(),
+            disk: self.disk.clone(),
             node_args: Some(self.node_args.clone()),
         };
         toml::to_string(&file).expect("TOML can hold strings and small numbers")
@@ -254,6 +260,9 @@ impl Scenario {
                 "the workload {} works only with kvraft: use register, insert, cas or append",
                 self.workload.name()
             )));
+        }
+        if self.disk.is_some() {
+            return Err(Exit::Usage.with_message("disk works only with kvraft: use slow-disk"));
         }
         if !self.node_args.is_empty() {
             return Err(Exit::Usage.with_message("node_args are for kvnode: use --set instead"));
@@ -332,6 +341,16 @@ impl Scenario {
         }
         Ok(())
     }
+}
+
+/// Returns the description of a disk if it is valid, and if this system can imitate one.
+fn checked_disk(disk: String) -> Result<String, Failure> {
+    disk.parse::<volume::Volume>()
+        .map_err(|why| Exit::Usage.with_message(format!("disk: {why}")))?;
+    volume::check_support().map_err(|error| {
+        Exit::Unsupported.with_message(format!("disk needs seccomp's notifications: {error}"))
+    })?;
+    Ok(disk)
 }
 
 /// Whether `all` includes this kind: its tool must be installed, and be known to work for the

@@ -344,6 +344,7 @@ mod tests {
             max_gap: None,
             faults: faults.iter().map(|name| (*name).to_owned()).collect(),
             fault: steps.to_vec(),
+            disk: None,
             node_args: Vec::new(),
         }
     }
