@@ -254,6 +254,11 @@ fn rejected(reason: RejectedReason) -> String {
              future: see `kvcli status`, or add the date"
                 .into()
         }
+        RejectedReason::UnreliableTime => {
+            "rejected: the members' clocks differ, or one was wrong around that time (see `kvcli \
+             doctor`). Give a position instead: `kvcli history KEY` shows them"
+                .into()
+        }
         RejectedReason::Ttl => {
             format!(
                 "rejected: a lease lasts at least {TTL_MS_MIN} ms, and at most ten years, or {} s \

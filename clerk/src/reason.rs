@@ -128,9 +128,22 @@ impl fmt::Display for Reason {
             Reason::Busy(BusyReason::Unwanted) => {
                 f.write_str("busy: a write is waiting for a cache to release its keys")
             }
-            Reason::Busy(BusyReason::Log) => {
-                f.write_str("busy: its log waits to be compacted, or for a member to catch up")
+            Reason::Busy(BusyReason::Unconfirmed) => {
+                f.write_str("busy: the leader has not heard from a majority lately")
             }
+            Reason::Busy(BusyReason::Applying) => {
+                f.write_str("busy: the leader has earlier writes to apply first")
+            }
+            Reason::Busy(BusyReason::RaisingLevel) => {
+                f.write_str("busy: the leader is raising the level of the cluster")
+            }
+            Reason::Busy(BusyReason::HandingOver) => {
+                f.write_str("busy: the leader is handing over to another member")
+            }
+            Reason::Busy(BusyReason::CatchingUp) => {
+                f.write_str("busy: clients that write much wait while a member catches up")
+            }
+            Reason::Busy(BusyReason::Log) => f.write_str("busy: its log waits to be compacted"),
             Reason::Busy(BusyReason::NoSpace) => {
                 write!(
                     f,

@@ -32,6 +32,8 @@ pub struct NodeConfig {
     pub heartbeat_ticks: u32,
     /// Length of a tick in microseconds.
     pub tick_us: u64,
+    /// Whether this node leads only while no ordinary voter can.
+    pub avoids_leading: bool,
     /// Limit of memory for keys and values, in bytes. Writes that would exceed it are refused.
     pub max_data_bytes: Option<u64>,
     /// The memory that this process may use, in bytes. `None`: unknown.
@@ -83,6 +85,7 @@ impl NodeConfig {
             max_data_bytes: self.max_data_bytes.unwrap_or(u64::MAX),
             members: Vec::new(), // `Node::hello` adds them
             origin: self.identity.origin,
+            details: None, // `Node::hello` adds them, too
         }
     }
 }

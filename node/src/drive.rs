@@ -108,7 +108,7 @@ impl Node {
             {
                 outbox.send(*to, &Message::InstallSnapshot { term, last_included }, &[]);
             } else if let Message::Heartbeat { .. } = message {
-                let times_ms = [self.replica.clock.now_ms(), self.replica.own_wall_ms()];
+                let times_ms = [self.replica.clock.now_ms(), self.replica.wall_ms()];
                 outbox.send(*to, message, times_ms.map(u64::to_le_bytes).as_flattened());
             } else {
                 outbox.send(*to, message, &[]);
@@ -297,11 +297,17 @@ impl Node {
     fn send_reply(
         &mut self,
         request: &RequestId,
-        reply: Reply,
+        mut reply: Reply,
         now_us: u64,
         outbox: &mut impl Outbox,
     ) {
         self.requests.shares.charge(request.account(), reply_work(&reply));
+        if let Reply::Busy { reason } = &mut reply
+            && let Some(follower) = request.caller.via
+            && !self.replica.announcements.has_details(follower)
+        {
+            *reason = reason.for_version_0_3();
+        }
         match request.caller.via {
             Some(follower) => outbox.send_auxiliary(
                 follower,

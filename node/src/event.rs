@@ -40,6 +40,14 @@ pub enum Event {
     WritesSlowed {
         peer: NodeId,
     },
+    /// This leader no longer keeps entries for a follower, which even light writers outrun.
+    TooSlow {
+        peer: NodeId,
+    },
+    /// This leader avoids leading, and hands over to an ordinary voter.
+    AvoidsLeading {
+        to: NodeId,
+    },
     /// A tail was cut, or damage was found or repaired.
     Disk(data::Notice),
     /// The node starts without entries that it had.

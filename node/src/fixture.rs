@@ -72,6 +72,7 @@ impl Member {
             election_ticks: 30,
             heartbeat_ticks: 5,
             tick_us: 10_000,
+            avoids_leading: false,
             max_data_bytes: None,
             memory_bytes: None,
             disk_bytes: None,

@@ -288,14 +288,11 @@ pub(crate) const CATCH_UP_PACE: u64 = 2;
 /// a sync of a second each.
 pub(crate) const PACED_AFTER_PROGRESS_US: u64 = 2_500_000;
 
-/// Bytes of log that a follower must make up for before long writes pass again.
-pub(crate) const CATCH_UP_DEBT_MAX: i64 = 4 << 20;
-
-/// Longer writes pass only as the follower advances. Otherwise they alone could outrun it.
-pub(crate) const PACED_WRITE_LEN_MAX: usize = 4 << 10;
-
-/// While writers are slowed, one short write passes at this interval in any case.
-pub(crate) const PACED_WRITE_EVERY_US: u64 = 250_000;
+/// A client may write this much in `LIGHT_WRITER_EVERY_US` without ever waiting for a follower.
+/// That is enough for some two thousand short writes a second.
+pub(crate) const LIGHT_WRITER_BYTES: usize = 64 << 10;
+/// See `LIGHT_WRITER_BYTES`.
+pub(crate) const LIGHT_WRITER_EVERY_US: u64 = 250_000;
 
 /// A limit of the log below this, as the teaching labs set it, also holds while a follower catches
 /// up, provided that a snapshot is only one chunk. Sending another one then costs little.
@@ -395,6 +392,20 @@ pub const LINK_OUTPUT_BYTES_MAX: usize = 16 << 20;
 
 /// Measurements raise no timeout above this, whatever a peer reports.
 pub const TIMEOUT_US_MAX: u64 = 10_000_000;
+
+/// A change of the members waits for a voter that is behind for this many of its timeouts. A new
+/// segment of the log alone costs it a whole timeout.
+pub(crate) const SLOW_VOTER_TIMEOUTS: u64 = 3;
+
+/// Slow reads are reported for this long, because the scrub of a slow disk pauses for minutes.
+pub(crate) const READS_REPORTED_US: u64 = 600_000_000;
+
+/// Wall clocks agree if they differ by this much at most. A question by time may be off by as much.
+pub(crate) const CLOCK_TOLERANCE_MS: u64 = 1_000;
+
+/// Cluster time may run faster than wall time by one part in this many. That is twice the rate at
+/// which NTP corrects a clock.
+pub(crate) const CLOCK_DRIFT_PARTS: u64 = 1_000;
 
 /// A leader hands over once another voter has been faster for this long.
 pub(crate) const SLOW_LEADER_US: u64 = 2_000_000;

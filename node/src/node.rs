@@ -6,7 +6,7 @@ use data::{OpenError, Recovered, Store};
 use raft::{EntryKind, HardState, Index, NodeId, Raft, RoleName, Term};
 use wire::Reply;
 use wire::command::{ClusterLevel, Member};
-use wire::hello::{Invitation, PeerHello, Refused, RefusedReason, Welcome};
+use wire::hello::{Invitation, PeerDetails, PeerHello, Refused, RefusedReason, Welcome};
 
 use crate::config::NodeConfig;
 use crate::counters::{Counters, Election};
@@ -168,6 +168,7 @@ impl Node {
     /// first.
     pub fn tick(&mut self, ticks: u32, now_us: u64) {
         self.replica.tick(ticks, now_us);
+        self.replica.consider_succession(ticks, self.state.keyspace.data_bytes());
         let (election_ticks, has_leader) =
             (self.replica.config.election_ticks, self.leader().is_some());
         self.replica.announcements.tick(&self.state.members, ticks, election_ticks, has_leader);
@@ -245,6 +246,10 @@ impl Node {
         PeerHello {
             members: self.members().addresses(),
             origin: self.known_origin(),
+            details: Some(PeerDetails {
+                avoids_leading: self.replica.config.avoids_leading,
+                wall_ms: self.replica.own_wall_ms(),
+            }),
             ..self.replica.announcements.hello(to)
         }
     }

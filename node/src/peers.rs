@@ -84,10 +84,21 @@ impl Node {
         {
             self.requests.staleness.heard(commit_index, self.replica.clock.now_us);
             if is_heartbeat && let (&[time_ms, wall_ms], []) = entries.as_chunks() {
-                self.replica.follow_clock(u64::from_le_bytes(time_ms), u64::from_le_bytes(wall_ms));
+                self.follow_clocks(from, u64::from_le_bytes(time_ms), u64::from_le_bytes(wall_ms));
             }
         }
         Ok(())
+    }
+
+    /// Takes the times in a heartbeat of the leader.
+    fn follow_clocks(&mut self, leader: NodeId, time_ms: u64, wall_ms: u64) {
+        let replica = &mut self.replica;
+        replica.follow_clock(time_ms);
+        // Version 0.3.0 tells its wall clock nowhere else.
+        if !replica.announcements.has_details(leader) {
+            let delay_us = replica.peer_timeout_us(leader);
+            replica.wall_clock.heard(leader, wall_ms, delay_us, replica.clock.now_us);
+        }
     }
 
     fn step(&mut self, from: NodeId, message: Message, entries: &[CheckedEntry<'_>]) {
@@ -215,15 +226,20 @@ impl Node {
         }
     }
 
-    /// What this node says in a pong.
-    pub fn timings(&self) -> Timings {
-        self.replica.timing.own(self.replica.history.own)
+    /// What this node says in a pong to this peer.
+    pub fn timings(&self, to: NodeId) -> Timings {
+        let replica = &self.replica;
+        let wall_ms = replica.announcements.has_details(to).then(|| replica.own_wall_ms());
+        replica.timing.own(replica.history.own, wall_ms)
     }
 
     /// A peer has answered a ping after the time that `PeerLinks::ponged` has returned.
     pub fn ponged(&mut self, peer: NodeId, took: Duration, timings: Timings, now_us: u64) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.replica.timing.ponged(peer, took_us, timings, now_us);
+        if let Some(wall_ms) = timings.wall_ms {
+            self.replica.wall_clock.heard(peer, wall_ms, took_us, now_us);
+        }
     }
 
     /// How long a peer may take to answer, for `PeerLinks::poll`.

@@ -17,15 +17,17 @@ pub(crate) mod repair; // scrubs, repairs and refills
 pub(crate) mod roster; // the members, for a node without its log
 mod samples; // the last durations of syncs or round trips
 mod send_snapshot; // sending a snapshot to a peer
+mod succession; // when a leader hands over, and to whom
 mod take_snapshot; // taking snapshots of this node's own state, and compaction
-mod timing; // measured timeouts, and slow leaders
+mod timing; // measured timeouts
+mod wall_clock; // the time that a majority agrees with
 
 use std::collections::BTreeMap;
 
 use announcements::{AnnouncedDisk, Announcements, last_start};
 use bookkeeping::Bookkeeping;
-use catch_up::CatchUp;
-use clock::{ClusterClock, WallClock};
+use catch_up::{Allowances, CatchUp};
+use clock::ClusterClock;
 use data::{Recovered, Store, StoreError};
 use digests::Digests;
 use disk_space::Space;
@@ -38,8 +40,11 @@ use raft::{
 use read_for_peers::PeerReads;
 use repair::Repairs;
 use send_snapshot::SnapshotSender;
+use succession::Succession;
 use take_snapshot::OwnSnapshot;
 use timing::Timing;
+use wall_clock::WallClock;
+use wire::BusyReason;
 use wire::command::{Announce, Command, Member};
 use wire::hello::{PeerHello, Refused, RefusedReason};
 use wire::limits::MEMBERS_MAX;
@@ -56,7 +61,7 @@ pub struct Replica {
     pub(crate) raft: Raft,
     pub(crate) store: Store,
     pub(crate) clock: ClusterClock,
-    wall_clock: WallClock,
+    pub(crate) wall_clock: WallClock,
     pub(crate) announcements: Announcements,
     pub(crate) digests: Digests,
     pub(crate) timing: Timing,
@@ -65,8 +70,7 @@ pub struct Replica {
     pub(crate) peer_reads: PeerReads,
     own_snapshot: OwnSnapshot,
     catch_ups: BTreeMap<NodeId, CatchUp>,
-    /// While writers are slowed for one of these, the next write passes at this time.
-    next_paced_write_us: u64,
+    allowances: Allowances,
     pub(crate) sender: SnapshotSender,
     pub(crate) receiver: SnapshotReceiver,
     /// A follower that is behind at this time logs that.
@@ -74,8 +78,7 @@ pub struct Replica {
     /// `None`: the disk has plenty of room, or does not tell.
     space: Option<Space>,
     files_measured_us: u64,
-    /// A leader that cannot accept writes hands over from then on.
-    hand_over_at_us: u64,
+    succession: Succession,
     /// As in the last event.
     disk_full: bool,
     /// Ticks since the last save began or ended. `None` until the first tick after that.
@@ -144,13 +147,13 @@ impl Replica {
             peer_reads: PeerReads::default(),
             own_snapshot: OwnSnapshot::default(),
             catch_ups: BTreeMap::new(),
-            next_paced_write_us: 0,
+            allowances: Allowances::default(),
             sender: SnapshotSender::default(),
             receiver: SnapshotReceiver::default(),
             report_lag_at_us: now_us + limits::BEHIND_LOGGED_AFTER_US,
             space: None,
             files_measured_us: 0,
-            hand_over_at_us: 0,
+            succession: Succession::default(),
             disk_full: false,
             idle_ticks: Some(0),
             last_batch_count: 0,
@@ -180,7 +183,6 @@ impl Replica {
         self.adapt_timeouts(ticks);
         self.run_clock_if_serving();
         self.raft.tick(ticks);
-        self.hand_over_if_slow(ticks);
         self.own_snapshot.tick();
         self.sender.tick();
         // The first ticks after a save may have passed during its sync.
@@ -255,6 +257,14 @@ impl Replica {
         Ok(entry)
     }
 
+    /// The reason for a `ProposeError::Busy`.
+    pub(crate) fn why_log_is_busy(&self) -> BusyReason {
+        match self.raft.transferring_to() {
+            Some(_) => BusyReason::HandingOver,
+            None => BusyReason::Uncommitted,
+        }
+    }
+
     /// Appends a membership as leader. It is in effect at once.
     pub(crate) fn append_membership(
         &mut self,
@@ -285,7 +295,7 @@ impl Replica {
         let header = EntryHeader {
             term: entry.term,
             time_ms: self.clock.now_ms(),
-            wall_ms: self.own_wall_ms(),
+            wall_ms: self.wall_ms(),
             payload_len: payload_len(payload),
             kind,
         };
@@ -444,6 +454,9 @@ impl Replica {
         }
         if !self.announcements.is_of_earlier_start(hello) {
             self.announcements.heard.insert(hello.node, hello.clone());
+        }
+        if let Some(details) = hello.details {
+            self.wall_clock.greeted(hello.node, details.wall_ms, self.clock.now_us);
         }
         self.announcements.refused = None;
         self.announcements.greeted_from(members, hello);

@@ -1,7 +1,7 @@
 //! The reply to a status request.
 
 use wire::client::health::{Context, Finding, findings};
-use wire::client::status::{MemberStatus, NodeSetup, NodeStatus, RoleName};
+use wire::client::status::{MemberStatus, NodeDetails, NodeSetup, NodeStatus, RoleName};
 use wire::command::MemberRole;
 
 use crate::node::Node;
@@ -34,6 +34,8 @@ impl Node {
         } else {
             (applied_index, state.content_digest())
         };
+        let leader_hello =
+            raft.leader().and_then(|leader| replica.announcements.heard.get(&leader));
         NodeStatus {
             cluster_id: identity.cluster_id,
             id: identity.node,
@@ -100,6 +102,11 @@ impl Node {
                 measured: replica.measured(),
                 origin: self.known_origin(),
                 foreign_peers: self.foreign_peers.at(replica.clock.now_us),
+                details: Some(NodeDetails {
+                    read_us: replica.steady_read_us(),
+                    clock_ahead_ms: replica.wall_clock.ahead_ms,
+                    leader_max_data_bytes: leader_hello.map_or(0, |hello| hello.max_data_bytes),
+                }),
             },
         }
     }

@@ -166,3 +166,17 @@ tests:
         eval_time: 12m
         exp_samples:
           - {labels: '{alertname="KvnodeHistoryShort", severity="warning"}', value: 1}
+
+  - name: a wrong clock
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x10}
+      - {series: 'kvnode_finding{job="kvnode", instance="n1", severity="warning", summary="its clock differs from those of other members"}', values: 1x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="KvnodeClockDiffers", severity="warning"}', value: 1}

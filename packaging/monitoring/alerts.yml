@@ -137,6 +137,14 @@ groups:
           summary: "The history of the busiest keys of {{ $labels.job }} is shorter than its age"
           description: Their watches and paged lists may have to start again. `kvcli doctor` says what limits the history.
 
+      - alert: KvnodeClockDiffers
+        expr: kvnode_finding{summary="its clock differs from those of other members"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from those of other members"
+          description: Unless a majority agrees on the time, reads and reverts by time are refused. Check the time synchronisation.
+
       - alert: KvnodeConnectionsNearlyFull
         expr: sum without (kind) (kvnode_connections{kind!="peer"}) / kvnode_max_clients > 0.9
         for: 10m

@@ -71,7 +71,7 @@ impl Raft {
     /// comes first. Ignored unless this node follows that leader.
     pub fn leader_lost(&mut self, leader: NodeId) {
         let timeout_ticks = self.rng.u32(QUICK_FIRST_TICKS);
-        let timer = match self.disk_full {
+        let timer = match self.stands_late() {
             false => Timer {
                 ticks: 0,
                 timeout_ticks,
@@ -96,6 +96,15 @@ impl Raft {
     /// anything.
     pub fn set_disk_full(&mut self, disk_full: bool) {
         self.disk_full = disk_full;
+    }
+
+    /// Whether this node stands for election only after the others. It votes as promptly as ever.
+    pub fn set_avoids_leading(&mut self, avoids_leading: bool) {
+        self.avoids_leading = avoids_leading;
+    }
+
+    fn stands_late(&self) -> bool {
+        self.disk_full || self.avoids_leading
     }
 
     /// Gives up leadership without a new term. Call it on a leader that cannot save.
@@ -142,6 +151,12 @@ impl Raft {
         }
         let reply_term = if vote_granted { term } else { self.hard_state.term };
         self.saves.queue(from, Message::PreVoteReply { term: reply_term, vote_granted });
+        // This node may be the only one left that has all entries. Then waiting would help nobody.
+        let is_holding_back =
+            self.avoids_leading && !self.disk_full && matches!(self.role, Role::Follower(_));
+        if is_holding_back && self.hard_state.term < term && !self.is_up_to_date(last) {
+            self.campaign();
+        }
     }
 
     pub(crate) fn handle_pre_vote_reply(&mut self, from: NodeId, term: Term, vote_granted: bool) {
@@ -433,7 +448,7 @@ impl Raft {
         if self.disk_full {
             self.coverage.mark("a node with a full disk campaigns later than others");
         }
-        self.timer_after(1 + u32::from(self.disk_full))
+        self.timer_after(1 + u32::from(self.stands_late()))
     }
 
     /// Lets the timers of all others run out first.

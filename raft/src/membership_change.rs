@@ -120,10 +120,11 @@ impl Raft {
         {
             return;
         }
+        // It cannot wait for a successor to get the last entries, so the log comes first.
         let best = self
             .progress()
             .filter(|(peer, _)| self.membership.voters.contains(peer))
-            .max_by_key(|(_, progress)| progress.match_index());
+            .max_by_key(|(peer, progress)| (progress.match_index(), self.preference(*peer)));
         if let Some((peer, _)) = best {
             self.outbox.push((peer, Message::TimeoutNow { term: self.hard_state.term }));
         }

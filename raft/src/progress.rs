@@ -324,6 +324,11 @@ impl Progress {
         }
     }
 
+    /// The leader's clock when the present round of catching up began.
+    pub(crate) fn round_since(&self) -> u64 {
+        self.catch_up.since
+    }
+
     /// Time passes. `last` is the leader's last entry.
     pub(crate) fn check_catch_up(&mut self, last: Index, now: u64, election_ticks: u64) {
         let is_fast = now - self.catch_up.since <= election_ticks;

@@ -89,6 +89,10 @@ pub struct Raft {
     pub(crate) every_vote: bool,
     /// Others should stand for election first, and the leader is told.
     pub(crate) disk_full: bool,
+    /// Others should stand for election first, unless they cannot win.
+    pub(crate) avoids_leading: bool,
+    /// The voters to which a leader would hand over, the best first.
+    pub(crate) successors: Vec<NodeId>,
     pub(crate) commit_index: Index,
     pub(crate) committed_conflict: Option<Index>,
     /// The last entry given to the embedding to apply.
@@ -169,6 +173,8 @@ impl Raft {
             floor: None,
             every_vote: false,
             disk_full: false,
+            avoids_leading: false,
+            successors: Vec::new(),
             role: Role::Follower(Follower::new(None, timer)),
             saves: Saves::recovered(hard_state),
             outbox: Vec::new(),

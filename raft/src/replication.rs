@@ -131,6 +131,15 @@ impl Raft {
         self.majority_has_advanced_within(1)
     }
 
+    /// Whether a new entry can expect to be committed soon: a majority was heard within `ticks`,
+    /// and nobody in it has taken longer than its timeout to reach a recent end of the log.
+    pub fn commits_promptly(&self, ticks: u64) -> bool {
+        let now = self.led_ticks();
+        self.is_majority(true, |peer, timeout_ticks| {
+            now - peer.last_heard < ticks && now - peer.round_since() < u64::from(timeout_ticks)
+        })
+    }
+
     fn majority_has_advanced_within(&self, timeouts: u64) -> bool {
         let now = self.led_ticks();
         self.is_majority(true, |peer, ticks| now - peer.last_progress < timeouts * u64::from(ticks))

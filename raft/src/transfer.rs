@@ -3,6 +3,9 @@
 //! election at once. If the wait or the election takes longer than an election timeout, the leader
 //! goes on as before.
 
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
 use crate::message::Message;
 use crate::raft::Raft;
 use crate::role::{ElectionReason, Leader, Role, Transfer};
@@ -21,29 +24,20 @@ pub enum TransferError {
 }
 
 impl Raft {
-    /// Starts to hand leadership to `to`, or to the voter with the longest log if that is `None`.
+    /// Starts to hand leadership to `to`, or to the [`Raft::successor`] if that is `None`.
     /// Returns the choice. It replaces a transfer under way; a transfer to this node itself only
     /// ends that one. Meanwhile [`Raft::propose`] returns
     /// [`ProposeError::Busy`](crate::ProposeError::Busy).
     pub fn transfer_leadership(&mut self, to: Option<NodeId>) -> Result<NodeId, TransferError> {
         let me = self.config.id;
-        let is_fit = |peer: &NodeId| {
-            let has_room = self.progress().any(|(id, progress)| id == *peer && !progress.disk_full);
-            has_room && self.membership.voters.contains(peer) && self.has_caught_up(*peer)
-        };
         let to = match to {
             _ if !self.is_leader() => return Err(TransferError::NotLeader),
             Some(to) if !self.membership.voters.contains(&to) => {
                 return Err(TransferError::NotAVoter);
             }
-            Some(to) if to == me || is_fit(&to) => to,
+            Some(to) if to == me || self.can_take_over(to) => to,
             Some(_) => return Err(TransferError::Behind),
-            None => {
-                let fit = self.progress().filter(|(peer, _)| is_fit(peer));
-                fit.max_by_key(|(_, progress)| progress.match_index())
-                    .map(|(peer, _)| peer)
-                    .ok_or(TransferError::Behind)?
-            }
+            None => self.successor().ok_or(TransferError::Behind)?,
         };
         if let Role::Leader(leader) = &mut self.role {
             let until = leader.now + u64::from(self.timeouts.of_peer(to));
@@ -51,6 +45,30 @@ impl Raft {
                 (to != me).then_some(Transfer { to, until, is_sent: false, was_sent: false });
         }
         Ok(to)
+    }
+
+    /// Sets the order in which voters are chosen as the next leader. Voters that are missing come
+    /// last, and among them the longest log decides.
+    pub fn set_successors(&mut self, best_first: Vec<NodeId>) {
+        self.successors = best_first;
+    }
+
+    /// The best voter that could take over from this leader now.
+    pub fn successor(&self) -> Option<NodeId> {
+        let fit = self.progress().filter(|(peer, _)| self.can_take_over(*peer));
+        let best =
+            fit.max_by_key(|(peer, progress)| (self.preference(*peer), progress.match_index()));
+        best.map(|(peer, _)| peer)
+    }
+
+    /// Greater for a better successor.
+    pub(crate) fn preference(&self, peer: NodeId) -> Option<Reverse<usize>> {
+        self.successors.iter().position(|other| *other == peer).map(Reverse)
+    }
+
+    fn can_take_over(&self, peer: NodeId) -> bool {
+        let has_room = self.progress().any(|(id, progress)| id == peer && !progress.disk_full);
+        has_room && self.membership.voters.contains(&peer) && self.has_caught_up(peer)
     }
 
     /// The voter to which this leader is handing over.

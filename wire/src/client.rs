@@ -713,6 +713,11 @@ mod tests {
             (BusyReason::Full, "03"),
             (BusyReason::NoSpace, "04"),
             (BusyReason::Log, "05"),
+            (BusyReason::Unconfirmed, "09"),
+            (BusyReason::Applying, "0a"),
+            (BusyReason::RaisingLevel, "0b"),
+            (BusyReason::HandingOver, "0c"),
+            (BusyReason::CatchingUp, "0d"),
         ] {
             pinned(Reply::Busy { reason }, &format!("06 {code}"));
         }

@@ -542,6 +542,27 @@ impl<'a, T: Default + PartialEq, F: Field<'a, T>> Field<'a, T> for Trailing<F> {
     }
 }
 
+/// The last field of a message, which a later version has added. It is `None` if the message ends
+/// before it, so a reader can tell that the writer is older.
+pub(crate) struct Added<T>(std::marker::PhantomData<T>);
+
+impl<'a, T: Field<'a>> Field<'a, Option<T>> for Added<T> {
+    fn read(reader: &mut Reader<'a>, what: &'static str) -> Result<Option<T>, DecodeError> {
+        if reader.is_empty() { Ok(None) } else { T::read(reader, what).map(Some) }
+    }
+
+    fn write(value: &Option<T>, out: &mut Vec<u8>) {
+        if let Some(value) = value {
+            T::write(value, out);
+        }
+    }
+
+    #[cfg(test)]
+    fn type_name() -> String {
+        T::type_name()
+    }
+}
+
 /// A list that may be longer: the items of a page, for example.
 pub(crate) struct Many;
 

@@ -4,7 +4,7 @@
 use raft::{ClusterId, DiskId, EntryId, Incarnation, Index, Message, NodeId, Start, Term};
 
 use crate::codec::{
-    Address, DecodeError, Explanation, Field, Name, Reader, Reason, Version, decode_start,
+    Added, Address, DecodeError, Explanation, Field, Name, Reader, Reason, Version, decode_start,
 };
 use crate::command::member::Member;
 use crate::command::user::AccessToken;
@@ -115,6 +115,17 @@ encoded! {
         /// The [origin](Origin) of its cluster. `None`: it is one of the first members, and has not
         /// seen the cluster form.
         pub origin: Option<u64>,
+        /// `None`: it runs version 0.3.0, and must be sent nothing that came later.
+        pub details: Option<PeerDetails> as Added<PeerDetails>,
+    }
+
+    /// The part of a `PeerHello` that version 0.4.0 has added.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct PeerDetails {
+        /// Whether it runs with `--avoid-leading`.
+        pub avoids_leading: bool,
+        /// Its wall clock, in milliseconds since 1970.
+        pub wall_ms: u64,
     }
 
     /// Follows a `Refused` between nodes, so that the receiver can tell whether to believe it. It
@@ -395,6 +406,7 @@ mod tests {
             max_data_bytes: 7,
             members: Vec::new(),
             origin: Some(8),
+            details: Some(PeerDetails { avoids_leading: true, wall_ms: 9 }),
         }
     }
 
@@ -409,7 +421,7 @@ mod tests {
         0100 0100 03000000 0400000000000000 # level, starts
         0500000000000000 0600000000000000 0500000000000000 # term, last entry
         0300 683a33 0700000000000000 0000 # http addr, max data bytes, members
-        01 0800000000000000"; // origin
+        01 0800000000000000 01 0900000000000000"; // origin, details
 
     /// The body of the frame written by `encode`.
     fn body<T>(encode: impl FnOnce(&T, &mut Vec<u8>), message: &T) -> Vec<u8> {
@@ -459,6 +471,13 @@ mod tests {
             decode_peer_welcome(Frame { kind: Kind::PeerWelcome, body: &hex(PEER_FIELDS) }),
             Ok(Ok(peer()))
         );
+    }
+
+    #[test]
+    fn a_greeting_of_version_0_3_has_no_details() {
+        let fields = hex(PEER_FIELDS);
+        let frame = Frame { kind: Kind::PeerWelcome, body: &fields[..fields.len() - 9] };
+        assert_eq!(decode_peer_welcome(frame), Ok(Ok(PeerHello { details: None, ..peer() })));
     }
 
     #[test]

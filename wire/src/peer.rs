@@ -7,7 +7,7 @@ use raft::{
 };
 
 use crate::client::{Reply, Request};
-use crate::codec::{Address, DecodeError, Field, Reader, Rest, Variants};
+use crate::codec::{Added, Address, DecodeError, Field, Reader, Rest, Variants};
 use crate::command::user::Credentials;
 use crate::frame::kind::Kind;
 use crate::frame::{Frame, encode_frame, encode_kind_and_body};
@@ -101,7 +101,7 @@ encoded! {
     /// What a node has measured of itself. The timeouts of its peers follow it.
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
     pub struct Timings {
-        /// A long sync of the last seconds; 0 if there was no sync.
+        /// A long sync or read of the last seconds; 0 if there was none.
         pub recent_sync_ms: u16,
         /// What its next sync is expected to take, however long ago the last one was.
         pub next_sync_ms: u16,
@@ -109,6 +109,8 @@ encoded! {
         pub commit_ms: u16,
         /// How much history it has room for. `None`: it has not measured that yet.
         pub history_room: Option<crate::HistoryRoom>,
+        /// Its wall clock, in milliseconds since 1970. Version 0.3.0 neither sends nor accepts it.
+        pub wall_ms: Option<u64> as Added<u64>,
     }
 
     extern enum Message {
@@ -672,8 +674,13 @@ mod tests {
     fn ping_and_progress_are_empty_and_a_pong_has_timings() {
         let (mut ping, mut pong, mut progress) = (Vec::new(), Vec::new(), Vec::new());
         encode_ping(&mut ping);
-        let timings =
-            Timings { recent_sync_ms: 1, next_sync_ms: 2, commit_ms: 3, history_room: None };
+        let timings = Timings {
+            recent_sync_ms: 1,
+            next_sync_ms: 2,
+            commit_ms: 3,
+            history_room: None,
+            wall_ms: None,
+        };
         encode_pong(timings, &mut pong);
         encode_progress(&mut progress);
         assert_eq!(progress, hex("00000000 821f55ed 0d"));

@@ -101,6 +101,7 @@ fn the_tables_match_the_types() {
         raft::Start,
         Purpose,
         PeerHello,
+        crate::hello::PeerDetails,
         Welcome,
         crate::Origin,
         crate::Refuser,
@@ -120,6 +121,7 @@ fn the_tables_match_the_types() {
         RejectedReason,
         NodeStatus,
         crate::client::status::NodeSetup,
+        crate::client::status::NodeDetails,
         RoleName,
         MemberStatus
     );

@@ -372,6 +372,21 @@ impl Cluster {
         process::pause(&mut self.world, node, now_us + 1000 * ms);
     }
 
+    /// Sets the wall clock of a machine so far ahead of the virtual time.
+    pub fn set_wall_offset_ms(&mut self, node: usize, offset_ms: u64) {
+        self.world.hosts[node].clock.wall_offset_us = 1000 * offset_ms;
+    }
+
+    /// Gives a node `--avoid-leading` from its next start on.
+    pub fn avoid_leading(&mut self, node: usize) {
+        self.world.plan.avoids_leading[node] = true;
+    }
+
+    /// Gives a node `--max-data-bytes` from its next start on.
+    pub fn set_max_data_bytes(&mut self, node: usize, bytes: u64) {
+        self.world.plan.max_data_bytes[node] = Some(bytes);
+    }
+
     // Members.
 
     /// Lets an operator remove a member, and after `away_ms` add a new one with its name. Does

@@ -58,6 +58,8 @@ pub struct Plan {
     pub max_log_bytes: MaxLogBytes,
     /// The number of entries above which a snapshot is taken.
     pub max_log_entries: Option<u64>,
+    /// `--avoid-leading` of each node.
+    pub avoids_leading: Vec<bool>,
     /// `--max-data-bytes` of each node.
     pub max_data_bytes: Vec<Option<u64>>,
     /// The memory of each machine, which limits only the history.
@@ -305,6 +307,7 @@ impl Plan {
             segments_for,
             max_log_bytes: max_log_bytes.map_or(MaxLogBytes::Never, MaxLogBytes::Above),
             max_log_entries,
+            avoids_leading: vec![false; node_count],
             max_data_bytes: vec![None; node_count],
             memory_bytes: vec![None; node_count],
             disk_bytes: vec![None; node_count],
@@ -333,6 +336,9 @@ impl Plan {
                     plan.max_data_bytes.fill_with(|| Some(rng.u64(2_000..12_000)));
                 }
                 plan.scale_history(&mut stream(seed, "history"));
+                if rng.u32(0..4) == 0 {
+                    plan.avoids_leading.fill_with(|| rng.bool());
+                }
             }
         }
         if plan.kinds.contains(&FaultKind::Damage) {

@@ -293,6 +293,7 @@ pub(crate) fn start(
         election_ticks: tuning.election_ticks,
         heartbeat_ticks: tuning.heartbeat_ticks,
         tick_us: u64::try_from(tuning.tick.as_micros()).unwrap_or(u64::MAX),
+        avoids_leading: tuning.avoid_leading,
         max_data_bytes,
         memory_bytes: memory,
         disk_bytes,

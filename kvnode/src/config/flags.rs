@@ -330,6 +330,10 @@ pub(crate) struct Tuning {
         value_parser = clap::value_parser!(u32).range(2..=10_000)
     )]
     pub(crate) election_ticks: u32,
+    /// Vote like any member, but lead only while no ordinary voter can: for a small or distant
+    /// machine
+    #[arg(long, env = "KVNODE_AVOID_LEADING")]
+    pub(crate) avoid_leading: bool,
     /// Take a snapshot when the log above the last one is longer than this; -1: never [default:
     /// four times the last snapshot, limited to 64MiB..256MiB, but never less than that snapshot;
     /// or 200,000 entries]

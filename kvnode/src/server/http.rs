@@ -275,6 +275,10 @@ impl Server {
             if let Some(Client { http: Some(exchange), in_flight: 1.., .. }) =
                 self.network.client(key)
             {
+                if now < exchange.retry_at {
+                    self.network.retries.push(key);
+                    continue;
+                }
                 self.node.request(
                     client_id(key),
                     0,

@@ -94,6 +94,9 @@ pub(crate) const HTTP_ANSWER_MAX: Duration = Duration::from_secs(10);
 /// leader was busy.
 pub(crate) const HTTP_RETRY_MAX: Duration = Duration::from_secs(5);
 
+/// A long HTTP write is repeated at this rate at most, because a follower forwards all of it again.
+pub(crate) const HTTP_RETRY_BYTES_PER_MS: u64 = 8 << 10;
+
 /// How long a node repeats an HTTP watch, which has waited for a leader already.
 pub(crate) const HTTP_WATCH_RETRY_MAX: Duration = Duration::from_secs(1);
 

@@ -39,8 +39,18 @@ impl Server {
                     );
                 }
                 Event::WritesSlowed { peer } => tracing::warn!(
-                    "slowing writes until {} has caught up: check its disk and network, or stop it",
+                    "slowing clients that write much until {} has caught up: check its disk and \
+                     network, or stop it",
                     self.node.name_of(*peer)
+                ),
+                Event::TooSlow { peer } => tracing::warn!(
+                    "{} is too slow to catch up, and starts again with a newer snapshot: it needs \
+                     a faster disk or link",
+                    self.node.name_of(*peer)
+                ),
+                Event::AvoidsLeading { to } => tracing::info!(
+                    "handing leadership to {}, because of --avoid-leading",
+                    self.node.name_of(*to)
                 ),
                 Event::SnapshotRefused { from, last, reason } => {
                     let from = self.node.name_of(*from);

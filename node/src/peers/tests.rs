@@ -57,7 +57,7 @@ fn a_new_leader_takes_no_write_while_a_user_may_have_become_the_first_admin() {
     request_write(&mut node);
     assert_eq!(
         node.requests.take_replies()[0].1,
-        Reply::Busy { reason: wire::BusyReason::Uncommitted }
+        Reply::Busy { reason: wire::BusyReason::Applying }
     );
 }
 
@@ -69,7 +69,7 @@ fn a_new_leader_takes_no_write_while_its_backlog_may_hold_the_first_admin() {
     request_write(&mut member.node);
     assert_eq!(
         member.node.requests.take_replies()[0].1,
-        Reply::Busy { reason: wire::BusyReason::Uncommitted }
+        Reply::Busy { reason: wire::BusyReason::Applying }
     );
 }
 
@@ -408,4 +408,38 @@ fn a_leader_does_not_hand_over_on_figures_that_are_only_a_few_slow_turns_old() {
         member.node.raft().transferring_to().is_some()
     });
     assert_eq!(hands_over_in_turn, Some(8));
+}
+
+#[test]
+fn a_follower_of_version_0_3_gets_only_pongs_and_reasons_that_it_knows() {
+    use wire::BusyReason::{Applying, Uncommitted};
+    for (is_new, reason) in [(true, Applying), (false, Uncommitted)] {
+        let mut member = Member::elected();
+        member.node.state.users.apply("", &wire::UserOp::Add { name: "ann" });
+        let hello = member.node.replica.announcements.heard.get_mut(&NodeId(2)).expect("greeted");
+        hello.details = hello.details.filter(|_| is_new);
+        assert_eq!(member.node.timings(NodeId(2)).wall_ms.is_some(), is_new);
+
+        let request = wire::Request::PinLevel { level: None };
+        member.node.forwarded(NodeId(2), 7, wire::Credentials::default(), request);
+        let mut expected = Vec::new();
+        let reply = Reply::Busy { reason };
+        wire::encode_peer(&PeerFrame::ForwardReply { id: 7, reply }, &mut expected);
+        assert!(member.drive().contains(&expected));
+    }
+}
+
+#[test]
+fn an_absurd_clock_of_one_peer_changes_nothing() {
+    const WALL_MS: u64 = 1_800_000_000_000;
+    for absurd_ms in [0, u64::MAX / 2, u64::MAX] {
+        let Member { mut node, now_us, .. } = Member::leader();
+        for (peer, wall_ms) in [(2, absurd_ms), (3, WALL_MS)] {
+            let timings = Timings { wall_ms: Some(wall_ms), ..Timings::default() };
+            node.ponged(NodeId(peer), Duration::MAX, timings, now_us);
+        }
+        node.replica.read_wall_clock(1000 * WALL_MS, now_us, &node.state);
+        assert_eq!(node.replica.wall_ms(), WALL_MS);
+        assert_eq!(node.replica.wall_clock.ahead_ms, 0);
+    }
 }

@@ -2,15 +2,18 @@
 //!
 //! The follower is offered one snapshot, however many newer ones the leader takes. That file stays
 //! until it is installed, and the entries after it stay until they are acknowledged. If the log
-//! grows much faster than the follower receives it, writers are slowed. All this ends if the
-//! follower makes no progress, or if compaction must drop the entries after all.
+//! grows much faster than the follower receives it, clients that write much are slowed. All this
+//! ends if the follower makes no progress, if even the other clients are too fast for it, or if
+//! compaction must drop the entries after all.
+
+use std::collections::BTreeMap;
 
 use raft::{EntryId, Index, LogPositions, NodeId};
 
 use crate::event::Event;
 use crate::limits::{
-    CATCH_UP_DEBT_MAX, CATCH_UP_PACE, PACED_AFTER_PROGRESS_US, PACED_WRITE_EVERY_US,
-    PACED_WRITE_LEN_MAX, TRANSFER_FRAME_US_MAX, TRANSFER_SILENT_ELECTIONS, TRANSFER_SILENT_US_MIN,
+    CATCH_UP_PACE, LIGHT_WRITER_BYTES, LIGHT_WRITER_EVERY_US, PACED_AFTER_PROGRESS_US,
+    TRANSFER_FRAME_US_MAX, TRANSFER_SILENT_ELECTIONS, TRANSFER_SILENT_US_MIN,
 };
 use crate::replica::Replica;
 
@@ -27,6 +30,8 @@ pub(super) struct CatchUp {
     receipt_us: u64,
     /// Bytes that may be appended before writers are slowed.
     credit: i64,
+    /// By how many bytes the light writers, who are never slowed, have outrun it.
+    excess_bytes: u64,
     /// It has made progress at all.
     has_advanced: bool,
     /// The log has said that writers are slowed.
@@ -36,6 +41,7 @@ pub(super) struct CatchUp {
 impl CatchUp {
     fn advance(&mut self, bytes: u64, now_us: u64) {
         self.credit = self.credit.saturating_add_unsigned(bytes / CATCH_UP_PACE);
+        self.excess_bytes = self.excess_bytes.saturating_sub(bytes / CATCH_UP_PACE);
         self.progress_us = now_us;
         self.has_advanced = true;
     }
@@ -55,10 +61,39 @@ impl CatchUp {
         }
     }
 
-    fn is_stalled(&self, now_us: u64, election_us: u64) -> bool {
-        let alive_us =
-            self.receipt_us.clamp(self.progress_us, self.progress_us + TRANSFER_FRAME_US_MAX);
-        alive_us + TRANSFER_SILENT_US_MIN.max(TRANSFER_SILENT_ELECTIONS * election_us) <= now_us
+    /// When bytes last arrived there.
+    fn alive_us(&self) -> u64 {
+        self.receipt_us.clamp(self.progress_us, self.progress_us + TRANSFER_FRAME_US_MAX)
+    }
+
+    fn is_stalled(&self, now_us: u64, timeout_us: u64) -> bool {
+        self.alive_us() + TRANSFER_SILENT_US_MIN.max(TRANSFER_SILENT_ELECTIONS * timeout_us)
+            <= now_us
+    }
+}
+
+/// What each client may still write in the present interval, however slow a follower is.
+#[derive(Default)]
+pub(super) struct Allowances {
+    /// By the address of the client's connection.
+    left_bytes: BTreeMap<String, usize>,
+    until_us: u64,
+}
+
+impl Allowances {
+    /// Counts a write, and returns whether it fits. It may take only half of what is left, because
+    /// the connection of a gateway also carries the shorter writes of other clients.
+    fn take(&mut self, client: &str, len: usize, now_us: u64) -> bool {
+        if self.until_us <= now_us {
+            self.left_bytes.clear();
+            self.until_us = now_us + LIGHT_WRITER_EVERY_US;
+        }
+        let left = self.left_bytes.entry(client.to_owned()).or_insert(LIGHT_WRITER_BYTES);
+        let fits = len <= *left / 2;
+        if fits {
+            *left -= len;
+        }
+        fits
     }
 }
 
@@ -75,6 +110,7 @@ impl Replica {
                 progress_us: self.clock.now_us,
                 receipt_us: 0,
                 credit: self.full_credit(),
+                excess_bytes: 0,
                 has_advanced: false,
                 is_reported: false,
             };
@@ -101,7 +137,8 @@ impl Replica {
 
     /// Follows the acknowledgements. Returns whether a catch-up has ended.
     pub(super) fn update_catch_ups(&mut self) -> bool {
-        let (now_us, election_us) = (self.clock.now_us, self.election_us());
+        let now_us = self.clock.now_us;
+        let tick_us = self.config.tick_us;
         let (raft, count, full_credit) = (&self.raft, self.catch_ups.len(), self.full_credit());
         self.catch_ups.retain(|peer, catch_up| {
             let progress =
@@ -116,9 +153,14 @@ impl Replica {
                     }
                 }
             }
+            if full_credit.unsigned_abs() < catch_up.excess_bytes {
+                self.events.push(Event::TooSlow { peer: *peer });
+                return false;
+            }
+            let timeout_us = u64::from(raft.peer_timeout_ticks(*peer)) * tick_us;
             // While nobody leads, this node may be elected again.
             (progress.is_some() || raft.leader().is_none())
-                && !catch_up.is_stalled(now_us, election_us)
+                && !catch_up.is_stalled(now_us, timeout_us)
         });
         self.store.pin_snapshots(self.catch_ups.values().filter_map(|catch_up| catch_up.snapshot));
         self.catch_ups.len() < count
@@ -130,35 +172,35 @@ impl Replica {
         i64::try_from(limit.max(self.config.bounds.log_bytes_default)).unwrap_or(i64::MAX)
     }
 
-    /// This leader has appended an entry of this length.
+    /// This leader has appended an entry of this length. Only one entry overdraws the credit, or
+    /// else light writers could keep the heavy ones waiting for ever.
     pub(super) fn charge_catch_ups(&mut self, len: usize) {
-        for catch_up in self.catch_ups.values_mut() {
-            catch_up.credit =
-                catch_up.credit.saturating_sub_unsigned(len as u64).max(-CATCH_UP_DEBT_MAX);
+        for catch_up in self.catch_ups.values_mut().filter(|catch_up| catch_up.credit >= 0) {
+            catch_up.credit = catch_up.credit.saturating_sub_unsigned(len as u64);
         }
     }
 
-    /// Whether to answer a write with *busy*, so that a follower gains on the log. Some short
-    /// writes always pass, however slow the follower is.
-    pub(crate) fn pace_write(&mut self, len: usize) -> bool {
+    /// Whether to answer a write with *busy*, so that a follower gains on the log. `client` is the
+    /// address of the writer's connection.
+    pub(crate) fn pace_write(&mut self, client: &str, len: usize) -> bool {
         let now_us = self.clock.now_us;
         // Writers do not wait for a dead follower, but a slow one needs longer for each step.
         let is_advancing = |peer: NodeId, catch_up: &CatchUp| {
             let step_us = PACED_AFTER_PROGRESS_US * u64::from(self.raft.peer_slowness(peer));
-            catch_up.has_advanced && now_us < catch_up.progress_us + step_us
+            catch_up.has_advanced && now_us < catch_up.alive_us() + step_us
         };
-        let mut all = self.catch_ups.iter_mut();
-        let Some((peer, catch_up)) =
-            all.find(|(peer, catch_up)| catch_up.credit < 0 && is_advancing(**peer, catch_up))
-        else {
-            return false;
-        };
-        if !std::mem::replace(&mut catch_up.is_reported, true) {
-            self.events.push(Event::WritesSlowed { peer: *peer });
-        }
-        let must_wait = PACED_WRITE_LEN_MAX < len || now_us < self.next_paced_write_us;
-        if !must_wait {
-            self.next_paced_write_us = now_us + PACED_WRITE_EVERY_US;
+        let mut outrun = self
+            .catch_ups
+            .iter_mut()
+            .filter(|(peer, catch_up)| catch_up.credit < 0 && is_advancing(**peer, catch_up))
+            .peekable();
+        let must_wait = outrun.peek().is_some() && !self.allowances.take(client, len, now_us);
+        for (peer, catch_up) in outrun {
+            if !must_wait {
+                catch_up.excess_bytes += len as u64;
+            } else if !std::mem::replace(&mut catch_up.is_reported, true) {
+                self.events.push(Event::WritesSlowed { peer: *peer });
+            }
         }
         must_wait
     }

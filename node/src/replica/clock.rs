@@ -44,30 +44,7 @@ impl ClusterClock {
     }
 }
 
-/// Wall time only labels changes for people, so it may be wrong or jump.
-#[derive(Default)]
-pub(crate) struct WallClock {
-    /// This node's wall time minus its monotonic time, wrapping around.
-    offset_us: u64,
-    /// The leader's wall time minus this node's, as of its last heartbeat.
-    leader_ahead_ms: i64,
-}
-
 impl Replica {
-    /// The wall clock has shown `wall_us` at the monotonic time `now_us`.
-    pub(crate) fn read_wall_clock(&mut self, wall_us: u64, now_us: u64) {
-        self.wall_clock.offset_us = wall_us.wrapping_sub(now_us);
-    }
-
-    pub(crate) fn own_wall_ms(&self) -> u64 {
-        self.clock.now_us.wrapping_add(self.wall_clock.offset_us) / 1000
-    }
-
-    pub(crate) fn leader_wall_ms(&self) -> u64 {
-        let ahead_ms = if self.raft.is_leader() { 0 } else { self.wall_clock.leader_ahead_ms };
-        self.own_wall_ms().saturating_add_signed(ahead_ms)
-    }
-
     /// Lets a leader's clock run on if it could renew a lease now, and stops it otherwise. Call it
     /// before raft counts new ticks, which would make the replies that were just read seem old.
     pub(super) fn run_clock_if_serving(&mut self) {
@@ -76,18 +53,15 @@ impl Replica {
         }
         // The election timeout follows slow disks, so their syncs count in full.
         let silence_us = (self.election_us() / 2).max(self.two_heartbeats_us());
-        let since = self.raft.led_ticks().saturating_sub(silence_us / self.config.tick_us);
-        let serves = self.raft.membership().is_quorum(|id| self.raft.has_heard_since(id, since))
+        let serves = self.raft.commits_promptly(silence_us / self.config.tick_us)
             && self.raft.own_term_committed()
-            && self.raft.majority_keeps_up()
             && self.accepts_renewals();
         self.clock.left_us = if serves { silence_us } else { 0 };
     }
 
     /// A heartbeat of the present leader has this time. A follower continues from there if it is
     /// elected, so an election does not restart leases.
-    pub(crate) fn follow_clock(&mut self, time_ms: u64, wall_ms: u64) {
-        self.wall_clock.leader_ahead_ms = wall_ms.wrapping_sub(self.own_wall_ms()).cast_signed();
+    pub(crate) fn follow_clock(&mut self, time_ms: u64) {
         // Otherwise this log may have a renewal that the leader lacks, from a slower clock.
         if self.raft.log().last().term == self.raft.term() {
             self.clock.passed_us =

@@ -12,13 +12,11 @@
 //! anywhere, and the cluster would have no leader at all.
 
 use data::StoreError;
-use raft::NodeId;
 
 use crate::config::MaxLogBytes;
 use crate::event::Event;
 use crate::limits::{
-    FILES_MEASURED_EVERY_US, HAND_OVER_EVERY_ELECTIONS, RESERVED_SEGMENTS, SMALL_STATE_SLICES,
-    SNAPSHOT_PACE_SHORT,
+    FILES_MEASURED_EVERY_US, RESERVED_SEGMENTS, SMALL_STATE_SLICES, SNAPSHOT_PACE_SHORT,
 };
 use crate::replica::Replica;
 use crate::state::State;
@@ -104,14 +102,13 @@ impl Replica {
         if std::mem::replace(&mut self.disk_full, disk_full) != disk_full {
             self.events.push(if disk_full { Event::DiskFull } else { Event::DiskHasRoom });
             // The same entries may fill the other disks. The next heartbeats show that.
-            self.hand_over_at_us =
-                self.hand_over_at_us.max(self.clock.now_us + self.election_us() / 2);
+            self.succession.wait_until(self.clock.now_us + self.election_us() / 2);
         }
         if !disk_full || !self.raft.is_leader() {
             return false;
         }
         if !self.store.waits_for_room() {
-            if self.raft.majority_has_room() && self.try_hand_over(None) {
+            if self.raft.majority_has_room() && self.try_hand_over() {
                 self.coverage.mark("a leader with a full disk hands over");
             }
             return false;
@@ -121,35 +118,6 @@ impl Replica {
             self.raft.step_down();
         }
         steps_down
-    }
-
-    /// The data would take more memory than this leader may use. Returns whether a majority may use
-    /// that much, and then hands over to one of them.
-    pub(crate) fn hand_over_for_memory(&mut self, data_bytes: u64) -> bool {
-        let limit = |peer: NodeId| {
-            self.announcements.heard.get(&peer).map_or(0, |hello| hello.max_data_bytes)
-        };
-        let is_fit = |peer: NodeId| data_bytes <= limit(peer) && self.raft.has_caught_up(peer);
-        if !self.raft.membership().is_quorum(is_fit) {
-            return false;
-        }
-        let fit: Vec<NodeId> =
-            self.raft.membership().voters.iter().copied().filter(|peer| is_fit(*peer)).collect();
-        if fit.into_iter().any(|peer| self.try_hand_over(Some(peer))) {
-            self.coverage.mark("a leader at its limit of memory hands over");
-        }
-        true
-    }
-
-    /// Returns whether a transfer of leadership has begun.
-    pub(super) fn try_hand_over(&mut self, to: Option<NodeId>) -> bool {
-        let has_begun =
-            self.hand_over_at_us <= self.clock.now_us && self.raft.transfer_leadership(to).is_ok();
-        if has_begun {
-            self.hand_over_at_us =
-                self.clock.now_us + HAND_OVER_EVERY_ELECTIONS * self.election_us();
-        }
-        has_begun
     }
 }
 

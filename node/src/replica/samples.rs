@@ -38,6 +38,12 @@ impl Samples {
         self.samples.push_front((now_us, duration_us));
     }
 
+    /// Like `Estimate::steady_us`, for rare samples: they count until the last is `age_us` old.
+    pub(super) fn steady_within_us(&self, age_us: u64, now_us: u64) -> u64 {
+        let last = self.samples.front().filter(|(at_us, _)| now_us < at_us + age_us);
+        last.map_or(0, |(at_us, _)| self.estimate(*at_us).steady_us)
+    }
+
     pub(super) fn estimate(&self, now_us: u64) -> Estimate {
         let Some(&(last_at_us, last_us)) = self.samples.front() else { return Estimate::default() };
         let mut latest: [u64; MEDIAN_OF] =

@@ -1,5 +1,4 @@
-//! How fast the disks and links of the cluster are, and what follows from that: the timeouts, and
-//! whether another node would be a faster leader.
+//! How fast the disks and links of the cluster are, and the timeouts that follow from that.
 //!
 //! A node measures its own syncs and its round trips, and each pong tells it the syncs of a peer.
 //! Its election timeout is a multiple of the slowest exchange with the fastest majority that it
@@ -17,10 +16,7 @@ use wire::peer::Timings;
 use super::Replica;
 use super::samples::{Estimate, Samples};
 use crate::event::Event;
-use crate::limits::{
-    SLOW_LEADER_FORGOTTEN_US, SLOW_LEADER_MARGIN_US, SLOW_LEADER_TURNS, SLOW_LEADER_US,
-    TIMEOUT_US_MAX,
-};
+use crate::limits::{READS_REPORTED_US, TIMEOUT_US_MAX};
 
 #[derive(Default)]
 pub(crate) struct Timing {
@@ -38,11 +34,6 @@ pub(crate) struct Timing {
     listened_us: u64,
     /// The election timeout in the last event, and the time of that.
     logged: Option<(u64, u64)>,
-    /// Grows while another leader would be faster, and shrinks otherwise.
-    outrun_us: u64,
-    /// How often this node has handed over for that reason lately, and when it did so last.
-    hand_overs: u32,
-    handed_over_us: u64,
 }
 
 #[derive(Default)]
@@ -121,13 +112,14 @@ impl Timing {
     }
 
     /// What this node says in its pongs.
-    pub(crate) fn own(&self, history_room: Option<HistoryRoom>) -> Timings {
+    pub(crate) fn own(&self, history_room: Option<HistoryRoom>, wall_ms: Option<u64>) -> Timings {
         let millis = |us: u64| u16::try_from(us / 1_000).unwrap_or(u16::MAX);
         Timings {
             recent_sync_ms: millis(self.stall_us()),
             next_sync_ms: millis(self.sync.next_us),
             commit_ms: self.commit_us.map_or(u16::MAX, |us| millis(us.max(self.sync.next_us))),
             history_room,
+            wall_ms,
         }
     }
 }
@@ -146,6 +138,11 @@ impl Replica {
             sync_us: self.timing.sync.steady_us,
             round_trips: round_trips.collect(),
         }
+    }
+
+    /// What reads have steadily taken, for the status.
+    pub(crate) fn steady_read_us(&self) -> u64 {
+        self.timing.reads.steady_within_us(READS_REPORTED_US, self.clock.now_us)
     }
 
     /// The present election timeout.
@@ -228,36 +225,15 @@ impl Replica {
         }
     }
 
-    /// A leader hands over if another voter has been clearly faster for some seconds. Each time it
-    /// waits twice as long, so leadership cannot circle if leading itself makes a node slow.
-    pub(super) fn hand_over_if_slow(&mut self, ticks: u32) {
-        let (faster, now_us) = (self.faster_leader(), self.clock.now_us);
-        let (timing, passed_us) = (&mut self.timing, u64::from(ticks) * self.config.tick_us);
-        let Some((to, own_us, their_us)) = faster else {
-            timing.outrun_us = timing.outrun_us.saturating_sub(passed_us);
-            return;
-        };
-        if timing.handed_over_us + SLOW_LEADER_FORGOTTEN_US <= now_us {
-            timing.hand_overs = 0;
-        }
-        timing.outrun_us += passed_us.min(SLOW_LEADER_US / SLOW_LEADER_TURNS);
-        if SLOW_LEADER_US << timing.hand_overs <= timing.outrun_us && self.try_hand_over(Some(to)) {
-            let timing = &mut self.timing;
-            (timing.outrun_us, timing.handed_over_us) = (0, now_us);
-            timing.hand_overs += 1;
-            self.events.push(Event::SlowLeader { to, own_us, their_us });
-        }
+    /// What a commit would take if this peer led. `None`: it does not answer, or hears no majority.
+    pub(super) fn commit_us_of(&self, peer: NodeId) -> Option<u64> {
+        let peer = self.timing.peers.get(&peer).filter(|peer| self.answers(peer))?;
+        Some(peer.timings.commit_ms).filter(|ms| *ms < u16::MAX).map(micros)
     }
 
-    /// The voter that would commit in less than half the time of this leader, and both times.
-    fn faster_leader(&self) -> Option<(NodeId, u64, u64)> {
-        let voters = &self.raft.membership().voters;
-        let fit = self.timing.peers.iter().filter(|(id, peer)| {
-            self.raft.has_caught_up(**id) && voters.contains(id) && self.answers(peer)
-        });
-        let (their_us, to) = fit.map(|(id, peer)| (micros(peer.timings.commit_ms), *id)).min()?;
-        let own_us = self.majority_us(self.timing.sync.steady_us, Peer::steady_us)?;
-        (2 * their_us + SLOW_LEADER_MARGIN_US < own_us).then_some((to, own_us, their_us))
+    /// What the commits of this node have taken at least, lately. `None`: it hears no majority.
+    pub(super) fn steady_commit_us(&self) -> Option<u64> {
+        self.majority_us(self.timing.sync.steady_us, Peer::steady_us)
     }
 }
 

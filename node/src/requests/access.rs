@@ -357,7 +357,7 @@ impl Node {
         let raft = &self.replica.raft;
         // After a pause another node may lead, and roles, leases and members may have changed.
         if raft.is_leader() && !raft.has_heard_majority_within(raft.election_ticks()) {
-            return Some(Reply::Busy { reason: BusyReason::Uncommitted });
+            return Some(Reply::Busy { reason: BusyReason::Unconfirmed });
         }
         if !self.is_restricted() && !self.may_get_admin() {
             return None;
@@ -366,7 +366,7 @@ impl Node {
             return self.deny(&id.caller, request).map(|_| self.not_leader());
         }
         if self.state.last_applied().term != raft.term() {
-            return Some(Reply::Busy { reason: BusyReason::Uncommitted });
+            return Some(Reply::Busy { reason: BusyReason::Applying });
         }
         let denied = self.deny(&id.caller, request)?;
         // The next leader may have committed that entry, and told its owner.
@@ -377,7 +377,7 @@ impl Node {
         };
         let is_open =
             made.is_some_and(|made| self.is_ahead(made) && made <= raft.log().last_index());
-        Some(if is_open { Reply::Busy { reason: BusyReason::Uncommitted } } else { denied })
+        Some(if is_open { Reply::Busy { reason: BusyReason::Applying } } else { denied })
     }
 
     /// The reply if nobody might be able to act as an admin after this write.

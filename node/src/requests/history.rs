@@ -11,10 +11,11 @@ use wire::{
 
 use super::request_id::RequestId;
 use super::shares::Account;
-use crate::limits::PAGE_STEPS_MAX;
+use crate::limits::{CLOCK_TOLERANCE_MS, PAGE_STEPS_MAX};
 use crate::node::Node;
 use crate::state::history::Gone;
 use crate::state::history::change::Moment;
+use crate::state::history::labels::Present;
 use crate::state::keyspace::past::Allowance;
 use crate::state::map::key::KeyRange;
 use crate::work::STEP_WORK;
@@ -65,23 +66,35 @@ impl Node {
         age_ms: Option<u64>,
     ) -> Reply {
         let (keyspace, applied) = (&self.state.keyspace, self.state.last_applied().index);
-        let at_time = |wall_ms| keyspace.position_at(KeyRange::of(read), wall_ms);
+        let at_time = |wall_ms| self.position_at(KeyRange::of(read), wall_ms);
+        // The clock of an earlier leader may have been a little ahead.
+        let now_ms = self.wall_ms().min(self.replica.wall_ms().saturating_add(CLOCK_TOLERANCE_MS));
         self.page(account, |allowance| {
             let position = match read.at {
-                At::Now => applied,
+                At::Now => Some(applied),
                 At::Position(position) if applied.0 < position => return Ok(FUTURE),
-                At::Position(position) => Index(position),
-                At::AgeMs(age_ms) => at_time(self.wall_ms().saturating_sub(age_ms))?,
-                At::WallMs(wall_ms)
-                    if self.wall_ms() < wall_ms.saturating_sub(CLOCK_SKEW_MS_MAX) =>
-                {
+                At::Position(position) => Some(Index(position)),
+                At::AgeMs(_) | At::WallMs(_) if self.replica.wall_clock.is_disputed => None,
+                At::AgeMs(age_ms) => at_time(now_ms.saturating_sub(age_ms))?,
+                At::WallMs(wall_ms) if now_ms < wall_ms.saturating_sub(CLOCK_SKEW_MS_MAX) => {
                     return Ok(FUTURE);
                 }
                 At::WallMs(wall_ms) => at_time(wall_ms)?,
             };
+            let Some(position) = position else {
+                return Ok(Reply::Rejected { reason: RejectedReason::UnreliableTime });
+            };
             let page = keyspace.read_at(read, position, allowance)?;
             Ok(Reply::Range(RangePage { revision: self.revision(), age_ms, ..page }))
         })
+    }
+
+    /// A position at which these keys were as at this time. `None`: the labels there are wrong.
+    fn position_at(&self, range: KeyRange<'_>, wall_ms: u64) -> Result<Option<Index>, Gone> {
+        let keyspace = &self.state.keyspace;
+        let position = keyspace.position_at(range, wall_ms)?;
+        let now = Present { time_ms: self.replica.clock.now_ms(), wall_ms: self.replica.wall_ms() };
+        Ok((!keyspace.history.is_mislabelled(range, position, wall_ms, now)).then_some(position))
     }
 
     /// The transaction has taken effect, and the reply says so even if the user has lost the roles
@@ -143,7 +156,7 @@ impl Node {
 
     /// The time that a change would get now.
     fn wall_ms(&self) -> u64 {
-        self.replica.leader_wall_ms().max(self.state.keyspace.history.wall_ms())
+        self.replica.wall_ms().max(self.state.keyspace.history.wall_ms())
     }
 
     /// Makes one page, and counts its work.

@@ -4,6 +4,7 @@ use raft::{Index, MembershipError, NodeId, ProposeError, TransferError};
 use wire::command::{ClusterLevel, LEVEL_MAX};
 use wire::{BusyReason, MemberChange, Reply};
 
+use crate::limits::SLOW_VOTER_TIMEOUTS;
 use crate::node::Node;
 use crate::requests::audit::Operation;
 use crate::requests::operators::CheckedChange;
@@ -59,15 +60,11 @@ impl Node {
         None
     }
 
-    /// Makes the changes that have waited for a few heartbeats, and until every member has answered
-    /// or has exceeded its timeout.
+    /// Makes the changes for which it is known by now which members answer.
     pub(crate) fn make_checked_changes(&mut self) {
-        let waited = 3 * u64::from(self.replica.config.heartbeat_ticks);
-        let raft = &self.replica.raft;
-        let is_due = |since| since + waited <= raft.led_ticks() && !raft.awaits_answer_since(since);
         let (due, waiting) = std::mem::take(&mut self.requests.operators.checking)
             .into_iter()
-            .partition(|checked| is_due(checked.since_ticks));
+            .partition(|checked| self.is_checked(checked));
         self.requests.operators.checking = waiting;
         for checked in due {
             let answer = self.make_change(&checked);
@@ -75,12 +72,36 @@ impl Node {
         }
     }
 
+    /// Whether a change has waited long enough: for a few heartbeats, until every member has
+    /// answered or has exceeded its timeout, and a little longer for a slow voter that it needs.
+    fn is_checked(&self, CheckedChange { change, since_ticks, .. }: &CheckedChange) -> bool {
+        let raft = &self.replica.raft;
+        let waited_ticks = raft.led_ticks().saturating_sub(*since_ticks);
+        if waited_ticks < 3 * u64::from(self.replica.config.heartbeat_ticks)
+            || raft.awaits_answer_since(*since_ticks)
+        {
+            return false;
+        }
+        let may_catch_up = |(peer, _)| {
+            raft.has_heard_since(peer, *since_ticks)
+                && !raft.has_caught_up(peer)
+                && waited_ticks < SLOW_VOTER_TIMEOUTS * u64::from(raft.peer_timeout_ticks(peer))
+        };
+        let planned = self.state.members.after(change, raft.log().last_index().next());
+        let lacks_members = planned
+            .is_ok_and(|planned| self.check_reachable(change, &planned, *since_ticks).is_err());
+        !(lacks_members && raft.progress().any(may_catch_up))
+    }
+
     fn make_change(&mut self, checked: &CheckedChange) -> Option<Reply> {
         let CheckedChange { request, tried_after, change, known, since_ticks } = checked;
         let raft = &self.replica.raft;
         // The next membership is computed from the applied one, so that must be the newest.
         let applied = self.state.last_applied().index;
-        if applied < raft.membership_index() || !raft.own_term_committed() {
+        if !raft.own_term_committed() {
+            return Some(Reply::Busy { reason: BusyReason::Applying });
+        }
+        if applied < raft.membership_index() {
             return Some(Reply::Busy { reason: BusyReason::Changing });
         }
         let members = &self.state.members;
@@ -106,7 +127,7 @@ impl Node {
             }
             Err(MembershipError::Unsettled) => Some(Reply::Busy { reason: BusyReason::Changing }),
             Err(MembershipError::Proposal(ProposeError::Busy)) => {
-                Some(Reply::Busy { reason: BusyReason::Uncommitted })
+                Some(Reply::Busy { reason: self.replica.why_log_is_busy() })
             }
             Err(MembershipError::Proposal(ProposeError::NotLeader { .. })) => {
                 Some(self.not_leader())
@@ -211,7 +232,7 @@ impl Node {
                 self.requests.operators.changes.insert(entry.index, request);
                 None
             }
-            Err(ProposeError::Busy) => Some(Reply::Busy { reason: BusyReason::Uncommitted }),
+            Err(ProposeError::Busy) => Some(Reply::Busy { reason: self.replica.why_log_is_busy() }),
             Err(ProposeError::NotLeader { .. }) => Some(self.not_leader()),
         }
     }

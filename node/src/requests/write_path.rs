@@ -96,12 +96,14 @@ impl Node {
         if self.state.level.level < op.level() {
             // A rejection is final, so only a leader that has applied all levels, and will not
             // raise it now, may give it.
-            let is_final = self.replica.has_applied_own_term(&self.state)
-                && !self.replica.may_raise_level(&self.state);
-            return match self.replica.raft.is_leader() {
-                true if is_final => Stop::rejected(RejectedReason::Level),
-                true => Stop::busy(BusyReason::Uncommitted),
-                false => Break(Stop::Declined(self.not_leader())),
+            return if !self.replica.raft.is_leader() {
+                Break(Stop::Declined(self.not_leader()))
+            } else if !self.replica.has_applied_own_term(&self.state) {
+                Stop::busy(BusyReason::Applying)
+            } else if self.replica.may_raise_level(&self.state) {
+                Stop::busy(BusyReason::RaisingLevel)
+            } else {
+                Stop::rejected(RejectedReason::Level)
             };
         }
         Continue(())
@@ -168,6 +170,10 @@ impl Node {
             Stop::busy(reason)
         } else if self.replica.log_is_full() && !write.request.is_renewal() {
             Stop::busy(BusyReason::Log)
+        } else if !only_deletes(op)
+            && self.replica.pace_write(&write.request.caller.credentials.from, bytes)
+        {
+            Stop::busy(BusyReason::CatchingUp)
         } else {
             let transaction_keys = if key_count > 1 { key_count } else { 0 };
             Continue(Cost { bytes, work, transaction_keys })
@@ -184,7 +190,7 @@ impl Node {
         match self.replica.append(command) {
             Ok(entry) => Continue(entry),
             Err(ProposeError::NotLeader { .. }) => Break(Stop::Declined(self.not_leader())),
-            Err(ProposeError::Busy) => Stop::busy(BusyReason::Uncommitted),
+            Err(ProposeError::Busy) => Stop::busy(self.replica.why_log_is_busy()),
         }
     }
 
@@ -242,7 +248,7 @@ impl Node {
         };
         if !has_space {
             return Some(if majority_has_room {
-                BusyReason::Uncommitted
+                BusyReason::HandingOver
             } else {
                 BusyReason::NoSpace
             });
@@ -258,12 +264,12 @@ impl Node {
             let data_bytes =
                 if account.is_limited() { data_bytes + data_bytes / 6 } else { data_bytes };
             return Some(if replica.hand_over_for_memory(data_bytes) {
-                BusyReason::Uncommitted
+                BusyReason::HandingOver
             } else {
                 BusyReason::Full
             });
         }
-        (adds_data && replica.pace_write(command_len)).then_some(BusyReason::Log)
+        None
     }
 
     /// Memory of keys and values once this command and all proposed ones are applied.

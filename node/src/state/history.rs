@@ -16,6 +16,7 @@ mod branch; // the older changes, by prefix
 pub(crate) mod change; // one change, and the order of changes
 pub(crate) mod image; // the history in a snapshot
 mod index; // finds the changes of a key
+pub(crate) mod labels; // finds wall times that are wrong
 mod queue; // changes in the order of the log
 #[cfg(test)]
 mod tests;

@@ -33,6 +33,7 @@ pub(crate) fn init(disk: &FakeDisk) -> NodeConfig {
         election_ticks: 30,
         heartbeat_ticks: 5,
         tick_us: TICK_US,
+        avoids_leading: false,
         max_data_bytes: None,
         memory_bytes: None,
         disk_bytes: None,

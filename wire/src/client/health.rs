@@ -10,6 +10,8 @@ use crate::limits::{KEY_LEN_MAX, TIMEOUT_FACTOR, VALUE_LEN_MAX};
 const DAY_S: u64 = 24 * 60 * 60;
 /// Syncs of a good disk take a few milliseconds at most.
 const SLOW_SYNC_US: u64 = 50_000;
+/// A node reads 256 KiB at a time, which takes a cloud volume about 3 ms.
+const SLOW_READ_US: u64 = 30_000;
 /// The figure covers the last minutes. If there were only a few syncs, the slowest one determines
 /// it.
 const SYNCS_COUNT_AFTER_MS: u64 = 60_000;
@@ -27,7 +29,7 @@ pub enum Severity {
     Unfit,
     /// The node counts for a majority, but refuses some requests.
     Refusing,
-    /// The node serves, but its next restart would be an outage.
+    /// The node serves, but is in danger of stopping, or of not starting again.
     AtRisk,
     /// Nothing fails yet.
     Warning,
@@ -198,6 +200,19 @@ const CUT_OFF: Rule =
 /// The node refuses writes that would exceed its `--max-data-bytes`.
 pub const MEMORY_FULL: Rule =
     Rule { severity: Severity::Refusing, summary: "its memory is full", next: FREE_MEMORY };
+const MEMORY_TOO_SMALL: Rule = Rule {
+    severity: Severity::AtRisk,
+    summary: "it has less memory than the data needs",
+    next: &[
+        "give it more memory, or delete keys: kvcli delete --prefix P",
+        "give all members the limit of the smallest one: kvnode run --max-data-bytes SIZE",
+    ],
+};
+const MEMORY_NEARLY_TOO_SMALL: Rule = Rule {
+    severity: Severity::Warning,
+    summary: "the data is about to outgrow its memory",
+    ..MEMORY_TOO_SMALL
+};
 const AUDIT_STALLED: Rule = Rule {
     severity: Severity::Refusing,
     summary: "it cannot write its audit log, and refuses writes once too many lines wait",
@@ -242,6 +257,11 @@ const SLOW_DISK: Rule = Rule {
         "measure what clients see: kvcli bench",
         "see what else uses the disk, or give the node a faster one: iostat -x 1",
     ],
+};
+const CLOCK_DIFFERS: Rule = Rule {
+    severity: Severity::Warning,
+    summary: "its clock differs from those of other members",
+    next: &["see whether the machines synchronise their time: timedatectl"],
 };
 const SLOW_LINK: Rule = Rule {
     severity: Severity::Warning,
@@ -352,6 +372,7 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
             )),
         );
     }
+    let details = setup.details.unwrap_or_default();
     let Measured { election_us, sync_us, round_trips } = &setup.measured;
     let takes = |us: u64| {
         format!("takes {} ms; its election timeout is {} ms", us / 1000, election_us / 1000)
@@ -369,6 +390,8 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     }
     if SLOW_SYNC_US < *sync_us {
         add(&SLOW_DISK, Some(format!("its disk is slow: a sync {}", takes(*sync_us))));
+    } else if SLOW_READ_US < details.read_us {
+        add(&SLOW_DISK, Some(format!("its disk is slow: a read {}", takes(details.read_us))));
     } else if SLOW_SYNC_US < node.fsync_us_p99 && SYNCS_COUNT_AFTER_MS <= node.uptime_ms {
         add(
             &SLOW_DISK,
@@ -387,6 +410,14 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
         add(
             &BAD_DISK,
             Some(format!("{}: {} repairs in the last day", BAD_DISK.summary, setup.repairs)),
+        );
+    }
+    if details.clock_ahead_ms != 0 {
+        let seconds = details.clock_ahead_ms.unsigned_abs() as f64 / 1000.0;
+        let side = if details.clock_ahead_ms > 0 { "ahead of" } else { "behind" };
+        add(
+            &CLOCK_DIFFERS,
+            Some(format!("its clock is {seconds:.1} s {side} other members' clocks")),
         );
     }
     if setup.audit_stalled {
@@ -414,7 +445,12 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
 
     if let Some(max) = node.max_data_bytes.filter(|max| max / 5 * 4 < node.data_bytes) {
         let is_full = max.saturating_sub(node.data_bytes) < (KEY_LEN_MAX + VALUE_LEN_MAX) as u64;
-        let (rule, effect) = if is_full {
+        // Only the leader refuses writes. A follower has to store whatever is committed.
+        let is_smaller = max.saturating_add(max / 16) < details.leader_max_data_bytes;
+        let (rule, effect) = if is_smaller {
+            let rule = if is_full { &MEMORY_TOO_SMALL } else { &MEMORY_NEARLY_TOO_SMALL };
+            (rule, "its leader accepts more, so it may run out of memory and stop")
+        } else if is_full {
             (&MEMORY_FULL, "it refuses writes that do not fit")
         } else {
             (&MEMORY_NEARLY_FULL, "beyond that it refuses writes")

@@ -15,8 +15,7 @@ encoded! {
         Full = 3,
         /// The disk of this node, or those of too many others, are full.
         NoSpace = 4,
-        /// The log is much longer than it should be, until a snapshot is taken or a member has
-        /// caught up.
+        /// The log is much longer than it should be, until more is committed and compacted.
         Log = 5,
         /// The last change of the membership is not committed yet.
         Changing = 6,
@@ -25,6 +24,16 @@ encoded! {
         Unwanted = 7,
         /// Too many lines wait to be written to the audit log.
         Audit = 8,
+        /// The leader has not heard a majority lately, so another node may lead by now.
+        Unconfirmed = 9,
+        /// The leader has not applied earlier entries yet, on which the answer depends.
+        Applying = 10,
+        /// The request needs a higher level, and the leader is raising it.
+        RaisingLevel = 11,
+        /// The leader is handing over to another member.
+        HandingOver = 12,
+        /// This client writes much, and has to wait while a member catches up.
+        CatchingUp = 13,
     }
 
     /// Why a request is refused for ever.
@@ -61,5 +70,23 @@ encoded! {
         LeaseId = 12,
         /// The budget of the history is below `HISTORY_BYTES_MIN` or above `HISTORY_BYTES_MAX`.
         Budget = 13,
+        /// The request names a time, but the clocks of the members differ now, or one was wrong
+        /// around that time.
+        UnreliableTime = 14,
+    }
+}
+
+impl BusyReason {
+    /// The reason that version 0.3.0 gives in the same situation. A follower of that version
+    /// repeats an HTTP request only for reasons that it knows.
+    pub fn for_version_0_3(self) -> BusyReason {
+        match self {
+            BusyReason::Unconfirmed
+            | BusyReason::Applying
+            | BusyReason::RaisingLevel
+            | BusyReason::HandingOver => BusyReason::Uncommitted,
+            BusyReason::CatchingUp => BusyReason::Log,
+            known => known,
+        }
     }
 }

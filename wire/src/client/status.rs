@@ -5,7 +5,7 @@ use std::fmt;
 
 use raft::{ClusterId, Index, NodeId, Term};
 
-use crate::codec::{Address, DecodeError, Explanation, Field, Name, Reader, Version};
+use crate::codec::{Added, Address, DecodeError, Explanation, Field, Name, Reader, Version};
 use crate::command::level::ClusterLevel;
 use crate::command::member::MemberRole;
 
@@ -147,6 +147,20 @@ encoded! {
         pub warnings: String as Explanation,
         /// Whether there are users, but no admin of all keys, so that no role is enforced.
         pub lacks_admin: bool,
+        /// `None`: it runs version 0.3.0.
+        pub details: Option<NodeDetails> as Added<NodeDetails>,
+    }
+
+    /// The part of a status that version 0.4.0 has added.
+    #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+    pub struct NodeDetails {
+        /// What its reads of about 256 KiB steadily take, in microseconds; 0 if there were too few.
+        pub read_us: u64,
+        /// How far its wall clock is ahead of other members', in milliseconds. It is negative for a
+        /// clock that is behind, and 0 for one that a majority agrees with.
+        pub clock_ahead_ms: i64,
+        /// The `max_data_bytes` of its leader; 0 if it follows none, and the maximum for no limit.
+        pub leader_max_data_bytes: u64,
     }
 
     /// How far a node is with a snapshot from its leader.
@@ -371,6 +385,11 @@ mod tests {
                 start_error: "e".into(),
                 warnings: "w".into(),
                 lacks_admin: true,
+                details: Some(NodeDetails {
+                    read_us: 1,
+                    clock_ahead_ms: -2,
+                    leader_max_data_bytes: 3,
+                }),
             },
         }
     }
@@ -401,7 +420,8 @@ mod tests {
                 02 0500000000000000 01
                 00 # awaited snapshot
                 1c00000000000000 1d00000000000000 0000 00 0000 # measured, origin, foreign peers
-                00 0100 65 0100 77 01 # service, start error, warnings, lacks admin"
+                00 0100 65 0100 77 01 # service, start error, warnings, lacks admin
+                0100000000000000 feffffffffffffff 0300000000000000 # details"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);
@@ -421,7 +441,8 @@ mod tests {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
         for len in 0..bytes.len() {
-            assert!(NodeStatus::decode(&bytes[..len]).is_err(), "{len}");
+            let is_of_version_0_3 = len == bytes.len() - 24;
+            assert_eq!(NodeStatus::decode(&bytes[..len]).is_ok(), is_of_version_0_3, "{len}");
         }
         bytes.extend_from_slice(b"and more");
         assert_eq!(NodeStatus::decode(&bytes), Ok(status(RoleName::Leader)));

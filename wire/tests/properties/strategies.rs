@@ -95,6 +95,10 @@ fn peer_hello() -> impl Strategy<Value = PeerHello> {
             )| {
                 PeerHello {
                     origin: to.map(|to| to.0),
+                    details: Some(wire::hello::PeerDetails {
+                        avoids_leading: to.is_some(),
+                        wall_ms: incarnation,
+                    }),
                     node,
                     name,
                     to,
@@ -393,6 +397,11 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
         BusyReason::Log,
         BusyReason::Changing,
         BusyReason::Unwanted,
+        BusyReason::Unconfirmed,
+        BusyReason::Applying,
+        BusyReason::RaisingLevel,
+        BusyReason::HandingOver,
+        BusyReason::CatchingUp,
     ]);
     use RejectedReason::*;
     let new = [Ttl, TtlsDiffer, NoSuchPosition];
@@ -586,6 +595,7 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                         start_error: "a file".into(),
                         warnings: String::new(),
                         lacks_admin: voter,
+                        details: Some(Default::default()),
                         awaited_snapshot: voter.then_some(wire::AwaitedSnapshot {
                             received_bytes: n[0],
                             total_bytes: n[1],
@@ -944,7 +954,8 @@ pub(crate) fn peer_frame() -> impl Strategy<Value = OwnedPeerFrame> {
                 recent_sync_ms,
                 next_sync_ms,
                 commit_ms,
-                history_room: Some(Default::default())
+                history_room: Some(Default::default()),
+                wall_ms: commit_ms.is_multiple_of(2).then_some(7)
             }
         }),
         Just(PeerFrame::Progress),

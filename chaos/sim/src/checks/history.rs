@@ -187,6 +187,8 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
                 "{call}: the history only begins at {oldest}"
             );
         }
+        Err(ClerkError::Rejected { reason: RejectedReason::UnreliableTime })
+            if world.hosts.iter().any(|host| host.clock.wall_us(world.now_us) != world.now_us) => {}
         // Another leader's clock is far behind.
         Err(ClerkError::Rejected { reason: RejectedReason::NoSuchPosition })
             if let Some(Query::Range { read, .. }) = call.request.query()

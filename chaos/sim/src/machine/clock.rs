@@ -14,13 +14,15 @@ pub(crate) struct Clock {
     ticks: Ticks,
     /// A story lets another node stand first: the last tick of an election timeout is lost.
     pub(crate) is_held: bool,
+    /// By how much a script has set the wall clock forward.
+    pub(crate) wall_offset_us: u64,
 }
 
 impl Clock {
     pub(crate) fn new(rate_permille: u64) -> Clock {
         let origin = Instant::now();
         let ticks = Ticks::new(Duration::MAX, origin);
-        Clock { origin, rate_permille, started_us: 0, ticks, is_held: false }
+        Clock { origin, rate_permille, started_us: 0, ticks, is_held: false, wall_offset_us: 0 }
     }
 
     /// Resets the clock at the start of a process.
@@ -36,7 +38,7 @@ impl Clock {
 
     /// Its wall time, which goes on across restarts. The machines drift apart.
     pub(crate) fn wall_us(&self, now_us: u64) -> u64 {
-        now_us * self.rate_permille / 1_000
+        self.wall_offset_us + now_us * self.rate_permille / 1_000
     }
 
     /// The time on this clock. Instants of different clocks must not be compared.

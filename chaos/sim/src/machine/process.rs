@@ -78,6 +78,7 @@ pub(crate) fn start(world: &mut World, node: usize) {
         election_ticks: ticks.election_ticks,
         heartbeat_ticks: ticks.heartbeat_ticks,
         tick_us: ticks.tick_us,
+        avoids_leading: world.plan.avoids_leading[node],
         max_data_bytes: world.plan.max_data_bytes[node],
         memory_bytes: world.plan.memory_bytes[node],
         disk_bytes: world.plan.disk_bytes[node],

@@ -78,7 +78,10 @@ pub(crate) fn read_pings(world: &mut World, node: usize, listens_since_us: u64) 
                 && ping.read_us <= world.now_us
             {
                 ping.read_us = ping.read_us.max(listens_since_us);
-                ping.answer = world.hosts[node].process.as_ref().map(Process::timings);
+                ping.answer = world.hosts[node]
+                    .process
+                    .as_ref()
+                    .map(|running| running.timings(world.hosts[peer].identity.node));
             }
             receive_pong(world, node, peer, purpose);
         }
@@ -109,8 +112,10 @@ fn receive_pong(world: &mut World, node: usize, peer: usize, purpose: Purpose) {
     else {
         return link_ended(world, node, peer, purpose, Disconnect::ByPeer);
     };
-    let (member, timings) =
-        (host.identity.node, ping.answer.unwrap_or_else(|| answering.timings()));
+    let (member, timings) = (
+        host.identity.node,
+        ping.answer.unwrap_or_else(|| answering.timings(world.hosts[node].identity.node)),
+    );
     let host = &mut world.hosts[node];
     let took =
         world.network.peer_links(node, peer).ponged(purpose, host.clock.instant(world.now_us));

@@ -17,7 +17,9 @@ use super::lines;
 use super::lists::List;
 use super::refusal::{refusal, too_long, unavailable, unknown};
 use super::response::{self, Response};
-use crate::server::limits::{HTTP_ANSWER_MAX, HTTP_RETRY_MAX, HTTP_WATCH_MS, HTTP_WATCH_RETRY_MAX};
+use crate::server::limits::{
+    HTTP_ANSWER_MAX, HTTP_RETRY_BYTES_PER_MS, HTTP_RETRY_MAX, HTTP_WATCH_MS, HTTP_WATCH_RETRY_MAX,
+};
 
 /// The HTTP part of a client's connection: the request that is being answered, or was answered
 /// last.
@@ -32,6 +34,8 @@ pub(crate) struct Exchange {
     pub(crate) upload: Option<(Write, Framing, Vec<u8>)>,
     /// Since when the request fails, and is repeated.
     failing_since: Option<Instant>,
+    /// The request is not repeated before this time.
+    pub(crate) retry_at: Instant,
     /// The outcome of an attempt is unknown.
     may_be_done: bool,
     /// The client understands chunks.
@@ -86,6 +90,7 @@ impl Exchange {
             Default::default();
         Exchange {
             since: now,
+            retry_at: now,
             ask: HttpRequestKind::IsReady,
             is_new: true,
             upload,
@@ -124,13 +129,22 @@ impl Exchange {
     /// session, so it takes effect once. `extra`: by how much the election timeout is raised.
     pub(crate) fn retries(&mut self, reply: &Reply, extra: Duration, now: Instant) -> bool {
         self.may_be_done |= *reply == Reply::LeadershipLost;
-        let is_passing = matches!(
-            reply,
-            Reply::NotLeader { .. }
-                | Reply::LeadershipLost
-                | Reply::Replaced
-                | Reply::Busy { reason: BusyReason::Uncommitted | BusyReason::Unwanted }
-        );
+        let is_passing = match reply {
+            Reply::NotLeader { .. } | Reply::LeadershipLost | Reply::Replaced => true,
+            Reply::Busy { reason } => matches!(
+                reason,
+                BusyReason::Uncommitted
+                    | BusyReason::Unwanted
+                    | BusyReason::Unconfirmed
+                    | BusyReason::Applying
+                    | BusyReason::RaisingLevel
+                    | BusyReason::HandingOver
+                    | BusyReason::CatchingUp
+            ),
+            _ => false,
+        };
+        self.retry_at =
+            now + Duration::from_millis(self.body_len() as u64 / HTTP_RETRY_BYTES_PER_MS);
         let max = match self.ask {
             HttpRequestKind::IsReady => Duration::ZERO,
             HttpRequestKind::Watch(_) => HTTP_WATCH_RETRY_MAX + extra,

@@ -21,11 +21,12 @@ pub(crate) fn refusal(reply: &Reply) -> Response<'static> {
         Reply::Busy { reason: BusyReason::NoSpace } => {
             unavailable("disk full, on this node or on too many others; reads still work")
         }
-        Reply::Busy { reason: BusyReason::Log } => {
-            unavailable("the log waits to be compacted, or for a member to catch up")
-        }
+        Reply::Busy { reason: BusyReason::Log } => unavailable("the log waits to be compacted"),
         Reply::Busy { reason: BusyReason::Audit } => unavailable("the audit log cannot be written"),
-        Reply::Busy { .. } => too_many(),
+        Reply::Busy { reason: BusyReason::CatchingUp } => {
+            unavailable("clients that write much wait while a member catches up")
+        }
+        Reply::Busy { reason } => later("429 Too Many Requests", short_delay(*reason)),
         Reply::PositionGone { oldest, .. } => Response::text(
             "410 Gone",
             format!("the history goes back only to position {}", oldest.0),
@@ -38,12 +39,30 @@ pub(crate) fn refusal(reply: &Reply) -> Response<'static> {
     }
 }
 
+/// Explains a reason that usually ends within moments.
+fn short_delay(reason: BusyReason) -> &'static str {
+    match reason {
+        BusyReason::Uncommitted => "too many bytes wait for a majority",
+        BusyReason::Waiting => "too many requests are waiting",
+        BusyReason::Unwanted => "a write is waiting for a cache to release its keys",
+        BusyReason::Unconfirmed => "the leader has not heard from a majority lately",
+        BusyReason::Applying => "the leader has earlier writes to apply first",
+        BusyReason::RaisingLevel => "the leader is raising the level of the cluster",
+        BusyReason::HandingOver => "the leader is handing over to another member",
+        _ => "the leader is busy",
+    }
+}
+
 fn rejected(reason: RejectedReason) -> Response<'static> {
     match reason {
         RejectedReason::ValueTooLong | RejectedReason::TooLarge => too_long(),
         RejectedReason::NoSuchPosition => {
             Response::text("400 Bad Request", "the log has not reached this position")
         }
+        RejectedReason::UnreliableTime => Response::text(
+            "409 Conflict",
+            "the members' clocks differ, or one was wrong around that time: give a position",
+        ),
         RejectedReason::Ttl => {
             Response::text("400 Bad Request", "ttl is a time from 100ms to ten years")
         }
@@ -63,7 +82,7 @@ pub(crate) fn too_long() -> Response<'static> {
 }
 
 pub(crate) fn too_many() -> Response<'static> {
-    later("429 Too Many Requests", "too many requests are waiting")
+    refusal(&Reply::Busy { reason: BusyReason::Waiting })
 }
 
 /// For a write: it may still happen.

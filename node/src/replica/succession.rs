@@ -1,0 +1,172 @@
+//! When a leader hands over, and to whom.
+//!
+//! There is one order of successors, whether the leader stops, lacks room, is slow, or avoids
+//! leading. With an order for each reason, one could undo what another has done, and leadership
+//! would circle.
+
+use std::cmp::Reverse;
+
+use raft::NodeId;
+
+use super::Replica;
+use crate::event::Event;
+use crate::limits::{
+    HAND_OVER_EVERY_ELECTIONS, PROPOSED_BYTES_MAX, SLOW_LEADER_FORGOTTEN_US, SLOW_LEADER_MARGIN_US,
+    SLOW_LEADER_TURNS, SLOW_LEADER_US,
+};
+
+#[derive(Default)]
+pub(super) struct Succession {
+    /// The leader makes no attempt to hand over before this time.
+    next_attempt_us: u64,
+    /// Grows while another leader would be faster, and shrinks otherwise.
+    outrun_us: u64,
+    /// How often this node has handed over for that reason lately, and when it did so last.
+    hand_overs: u32,
+    handed_over_us: u64,
+}
+
+impl Succession {
+    pub(super) fn wait_until(&mut self, time_us: u64) {
+        self.next_attempt_us = self.next_attempt_us.max(time_us);
+    }
+}
+
+/// What speaks against a member as the leader, apart from its speed. The first field weighs most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Drawbacks {
+    /// By how much its limit of memory is too low for the data and the next writes.
+    lacking_bytes: u64,
+    avoids_leading: bool,
+}
+
+impl Replica {
+    /// Hands over if another voter should lead. Call it after each tick.
+    pub(crate) fn consider_succession(&mut self, ticks: u32, data_bytes: u64) {
+        // If all voters held back, elections would only be slower.
+        let mut voters = self.raft.membership().voters.iter();
+        let holds_back = self.config.avoids_leading && voters.any(|id| !self.avoids_leading(*id));
+        self.raft.set_avoids_leading(holds_back);
+        if !self.raft.is_leader() {
+            self.succession.outrun_us = 0;
+            return;
+        }
+        let own = self.drawbacks(self.id(), data_bytes);
+        let successor = self
+            .choose_successor(data_bytes)
+            .filter(|peer| self.drawbacks(*peer, data_bytes) <= own);
+        match successor {
+            Some(to) if own.avoids_leading && !self.avoids_leading(to) => self.give_way(to),
+            _ => self.hand_over_if_slow(successor, ticks),
+        }
+    }
+
+    /// The data would take more memory than this leader may use. Returns whether a majority may use
+    /// that much, and then hands over.
+    pub(crate) fn hand_over_for_memory(&mut self, data_bytes: u64) -> bool {
+        let is_fit =
+            |peer| data_bytes <= self.max_data_bytes(peer) && self.raft.has_caught_up(peer);
+        if !self.raft.membership().is_quorum(is_fit) {
+            return false;
+        }
+        let successor = self.choose_successor(data_bytes);
+        if successor.is_some_and(|peer| data_bytes <= self.max_data_bytes(peer))
+            && self.try_hand_over()
+        {
+            self.coverage.mark("a leader at its limit of memory hands over");
+        }
+        true
+    }
+
+    /// Returns whether a transfer to the successor has begun.
+    pub(super) fn try_hand_over(&mut self) -> bool {
+        let now_us = self.clock.now_us;
+        let has_begun = self.succession.next_attempt_us <= now_us
+            && self.raft.transferring_to().is_none()
+            && self.raft.transfer_leadership(None).is_ok();
+        if has_begun {
+            self.succession.wait_until(now_us + HAND_OVER_EVERY_ELECTIONS * self.election_us());
+        }
+        has_begun
+    }
+
+    /// Gives raft the order of successors, and returns the first that could take over now.
+    fn choose_successor(&mut self, data_bytes: u64) -> Option<NodeId> {
+        let mut peers = Vec::from_iter(self.raft.progress());
+        peers.sort_by_key(|&(peer, progress)| {
+            let commit_us = self.commit_us_of(peer);
+            let drawbacks = self.drawbacks(peer, data_bytes);
+            (commit_us.is_none(), drawbacks, commit_us, Reverse(progress.match_index()))
+        });
+        let best_first = peers.into_iter().map(|(peer, _)| peer).collect();
+        self.raft.set_successors(best_first);
+        self.raft.successor()
+    }
+
+    /// Hands over to an ordinary voter that hears a majority. A new leader first waits for a
+    /// timeout, because that voter may be the last leader, which is about to stop.
+    fn give_way(&mut self, to: NodeId) {
+        let has_waited = u64::from(self.raft.election_ticks()) <= self.raft.led_ticks();
+        if has_waited && self.commit_us_of(to).is_some() && self.try_hand_over() {
+            self.events.push(Event::AvoidsLeading { to });
+        }
+    }
+
+    /// Hands over if the successor has been clearly faster for some seconds. Each time a node waits
+    /// twice as long, so leadership cannot circle if leading itself makes a node slow.
+    fn hand_over_if_slow(&mut self, successor: Option<NodeId>, ticks: u32) {
+        let now_us = self.clock.now_us;
+        let passed_us = u64::from(ticks) * self.config.tick_us;
+        let outrun = successor.and_then(|to| self.outrun_by(to));
+        let succession = &mut self.succession;
+        let Some(event) = outrun else {
+            succession.outrun_us = succession.outrun_us.saturating_sub(passed_us);
+            return;
+        };
+        if succession.handed_over_us + SLOW_LEADER_FORGOTTEN_US <= now_us {
+            succession.hand_overs = 0;
+        }
+        succession.outrun_us += passed_us.min(SLOW_LEADER_US / SLOW_LEADER_TURNS);
+        if SLOW_LEADER_US << succession.hand_overs <= succession.outrun_us && self.try_hand_over() {
+            self.succession.outrun_us = 0;
+            self.succession.handed_over_us = now_us;
+            self.succession.hand_overs += 1;
+            self.events.push(event);
+        }
+    }
+
+    /// The event for a hand-over, if this voter would commit in less than half the time.
+    fn outrun_by(&self, to: NodeId) -> Option<Event> {
+        let their_us = self.commit_us_of(to)?;
+        let own_us = self.steady_commit_us()?;
+        (2 * their_us + SLOW_LEADER_MARGIN_US < own_us).then_some(Event::SlowLeader {
+            to,
+            own_us,
+            their_us,
+        })
+    }
+
+    fn drawbacks(&self, member: NodeId, data_bytes: u64) -> Drawbacks {
+        // Users are refused before the memory is full, and proposed writes count, too.
+        let needed_bytes = (data_bytes + 2 * PROPOSED_BYTES_MAX as u64) * 5 / 4;
+        Drawbacks {
+            lacking_bytes: needed_bytes.saturating_sub(self.max_data_bytes(member)),
+            avoids_leading: self.avoids_leading(member),
+        }
+    }
+
+    fn max_data_bytes(&self, member: NodeId) -> u64 {
+        if member == self.id() {
+            return self.config.max_data_bytes.unwrap_or(u64::MAX);
+        }
+        self.announcements.heard.get(&member).map_or(0, |hello| hello.max_data_bytes)
+    }
+
+    fn avoids_leading(&self, member: NodeId) -> bool {
+        if member == self.id() {
+            return self.config.avoids_leading;
+        }
+        let details = self.announcements.heard.get(&member).and_then(|hello| hello.details);
+        details.is_some_and(|details| details.avoids_leading)
+    }
+}

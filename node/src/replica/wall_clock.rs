@@ -1,0 +1,123 @@
+//! Wall time, which labels the entries so that people can ask for the past by time.
+//!
+//! Labels never fall, so a single one from a clock that is ahead would spoil all that follow.
+//! Therefore nodes tell each other their clocks, and use a time that a majority agrees with.
+
+use std::collections::BTreeMap;
+
+use raft::NodeId;
+
+use super::Replica;
+use crate::limits::{CLOCK_TOLERANCE_MS, TIMEOUT_US_MAX};
+use crate::state::State;
+
+#[derive(Default)]
+pub(crate) struct WallClock {
+    /// This node's wall time minus its monotonic time, wrapping around.
+    offset_us: u64,
+    readings: BTreeMap<NodeId, Reading>,
+    /// The chosen time minus that of this node's clock, wrapping around.
+    correction_ms: u64,
+    /// Clocks differ, and no majority agrees with any of them.
+    pub(crate) is_disputed: bool,
+    /// As in `NodeDetails::clock_ahead_ms`.
+    pub(crate) ahead_ms: i64,
+}
+
+/// What a clock has shown, and when this node has learned that.
+#[derive(Clone, Copy)]
+struct Reading {
+    wall_ms: u64,
+    received_us: u64,
+    /// How long the message may have been under way.
+    delay_ms: u64,
+}
+
+impl Reading {
+    /// The earliest time that the clock may show now.
+    fn earliest_ms(&self, now_us: u64) -> u64 {
+        self.wall_ms.saturating_add(now_us.saturating_sub(self.received_us) / 1000)
+    }
+
+    fn agrees_with(&self, wall_ms: u64, now_us: u64) -> bool {
+        let earliest_ms = self.earliest_ms(now_us);
+        let nearest_ms = wall_ms.clamp(earliest_ms, earliest_ms.saturating_add(self.delay_ms));
+        nearest_ms.abs_diff(wall_ms) <= CLOCK_TOLERANCE_MS
+    }
+}
+
+impl WallClock {
+    /// Notes the clock of a peer, from a message that has taken up to `delay_us`.
+    pub(crate) fn heard(&mut self, peer: NodeId, wall_ms: u64, delay_us: u64, now_us: u64) {
+        let delay_ms = delay_us.min(TIMEOUT_US_MAX) / 1000;
+        self.readings.insert(peer, Reading { wall_ms, received_us: now_us, delay_ms });
+    }
+
+    /// Notes the clock in a greeting, since a node may be elected before its first pong arrives.
+    pub(super) fn greeted(&mut self, peer: NodeId, wall_ms: u64, now_us: u64) {
+        if !self.readings.contains_key(&peer) {
+            self.heard(peer, wall_ms, TIMEOUT_US_MAX, now_us);
+        }
+    }
+}
+
+impl Replica {
+    /// The wall clock has shown `wall_us` at the monotonic time `now_us`. Compares it with the
+    /// other clocks, so that a jump is noticed before it labels anything.
+    pub(crate) fn read_wall_clock(&mut self, wall_us: u64, now_us: u64, state: &State) {
+        let own = Reading { wall_ms: wall_us / 1000, received_us: now_us, delay_ms: 0 };
+        self.wall_clock.offset_us = wall_us.wrapping_sub(now_us);
+        self.wall_clock.readings.insert(self.id(), own);
+        // An old reading has advanced with this node's clock, and says little about the peer's.
+        self.wall_clock.readings.retain(|_, reading| now_us < reading.received_us + TIMEOUT_US_MAX);
+
+        let agreed_ms = self.agreed_ms(own, now_us);
+        let chosen_ms =
+            agreed_ms.or_else(|| self.likeliest_ms(state, now_us)).unwrap_or(own.wall_ms);
+        let farthest_ms = || self.voters_ms(now_us).max_by_key(|ms| ms.abs_diff(own.wall_ms));
+        let others_ms = agreed_ms.or_else(farthest_ms).unwrap_or(own.wall_ms);
+        self.wall_clock.correction_ms = chosen_ms.wrapping_sub(own.wall_ms);
+        self.wall_clock.is_disputed = agreed_ms.is_none();
+        self.wall_clock.ahead_ms = own.wall_ms.wrapping_sub(others_ms).cast_signed();
+    }
+
+    /// The time of this node's own clock.
+    pub(crate) fn own_wall_ms(&self) -> u64 {
+        self.clock.now_us.wrapping_add(self.wall_clock.offset_us) / 1000
+    }
+
+    /// The time for labels, and for questions by time.
+    pub(crate) fn wall_ms(&self) -> u64 {
+        self.own_wall_ms().wrapping_add(self.wall_clock.correction_ms)
+    }
+
+    /// A time that a majority agrees with, or that no voter contradicts. That is this node's own if
+    /// possible, and otherwise the one that it knows most exactly.
+    fn agreed_ms(&self, own: Reading, now_us: u64) -> Option<u64> {
+        let is_agreed = |reading: &Reading| {
+            let agrees = |other: &Reading| other.agrees_with(reading.earliest_ms(now_us), now_us);
+            let votes_for = |voter| self.wall_clock.readings.get(&voter).is_some_and(agrees);
+            self.voters_readings().all(agrees) || self.raft.membership().is_quorum(votes_for)
+        };
+        if is_agreed(&own) {
+            return Some(own.wall_ms);
+        }
+        let agreed = self.voters_readings().filter(|reading| is_agreed(reading));
+        agreed.min_by_key(|reading| reading.delay_ms).map(|reading| reading.earliest_ms(now_us))
+    }
+
+    /// Chooses among clocks that differ, for example if one of three is wrong and another is down.
+    /// The history exposes a clock that is behind, so the earliest of the others is the best guess.
+    fn likeliest_ms(&self, state: &State, now_us: u64) -> Option<u64> {
+        let floor_ms = state.keyspace.history.earliest_wall_ms(self.clock.now_ms());
+        self.voters_ms(now_us).min_by_key(|ms| (*ms < floor_ms, *ms))
+    }
+
+    fn voters_readings(&self) -> impl Iterator<Item = &Reading> {
+        self.raft.membership().voters.iter().filter_map(|voter| self.wall_clock.readings.get(voter))
+    }
+
+    fn voters_ms(&self, now_us: u64) -> impl Iterator<Item = u64> {
+        self.voters_readings().map(move |reading| reading.earliest_ms(now_us))
+    }
+}

@@ -1,0 +1,65 @@
+//! Checks the wall times of changes, their *labels*, against their cluster times.
+//!
+//! Cluster time stops in an outage, but never runs ahead. So between two changes at least as much
+//! wall time has passed as cluster time, and labels that say otherwise come from a wrong clock.
+
+use raft::Index;
+
+use super::History;
+use super::change::Change;
+use crate::limits::{CLOCK_DRIFT_PARTS, CLOCK_TOLERANCE_MS};
+use crate::state::map::key::KeyRange;
+
+/// The present on both clocks.
+#[derive(Clone, Copy)]
+pub(crate) struct Present {
+    pub(crate) time_ms: u64,
+    pub(crate) wall_ms: u64,
+}
+
+impl History {
+    /// The earliest time that a right clock can show at this cluster time, if the last label is
+    /// right.
+    pub(crate) fn earliest_wall_ms(&self, time_ms: u64) -> u64 {
+        let last = self.recent.split(&|_| true).0;
+        let last_ms = last.map_or(time_ms, |last| last.time_ms);
+        self.wall_ms()
+            .saturating_add(least_wall_ms(last_ms, time_ms))
+            .saturating_sub(CLOCK_TOLERANCE_MS)
+    }
+
+    /// Whether a wrong label may be the reason why `position_at` has found `position` for the time
+    /// `asked_ms`. Only the changes on both sides of the position matter.
+    pub(crate) fn is_mislabelled(
+        &self,
+        range: KeyRange<'_>,
+        position: Index,
+        asked_ms: u64,
+        now: Present,
+    ) -> bool {
+        let first_after = |position| self.after(range, position, 0).next();
+        let latest_ms = |change: &Change| {
+            now.wall_ms.saturating_sub(least_wall_ms(change.time_ms, now.time_ms))
+        };
+        let is_ahead = |change: &Change| {
+            latest_ms(change).saturating_add(CLOCK_TOLERANCE_MS) < change.at.wall_ms
+        };
+        // While a clock is behind the last label, all changes get that label.
+        let is_stuck = |change: &Change| {
+            let before = self.last_where(range, |at| at.wall_ms < change.at.wall_ms);
+            first_after(before.position).is_some_and(|first| {
+                CLOCK_TOLERANCE_MS < least_wall_ms(first.time_ms, change.time_ms)
+            })
+        };
+        let last = first_after(Index(position.0.saturating_sub(1)))
+            .filter(|change| change.at.position == position);
+        first_after(position).is_some_and(is_ahead)
+            || last.is_some_and(|last| asked_ms < latest_ms(last) && is_stuck(last))
+    }
+}
+
+/// The wall time that must have passed between two cluster times.
+fn least_wall_ms(from_ms: u64, to_ms: u64) -> u64 {
+    let passed_ms = to_ms.saturating_sub(from_ms);
+    passed_ms - passed_ms / CLOCK_DRIFT_PARTS
+}
