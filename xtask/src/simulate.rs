@@ -8,8 +8,8 @@ use crate::{shell, workspace};
 
 /// The default length.
 pub(crate) const SECONDS: u64 = 600;
-/// Number of nodes, profile, and share of the time in tenths.
-const PARTS: [(u32, &str, u32); 9] = [
+/// Number of nodes, profile, and share of the time in twelfths.
+const PARTS: [(u32, &str, u32); 11] = [
     (3, "default", 2),
     (5, "default", 1),
     (5, "storm", 1),
@@ -18,13 +18,15 @@ const PARTS: [(u32, &str, u32); 9] = [
     (3, "damage", 1),
     (3, "slow-disks", 1),
     (3, "far-nodes", 1),
+    (3, "cloud", 1),
+    (3, "outages", 1),
     (3, "bursts", 1),
 ];
 /// The distance between the first seeds of two parts.
 const SEEDS_APART: u64 = 1_000_000_000;
 
 pub(crate) fn run(profile: &str, seed: u64, seconds: u64) -> Result<()> {
-    ensure!(seconds >= 10, "less than 10 s show nothing");
+    ensure!(seconds >= 12, "less than 12 s show nothing");
     let chaos = workspace::build(profile, &["chaos"])?.join("chaos");
     for (command, number) in commands(seed, seconds).into_iter().zip(1..) {
         shell::run(std::process::Command::new(&chaos).args(command)).with_context(|| {
@@ -39,9 +41,9 @@ pub(crate) fn run(profile: &str, seed: u64, seconds: u64) -> Result<()> {
 
 /// The arguments of `chaos` for each part.
 fn commands(seed: u64, seconds: u64) -> Vec<Vec<String>> {
-    let part = |(number, (nodes, profile, tenths)): (u64, (u32, &str, u32))| {
+    let part = |(number, (nodes, profile, twelfths)): (u64, (u32, &str, u32))| {
         let first = seed.wrapping_mul(1_000_003) % SEEDS_APART + number * SEEDS_APART;
-        let seconds = seconds * u64::from(tenths) / 10;
+        let seconds = seconds * u64::from(twelfths) / 12;
         let text = format!(
             "sim --seeds {first}.. --for {seconds}s --nodes {nodes} --profile {profile} --shrink"
         );
@@ -56,7 +58,7 @@ mod tests {
 
     #[test]
     fn the_parts_divide_the_time_and_use_different_seeds() {
-        assert_eq!(PARTS.iter().map(|(_, _, tenths)| tenths).sum::<u32>(), 10);
+        assert_eq!(PARTS.iter().map(|(_, _, twelfths)| twelfths).sum::<u32>(), 10);
         let commands = commands(7, 600);
         assert_eq!(
             commands[0].join(" "),

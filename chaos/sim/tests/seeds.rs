@@ -290,6 +290,18 @@ fn writes_go_on_while_all_disks_are_slow() {
 
 #[test]
 #[ignore = "full tier"]
+fn writes_go_on_beside_a_slow_member_on_cloud_volumes() {
+    run_strained(Profile::Cloud);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn no_client_notices_that_a_member_is_away_and_catches_up() {
+    run_strained(Profile::Outages);
+}
+
+#[test]
+#[ignore = "full tier"]
 fn writes_go_on_between_far_nodes() {
     run_strained(Profile::FarNodes);
 }

@@ -6,7 +6,6 @@ use std::rc::Rc;
 
 use raft::{Index, Message};
 use sim::{Cluster, Conditions, Limits};
-use wire::client::health::{Context, findings};
 use wire::{Op, PeerFrame};
 
 use crate::{SEED, is_append, lose_nothing};
@@ -257,7 +256,7 @@ fn only_short_writes_pass_while_writers_wait_for_a_member() {
     loaded.run_for_ms(8_000);
     loaded.cluster.crash(node);
     loaded.run_for_ms(200);
-    let passed = [5_000, 100].map(|len| {
+    let passed = [50_000, 100].map(|len| {
         let before = loaded.committed();
         loaded.value = vec![1; len];
         loaded.run_for_ms(320);
@@ -286,10 +285,7 @@ fn a_new_member_with_a_slow_disk_gets_its_vote_under_load() {
 #[test]
 fn a_member_that_waits_for_a_snapshot_says_so() {
     let (mut loaded, node) = Loaded::receiving();
-    let found = |loaded: &Loaded| {
-        let found = findings(&loaded.cluster.status(node), Context::default());
-        found.iter().map(ToString::to_string).collect::<String>()
-    };
+    let found = |loaded: &Loaded| crate::found(&loaded.cluster, node);
     loaded.lose_chunks();
     loaded.run_for_ms(3_500);
     assert_eq!(

@@ -3,6 +3,7 @@
 
 mod caches; // keys that clients read from memory
 mod catch_up; // members that need a snapshot while clients write
+mod clocks; // questions by time while wall clocks are wrong
 mod damage; // files that have lost bytes
 mod disks; // slow and full ones
 mod formation; // first elections, and wiped disks
@@ -11,9 +12,12 @@ mod leases; // outages and elections
 mod overload; // more writes than a cluster can take at once
 mod requests; // writes and reads that wait
 mod snapshots; // interrupted transfers, and logs that grow too long
+mod succession; // members that avoid leading
 mod timeouts; // slow disks and links, and slow leaders
+mod troubles; // what one member in trouble costs the clients
 
 use sim::{Cluster, Conditions, Limits};
+use wire::client::health::{Context, findings};
 use wire::{PeerFrame, Query, Request};
 
 const SEED: u64 = 2;
@@ -37,4 +41,9 @@ fn is_append(frame: &PeerFrame<'_>) -> bool {
 
 fn lose_nothing(cluster: &mut Cluster) {
     cluster.lose(|_, _, _| false);
+}
+
+/// All that `doctor` would say about a node.
+fn found(cluster: &Cluster, node: usize) -> String {
+    findings(&cluster.status(node), Context::default()).iter().map(ToString::to_string).collect()
 }

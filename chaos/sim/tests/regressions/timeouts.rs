@@ -2,10 +2,9 @@
 
 use raft::Message;
 use sim::Cluster;
-use wire::client::health::{Context, findings};
 use wire::{Op, PeerFrame, Query, Reply, Request};
 
-use crate::{cluster, get};
+use crate::{cluster, found, get};
 
 const PUT: Op<'_> = Op::put(b"k", b"v");
 
@@ -24,10 +23,6 @@ fn write_for_ms(cluster: &mut Cluster, ms: u64) {
 
 fn timeout_ms(cluster: &Cluster, node: usize) -> u64 {
     cluster.status(node).setup.measured.election_us / 1_000
-}
-
-fn found(cluster: &Cluster, node: usize) -> String {
-    findings(&cluster.status(node), Context::default()).iter().map(ToString::to_string).collect()
 }
 
 #[track_caller]
@@ -96,6 +91,25 @@ fn rare_writes_to_two_slow_followers_cause_no_further_elections() {
         write_for_ms(&mut cluster, 1);
     }
     assert_eq!(cluster.term(fast), term);
+}
+
+#[test]
+fn a_lost_leader_costs_one_vote_of_a_slow_follower() {
+    let losses: [fn(&mut Cluster, usize); 2] =
+        [Cluster::kill, |cluster, node| cluster.pause(node, 60_000)];
+    for lose in losses {
+        let mut cluster = cluster();
+        let leader = cluster.one_leader();
+        let term = cluster.term(leader);
+        cluster.set_sync_ms((leader + 1) % 3, 1_000);
+        write_for_ms(&mut cluster, 4_500);
+        lose(&mut cluster, leader);
+        // It needs three syncs to finish its work, and three to vote.
+        assert!(
+            cluster.run_until(7_000, |cluster| cluster.leader().is_some_and(|new| new != leader))
+        );
+        assert_eq!(cluster.term((leader + 2) % 3), term.map(raft::Term::next));
+    }
 }
 
 #[test]

@@ -1,0 +1,99 @@
+//! A question by time is answered rightly, or refused, although wall clocks are wrong.
+
+use clerk::{Answer, ClerkError};
+use sim::Cluster;
+use wire::{At, Op, Query, RangeRead, RejectedReason};
+
+use crate::found;
+
+const DAY_MS: u64 = 86_400_000;
+/// The offset of a clock that is right.
+const RIGHT_MS: u64 = 10 * DAY_MS;
+const AHEAD_AND_BEHIND_MS: [u64; 2] = [RIGHT_MS + DAY_MS, RIGHT_MS - DAY_MS];
+
+/// A cluster with right clocks, whose key has the value `first`.
+fn cluster() -> Cluster {
+    let mut cluster = crate::cluster();
+    set_all_clocks(&mut cluster, RIGHT_MS);
+    put_and_wait(&mut cluster, "first");
+    cluster
+}
+
+fn set_all_clocks(cluster: &mut Cluster, offset_ms: u64) {
+    for node in 0..3 {
+        cluster.set_wall_offset_ms(node, offset_ms);
+    }
+    cluster.run_for_ms(200);
+}
+
+/// Writes a value, and returns a time well within its life.
+fn put_and_wait(cluster: &mut Cluster, value: &str) -> At {
+    let clerk = cluster.clerk();
+    cluster.done(clerk, Op::put(b"k", value.as_bytes()).into());
+    cluster.run_for_ms(4_000);
+    At::WallMs(RIGHT_MS + cluster.now_ms() - 2_000)
+}
+
+/// The value at a time, or `refused`.
+fn value_at(cluster: &mut Cluster, at: At) -> String {
+    let clerk = cluster.clerk();
+    let read = clerk::Request::Read(Query::range(RangeRead::key("k").at(at), false));
+    match cluster.call(clerk, read, 5_000) {
+        Ok(Answer::Range { page, .. }) => String::from_utf8_lossy(&page.records[0].value).into(),
+        Err(ClerkError::Rejected { reason: RejectedReason::UnreliableTime }) => "refused".into(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn one_wrong_clock_moves_no_label_and_is_reported() {
+    for (wrong_ms, side) in AHEAD_AND_BEHIND_MS.into_iter().zip(["ahead of", "behind"]) {
+        let mut cluster = cluster();
+        let leader = cluster.one_leader();
+        cluster.set_wall_offset_ms(leader, wrong_ms);
+        let then = put_and_wait(&mut cluster, "good");
+        put_and_wait(&mut cluster, "oops");
+        assert_eq!(value_at(&mut cluster, then), "good");
+        assert_eq!(value_at(&mut cluster, At::AgeMs(6_000)), "good");
+        let finding = format!("its clock is 86400.0 s {side} other members' clocks");
+        assert_eq!(found(&cluster, leader), finding);
+        assert_eq!(found(&cluster, (leader + 1) % 3), "");
+    }
+}
+
+#[test]
+fn two_clocks_that_differ_refuse_questions_until_the_third_is_back() {
+    for wrong_ms in AHEAD_AND_BEHIND_MS {
+        for step in 0..2 {
+            let mut cluster = cluster();
+            let leader = cluster.one_leader();
+            cluster.kill((leader + 2) % 3);
+            cluster.run_for_ms(11_000);
+            cluster.set_wall_offset_ms((leader + step) % 3, wrong_ms);
+            let then = put_and_wait(&mut cluster, "good");
+            put_and_wait(&mut cluster, "oops");
+            assert_eq!(value_at(&mut cluster, At::AgeMs(6_000)), "refused");
+            cluster.start((leader + 2) % 3);
+            cluster.run_for_ms(500);
+            assert_eq!(value_at(&mut cluster, then), "good");
+        }
+    }
+}
+
+#[test]
+fn only_times_with_stuck_labels_are_refused() {
+    for wrong_ms in [RIGHT_MS + 10_000, RIGHT_MS - DAY_MS] {
+        let mut cluster = cluster();
+        let before = put_and_wait(&mut cluster, "before");
+        put_and_wait(&mut cluster, "just before");
+        set_all_clocks(&mut cluster, wrong_ms);
+        let during = put_and_wait(&mut cluster, "good");
+        put_and_wait(&mut cluster, "oops");
+        set_all_clocks(&mut cluster, RIGHT_MS);
+        assert_eq!(value_at(&mut cluster, At::AgeMs(6_000)), "refused");
+        cluster.run_for_ms(15_000);
+        let after = put_and_wait(&mut cluster, "after");
+        let values = [before, during, after].map(|at| value_at(&mut cluster, at));
+        assert_eq!(values, ["before", "refused", "after"]);
+    }
+}

@@ -1,0 +1,92 @@
+//! A member that avoids leading leads only while it must, and leadership always comes to rest.
+
+use sim::Cluster;
+use wire::{Op, Request};
+
+use crate::troubles::longest_gap_ms;
+use crate::{found, stopped};
+
+/// The member that avoids leading.
+const SMALL: usize = 2;
+
+/// A cluster with an ordinary leader, unless `configure` prevents that.
+fn cluster_with(configure: impl FnOnce(&mut Cluster)) -> Cluster {
+    let mut cluster = stopped();
+    cluster.avoid_leading(SMALL);
+    configure(&mut cluster);
+    for node in 0..3 {
+        cluster.start(node);
+        cluster.run_for_ms(3);
+    }
+    cluster.run_for_ms(2_000);
+    cluster
+}
+
+#[track_caller]
+fn assert_lasting_leader(cluster: &mut Cluster) -> usize {
+    longest_gap_ms(cluster, 4_000);
+    let changes = cluster.report().leader_changes;
+    longest_gap_ms(cluster, 6_000);
+    assert_eq!(cluster.report().leader_changes, changes);
+    cluster.one_leader()
+}
+
+#[test]
+fn the_other_ordinary_voter_takes_over_as_quickly_as_ever() {
+    let mut cluster = cluster_with(|_| {});
+    for _ in 0..6 {
+        let old = cluster.one_leader();
+        cluster.kill(old);
+        assert!(cluster.run_until(50, |cluster| cluster.leads(1 - old)));
+        cluster.start(old);
+        cluster.run_for_ms(500);
+        cluster.request(1 - old, Request::TransferLeader { to: None });
+        assert!(cluster.run_until(50, |cluster| cluster.leads(old)));
+        cluster.run_for_ms(500);
+        cluster.pause(old, 700);
+        assert!(cluster.run_until(650, |cluster| cluster.leads(1 - old)));
+    }
+}
+
+#[test]
+fn it_leads_at_once_if_only_it_has_a_write_and_then_hands_over() {
+    let mut cluster = cluster_with(|_| {});
+    let old = cluster.one_leader();
+    cluster.cut_one_way(old, 1 - old);
+    cluster.write(old, &Op::put(b"k", b"v"));
+    cluster.run_for_ms(5);
+    cluster.heal();
+    cluster.kill(old);
+    assert!(cluster.run_until(50, |cluster| cluster.leads(SMALL)));
+    assert!(cluster.run_until(500, |cluster| cluster.leads(1 - old)));
+    assert!(cluster.peek(1 - old, b"k").is_some());
+}
+
+#[test]
+fn members_that_all_avoid_leading_have_a_lasting_leader_and_a_quick_failover() {
+    let mut cluster = cluster_with(|cluster| (0..3).for_each(|node| cluster.avoid_leading(node)));
+    let leader = assert_lasting_leader(&mut cluster);
+    cluster.kill(leader);
+    assert!(cluster.run_until(100, |cluster| cluster.leader().is_some()));
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_slow_leader_does_not_hand_over_to_members_that_avoid_leading() {
+    let mut cluster = cluster_with(|cluster| cluster.avoid_leading(1));
+    cluster.set_sync_ms(0, 50);
+    assert_eq!(assert_lasting_leader(&mut cluster), 0);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn it_keeps_leading_while_the_ordinary_voter_lacks_memory_and_that_one_says_so() {
+    let mut cluster = cluster_with(|cluster| {
+        cluster.avoid_leading(1);
+        cluster.set_max_data_bytes(0, 10_000);
+    });
+    let clerk = cluster.clerk();
+    cluster.done(clerk, Op::put(b"long", &[1; 20_000]).into());
+    assert_ne!(assert_lasting_leader(&mut cluster), 0);
+    assert!(found(&cluster, 0).ends_with("so it may run out of memory and stop"));
+}

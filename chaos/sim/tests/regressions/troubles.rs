@@ -1,0 +1,353 @@
+//! What one member in trouble costs the clients, alone and together with a second event. All disks
+//! are cloud volumes.
+
+use node::Bounds;
+use sim::{Cluster, RequestId};
+use wire::{BusyReason, MemberChange, NewLease, Op, Reply, Request};
+
+use crate::{SEED, found};
+
+/// The state of one follower.
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Trouble {
+    Down,
+    Paused,
+    SlowDisk,
+    ThinLink,
+    /// It was down, and starts just before the event.
+    CatchingUp,
+    /// It is down, and lookups of its name hang.
+    NoName,
+}
+
+/// What happens to the other members.
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Event {
+    Nothing,
+    LeaderKilled,
+    LeaderPaused,
+    /// A healthy follower restarts.
+    Restart,
+    MemberRemoved,
+    Snapshot,
+}
+
+/// Each event, with the longest time without a write that it may cause among healthy members.
+const EVENTS: [(Event, u64); 6] = [
+    (Event::Nothing, 60),
+    (Event::LeaderKilled, 200),
+    (Event::LeaderPaused, 700),
+    (Event::Restart, 60),
+    (Event::MemberRemoved, 60),
+    (Event::Snapshot, 60),
+];
+
+const SLOW_SYNC_MS: u64 = 1_000;
+const THIN_LINK_BYTES_PER_MS: u64 = 250;
+/// A value that is still on the thin link when the event comes.
+const UPLOAD_LEN: usize = 500_000;
+/// The time between two writes. Each is saved alone, and so takes a whole block of the log.
+const WRITE_EVERY_MS: u64 = 5;
+const WRITES_BEFORE_EVENT: u64 = 2_000;
+const FOR_EVER_MS: u64 = 1_000_000;
+
+/// An idle node only scrubs its files, with 256 KiB in 100 ms.
+const IDLE_READ_BYTES_PER_S_MAX: u64 = 2_700_000;
+/// An idle cluster only exchanges heartbeats.
+const IDLE_TRAFFIC_BYTES_PER_S_MAX: u64 = 20_000;
+
+/// One row of the table.
+#[derive(Clone, Copy, Debug)]
+struct Row {
+    node_count: usize,
+    trouble: Trouble,
+    event: Event,
+}
+
+impl Row {
+    /// By how much the speed of the remaining majority may prolong the time without a write.
+    /// `None`: no majority remains.
+    fn extra_ms(self) -> Option<u64> {
+        let loses_healthy_member = match self.event {
+            Event::LeaderKilled | Event::LeaderPaused | Event::Restart => true,
+            Event::MemberRemoved => self.trouble == Trouble::SlowDisk,
+            Event::Nothing | Event::Snapshot => false,
+        };
+        match self.trouble {
+            _ if self.node_count > 3 || !loses_healthy_member => Some(0),
+            // The member reads its log, and is back.
+            _ if self.event == Event::Restart => Some(300),
+            Trouble::Down | Trouble::Paused | Trouble::NoName => None,
+            // The upload takes six syncs, because it needs a new segment of the log. Three more are
+            // for the vote, two for entries, and two for other files.
+            Trouble::SlowDisk => Some(13 * SLOW_SYNC_MS),
+            Trouble::ThinLink => Some(UPLOAD_LEN as u64 / THIN_LINK_BYTES_PER_MS + 500),
+            Trouble::CatchingUp => Some(600),
+        }
+    }
+
+    /// Returns the bounds that the cluster has exceeded.
+    fn run(self, gap_ms_max: u64) -> Vec<String> {
+        let mut bounds = Bounds::default();
+        if self.event == Event::Snapshot {
+            bounds.log_entries_default = WRITES_BEFORE_EVENT + 100;
+            bounds.history_bytes_max = 100_000; // otherwise it would delay the snapshot
+        }
+        let mut cluster = Cluster::in_cloud(SEED, self.node_count, bounds);
+        let leader = cluster.one_leader();
+        // The first follower is also the first that the others dial.
+        let followers = Vec::from_iter((0..self.node_count).filter(|node| *node != leader));
+        self.begin_trouble(&mut cluster, leader, followers[0]);
+        let change = self.begin_event(&mut cluster, leader, &followers);
+        let gap_ms = longest_gap_ms(&mut cluster, gap_ms_max + 2_000);
+
+        let mut wrong = idle_costs(&mut cluster);
+        if gap_ms_max < gap_ms {
+            wrong.push(format!("no write for {gap_ms} ms, and the bound is {gap_ms_max}"));
+        }
+        if let Some(reply) = change.map(|change| cluster.reply(change))
+            && !matches!(reply, Some(Reply::Changed { .. }))
+        {
+            wrong.push(format!("the removal ends with {reply:?}"));
+        }
+        assert!(self.event != Event::Snapshot || cluster.report().snapshots > 0);
+        wrong
+    }
+
+    fn begin_trouble(self, cluster: &mut Cluster, leader: usize, node: usize) {
+        match self.trouble {
+            Trouble::Down | Trouble::CatchingUp => cluster.kill(node),
+            Trouble::Paused => cluster.pause(node, FOR_EVER_MS),
+            Trouble::SlowDisk => cluster.set_sync_ms(node, SLOW_SYNC_MS),
+            Trouble::ThinLink => cluster.set_bytes_per_ms(node, THIN_LINK_BYTES_PER_MS),
+            Trouble::NoName => {
+                cluster.lose_name(node);
+                cluster.kill(node);
+            }
+        }
+        longest_gap_ms(cluster, WRITES_BEFORE_EVENT * WRITE_EVERY_MS);
+        if self.trouble == Trouble::CatchingUp {
+            cluster.start(node);
+        }
+        cluster.write(leader, &Op::put(b"upload", &vec![1; UPLOAD_LEN]));
+        cluster.run_for_ms(30);
+    }
+
+    /// Returns the request for a change of the members, if the event is one.
+    fn begin_event(
+        self,
+        cluster: &mut Cluster,
+        leader: usize,
+        followers: &[usize],
+    ) -> Option<RequestId> {
+        match self.event {
+            Event::Nothing | Event::Snapshot => {}
+            Event::LeaderKilled => cluster.kill(leader),
+            Event::LeaderPaused => cluster.pause(leader, FOR_EVER_MS),
+            Event::Restart => {
+                cluster.kill(followers[1]);
+                cluster.start(followers[1]);
+            }
+            Event::MemberRemoved => {
+                // A slow voter can stand in for a healthy one. The other troubled members cannot.
+                let removed = followers[usize::from(self.trouble == Trouble::SlowDisk)];
+                let change =
+                    MemberChange::Remove { name: format!("n{}", removed + 1), force: false };
+                let known = cluster.status(leader).applied_index;
+                let request = Request::ChangeMembers { tried_after: None, change, known };
+                return Some(cluster.request(leader, request));
+            }
+        }
+        None
+    }
+}
+
+/// Sends writes to the leader for this long, and returns the longest time in which none succeeded.
+pub(crate) fn longest_gap_ms(cluster: &mut Cluster, for_ms: u64) -> u64 {
+    let mut pending = Vec::new();
+    let mut written_ms = cluster.now_ms();
+    let mut gap_ms = 0;
+    for _ in 0..for_ms / WRITE_EVERY_MS {
+        pending.extend(cluster.leader().map(|leader| cluster.write(leader, &Op::put(b"k", b"v"))));
+        cluster.run_for_ms(WRITE_EVERY_MS);
+        gap_ms = gap_ms.max(cluster.now_ms() - written_ms);
+        if pending.iter().any(|write| matches!(cluster.reply(*write), Some(Reply::Written(_)))) {
+            written_ms = cluster.now_ms();
+        }
+        pending.retain(|write| cluster.reply(*write).is_none());
+    }
+    gap_ms
+}
+
+/// Lets the cluster come to rest, and returns the bounds on reads and traffic that it then exceeds.
+fn idle_costs(cluster: &mut Cluster) -> Vec<String> {
+    const MEASURED_S: u64 = 3;
+    cluster.run_for_ms(8_000);
+    let read_before = Vec::from_iter((0..cluster.size()).map(|node| cluster.read_bytes(node)));
+    let sent_before = cluster.traffic().bytes;
+    cluster.run_for_ms(1_000 * MEASURED_S);
+    let mut wrong = Vec::new();
+    for (node, before) in read_before.into_iter().enumerate() {
+        let bytes_per_s = (cluster.read_bytes(node) - before) / MEASURED_S;
+        if IDLE_READ_BYTES_PER_S_MAX < bytes_per_s {
+            wrong.push(format!("the idle n{} reads {bytes_per_s} bytes a second", node + 1));
+        }
+    }
+    let bytes_per_s = (cluster.traffic().bytes - sent_before) / MEASURED_S;
+    if IDLE_TRAFFIC_BYTES_PER_S_MAX < bytes_per_s {
+        wrong.push(format!("the idle nodes send {bytes_per_s} bytes a second"));
+    }
+    wrong
+}
+
+fn check_rows(node_count: usize, troubles: &[Trouble], events: &[(Event, u64)]) {
+    let mut wrong = Vec::new();
+    for &trouble in troubles {
+        for &(event, gap_ms) in events {
+            let row = Row { node_count, trouble, event };
+            let Some(extra_ms) = row.extra_ms() else { continue };
+            wrong.extend(row.run(gap_ms + extra_ms).iter().map(|what| format!("{row:?}: {what}")));
+        }
+    }
+    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+}
+
+const TROUBLES: [Trouble; 6] = [
+    Trouble::Down,
+    Trouble::Paused,
+    Trouble::SlowDisk,
+    Trouble::ThinLink,
+    Trouble::CatchingUp,
+    Trouble::NoName,
+];
+
+#[test]
+fn a_member_that_is_down_costs_the_others_nothing() {
+    check_rows(3, &[Trouble::Down], &EVENTS[..1]);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn three_members_write_at_the_speed_of_the_remaining_majority() {
+    check_rows(3, &TROUBLES, &EVENTS);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn five_members_write_at_the_speed_of_the_remaining_majority() {
+    check_rows(5, &TROUBLES, &EVENTS);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_member_catches_up_unnoticed_after_tens_of_thousands_of_writes() {
+    // The log has room for the first outage, and the second one needs a snapshot.
+    for (write_count, installs) in [(10_000, 0), (30_000, 1)] {
+        let mut cluster = Cluster::in_cloud(SEED, 3, Bounds::default());
+        let leader = cluster.one_leader();
+        let absent = (leader + 1) % 3;
+        cluster.kill(absent);
+        let away_gap_ms = longest_gap_ms(&mut cluster, write_count * WRITE_EVERY_MS);
+        cluster.start(absent);
+        let back_gap_ms = longest_gap_ms(&mut cluster, 10_000);
+        assert!(away_gap_ms.max(back_gap_ms) <= 60, "{away_gap_ms} and {back_gap_ms} ms");
+        assert!(cluster.status(leader).commit_index.0 < cluster.status(absent).commit_index.0 + 10);
+        assert_eq!(cluster.report().installs, installs);
+    }
+}
+
+#[test]
+fn a_member_whose_name_is_lost_is_dialled_at_its_last_address() {
+    let mut cluster = Cluster::in_cloud(SEED, 3, Bounds::default());
+    let leader = cluster.one_leader();
+    let nameless = (leader + 1) % 3;
+    cluster.lose_name(nameless);
+    cluster.kill(nameless);
+    cluster.run_for_ms(15_000);
+    cluster.start(nameless);
+    assert!(cluster.run_until(500, |cluster| cluster.has_connection(leader, nameless)));
+}
+
+#[test]
+fn slow_reads_take_a_small_share_of_the_time_and_the_disk_is_blamed() {
+    let mut cluster = Cluster::in_cloud(SEED, 3, Bounds::default());
+    let leader = cluster.one_leader();
+    let absent = (leader + 1) % 3;
+    cluster.kill(absent);
+    longest_gap_ms(&mut cluster, 10_000);
+    cluster.set_read_ms(leader, 100);
+    cluster.start(absent);
+    let read_before = cluster.read_bytes(leader);
+    for _ in 0..100 {
+        cluster.request(leader, crate::get());
+        cluster.run_for_ms(50);
+    }
+    let read_count = (cluster.read_bytes(leader) - read_before) >> 18;
+    assert!(read_count < 20, "{read_count} reads in 5 s");
+    assert!(found(&cluster, leader).starts_with("its disk is slow: a read takes 10"));
+    assert_eq!(found(&cluster, (leader + 2) % 3), "");
+    // Without clients, the rest is read at full speed.
+    let last = cluster.status(leader).commit_index;
+    assert!(cluster.run_until(4_000, |cluster| cluster.nodes_past(last) == 3));
+}
+
+/// A cluster with its leader, and a follower that has begun to get 4 MB over a thin link.
+fn with_transfer() -> (Cluster, usize, usize) {
+    let bounds =
+        Bounds { log_bytes_default: 128 << 10, history_bytes_max: 100_000, ..Bounds::default() };
+    let mut cluster = Cluster::in_cloud(SEED, 3, bounds);
+    let leader = cluster.one_leader();
+    let behind = (leader + 1) % 3;
+    cluster.kill(behind);
+    for number in 0..20 {
+        cluster.write(leader, &Op::put(&[number % 8], &vec![1; UPLOAD_LEN]));
+        cluster.run_for_ms(100);
+    }
+    cluster.set_bytes_per_ms(behind, 100);
+    cluster.start(behind);
+    cluster.run_for_ms(4_000);
+    assert!(cluster.status(behind).setup.awaited_snapshot.is_some());
+    (cluster, leader, behind)
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_member_that_catches_up_slows_only_those_who_write_much() {
+    let (mut cluster, leader, _) = with_transfer();
+    let mut uploads = Vec::new();
+    for _ in 0..30 {
+        uploads.push(cluster.write(leader, &Op::put(b"upload", &vec![1; UPLOAD_LEN])));
+        assert!(longest_gap_ms(&mut cluster, 200) <= 60);
+    }
+    let busy = Reply::Busy { reason: BusyReason::CatchingUp };
+    assert!(uploads.iter().filter(|upload| cluster.reply(**upload) == Some(&busy)).count() > 10);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn the_log_is_not_kept_for_a_member_that_even_light_writers_outrun() {
+    let (mut cluster, leader, behind) = with_transfer();
+    cluster.set_bytes_per_ms(behind, 20);
+    let first = cluster.status(leader).first_log_index;
+    for _ in 0..1_600 {
+        let write = cluster.write(leader, &Op::put(b"k", &[1; 8_000]));
+        cluster.run_for_ms(50);
+        assert!(matches!(cluster.reply(write), Some(Reply::Written(_))));
+    }
+    assert!(first.0 + 500 < cluster.status(leader).first_log_index.0);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn leases_do_not_run_while_commits_wait_for_a_transfer() {
+    let (mut cluster, leader, _) = with_transfer();
+    cluster.write(leader, &Op::put_leased(b"leased", b"v", NewLease::Ttl { ttl_ms: 3_000 }));
+    cluster.run_for_ms(100);
+    cluster.kill((leader + 2) % 3);
+    cluster.run_for_ms(10_000);
+    cluster.start((leader + 2) % 3);
+    cluster.run_for_ms(1_000);
+    assert!(cluster.peek(leader, b"leased").is_some());
+    cluster.run_for_ms(3_000);
+    assert!(cluster.peek(leader, b"leased").is_none());
+}
