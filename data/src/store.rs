@@ -463,6 +463,14 @@ impl Store {
         self.get_or_load(index, self.last_index(), READ_AHEAD_LEN_MAX)
     }
 
+    /// Brings the entries from `first` on into memory, with one read of about `len` bytes, or of as
+    /// many as `entry` would read. Fails like `entry`.
+    pub fn read_ahead(&mut self, first: Index, len: u64) -> Result<(), StoreError> {
+        self.assert_present(first, first);
+        let len_max = usize::try_from(len).unwrap_or(usize::MAX).max(READ_AHEAD_LEN_MAX);
+        self.get_or_load(first, self.last_index(), len_max).map(drop)
+    }
+
     /// The entries that `entry` and `entries` return without reading the disk.
     pub fn in_memory(&self) -> InMemory {
         let newest = self.cache.indexes();

@@ -288,9 +288,11 @@ pub(crate) const CATCH_UP_PACE: u64 = 2;
 /// a sync of a second each.
 pub(crate) const PACED_AFTER_PROGRESS_US: u64 = 2_500_000;
 
-/// A client may write this much in `LIGHT_WRITER_EVERY_US` without ever waiting for a follower.
+/// A client may write this much in `LIGHT_WRITER_EVERY_US` without waiting for a follower.
 /// That is enough for some two thousand short writes a second.
 pub(crate) const LIGHT_WRITER_BYTES: usize = 64 << 10;
+/// The same, once such writers together have clearly outrun the follower.
+pub(crate) const LIGHT_WRITER_BYTES_MIN: usize = 8 << 10;
 /// See `LIGHT_WRITER_BYTES`.
 pub(crate) const LIGHT_WRITER_EVERY_US: u64 = 250_000;
 
@@ -332,8 +334,8 @@ pub const DIGEST_EVERY: u64 = 1024;
 /// Indexes whose digests are kept: how far apart two replicas may be and still compare.
 pub const DIGESTS_KEPT_MAX: usize = 64;
 
-/// A leader that cannot accept writes tries to hand over once in this many election timeouts.
-/// Deletes wait during an attempt.
+/// A leader tries to hand over once in this many timeouts of its successor, because writes have to
+/// wait during an attempt.
 pub(crate) const HAND_OVER_EVERY_ELECTIONS: u64 = 4;
 
 /// Segments of the log for which there must be room beside a snapshot: the current one, the next

@@ -249,7 +249,7 @@ impl PeerLinks {
         self.0.iter_mut().for_each(|link| link.heard(now));
     }
 
-    /// Dials without waiting, because the peer has dialled this node, or has a new address.
+    /// Dials without waiting, because the peer has dialled this node, or has got an address.
     pub fn dial_now(&mut self, now: Instant) {
         self.0.iter_mut().for_each(|link| link.dial_now(now));
     }

@@ -29,12 +29,12 @@ impl<A: Copy + PartialEq> Names<A> {
         self.running.len() < LOOKUPS_MAX && self.running.insert(name.to_owned())
     }
 
-    /// Takes the result of a lookup; `None` if it has failed. Returns whether the address is new,
-    /// and so worth a dial at once.
+    /// Takes the result of a lookup; `None` if it has failed. Returns whether this is the first
+    /// address, for which dials have waited. Later ones must not hurry them: records may rotate.
     pub fn looked_up(&mut self, name: &str, found: Option<A>) -> bool {
         self.running.remove(name);
         let Some(address) = found else { return false };
-        self.addresses.insert(name.to_owned(), address) != found
+        self.addresses.insert(name.to_owned(), address).is_none()
     }
 
     /// The address to dial. `None`: no lookup of this name has succeeded yet.
@@ -55,11 +55,11 @@ mod tests {
     #[test]
     fn a_name_keeps_its_address_until_a_lookup_finds_another() {
         let mut names = Names::default();
-        for (found, is_new, address) in
-            [(Some(1), true, 1), (None, false, 1), (Some(1), false, 1), (Some(2), true, 2)]
+        for (found, is_first, address) in
+            [(Some(1), true, 1), (None, false, 1), (Some(1), false, 1), (Some(2), false, 2)]
         {
             assert!(names.begin_lookup("db1"));
-            assert_eq!(names.looked_up("db1", found), is_new);
+            assert_eq!(names.looked_up("db1", found), is_first);
             assert_eq!(names.address("db1"), Some(address));
         }
     }

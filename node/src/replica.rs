@@ -295,7 +295,7 @@ impl Replica {
         let header = EntryHeader {
             term: entry.term,
             time_ms: self.clock.now_ms(),
-            wall_ms: self.wall_ms(),
+            wall_ms: self.label_ms(),
             payload_len: payload_len(payload),
             kind,
         };

@@ -143,9 +143,11 @@ impl Raft {
 
     /// Whether a follower has sent nothing since this leader had led for `ticks`, but may still do
     /// so within its timeout.
-    pub fn awaits_answer_since(&self, ticks: u64) -> bool {
+    pub fn awaits_answer_since(&self, member: NodeId, ticks: u64) -> bool {
         self.progress().any(|(peer, progress)| {
-            progress.last_heard <= ticks && progress.is_heard(self.timeouts.of_peer(peer))
+            peer == member
+                && progress.last_heard <= ticks
+                && progress.is_heard(self.timeouts.of_peer(peer))
         })
     }
 

@@ -581,7 +581,7 @@ mod tests {
         progress.unreachable(NO_BASE);
         assert_eq!(
             (progress.next_index(), progress.sending(Index(900), MAX)),
-            (Index(900), NextMessage::Entries)
+            (Index(900), NextMessage::Empty)
         );
     }
 

@@ -58,11 +58,11 @@ mod tests {
 
     #[test]
     fn the_parts_divide_the_time_and_use_different_seeds() {
-        assert_eq!(PARTS.iter().map(|(_, _, twelfths)| twelfths).sum::<u32>(), 10);
+        assert_eq!(PARTS.iter().map(|(_, _, twelfths)| twelfths).sum::<u32>(), 12);
         let commands = commands(7, 600);
         assert_eq!(
             commands[0].join(" "),
-            "sim --seeds 7000021.. --for 120s --nodes 3 --profile default --shrink"
+            "sim --seeds 7000021.. --for 100s --nodes 3 --profile default --shrink"
         );
         assert_eq!(commands[4][2], "4007000021..");
         let seconds = |command: &Vec<String>| {

@@ -520,3 +520,19 @@ fn slow_disks_do_not_excuse_a_gap_without_writes() {
     assert!(read("report.html").contains("although a majority was up and connected"));
     assert!(read("replay.toml").contains("max_gap = \"1000ms\""));
 }
+
+#[test]
+#[ignore = "full tier"]
+fn a_disk_for_the_whole_run_delays_every_write_and_is_replayed() {
+    if lacks("a_disk_for_the_whole_run_delays_every_write_and_is_replayed") {
+        return;
+    }
+    let dir = unique::directory();
+    let out = dir.path().join("runs");
+    let file = dir.path().join("disk.toml");
+    std::fs::write(&file, "nodes = 1\ntime = '5s'\nrate = 300\nfaults = []").expect("a file");
+    run(&out, &[file.to_str().expect("text"), "--disk=sync=200ms", "--max-gap=150ms"])
+        .expect_one_of(&[3]);
+    let replay = std::fs::read_to_string(out.join("latest/replay.toml")).expect("a record");
+    assert!(replay.contains("disk = \"sync=200ms\""));
+}

@@ -198,11 +198,11 @@ impl Links {
         outcome: Result<SocketAddr, String>,
         now: Instant,
     ) {
-        let is_new = self.names.looked_up(&address.to_string(), outcome.as_ref().ok().copied());
+        let is_first = self.names.looked_up(&address.to_string(), outcome.as_ref().ok().copied());
         for peer in self.peers.values_mut().filter(|peer| peer.address == *address) {
             if let Err(error) = &outcome {
                 peer.log_once(error);
-            } else if is_new {
+            } else if is_first {
                 peer.links.dial_now(now);
             }
         }

@@ -436,10 +436,27 @@ fn an_absurd_clock_of_one_peer_changes_nothing() {
         let Member { mut node, now_us, .. } = Member::leader();
         for (peer, wall_ms) in [(2, absurd_ms), (3, WALL_MS)] {
             let timings = Timings { wall_ms: Some(wall_ms), ..Timings::default() };
-            node.ponged(NodeId(peer), Duration::MAX, timings, now_us);
+            node.ponged(NodeId(peer), Duration::from_secs(3_600), timings, now_us);
         }
         node.replica.read_wall_clock(1000 * WALL_MS, now_us, &node.state);
         assert_eq!(node.replica.wall_ms(), WALL_MS);
         assert_eq!(node.replica.wall_clock.ahead_ms, 0);
+    }
+}
+
+#[test]
+fn the_time_is_disputed_while_a_leader_of_version_0_3_has_a_wrong_clock() {
+    let mut member = Member::new();
+    member.node.replica.announcements.heard.get_mut(&NodeId(2)).expect("greeted").details = None;
+    let timings = Timings { wall_ms: Some(60_000), ..Timings::default() };
+    member.node.ponged(NodeId(3), Duration::ZERO, timings, 0);
+    for (leader_ms, is_disputed) in [(60_000, false), (0, true)] {
+        let node = &mut member.node;
+        let heartbeat =
+            Message::Heartbeat { term: Term(5), leader_commit: Index(0), read_tag: None };
+        let times = [0, leader_ms].map(u64::to_le_bytes);
+        node.peer_message(NodeId(2), heartbeat, times.as_flattened()).expect("a good heartbeat");
+        node.replica.read_wall_clock(60_000_000, 0, &node.state);
+        assert_eq!(node.replica.wall_clock.is_disputed, is_disputed);
     }
 }

@@ -12,8 +12,9 @@ use raft::{EntryId, Index, LogPositions, NodeId};
 
 use crate::event::Event;
 use crate::limits::{
-    CATCH_UP_PACE, LIGHT_WRITER_BYTES, LIGHT_WRITER_EVERY_US, PACED_AFTER_PROGRESS_US,
-    TRANSFER_FRAME_US_MAX, TRANSFER_SILENT_ELECTIONS, TRANSFER_SILENT_US_MIN,
+    CATCH_UP_PACE, LIGHT_WRITER_BYTES, LIGHT_WRITER_BYTES_MIN, LIGHT_WRITER_EVERY_US,
+    PACED_AFTER_PROGRESS_US, TRANSFER_FRAME_US_MAX, TRANSFER_SILENT_ELECTIONS,
+    TRANSFER_SILENT_US_MIN,
 };
 use crate::replica::Replica;
 
@@ -83,12 +84,12 @@ pub(super) struct Allowances {
 impl Allowances {
     /// Counts a write, and returns whether it fits. It may take only half of what is left, because
     /// the connection of a gateway also carries the shorter writes of other clients.
-    fn take(&mut self, client: &str, len: usize, now_us: u64) -> bool {
+    fn take(&mut self, client: &str, len: usize, allowed_bytes: usize, now_us: u64) -> bool {
         if self.until_us <= now_us {
             self.left_bytes.clear();
             self.until_us = now_us + LIGHT_WRITER_EVERY_US;
         }
-        let left = self.left_bytes.entry(client.to_owned()).or_insert(LIGHT_WRITER_BYTES);
+        let left = self.left_bytes.entry(client.to_owned()).or_insert(allowed_bytes);
         let fits = len <= *left / 2;
         if fits {
             *left -= len;
@@ -184,6 +185,14 @@ impl Replica {
     /// address of the writer's connection.
     pub(crate) fn pace_write(&mut self, client: &str, len: usize) -> bool {
         let now_us = self.clock.now_us;
+        // One client may have many connections, so ask more of each before a follower is given up.
+        let is_losing =
+            |catch_up: &CatchUp| self.full_credit().unsigned_abs() / 4 < catch_up.excess_bytes;
+        let allowed_bytes = if self.catch_ups.values().any(is_losing) {
+            LIGHT_WRITER_BYTES_MIN
+        } else {
+            LIGHT_WRITER_BYTES
+        };
         // Writers do not wait for a dead follower, but a slow one needs longer for each step.
         let is_advancing = |peer: NodeId, catch_up: &CatchUp| {
             let step_us = PACED_AFTER_PROGRESS_US * u64::from(self.raft.peer_slowness(peer));
@@ -194,7 +203,8 @@ impl Replica {
             .iter_mut()
             .filter(|(peer, catch_up)| catch_up.credit < 0 && is_advancing(**peer, catch_up))
             .peekable();
-        let must_wait = outrun.peek().is_some() && !self.allowances.take(client, len, now_us);
+        let must_wait =
+            outrun.peek().is_some() && !self.allowances.take(client, len, allowed_bytes, now_us);
         for (peer, catch_up) in outrun {
             if !must_wait {
                 catch_up.excess_bytes += len as u64;

@@ -1,6 +1,6 @@
 //! Decides when a leader reads old entries and snapshots for followers that are behind.
 //!
-//! The node serves nobody while it waits for a read, so a turn makes one at most, of about 256 KiB.
+//! The node serves nobody while it waits for a read, so a turn makes one at most, and a short one.
 //! While clients are active, each read is also followed by a pause, unless their writes need the
 //! follower. docs/design/storage.md has the shares of the time.
 
@@ -107,10 +107,12 @@ impl Replica {
     }
 
     fn load_entries(&mut self, first: Index, state: &State) -> Result<(), StoreError> {
-        match self.store.entry(first) {
+        // A turn may have a save, too, and the read has to gain on that.
+        let len = self.peer_reads.owed_bytes.min(CATCH_UP_PACE * self.store.last_batch_len());
+        match self.store.read_ahead(first, len) {
             // The repair takes a snapshot, and the follower gets that.
             Err(StoreError::Corrupt { index, .. }) if index <= state.last_applied().index => Ok(()),
-            entry => entry.map(drop),
+            read => read,
         }
     }
 }

@@ -7,6 +7,7 @@
 use std::cmp::Reverse;
 
 use raft::NodeId;
+use wire::client::health::is_clearly_less_memory;
 
 use super::Replica;
 use crate::event::Event;
@@ -66,13 +67,12 @@ impl Replica {
     pub(crate) fn hand_over_for_memory(&mut self, data_bytes: u64) -> bool {
         let is_fit =
             |peer| data_bytes <= self.max_data_bytes(peer) && self.raft.has_caught_up(peer);
-        if !self.raft.membership().is_quorum(is_fit) {
+        if !self.has_less_memory(self.id()) || !self.raft.membership().is_quorum(is_fit) {
             return false;
         }
         let successor = self.choose_successor(data_bytes);
-        if successor.is_some_and(|peer| data_bytes <= self.max_data_bytes(peer))
-            && self.try_hand_over()
-        {
+        let has_more = |peer| self.max_data_bytes(self.id()) < self.max_data_bytes(peer);
+        if successor.is_some_and(has_more) && self.try_hand_over() {
             self.coverage.mark("a leader at its limit of memory hands over");
         }
         true
@@ -81,13 +81,12 @@ impl Replica {
     /// Returns whether a transfer to the successor has begun.
     pub(super) fn try_hand_over(&mut self) -> bool {
         let now_us = self.clock.now_us;
-        let has_begun = self.succession.next_attempt_us <= now_us
-            && self.raft.transferring_to().is_none()
-            && self.raft.transfer_leadership(None).is_ok();
-        if has_begun {
-            self.succession.wait_until(now_us + HAND_OVER_EVERY_ELECTIONS * self.election_us());
+        if now_us < self.succession.next_attempt_us || self.raft.transferring_to().is_some() {
+            return false;
         }
-        has_begun
+        let Ok(to) = self.raft.transfer_leadership(None) else { return false };
+        self.succession.wait_until(now_us + HAND_OVER_EVERY_ELECTIONS * self.peer_timeout_us(to));
+        true
     }
 
     /// Gives raft the order of successors, and returns the first that could take over now.
@@ -149,10 +148,21 @@ impl Replica {
     fn drawbacks(&self, member: NodeId, data_bytes: u64) -> Drawbacks {
         // Users are refused before the memory is full, and proposed writes count, too.
         let needed_bytes = (data_bytes + 2 * PROPOSED_BYTES_MAX as u64) * 5 / 4;
+        let lacking_bytes = needed_bytes.saturating_sub(self.max_data_bytes(member));
         Drawbacks {
-            lacking_bytes: needed_bytes.saturating_sub(self.max_data_bytes(member)),
+            lacking_bytes: if self.has_less_memory(member) { lacking_bytes } else { 0 },
             avoids_leading: self.avoids_leading(member),
         }
+    }
+
+    /// Whether another voter has a clearly higher limit of memory.
+    fn has_less_memory(&self, member: NodeId) -> bool {
+        let own = self.max_data_bytes(member);
+        self.raft
+            .membership()
+            .voters
+            .iter()
+            .any(|voter| is_clearly_less_memory(own, self.max_data_bytes(*voter)))
     }
 
     fn max_data_bytes(&self, member: NodeId) -> u64 {

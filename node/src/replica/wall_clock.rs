@@ -18,7 +18,9 @@ pub(crate) struct WallClock {
     readings: BTreeMap<NodeId, Reading>,
     /// The chosen time minus that of this node's clock, wrapping around.
     correction_ms: u64,
-    /// Clocks differ, and no majority agrees with any of them.
+    /// The label of the last change.
+    last_label_ms: u64,
+    /// No majority agrees with the clock that would label new entries.
     pub(crate) is_disputed: bool,
     /// As in `NodeDetails::clock_ahead_ms`.
     pub(crate) ahead_ms: i64,
@@ -72,12 +74,13 @@ impl Replica {
         self.wall_clock.readings.retain(|_, reading| now_us < reading.received_us + TIMEOUT_US_MAX);
 
         let agreed_ms = self.agreed_ms(own, now_us);
-        let chosen_ms =
-            agreed_ms.or_else(|| self.likeliest_ms(state, now_us)).unwrap_or(own.wall_ms);
+        let chosen_ms = agreed_ms.unwrap_or(own.wall_ms);
         let farthest_ms = || self.voters_ms(now_us).max_by_key(|ms| ms.abs_diff(own.wall_ms));
         let others_ms = agreed_ms.or_else(farthest_ms).unwrap_or(own.wall_ms);
         self.wall_clock.correction_ms = chosen_ms.wrapping_sub(own.wall_ms);
-        self.wall_clock.is_disputed = agreed_ms.is_none();
+        self.wall_clock.is_disputed =
+            agreed_ms.is_none() || self.has_wrong_old_leader(chosen_ms, now_us);
+        self.wall_clock.last_label_ms = state.keyspace.history.wall_ms();
         self.wall_clock.ahead_ms = own.wall_ms.wrapping_sub(others_ms).cast_signed();
     }
 
@@ -86,7 +89,13 @@ impl Replica {
         self.clock.now_us.wrapping_add(self.wall_clock.offset_us) / 1000
     }
 
-    /// The time for labels, and for questions by time.
+    /// The label for a new entry. While the time is disputed, it repeats the last one, because
+    /// `History::is_mislabelled` recognises that later. A wrong guess could go unnoticed.
+    pub(super) fn label_ms(&self) -> u64 {
+        if self.wall_clock.is_disputed { self.wall_clock.last_label_ms } else { self.wall_ms() }
+    }
+
+    /// The time that a majority agrees with, or else this node's own.
     pub(crate) fn wall_ms(&self) -> u64 {
         self.own_wall_ms().wrapping_add(self.wall_clock.correction_ms)
     }
@@ -106,11 +115,16 @@ impl Replica {
         agreed.min_by_key(|reading| reading.delay_ms).map(|reading| reading.earliest_ms(now_us))
     }
 
-    /// Chooses among clocks that differ, for example if one of three is wrong and another is down.
-    /// The history exposes a clock that is behind, so the earliest of the others is the best guess.
-    fn likeliest_ms(&self, state: &State, now_us: u64) -> Option<u64> {
-        let floor_ms = state.keyspace.history.earliest_wall_ms(self.clock.now_ms());
-        self.voters_ms(now_us).min_by_key(|ms| (*ms < floor_ms, *ms))
+    /// Whether the leader runs version 0.3.0, which labels by its own clock, and that is wrong.
+    fn has_wrong_old_leader(&self, wall_ms: u64, now_us: u64) -> bool {
+        let is_old =
+            |leader: &NodeId| *leader != self.id() && !self.announcements.has_details(*leader);
+        let reading = self
+            .raft
+            .leader()
+            .filter(is_old)
+            .and_then(|leader| self.wall_clock.readings.get(&leader));
+        reading.is_some_and(|reading| !reading.agrees_with(wall_ms, now_us))
     }
 
     fn voters_readings(&self) -> impl Iterator<Item = &Reading> {

@@ -72,25 +72,31 @@ impl Node {
         }
     }
 
-    /// Whether a change has waited long enough: for a few heartbeats, until every member has
-    /// answered or has exceeded its timeout, and a little longer for a slow voter that it needs.
+    /// Whether a change has waited long enough. That is a few heartbeats, unless the answer of a
+    /// slow member could still alter the outcome.
     fn is_checked(&self, CheckedChange { change, since_ticks, .. }: &CheckedChange) -> bool {
         let raft = &self.replica.raft;
+        let members = &self.state.members;
         let waited_ticks = raft.led_ticks().saturating_sub(*since_ticks);
-        if waited_ticks < 3 * u64::from(self.replica.config.heartbeat_ticks)
-            || raft.awaits_answer_since(*since_ticks)
+        if waited_ticks < 3 * u64::from(self.replica.config.heartbeat_ticks) {
+            return false;
+        }
+        let may_answer = |peer| raft.awaits_answer_since(peer, *since_ticks);
+        if let MemberChange::Replace { old, force: false, .. } = change
+            && members.find(old).is_ok_and(may_answer)
         {
             return false;
         }
-        let may_catch_up = |(peer, _)| {
-            raft.has_heard_since(peer, *since_ticks)
+        let may_catch_up = |peer| {
+            raft.membership().voters.contains(&peer)
+                && raft.has_heard_since(peer, *since_ticks)
                 && !raft.has_caught_up(peer)
                 && waited_ticks < SLOW_VOTER_TIMEOUTS * u64::from(raft.peer_timeout_ticks(peer))
         };
-        let planned = self.state.members.after(change, raft.log().last_index().next());
+        let planned = members.after(change, raft.log().last_index().next());
         let lacks_members = planned
             .is_ok_and(|planned| self.check_reachable(change, &planned, *since_ticks).is_err());
-        !(lacks_members && raft.progress().any(may_catch_up))
+        !(lacks_members && raft.progress().any(|(peer, _)| may_answer(peer) || may_catch_up(peer)))
     }
 
     fn make_change(&mut self, checked: &CheckedChange) -> Option<Reply> {

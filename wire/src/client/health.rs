@@ -328,6 +328,12 @@ pub struct Context<'a> {
     pub now_s: u64,
 }
 
+/// Whether one `--max-data-bytes` is less than another by more than the defaults of equal machines
+/// differ.
+pub fn is_clearly_less_memory(bytes: u64, other_bytes: u64) -> bool {
+    bytes.saturating_add(bytes / 16) < other_bytes
+}
+
 /// Everything that is wrong with a node, the worst first.
 pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     let (setup, behind, mut found) = (&node.setup, context.entries_behind, Vec::new());
@@ -446,7 +452,7 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     if let Some(max) = node.max_data_bytes.filter(|max| max / 5 * 4 < node.data_bytes) {
         let is_full = max.saturating_sub(node.data_bytes) < (KEY_LEN_MAX + VALUE_LEN_MAX) as u64;
         // Only the leader refuses writes. A follower has to store whatever is committed.
-        let is_smaller = max.saturating_add(max / 16) < details.leader_max_data_bytes;
+        let is_smaller = is_clearly_less_memory(max, details.leader_max_data_bytes);
         let (rule, effect) = if is_smaller {
             let rule = if is_full { &MEMORY_TOO_SMALL } else { &MEMORY_NEARLY_TOO_SMALL };
             (rule, "its leader accepts more, so it may run out of memory and stop")

@@ -58,6 +58,7 @@ struct Watch {
     has_started: bool,
     /// Syncs that have returned at once, unlike those of saves.
     plain_syncs: u32,
+    has_failed_read: bool,
     speed: DiskSpeed,
     /// Reads and writes so far. Syncs are timed by the process.
     usage: DiskUsage,
@@ -197,6 +198,11 @@ impl WatchedDisk {
     /// cut before.
     pub(crate) fn take_holds_less(&self) -> bool {
         std::mem::take(&mut self.watch.borrow_mut().holds_less)
+    }
+
+    /// Whether a direct read has failed since the last call.
+    pub(crate) fn take_failed_read(&self) -> bool {
+        std::mem::take(&mut self.watch.borrow_mut().has_failed_read)
     }
 
     /// Sets how long reads and writes take from now on.
@@ -606,7 +612,9 @@ impl File for WatchedFile {
 
     fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
         self.count(DiskCall::Read, buf.len());
-        self.file.read_direct(offset, buf)
+        let read = self.file.read_direct(offset, buf);
+        self.watch.borrow_mut().has_failed_read |= read.is_err();
+        read
     }
 
     /// Writes whole blocks, as a real disk does.

@@ -404,8 +404,7 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     disk.take_plain_syncs();
     disk.set_speed(host.disk_plan.speed);
     let usage_before = disk.usage();
-    // A start applies the whole log, and a damaged file is read block by block.
-    let may_read_much = matches!(kind, TurnKind::Start) || host.damage.is_some();
+    let is_start = matches!(kind, TurnKind::Start);
     let work_before = running.work_done();
     let applied_before = ledger.last_index();
     let outgoing = Outgoing::new(identity.node, disk, ledger, &mut world.sent);
@@ -431,6 +430,8 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     let syncs = disk.take_plain_syncs();
     host.slow_syncs.0 = host.slow_syncs.0.saturating_sub(syncs);
     let reads = disk.usage().of(DiskCall::Read).since(usage_before.of(DiskCall::Read));
+    // A failed read is repeated block by block, and a start applies the whole log.
+    let may_read_much = disk.take_failed_read() || is_start;
     must!(
         may_read_much || reads.count <= TURN_READS_MAX,
         "a turn must not wait for many reads",

@@ -62,21 +62,21 @@ fn one_wrong_clock_moves_no_label_and_is_reported() {
 }
 
 #[test]
-fn two_clocks_that_differ_refuse_questions_until_the_third_is_back() {
-    for wrong_ms in AHEAD_AND_BEHIND_MS {
-        for step in 0..2 {
-            let mut cluster = cluster();
-            let leader = cluster.one_leader();
-            cluster.kill((leader + 2) % 3);
-            cluster.run_for_ms(11_000);
-            cluster.set_wall_offset_ms((leader + step) % 3, wrong_ms);
-            let then = put_and_wait(&mut cluster, "good");
-            put_and_wait(&mut cluster, "oops");
-            assert_eq!(value_at(&mut cluster, At::AgeMs(6_000)), "refused");
-            cluster.start((leader + 2) % 3);
-            cluster.run_for_ms(500);
-            assert_eq!(value_at(&mut cluster, then), "good");
-        }
+fn the_time_in_which_only_two_clocks_were_up_and_differed_is_refused() {
+    // The last clock is behind by the length of the outage, so the log cannot expose it.
+    for wrong_ms in [RIGHT_MS + DAY_MS, RIGHT_MS - 600_000] {
+        let mut cluster = cluster();
+        (0..3).for_each(|node| cluster.crash(node));
+        cluster.run_for_ms(600_000);
+        cluster.set_wall_offset_ms(0, wrong_ms);
+        (0..2).for_each(|node| cluster.start(node));
+        let during = put_and_wait(&mut cluster, "good");
+        put_and_wait(&mut cluster, "oops");
+        assert_eq!(value_at(&mut cluster, At::AgeMs(6_000)), "refused");
+        cluster.start(2);
+        cluster.run_for_ms(500);
+        let after = put_and_wait(&mut cluster, "after");
+        assert_eq!([during, after].map(|at| value_at(&mut cluster, at)), ["refused", "after"]);
     }
 }
 

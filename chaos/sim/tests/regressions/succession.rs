@@ -90,3 +90,16 @@ fn it_keeps_leading_while_the_ordinary_voter_lacks_memory_and_that_one_says_so()
     assert_ne!(assert_lasting_leader(&mut cluster), 0);
     assert!(found(&cluster, 0).ends_with("so it may run out of memory and stop"));
 }
+
+#[test]
+fn slightly_more_memory_does_not_keep_it_leading() {
+    let mut cluster = cluster_with(|cluster| {
+        for (node, bytes) in [1_000_000, 1_000_000, 1_004_096].into_iter().enumerate() {
+            cluster.set_max_data_bytes(node, bytes);
+        }
+    });
+    let leader = cluster.one_leader();
+    cluster.request(leader, Request::TransferLeader { to: Some("n3".into()) });
+    assert!(cluster.run_until(50, |cluster| cluster.leads(SMALL)));
+    assert!(cluster.run_until(500, |cluster| !cluster.leads(SMALL)));
+}

@@ -327,14 +327,19 @@ fn a_member_that_catches_up_slows_only_those_who_write_much() {
 #[ignore = "full tier"]
 fn the_log_is_not_kept_for_a_member_that_even_light_writers_outrun() {
     let (mut cluster, leader, behind) = with_transfer();
-    cluster.set_bytes_per_ms(behind, 20);
+    cluster.set_bytes_per_ms(behind, 5);
+    // These use up the credit of the follower.
+    for _ in 0..12 {
+        cluster.write(leader, &Op::put(b"upload", &vec![1; UPLOAD_LEN]));
+        cluster.run_for_ms(50);
+    }
     let first = cluster.status(leader).first_log_index;
-    for _ in 0..1_600 {
-        let write = cluster.write(leader, &Op::put(b"k", &[1; 8_000]));
+    for _ in 0..8_000 {
+        let write = cluster.write(leader, &Op::put(b"k", &[1; 1_000]));
         cluster.run_for_ms(50);
         assert!(matches!(cluster.reply(write), Some(Reply::Written(_))));
     }
-    assert!(first.0 + 500 < cluster.status(leader).first_log_index.0);
+    assert!(first.0 + 200 < cluster.status(leader).first_log_index.0);
 }
 
 #[test]

@@ -10,6 +10,9 @@ use super::change::Change;
 use crate::limits::{CLOCK_DRIFT_PARTS, CLOCK_TOLERANCE_MS};
 use crate::state::map::key::KeyRange;
 
+/// Changes with the same right label are at most this far apart in cluster time.
+const SAME_LABEL_MS_MAX: u64 = 10;
+
 /// The present on both clocks.
 #[derive(Clone, Copy)]
 pub(crate) struct Present {
@@ -18,16 +21,6 @@ pub(crate) struct Present {
 }
 
 impl History {
-    /// The earliest time that a right clock can show at this cluster time, if the last label is
-    /// right.
-    pub(crate) fn earliest_wall_ms(&self, time_ms: u64) -> u64 {
-        let last = self.recent.split(&|_| true).0;
-        let last_ms = last.map_or(time_ms, |last| last.time_ms);
-        self.wall_ms()
-            .saturating_add(least_wall_ms(last_ms, time_ms))
-            .saturating_sub(CLOCK_TOLERANCE_MS)
-    }
-
     /// Whether a wrong label may be the reason why `position_at` has found `position` for the time
     /// `asked_ms`. Only the changes on both sides of the position matter.
     pub(crate) fn is_mislabelled(
@@ -44,17 +37,23 @@ impl History {
         let is_ahead = |change: &Change| {
             latest_ms(change).saturating_add(CLOCK_TOLERANCE_MS) < change.at.wall_ms
         };
-        // While a clock is behind the last label, all changes get that label.
+        // While the time is disputed or behind the last label, all changes get that label.
         let is_stuck = |change: &Change| {
-            let before = self.last_where(range, |at| at.wall_ms < change.at.wall_ms);
-            first_after(before.position).is_some_and(|first| {
-                CLOCK_TOLERANCE_MS < least_wall_ms(first.time_ms, change.time_ms)
-            })
+            let label_ms = change.at.wall_ms;
+            let before = self.last_where(KeyRange::ALL, |at| at.wall_ms < label_ms);
+            let first = self.after(KeyRange::ALL, before.position, 0).next();
+            // The first change with this label may be gone.
+            label_ms == self.oldest(KeyRange::ALL).wall_ms
+                || first.is_some_and(|first| {
+                    SAME_LABEL_MS_MAX < least_wall_ms(first.time_ms, change.time_ms)
+                })
         };
+        let may_be_later =
+            |change: &Change| asked_ms.saturating_add(CLOCK_TOLERANCE_MS) < latest_ms(change);
         let last = first_after(Index(position.0.saturating_sub(1)))
             .filter(|change| change.at.position == position);
         first_after(position).is_some_and(is_ahead)
-            || last.is_some_and(|last| asked_ms < latest_ms(last) && is_stuck(last))
+            || last.is_some_and(|last| may_be_later(last) && is_stuck(last))
     }
 }
 
