@@ -366,6 +366,11 @@ impl Cluster {
         self.world.hosts[node].process.is_some()
     }
 
+    /// Whether the process is paused or waits for its disk. A real one would read no request now.
+    pub fn is_blocked(&self, node: usize) -> bool {
+        process::is_paused(&self.world, node)
+    }
+
     /// Pauses the process; messages to it wait.
     pub fn pause(&mut self, node: usize, ms: u64) {
         let now_us = self.world.now_us;

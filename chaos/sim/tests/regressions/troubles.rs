@@ -168,7 +168,8 @@ pub(crate) fn longest_gap_ms(cluster: &mut Cluster, for_ms: u64) -> u64 {
     let mut written_ms = cluster.now_ms();
     let mut gap_ms = 0;
     for _ in 0..for_ms / WRITE_EVERY_MS {
-        pending.extend(cluster.leader().map(|leader| cluster.write(leader, &Op::put(b"k", b"v"))));
+        let leader = cluster.leader().filter(|leader| !cluster.is_blocked(*leader));
+        pending.extend(leader.map(|leader| cluster.write(leader, &Op::put(b"k", b"v"))));
         cluster.run_for_ms(WRITE_EVERY_MS);
         gap_ms = gap_ms.max(cluster.now_ms() - written_ms);
         if pending.iter().any(|write| matches!(cluster.reply(*write), Some(Reply::Written(_)))) {
