@@ -91,6 +91,11 @@ impl Raft {
         self.every_vote = every;
     }
 
+    /// As set by [`Raft::require_every_vote`].
+    pub fn requires_every_vote(&self) -> bool {
+        self.every_vote
+    }
+
     /// Whether the disk of this node is full. Then it stands for election after the others, from
     /// the next timeout on, and tells its leader: a majority with full disks cannot commit
     /// anything.

@@ -294,10 +294,17 @@ fn writes_go_on_beside_a_slow_member_on_cloud_volumes() {
     run_strained(Profile::Cloud);
 }
 
+/// The four fast voters began new elections while the fifth was still saving its vote.
+#[test]
+#[ignore = "full tier"]
+fn a_cluster_forms_although_one_of_five_members_is_slow() {
+    run(&Plan::draw(16, 5, Profile::Cloud));
+}
+
 #[test]
 #[ignore = "full tier"]
 fn no_client_notices_that_a_member_is_away_and_catches_up() {
-    run_strained(Profile::Outages);
+    assert!(sum(&run_strained(Profile::Outages), |r| r.installs) > 0, "inconclusive");
 }
 
 #[test]

@@ -168,9 +168,10 @@ impl Replica {
         self.timing.commit_us = self.majority_us(self.timing.sync.next_us, Peer::next_us);
         let stall_us = self.timing.stall_us();
         // Without a majority that answers, expect the slowest voter to be needed. The fastest may
-        // be the one that is dead.
+        // be the one that is dead. The first election of a cluster needs the slowest in any case.
         let majority_us = self
             .majority_us(stall_us, Peer::recent_us)
+            .filter(|_| !self.raft.requires_every_vote())
             .unwrap_or_else(|| self.voters().map(Peer::recent_us).fold(stall_us, u64::max));
         let peers = self.timing.peers.iter();
         self.raft.set_timeouts(

@@ -165,8 +165,11 @@ impl Plan {
         self.disks.fill(DiskPlan::cloud());
         self.loses_name.fill_with(|| rng.bool());
         self.max_log_bytes = MaxLogBytes::Default;
-        self.workload.bounds =
-            Bounds { log_entries_default: rng.u64(50..500), ..Bounds::default() };
+        self.workload.bounds = Bounds {
+            log_entries_default: rng.u64(50..500),
+            history_bytes_max: 8_000, // a longer history would put snapshots off
+            ..Bounds::default()
+        };
         // Long values would make the time depend on the bandwidth alone.
         self.workload.padding_len = rng.usize(0..200);
         self.workload.key_padding_len = 0;

@@ -42,8 +42,8 @@ impl History {
             let label_ms = change.at.wall_ms;
             let before = self.last_where(KeyRange::ALL, |at| at.wall_ms < label_ms);
             let first = self.after(KeyRange::ALL, before.position, 0).next();
-            // The first change with this label may be gone.
-            label_ms == self.oldest(KeyRange::ALL).wall_ms
+            // A new cluster has no label to repeat.
+            label_ms == 0
                 || first.is_some_and(|first| {
                     SAME_LABEL_MS_MAX < least_wall_ms(first.time_ms, change.time_ms)
                 })
