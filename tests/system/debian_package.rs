@@ -3,7 +3,7 @@
 
 use tests::host;
 use tests::machine::{Machine, operate_md, shell_blocks};
-use tests::wait::{WAIT_MAX, wait_until};
+use tests::wait::{WAIT_MAX, wait_for, wait_until};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -30,13 +30,10 @@ fn three_services_serve_while_one_is_killed_one_hangs_and_one_reloads_and_stop_w
         assert_eq!(machine.run(&format!("stat -c %U /proc/{pid}")), "kvnode");
         assert_eq!(machine.run(&format!("stat -c '%a %U' /var/lib/kvnode/{name}")), "700 kvnode");
     }
+    wait_for_journal(&machine, "KVRAFT_ROLE=leader", "elected");
     let warnings =
         machine.run("journalctl --quiet --output=cat --priority=warning --unit=kvnode@n1");
     assert!(!warnings.contains("clients at"), "{warnings}");
-    assert!(
-        machine.run("journalctl --quiet --output=cat KVRAFT_ROLE=leader").contains("elected"),
-        "the journal has fields"
-    );
 
     start_gateway(&machine);
     wait_until_the_gateway_serves_turin(&machine);
@@ -57,9 +54,7 @@ fn three_services_serve_while_one_is_killed_one_hangs_and_one_reloads_and_stop_w
     systemd_restarts(&machine, "n2", "SIGSTOP");
     let before = machine.number("kvnode@n3", "MainPID");
     machine.run("systemctl reload kvnode@n3");
-    wait_until("it has reloaded", WAIT_MAX, || {
-        machine.run("journalctl --quiet --output=cat --unit=kvnode@n3").contains("SIGHUP: ")
-    });
+    wait_for_journal(&machine, "--unit=kvnode@n3", "SIGHUP: ");
     wait_until("systemd has heard it", WAIT_MAX, || {
         machine.property("kvnode@n3", "SubState") == "running"
     });
@@ -91,6 +86,14 @@ fn three_services_serve_while_one_is_killed_one_hangs_and_one_reloads_and_stop_w
     machine.run("systemctl start kvnode.target");
     machine.wait_healthy();
     assert_eq!(machine.run(&format!("{KVCLI} get city")), "Turin");
+}
+
+/// Waits until the lines that these arguments of `journalctl` select contain the words.
+fn wait_for_journal(machine: &Machine, selection: &str, words: &str) {
+    wait_for(&format!("the journal has {words:?}"), WAIT_MAX, || {
+        let lines = machine.run(&format!("journalctl --quiet --output=cat {selection}"));
+        if lines.contains(words) { Ok(()) } else { Err(lines) }
+    });
 }
 
 fn start_gateway(machine: &Machine) {
@@ -173,13 +176,16 @@ fn a_service_that_cannot_repair_its_files_is_not_restarted_and_names_the_damage(
     machine.run(
         "truncate -s 0 /var/lib/kvnode/n1/promised*; kvcli --endpoints 10.0.0.2 put city Rome",
     );
+    // On a busy machine, the journal may read the last words only after the process is gone.
+    // Then it no longer knows their unit.
+    machine.run("systemctl kill --signal=STOP systemd-journald");
     let ran = machine.try_run("systemctl start kvnode@n1").expect("systemctl runs");
+    machine.run("systemctl kill --signal=CONT systemd-journald");
     ran.expect_code(1);
     let ended = ["ActiveState", "ExecMainStatus", "NRestarts"]
         .map(|property| machine.property("kvnode@n1", property));
     assert_eq!(ended, ["failed", "65", "0"], "nothing mends itself by starting again");
-    let journal = machine.run("journalctl --quiet --output=cat --priority=err --unit=kvnode@n1");
-    assert!(journal.contains("/var/lib/kvnode/n1/promised"), "{journal}");
+    wait_for_journal(&machine, "--priority=err --identifier=kvnode", "/var/lib/kvnode/n1/promised");
     assert_eq!(machine.run("kvcli --endpoints 10.0.0.2 get city"), "Rome", "the others serve");
 }
 
