@@ -12,8 +12,18 @@ use crate::{bench, cargo, labs, mutants, release, root, shell, simulate, target_
 /// The parts that have no length.
 const JOBS: [&str; 6] = ["upgrade", "simulate", "explore", "labs", "guard", "mutants"];
 /// The parts of the program `soak`, which puts real nodes under load on a real disk.
-const LOADS: [&str; 9] =
-    ["small", "large", "dumps", "idle", "bursts", "kills", "floods", "one-node", "three-nodes"];
+const LOADS: [&str; 10] = [
+    "small",
+    "large",
+    "dumps",
+    "idle",
+    "outage",
+    "bursts",
+    "kills",
+    "floods",
+    "one-node",
+    "three-nodes",
+];
 
 pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
     let parts = chosen(parts.iter().map(String::as_str).collect())?;
@@ -79,7 +89,7 @@ fn run_part(part: &str, seed: u64) -> Result<()> {
 
 /// Builds the program `soak` and those that it starts, and returns its command.
 fn build_soak(seed: u64) -> Result<Command> {
-    shell::run(cargo().args("build --release --bin=kvnode --bin=kvcli --example=soak".split(' ')))?;
+    shell::run(cargo().args("build --release --bins --example=soak".split(' ')))?;
     let programs = target_dir().join("release");
     let temp = std::env::var_os("TMPDIR").map_or_else(|| target_dir().join("tmp"), Into::into);
     std::fs::create_dir_all(&temp).with_context(|| format!("cannot create {}", temp.display()))?;

@@ -3,14 +3,16 @@
 
 use tests::dumps::Dumps;
 
+use crate::bench::Bench;
+
 const KEYS: usize = 100_000;
 
 /// Runs for so many seconds; returns whether it passed.
 pub(crate) fn run(seconds: u64) -> bool {
     let cluster = crate::cluster();
     let dumps = Dumps::of(&cluster, KEYS);
-    crate::under_load(&cluster, &format!("--clients=16 --seconds={seconds}"), |runs| {
-        let count = dumps.check_while(&cluster, 1, runs);
-        println!("{count} dumps of {KEYS} keys, each of one point in time");
-    })
+    let mut bench = Bench::start(&cluster, &format!("--clients=16 --seconds={seconds}"));
+    let count = dumps.check_while(&cluster, 1, || bench.is_running());
+    println!("{count} dumps of {KEYS} keys, each of one point in time");
+    bench.finish(&cluster)
 }

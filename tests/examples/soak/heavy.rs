@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use tests::wait::let_pass;
 
+use crate::bench::Bench;
+
 pub(crate) fn run(clients: usize, value_len: usize, seconds: u64) -> bool {
     let cluster = crate::cluster();
     let (reader, mut longest) = (cluster.clerk(), Duration::ZERO);
@@ -12,14 +14,13 @@ pub(crate) fn run(clients: usize, value_len: usize, seconds: u64) -> bool {
     let args = format!(
         "--clients={clients} --keys={clients} --value-size={value_len} --seconds={seconds}"
     );
-    let passed = crate::under_load(&cluster, &args, |runs| {
-        while runs() {
-            let start = Instant::now();
-            assert_eq!(reader.get("probe").expect("a read").value.expect("a value").value, b"1");
-            longest = longest.max(start.elapsed());
-            let_pass(Duration::from_millis(5));
-        }
-    });
+    let mut bench = Bench::start(&cluster, &args);
+    while bench.is_running() {
+        let start = Instant::now();
+        assert_eq!(reader.get("probe").expect("a read").value.expect("a value").value, b"1");
+        longest = longest.max(start.elapsed());
+        let_pass(Duration::from_millis(5));
+    }
     println!("  the longest get meanwhile took {longest:.1?}");
-    passed
+    bench.finish(&cluster)
 }

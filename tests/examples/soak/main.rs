@@ -1,18 +1,20 @@
 //! Tests that take too long for `cargo xtask test`, on real nodes and a real disk.
 //! `cargo xtask soak` runs this program once for each part. Measurements are in `tests/bench`.
 
+mod bench; // `kvcli bench` as the load
 mod bursts; // 17,000 connections at once
 mod dumping; // dumps of 100,000 keys beside a writer and a bench
 mod floods; // handshakes that never end
 mod heavy; // small writes from many clients, or large ones
 mod idle; // 4,000 connections that say nothing for long
 mod kills; // SIGKILL while snapshots are taken
+mod outage; // a follower that is down for ten minutes
 mod upgrade; // from a release to this version, back, and forward again
 mod volume; // gibibytes through overwrites, a restart, a refill and a backup
 
 use std::num::NonZeroU64;
 use std::path::PathBuf;
-use std::process::{ExitCode, Stdio};
+use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
 use tests::Cluster;
@@ -33,6 +35,7 @@ enum Part {
     Large,
     Dumps,
     Idle,
+    Outage,
     Bursts,
     Kills,
     Floods,
@@ -62,6 +65,7 @@ fn main() -> ExitCode {
         Part::Large => heavy::run(16, 1 << 20, seconds(60)),
         Part::Dumps => dumping::run(seconds(60)),
         Part::Idle => idle::run(seconds(60)),
+        Part::Outage => outage::run(seconds(600)),
         Part::Bursts => bursts::run(rounds(4)),
         Part::Kills => kills::run(rounds(100)),
         Part::Floods => floods::run(rounds(5)),
@@ -79,25 +83,6 @@ fn cluster() -> Cluster {
     cluster.start_all();
     cluster.wait_healthy();
     cluster
-}
-
-/// Runs `kvcli bench` with these arguments, and `beside` with a function that tells whether it
-/// still runs. Returns whether every call succeeded in the same term.
-fn under_load(
-    cluster: &Cluster,
-    args: &str,
-    beside: impl FnOnce(&mut dyn FnMut() -> bool),
-) -> bool {
-    let term = cluster.status().term();
-    let mut bench = cluster.kvcli_command(&cluster.endpoints(), ["bench", "--json"]);
-    bench.args(args.split(' ')).stdin(Stdio::null()).stdout(Stdio::piped());
-    let mut bench = launcher::spawn(bench).expect("kvcli starts");
-    beside(&mut || bench.try_wait().expect("a child").is_none());
-    let output = bench.wait_with_output().expect("it ends");
-    let figures: serde_json::Value = serde_json::from_slice(&output.stdout).expect("a document");
-    println!("  kvcli bench {args}: {figures}");
-    cluster.wait_equal();
-    same_term(cluster, term) && output.status.success() && figures["errors"] == 0
 }
 
 /// Whether the cluster is healthy and still has this term. Prints the term, and the logs of the
