@@ -378,6 +378,7 @@ fn command_line(args: &RunArgs, seed: u64) -> String {
         ("--clients", args.clients.map(|clients| clients.to_string())),
         ("--rate", args.rate.map(|rate| rate.to_string())),
         ("--max-gap", args.max_gap.map(|time| time.to_string().replace(' ', ""))),
+        ("--disk", args.disk.clone()),
         ("--other-kvnode", args.other_kvnode.as_ref().map(|path| path.display().to_string())),
         ("--seed", Some(seed.to_string())),
     ];
@@ -676,6 +677,12 @@ mod tests {
     use std::fs::File;
 
     use super::*;
+
+    #[test]
+    fn the_command_that_repeats_a_run_names_its_disk() {
+        let args = RunArgs { disk: Some("cloud".into()), ..RunArgs::default() };
+        assert_eq!(command_line(&args, 1), "chaos run --disk cloud --seed 1");
+    }
 
     #[test]
     fn a_step_planned_after_the_end_of_a_fault_waits_for_that_end() {

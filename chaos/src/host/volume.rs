@@ -29,6 +29,9 @@ const CALLS: [(libc::c_long, DiskCall); 4] = [
     (libc::SYS_fdatasync, DiskCall::Sync),
 ];
 
+/// With fewer bytes per second, nodes would not even start in time.
+const RATE_MIN: u64 = 64 << 10;
+
 const EXAMPLE: &str = "cloud, or some of sync=1ms,read=1ms,rate=125MiB,ops=3000";
 
 /// The speed of a disk, as `--disk` gives it.
@@ -50,10 +53,17 @@ impl FromStr for Volume {
                     let latency_us = time(value)?.as_micros();
                     volume.speed.read_latency_us = u64::try_from(latency_us).unwrap_or(u64::MAX);
                 }
-                Some(("rate", value)) => volume.speed.bytes_per_s = size(value)?,
+                Some(("rate", value)) => {
+                    let rate =
+                        size(value.trim_end_matches("/s")).ok().filter(|rate| RATE_MIN <= *rate);
+                    volume.speed.bytes_per_s = rate.ok_or_else(|| {
+                        format!("`{part}`: give the bytes per second, 64KiB or more")
+                    })?;
+                }
                 Some(("ops", value)) if let Ok(count @ 1..) = value.parse() => {
                     volume.speed.operations_per_s = count;
                 }
+                Some(("ops", _)) => return Err(format!("`{part}`: give a whole number above 0")),
                 _ => return Err(format!("`{part}` describes no disk: use {EXAMPLE}")),
             }
         }
@@ -192,7 +202,7 @@ mod tests {
 
     #[test]
     fn a_disk_that_could_do_nothing_is_refused() {
-        for text in ["", "fast", "ops=0", "rate=0", "read=soon"] {
+        for text in ["", "fast", "ops=0", "rate=0", "rate=125", "read=soon"] {
             assert!(text.parse::<Volume>().is_err(), "{text}");
         }
     }

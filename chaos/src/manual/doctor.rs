@@ -19,6 +19,7 @@ use crate::host::processes::Processes;
 use crate::host::programs;
 use crate::host::slow_disk::SlowDisk;
 use crate::host::tun::Tun;
+use crate::host::volume;
 
 /// A facility to test.
 struct Probe {
@@ -29,7 +30,7 @@ struct Probe {
     try_it: fn() -> Result<String, String>,
 }
 
-const PROBES: [Probe; 9] = [
+const PROBES: [Probe; 10] = [
     Probe { name: "namespaces", lost: "everything: no cluster can be started", try_it: namespaces },
     Probe { name: "processes", lost: "everything: no cluster can be started", try_it: processes },
     Probe { name: "tun", lost: "delay, jitter, reorder, duplicate, rate", try_it: tun },
@@ -43,6 +44,7 @@ const PROBES: [Probe; 9] = [
     Probe { name: "tmpfs", lost: "disk-full", try_it: tmpfs },
     Probe { name: "strace", lost: "slow-disk", try_it: strace },
     Probe { name: "libfaketime", lost: "clock-skew", try_it: libfaketime },
+    Probe { name: "seccomp", lost: "--disk", try_it: seccomp },
 ];
 
 /// The result of a test.
@@ -111,6 +113,11 @@ fn program(kvnode: Option<&Path>) -> Result<String, String> {
         return Err(format!("{} does not run: {}", path.display(), version.status));
     }
     Ok(format!("{} ({})", String::from_utf8_lossy(&version.stdout).trim(), path.display()))
+}
+
+fn seccomp() -> Result<String, String> {
+    volume::check_support().map_err(|error| error.to_string())?;
+    Ok("can delay calls to the disk".to_owned())
 }
 
 fn in_a_process(name: &str) -> (bool, String) {

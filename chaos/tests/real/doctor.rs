@@ -28,6 +28,7 @@ fn doctor_prints_every_feature_and_what_is_missing_without_it() {
         "tmpfs",
         "strace",
         "libfaketime",
+        "seccomp",
         "kvnode",
     ];
     assert_eq!(names, expected);

@@ -112,10 +112,8 @@ fn receive_pong(world: &mut World, node: usize, peer: usize, purpose: Purpose) {
     else {
         return link_ended(world, node, peer, purpose, Disconnect::ByPeer);
     };
-    let (member, timings) = (
-        host.identity.node,
-        ping.answer.unwrap_or_else(|| answering.timings(world.hosts[node].identity.node)),
-    );
+    let member = host.identity.node;
+    let timings = ping.answer.unwrap_or_else(|| answering.timings(world.hosts[node].identity.node));
     let host = &mut world.hosts[node];
     let took =
         world.network.peer_links(node, peer).ponged(purpose, host.clock.instant(world.now_us));
