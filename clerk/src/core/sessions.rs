@@ -70,6 +70,11 @@ impl Sessions {
         Some(slot)
     }
 
+    /// Whether all calls have to use one session.
+    pub(super) fn is_held(&self) -> bool {
+        self.held
+    }
+
     /// The highest index that any node is known to have applied.
     pub(super) fn known_index(&self) -> Index {
         self.known_index

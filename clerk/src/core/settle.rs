@@ -1,5 +1,6 @@
 //! Decides the outcome of calls: what a reply or its absence means.
 
+use wire::limits::SESSION_WINDOW;
 use wire::{BusyReason, Query, RejectedReason, Reply, WriteError, WriteOutcome};
 
 use super::call::{AttemptKind, Call, Phase};
@@ -225,6 +226,9 @@ impl Core {
                     // Then ask the same server again: others would only name it.
                     let weight = 1 + (call.sent_len / PAUSE_LEN) as u64;
                     self.pause(number, weight);
+                    if reason == BusyReason::CatchingUp {
+                        self.let_others_pass(number);
+                    }
                 }
             }
             (Request::Write(_), Reply::SessionExpired) => {
@@ -399,6 +403,21 @@ impl Core {
         call.phase =
             Phase::Pausing { until_us: if is_too_late { call.deadline_us } else { until_us } };
         self.timers.set(number, call);
+    }
+
+    /// Takes a write that may wait for seconds out of the way of shorter ones, which the leader
+    /// still accepts. It keeps its number, and later writes get a new session.
+    fn let_others_pass(&mut self, number: CallNumber) {
+        // A long queue is better held back here than refused again and again by the leader.
+        if self.sessions.is_held() || SESSION_WINDOW < self.calls.len() as u64 {
+            return;
+        }
+        let Some(call) = self.calls.get_mut(&number) else { return };
+        self.window_len -= std::mem::take(&mut call.sent_len);
+        if let Some(slot) = call.slot {
+            self.sessions.retire(slot.session);
+        }
+        self.dequeue();
     }
 
     /// The session was forgotten before any attempt of this call could take effect, so the call
