@@ -255,8 +255,9 @@ fn rejected(reason: RejectedReason) -> String {
                 .into()
         }
         RejectedReason::UnreliableTime => {
-            "rejected: the members' clocks differ, or one was wrong around that time (see `kvcli \
-             doctor`). Give a position instead: `kvcli history KEY` shows them"
+            "rejected: the members' clocks differ, or one was wrong around that time. Give a \
+             position instead. `kvcli history KEY` shows them: choose by the values, because its \
+             times are wrong, too. `kvcli doctor` says whether a clock is still wrong"
                 .into()
         }
         RejectedReason::Ttl => {

@@ -141,7 +141,7 @@ impl fmt::Display for Reason {
                 f.write_str("busy: the leader is handing over to another member")
             }
             Reason::Busy(BusyReason::CatchingUp) => {
-                f.write_str("busy: clients that write much wait while a member catches up")
+                f.write_str("busy: large or frequent writes wait while a member catches up")
             }
             Reason::Busy(BusyReason::Log) => f.write_str("busy: its log waits to be compacted"),
             Reason::Busy(BusyReason::NoSpace) => {

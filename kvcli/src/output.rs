@@ -416,8 +416,10 @@ pub(crate) fn overview(
             let mut rows = vec![COLUMNS.map(String::from)];
             rows.extend(cells(overview));
             table(out, terminal.width, &rows)?;
-            let notes =
-                election_timeouts(overview).into_iter().chain(overview.history().map(history));
+            let notes = election_timeouts(overview)
+                .into_iter()
+                .chain(members_that_avoid_leading(overview))
+                .chain(overview.history().map(history));
             let notes = notes.collect::<Vec<_>>().join("\n");
             if notes.is_empty() { Ok(()) } else { writeln!(out, "\n{notes}") }
         }
@@ -431,6 +433,19 @@ pub(crate) fn election_timeouts(overview: &Overview) -> Option<String> {
     };
     let timeouts: Vec<String> = overview.rows.iter().filter_map(timeout).collect();
     (!timeouts.is_empty()).then(|| format!("election timeout: {}", timeouts.join(", ")))
+}
+
+/// A line with the members that have `--avoid-leading`, if there are any.
+pub(crate) fn members_that_avoid_leading(overview: &Overview) -> Option<String> {
+    let rows = overview.rows.iter().filter(|row| avoids_leading(row));
+    let names = Vec::from_iter(rows.map(|row| escape(row.name().as_bytes())));
+    (!names.is_empty()).then(|| format!("avoids leading: {}", names.join(", ")))
+}
+
+/// Whether a member has said that it runs with `--avoid-leading`.
+pub(crate) fn avoids_leading(row: &Row) -> bool {
+    let details = row.status().and_then(|status| status.setup.details);
+    details.is_some_and(|details| details.avoids_leading)
 }
 
 fn election_timeout_ms(row: &Row) -> Option<u64> {

@@ -163,7 +163,7 @@ impl Outcome {
             Reply::NotLeader { .. } => Outcome::NotLeader,
             Reply::Busy { reason: BusyReason::Full } => Outcome::MemoryFull,
             Reply::Busy { reason: BusyReason::NoSpace } => Outcome::DiskFull,
-            Reply::Busy { reason: BusyReason::Log | BusyReason::CatchingUp } => Outcome::LogFull,
+            Reply::Busy { reason: BusyReason::Log } => Outcome::LogFull,
             Reply::Busy { .. } => Outcome::Busy,
             Reply::Forming { .. }
             | Reply::Replaced

@@ -281,6 +281,10 @@ pub const TRANSFER_SILENT_ELECTIONS: u64 = 20;
 /// Parts of a frame count as progress for this long: enough for an append of 1 MiB at 4 KiB/s.
 pub(crate) const TRANSFER_FRAME_US_MAX: u64 = 300_000_000;
 
+/// While commits are slow but go on, leases run for so many election timeouts of each. With fewer,
+/// a dead holder keeps its lease for long. With more, short leases end while their renewals queue.
+pub(crate) const SLOW_COMMIT_TIMEOUTS: u64 = 4;
+
 /// While writers are slowed for a follower, it receives this many bytes for each new byte of log.
 pub(crate) const CATCH_UP_PACE: u64 = 2;
 

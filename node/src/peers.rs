@@ -11,7 +11,7 @@ use wire::hello::{Purpose, Refused, RefusedReason};
 use wire::peer::{PeerFrame, Timings};
 
 use crate::checked_entry::{CheckedEntry, check_entries};
-use crate::limits::TERM_JUMP_MAX;
+use crate::limits::{TERM_JUMP_MAX, TIMEOUT_US_MAX};
 use crate::node::Node;
 use crate::replica::announcements::Location;
 
@@ -96,7 +96,7 @@ impl Node {
         replica.follow_clock(time_ms);
         // Version 0.3.0 tells its wall clock nowhere else.
         if !replica.announcements.has_details(leader) {
-            let delay_us = replica.peer_timeout_us(leader);
+            let delay_us = replica.peer_timeout_us(leader).min(TIMEOUT_US_MAX);
             replica.wall_clock.heard(leader, wall_ms, delay_us, replica.clock.now_us);
         }
     }

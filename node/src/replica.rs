@@ -90,8 +90,9 @@ pub struct Replica {
     /// The last entry in which this leader has raised the level.
     level_raised: EntryId,
     pub(crate) history: HistoryFit,
-    /// The commit index that this leader has last seen, and when to tell the others.
+    /// The commit index that this leader has last seen, since when, and when to tell the others.
     committed: Index,
+    committed_us: u64,
     pub(crate) tell_commit_at_us: Option<u64>,
     /// At least one tick has passed since the last `maintain`.
     ticked: bool,
@@ -138,7 +139,7 @@ impl Replica {
             config,
             raft,
             store,
-            clock: ClusterClock::stopped(last_entry_ms, now_us),
+            clock: ClusterClock::at_start(last_entry_ms, now_us),
             wall_clock: WallClock::default(),
             digests: Digests::default(),
             timing: Timing::default(),
@@ -162,6 +163,7 @@ impl Replica {
             level_raised: EntryId::default(),
             history: HistoryFit::default(),
             committed: Index(0),
+            committed_us: 0,
             tell_commit_at_us: None,
             ticked: false,
             events: Vec::new(),
@@ -208,6 +210,7 @@ impl Replica {
     pub(crate) fn schedule_commit_update(&mut self) {
         if self.raft.is_leader() && self.committed < self.raft.commit_index() {
             self.committed = self.raft.commit_index();
+            self.committed_us = self.clock.now_us;
             self.tell_commit_at_us = Some(self.clock.now_us + limits::TELL_COMMIT_AFTER_US);
         }
     }
@@ -381,7 +384,7 @@ impl Replica {
     pub(crate) fn saved(&mut self, id: SaveId) {
         self.idle_ticks = None;
         self.pace_snapshot();
-        self.peer_reads.log_grew(self.store.last_batch_len());
+        self.owe_reads_for_save();
         self.raft.saved(id);
         self.last_save_us = self.store.last_sync_us();
         self.timing.synced(self.last_save_us, self.clock.now_us);

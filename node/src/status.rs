@@ -106,6 +106,11 @@ impl Node {
                     read_us: replica.steady_read_us(),
                     clock_ahead_ms: replica.wall_clock.ahead_ms,
                     leader_max_data_bytes: leader_hello.map_or(0, |hello| hello.max_data_bytes),
+                    memory_bytes: config.memory_bytes,
+                    labels_ahead_ms: replica.labels_ahead_ms(),
+                    is_time_disputed: replica.wall_clock.is_disputed,
+                    avoids_leading: config.avoids_leading,
+                    slows_writers_for: replica.slows_writers_for(),
                 }),
             },
         }

@@ -132,11 +132,12 @@ impl Raft {
     }
 
     /// Whether a new entry can expect to be committed soon: a majority was heard within `ticks`,
-    /// and nobody in it has taken longer than its timeout to reach a recent end of the log.
-    pub fn commits_promptly(&self, ticks: u64) -> bool {
+    /// and nobody in it has taken `timeouts` of its timeouts to reach a recent end of the log.
+    pub fn commits_promptly(&self, ticks: u64, timeouts: u64) -> bool {
         let now = self.led_ticks();
         self.is_majority(true, |peer, timeout_ticks| {
-            now - peer.last_heard < ticks && now - peer.round_since() < u64::from(timeout_ticks)
+            now - peer.last_heard < ticks
+                && now - peer.round_since() < timeouts * u64::from(timeout_ticks)
         })
     }
 

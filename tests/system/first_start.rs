@@ -211,9 +211,9 @@ fn clients_and_tokens_are_refused_by_a_cluster_that_was_created_again() {
 fn a_successor_gets_the_settings_and_keeps_the_origin() {
     let mut cluster = Cluster::prepare(1);
     cluster.serve_http();
-    cluster.nodes[0]
-        .run_args
-        .extend(["--max-log-entries=1", "--election-ticks=40"].map(String::from));
+    cluster.nodes[0].run_args.extend(
+        ["--max-log-entries=1", "--election-ticks=40", "--avoid-leading"].map(String::from),
+    );
     cluster.start_all();
     cluster.wait_healthy();
     let origin = |cluster: &Cluster| Raw::client(&cluster.nodes[0].client_addr).1.origin;
@@ -225,6 +225,9 @@ fn a_successor_gets_the_settings_and_keeps_the_origin() {
         [status.setting("election-ticks"), status.setting("listen-http")],
         [Some("40"), Some(&cluster.http_addr(1))]
     );
+    let avoids_leading =
+        ["n1", "n2"].map(|name| cluster.status().node(name)["avoids_leading"] == true);
+    assert_eq!(avoids_leading, [true, false], "that setting describes one machine");
 
     cluster.kill(1);
     cluster.nodes[1].run_args = vec!["--max-log-entries=1".to_owned()];

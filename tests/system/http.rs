@@ -106,6 +106,9 @@ fn metrics_show_what_the_cluster_does() {
     );
     assert!(value(&text, "kvnode_request_seconds_sum{kind=\"write\"}") > 0.0, "{text}");
     assert!(value(&text, "kvnode_sync_seconds_count") >= 10.0, "{text}");
+    assert!(value(&text, "kvnode_disk_calls_total{kind=\"sync\"}") >= 10.0, "{text}");
+    assert!(value(&text, "kvnode_disk_bytes_total{kind=\"write\"}") >= 40_960.0, "{text}");
+    assert!(value(&text, "kvnode_disk_seconds_total{kind=\"write\"}") > 0.0, "{text}");
     assert!(
         value(&text, "kvnode_slow_turn_seconds{rank=\"1\",step=\"send\"}") > 0.0,
         "every turn has this step: {text}"

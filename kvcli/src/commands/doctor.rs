@@ -18,7 +18,7 @@ use crate::command_line::settings::{Settings, clerk};
 use crate::commands::members::{service, start_line};
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
-use crate::output::{document, election_timeouts, say, size};
+use crate::output::{document, election_timeouts, members_that_avoid_leading, say, size};
 
 /// Time over which clocks are compared.
 const CLOCKS_COMPARED_FOR: Duration = Duration::from_secs(2);
@@ -70,6 +70,7 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
             .iter()
             .filter_map(scrubbed)
             .chain(election_timeouts(&overview))
+            .chain(members_that_avoid_leading(&overview))
             .for_each(|line| _ = writeln!(std::io::stderr(), "{line}"));
     }
     say(|out| match settings.mode {

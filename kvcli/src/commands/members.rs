@@ -92,7 +92,13 @@ pub(crate) fn transfer(to: Option<String>, settings: &Settings) -> Result<(), Fa
         Answer::Transferred { leader } => leader,
         _ => unreachable!("the core answers what was asked"),
     };
-    let leader = clerk.overview().map_err(plainly)?.name_of(leader);
+    let overview = clerk.overview().map_err(plainly)?;
+    let leader = overview.name_of(leader);
+    if overview.rows.iter().any(|row| row.name() == leader && output::avoids_leading(row)) {
+        let warning =
+            "it has --avoid-leading, and hands over as soon as an ordinary voter can lead";
+        output::warn(settings.mode, warning);
+    }
     say(|out| match settings.mode {
         Mode::Json | Mode::Jsonl => document(out, &Leader { leader }),
         _ => writeln!(out, "{} leads", escape(leader.as_bytes())),

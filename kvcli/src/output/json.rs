@@ -353,6 +353,8 @@ struct Node<'a> {
     certificate_until_s: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     election_timeout_ms: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    avoids_leading: bool,
 }
 
 impl<'a> Status<'a> {
@@ -413,6 +415,7 @@ impl<'a> Node<'a> {
             disk_free_bytes: status.and_then(|status| status.setup.disk_free_bytes),
             certificate_until_s: status.and_then(|status| status.setup.certificate_until_s),
             election_timeout_ms: super::election_timeout_ms(row),
+            avoids_leading: super::avoids_leading(row),
         }
     }
 }

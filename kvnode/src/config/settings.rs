@@ -35,8 +35,16 @@ fn values(flag: &Arg, flags: &ArgMatches) -> Vec<String> {
 /// The settings for the status of the node. `kvcli` compares them, and passes them on to new
 /// members.
 pub(crate) fn reported(flags: &ArgMatches, file: &ConfigFile) -> Vec<String> {
-    const OWN: [&str; 7] =
-        ["data-dir", "name", "cluster", "cluster-token", "admin-token-file", "peer", "apply-trace"];
+    const OWN: [&str; 8] = [
+        "data-dir",
+        "name",
+        "cluster",
+        "cluster-token",
+        "admin-token-file",
+        "peer",
+        "apply-trace",
+        "avoid-leading",
+    ];
     let setting = |flag: &Arg| {
         let (name, value) =
             (flag.get_long().filter(|name| !OWN.contains(name))?, values(flag, flags).join(","));

@@ -39,7 +39,7 @@ impl Server {
                     );
                 }
                 Event::WritesSlowed { peer } => tracing::warn!(
-                    "slowing clients that write much until {} has caught up: check its disk and \
+                    "slowing large and frequent writes until {} has caught up: check its disk and \
                      network, or stop it",
                     self.node.name_of(*peer)
                 ),

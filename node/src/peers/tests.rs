@@ -74,6 +74,17 @@ fn a_new_leader_takes_no_write_while_its_backlog_may_hold_the_first_admin() {
 }
 
 #[test]
+fn a_leader_that_was_paused_says_that_no_majority_has_confirmed_it() {
+    let mut member = Member::leader();
+    member.tick(100);
+    request_write(&mut member.node);
+    assert_eq!(
+        member.node.requests.take_replies()[0].1,
+        Reply::Busy { reason: wire::BusyReason::Unconfirmed }
+    );
+}
+
+#[test]
 fn a_new_member_answers_no_read_from_a_state_before_its_own_entry() {
     let Member { mut node, .. } = Member::new();
     node.replica.config.identity.node = NodeId(900);
@@ -430,13 +441,24 @@ fn a_follower_of_version_0_3_gets_only_pongs_and_reasons_that_it_knows() {
 }
 
 #[test]
+fn pongs_that_have_waited_for_long_say_nothing_about_the_time() {
+    let Member { mut node, now_us, .. } = Member::leader();
+    let timings = Timings { wall_ms: Some(3_600_000), ..Timings::default() };
+    for peer in [2, 3] {
+        node.ponged(NodeId(peer), Duration::from_secs(60), timings, now_us);
+    }
+    node.replica.read_wall_clock(now_us, now_us, &node.state);
+    assert_eq!(node.replica.wall_clock.ahead_ms, 0);
+}
+
+#[test]
 fn an_absurd_clock_of_one_peer_changes_nothing() {
     const WALL_MS: u64 = 1_800_000_000_000;
     for absurd_ms in [0, u64::MAX / 2, u64::MAX] {
         let Member { mut node, now_us, .. } = Member::leader();
         for (peer, wall_ms) in [(2, absurd_ms), (3, WALL_MS)] {
             let timings = Timings { wall_ms: Some(wall_ms), ..Timings::default() };
-            node.ponged(NodeId(peer), Duration::from_secs(3_600), timings, now_us);
+            node.ponged(NodeId(peer), Duration::from_micros(TIMEOUT_US_MAX), timings, now_us);
         }
         node.replica.read_wall_clock(1000 * WALL_MS, now_us, &node.state);
         assert_eq!(node.replica.wall_ms(), WALL_MS);

@@ -30,7 +30,7 @@ pub(super) struct CatchUp {
     /// When part of a long frame last arrived there.
     receipt_us: u64,
     /// Bytes that may be appended before writers are slowed.
-    credit: i64,
+    credit: u64,
     /// By how many bytes the light writers, who are never slowed, have outrun it.
     excess_bytes: u64,
     /// It has made progress at all.
@@ -41,7 +41,7 @@ pub(super) struct CatchUp {
 
 impl CatchUp {
     fn advance(&mut self, bytes: u64, now_us: u64) {
-        self.credit = self.credit.saturating_add_unsigned(bytes / CATCH_UP_PACE);
+        self.credit = self.credit.saturating_add(bytes / CATCH_UP_PACE);
         self.excess_bytes = self.excess_bytes.saturating_sub(bytes / CATCH_UP_PACE);
         self.progress_us = now_us;
         self.has_advanced = true;
@@ -60,6 +60,12 @@ impl CatchUp {
             self.advance(entries.map(|meta| meta.encoded_len() as u64).sum(), now_us);
             self.needs_after = index;
         }
+    }
+
+    /// Whether a write of this length may pass. It may take only half of the credit, so that
+    /// clients with long writes leave some for those with shorter ones.
+    fn has_credit_for(&self, len: usize) -> bool {
+        len as u64 <= self.credit / 2
     }
 
     /// When bytes last arrived there.
@@ -124,6 +130,16 @@ impl Replica {
         self.catch_ups.get(&peer)?.snapshot
     }
 
+    /// A follower that has made writers wait, and has not caught up yet.
+    pub(crate) fn slows_writers_for(&self) -> Option<NodeId> {
+        self.catch_ups.iter().find(|(_, catch_up)| catch_up.is_reported).map(|(peer, _)| *peer)
+    }
+
+    /// Whether writers wait for this follower, or soon will.
+    pub(super) fn is_short_of_credit(&self, peer: NodeId) -> bool {
+        self.catch_ups.get(&peer).is_some_and(|catch_up| catch_up.credit < self.full_credit() / 2)
+    }
+
     /// Part of a long frame has arrived at `peer`.
     pub(crate) fn prolong_catch_up(&mut self, peer: NodeId) {
         if let Some(catch_up) = self.catch_ups.get_mut(&peer) {
@@ -154,7 +170,7 @@ impl Replica {
                     }
                 }
             }
-            if full_credit.unsigned_abs() < catch_up.excess_bytes {
+            if full_credit < catch_up.excess_bytes {
                 self.events.push(Event::TooSlow { peer: *peer });
                 return false;
             }
@@ -168,16 +184,15 @@ impl Replica {
     }
 
     /// The log may grow by its limit, and at least by the default one, before anybody is slowed.
-    fn full_credit(&self) -> i64 {
+    fn full_credit(&self) -> u64 {
         let limit = self.config.log_limit(self.store.snapshot());
-        i64::try_from(limit.max(self.config.bounds.log_bytes_default)).unwrap_or(i64::MAX)
+        limit.max(self.config.bounds.log_bytes_default)
     }
 
-    /// This leader has appended an entry of this length. Only one entry overdraws the credit, or
-    /// else light writers could keep the heavy ones waiting for ever.
+    /// This leader has appended an entry of this length.
     pub(super) fn charge_catch_ups(&mut self, len: usize) {
-        for catch_up in self.catch_ups.values_mut().filter(|catch_up| catch_up.credit >= 0) {
-            catch_up.credit = catch_up.credit.saturating_sub_unsigned(len as u64);
+        for catch_up in self.catch_ups.values_mut() {
+            catch_up.credit = catch_up.credit.saturating_sub(len as u64);
         }
     }
 
@@ -186,8 +201,7 @@ impl Replica {
     pub(crate) fn pace_write(&mut self, client: &str, len: usize) -> bool {
         let now_us = self.clock.now_us;
         // One client may have many connections, so ask more of each before a follower is given up.
-        let is_losing =
-            |catch_up: &CatchUp| self.full_credit().unsigned_abs() / 4 < catch_up.excess_bytes;
+        let is_losing = |catch_up: &CatchUp| self.full_credit() / 4 < catch_up.excess_bytes;
         let allowed_bytes = if self.catch_ups.values().any(is_losing) {
             LIGHT_WRITER_BYTES_MIN
         } else {
@@ -201,7 +215,9 @@ impl Replica {
         let mut outrun = self
             .catch_ups
             .iter_mut()
-            .filter(|(peer, catch_up)| catch_up.credit < 0 && is_advancing(**peer, catch_up))
+            .filter(|(peer, catch_up)| {
+                !catch_up.has_credit_for(len) && is_advancing(**peer, catch_up)
+            })
             .peekable();
         let must_wait =
             outrun.peek().is_some() && !self.allowances.take(client, len, allowed_bytes, now_us);

@@ -5,6 +5,8 @@
 //! the log, no more cluster time has passed than real time. Only that matters for safety.
 
 use super::Replica;
+use crate::limits::SLOW_COMMIT_TIMEOUTS;
+use crate::state::history::labels::SAME_LABEL_MS_MAX;
 
 pub(crate) struct ClusterClock {
     /// This node's monotonic clock.
@@ -19,6 +21,13 @@ pub(crate) struct ClusterClock {
 impl ClusterClock {
     pub(crate) const fn stopped(last_entry_ms: u64, now_us: u64) -> ClusterClock {
         ClusterClock { now_us, last_entry_ms, passed_us: 0, left_us: 0 }
+    }
+
+    /// The clock of a process that starts. It runs for a moment, because otherwise the first change
+    /// after an outage could repeat the label of the last one before it unnoticed.
+    pub(super) const fn at_start(last_entry_ms: u64, now_us: u64) -> ClusterClock {
+        let left_us = 2 * SAME_LABEL_MS_MAX * 1000;
+        ClusterClock { left_us, ..ClusterClock::stopped(last_entry_ms, now_us) }
     }
 
     /// This node's clock was read after it had received the bytes that it handles next. An earlier
@@ -53,7 +62,9 @@ impl Replica {
         }
         // The election timeout follows slow disks, so their syncs count in full.
         let silence_us = (self.election_us() / 2).max(self.two_heartbeats_us());
-        let serves = self.raft.commits_promptly(silence_us / self.config.tick_us)
+        let is_committing = self.clock.now_us < self.committed_us + self.election_us();
+        let timeouts = if is_committing { SLOW_COMMIT_TIMEOUTS } else { 1 };
+        let serves = self.raft.commits_promptly(silence_us / self.config.tick_us, timeouts)
             && self.raft.own_term_committed()
             && self.accepts_renewals();
         self.clock.left_us = if serves { silence_us } else { 0 };

@@ -32,11 +32,6 @@ impl PeerReads {
         self.clients_until_us = now_us + CLIENTS_ACTIVE_US;
     }
 
-    /// Notes that the log has grown by this many bytes on disk.
-    pub(super) fn log_grew(&mut self, bytes: u64) {
-        self.owed_bytes = (self.owed_bytes + CATCH_UP_PACE * bytes).min(OWED_READ_BYTES_MAX);
-    }
-
     fn pause_after(&mut self, read: CallTotals, now_us: u64) {
         self.owed_bytes = self.owed_bytes.saturating_sub(read.bytes);
         let parts = if self.owed_bytes > 0 { HURRIED_TIME_PARTS } else { BOOKKEEPING_TIME_PARTS };
@@ -71,6 +66,13 @@ impl Replica {
         Ok(true)
     }
 
+    /// Notes that the last save has made the log longer, for each follower that is behind.
+    pub(super) fn owe_reads_for_save(&mut self) {
+        let follower_count = self.awaited_reads().count().max(1) as u64;
+        let bytes = follower_count * CATCH_UP_PACE * self.store.last_batch_len();
+        self.peer_reads.owed_bytes = (self.peer_reads.owed_bytes + bytes).min(OWED_READ_BYTES_MAX);
+    }
+
     /// When `read_for_peer` has something to do. The time may be in the past.
     pub(crate) fn next_read_us(&self) -> Option<u64> {
         self.awaited_reads().map(|(peer, _)| self.read_due_us(peer)).min()
@@ -100,16 +102,17 @@ impl Replica {
     }
 
     fn read_due_us(&self, peer: NodeId) -> u64 {
-        if self.raft.membership().voters.contains(&peer) && self.raft.commits_await_catch_up() {
+        let is_needed =
+            self.raft.membership().voters.contains(&peer) && self.raft.commits_await_catch_up();
+        if is_needed || self.is_short_of_credit(peer) {
             return 0;
         }
         self.peer_reads.pause_until_us.min(self.peer_reads.clients_until_us)
     }
 
     fn load_entries(&mut self, first: Index, state: &State) -> Result<(), StoreError> {
-        // A turn may have a save, too, and the read has to gain on that.
-        let len = self.peer_reads.owed_bytes.min(CATCH_UP_PACE * self.store.last_batch_len());
-        match self.store.read_ahead(first, len) {
+        // On a disk with a long latency, or beside long saves, only long reads gain on the log.
+        match self.store.read_ahead(first, self.peer_reads.owed_bytes) {
             // The repair takes a snapshot, and the follower gets that.
             Err(StoreError::Corrupt { index, .. }) if index <= state.last_applied().index => Ok(()),
             read => read,

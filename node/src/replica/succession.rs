@@ -62,9 +62,12 @@ impl Replica {
         }
     }
 
-    /// The data would take more memory than this leader may use. Returns whether a majority may use
-    /// that much, and then hands over.
+    /// The data would take more memory than this leader may use. Hands over if a majority may use
+    /// that much, and returns whether a leader with more memory is about to follow.
     pub(crate) fn hand_over_for_memory(&mut self, data_bytes: u64) -> bool {
+        if self.is_standing_in(data_bytes) {
+            return true;
+        }
         let is_fit =
             |peer| data_bytes <= self.max_data_bytes(peer) && self.raft.has_caught_up(peer);
         if !self.has_less_memory(self.id()) || !self.raft.membership().is_quorum(is_fit) {
@@ -76,6 +79,15 @@ impl Replica {
             self.coverage.mark("a leader at its limit of memory hands over");
         }
         true
+    }
+
+    /// Whether this new leader still expects to `give_way` to a voter with room for the data.
+    fn is_standing_in(&self, data_bytes: u64) -> bool {
+        let is_new = self.raft.led_ticks() < 2 * u64::from(self.raft.election_ticks());
+        let is_better = |voter: &NodeId| {
+            !self.avoids_leading(*voter) && data_bytes <= self.max_data_bytes(*voter)
+        };
+        self.config.avoids_leading && is_new && self.raft.membership().voters.iter().any(is_better)
     }
 
     /// Returns whether a transfer to the successor has begun.
@@ -95,7 +107,7 @@ impl Replica {
         peers.sort_by_key(|&(peer, progress)| {
             let commit_us = self.commit_us_of(peer);
             let drawbacks = self.drawbacks(peer, data_bytes);
-            (commit_us.is_none(), drawbacks, commit_us, Reverse(progress.match_index()))
+            (drawbacks, commit_us.is_none(), commit_us, Reverse(progress.match_index()))
         });
         let best_first = peers.into_iter().map(|(peer, _)| peer).collect();
         self.raft.set_successors(best_first);

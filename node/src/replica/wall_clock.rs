@@ -36,6 +36,12 @@ struct Reading {
 }
 
 impl Reading {
+    /// Whether it can vouch for a time. An older one has advanced with this node's clock for long,
+    /// and is only a reason for doubt.
+    fn is_recent(&self, now_us: u64) -> bool {
+        now_us < self.received_us + TIMEOUT_US_MAX
+    }
+
     /// The earliest time that the clock may show now.
     fn earliest_ms(&self, now_us: u64) -> u64 {
         self.wall_ms.saturating_add(now_us.saturating_sub(self.received_us) / 1000)
@@ -51,13 +57,16 @@ impl Reading {
 impl WallClock {
     /// Notes the clock of a peer, from a message that has taken up to `delay_us`.
     pub(crate) fn heard(&mut self, peer: NodeId, wall_ms: u64, delay_us: u64, now_us: u64) {
-        let delay_ms = delay_us.min(TIMEOUT_US_MAX) / 1000;
-        self.readings.insert(peer, Reading { wall_ms, received_us: now_us, delay_ms });
+        // A slower message would agree with almost any time.
+        if delay_us <= TIMEOUT_US_MAX {
+            let delay_ms = delay_us / 1000;
+            self.readings.insert(peer, Reading { wall_ms, received_us: now_us, delay_ms });
+        }
     }
 
     /// Notes the clock in a greeting, since a node may be elected before its first pong arrives.
     pub(super) fn greeted(&mut self, peer: NodeId, wall_ms: u64, now_us: u64) {
-        if !self.readings.contains_key(&peer) {
+        if !self.readings.get(&peer).is_some_and(|reading| reading.is_recent(now_us)) {
             self.heard(peer, wall_ms, TIMEOUT_US_MAX, now_us);
         }
     }
@@ -70,8 +79,10 @@ impl Replica {
         let own = Reading { wall_ms: wall_us / 1000, received_us: now_us, delay_ms: 0 };
         self.wall_clock.offset_us = wall_us.wrapping_sub(now_us);
         self.wall_clock.readings.insert(self.id(), own);
-        // An old reading has advanced with this node's clock, and says little about the peer's.
-        self.wall_clock.readings.retain(|_, reading| now_us < reading.received_us + TIMEOUT_US_MAX);
+        // Version 0.3.0 tells its clock only while it leads, so a doubt about it might never end.
+        self.wall_clock.readings.retain(|peer, reading| {
+            reading.is_recent(now_us) || self.announcements.has_details(*peer)
+        });
 
         let agreed_ms = self.agreed_ms(own, now_us);
         let chosen_ms = agreed_ms.unwrap_or(own.wall_ms);
@@ -95,6 +106,12 @@ impl Replica {
         if self.wall_clock.is_disputed { self.wall_clock.last_label_ms } else { self.wall_ms() }
     }
 
+    /// As in `NodeDetails::labels_ahead_ms`.
+    pub(crate) fn labels_ahead_ms(&self) -> u64 {
+        let ahead_ms = self.wall_clock.last_label_ms.saturating_sub(self.wall_ms());
+        if ahead_ms <= CLOCK_TOLERANCE_MS || self.wall_clock.is_disputed { 0 } else { ahead_ms }
+    }
+
     /// The time that a majority agrees with, or else this node's own.
     pub(crate) fn wall_ms(&self) -> u64 {
         self.own_wall_ms().wrapping_add(self.wall_clock.correction_ms)
@@ -105,7 +122,8 @@ impl Replica {
     fn agreed_ms(&self, own: Reading, now_us: u64) -> Option<u64> {
         let is_agreed = |reading: &Reading| {
             let agrees = |other: &Reading| other.agrees_with(reading.earliest_ms(now_us), now_us);
-            let votes_for = |voter| self.wall_clock.readings.get(&voter).is_some_and(agrees);
+            let vouches = |other: &Reading| other.is_recent(now_us) && agrees(other);
+            let votes_for = |voter| self.wall_clock.readings.get(&voter).is_some_and(vouches);
             self.voters_readings().all(agrees) || self.raft.membership().is_quorum(votes_for)
         };
         if is_agreed(&own) {

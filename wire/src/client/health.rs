@@ -130,7 +130,8 @@ const FREE_DISK: &[&str] = &[
 ];
 const FREE_MEMORY: &[&str] = &[
     "delete keys: kvcli delete --prefix P",
-    "or restart all members with a higher limit: kvnode run --max-data-bytes SIZE",
+    "or restart all members with a higher limit, up to a quarter of the smallest one's memory: \
+     kvnode run --max-data-bytes SIZE",
 ];
 const RENEW: &[&str] = &[
     "renew it where the CA is kept: kvnode certs node NAME HOST",
@@ -205,7 +206,8 @@ const MEMORY_TOO_SMALL: Rule = Rule {
     summary: "it has less memory than the data needs",
     next: &[
         "give it more memory, or delete keys: kvcli delete --prefix P",
-        "give all members the limit of the smallest one: kvnode run --max-data-bytes SIZE",
+        "then limit all members to a quarter of the smallest memory, so that writes are refused in \
+         time: kvnode run --max-data-bytes SIZE",
     ],
 };
 const MEMORY_NEARLY_TOO_SMALL: Rule = Rule {
@@ -254,14 +256,27 @@ const SLOW_DISK: Rule = Rule {
     severity: Severity::Warning,
     summary: "its disk is slow",
     next: &[
-        "measure what clients see: kvcli bench",
         "see what else uses the disk, or give the node a faster one: iostat -x 1",
+        "measure what clients see: kvcli bench --clients 1 --keys 1",
     ],
 };
 const CLOCK_DIFFERS: Rule = Rule {
     severity: Severity::Warning,
     summary: "its clock differs from those of other members",
     next: &["see whether the machines synchronise their time: timedatectl"],
+};
+const LABELS_AHEAD: Rule = Rule {
+    severity: Severity::Warning,
+    summary: "the times in the history are in the future, because clocks were ahead",
+    next: &[
+        "until that time has passed, give positions instead of times: kvcli history KEY",
+        "or, if you need no old value of any key, drop the whole history: kvcli compact now",
+    ],
+};
+const SLOWS_WRITERS: Rule = Rule {
+    severity: Severity::Warning,
+    summary: "it slows large and frequent writes until a member has caught up",
+    next: &["wait for that member, or stop it if those writes matter more: kvcli wait --all"],
 };
 const SLOW_LINK: Rule = Rule {
     severity: Severity::Warning,
@@ -421,10 +436,19 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     if details.clock_ahead_ms != 0 {
         let seconds = details.clock_ahead_ms.unsigned_abs() as f64 / 1000.0;
         let side = if details.clock_ahead_ms > 0 { "ahead of" } else { "behind" };
-        add(
-            &CLOCK_DIFFERS,
-            Some(format!("its clock is {seconds:.1} s {side} other members' clocks")),
-        );
+        let mut text = format!("its clock is {seconds:.1} s {side} other members' clocks");
+        if details.is_time_disputed {
+            text += "; no majority tells which is right, so questions by time are refused";
+        }
+        add(&CLOCK_DIFFERS, Some(text));
+    }
+    if details.labels_ahead_ms > 0 && node.leader == Some(node.id) {
+        let seconds = details.labels_ahead_ms / 1000;
+        add(&LABELS_AHEAD, Some(format!("{}: {seconds} s remain", LABELS_AHEAD.summary)));
+    }
+    if let Some(peer) = node.members.iter().find(|peer| Some(peer.id) == details.slows_writers_for)
+    {
+        add(&SLOWS_WRITERS, Some(format!("{}: {}", SLOWS_WRITERS.summary, peer.name)));
     }
     if setup.audit_stalled {
         add(&AUDIT_STALLED, None);
@@ -469,6 +493,14 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
                 max >> 20
             )),
         );
+    } else if let Some(memory) = details.memory_bytes.filter(|bytes| bytes / 3 < node.data_bytes) {
+        // Its limit is too high for its machine. To install a snapshot, it holds the data twice.
+        let text = format!(
+            "keys and values take {}MiB, and its whole memory is {}MiB, so it may run out and stop",
+            node.data_bytes >> 20,
+            memory >> 20
+        );
+        add(&MEMORY_NEARLY_TOO_SMALL, Some(text));
     }
     if !setup.warnings.is_empty() {
         add(&DOUBTFUL_SETTINGS, Some(setup.warnings.clone()));

@@ -161,6 +161,17 @@ encoded! {
         pub clock_ahead_ms: i64,
         /// The `max_data_bytes` of its leader; 0 if it follows none, and the maximum for no limit.
         pub leader_max_data_bytes: u64,
+        /// The memory that its process may use, in bytes. `None`: unknown.
+        pub memory_bytes: Option<u64>,
+        /// How far the wall time of the last change lies in the future, in milliseconds; 0 if that
+        /// is a second at most.
+        pub labels_ahead_ms: u64,
+        /// Whether no majority agrees on the wall time, so that it refuses questions by time.
+        pub is_time_disputed: bool,
+        /// Whether it runs with `--avoid-leading`.
+        pub avoids_leading: bool,
+        /// A member for which this leader slows heavy writers, until it has caught up.
+        pub slows_writers_for: Option<NodeId>,
     }
 
     /// How far a node is with a snapshot from its leader.
@@ -389,6 +400,11 @@ mod tests {
                     read_us: 1,
                     clock_ahead_ms: -2,
                     leader_max_data_bytes: 3,
+                    memory_bytes: Some(4),
+                    labels_ahead_ms: 5,
+                    is_time_disputed: true,
+                    avoids_leading: false,
+                    slows_writers_for: None,
                 }),
             },
         }
@@ -421,7 +437,8 @@ mod tests {
                 00 # awaited snapshot
                 1c00000000000000 1d00000000000000 0000 00 0000 # measured, origin, foreign peers
                 00 0100 65 0100 77 01 # service, start error, warnings, lacks admin
-                0100000000000000 feffffffffffffff 0300000000000000 # details"
+                0100000000000000 feffffffffffffff 0300000000000000 # details
+                01 0400000000000000 0500000000000000 01 00 00"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);
@@ -441,7 +458,7 @@ mod tests {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
         for len in 0..bytes.len() {
-            let is_of_version_0_3 = len == bytes.len() - 24;
+            let is_of_version_0_3 = len == bytes.len() - 44;
             assert_eq!(NodeStatus::decode(&bytes[..len]).is_ok(), is_of_version_0_3, "{len}");
         }
         bytes.extend_from_slice(b"and more");

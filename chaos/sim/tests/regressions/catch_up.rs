@@ -256,13 +256,13 @@ fn only_short_writes_pass_while_writers_wait_for_a_member() {
     loaded.run_for_ms(8_000);
     loaded.cluster.crash(node);
     loaded.run_for_ms(200);
-    let passed = [50_000, 100].map(|len| {
+    let passed = [500_000, 50_000, 100].map(|len| {
         let before = loaded.committed();
         loaded.value = vec![1; len];
         loaded.run_for_ms(320);
         before < loaded.committed()
     });
-    assert_eq!(passed, [false, true]);
+    assert_eq!(passed, [false, true, true]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use clerk::{Answer, ClerkError};
 use sim::Cluster;
-use wire::{At, Op, Query, RangeRead, RejectedReason};
+use wire::{At, HistoryOp, Op, Query, RangeRead, RejectedReason};
 
 use crate::found;
 
@@ -73,6 +73,7 @@ fn the_time_in_which_only_two_clocks_were_up_and_differed_is_refused() {
         let during = put_and_wait(&mut cluster, "good");
         put_and_wait(&mut cluster, "oops");
         assert_eq!(value_at(&mut cluster, At::AgeMs(6_000)), "refused");
+        assert!(found(&cluster, 1).ends_with("so questions by time are refused"));
         cluster.start(2);
         cluster.run_for_ms(500);
         let after = put_and_wait(&mut cluster, "after");
@@ -96,4 +97,62 @@ fn only_times_with_stuck_labels_are_refused() {
         let values = [before, during, after].map(|at| value_at(&mut cluster, at));
         assert_eq!(values, ["before", "refused", "after"]);
     }
+}
+
+#[test]
+fn a_node_that_is_left_alone_keeps_doubting_its_wrong_clock() {
+    let mut cluster = cluster();
+    cluster.set_wall_offset_ms(0, RIGHT_MS + DAY_MS);
+    cluster.kill(1);
+    cluster.kill(2);
+    cluster.run_for_ms(15_000);
+    assert!(found(&cluster, 0).ends_with("so questions by time are refused"));
+}
+
+#[test]
+fn the_first_write_after_an_outage_is_not_dated_before_it() {
+    let mut cluster = cluster();
+    let clerk = cluster.clerk();
+    cluster.done(clerk, Op::put(b"k", b"before").into());
+    for node in 0..3 {
+        cluster.crash(node);
+    }
+    cluster.run_for_ms(60_000);
+    cluster.set_wall_offset_ms(0, RIGHT_MS - DAY_MS);
+    cluster.start(0);
+    cluster.start(1);
+    assert!(cluster.run_until(3_000, |cluster| cluster.leader().is_some()));
+    let leader = cluster.leader().unwrap();
+    cluster.run_for_ms(8);
+    cluster.write(leader, &Op::put(b"k", b"oops"));
+    cluster.run_for_ms(100);
+    cluster.start(2);
+    cluster.run_for_ms(2_000);
+    assert_eq!(value_at(&mut cluster, At::AgeMs(30_000)), "refused");
+}
+
+#[test]
+fn a_stuck_label_is_noticed_although_all_earlier_changes_were_dropped() {
+    let mut cluster = cluster();
+    let clerk = cluster.clerk();
+    let leader = cluster.one_leader();
+    let position = cluster.status(leader).applied_index.0;
+    cluster.done(clerk, Op::History(HistoryOp::Compact { position, keep_changes: false }).into());
+    set_all_clocks(&mut cluster, RIGHT_MS - DAY_MS);
+    cluster.run_for_ms(5_000);
+    put_and_wait(&mut cluster, "oops");
+    set_all_clocks(&mut cluster, RIGHT_MS);
+    assert_eq!(value_at(&mut cluster, At::AgeMs(7_000)), "refused");
+}
+
+#[test]
+fn labels_in_the_future_are_reported_until_their_time_has_come() {
+    let mut cluster = cluster();
+    let leader = cluster.one_leader();
+    set_all_clocks(&mut cluster, RIGHT_MS + 10_000);
+    put_and_wait(&mut cluster, "early");
+    set_all_clocks(&mut cluster, RIGHT_MS);
+    assert!(found(&cluster, leader).ends_with("clocks were ahead: 5 s remain"));
+    cluster.run_for_ms(5_000);
+    assert_eq!(found(&cluster, leader), "");
 }

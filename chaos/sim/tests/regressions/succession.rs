@@ -1,7 +1,7 @@
 //! A member that avoids leading leads only while it must, and leadership always comes to rest.
 
 use sim::Cluster;
-use wire::{Op, Request};
+use wire::{BusyReason, Op, Reply, Request};
 
 use crate::troubles::longest_gap_ms;
 use crate::{found, stopped};
@@ -102,4 +102,47 @@ fn slightly_more_memory_does_not_keep_it_leading() {
     cluster.request(leader, Request::TransferLeader { to: Some("n3".into()) });
     assert!(cluster.run_until(50, |cluster| cluster.leads(SMALL)));
     assert!(cluster.run_until(500, |cluster| !cluster.leads(SMALL)));
+}
+
+#[test]
+fn an_ordinary_voter_that_has_just_restarted_is_still_preferred() {
+    let mut cluster = cluster_with(|_| {});
+    let old = cluster.one_leader();
+    cluster.kill(1 - old);
+    cluster.start(1 - old);
+    longest_gap_ms(&mut cluster, 50);
+    cluster.request(old, Request::TransferLeader { to: None });
+    assert!(cluster.run_until(50, |cluster| cluster.leads(1 - old)));
+}
+
+#[test]
+fn a_member_whose_limit_is_too_high_for_its_machine_says_so() {
+    let mut cluster = cluster_with(|cluster| cluster.set_machine(SMALL, 1_000_000, 1 << 40));
+    let clerk = cluster.clerk();
+    cluster.done(clerk, Op::put(b"long", &vec![1; 400_000]).into());
+    cluster.run_for_ms(200);
+    assert!(found(&cluster, SMALL).ends_with("so it may run out and stop"));
+}
+
+#[test]
+fn a_leader_without_room_says_that_it_hands_over() {
+    let mut cluster = cluster_with(|cluster| cluster.set_max_data_bytes(0, 10_000));
+    let leader = cluster.one_leader();
+    cluster.request(leader, Request::TransferLeader { to: Some("n1".into()) });
+    cluster.run_for_ms(200);
+    let write = cluster.write(0, &Op::put(b"long", &[1; 20_000]));
+    cluster.run_for_ms(200);
+    assert_eq!(cluster.reply(write), Some(&Reply::Busy { reason: BusyReason::HandingOver }));
+    assert!(cluster.leads(1));
+}
+
+#[test]
+fn a_small_member_does_not_call_the_cluster_full_while_it_stands_in() {
+    let mut cluster = cluster_with(|cluster| cluster.set_max_data_bytes(SMALL, 10_000));
+    let old = cluster.one_leader();
+    cluster.request(old, Request::TransferLeader { to: Some("n3".into()) });
+    assert!(cluster.run_until(50, |cluster| cluster.leads(SMALL)));
+    cluster.kill(old);
+    let clerk = cluster.clerk();
+    cluster.done(clerk, Op::put(b"long", &[1; 20_000]).into());
 }

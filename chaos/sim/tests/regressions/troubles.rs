@@ -258,6 +258,67 @@ fn a_member_catches_up_unnoticed_after_tens_of_thousands_of_writes() {
 }
 
 #[test]
+#[ignore = "full tier"]
+fn two_members_gain_on_the_log_although_reads_are_slow() {
+    let mut cluster = Cluster::in_cloud(SEED, 5, Bounds::default());
+    let leader = cluster.one_leader();
+    let absent = [(leader + 1) % 5, (leader + 2) % 5];
+    let write_for_5_s = |cluster: &mut Cluster| {
+        for _ in 0..500 {
+            cluster.write(leader, &Op::put(b"k", &vec![1; 16_000]));
+            cluster.run_for_ms(10);
+        }
+    };
+    for node in absent {
+        cluster.kill(node);
+        write_for_5_s(&mut cluster);
+    }
+    cluster.set_read_ms(leader, 50);
+    for node in absent {
+        cluster.start(node);
+    }
+    write_for_5_s(&mut cluster);
+    let [ahead, behind] = [leader, absent[0]].map(|node| cluster.status(node).commit_index.0);
+    assert!(ahead < behind + 500, "it lacked 1,000 entries, and is now at {behind} of {ahead}");
+    assert_eq!(cluster.report().installs, 0);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn reads_are_not_paced_while_writers_wait_for_them() {
+    let (mut cluster, leader, behind) = with_absent_member();
+    cluster.set_read_ms(leader, 50);
+    cluster.start(behind);
+    // The 16 chunks take 0.85 s without pauses, and twice as long with the shortest ones.
+    for _ in 0..30 {
+        cluster.write(leader, &Op::put(b"upload", &vec![1; UPLOAD_LEN]));
+        cluster.run_for_ms(50);
+    }
+    assert_eq!(cluster.report().installs, 1);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn leases_run_while_commits_are_slow_but_steady() {
+    let mut cluster = Cluster::in_cloud(SEED, 3, Bounds::default());
+    let leader = cluster.one_leader();
+    cluster.write(leader, &Op::put_leased(b"leased", b"v", NewLease::Ttl { ttl_ms: 5_000 }));
+    cluster.run_for_ms(100);
+    cluster.kill((leader + 1) % 3);
+    cluster.set_bytes_per_ms((leader + 2) % 3, 1_000);
+    // Each of these uploads waits for a second, behind the others.
+    let mut uploads = Vec::new();
+    for _ in 0..800 {
+        uploads.retain(|upload| cluster.reply(*upload).is_none());
+        if uploads.len() < 10 {
+            uploads.push(cluster.write(leader, &Op::put(b"upload", &vec![1; 100_000])));
+        }
+        cluster.run_for_ms(10);
+    }
+    assert!(cluster.peek(leader, b"leased").is_none());
+}
+
+#[test]
 fn a_member_whose_name_is_lost_is_dialled_at_its_last_address() {
     let mut cluster = Cluster::in_cloud(SEED, 3, Bounds::default());
     let leader = cluster.one_leader();
@@ -292,8 +353,8 @@ fn slow_reads_take_a_small_share_of_the_time_and_the_disk_is_blamed() {
     assert!(cluster.run_until(4_000, |cluster| cluster.nodes_past(last) == 3));
 }
 
-/// A cluster with its leader, and a follower that has begun to get 4 MB over a thin link.
-fn with_transfer() -> (Cluster, usize, usize) {
+/// A cluster with its leader, and a follower that is down and will need a snapshot of 4 MB.
+fn with_absent_member() -> (Cluster, usize, usize) {
     let bounds =
         Bounds { log_bytes_default: 128 << 10, history_bytes_max: 100_000, ..Bounds::default() };
     let mut cluster = Cluster::in_cloud(SEED, 3, bounds);
@@ -304,6 +365,12 @@ fn with_transfer() -> (Cluster, usize, usize) {
         cluster.write(leader, &Op::put(&[number % 8], &vec![1; UPLOAD_LEN]));
         cluster.run_for_ms(100);
     }
+    (cluster, leader, behind)
+}
+
+/// The same, when that follower has begun to get the snapshot over a thin link.
+fn with_transfer() -> (Cluster, usize, usize) {
+    let (mut cluster, leader, behind) = with_absent_member();
     cluster.set_bytes_per_ms(behind, 100);
     cluster.start(behind);
     cluster.run_for_ms(4_000);
@@ -322,6 +389,29 @@ fn a_member_that_catches_up_slows_only_those_who_write_much() {
     }
     let busy = Reply::Busy { reason: BusyReason::CatchingUp };
     assert!(uploads.iter().filter(|upload| cluster.reply(**upload) == Some(&busy)).count() > 10);
+    let modest = cluster.write(leader, &Op::put(b"modest", &vec![1; 40_000]));
+    cluster.run_for_ms(60);
+    assert!(matches!(cluster.reply(modest), Some(Reply::Written(_))));
+    assert!(found(&cluster, leader).contains("it slows large and frequent writes"));
+}
+
+#[test]
+#[ignore = "full tier"]
+fn writers_of_middle_size_are_slowed_before_a_member_is_given_up() {
+    let (mut cluster, leader, behind) = with_transfer();
+    cluster.set_bytes_per_ms(behind, 30);
+    // These use up the credit of the follower.
+    for _ in 0..12 {
+        cluster.write(leader, &Op::put(b"upload", &vec![1; UPLOAD_LEN]));
+        cluster.run_for_ms(50);
+    }
+    let busy = Reply::Busy { reason: BusyReason::CatchingUp };
+    let first_refused = (0..100).position(|_| {
+        let write = cluster.write(leader, &Op::put(b"k", &vec![1; 30_000]));
+        cluster.run_for_ms(260);
+        cluster.reply(write) == Some(&busy)
+    });
+    assert!(matches!(first_refused, Some(1..)), "{first_refused:?}");
 }
 
 #[test]

@@ -283,7 +283,10 @@ impl Exchange {
         match &self.ask {
             _ if self.is_begun => self.abort(&unavailable("no answer in time"), out),
             HttpRequestKind::Write { .. } => self.respond(&unknown(), out),
-            _ => self.respond(&unavailable("no answer from a majority of the members"), out),
+            _ => {
+                let why = "no answer in time: this node is far behind, or reaches no majority";
+                self.respond(&unavailable(why), out);
+            }
         }
     }
 }
@@ -374,6 +377,19 @@ mod tests {
         let times = [start, start + HTTP_RETRY_MAX, start + HTTP_RETRY_MAX + extra];
         let retries = times.map(|now| exchange.retries(&Reply::Replaced, extra, now));
         assert_eq!(retries, [true, true, false]);
+    }
+
+    #[test]
+    fn a_write_is_repeated_for_reasons_that_pass_and_a_long_one_after_a_pause() {
+        use BusyReason::{Applying, CatchingUp, Full, HandingOver, RaisingLevel, Unconfirmed};
+        let now = Instant::now();
+        let mut exchange = Exchange::new(now);
+        exchange.ask = HttpRequestKind::Write { command: vec![0; 1 << 20], has_condition: false };
+        for reason in [Unconfirmed, Applying, RaisingLevel, HandingOver, CatchingUp] {
+            assert!(exchange.retries(&Reply::Busy { reason }, Duration::ZERO, now), "{reason:?}");
+        }
+        assert_eq!(exchange.retry_at - now, Duration::from_millis(128));
+        assert!(!exchange.retries(&Reply::Busy { reason: Full }, Duration::ZERO, now));
     }
 
     #[test]

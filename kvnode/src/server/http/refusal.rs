@@ -24,7 +24,7 @@ pub(crate) fn refusal(reply: &Reply) -> Response<'static> {
         Reply::Busy { reason: BusyReason::Log } => unavailable("the log waits to be compacted"),
         Reply::Busy { reason: BusyReason::Audit } => unavailable("the audit log cannot be written"),
         Reply::Busy { reason: BusyReason::CatchingUp } => {
-            unavailable("clients that write much wait while a member catches up")
+            unavailable("large or frequent writes wait while a member catches up")
         }
         Reply::Busy { reason } => later("429 Too Many Requests", short_delay(*reason)),
         Reply::PositionGone { oldest, .. } => Response::text(

@@ -11,7 +11,7 @@ use crate::limits::{CLOCK_DRIFT_PARTS, CLOCK_TOLERANCE_MS};
 use crate::state::map::key::KeyRange;
 
 /// Changes with the same right label are at most this far apart in cluster time.
-const SAME_LABEL_MS_MAX: u64 = 10;
+pub(crate) const SAME_LABEL_MS_MAX: u64 = 10;
 
 /// The present on both clocks.
 #[derive(Clone, Copy)]
@@ -42,8 +42,8 @@ impl History {
             let label_ms = change.at.wall_ms;
             let before = self.last_where(KeyRange::ALL, |at| at.wall_ms < label_ms);
             let first = self.after(KeyRange::ALL, before.position, 0).next();
-            // A new cluster has no label to repeat.
-            label_ms == 0
+            // If the history begins with that label, no earlier change is left to compare with.
+            label_ms <= before.wall_ms
                 || first.is_some_and(|first| {
                     SAME_LABEL_MS_MAX < least_wall_ms(first.time_ms, change.time_ms)
                 })
