@@ -13,7 +13,7 @@ use crate::bench::Bench;
 const CATCH_UP_S: u64 = 90;
 
 /// About 100 MB of data, so that a transfer takes a while.
-const LOAD: &str = "--op=mixed --clients=16 --keys=100000 --value-size=1000";
+const LOAD: &str = "--op=mixed --clients=16 --keys=100000 --value-size=1000 --timeout=2s";
 
 const LEASE_COUNT: usize = 5;
 
@@ -53,7 +53,6 @@ fn cluster_on_cloud_volumes() -> Cluster {
     }
     cluster.start_all();
     cluster.wait_healthy();
-    cluster.kvcli_args = vec!["--timeout=2s".to_owned()];
     cluster
 }
 
