@@ -84,7 +84,8 @@ pub(crate) fn inject(
 /// effect. An error, for example a unit that does not start, does not prevent the other steps.
 pub(crate) fn heal(dir: &Path, only: Option<&[u64]>) -> Result<Effect, Failure> {
     let mut journal = Journal::open(dir).map_err(unwritten)?;
-    let (mut effect, mut failures) = (Effect::default(), Vec::new());
+    let mut effect = Effect::default();
+    let mut failures = Vec::new();
     let open = journal::pending_steps(dir).map_err(unwritten)?;
     for (id, step) in open
         .iter()
@@ -198,7 +199,8 @@ impl ExternalCluster {
         to: &Target,
         fault: LinkFault,
     ) -> Result<Vec<String>, Failure> {
-        let (mut from, to) = (self.resolve(from)?, self.resolve(to)?);
+        let mut from = self.resolve(from)?;
+        let to = self.resolve(to)?;
         let links = from
             .iter()
             .flat_map(|from| to.iter().map(move |to| (*from, *to)))
@@ -287,9 +289,12 @@ impl ExternalCluster {
         // All links are checked before the first is changed.
         let mut steps = Vec::new();
         for (from, to) in links {
-            let (from, to) = (&self.nodes.all[from], &self.nodes.all[to]);
+            let from = &self.nodes.all[from];
+            let to = &self.nodes.all[to];
             if from.address == to.address {
-                let (a, b, address) = (&from.name, &to.name, from.address);
+                let a = &from.name;
+                let b = &to.name;
+                let address = from.address;
                 return Err(Exit::Unsupported.with_message(format!(
                     "{a} and {b} have the same address, {address}: a firewall cannot distinguish \
                      them"
@@ -300,7 +305,8 @@ impl ExternalCluster {
                 (true, _) => "INPUT",
                 (_, true) => "OUTPUT",
                 _ => {
-                    let (a, b) = (&from.name, &to.name);
+                    let a = &from.name;
+                    let b = &to.name;
                     return Err(Exit::Unsupported.with_message(format!(
                         "neither {a} nor {b} is on this host: run chaos where one of them runs"
                     )));

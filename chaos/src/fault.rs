@@ -233,7 +233,8 @@ impl Fault {
         let names = |prefix: &str, count: usize| {
             (1..=count).map(|number| format!("{prefix}{number}")).collect::<Vec<String>>()
         };
-        let (nodes, clients) = (names("n", nodes), names("c", clients));
+        let nodes = names("n", nodes);
+        let clients = names("c", clients);
         let mut why = String::new();
         // The leader, and a random node.
         for (leader, seed) in
@@ -296,7 +297,8 @@ impl Fault {
             }
             Fault::Partition(Shape::Clients(who)) | Fault::Links(_, who) => resolve(who).map(drop),
             Fault::OneWay(from, to) | Fault::Link(_, from, to) => {
-                let (from, to) = (resolve(from)?, resolve(to)?);
+                let from = resolve(from)?;
+                let to = resolve(to)?;
                 let is_link = from.iter().any(|from| to.iter().any(|to| from != to));
                 if is_link { Ok(()) } else { Err("that affects no link".into()) }
             }

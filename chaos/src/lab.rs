@@ -66,10 +66,12 @@ fn run_all(cases: &[Case], args: &LabArgs) -> Result<Exit, Failure> {
         std::fs::create_dir_all(&args.out)
             .and_then(|()| std::fs::write(&file, scenario::file(case, args.short)))
             .map_err(|error| artifacts::cannot_write(&file, &error))?;
-        let (seed, out) = (args.seed, args.out.clone());
+        let seed = args.seed;
+        let out = args.out.clone();
         return run::run(&RunArgs { scenario: Some(file), seed, out, ..RunArgs::default() });
     }
-    let (interrupt, mut verdicts) = (Interrupt::catch()?, Vec::new());
+    let interrupt = Interrupt::catch()?;
+    let mut verdicts = Vec::new();
     for case in cases {
         writeln!(out, "{case}")?;
         if case.scenario.is_some() {

@@ -53,7 +53,8 @@ pub(crate) fn write(
         title: seen.to_string(),
         ..timeline.bar(seen.at_ns(), seen.until_ns())
     };
-    let (all, latencies) = (&timeline.calls, timeline::latencies(&timeline.calls));
+    let all = &timeline.calls;
+    let latencies = timeline::latencies(&timeline.calls);
     let quantile = |percent| timeline::percentile(&latencies, percent).map(duration);
     let cannot_draw = |error| Exit::Internal.with_message(format!("cannot draw a plot: {error}"));
     let [ok, failed, unknown] = [End::Ok, End::Failed, End::Unknown].map(|end| end.count(all));

@@ -336,7 +336,8 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     found
         .0
         .extend(verdict::too_few(scenario.workload, &history).map(|why| (Exit::Inconclusive, why)));
-    let (held, are_scheduled) = (&execution.held, !scenario.drawn);
+    let held = &execution.held;
+    let are_scheduled = !scenario.drawn;
     let silence =
         service::judge(history.ops(), start, held, &periods, are_scheduled, &mut coverage);
     found.0.extend(silence.map(|why| (Exit::Inconclusive, why)));
@@ -550,7 +551,8 @@ impl Execution {
         match injected.over {
             Some(effect) => writeln!(self.out, "           {effect}")?,
             None => {
-                let (until, end) = (Instant::now() + step.hold, step.at + step.hold);
+                let until = Instant::now() + step.hold;
+                let end = step.at + step.hold;
                 self.held.push((step.fault.clone(), at, until - step.hold..until));
                 self.active.push(ActiveStep { until, id: injected.id, step: number, end });
             }

@@ -198,7 +198,8 @@ fn without_options_new_seeds_run_for_half_a_minute() {
         child.kill().and_then(|()| child.wait()).expect("it has begun");
         line
     };
-    let (one, other) = (first_line(), first_line());
+    let one = first_line();
+    let other = first_line();
     assert!(one.contains(".. for=30s nodes=3 profile=default "), "{one}");
     assert_ne!(one, other, "the same seeds would find nothing new");
 }

@@ -77,7 +77,8 @@ fn the_example_of_the_docs_has_an_election_and_a_repair() {
     if host::lacks("browser", "the_example_of_the_docs_has_an_election_and_a_repair") {
         return;
     }
-    let (dir, docs) = (unique::directory(), include_str!("../../docs/testing/simulation.md"));
+    let dir = unique::directory();
+    let docs = include_str!("../../docs/testing/simulation.md");
     let command = docs.lines().find(|line| line.ends_with("--out watch")).unwrap();
     chaos(dir.path(), command.trim_start_matches("chaos "), 0);
     let steps = ["is elected leader of term 2", "replaces them with the leader's"];

@@ -55,7 +55,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let caches = (0..count)
             .map(|_| clerk.cached("example/", CacheOptions::default()))
             .collect::<Result<Vec<_>, _>>()?;
-        let (mut plain, mut waiting) = (Vec::new(), Vec::new());
+        let mut plain = Vec::new();
+        let mut waiting = Vec::new();
         for _ in 0..WRITES {
             // sleeps because these are keys that are read more often than written
             thread::sleep(BETWEEN_WRITES);

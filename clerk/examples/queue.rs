@@ -27,7 +27,8 @@ fn main() -> Result<(), Box<dyn Error>> {
 async fn work(clerk: AsyncClerk) -> Result<(), ClerkError> {
     let range = Range { keys_only: true, limit: Some(100), ..Range::prefix(JOBS) };
     loop {
-        let (mut jobs, mut is_empty) = (clerk.scan(range.clone()).await?, true);
+        let mut jobs = clerk.scan(range.clone()).await?;
+        let mut is_empty = true;
         while let Some(job) = jobs.next().await {
             is_empty = false;
             match complete(&clerk, &job?.key).await {

@@ -18,7 +18,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let endpoints = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:7117".into());
     let number =
         |at: usize, default: u64| std::env::args().nth(at).map_or(Ok(default), |text| text.parse());
-    let (calls, seconds) = (number(2, 256)?, number(3, 10)?.max(1));
+    let calls = number(2, 256)?;
+    let seconds = number(3, 10)?.max(1);
     let clerk = AsyncClerk::new(endpoints.split(','), Options::default())?;
     let start = Instant::now() + WARMUP;
     tokio::runtime::Builder::new_current_thread().build()?.block_on(async {
@@ -42,7 +43,8 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 /// Returns the number of puts that have finished within the measured time.
 async fn write(clerk: AsyncClerk, seed: u64, measured: Range<Instant>) -> Result<u64, ClerkError> {
-    let (mut random, mut count) = (fastrand::Rng::with_seed(seed), 0);
+    let mut random = fastrand::Rng::with_seed(seed);
+    let mut count = 0;
     while Instant::now() < measured.end {
         clerk.put(format!("example/{:08}", random.u32(..KEYS)), VALUE).await?;
         count += u64::from(measured.contains(&Instant::now()));

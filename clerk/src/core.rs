@@ -508,7 +508,8 @@ impl Core {
         kind: AttemptKind,
     ) {
         let Some(call) = self.calls.get_mut(&number) else { return };
-        let (sent_us, wait_us) = (self.now_us, u64::from(call.wait_ms()) * 1000);
+        let sent_us = self.now_us;
+        let wait_us = u64::from(call.wait_ms()) * 1000;
         let until_us =
             sent_us + wait_us + self.servers.reply_timeout_us(server, sent_us, &self.timeouts);
         self.requests.insert(request, number);

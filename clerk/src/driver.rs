@@ -256,7 +256,8 @@ impl Driver {
         if Overview::known_addresses(&first).any(|address| address == endpoint) {
             return Ok(());
         }
-        let (cluster_id, origin) = (Some(first.cluster_id), first.origin());
+        let cluster_id = Some(first.cluster_id);
+        let origin = first.origin();
         let mut missing = first.members;
         missing.retain(|member| {
             !member.client_addr.is_empty()
@@ -424,7 +425,8 @@ impl Driver {
         call: CallNumber,
         wait: Duration,
     ) -> Result<Option<Answer>, ClerkError> {
-        let (began, mut is_over) = (Instant::now(), false);
+        let began = Instant::now();
+        let mut is_over = false;
         loop {
             if let Some(outcome) = self.finished.remove(&call) {
                 return outcome.map(Some);
@@ -440,7 +442,8 @@ impl Driver {
     /// Runs for at most `wait`, and keeps the results of calls. Returns whether a watched
     /// descriptor is readable.
     pub fn step(&mut self, wait: Duration) -> Result<bool, ClerkError> {
-        let (finished, forgotten) = (&mut self.finished, &mut self.forgotten);
+        let finished = &mut self.finished;
+        let forgotten = &mut self.forgotten;
         let mut keep = |_: usize, _: &mut Core, _: u64, (call, outcome): Finished| {
             if !forgotten.remove(&call) {
                 finished.insert(call, outcome);

@@ -235,7 +235,8 @@ fn rejected(reason: RejectedReason) -> String {
                                   whether members need an upgrade"
             .into(),
         RejectedReason::TooLarge => {
-            let (kib, values) = (TRANSACTION_LEN_MAX >> 10, VALUES_LEN_MAX >> 20);
+            let kib = TRANSACTION_LEN_MAX >> 10;
+            let values = VALUES_LEN_MAX >> 20;
             format!(
                 "rejected: too large: a transaction has at most {KEYS_MAX} checks, {KEYS_MAX} \
                  writes, {kib} KiB and {TXN_DEPTH_MAX} levels, and examines {EXAMINED_MAX} keys; \

@@ -71,7 +71,8 @@ pub(crate) enum Step {
 impl KeepAlive {
     /// A lease that is yet to be granted.
     pub fn lease(ttl: Duration) -> KeepAlive {
-        let (ttl, zero) = (Duration::from_millis(micros(ttl) / 1000), Duration::ZERO);
+        let ttl = Duration::from_millis(micros(ttl) / 1000);
+        let zero = Duration::ZERO;
         KeepAlive {
             lock: None,
             ttl,
@@ -94,8 +95,8 @@ impl KeepAlive {
     /// A lease whose status was requested at the time `asked` of [`since_boot`]. It is renewed at
     /// once, and then at this interval.
     pub fn existing(status: &LeaseStatus, asked: Duration, interval: Duration) -> KeepAlive {
-        let (token, expires) =
-            (Index(status.lease.0.get()), asked + Duration::from_millis(status.remaining_ms));
+        let token = Index(status.lease.0.get());
+        let expires = asked + Duration::from_millis(status.remaining_ms);
         KeepAlive {
             state: State::Acquired,
             token,
@@ -338,7 +339,9 @@ mod tests {
 
     #[test]
     fn denied_renewals_are_repeated_with_pauses_until_the_lock_expires() {
-        let (mut kept, mut now, mut calls) = (claimed(WriteOutcome::Done), 105 * SECOND, 0);
+        let mut kept = claimed(WriteOutcome::Done);
+        let mut now = 105 * SECOND;
+        let mut calls = 0;
         while !kept.has_ended_at(now) && calls < 100 {
             match kept.next(now, SECOND, Duration::MAX) {
                 Step::Sleep(time) => now += time,

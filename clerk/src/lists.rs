@@ -32,8 +32,9 @@ pub(crate) async fn locks<F: Future<Output = Result<Answer, ClerkError>>>(
     prefix: &[u8],
     mut call: impl FnMut(Request) -> F,
 ) -> Result<Vec<Listed<LockClaim>>, ClerkError> {
-    let (mut all, mut from, mut after) =
-        (Vec::<Listed<LockClaim>>::new(), prefix.to_vec(), Index(0));
+    let mut all = Vec::<Listed<LockClaim>>::new();
+    let mut from = prefix.to_vec();
+    let mut after = Index(0);
     loop {
         let Answer::Locks { claims, last, .. } =
             call(Request::Read(Query::Locks { from, after })).await?

@@ -170,8 +170,9 @@ mod tests {
     use super::*;
 
     fn example() -> ResumeToken {
-        let (cluster_id, session, birth_index) =
-            (ClusterId(7), SessionId(u128::MAX), Index((1 << 56) - 1));
+        let cluster_id = ClusterId(7);
+        let session = SessionId(u128::MAX);
+        let birth_index = Index((1 << 56) - 1);
         ResumeToken {
             purpose: Purpose::Write,
             cluster_id,
@@ -190,9 +191,9 @@ mod tests {
             cluster: u128, session: u128, birth in 0u64..1 << 56, seq in 1u64.., op_digest: u32,
                 origin: Option<u64>,
         ) {
-            let (cluster_id, session, birth_index) = (
-                ClusterId(cluster), SessionId(session), Index(birth)
-            );
+            let cluster_id = ClusterId(cluster);
+            let session = SessionId(session);
+            let birth_index = Index(birth);
             let token = ResumeToken {
                 purpose, cluster_id, origin, session, birth_index, seq, op_digest
             };

@@ -90,7 +90,8 @@ impl World {
                 after(&|world| {
                     world.last_claim += 1;
                     world.claim = Some((world.last_claim, number));
-                    let (claim, keeps) = (world.last_claim, rules == Rules::OldContent);
+                    let claim = world.last_claim;
+                    let keeps = rules == Rules::OldContent;
                     of(world, &|client| {
                         (client.claim, client.known) = (Some(claim), client.known.filter(|_| keeps))
                     });
@@ -163,7 +164,8 @@ impl World {
 
 /// Visits all worlds. Returns their number, or the first fault.
 fn search(rules: Rules) -> Result<usize, &'static str> {
-    let (mut seen, mut left) = (HashSet::from([World::default()]), vec![World::default()]);
+    let mut seen = HashSet::from([World::default()]);
+    let mut left = vec![World::default()];
     while let Some(world) = left.pop() {
         for next in world.next(rules)? {
             if let Some(fault) = next.fault() {
@@ -185,11 +187,9 @@ fn buffered_transactions_are_atomic_and_lose_nothing_in_any_order_of_events() {
 
 #[test]
 fn each_rule_is_needed() {
-    let (lost, old, half) = (
-        "a write of somebody else is lost",
-        "an old value is read from memory",
-        "half of a transaction is seen",
-    );
+    let lost = "a write of somebody else is lost";
+    let old = "an old value is read from memory";
+    let half = "half of a transaction is seen";
     for (rules, fault) in [
         (Rules::NoCheck, lost),
         (Rules::AnyClaim, old),

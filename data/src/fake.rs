@@ -506,7 +506,8 @@ impl Inode {
         let count = len.saturating_sub(at).min(buf.len());
         let mut done = 0;
         while done < count {
-            let (sector, from) = ((at + done) / SECTOR_LEN, (at + done) % SECTOR_LEN);
+            let sector = (at + done) / SECTOR_LEN;
+            let from = (at + done) % SECTOR_LEN;
             let piece = (SECTOR_LEN - from).min(count - done);
             match self.sectors.get(sector) {
                 Some(Some(bytes)) => {
@@ -529,7 +530,8 @@ impl Inode {
         self.sectors.resize(self.sectors.len().max((at + bytes.len()).div_ceil(SECTOR_LEN)), None);
         let mut done = 0;
         while done < bytes.len() {
-            let (sector, from) = ((at + done) / SECTOR_LEN, (at + done) % SECTOR_LEN);
+            let sector = (at + done) / SECTOR_LEN;
+            let from = (at + done) % SECTOR_LEN;
             let piece = &bytes[done..done + (SECTOR_LEN - from).min(bytes.len() - done)];
             done += piece.len();
             let old = &self.sectors[sector];
@@ -551,10 +553,12 @@ impl Inode {
     /// Whether these bytes are on disk: they were synced, or equal the synced ones.
     fn survives(&self, from: u64, to: u64) -> bool {
         let (Ok(at), Ok(end)) = (usize::try_from(from), usize::try_from(to)) else { return false };
-        let (first, last) = (at / SECTOR_LEN, end.div_ceil(SECTOR_LEN));
+        let first = at / SECTOR_LEN;
+        let last = end.div_ceil(SECTOR_LEN);
         let is_same = |(sector, on_disk): (&usize, &Sector)| {
             let start = sector * SECTOR_LEN;
-            let (from, to) = (at.saturating_sub(start), (end - start).min(SECTOR_LEN));
+            let from = at.saturating_sub(start);
+            let to = (end - start).min(SECTOR_LEN);
             let bytes = |sector: &Sector| sector.as_deref().map_or([0; SECTOR_LEN], |bytes| *bytes);
             bytes(on_disk)[from..to] == bytes(&self.sectors[*sector])[from..to]
         };

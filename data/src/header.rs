@@ -46,8 +46,8 @@ impl FileHeader {
             return None;
         }
         let mut fields = covered.strip_prefix(magic)?;
-        let (version, cluster_id) =
-            (fields.read_u32::<LE>().ok()?, ClusterId(fields.read_u128::<LE>().ok()?));
+        let version = fields.read_u32::<LE>().ok()?;
+        let cluster_id = ClusterId(fields.read_u128::<LE>().ok()?);
         let mut numbers = [0; 4];
         fields.read_u64_into::<LE>(&mut numbers).ok()?;
         Some(FileHeader { version, cluster_id, numbers })

@@ -95,7 +95,8 @@ pub enum Bad {
 /// listed.
 pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Result<()> {
     let identity = read_identity(disk);
-    let (mut cluster_id, mut promised) = (None, None);
+    let mut cluster_id = None;
+    let mut promised = None;
     match &identity {
         Ok(Some(identity)) => {
             cluster_id = Some(identity.cluster_id);

@@ -158,7 +158,8 @@ pub(crate) fn recover(
 
     // Nothing was changed so far. The following steps keep all promises, and can be repeated if a
     // crash interrupts them.
-    let (mut repairs, mut coverage) = (Repairs::default(), CoverageMarks::default());
+    let mut repairs = Repairs::default();
+    let mut coverage = CoverageMarks::default();
     found.mark(&mut coverage);
     disk.make_dir(LOG_DIR).and_then(|()| disk.sync_dir("")).map_err(open_error(LOG_DIR))?;
     for path in Repairs::COPIED_FILES {
@@ -185,7 +186,8 @@ pub(crate) fn recover(
         repairs.found_in_log(segment, damage);
     }
     let SegmentHeader { name, size, salt, .. } = promised.segment;
-    let (file, used) = (disk.open(&name.path()).map_err(io_error(name))?, log.end);
+    let file = disk.open(&name.path()).map_err(io_error(name))?;
+    let used = log.end;
     if log.gap.is_some() {
         coverage.mark("a torn batch is truncated at start");
         repairs.notices.push(Notice::TailCut { segment: name, offset: used });
@@ -207,7 +209,8 @@ pub(crate) fn recover(
     disk.sync_dir(LOG_DIR).map_err(open_error(LOG_DIR))?;
     let free = FreeSegments::open(disk, segment_len).map_err(open_error(LOG_DIR))?;
     repairs.set_aside = list_set_aside(disk, promised.first)?;
-    let (sealed, oldest) = (log.replay.sealed, log.oldest);
+    let sealed = log.replay.sealed;
+    let oldest = log.oldest;
     let (recovered, places) = log.replay.into_recovered(newest);
     Ok(Recovery {
         recovered,
@@ -396,7 +399,8 @@ impl LogReader {
             has_end_mark: false,
             reached: promised.last,
         };
-        let (mut bytes, mut expected) = (Vec::new(), log.oldest);
+        let mut bytes = Vec::new();
+        let mut expected = log.oldest;
         for name in names {
             if expected < name {
                 log.damaged(expected, 0, Damage::Missing);

@@ -314,7 +314,8 @@ impl SnapshotDecoder {
         let damage = |what| Err(SnapshotDamage { offset: self.offset, what });
         if let (Some(cluster_id), Some(SnapshotMeta { last, .. })) = (self.cluster_id, self.meta) {
             let Some((len_field, crc)) = self.chunk_header() else { return Ok(()) };
-            let (body_len, is_last) = (body_len(len_field), len_field & LAST_CHUNK != 0);
+            let body_len = body_len(len_field);
+            let is_last = len_field & LAST_CHUNK != 0;
             if SNAPSHOT_CHUNK_LEN_MAX < body_len || (body_len == 0 && !is_last) {
                 return damage(SnapshotFault::Chunk);
             }
@@ -356,7 +357,8 @@ mod tests {
 
     /// The file for `content`, written in slices of `slice_len`.
     fn file(meta: SnapshotMeta, content: &[u8], slice_len: usize) -> Vec<u8> {
-        let (mut encoder, mut bytes) = (SnapshotEncoder::new(CLUSTER, meta), Vec::new());
+        let mut encoder = SnapshotEncoder::new(CLUSTER, meta);
+        let mut bytes = Vec::new();
         for slice in content.chunks(slice_len) {
             encoder.push(slice, &mut bytes);
         }
@@ -366,7 +368,8 @@ mod tests {
 
     /// Decodes a file in pieces of `piece_len`.
     fn decode(bytes: &[u8], piece_len: usize) -> Result<(SnapshotMeta, Vec<u8>), SnapshotDamage> {
-        let (mut decoder, mut content) = (SnapshotDecoder::new(CLUSTER), Vec::new());
+        let mut decoder = SnapshotDecoder::new(CLUSTER);
+        let mut content = Vec::new();
         let mut pushed = 0;
         for piece in bytes.chunks(piece_len) {
             let result = decoder.push(piece);
@@ -457,8 +460,8 @@ mod tests {
 
     #[test]
     fn a_chunk_with_a_flipped_bit_is_detected_and_not_returned() {
-        let (content, chunk) =
-            (content(3 * SNAPSHOT_CHUNK_LEN), SNAPSHOT_CHUNK_LEN + CHUNK_HEADER_LEN);
+        let content = content(3 * SNAPSHOT_CHUNK_LEN);
+        let chunk = SNAPSHOT_CHUNK_LEN + CHUNK_HEADER_LEN;
         let whole = file(META, &content, content.len());
         for number in 0..3 {
             let start = SNAPSHOT_HEADER_LEN + number * chunk;
@@ -531,8 +534,8 @@ mod tests {
 
     #[test]
     fn a_chunk_is_valid_only_where_it_was_written() {
-        let (content, chunk) =
-            (content(3 * SNAPSHOT_CHUNK_LEN), SNAPSHOT_CHUNK_LEN + CHUNK_HEADER_LEN);
+        let content = content(3 * SNAPSHOT_CHUNK_LEN);
+        let chunk = SNAPSHOT_CHUNK_LEN + CHUNK_HEADER_LEN;
         let whole = file(META, &content, content.len());
         let at = |number: usize| SNAPSHOT_HEADER_LEN + number * chunk;
         let refused = |bytes: &[u8], number: usize| {

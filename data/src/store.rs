@@ -747,7 +747,8 @@ impl Store {
     }
 
     fn assert_present(&self, first: Index, last: Index) {
-        let (base, end) = (self.base.index, self.last_index());
+        let base = self.base.index;
+        let end = self.last_index();
         assert!(
             base < first && last <= end,
             "entries {first} to {last} were asked for, the log has those behind {base} up to {end}"
@@ -790,7 +791,8 @@ impl Store {
     /// may lie between them.
     fn load(&mut self, first: Index, places: &[Place]) -> Result<(), StoreError> {
         self.loaded.clear();
-        let (segment, offset) = (places[0].segment(), places[0].offset());
+        let segment = places[0].segment();
+        let offset = places[0].offset();
         let io = io_error(segment, "read");
         let file = match self.reader.take() {
             _ if segment == self.current.header.name => &self.current.file,

@@ -278,7 +278,8 @@ fn bench(args: &BenchArgs, settings: &Settings) -> Result<(), Failure> {
     let interrupts = Interrupts::catch()?;
     if io::stderr().is_terminal() {
         let prepared = if args.op == BenchOp::Put { "" } else { "all keys are written, " };
-        let (warmup, seconds) = (args.warmup, args.seconds);
+        let warmup = args.warmup;
+        let seconds = args.seconds;
         eprintln!("{prepared}{warmup} s are warm-up, {seconds} s are measured (Ctrl-C ends it)");
     }
     let options = settings.tls.options()?;

@@ -101,7 +101,8 @@ fn run_steps(
     failover::failover(demo)?;
     gateway.iter().try_for_each(Gateway::show)?;
     if std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
-        let (endpoints, kvcli) = (demo.cluster.endpoints(), demo.kvcli_as_typed());
+        let endpoints = demo.cluster.endpoints();
+        let kvcli = demo.kvcli_as_typed();
         let nodes = demo.cluster.nodes.iter().filter_map(|node| node.http_addr.clone());
         let page = page::serve(nodes.collect()).context("cannot serve the status page")?;
         say(&format!("\nIn a browser, the cluster as it changes:\n  http://{page}/"))?;
@@ -119,7 +120,8 @@ fn stop(mut demo: DemoContext, dir: DemoDir) -> anyhow::Result<()> {
     let stopped = demo.cluster.stop();
     if dir.is_kept() {
         let commands: String = (0..NODES).map(|at| format!("\n  {}", demo.run_line(at))).collect();
-        let (dir, endpoints) = (dir.path().display(), demo.cluster.endpoints());
+        let dir = dir.path().display();
+        let endpoints = demo.cluster.endpoints();
         say(&format!(
             "stopped; kept in {dir}. Start it again with these, each in a terminal of its \
              own:{commands}"

@@ -281,13 +281,15 @@ pub(crate) fn history(status: HistoryStatus) -> String {
         (_, wire::HistoryLimit::Setting) => format!("{}, age {wanted}", size(budget_bytes)),
         _ => format!("{}, age {wanted}, limited by {limited_by}", size(budget_bytes)),
     };
-    let (age, used) = (rough_time(age_ms), size(bytes));
+    let age = rough_time(age_ms);
+    let used = size(bytes);
     format!("history: back to position {} ({age} ago), {used} of {budget}", oldest.0)
 }
 
 /// The escaped value, or its start and its length if it has more than `width` characters.
 pub(crate) fn cut(value: &[u8], width: usize) -> String {
-    let (text, end) = (escape(value), format!("... ({} bytes)", value.len()));
+    let text = escape(value);
+    let end = format!("... ({} bytes)", value.len());
     if text.chars().count() <= width.max(end.len()) {
         text
     } else {
@@ -335,8 +337,12 @@ pub(crate) fn bench(
             writeln!(out, "longest_gap_ms\t{}\nerrors\t{}", report.longest_gap_ms, report.errors)
         }
         Mode::Table => {
-            let (op, clients, in_flight) = (args.op.name(), args.clients, args.in_flight);
-            let (size, keys, seconds) = (args.value_size, args.keys, args.seconds);
+            let op = args.op.name();
+            let clients = args.clients;
+            let in_flight = args.in_flight;
+            let size = args.value_size;
+            let keys = args.keys;
+            let seconds = args.seconds;
             writeln!(
                 out,
                 "{op}: {clients} clients x {in_flight} in flight, values of {size} bytes, {keys} \

@@ -64,7 +64,8 @@ pub(crate) fn run(global: &Global, settings: &Settings) -> Result<u8, Failure> {
     if is_script {
         return shell.script();
     }
-    let (endpoints, namespace) = (settings.endpoints.clone(), settings.namespace.clone());
+    let endpoints = settings.endpoints.clone();
+    let namespace = settings.namespace.clone();
     let completion = Completion {
         endpoints,
         namespace,

@@ -158,7 +158,9 @@ fn without_a_terminal_the_demo_shows_every_step_and_leaves_nothing() {
 
     // killed n2: n3 leads after 38 ms; 412 acknowledged appends: 0 lost, 0 doubled
     let killed = numbers(lines[10]);
-    let (dead, successor, appends) = (killed[0], killed[1], killed[3]);
+    let dead = killed[0];
+    let successor = killed[1];
+    let appends = killed[3];
     let expected = format!(
         "killed n{dead}: n{successor} leads after {} ms; {appends} acknowledged appends: 0 lost, \
          0 doubled",
@@ -299,7 +301,8 @@ fn the_demo_takes_other_ports_if_one_is_in_use() {
     // The demo runs the kvnode beside it. This one lets the first start of n3 fail, once the demo
     // has talked to the others. It sleeps because nothing shows when that has happened. If a second
     // is too short, the test still passes.
-    let (kvcli, kvnode) = (place.state.path().join("kvcli"), place.state.path().join("kvnode"));
+    let kvcli = place.state.path().join("kvcli");
+    let kvnode = place.state.path().join("kvnode");
     copy_kvcli(&kvcli);
     let script = r#"#!/bin/sh
 case "$*" in run*/n3*) mkdir "$0.failed" 2>/dev/null && { sleep 1; echo Address already in use >&2; exit 69; };; esac

@@ -55,7 +55,8 @@ impl Buffers {
     /// A response waits for memory for `wait_max`, and may stay unread for `unread_max` meanwhile.
     pub(crate) fn new(wait_max: Duration, unread_max: Duration) -> Arc<Buffers> {
         let (unsent, next_chunk, oversize_peer) = Default::default();
-        let (oversize, poorest_bytes) = (Arc::new(Semaphore::new(1)), usize::MAX.into());
+        let oversize = Arc::new(Semaphore::new(1));
+        let poorest_bytes = usize::MAX.into();
         Arc::new(Buffers {
             wait_max,
             unread_max,
@@ -164,7 +165,8 @@ mod tests {
 
     #[tokio::test]
     async fn one_response_at_a_time_exceeds_the_limit_and_those_that_wait_hold_nothing() {
-        let (all, user) = (Buffers::new(Duration::ZERO, Duration::MAX), Account::root(4 * MIB));
+        let all = Buffers::new(Duration::ZERO, Duration::MAX);
+        let user = Account::root(4 * MIB);
         let peer = Arc::new(crate::users::tests::peer([127, 0, 0, 1]));
         let [mut lone, mut second] = [(); 2].map(|()| all.open(&user, &peer));
         assert_eq!([lone.grow(MIB), lone.grow(999 * MIB)], [Ok(()), Ok(())]);

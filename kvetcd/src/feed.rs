@@ -118,7 +118,8 @@ impl Topic {
         since: u64,
         buffer: &mut Buffer,
     ) -> Result<(Vec<KeyEvent>, u64)> {
-        let (mut read, mut events) = (self.after(since), Vec::new());
+        let mut read = self.after(since);
+        let mut events = Vec::new();
         loop {
             let page = user.clerk.events(read.clone()).await?;
             read = read.after(&page);
@@ -143,7 +144,8 @@ impl Watcher {
         due: UnboundedSender<Weak<Watcher>>,
     ) -> Result<Arc<Watcher>> {
         let _memory = caller.memory.watchers.child(caller.peer.id).take(WATCHER_BYTES)?;
-        let (feed, caller) = (Feed::find(caller, topic)?, caller.clone());
+        let feed = Feed::find(caller, topic)?;
+        let caller = caller.clone();
         feed.start(present);
         caller.gateway.metrics.watchers.inc();
         let watcher = Arc::new(Watcher { id, feed, since: since.into(), caller, due, _memory });
@@ -314,7 +316,9 @@ impl Feed {
         let first = batches.partition_point(|batch| batch.position <= since);
         batches.get(first).filter(|batch| batch.since <= since)?;
         // Short ones go together, so that a watcher that lags catches up.
-        let (mut events, mut position, mut bytes) = (Vec::new(), since, 0);
+        let mut events = Vec::new();
+        let mut position = since;
+        let mut bytes = 0;
         for batch in batches.range(first..) {
             bytes += batch.memory.amount();
             if since < position && CHUNK_LEN < bytes {

@@ -87,7 +87,8 @@ impl Gateway {
         self.revision.fetch_max(revision, Relaxed);
         let (cluster_id, raft_term) = (self.node.borrow().as_ref())
             .map_or((0, 0), |node| ((node.cluster_id.0 >> 64) as u64, node.term.0));
-        let (member_id, revision) = (self.member_id, revision.cast_signed());
+        let member_id = self.member_id;
+        let revision = revision.cast_signed();
         Some(ResponseHeader { cluster_id, member_id, revision, raft_term })
     }
 
@@ -147,7 +148,8 @@ impl Gateway {
         while self.clerk.submit(read(), self.options.timeout).await.is_err() {
             sleep(RETRY_PAUSE).await;
         }
-        let (mut asked, mut polls) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut asked = BTreeSet::new();
+        let mut polls = FuturesUnordered::new();
         let mut foreign = BTreeSet::new();
         loop {
             let due = self.addresses().into_iter().filter(|address| asked.insert(address.clone()));
@@ -190,7 +192,8 @@ impl Gateway {
 
     /// Keeps `is_cut_off` up to date, and notices when the cluster is replaced.
     pub(crate) async fn poll_leader(&self) {
-        let (mut logged, mut last_seen) = (None, Instant::now());
+        let mut logged = None;
+        let mut last_seen = Instant::now();
         loop {
             let has_cluster = self.node.borrow().is_some();
             let error =

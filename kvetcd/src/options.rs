@@ -141,7 +141,8 @@ impl Options {
     /// `None`: it serves without TLS.
     pub(crate) fn served_files(&self) -> Option<tls::Files> {
         self.tls.clone().map(tls::Files::in_one).or_else(|| {
-            let (cert, key) = (self.tls_cert.clone()?, self.tls_key.clone()?);
+            let cert = self.tls_cert.clone()?;
+            let key = self.tls_key.clone()?;
             Some(tls::Files { cert, key, ca: self.tls_ca.clone()? })
         })
     }

@@ -84,7 +84,8 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     let _ = sd_notify::notify(&[NotifyState::Ready]);
     tokio::spawn(server.clone().keep_up());
 
-    let (mut connections, mut last_id) = (JoinSet::new(), 0);
+    let mut connections = JoinSet::new();
+    let mut last_id = 0;
     let end = loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
@@ -156,12 +157,14 @@ impl Server {
 
     /// Serves a connection until it ends. `None`: it was refused.
     async fn admit(self: Arc<Server>, socket: TcpStream, id: u64) -> Option<()> {
-        let (ip, local) = (socket.peer_addr().ok()?.ip().to_canonical(), socket.local_addr().ok()?);
+        let ip = socket.peer_addr().ok()?.ip().to_canonical();
+        let local = socket.local_addr().ok()?;
         let _place = self.connections.child(ip).take(1).ok()?;
         let as_new = Mutex::new(Some(self.new_connections.child(ip).take(1).ok()?));
         let reached = SocketAddr::new(local.ip().to_canonical(), local.port());
         let connection = |name| {
-            let (close, is_encrypted) = (Default::default(), self.certificates.is_some());
+            let close = Default::default();
+            let is_encrypted = self.certificates.is_some();
             let peer = Arc::new(Peer { id, close, ip, reached, is_encrypted, name });
             let open_memory = self.open_memory.child(ip).child(id);
             let (gzip_turn, is_suspect) = Default::default();

@@ -287,7 +287,8 @@ pub(crate) mod tests {
     use super::*;
 
     pub(crate) fn peer(ip: [u8; 4]) -> Peer {
-        let (close, reached) = (Notify::new(), SocketAddr::from((ip, 1)));
+        let close = Notify::new();
+        let reached = SocketAddr::from((ip, 1));
         Peer { id: 1, close, ip: ip.into(), reached, is_encrypted: false, name: None }
     }
 
@@ -303,7 +304,8 @@ pub(crate) mod tests {
         let gateway = Gateway::new(crate::options::Options::parse_from(args)).unwrap();
         let users = Users::new(&Arc::new(gateway)).unwrap();
         for token in (0..count).map(token) {
-            let (name, token) = (&token.0, token.hash());
+            let name = &token.0;
+            let token = token.hash();
             for op in [UserOp::Add { name }, UserOp::AddToken { name, token }] {
                 users.own.apply(Op::User(op)).await.unwrap();
             }

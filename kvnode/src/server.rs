@@ -415,7 +415,8 @@ impl Server {
             // Read as little as possible: the data is dropped.
             ConnectionState::Closing { .. } => connection.drop_input(),
             ConnectionState::Dialled { peer, purpose, .. } => {
-                let (peer, purpose) = (*peer, *purpose);
+                let peer = *peer;
+                let purpose = *purpose;
                 if !links.is_up(peer, purpose) {
                     return self.read_welcome(key, peer, purpose, now);
                 }
@@ -448,7 +449,8 @@ impl Server {
                 status
             }
             ConnectionState::Peer { node: from, purpose, heard, .. } => {
-                let (from, purpose) = (*from, *purpose);
+                let from = *from;
+                let purpose = *purpose;
                 *heard = now;
                 let status = connection.read(&mut bytes, |frame, output, _, received| {
                     if frame.kind == Kind::Refused {

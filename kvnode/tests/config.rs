@@ -203,10 +203,8 @@ fn an_empty_variable_is_unset_and_the_stronger_source_chooses_the_files_for_tls(
     let empty = ["KVNODE_TLS", "KVNODE_TICK", "KVNODE_INSECURE", "KVNODE_PEER", "KVNODE_CLUSTER"]
         .map(|name| (name, ""));
     assert_eq!(shown(&[], &empty, "tick = \"20ms\""), shown(&[], &[], "tick = \"20ms\""));
-    let (flags, variables) = (
-        ["--tls-cert=c", "--tls-key", "k", "--tls-ca=a"],
-        [("KVNODE_TLS_CERT", "c"), ("KVNODE_TLS_KEY", "k"), ("KVNODE_TLS_CA", "a")],
-    );
+    let flags = ["--tls-cert=c", "--tls-key", "k", "--tls-ca=a"];
+    let variables = [("KVNODE_TLS_CERT", "c"), ("KVNODE_TLS_KEY", "k"), ("KVNODE_TLS_CA", "a")];
     assert!(shown(&flags, &[("KVNODE_TLS", "all")], "").contains("#tls = "));
     assert!(shown(&[], &variables, "tls = \"all\"").contains("#tls = "));
     assert!(shown(&["--tls=all"], &variables, "").contains("#tls-cert = "));

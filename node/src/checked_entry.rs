@@ -27,7 +27,8 @@ pub(crate) fn check_entries<'a>(
     let mut checked = Vec::with_capacity(metas.len());
     for meta in metas {
         let (encoded, behind) = rest.split_at(meta.encoded_len());
-        let (mut announced, mut membership) = (None, None);
+        let mut announced = None;
+        let mut membership = None;
         match meta.kind {
             EntryKind::Command => {
                 if let Command::Announce(announce) = Command::decode(payload(encoded))? {

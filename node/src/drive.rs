@@ -189,7 +189,8 @@ impl Node {
             }
             let entry = self.replica.store.entry(index)?;
             let keyspace = &mut self.state.keyspace;
-            let (data_bytes, work_before) = (keyspace.data_bytes(), keyspace.work.done());
+            let data_bytes = keyspace.data_bytes();
+            let work_before = keyspace.work.done();
             keyspace.work.allow(self.applying.left());
             let applied = self.state.apply(index, entry)?;
             self.applying.add(self.state.keyspace.work.done() - work_before);
@@ -339,7 +340,8 @@ impl Node {
 
     /// The entries of this pass are applied: tells raft, and answers reads.
     fn all_applied(&mut self) {
-        let (raft, applied) = (&mut self.replica.raft, self.state.last_applied());
+        let raft = &mut self.replica.raft;
+        let applied = self.state.last_applied();
         let led = raft.is_leader();
         raft.applied(applied.index);
         let is_removed = led && !raft.is_leader();

@@ -127,7 +127,8 @@ impl Member {
     }
 
     pub(crate) fn both_accept(&mut self) {
-        let (term, match_index) = (self.node.raft().term(), self.node.raft().log().last_index());
+        let term = self.node.raft().term();
+        let match_index = self.node.raft().log().last_index();
         self.both_send(&Message::AppendReply {
             term,
             outcome: AppendOutcome::Accepted { match_index },
@@ -181,8 +182,9 @@ pub(crate) fn append(
         EntryHeader::decode(entry).expect("a good entry").meta(Index(index))
     };
     let metas: Vec<EntryMeta> = (prev.index.0 + 1..).zip(entries).map(meta).collect();
-    let (prev_log_index, prev_log_term, leader_commit) =
-        (prev.index, prev.term, Index(leader_commit));
+    let prev_log_index = prev.index;
+    let prev_log_term = prev.term;
+    let leader_commit = Index(leader_commit);
     (
         Message::Append {
             term: leader_term,

@@ -62,7 +62,8 @@ impl<K: Ord, V: Ord + Clone> MaxTree<K, V> {
         is_high: impl Fn(&V) -> bool,
         descending: bool,
     ) -> impl Iterator<Item = &K> {
-        let (mut next, mut above) = (self, SmallVec::<[&Node<K, V>; 16]>::new());
+        let mut next = self;
+        let mut above = SmallVec::<[&Node<K, V>; 16]>::new();
         std::iter::from_fn(move || {
             loop {
                 while let Some(node) = next.0.as_ref().filter(|node| is_high(&node.greatest)) {

@@ -133,7 +133,9 @@ impl Node {
     /// Adds everything that the node itself knows.
     pub fn add_metrics(&self, metrics: &mut Metrics) {
         let Node { state, replica, requests, counters, .. } = self;
-        let (raft, store, identity) = (&replica.raft, &replica.store, &replica.config.identity);
+        let raft = &replica.raft;
+        let store = &replica.store;
+        let identity = &replica.config.identity;
         let now_us = replica.clock.now_us;
 
         let labels = [("node", &identity.name), ("version", &replica.config.version)]

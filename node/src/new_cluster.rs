@@ -86,8 +86,10 @@ impl Survivor {
     ) -> Result<EntryId, InitError> {
         let Survivor { mut state, hard_state } = self;
         state.members = only_member(&state.members, new);
-        let (position, mut image) = (state.position, ImageEncoder::begin(&mut state));
-        let (mut done, total) = (0, state.image_len_max());
+        let position = state.position;
+        let mut image = ImageEncoder::begin(&mut state);
+        let mut done = 0;
+        let total = state.image_len_max();
         let content = |out: &mut Vec<u8>| {
             let status = image.slice(&mut state, SLICE_BYTES_MAX, out);
             done += out.len() as u64;
@@ -104,7 +106,9 @@ impl Survivor {
 /// starts, as after `kvnode init`.
 fn only_member(old: &Members, new: &Identity) -> Members {
     let own = |member: &data::InitialMember| {
-        let (id, name, peer_addr) = (member.id, member.name.clone(), member.peer_addr.clone());
+        let id = member.id;
+        let name = member.name.clone();
+        let peer_addr = member.peer_addr.clone();
         let announced = old.announced(id).map(|announced| Announce {
             disk_id: new.disk_id,
             peer_addr: peer_addr.clone(),

@@ -129,10 +129,8 @@ impl Node {
             formed: false,
             committed_conflict: None,
         };
-        let (requests, counters) = (
-            Requests::new(bounds.page_bytes_max, mix(!replica.config.seed)),
-            Counters::new(now_us),
-        );
+        let requests = Requests::new(bounds.page_bytes_max, mix(!replica.config.seed));
+        let counters = Counters::new(now_us);
         Ok(Node {
             state,
             replica,
@@ -169,8 +167,8 @@ impl Node {
     pub fn tick(&mut self, ticks: u32, now_us: u64) {
         self.replica.tick(ticks, now_us);
         self.replica.consider_succession(ticks, self.state.keyspace.data_bytes());
-        let (election_ticks, has_leader) =
-            (self.replica.config.election_ticks, self.leader().is_some());
+        let election_ticks = self.replica.config.election_ticks;
+        let has_leader = self.leader().is_some();
         self.replica.announcements.tick(&self.state.members, ticks, election_ticks, has_leader);
         self.requests.scans.close_idle(
             &mut self.state.keyspace,
@@ -288,7 +286,8 @@ impl Node {
     }
 
     pub(crate) fn report(&mut self) {
-        let (raft, formed) = (&self.replica.raft, self.state.members.formed());
+        let raft = &self.replica.raft;
+        let formed = self.state.members.formed();
         let committed_conflict = raft.committed_conflict();
         let now = Report {
             role: raft.role(),
@@ -389,8 +388,9 @@ impl Node {
 
     /// Id, name and address of each peer. None for a node that was removed.
     pub fn peers(&self) -> Vec<(NodeId, String, String)> {
-        let (me, members, identity) =
-            (self.replica.id(), self.members(), &self.replica.config.identity);
+        let me = self.replica.id();
+        let members = self.members();
+        let identity = &self.replica.config.identity;
         if members.count() == 0 {
             // A new member that has received nothing yet knows the members that its invitation has
             // named.
@@ -422,7 +422,8 @@ impl Node {
 
     /// The answer to a machine that wants to become the member of this name.
     pub fn invite(&self, name: &str) -> Result<Invitation, Refused> {
-        let (members, cluster_id) = (self.members(), self.replica.config.identity.cluster_id);
+        let members = self.members();
+        let cluster_id = self.replica.config.identity.cluster_id;
         let refuse = |reason, message| Err(Refused { reason, message });
         if !members.formed() && !members.contains(self.replica.id()) {
             return refuse(

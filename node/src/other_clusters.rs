@@ -56,7 +56,8 @@ impl Node {
     /// A sole voter knows every member that its cluster ever had. If another one greets it, its
     /// directory was put back to an earlier day. Call it once the peer is authenticated.
     pub(crate) fn check_own_age(&mut self, hello: &PeerHello) -> Result<(), Refused> {
-        let (members, me) = (self.members(), &self.replica.announcements.own);
+        let members = self.members();
+        let me = &self.replica.announcements.own;
         let may_be_known = members.named(&hello.name).is_some()
             || members.removed().contains(&hello.name)
             || members.removed().len() == MEMBERS_MAX;

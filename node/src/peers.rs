@@ -25,7 +25,8 @@ impl Node {
         now_us: u64,
     ) -> Result<(), Refused> {
         self.replica.clock.read(now_us);
-        let (own, found) = (self.raft().term(), frame.highest_term());
+        let own = self.raft().term();
+        let found = frame.highest_term();
         if found.0 > own.0.saturating_add(TERM_JUMP_MAX) {
             return Err(self.refuse(
                 from,
@@ -296,7 +297,8 @@ impl Node {
     }
 
     fn refuse(&mut self, from: NodeId, what: &str) -> Refused {
-        let (from, me) = (self.name_of(from), &self.replica.config.identity.name);
+        let from = self.name_of(from);
+        let me = &self.replica.config.identity.name;
         Refused { reason: RefusedReason::BadMessage, message: format!("{from} sent {me} {what}") }
     }
 }

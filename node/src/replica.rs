@@ -220,7 +220,8 @@ impl Replica {
     /// Logs an entry without effects of its own if a lease is due and no other entry is on its way:
     /// leases end with entries.
     pub(crate) fn end_leases(&mut self, state: &State) {
-        let (leases, now_ms) = (&state.keyspace.leases, self.clock.now_ms());
+        let leases = &state.keyspace.leases;
+        let now_ms = self.clock.now_ms();
         let is_due = leases.has_ended(now_ms);
         // If all nodes fail, the time of leases goes on from the last entry.
         let idle_ms = now_ms.saturating_sub(self.clock.last_entry_ms);
@@ -494,7 +495,8 @@ impl Replica {
 
     /// Appends the announcement. If the log is busy, it is due again at the next tick.
     fn announce(&mut self, members: &Members, announce: Announce) {
-        let (node, disk) = (announce.node, AnnouncedDisk::of(&announce));
+        let node = announce.node;
+        let disk = AnnouncedDisk::of(&announce);
         let mut payload = Vec::new();
         Command::Announce(announce.clone()).encode(&mut payload);
         if let Ok(entry) = self.append(&payload) {

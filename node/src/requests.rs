@@ -78,7 +78,8 @@ impl Node {
         request: Request<'_>,
     ) {
         let (account, (resource, bytes)) = (self.account_of(&caller), memory_of(&request));
-        let (has_room, hold) = (account.has_room(resource), account.hold(resource, bytes));
+        let has_room = account.has_room(resource);
+        let hold = account.hold(resource, bytes);
         let id = RequestId {
             client,
             request_id,

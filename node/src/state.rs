@@ -410,8 +410,8 @@ mod tests {
                 payload_len,
                 kind: EntryKind::Command,
             };
-            let (entry, index) =
-                ([&header.encode()[..], &payload].concat(), state.last_applied().index.next());
+            let entry = [&header.encode()[..], &payload].concat();
+            let index = state.last_applied().index.next();
             let mut slices = 1;
             loop {
                 assert_eq!(state.last_applied().index.next(), index);
@@ -461,7 +461,8 @@ mod tests {
         };
         let announced =
             |id, level| Command::Announce(Announce { level, ..announce(id, id.into()) });
-        let (old, new) = (wire::LEVEL_MIN, wire::LEVEL_MIN + 1);
+        let old = wire::LEVEL_MIN;
+        let new = wire::LEVEL_MIN + 1;
         let raised = Command::SetLevel(ClusterLevel { level: new, ..ClusterLevel::default() });
         (1..=3).for_each(|id| assert_eq!(apply(&announced(id, new)), old));
         apply(&announced(3, old)); // an older program was installed since the leader has looked

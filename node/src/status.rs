@@ -17,9 +17,12 @@ impl Node {
 
     pub fn status(&self) -> NodeStatus {
         let Node { state, replica, counters, certificate_until_s, .. } = self;
-        let (config, raft, store) = (&replica.config, &replica.raft, &replica.store);
-        let (identity, snapshot, applied_index) =
-            (&config.identity, store.snapshot(), state.last_applied().index);
+        let config = &replica.config;
+        let raft = &replica.raft;
+        let store = &replica.store;
+        let identity = &config.identity;
+        let snapshot = store.snapshot();
+        let applied_index = state.last_applied().index;
         let members =
             |(id, name, peer_addr, role): (raft::NodeId, &str, &str, MemberRole)| MemberStatus {
                 id,

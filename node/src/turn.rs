@@ -74,7 +74,8 @@ pub fn finish_work(environment: &mut impl Environment) -> Result<(), NodeError> 
 }
 
 fn read_wall_clock(environment: &mut impl Environment) {
-    let (wall_us, now_us) = (environment.wall_us(), environment.now_us());
+    let wall_us = environment.wall_us();
+    let now_us = environment.now_us();
     let node = environment.node();
     node.replica.read_wall_clock(wall_us, now_us, &node.state);
 }

@@ -402,7 +402,8 @@ fn with_long_values() -> (SingleNode, LeaseId) {
     node.write(99, &Op::Lease(LeaseOp::Grant { ttl_ms: 1_000 }));
     let lease = LeaseId::granted_at(node.node.raft().log().last_index());
     for number in 100..200 {
-        let (key, lease) = (number.to_string(), NewLease::Existing { lease });
+        let key = number.to_string();
+        let lease = NewLease::Existing { lease };
         let value = &[1; SHORT_TURN_WORK / 5];
         node.write(number, &Op::put_leased(key.as_bytes(), value, lease));
     }

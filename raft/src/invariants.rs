@@ -47,16 +47,20 @@ impl Raft {
     }
 
     fn check_alone(&self) {
-        let (term, last) = (self.hard_state.term, self.log.last());
-        let (stable, commit_index, handed_out, applied_index) =
-            (self.log.stable_index(), self.commit_index, self.handed_out, self.applied_index);
+        let term = self.hard_state.term;
+        let last = self.log.last();
+        let stable = self.log.stable_index();
+        let commit_index = self.commit_index;
+        let handed_out = self.handed_out;
+        let applied_index = self.applied_index;
         assert!(
             self.saves.saved_hard_state().term <= term,
             "the disk is at {:?}, ahead of {term}",
             self.saves.saved_hard_state()
         );
         assert!(stable <= last.index, "stable to {stable}, beyond the last entry {last}");
-        let (base, snapshot) = (self.log.base(), self.snapshot);
+        let base = self.log.base();
+        let snapshot = self.snapshot;
         assert!(
             base.index <= snapshot.index,
             "the base {base} is beyond the snapshot {snapshot}: nothing holds what lies between"
@@ -140,7 +144,8 @@ impl Raft {
                     "the leader counts other peers than its members"
                 );
                 for (peer, progress) in &leader.progress {
-                    let (matched, next) = (progress.match_index(), progress.next_index());
+                    let matched = progress.match_index();
+                    let next = progress.next_index();
                     assert!(matched < next, "{peer} has {matched}, yet is to get {next}");
                     assert!(
                         next <= last.index.next(),
@@ -187,7 +192,8 @@ impl Raft {
             before.applied_index,
             self.applied_index
         );
-        let (base, snapshot) = (self.log.base(), self.snapshot);
+        let base = self.log.base();
+        let snapshot = self.snapshot;
         assert!(before.base.index <= base.index, "the base fell from {} to {base}", before.base);
         assert!(
             before.snapshot.index <= snapshot.index,

@@ -338,7 +338,8 @@ impl Raft {
     /// The second half of a turn: what the finished saves allow.
     pub fn take_released(&mut self) -> Released {
         let promises = self.saves.take_released(self.hard_state.term, self.log.stable_index());
-        let (first, last) = (self.handed_out.next(), self.applicable_index());
+        let first = self.handed_out.next();
+        let last = self.applicable_index();
         let committed = (first <= last).then_some((first, last));
         self.handed_out = self.handed_out.max(last);
         let ReadResults { confirmed, failed } = core::mem::take(&mut self.read_results);

@@ -129,7 +129,8 @@ impl Raft {
         if reads.rounds.is_empty() {
             return;
         }
-        let (me, newest) = (self.config.id, self.read_rounds);
+        let me = self.config.id;
+        let newest = self.read_rounds;
         let confirmed = self.membership.agreed(|voter| {
             if voter == me { newest } else { progress.get(&voter).map_or(0, |p| p.round_acked) }
         });

@@ -241,7 +241,8 @@ impl Raft {
     pub(crate) fn push_leader_messages(&mut self) {
         let is_new_round = self.start_read_round();
         let Role::Leader(leader) = &mut self.role else { return };
-        let (term, commit_index) = (self.hard_state.term, self.commit_index);
+        let term = self.hard_state.term;
+        let commit_index = self.commit_index;
         let tag = leader
             .reads
             .newest_round()
@@ -275,7 +276,8 @@ impl Raft {
             {
                 let last = Index(prev.index.0 + entries.len() as u64);
                 progress.commit_sent = progress.commit_sent.max(commit_index.min(last));
-                let (prev_log_index, prev_log_term) = (prev.index, prev.term);
+                let prev_log_index = prev.index;
+                let prev_log_term = prev.term;
                 self.outbox.push((
                     *peer,
                     Message::Append {
@@ -413,7 +415,8 @@ impl Raft {
     /// newer leader. If a newer leader has committed anything, a majority has that on disk together
     /// with its term. So no majority can reply like this, even after a crash.
     pub(crate) fn answer_heartbeat(&mut self, leader: NodeId, read_tag: Option<ReadTag>) {
-        let (term, disk_full) = (self.hard_state.term, self.disk_full);
+        let term = self.hard_state.term;
+        let disk_full = self.disk_full;
         self.outbox.push((leader, Message::HeartbeatReply { term, read_tag, disk_full }));
     }
 
@@ -438,7 +441,8 @@ impl Raft {
     /// disk.
     pub(crate) fn advance_commit(&mut self) {
         let Role::Leader(Leader { progress, .. }) = &self.role else { return };
-        let (me, stable) = (self.config.id, self.log.stable_index());
+        let me = self.config.id;
+        let stable = self.log.stable_index();
         let on_disk = |voter| {
             if voter == me {
                 stable
@@ -505,7 +509,8 @@ fn next_append(
         panic!("an append after {prev_index}, but the log begins after {}", log.base())
     };
     let prev = EntryId { index: prev_index, term };
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     if sending == NextMessage::Entries {
         for entry in log.from(prev_index.next()).take_while(|entry| in_memory.contains(entry.index))
         {

@@ -173,7 +173,8 @@ impl Cluster {
     /// it is resumed, as if it had not been paused.
     pub fn cut_off(&mut self, number: usize) {
         let Node { name, peer_addr, .. } = &self.nodes[number];
-        let (lost, back) = (format!("{name} ({peer_addr}) is lost"), format!("{name} is back"));
+        let lost = format!("{name} ({peer_addr}) is lost");
+        let back = format!("{name} is back");
         self.pause(number);
         let is_lost = |other: usize| {
             let log = self.log(other);

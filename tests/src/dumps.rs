@@ -38,7 +38,8 @@ impl Dumps {
         at_least: usize,
         mut more: impl FnMut() -> bool,
     ) -> usize {
-        let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
+        let stop = AtomicBool::new(false);
+        let written = AtomicU64::new(0);
         let stop_writing = Stop(&stop); // also if this panics: the scope waits for the writer
         let seen = std::thread::scope(|scope| {
             let writer = scope.spawn(|| {
@@ -79,7 +80,8 @@ impl Dumps {
                 .and_then(|(_, value)| value.parse::<u64>().ok())
                 .expect("a number")
         };
-        let (first, last) = (number(lines[0]), number(lines[self.keys - 1]));
+        let first = number(lines[0]);
+        let last = number(lines[self.keys - 1]);
         assert!(last <= first && first <= last + 1, "first {first}, last {last}");
         first
     }

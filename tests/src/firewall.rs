@@ -13,7 +13,8 @@ impl BlackHole {
     /// Drops all TCP packets to this `IP:PORT`.
     pub fn at(address: &str) -> BlackHole {
         let address: SocketAddr = address.parse().expect("an IP address and a port");
-        let (host, port) = (address.ip().to_string(), address.port().to_string());
+        let host = address.ip().to_string();
+        let port = address.port().to_string();
         let rule = ["INPUT", "-p", "tcp", "-d", &host, "--dport", &port, "-j", "DROP"]
             .map(String::from)
             .to_vec();
@@ -23,7 +24,8 @@ impl BlackHole {
 
     /// The number of dropped packets.
     pub fn dropped_packets(&self) -> u64 {
-        let (host, port) = (&self.rule[4], &self.rule[6]);
+        let host = &self.rule[4];
+        let port = &self.rule[6];
         let list = Command::new("iptables")
             .args(["-w", "-nvxL", "INPUT"])
             .output()

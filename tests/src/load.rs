@@ -94,8 +94,9 @@ impl Load {
         let done = Arc::new(AtomicUsize::new(0));
         let options = Options { timeout: Duration::from_secs(20), tls, ..Options::default() };
         let clients = (0..clients).map(|client| {
-            let (stop, done, clerk) =
-                (stop.clone(), done.clone(), Client::with_options(endpoints, options.clone()));
+            let stop = stop.clone();
+            let done = done.clone();
+            let clerk = Client::with_options(endpoints, options.clone());
             std::thread::spawn(move || append_until(&stop, &done, client, clerk, pause))
         });
         Load { clients: clients.collect(), stop, done, options }
@@ -150,7 +151,8 @@ fn append_until(
 ) -> Vec<Op> {
     let mut ops = Vec::new();
     while !stop.load(Ordering::Relaxed) {
-        let (key, value) = (Load::key(client), format!("x {client} {} y", ops.len()));
+        let key = Load::key(client);
+        let value = format!("x {client} {} y", ops.len());
         let call = Call::Append { key: key.clone().into(), value: value.clone().into() };
         let op = Op::new(client as u64, call, now_ns());
         ops.push(match clerk.append(&key, &value) {

@@ -101,9 +101,10 @@ fn open(listener: TcpListener, node: String, traffic: &Arc<Traffic>) {
         for client in listener.incoming().map_while(Result::ok) {
             // a closed connection, where the node's host would refuse one
             let Ok(server) = TcpStream::connect(&node) else { continue };
-            let (from_client, to_server) =
-                (client.try_clone().expect("a socket"), server.try_clone().expect("a socket"));
-            let (there, back) = (Arc::clone(&traffic), Arc::clone(&traffic));
+            let from_client = client.try_clone().expect("a socket");
+            let to_server = server.try_clone().expect("a socket");
+            let there = Arc::clone(&traffic);
+            let back = Arc::clone(&traffic);
             std::thread::spawn(move || pass_on_what_is_not_held(from_client, to_server, &there));
             std::thread::spawn(move || pass_on_what_is_not_lost(server, client, &back));
         }

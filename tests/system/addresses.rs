@@ -42,7 +42,8 @@ fn a_node_waits_for_its_address_which_may_contain_an_interface() {
 
 #[test]
 fn members_that_have_all_moved_find_each_other_with_one_address() {
-    let (mut cluster, other) = (Cluster::start(3), Cluster::start(1));
+    let mut cluster = Cluster::start(3);
+    let other = Cluster::start(1);
     cluster.kvcli(["put", "city", "Turin"]).expect_code(0);
     cluster.kill_all();
     for node in &mut cluster.nodes {

@@ -109,7 +109,8 @@ fn a_killed_node_continues_its_trace_without_repeated_lines() {
         );
     }
     // The victim may have got missing entries with a snapshot; these are in another node's trace.
-    let (all, own) = (lines(&cluster, cluster.leader()), lines(&cluster, victim));
+    let all = lines(&cluster, cluster.leader());
+    let own = lines(&cluster, victim);
     assert!(own.len() >= 100 && own.iter().all(|line| all.contains(line)), "{own:#?}");
 }
 

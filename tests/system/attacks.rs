@@ -179,7 +179,9 @@ fn succeeds(
 
 /// Waits until the attack has succeeded, or the node has refused it or closed the connection.
 fn wait_for_outcome(cluster: &Cluster, attack: &Attack, socket: &mut Socket<TcpStream>) -> bool {
-    let (start, mut answer, mut bytes) = (Instant::now(), Vec::new(), [0; 4096]);
+    let start = Instant::now();
+    let mut answer = Vec::new();
+    let mut bytes = [0; 4096];
     while start.elapsed() < WAIT_MAX {
         let outcome = match (socket.read(&mut bytes), attack.aim) {
             (Ok(0), _) => Some(false),
@@ -298,7 +300,8 @@ fn with_tls_no_attack_of_an_outsider_succeeds() {
         (cluster.wait_healthy().leaders(), [0, 1, 2].map(keys))
     };
     let memory = || [0, 1, 2].map(|number| process::memory_kib(cluster.pid(number), "VmHWM:"));
-    let (state_before, memory_before) = (state(), memory());
+    let state_before = state();
+    let memory_before = memory();
     for attack in attacks(cluster, member, &client_hello) {
         let is_for_peers = attack.address == cluster.nodes[cluster.leader()].peer_addr;
         let ways = if is_for_peers { &ways[..] } else { &ways[..3] };

@@ -136,8 +136,9 @@ fn a_restored_cluster_has_all_keys_and_leases_but_no_sessions_and_grows() {
 fn a_wrong_file_or_directory_is_refused_and_nothing_is_changed() {
     let cluster = Cluster::start(1);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
-    let (file, empty, member) =
-        (backup(&cluster, "all"), cluster.path().join("empty"), "n1=127.0.0.1:7217");
+    let file = backup(&cluster, "all");
+    let empty = cluster.path().join("empty");
+    let member = "n1=127.0.0.1:7217";
     let good = std::fs::read(&file).expect("a backup");
     let mut changed = good.clone();
     changed[80] ^= 1;
@@ -225,7 +226,8 @@ fn positions_and_versions_rise_through_restores_and_recoveries_and_locks_end() {
 
 #[test]
 fn a_backup_without_users_is_restored_with_a_warning() {
-    let (cluster, dir) = (Cluster::start(1), unique::directory());
+    let cluster = Cluster::start(1);
+    let dir = unique::directory();
     let file = dir.path().join("all");
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     cluster.kvcli(["backup", &file.display().to_string()]).expect_code(0);
@@ -257,7 +259,8 @@ fn keys_with_a_prefix_are_loaded_from_a_backup_or_a_dump_with_their_remaining_ti
 
 /// Runs a script in `dir`, with the programs under test.
 fn bash(dir: &Path, script: &str) -> CommandOutput {
-    let (mut bash, kvnode) = (programs::command("bash"), programs::kvnode());
+    let mut bash = programs::command("bash");
+    let kvnode = programs::kvnode();
     let path = format!("{}:/usr/bin:/bin", kvnode.parent().expect("a directory").display());
     bash.args(["-euxc", &format!("trap 'kill -9 $(jobs -p) || true; wait' EXIT\n{script}")]);
     bash.current_dir(dir).env("PATH", path).env("KVCLI_TIMEOUT", LONG_TIMEOUT);
@@ -266,7 +269,8 @@ fn bash(dir: &Path, script: &str) -> CommandOutput {
 
 #[test]
 fn the_timer_deletes_old_backups_only_after_a_new_one() {
-    let (mut cluster, dir) = (Cluster::start(1), unique::directory());
+    let mut cluster = Cluster::start(1);
+    let dir = unique::directory();
     let script = format!(
         "KVCLI_ENDPOINTS={} sh {}/../packaging/systemd/backup .",
         cluster.endpoints(),

@@ -31,7 +31,8 @@ fn an_invalid_line_ends_a_load_that_can_be_resumed_after_a_correction() {
         (b"{\"key\":\"k\",\"value_b64\":\"?\"}", "value_b64 is not base 64"),
     ];
     for (round, (line, why)) in (0..).zip(bad) {
-        let (first, behind) = (round * 200, round * 200 + 100);
+        let first = round * 200;
+        let behind = round * 200 + 100;
         let path = cluster.path().join("lines");
         let input = |line: &[u8]| {
             [&lines(first..behind), line, b"\n", &lines(behind..first + 200)].concat()

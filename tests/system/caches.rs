@@ -37,8 +37,8 @@ fn wait_until_cached(cached: &Cached, key: &str) {
 #[test]
 fn a_cached_read_sees_every_write_that_finished_before_it() {
     let cluster = Cluster::start(3);
-    let (caches, writer) =
-        ([(); 3].map(|()| cached(&cluster, Duration::from_secs(60))), cluster.clerk());
+    let caches = [(); 3].map(|()| cached(&cluster, Duration::from_secs(60)));
+    let writer = cluster.clerk();
     for round in 0..50 {
         let text = round.to_string();
         match round % 3 {
@@ -77,7 +77,9 @@ fn a_cached_read_sees_every_write_that_finished_before_it() {
 #[test]
 fn a_client_that_is_gone_delays_writes_of_its_keys_until_its_claim_ends() {
     let cluster = Cluster::start(3);
-    let (gone, writer, ttl) = (cluster.clerk(), cluster.clerk(), Duration::from_secs(2));
+    let gone = cluster.clerk();
+    let writer = cluster.clerk();
+    let ttl = Duration::from_secs(2);
     let claim =
         Op::Lock(wire::LockOp::Cache { prefix: b"app/", shared: true, ttl_ms: 2_000 }).into();
     let began = Instant::now();
@@ -115,7 +117,8 @@ fn buffered_transactions_of_several_clients_lose_nothing_and_nobody_sees_half_of
     let options = CacheOptions { ttl: Duration::from_secs(12), ..CacheOptions::default() };
     let clients = [(); 2]
         .map(|()| cluster.clerk().buffered("app/", options).expect("threads can be started"));
-    let (reader, writer) = (cluster.clerk(), cluster.clerk());
+    let reader = cluster.clerk();
+    let writer = cluster.clerk();
     let add = |keys: &mut clerk::Transaction<'_>| -> Result<(), clerk::ClerkError> {
         for key in ["app/a", "app/b"] {
             let sum = number(keys.get(key)?) + 1;
@@ -149,7 +152,8 @@ fn buffered_transactions_of_several_clients_lose_nothing_and_nobody_sees_half_of
 #[test]
 fn a_cache_that_was_dropped_delays_nobody() {
     let cluster = Cluster::start(3);
-    let (other, mut ended) = (cluster.clerk(), 0);
+    let other = cluster.clerk();
+    let mut ended = 0;
     for round in 0..20 {
         let cached = cached(&cluster, Duration::from_secs(60));
         cached.get("app/k").expect("it serves");
@@ -182,8 +186,8 @@ impl CacheProcess {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let mut process = process::spawn(command).expect("it starts");
-        let (requests, answers) =
-            (process.stdin.take().expect("a pipe"), process.stdout.take().expect("a pipe"));
+        let requests = process.stdin.take().expect("a pipe");
+        let answers = process.stdout.take().expect("a pipe");
         CacheProcess { process, requests, answers: BufReader::new(answers) }
     }
 
@@ -209,9 +213,10 @@ impl CacheProcess {
 
 #[test]
 fn a_client_that_was_paused_for_longer_than_its_claim_reads_nothing_old() {
-    let (cluster, ttl) = (Cluster::start(3), Duration::from_secs(1));
-    let (writer, mut reader) =
-        (cluster.clerk(), CacheProcess::start("read_cached", &cluster, "app/k", ttl));
+    let cluster = Cluster::start(3);
+    let ttl = Duration::from_secs(1);
+    let writer = cluster.clerk();
+    let mut reader = CacheProcess::start("read_cached", &cluster, "app/k", ttl);
     writer.put("app/k", "0").expect("it serves");
     for round in 1..=4 {
         let old = format!("memory {}", round - 1);
@@ -234,7 +239,8 @@ fn a_client_that_was_paused_for_longer_than_its_claim_reads_nothing_old() {
 
 #[test]
 fn the_buffered_writes_of_a_paused_client_are_dropped_after_writes_of_others() {
-    let (cluster, ttl) = (Cluster::start(3), Duration::from_secs(1));
+    let cluster = Cluster::start(3);
+    let ttl = Duration::from_secs(1);
     let mut client = CacheProcess::start("write_buffered", &cluster, "app/", ttl);
     let writer = cluster.clerk();
     wait_until("something is lost", WAIT_MAX, || {
@@ -291,7 +297,8 @@ impl Drop for Running<'_> {
 #[test]
 fn buffered_transactions_are_written_whole_and_once_though_leaders_are_killed() {
     let mut cluster = Cluster::start(3);
-    let (ends, endpoints) = (AtomicBool::new(false), cluster.endpoints());
+    let ends = AtomicBool::new(false);
+    let endpoints = cluster.endpoints();
     let client =
         || Clerk::new(endpoints.split(','), clerk::Options::default()).expect("valid endpoints");
     let add = |keys: &mut clerk::Transaction<'_>| -> Result<(), clerk::ClerkError> {
@@ -303,7 +310,8 @@ fn buffered_transactions_are_written_whole_and_once_though_leaders_are_killed() 
     };
     // Returns how many transactions have happened for certain, and how many may have.
     let add_until_the_end = || {
-        let (mut certain, mut possible) = (0, 0);
+        let mut certain = 0;
+        let mut possible = 0;
         while !ends.load(Ordering::Relaxed) {
             let options = CacheOptions { ttl: Duration::from_secs(1), ..CacheOptions::default() };
             let buffered = client().buffered("app/", options).expect("threads can be started");
@@ -365,8 +373,8 @@ fn a_cache_whose_prefix_has_no_end_scans_from_memory() {
 #[test]
 fn a_flush_checks_its_claim_and_so_keeps_it() {
     let cluster = Cluster::start(1);
-    let (other, options) =
-        (cluster.clerk(), CacheOptions { ttl: Duration::from_secs(30), ..CacheOptions::default() });
+    let other = cluster.clerk();
+    let options = CacheOptions { ttl: Duration::from_secs(30), ..CacheOptions::default() };
     let buffered = other.buffered("app/", options).expect("threads can be started");
     wait_until("a read comes from memory", WAIT_MAX, || {
         let latest = other.put("elsewhere", "v").expect("it serves").position;

@@ -44,8 +44,9 @@ impl Secure {
     /// Whether n1 accepts this certificate as that of a member which it does not know yet.
     fn accepts_as_peer(&self, file: &str, name: &str, id: u64) -> bool {
         let node = &self.cluster.nodes[0];
-        let (mut socket, mut forged, mut header) =
-            (self.dial(Some(file), &node.peer_addr), identity(node), [0; wire::FRAME_HEADER_LEN]);
+        let mut socket = self.dial(Some(file), &node.peer_addr);
+        let mut forged = identity(node);
+        let mut header = [0; wire::FRAME_HEADER_LEN];
         (forged.name, forged.node) = (name.to_owned(), NodeId((1 << 40) + id));
         socket
             .write_all(&forged_greeting(node, &forged, NodeId(1)))
@@ -128,8 +129,8 @@ fn chains_subjects_and_revocation_lists_of_openssl_work() {
         .expect_code(5)
         .expect_output(&["several common names"]);
 
-    let (mut open, mut hello) =
-        (secure.dial(Some("nameless"), &secure.cluster.nodes[0].client_addr), Vec::new());
+    let mut open = secure.dial(Some("nameless"), &secure.cluster.nodes[0].client_addr);
+    let mut hello = Vec::new();
     wire::encode_hello(&wire::Hello::Client { cluster_id: None, token: None }, &mut hello);
     open.write_all(&hello).and_then(|()| open.read_exact(&mut [0])).expect("a welcome");
     secure.shell(
@@ -192,8 +193,8 @@ fn unauthenticated_connections_take_little_memory_and_are_closed() {
     let mut secure = Secure::prepare(1);
     secure.cluster.serve_http();
     secure.start();
-    let (address, peak_kib) =
-        (secure.cluster.http_addr(0), || process::memory_kib(secure.cluster.pid(0), "VmHWM:"));
+    let address = secure.cluster.http_addr(0);
+    let peak_kib = || process::memory_kib(secure.cluster.pid(0), "VmHWM:");
     let before_kib = peak_kib();
     let mut upload = secure.dial(None, &address);
     upload

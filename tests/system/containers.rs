@@ -8,7 +8,8 @@ fn run_scenario(scenario: &str, test: &str) {
     if host::lacks("containers", test) {
         return;
     }
-    let (dir, mut command) = (unique::directory(), programs::command("unshare"));
+    let dir = unique::directory();
+    let mut command = programs::command("unshare");
     command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash"]);
     command.args([
         concat!(env!("CARGO_MANIFEST_DIR"), "/system/containers.sh"),

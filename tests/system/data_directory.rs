@@ -158,7 +158,8 @@ fn a_node_at_another_nodes_address_is_refused() {
     cluster.kill(1);
     cluster.kill(2);
     // n2's directory, started where n3 should be: n1 dials n3 and finds n2.
-    let (n2, n3) = (cluster.nodes[1].data_dir.clone(), cluster.nodes[2].data_dir.clone());
+    let n2 = cluster.nodes[1].data_dir.clone();
+    let n3 = cluster.nodes[2].data_dir.clone();
     std::fs::rename(&n3, cluster.path().join("aside")).expect("renamed");
     std::fs::rename(&n2, &n3).expect("renamed");
     std::fs::rename(cluster.path().join("aside"), &n2).expect("renamed");

@@ -79,7 +79,8 @@ fn a_snapshot_is_synced_before_its_rename_and_its_directory_before_the_log_is_co
         .map(|entry| entry.expect("an entry").path())
         .min();
     let first_segment = first_segment.expect("a segment");
-    let (snapshots, log) = (data_dir.join("snapshot"), data_dir.join("log"));
+    let snapshots = data_dir.join("snapshot");
+    let log = data_dir.join("log");
     let goes = |line: &str| {
         (line.contains(" unlink") || line.contains(" rename"))
             && line.contains(&format!("\"{}\"", first_segment.display()))

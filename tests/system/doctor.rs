@@ -23,7 +23,8 @@ fn a_file_that_would_stop_the_next_start_is_a_finding_until_it_is_corrected() {
     secure.cluster.start_all();
     secure.kvcli(&["wait"]).expect_code(0);
     for file in [config, secure.certs.join("node-n1.key")] {
-        let (good, doctor) = (std::fs::read(&file).expect("a file"), || secure.kvcli(&["doctor"]));
+        let good = std::fs::read(&file).expect("a file");
+        let doctor = || secure.kvcli(&["doctor"]);
         std::fs::write(&file, "nonsense").expect("a file");
         wait_for_finding(&format!("would not start again: {}", file.display()), true, doctor);
         secure.kvcli(&["status"]).expect_code(1);
@@ -35,10 +36,10 @@ fn a_file_that_would_stop_the_next_start_is_a_finding_until_it_is_corrected() {
 
 #[test]
 fn a_port_of_another_program_and_a_bad_first_admin_would_stop_the_start() {
-    let (cluster, other) =
-        (Cluster::prepare(1), std::net::TcpListener::bind("127.0.0.1:0").expect("a port"));
-    let (dir, used) =
-        (&cluster.nodes[0].data_dir, other.local_addr().expect("an address").to_string());
+    let cluster = Cluster::prepare(1);
+    let other = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let dir = &cluster.nodes[0].data_dir;
+    let used = other.local_addr().expect("an address").to_string();
     let check = |address| {
         CommandOutput::kvnode([
             "config",

@@ -11,7 +11,8 @@ fn fixture(name: &str) -> String {
 
 #[test]
 fn its_directory_is_refused_by_every_command_and_stays_untouched() {
-    let (backup, member) = (fixture("backup"), "n1=127.0.0.1:7217");
+    let backup = fixture("backup");
+    let member = "n1=127.0.0.1:7217";
     // A start would repair or finish all but the first two.
     for (identity, names) in [
         ("identity-1", &["identity"][..]),

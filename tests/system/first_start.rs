@@ -131,7 +131,8 @@ fn a_cluster_that_is_founded_again_harms_nobody_and_is_reported_by_all() {
 fn a_copy_from_the_time_when_its_member_was_alone_stops_serving() {
     let mut cluster = Cluster::start(1);
     cluster.kvcli(["put", "k", "old"]).expect_code(0);
-    let (dir, copy) = (cluster.nodes[0].data_dir.clone(), cluster.path().join("copy"));
+    let dir = cluster.nodes[0].data_dir.clone();
+    let copy = cluster.path().join("copy");
     cluster.kill(0);
     let copied = std::process::Command::new("cp").arg("-a").args([&dir, &copy]).status();
     assert!(copied.expect("cp starts").success());
@@ -190,7 +191,9 @@ fn clients_and_tokens_are_refused_by_a_cluster_that_was_created_again() {
 
     let Origin::Known(origin) = welcome.origin else { panic!("{welcome:?}") };
     let op_digest = ResumeToken::digest_of(&Op::put(b"k", b"old").into()).expect("a write");
-    let (cluster_id, origin, birth_index) = (welcome.cluster_id, Some(origin), raft::Index(1));
+    let cluster_id = welcome.cluster_id;
+    let origin = Some(origin);
+    let birth_index = raft::Index(1);
     let token = ResumeToken {
         purpose: Purpose::Write,
         cluster_id,

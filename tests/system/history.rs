@@ -205,8 +205,8 @@ fn revert_during(cluster: &Cluster, to: u64, lines: &[&str], answer: &str) -> St
     script.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
     script.env("KVCLI_TIMEOUT", LONG_TIMEOUT).env("XDG_STATE_HOME", cluster.path());
     let mut script = process::spawn(script).expect("it starts");
-    let (mut screen, mut rest) =
-        (BufReader::new(script.stdout.take().expect("a pipe")), String::new());
+    let mut screen = BufReader::new(script.stdout.take().expect("a pipe"));
+    let mut rest = String::new();
     screen.skip_until(b'?').expect("the question");
     after(cluster, lines);
     writeln!(script.stdin.as_ref().expect("a pipe"), "{answer}").expect("it reads");
@@ -279,7 +279,8 @@ fn a_revert_makes_no_leased_key_permanent() {
 
 #[test]
 fn the_longest_key_with_the_longest_value_is_reverted() {
-    let (cluster, key) = (Cluster::start(1), "k".repeat(KEY_LEN_MAX));
+    let cluster = Cluster::start(1);
+    let key = "k".repeat(KEY_LEN_MAX);
     let Index(then) = cluster.clerk().put(&key, vec![b'v'; VALUE_LEN_MAX]).expect("a put").position;
     after(&cluster, &["delete --all", &format!("revert {key} --to {then} --yes")]);
     assert_eq!(text(&cluster, &format!("get {key}")).len(), VALUE_LEN_MAX);
@@ -317,7 +318,8 @@ fn disk_bytes(path: &Path) -> u64 {
 fn memory_and_disk_stay_bounded_under_overwrites_and_appends() {
     let cluster = Cluster::start(1);
     text(&cluster, "cluster history 4MiB");
-    let (clerk, value) = (cluster.clerk(), vec![b'v'; 256 << 10]);
+    let clerk = cluster.clerk();
+    let value = vec![b'v'; 256 << 10];
     let memory = || process::memory_kib(cluster.pid(0), "VmRSS:") << 10;
     let before = memory();
     // 256 MiB in all.
@@ -348,8 +350,8 @@ fn watch_at(cluster: &Cluster, node: usize, since: Index) -> Watch {
 }
 
 fn expect_sums(watch: &mut Watch, sums: std::ops::RangeInclusive<i64>) {
-    let (expected, mut seen) =
-        (Vec::from_iter(sums.map(|sum| sum.to_string().into_bytes())), Vec::new());
+    let expected = Vec::from_iter(sums.map(|sum| sum.to_string().into_bytes()));
+    let mut seen = Vec::new();
     while seen.len() < expected.len() {
         match watch.next_within(WAIT_MAX) {
             Ok(Some(Update::Changes { changes, .. })) => {
@@ -460,7 +462,8 @@ fn a_load_shows_its_changes_in_a_dry_run_and_prints_an_undo_that_works() {
     let file = cluster.path().join("backup").display().to_string();
     after(&cluster, &["put app/a 1", "put app/b 2", "put app/c 3", "put other 4"]);
     after(&cluster, &[&format!("backup {file}"), "delete app/a", "put app/b new", "put other 5"]);
-    let (before, load) = (text(&cluster, "dump"), format!("load {file} --prefix app/"));
+    let before = text(&cluster, "dump");
+    let load = format!("load {file} --prefix app/");
     let ran = run(&cluster, 0, &format!("{load} --dry-run"));
     assert_eq!(ran.stdout, b"added\tapp/a\t\t1\nchanged\tapp/b\tnew\t2\n");
     ran.expect_output(&["1 to add, 1 to change, 1 equal"]);

@@ -153,7 +153,8 @@ fn the_examples_of_the_page_about_http_work() {
     if host::lacks("curl", "the_examples_of_the_page_about_http_work") {
         return;
     }
-    let (address, dir) = (unique::loopback().to_string(), unique::directory());
+    let address = unique::loopback().to_string();
+    let dir = unique::directory();
     let page = include_str!("../../docs/guide/http.md")
         .replace("127.0.0.1", &address)
         .replace("--max-time 1 ", "--max-time 10 ");
@@ -366,8 +367,8 @@ fn increments_at_a_follower_count_once_while_the_leader_is_killed_and_its_watch_
             .stdout(Stdio::piped());
         process::spawn(command).expect("curl runs")
     };
-    let (watcher, mut writer) =
-        (spawn(&[], "/watch?prefix=w"), spawn(&["-X", "POST"], "/kv/n?incr=[1-1000]"));
+    let watcher = spawn(&[], "/watch?prefix=w");
+    let mut writer = spawn(&["-X", "POST"], "/kv/n?incr=[1-1000]");
     let mut lines = BufReader::new(writer.stdout.take().expect("a pipe")).lines();
     for amount in 1..=1000 {
         assert_eq!(

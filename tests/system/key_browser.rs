@@ -70,7 +70,8 @@ fn browse_the_past_and_leases(cluster: &Cluster, browser: &mut Browser) {
     clerk.compact(clerk::Index(first.parse().expect("a position"))).expect("a compaction");
     browser.enter("at", "1d").click("List").shows(&["the history goes back only to position"]);
 
-    let (lease, hour) = (LeaseId(std::num::NonZeroU64::MAX), Duration::from_secs(3600));
+    let lease = LeaseId(std::num::NonZeroU64::MAX);
+    let hour = Duration::from_secs(3600);
     clerk.grant_lease_as(lease, hour).expect("a lease");
     clerk.put_leased("web/1", "up", lease).expect("a put");
     let _guard = clerk.lock(MARKUP).ttl(hour).acquire(WAIT_MAX).expect("the lock");

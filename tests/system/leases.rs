@@ -26,7 +26,8 @@ fn a_kept_lease_outlives_its_leaders_and_ends_when_nobody_keeps_it() {
     let ttl = Duration::from_secs(8);
     let lease = cluster.clerk().grant_lease(ttl).expect("it serves");
     cluster.clerk().put_leased("owned", "v", lease).expect("it serves");
-    let (is_over, keeper) = (AtomicBool::new(false), cluster.clerk());
+    let is_over = AtomicBool::new(false);
+    let keeper = cluster.clerk();
     thread::scope(|scope| {
         let keeper = scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) {

@@ -17,10 +17,11 @@ const LINES: usize = 20_000;
 
 /// A file with every key forty times, and the expected dump after loading it.
 fn file(cluster: &Cluster) -> (PathBuf, Vec<u8>) {
-    let (mut lines, mut last) = (String::new(), BTreeMap::new());
+    let mut lines = String::new();
+    let mut last = BTreeMap::new();
     for number in 0..LINES {
-        let (key, value) =
-            (format!("key {:03}", number * 7 % KEYS), format!("value of line {}", number + 1));
+        let key = format!("key {:03}", number * 7 % KEYS);
+        let value = format!("value of line {}", number + 1);
         lines += &format!("{key}\t{value}\n");
         last.insert(key, value);
     }

@@ -45,8 +45,8 @@ fn a_command_runs_with_the_lock_and_its_exit_code_is_returned() {
     assert!(list().starts_with(&format!("a b\t{token}\theld\texclusive\t")), "{}", list());
     process::signal(&holder, Signal::SIGTERM);
     assert_eq!(code(holder), Some(143));
-    let (first, second) =
-        (start(&cluster, &["a b", "--shared"]), start(&cluster, &["a b", "--shared"]));
+    let first = start(&cluster, &["a b", "--shared"]);
+    let second = start(&cluster, &["a b", "--shared"]);
     assert_eq!(list().matches("\theld\tshared\t").count(), 2, "{}", list());
     for (holder, _) in [first, second] {
         process::signal(&holder, Signal::SIGINT);
@@ -85,7 +85,8 @@ fn clients_that_wait_for_each_other_are_told_who_holds_what() {
 #[test]
 fn a_claim_that_has_ended_cannot_release_the_lock_of_the_next_client() {
     let cluster = Cluster::start(1);
-    let (clerk, other) = (cluster.clerk(), cluster.clerk());
+    let clerk = cluster.clerk();
+    let other = cluster.clerk();
     let lock =
         || clerk.lock("l").ttl(Duration::from_secs(60)).acquire(WAIT_MAX).expect("it is free");
     let first = lock();

@@ -25,11 +25,12 @@ fn add_member(secure: &mut Secure, name: &str) {
     let [client_addr, peer_addr] =
         [unique::CLIENT_PORT, unique::PEER_PORT].map(|port| format!("{host}:{port}"));
     secure.certs(["node", name, &host]);
-    let (tls, cluster) = (secure.all_in_one(&format!("node-{name}")), &mut secure.cluster);
+    let tls = secure.all_in_one(&format!("node-{name}"));
+    let cluster = &mut secure.cluster;
     admin(cluster, &format!("member add {name}={peer_addr}"));
     let mut node = Node::new(&programs::kvnode(), cluster.path(), name, client_addr, peer_addr);
-    let (dir, leader) =
-        (node.data_dir.display().to_string(), &cluster.nodes[cluster.leader()].peer_addr);
+    let dir = node.data_dir.display().to_string();
+    let leader = &cluster.nodes[cluster.leader()].peer_addr;
     CommandOutput::kvnode(["init", "--data-dir", &dir, "--name", name, "--join", leader, &tls])
         .expect_code(0);
     node.run_args.push(tls);
@@ -42,7 +43,8 @@ fn add_member(secure: &mut Secure, name: &str) {
 #[ignore = "full tier"]
 fn locks_leases_caches_and_watches_outlive_all_members_and_credentials() -> Result<(), ClerkError> {
     let mut secure = Secure::prepare(3);
-    let (used, dir) = (secure.certs.clone(), secure.cluster.path().to_owned());
+    let used = secure.certs.clone();
+    let dir = secure.cluster.path().to_owned();
     for number in 0..3 {
         secure.cluster.nodes[number].run_args =
             vec![secure.all_in_one(&format!("node-n{}", number + 1))];
@@ -62,7 +64,8 @@ fn locks_leases_caches_and_watches_outlive_all_members_and_credentials() -> Resu
     }
 
     // The library shows its token, and kvcli its certificate.
-    let (pem, endpoint) = (used.join("client-app.pem"), secure.cluster.endpoints_of([0]));
+    let pem = used.join("client-app.pem");
+    let endpoint = secure.cluster.endpoints_of([0]);
     let tls = Some(Tls::load(&pem, None).expect("a CA"));
     let clerk = Clerk::new(
         [&endpoint],
@@ -73,11 +76,10 @@ fn locks_leases_caches_and_watches_outlive_all_members_and_credentials() -> Resu
             ..Options::default()
         },
     )?;
-    let (lock, lease) = (clerk.lock("app/lock").ttl(TTL).acquire(WAIT_MAX)?, clerk.lease(TTL)?);
-    let (cache, mut watch) = (
-        clerk.cached("app/", CacheOptions::default())?,
-        clerk.watch(WatchOptions::prefix("app/step")),
-    );
+    let lock = clerk.lock("app/lock").ttl(TTL).acquire(WAIT_MAX)?;
+    let lease = clerk.lease(TTL)?;
+    let cache = clerk.cached("app/", CacheOptions::default())?;
+    let mut watch = clerk.watch(WatchOptions::prefix("app/step"));
     watch.next_within(WAIT_MAX)?;
     let keep = format!("lease keep {} --every 1s", clerk.grant_lease(TTL)?);
     let commands =
@@ -114,7 +116,8 @@ fn locks_leases_caches_and_watches_outlive_all_members_and_credentials() -> Resu
     check(&secure.cluster, "token")?;
 
     // All trust both CAs, then get certificates of the new one, then trust only that.
-    let (old, new) = (dir.join("old"), dir.join("new"));
+    let old = dir.join("old");
+    let new = dir.join("new");
     secure.certs.clone_from(&new);
     secure.certs(["init"]);
     fs::create_dir(&old)
@@ -178,10 +181,12 @@ fn locks_leases_caches_and_watches_outlive_all_members_and_credentials() -> Resu
 /// Passes each connection to the next node. Returns its address.
 fn balancer(cluster: &Cluster) -> String {
     let listener = TcpListener::bind((unique::loopback(), 0)).expect("a port");
-    let (address, nodes) = (listener.local_addr().expect("an address"), cluster.endpoints());
+    let address = listener.local_addr().expect("an address");
+    let nodes = cluster.endpoints();
     thread::spawn(move || -> io::Result<()> {
         for (client, node) in listener.incoming().zip(nodes.split(',').cycle()) {
-            let (client, node) = (client?, TcpStream::connect(node)?);
+            let client = client?;
+            let node = TcpStream::connect(node)?;
             for (mut from, mut to) in [(client.try_clone()?, node.try_clone()?), (node, client)] {
                 thread::spawn(move || (io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)));
             }

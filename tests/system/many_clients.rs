@@ -26,7 +26,9 @@ fn put(raw: &mut Raw, id: u64, call: &CallId) {
 /// One write in each of so many new sessions, with the newest known index as birth index. Returns
 /// the calls and their positions.
 fn put_all(raw: &mut Raw, known: Index, mut random: fastrand::Rng) -> Vec<(CallId, Index)> {
-    let (mut calls, mut answered, mut known) = (Vec::new(), 0, known);
+    let mut calls = Vec::new();
+    let mut answered = 0;
+    let mut known = known;
     while answered < SESSIONS {
         while calls.len() < SESSIONS && calls.len() < answered + IN_FLIGHT {
             let call = CallId {

@@ -116,7 +116,8 @@ fn ten_thousand_random_binary_pairs_survive_scan_dump_and_load() {
     while pairs.len() < 10_000 {
         pairs.insert(bytes(12), bytes(40));
     }
-    let (from, to) = (Cluster::start(3), Cluster::start(1));
+    let from = Cluster::start(3);
+    let to = Cluster::start(1);
     put_all(&from, pairs.clone());
 
     let clerk = clerk(&from);
@@ -158,7 +159,9 @@ const JSON_LINES: [(&str, &[u8]); 12] = [
 
 #[test]
 fn a_file_of_json_lines_survives_load_and_dump_in_either_form() {
-    let (from, tabs, json) = (Cluster::start(3), Cluster::start(1), Cluster::start(1));
+    let from = Cluster::start(3);
+    let tabs = Cluster::start(1);
+    let json = Cluster::start(1);
     let file = from.path().join("lines.jsonl");
     // The last line without a line feed, as some editors leave it.
     std::fs::write(&file, JSON_LINES.map(|(line, _)| line).join("\n")).expect("a file");

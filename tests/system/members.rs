@@ -99,7 +99,8 @@ fn a_member_with_a_wiped_disk_joins_after_member_replace() {
 fn a_member_on_a_copy_that_was_made_while_it_ran_is_refused_and_status_says_what_to_do() {
     let mut cluster = Cluster::start(3);
     let copied = cluster.follower();
-    let (dir, copy) = (cluster.nodes[copied].data_dir.clone(), cluster.path().join("copy"));
+    let dir = cluster.nodes[copied].data_dir.clone();
+    let copy = cluster.path().join("copy");
     cluster.pause(copied);
     assert!(Command::new("cp").arg("-a").args([&dir, &copy]).status().expect("cp").success());
     cluster.resume(copied);
@@ -180,7 +181,8 @@ fn the_last_member_cannot_be_removed() {
 fn an_invalid_change_or_one_that_loses_the_quorum_is_refused_with_a_reason() {
     let mut cluster = Cluster::start(3);
     let at = |number: usize| cluster.nodes[number].peer_addr.clone();
-    let (taken, free) = (at(0), format!("{}:7217", unique::loopback()));
+    let taken = at(0);
+    let free = format!("{}:7217", unique::loopback());
     let refused = |cluster: &Cluster, args: &[&str], words: &str| {
         let ran = cluster.kvcli(["member"].iter().chain(args)).expect_code(1);
         assert!(ran.stderr.contains(words), "{args:?}\n{ran}");

@@ -16,7 +16,8 @@ fn prometheus_scrapes_all_nodes_and_evaluates_every_alert() {
     cluster.serve_http();
     cluster.start_all();
     cluster.wait_healthy();
-    let (dir, address) = (unique::directory(), format!("{}:9090", unique::loopback()));
+    let dir = unique::directory();
+    let address = format!("{}:9090", unique::loopback());
     let targets: Vec<String> = (0..3).map(|number| cluster.http_addr(number)).collect();
     let config = format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: \

@@ -50,7 +50,8 @@ fn check(has_tls: bool) {
             .iter_mut()
             .for_each(|node| node.run_args = vec!["--http-hosts=kvraft".to_owned()]);
     }
-    let (ca, ip) = (secure.certs.join("ca.crt"), secure.host(0));
+    let ca = secure.certs.join("ca.crt");
+    let ip = secure.host(0);
     let cluster = &mut secure.cluster;
     cluster.serve_http();
     cluster.start_all_calm(tests::cluster::CALM_TICKS);

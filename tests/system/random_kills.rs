@@ -68,7 +68,9 @@ impl Register {
 
 /// Injects the faults; returns their number.
 fn inject_faults(cluster: &mut Cluster, random: &mut fastrand::Rng) -> usize {
-    let (start, size, mut faults) = (Instant::now(), cluster.nodes.len(), 0);
+    let start = Instant::now();
+    let size = cluster.nodes.len();
+    let mut faults = 0;
     while start.elapsed().as_secs() < effort::share(LENGTH_S) || faults <= FAULTS_MIN {
         let_pass(Duration::from_millis(random.u64(100..700)));
         let victim = random.usize(0..size);
@@ -103,7 +105,8 @@ fn kill_at_random(size: usize) {
             random.shuffle(&mut order);
             cluster.endpoints_of(order)
         };
-        let (writer, readers) = (shuffled(), [(); READERS].map(|()| shuffled()));
+        let writer = shuffled();
+        let readers = [(); READERS].map(|()| shuffled());
         let register = &register;
         scope.spawn(move || register.write(&writer));
         for endpoints in readers {
@@ -124,8 +127,9 @@ fn kill_at_random(size: usize) {
     cluster.wait_healthy();
     history.check_all(&cluster.endpoints());
     cluster.wait_equal();
-    let (done, writes, reads) =
-        (history.done(), register.done.into_inner(), register.reads.into_inner());
+    let done = history.done();
+    let writes = register.done.into_inner();
+    let reads = register.reads.into_inner();
     host::report(format!(
         "{size} nodes, {faults} faults: {done} appends, {writes} register writes, {reads} reads"
     ));

@@ -169,7 +169,8 @@ fn the_commands_of_the_guide_for_three_nodes_work() {
 /// Runs the commands of a page in one shell; they must succeed and leave no process. They get a
 /// free address, because a real node may use that of the page.
 fn run_commands(commands: &str) -> CommandOutput {
-    let (address, dir) = (unique::loopback(), unique::directory());
+    let address = unique::loopback();
+    let dir = unique::directory();
     let commands = commands.replace("127.0.0.1", &address.to_string());
     let script = format!("set -eux\ntrap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n{commands}");
     let bin = programs::kvcli().parent().expect("a directory").to_owned();
@@ -190,7 +191,8 @@ fn run_commands(commands: &str) -> CommandOutput {
 #[test]
 fn the_commands_of_the_dockerfile_start_a_node_and_find_it_healthy() {
     let dockerfile = include_str!("../../packaging/Dockerfile");
-    let (address, dir) = (unique::loopback(), unique::directory());
+    let address = unique::loopback();
+    let dir = unique::directory();
     let data = dir.path().join("data");
     let words = |start: &str| -> Vec<String> {
         let line = dockerfile

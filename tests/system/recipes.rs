@@ -11,7 +11,8 @@ fn run(heading: &str, then: &str) -> String {
         page.split("\n## ").find(|section| section.starts_with(heading)).expect("the section");
     let script = section.split("```").nth(1).expect("its script").trim_start_matches("sh\n");
     assert!(script.lines().count() <= 10, "a recipe is short");
-    let (cluster, dir) = (Cluster::start(1), unique::directory());
+    let cluster = Cluster::start(1);
+    let dir = unique::directory();
     let bin = programs::kvcli().parent().expect("a directory").to_owned();
     let mut command = programs::command("bash");
     command

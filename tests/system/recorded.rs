@@ -74,7 +74,8 @@ fn write_all_kinds(cluster: &Cluster, version: &Path, name: &str) {
         run(cluster, words);
     }
     let [a, d, e] = ["a", "d", "e"].map(|key| format!("{name}/{key}").into_bytes());
-    let (relation, operand) = (Relation::Greater, Operand::Writes(9));
+    let relation = Relation::Greater;
+    let operand = Operand::Writes(9);
     let inner = Txn {
         compares: vec![Compare::Range { from: &a, to: Some(&d), relation, operand }],
         then: vec![Step::Write { key: &a, write: Write::Delete }],

@@ -22,8 +22,8 @@ fn recover(dirs: &[&Path], more: &[&str]) -> CommandOutput {
 /// Sends the same `incr` each time, as a client that repeats a call.
 fn incr(client_addr: &str, birth_index: Index) -> Reply {
     let (mut raw, _) = Raw::client(client_addr);
-    let (mut command, call) =
-        (Vec::new(), CallId { session: SessionId(7), birth_index, seq: 1, first_unanswered: 1 });
+    let mut command = Vec::new();
+    let call = CallId { session: SessionId(7), birth_index, seq: 1, first_unanswered: 1 };
     wire::encode_write(&call, &Op::incr(b"visits", 1), &mut command);
     raw.request(1, &Request::Write { command: &command });
     raw.reply().1
@@ -93,7 +93,8 @@ fn a_lone_survivor_keeps_all_acknowledged_writes_and_grows_to_three_members_agai
     };
     wait_until("the new cluster refuses the old member", WAIT_MAX, is_refused);
     wait_for_voters(&cluster, &[&first, "n4", "n5"]);
-    let (mut raw, mut hello) = (Raw::connect(&client_addr), Vec::new());
+    let mut raw = Raw::connect(&client_addr);
+    let mut hello = Vec::new();
     wire::encode_hello(
         &Hello::Client { cluster_id: Some(welcome.cluster_id), token: None },
         &mut hello,

@@ -36,7 +36,8 @@ fn a_write_that_did_nothing_is_an_error() -> Done {
     let cluster = Cluster::start(1);
     let clerk = cluster.clerk();
     let lease = clerk.lease(HOUR)?;
-    let (id, stored) = (lease.id(), clerk.put_leased("k", "text", &lease)?);
+    let id = lease.id();
+    let stored = clerk.put_leased("k", "text", &lease)?;
     assert!(matches!(
         clerk.cas("k", Condition::Absent, ""),
         Err(ClerkError::NotSwapped { version }) if version == stored.version
@@ -81,7 +82,8 @@ fn a_transaction_that_requires_a_lost_lock_writes_nothing() -> Done {
 #[test]
 fn guards_renew_themselves_beside_many_watches_and_report_their_loss() -> Done {
     let mut cluster = Cluster::start(1);
-    let (clerk, ttl) = (cluster.clerk(), Duration::from_secs(2));
+    let clerk = cluster.clerk();
+    let ttl = Duration::from_secs(2);
     let since = Some(clerk.put("k", "")?.position);
     let (lock, lease) = repeat("the guards outlast their TTL", || {
         let guards = (clerk.lock("l").ttl(ttl).acquire(WAIT_MAX)?, clerk.lease(ttl)?);
@@ -183,7 +185,8 @@ fn the_examples_run() {
     let run = |name: &str| -> Vec<String> {
         let program = programs::example(name);
         let ran = CommandOutput::until(0, &[], &[1], || {
-            let (cluster, mut command) = (Cluster::start(1), programs::command(&program));
+            let cluster = Cluster::start(1);
+            let mut command = programs::command(&program);
             command.arg(cluster.endpoints());
             CommandOutput::run(command, b"")
         });

@@ -19,7 +19,8 @@ fn write_out(files: &[(String, Vec<u8>)], dir: &Path) {
 #[test]
 #[ignore = "full tier"]
 fn kvnode_dump_reads_the_disks_of_simulated_nodes() {
-    let (mut read, mut snapshots) = (0, 0);
+    let mut read = 0;
+    let mut snapshots = 0;
     for seed in 1..=6 {
         let mut run = Run::new(&Plan::draw(seed, 3, Profile::Default));
         while run.advance(u64::MAX).unwrap_or_else(|failure| panic!("{failure}")).is_none() {}

@@ -151,7 +151,8 @@ fn a_cluster_with_tls_serves_only_those_with_a_certificate() {
     secure.kvcli(&["status"]).expect_code(0);
 
     // A new member joins with TLS.
-    let (address, dir) = (tests::unique::loopback(), secure.cluster.path().join("n4"));
+    let address = tests::unique::loopback();
+    let dir = secure.cluster.path().join("n4");
     secure.certs(["node", "n4", &address.to_string()]);
     secure.kvcli(&["member", "add", &format!("n4={address}:7217")]).expect_code(0);
     let join = |files: &[String]| {
@@ -244,7 +245,8 @@ fn the_ca_is_exchanged_while_clients_write() {
 
     // As in docs/operate/access.md.
     let ca = |dir: &PathBuf| std::fs::read_to_string(dir.join("ca.crt")).expect("a CA");
-    let (old_dir, new_dir) = (secure.certs.clone(), secure.cluster.path().join("new"));
+    let old_dir = secure.certs.clone();
+    let new_dir = secure.cluster.path().join("new");
     let old = ca(&old_dir);
     secure.certs.clone_from(&new_dir);
     secure.certs(["init"]);

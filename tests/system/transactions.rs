@@ -26,13 +26,15 @@ fn amount(value: Option<Vec<u8>>) -> i64 {
 fn transfer_money(endpoints: &str, number: usize) -> usize {
     let clerk = clerk(endpoints);
     let transfer = |step: usize| {
-        let (from, to) = ((number + step) % ACCOUNTS, (number + 2 * step + 1) % ACCOUNTS);
+        let from = (number + step) % ACCOUNTS;
+        let to = (number + 2 * step + 1) % ACCOUNTS;
         if from == to {
             return Ok(false);
         }
         let [from, to] = [from, to].map(|account| format!("account/{account}"));
         clerk.transaction(|keys| {
-            let (has, other) = (amount(keys.get(from.as_str())?), amount(keys.get(to.as_str())?));
+            let has = amount(keys.get(from.as_str())?);
+            let other = amount(keys.get(to.as_str())?);
             let moved = 1 + step as i64 % 7;
             if has < moved {
                 return Ok(true);
@@ -104,7 +106,8 @@ fn a_transaction_of_the_command_line_is_done_or_says_which_check_failed() {
 #[test]
 fn a_transaction_may_read_more_than_fits_into_one_reply() {
     let cluster = Cluster::start(1);
-    let (clerk, names) = (cluster.clerk(), ["a", "b", "c"]);
+    let clerk = cluster.clerk();
+    let names = ["a", "b", "c"];
     for name in names {
         clerk.put(name, vec![0; 800_000]).expect("it serves");
     }

@@ -62,10 +62,12 @@ fn a_pinned_level_survives_a_rolling_restart_that_clients_do_not_notice() {
 #[test]
 #[ignore = "full tier"]
 fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
-    let (old, new) = (programs::kvnode(), programs::kvnode_next());
+    let old = programs::kvnode();
+    let new = programs::kvnode_next();
     let mut cluster = Cluster::start(3);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
-    let (this, next) = (wire::LEVEL_MAX, wire::LEVEL_MAX + 1);
+    let this = wire::LEVEL_MAX;
+    let next = wire::LEVEL_MAX + 1;
     wait_until("the cluster has the level of this version", WAIT_MAX, || {
         levels(&cluster).0 == this
     });

@@ -164,8 +164,8 @@ fn with_an_admin_from_the_beginning_nobody_else_is_let_in() {
     let backup = cluster.path().join("backup");
     kvcli_as(&cluster, &admin, &["backup", backup.to_str().expect("text")]).expect_code(0);
     let mut restored = Cluster::prepare(1);
-    let (dir, member) =
-        (restored.nodes[0].data_dir.clone(), format!("n1={}", restored.nodes[0].peer_addr));
+    let dir = restored.nodes[0].data_dir.clone();
+    let member = format!("n1={}", restored.nodes[0].peer_addr);
     std::fs::remove_dir_all(&dir).expect("its directory");
     let options = ["restore", "--new-cluster", &member, "--backup"].map(std::ffi::OsString::from);
     let files = [
@@ -345,7 +345,8 @@ fn with_admin() -> (Cluster, PathBuf) {
 #[test]
 fn a_new_token_is_kept_if_the_outcome_is_unknown() {
     let (mut cluster, ann) = with_admin();
-    let (file, old) = (ann.to_str().expect("text"), std::fs::read(&ann).expect("a token"));
+    let file = ann.to_str().expect("text");
+    let old = std::fs::read(&ann).expect("a token");
     let leader = cluster.leader();
     let others = [1, 2].map(|step| (leader + step) % 3);
     others.iter().for_each(|number| cluster.pause(*number));
@@ -409,7 +410,8 @@ fn a_follower_that_has_not_heard_of_a_new_token_accepts_it() {
     cluster.kvcli_args = vec![format!("--token-file={file}")];
     cluster.wait_equal();
     let (leader, follower) = cluster.leader_and_follower();
-    let (mut raw, mut hello) = (Raw::connect(&cluster.nodes[follower].client_addr), Vec::new());
+    let mut raw = Raw::connect(&cluster.nodes[follower].client_addr);
+    let mut hello = Vec::new();
     cluster.pause(follower);
     // More than it reads in a turn.
     for _ in 0..4 {

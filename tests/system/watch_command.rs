@@ -108,8 +108,8 @@ fn a_reader_that_does_not_read_stops_nobody_and_misses_nothing() {
     for (prefix, count, value_len) in [("long", 100, 10_000), ("short", 10_000, 100)] {
         let mut watching = WatchProcess::start(&cluster, &[prefix, "--with-state"]);
         assert_eq!(watching.lines(2), ["state", "complete"]);
-        let (keys, value) =
-            ((0..count).map(|number| format!("{prefix}{number:05}")), "v".repeat(value_len));
+        let keys = (0..count).map(|number| format!("{prefix}{number:05}"));
+        let value = "v".repeat(value_len);
         let lines: String = keys.clone().map(|key| format!("{key}\t{value}\n")).collect();
         cluster.kvcli_reading(lines.as_bytes(), ["load"]).expect_code(0);
         // More than the pipe takes, so it waits, and the signal must end that.

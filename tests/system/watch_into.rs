@@ -95,7 +95,8 @@ fn a_directory_is_correct_after_a_kill_at_any_moment() {
 fn a_command_runs_after_the_start_and_after_changes() {
     let cluster = Cluster::start(1);
     let dir = unique::directory();
-    let (config, seen) = (dir.path().join("config"), dir.path().join("seen"));
+    let config = dir.path().join("config");
+    let seen = dir.path().join("seen");
     cluster.kvcli_reading(b"put app/a 1\nput app/b/c 2\nput other 3\n", ["txn"]).expect_code(0);
     let copy = format!(
         "cat '{0}/a' '{0}/b/c' > '{1}.new'; mv '{1}.new' '{1}'",

@@ -121,20 +121,20 @@ fn every_change_is_seen_once_though_the_nodes_that_tell_it_are_killed() {
     let other = 3 - leader - follower;
     let endpoints = cluster.endpoints();
     // The first endpoint is asked first.
-    let (from_follower, from_other) = (
-        cluster.endpoints_of([follower, other, leader]),
-        cluster.endpoints_of([other, leader, follower]),
-    );
+    let from_follower = cluster.endpoints_of([follower, other, leader]);
+    let from_other = cluster.endpoints_of([other, leader, follower]);
     let writer = thread::spawn(move || write(&endpoints, WRITES));
     let late = thread::spawn(move || {
-        let (clerk, mut view) = (clerk(&from_other), View::default());
+        let clerk = clerk(&from_other);
+        let mut view = View::default();
         let mut watch = clerk.watch(watched(None, true));
         while !view.is_at_end() {
             view.take(watch.next().expect("it never ends").expect("an update"));
         }
         view
     });
-    let (clerk, mut view) = (clerk(&from_follower), View::default());
+    let clerk = clerk(&from_follower);
+    let mut view = View::default();
     let mut watch = clerk.watch(watched(Some(0), false));
     let mut is_killed = false;
     while !view.is_at_end() {

@@ -106,8 +106,11 @@ pub(crate) fn encode_again(frame: Frame<'_>, out: &mut Vec<u8>) -> Option<bool> 
 pub(crate) fn frames(stream: &[u8], read_lens: &[usize], body_len_max: usize) {
     let (expected, expected_error) = frames_of_the_whole(stream, body_len_max);
     let mut buffer = FrameBuffer::new(body_len_max);
-    let (mut found, mut found_error, mut pending_len_max) = (Vec::new(), None, 0);
-    let (mut rest, mut read_lens) = (stream, read_lens.iter().copied().chain([usize::MAX]).cycle());
+    let mut found = Vec::new();
+    let mut found_error = None;
+    let mut pending_len_max = 0;
+    let mut rest = stream;
+    let mut read_lens = read_lens.iter().copied().chain([usize::MAX]).cycle();
     while !rest.is_empty() && found_error.is_none() {
         let space = buffer.space();
         assert!(!space.is_empty());
@@ -149,7 +152,8 @@ fn frames_of_the_whole(
         let number = |at: usize| {
             u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]])
         };
-        let (len, found) = (number(0) as usize, number(4));
+        let len = number(0) as usize;
+        let found = number(4);
         if len > body_len_max {
             return (frames, Some(FrameError::TooLong { len, max: body_len_max }));
         }

@@ -227,8 +227,8 @@ impl FrameBuffer {
         if pending.len() < frame_len {
             return Ok(None);
         }
-        let (found, computed) =
-            (LE::read_u32(&header[CHECKSUM_OFFSET..]), crc32c(&pending[KIND_OFFSET..frame_len]));
+        let found = LE::read_u32(&header[CHECKSUM_OFFSET..]);
+        let computed = crc32c(&pending[KIND_OFFSET..frame_len]);
         if found != computed {
             return Err(FrameError::Checksum { found, computed });
         }
@@ -421,8 +421,8 @@ mod tests {
 
     #[test]
     fn a_partly_pushed_frame_can_be_completed_by_reads() {
-        let (bytes, mut buffer) =
-            (frame(Kind::Reply, b"abc"), FrameBuffer::new(FRAME_BODY_LEN_MAX));
+        let bytes = frame(Kind::Reply, b"abc");
+        let mut buffer = FrameBuffer::new(FRAME_BODY_LEN_MAX);
         buffer.push(&bytes[..4]);
         assert_eq!(buffer.next(), Ok(None));
         feed(&mut buffer, &bytes[4..7]);
@@ -464,7 +464,8 @@ mod tests {
 
     #[test]
     fn empty_buffers_share_memory() {
-        let (bytes, mut memory) = (frame(Kind::Ping, b""), Vec::new());
+        let bytes = frame(Kind::Ping, b"");
+        let mut memory = Vec::new();
         let mut buffers = [(); 3].map(|()| FrameBuffer::new(FRAME_BODY_LEN_MAX));
         // The second one gets only a part of its frame, and keeps the memory until the rest has
         // come.
@@ -516,7 +517,8 @@ mod tests {
     fn a_stream_of_small_frames_does_not_grow_the_buffer() {
         let stream = frame(Kind::Request, &[5; 300]).repeat(4_000);
         let mut buffer = FrameBuffer::new(FRAME_BODY_LEN_MAX);
-        let (mut rest, mut count) = (stream.as_slice(), 0);
+        let mut rest = stream.as_slice();
+        let mut count = 0;
         while !rest.is_empty() {
             rest = feed(&mut buffer, rest);
             while let Some(frame) = buffer.next().unwrap() {
@@ -538,7 +540,8 @@ mod tests {
         let mut buffer = FrameBuffer::new(FRAME_BODY_LEN_MAX);
         feed(&mut buffer, &[frame(Kind::Ping, &[]).as_slice(), &large[..20]].concat());
         assert!(buffer.next().unwrap().is_some());
-        let (mut places, mut sizes) = (Vec::new(), Vec::new());
+        let mut places = Vec::new();
+        let mut sizes = Vec::new();
         for byte in &large[20..] {
             assert_eq!(buffer.next(), Ok(None));
             feed(&mut buffer, &[*byte]);

@@ -475,8 +475,8 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
         return Ok(None);
     }
     let mut header = Reader::new(bytes);
-    let (code, len) =
-        (header.u8("record type")?, u32::read(&mut header, "record length")? as usize);
+    let code = header.u8("record type")?;
+    let len = u32::read(&mut header, "record length")? as usize;
     if !(1..=15).contains(&code) {
         return Err(DecodeError::Unknown { what: "record type", offset: 0, found: code.into() });
     }
@@ -668,7 +668,9 @@ mod tests {
 
     #[test]
     fn the_bytes_of_each_record_are_fixed_for_ever() {
-        let (mut h, mut s, mut k) = (Vec::new(), Vec::new(), Vec::new());
+        let mut h = Vec::new();
+        let mut s = Vec::new();
+        let mut k = Vec::new();
         head().encode(&mut h);
         session().encode("", &mut s);
         KEY.encode(None, &mut k);
@@ -726,7 +728,8 @@ mod tests {
         session().encode("", &mut bytes);
         LEASE.encode(&mut bytes);
         KEY.encode(Some(LEASE.id), &mut bytes);
-        let (mut at, mut found) = (0, Vec::new());
+        let mut at = 0;
+        let mut found = Vec::new();
         while at < bytes.len() {
             let (record, len) = decode_record(&bytes[at..]).unwrap().unwrap();
             for cut in 0..len {

@@ -301,7 +301,8 @@ fn read_entries(
     leader_term: Term,
 ) -> Result<Vec<EntryMeta>, DecodeError> {
     let mut metas = Vec::new();
-    let (mut index, mut last_term) = (prev, prev_term);
+    let mut index = prev;
+    let mut last_term = prev_term;
     let mut rest = bytes;
     while !rest.is_empty() {
         let offset = base + bytes.len() - rest.len();
@@ -356,7 +357,9 @@ mod tests {
 
     #[test]
     fn message_bytes_are_fixed_for_ever() {
-        let (term, last_log_index, last_log_term) = (Term(0x0102), Index(0x0304), Term(0x05));
+        let term = Term(0x0102);
+        let last_log_index = Index(0x0304);
+        let last_log_term = Term(0x05);
         let t = "0201000000000000";
         let last = "0403000000000000 0500000000000000";
         pinned(Message::PreVote { term, last_log_index, last_log_term }, &format!("01 {t} {last}"));
@@ -370,7 +373,9 @@ mod tests {
             &format!("03 {t} {last} 01"),
         );
         pinned(Message::RequestVoteReply { term, vote_granted: false }, &format!("04 {t} 00"));
-        let (prev_log_index, prev_log_term, leader_commit) = (Index(6), Term(5), Index(0x07));
+        let prev_log_index = Index(6);
+        let prev_log_term = Term(5);
+        let leader_commit = Index(0x07);
         let probe = Message::Append {
             term,
             prev_log_index,
@@ -468,7 +473,8 @@ mod tests {
             decode_peer(Frame { kind: Kind::SnapshotChunk, body: &body }).map(drop)
         };
         assert_eq!(chunk(u64::MAX, 0, SNAPSHOT_CHUNK_LEN_MAX), Ok(()));
-        let (found, max) = (SNAPSHOT_CHUNK_LEN_MAX + 1, SNAPSHOT_CHUNK_LEN_MAX);
+        let found = SNAPSHOT_CHUNK_LEN_MAX + 1;
+        let max = SNAPSHOT_CHUNK_LEN_MAX;
         assert_eq!(
             chunk(u64::MAX, 0, found),
             Err(DecodeError::TooLong { what: "bytes", offset: 32, found, max })
@@ -672,7 +678,9 @@ mod tests {
 
     #[test]
     fn ping_and_progress_are_empty_and_a_pong_has_timings() {
-        let (mut ping, mut pong, mut progress) = (Vec::new(), Vec::new(), Vec::new());
+        let mut ping = Vec::new();
+        let mut pong = Vec::new();
+        let mut progress = Vec::new();
         encode_ping(&mut ping);
         let timings = Timings {
             recent_sync_ms: 1,

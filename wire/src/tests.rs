@@ -65,7 +65,8 @@ fn compare<'a, T: Field<'a>>(
     described: &mut BTreeSet<String>,
     mentioned: &mut BTreeSet<String>,
 ) {
-    let (name, mut expected) = (T::type_name(), T::rows());
+    let name = T::type_name();
+    let mut expected = T::rows();
     if expected.iter().all(|row| row.last().is_some_and(String::is_empty)) {
         expected.iter_mut().for_each(|row| row.truncate(2)); // a variant without fields
     }
@@ -88,7 +89,8 @@ fn compare<'a, T: Field<'a>>(
 #[test]
 fn the_tables_match_the_types() {
     let tables = tables(DOCUMENT.lines());
-    let (mut described, mut mentioned) = (BTreeSet::new(), BTreeSet::new());
+    let mut described = BTreeSet::new();
+    let mut mentioned = BTreeSet::new();
     macro_rules! compare {
         ($($type:ty),* $(,)?) => { $(compare::<$type>(&tables, &mut described, &mut mentioned);)* };
     }

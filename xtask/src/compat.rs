@@ -169,8 +169,8 @@ pub(crate) fn run(options: Options) -> Result<()> {
         [] => judge.is_quick || !options.quick,
         names => names.iter().any(|name| name == judge.name),
     };
-    let (judges, dir) =
-        (Vec::from_iter(JUDGES.iter().filter(is_chosen)), target_dir().join("compat"));
+    let judges = Vec::from_iter(JUDGES.iter().filter(is_chosen));
+    let dir = target_dir().join("compat");
     install_packages(&judges, &options)?;
     let not_run = download(&judges, &dir, &options)?;
     let programs = match options.programs {
@@ -178,13 +178,15 @@ pub(crate) fn run(options: Options) -> Result<()> {
         None => workspace::build("full", &["kvnode", "kvcli", "kvetcd"])?,
     };
     let mut table = "| judge | version | passed | excluded |\n|---|---|--:|--:|\n".to_owned();
-    let (mut exceptions, mut failed) = (String::new(), Vec::new());
+    let mut exceptions = String::new();
+    let mut failed = Vec::new();
     for Judge { name, title, checks, download, .. } in &judges {
         if let Some(reason) = download.and_then(|download| not_run.get(download)) {
             table += &format!("| {title} | | `{name}`: not run: {reason} | |\n");
             continue;
         }
-        let (mut verdict, mut command) = (Verdict::default(), script("run.sh"));
+        let mut verdict = Verdict::default();
+        let mut command = script("run.sh");
         command.arg(name).arg(&programs).arg(&dir);
         let has_ended_well = shell::run_reading(&mut command, &[], |line| verdict.add(line))?;
         if !has_ended_well || (verdict.passed, verdict.failed) != (*checks, 0) {

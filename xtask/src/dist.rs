@@ -29,7 +29,8 @@ pub(crate) fn run(programs: Option<PathBuf>, quick: bool, to: Option<PathBuf>) -
         pack_deb(&files, &to, "-Znone")?;
     } else {
         collect_licences(&files.join("usr/share/doc/kvraft"))?;
-        let (tarball, deb) = (pack_tarball(&files, &to)?, pack_deb(&files, &to, "-Zxz")?);
+        let tarball = pack_tarball(&files, &to)?;
+        let deb = pack_deb(&files, &to, "-Zxz")?;
         let sums = std::fs::File::create(to.join("SHA256SUMS"))?;
         shell::run(Command::new("sha256sum").arg(tarball).args(deb).current_dir(&to).stdout(sums))?;
     }
@@ -89,7 +90,8 @@ fn collect(programs: &Path, usr: &Path) -> Result<()> {
 /// Returns the name of the file.
 fn pack_tarball(files: &Path, to: &Path) -> Result<String> {
     let name = format!("kvraft-{VERSION}-{}-linux", std::env::consts::ARCH);
-    let (tarball, mut tar) = (format!("{name}.tar.gz"), Command::new("tar"));
+    let tarball = format!("{name}.tar.gz");
+    let mut tar = Command::new("tar");
     tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--sort=name", "--mode", MODES]);
     tar.arg("--file").arg(to.join(&tarball)).arg("--directory").arg(files);
     shell::run(tar.arg(format!("--transform=s/^usr/{name}/")).arg("usr"))?;
@@ -222,7 +224,8 @@ END
             echo 127.0.0.1 localhost > hosts; cp /etc/passwd /etc/group .
             mount --bind . /etc
             env -i LD_LIBRARY_PATH=. ./program"#;
-        let (dir, mut sh) = (tempfile::tempdir().unwrap(), Command::new("unshare"));
+        let dir = tempfile::tempdir().unwrap();
+        let mut sh = Command::new("unshare");
         sh.args(["--map-root-user", "--mount", "sh", "-ec", script]).arg(dir.path());
         shell::run(sh.env("STATIC", STATIC).current_dir(root())).unwrap();
     }

@@ -14,7 +14,8 @@ pub(crate) fn run(prefix: Option<PathBuf>) -> Result<()> {
     // As in packages: these take a few minutes longer to build than `--release`, and write about a
     // tenth more per second.
     copy_programs(&workspace::build("dist", &PROGRAMS)?, &prefix)?;
-    let (bin, share) = (prefix.join("bin"), prefix.join("share"));
+    let bin = prefix.join("bin");
+    let share = prefix.join("share");
     println!("installed {} in {}", PROGRAMS.join(", "), bin.display());
     println!(
         "installed their manual pages, and completions for bash, zsh and fish, under {}",
@@ -40,7 +41,8 @@ pub(crate) fn copy_programs(built: &Path, prefix: &Path) -> Result<()> {
     std::fs::create_dir_all(&bin).with_context(|| format!("cannot create {}", bin.display()))?;
     for program in PROGRAMS {
         // A running program cannot be written to, but it can be replaced.
-        let (new, place) = (bin.join(format!(".{program}.new")), bin.join(program));
+        let new = bin.join(format!(".{program}.new"));
+        let place = bin.join(program);
         let mut strip = Command::new("strip");
         shell::run(strip.arg("--strip-debug").arg(built.join(program)).arg("-o").arg(&new))?;
         std::fs::rename(&new, &place)

@@ -30,14 +30,17 @@ pub(crate) fn list() -> Result<()> {
 pub(crate) fn check() -> Result<()> {
     let wrong = findings(&read(TABLE)?, &test_names()?);
     ensure!(wrong.is_empty(), "{TABLE}:\n{}", wrong.join("\n"));
-    let (all, left_out) = (all_ids().count(), left_out_ids().count());
-    let (tested, real) = (all - left_out, real_ids().count());
+    let all = all_ids().count();
+    let left_out = left_out_ids().count();
+    let tested = all - left_out;
+    let real = real_ids().count();
     println!("labs: {all} cases, {tested} of them tested, {real} as scenarios for real nodes");
     Ok(())
 }
 
 fn findings(table: &str, known_tests: &BTreeSet<String>) -> Vec<String> {
-    let (mut wrong, mut missing) = (Vec::new(), BTreeSet::from_iter(all_ids()));
+    let mut wrong = Vec::new();
+    let mut missing = BTreeSet::from_iter(all_ids());
     for line in table.lines().skip(1) {
         let [id, _, _, _, _, tests, scenario, note] = Vec::from_iter(line.split('\t'))[..] else {
             wrong.push(format!("not the eight fields of the first line: {line}"));
@@ -149,7 +152,8 @@ mod tests {
 
     #[test]
     fn every_lab_case_is_covered_and_a_lost_test_or_scenario_is_noticed() {
-        let (table, tests) = (read(TABLE).expect("the table"), test_names().expect("the sources"));
+        let table = read(TABLE).expect("the table");
+        let tests = test_names().expect("the sources");
         assert_eq!(findings(&table, &tests), [""; 0]);
         for (from, to, finding) in [
             ("k_a1_one_client", "gone", "K-A1: no test simulation:gone"),

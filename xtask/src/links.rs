@@ -20,7 +20,8 @@ struct Page {
 
 impl Page {
     fn parse(markdown: &str) -> Page {
-        let (mut page, mut heading) = (Page::default(), String::new());
+        let mut page = Page::default();
+        let mut heading = String::new();
         for event in Parser::new_ext(markdown, Options::ENABLE_TABLES) {
             match event {
                 Event::Start(Tag::Heading { .. }) => heading.clear(),
@@ -80,7 +81,8 @@ fn mentioned_pages(text: &str) -> impl Iterator<Item = &str> {
 
 fn findings(files: &Files) -> Vec<String> {
     let exists = |path: &str| files.contains_key(path) || is_folder(files, path);
-    let (mut findings, mut pages) = (Vec::new(), BTreeMap::new());
+    let mut findings = Vec::new();
+    let mut pages = BTreeMap::new();
     for (path, text) in files {
         if path.ends_with(".md") {
             pages.insert(path.clone(), Page::parse(text));

@@ -114,7 +114,8 @@ pub(crate) fn run(seed: u64, count: Option<u64>, names: &[String]) -> Result<()>
     let tally: Mutex<Tally> = Mutex::new(Tally::default());
     std::thread::scope(|scope| {
         for (number, mut sandbox) in sandboxes.into_iter().enumerate() {
-            let (todo, tally) = (&todo, &tally);
+            let todo = &todo;
+            let tally = &tally;
             scope.spawn(move || {
                 loop {
                     let next = |todo: &mut VecDeque<_>| {
@@ -168,7 +169,8 @@ struct Tally {
 impl Tally {
     /// Prints a line for each test that had to detect it.
     fn count(&mut self, seed: u64, mutant: &Mutant, verdicts: Vec<(Verdict, u64, f64)>) {
-        let (mut wrongs, mut caught) = (Vec::new(), 0);
+        let mut wrongs = Vec::new();
+        let mut caught = 0;
         let mut lines = String::new();
         for (catcher, (verdict, drawn, seconds)) in mutant.catchers.iter().zip(verdicts) {
             let seed = if DRAWN.contains(&catcher.kind.as_str()) {
@@ -371,7 +373,8 @@ impl Sandbox {
             String::from_utf8_lossy(&output.stderr)
         );
         for path in String::from_utf8(output.stdout)?.split_terminator('\0') {
-            let (from, to) = (crate::root().join(path), sandbox.tree().join(path));
+            let from = crate::root().join(path);
+            let to = sandbox.tree().join(path);
             // A file that was deleted and not committed is still listed.
             if from.is_file() {
                 std::fs::create_dir_all(to.parent().unwrap_or(&to))?;
@@ -705,8 +708,8 @@ replace = 'wrong'
 
     #[test]
     fn the_test_must_exist_and_pass_without_the_mutant() {
-        let (good, one_bad) =
-            (ran(Some(0), "test a ... ok\n"), ran(Some(101), "test a ... ok\ntest b ... FAILED\n"));
+        let good = ran(Some(0), "test a ... ok\n");
+        let one_bad = ran(Some(101), "test a ... ok\ntest b ... FAILED\n");
         assert!(
             judge_without(&good, "a").is_ok() && judge_without(&one_bad, "a").is_ok(),
             "another test's failure is another mutant's"

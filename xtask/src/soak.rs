@@ -30,7 +30,8 @@ pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
     if install {
         shell::install(host::missing_packages().into_iter().chain(bench::missing_package()))?;
     }
-    let (mut summary, mut failed) = (String::new(), Vec::new());
+    let mut summary = String::new();
+    let mut failed = Vec::new();
     for part in parts {
         println!("== {part}");
         let start = Instant::now();

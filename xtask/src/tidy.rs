@@ -60,7 +60,9 @@ fn check_file(path: &str, text: &str, findings: &mut Vec<String>) {
 fn lines_of_long_literals(text: &str) -> Vec<usize> {
     // Without escaped quotes, the next quote ends a literal.
     let text = text.replace(r"\\", "__").replace("\\\"", "__").replace("'\"'", "'_'");
-    let (mut rest, mut number, mut lines) = (text.as_str(), 0, Vec::new());
+    let mut rest = text.as_str();
+    let mut number = 0;
+    let mut lines = Vec::new();
     while let Some(first) = rest.chars().next() {
         let pairs = [("//", "\n"), ("r#\"", "\"#"), ("\"", "\"")];
         let len = pairs.iter().find_map(|(open, close)| {

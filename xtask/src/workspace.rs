@@ -72,7 +72,8 @@ pub(crate) fn read(path: &str) -> Result<String> {
 /// The paths of all files of the workspace from its root, sorted, without those that builds and
 /// runs make.
 pub(crate) fn files() -> Result<Vec<String>> {
-    let (mut files, mut folders) = (Vec::new(), vec![String::new()]);
+    let mut files = Vec::new();
+    let mut folders = vec![String::new()];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(root().join(&folder))? {
             let entry = entry?;

@@ -134,7 +134,8 @@ fn connected<'h>(prepared: &Prepared<'h>) -> Vec<(Range<Key>, Vec<Event<'h>>)> {
     // For each key another one of its group, down to the one that stands for the group.
     let mut links: Vec<Key> = (0..prepared.keys.len()).collect();
     let mut join = |a: Key, b: Key| {
-        let (a, b) = (first(&links, a), first(&links, b));
+        let a = first(&links, a);
+        let b = first(&links, b);
         links[a.max(b)] = a.min(b);
     };
     // Scans may be many, and their ranges long: each key is joined with the one before it once.

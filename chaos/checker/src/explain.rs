@@ -30,7 +30,8 @@ pub(crate) fn explain(
         events.iter().map(|event| event.end).filter(|end| *end != u64::MAX).collect();
     ends.sort_unstable();
     ends.dedup();
-    let (mut fits, mut fails) = (0, ends.len());
+    let mut fits = 0;
+    let mut fails = ends.len();
     while fits + 1 < fails {
         let middle = usize::midpoint(fits, fails);
         if impossible(&until(events, ends[middle - 1]), limits) {
@@ -240,7 +241,8 @@ fn name(
                     && event.does.on(key).any(|part| !part.only_reads())
             };
             let rival = parts.iter().find_map(|part| {
-                let (key, value) = (part.key()?, saw(part)?);
+                let key = part.key()?;
+                let value = saw(part)?;
                 let rival = known()
                     .find(|event| replaced(end, key, value) && replaced(event, key, value))?;
                 Some((rival.id, key, value))

@@ -377,8 +377,8 @@ pub(crate) fn spread(number: u128) -> u128 {
         z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         z ^ (z >> 31)
     };
-    let (low, high) =
-        (lane(number, 0x9e37_79b9_7f4a_7c15), lane(number >> 64, 0xd1b5_4a32_d192_ed03));
+    let low = lane(number, 0x9e37_79b9_7f4a_7c15);
+    let high = lane(number >> 64, 0xd1b5_4a32_d192_ed03);
     u128::from(lane(u128::from(low ^ high.rotate_left(17)), 1)) << 64
         | u128::from(lane(u128::from(high ^ low.rotate_left(29)), 2))
 }
@@ -386,7 +386,8 @@ pub(crate) fn spread(number: u128) -> u128 {
 impl Model {
     /// An empty store for these keys.
     pub(crate) fn new(keys: Range<Key>) -> Model {
-        let (base, count) = (keys.start, keys.len());
+        let base = keys.start;
+        let count = keys.len();
         Model {
             base,
             values: vec![None; count],

@@ -69,7 +69,8 @@ impl Checker {
     pub(crate) fn look(&mut self, node: &mut Process, disk: &WatchedDisk) -> bool {
         node.take_coverage(&mut self.paths);
         disk.take_coverage(&mut self.paths);
-        let (raft, id) = (node.raft(), node.raft().id());
+        let raft = node.raft();
+        let id = node.raft().id();
         let log = raft.log();
         let place = place(id);
         if self.seen.len() <= place {

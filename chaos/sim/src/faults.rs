@@ -271,7 +271,8 @@ impl Cut {
             Cut::Outbound(target) => all.filter(|(from, _)| *from == one(*target)).collect(),
             Cut::Inbound(target) => all.filter(|(_, to)| *to == one(*target)).collect(),
             Cut::Pair { from, to, both_ways } => {
-                let (from, mut to) = (one(*from), one(*to));
+                let from = one(*from);
+                let mut to = one(*to);
                 if from == to {
                     to = (to + 1) % node_count;
                 }
@@ -287,7 +288,8 @@ impl Cut {
                 all.filter(|(from, to)| side.contains(from) != side.contains(to)).collect()
             }
             Cut::Bridge { order } => {
-                let (bridge, side) = (order[0], &order[1..1 + (node_count - 1) / 2]);
+                let bridge = order[0];
+                let side = &order[1..1 + (node_count - 1) / 2];
                 let is_bridged = |node: &usize| *node == bridge;
                 all.filter(|(from, to)| {
                     !is_bridged(from) && !is_bridged(to) && side.contains(from) != side.contains(to)

@@ -110,10 +110,8 @@ impl Host {
             .iter()
             .map(|member| (member.name.as_str(), member.peer_addr.as_str()))
             .collect();
-        let (mut rng, disk_rng) = (
-            stream(plan.seed, &format!("process {node}")),
-            stream(plan.seed, &format!("disk {node}")),
-        );
+        let mut rng = stream(plan.seed, &format!("process {node}"));
+        let disk_rng = stream(plan.seed, &format!("disk {node}"));
         let identity = Identity {
             cluster_id: data::cluster_id("", &named),
             node: members[node].id,

@@ -323,7 +323,8 @@ impl Network {
 
     /// A ping arrives after the messages in transit on its connection. Pings are never lost.
     pub(crate) fn ping(&mut self, now_us: u64, from: usize, to: usize, purpose: Purpose) {
-        let (there_us, back_us) = (self.delay_us(from, to), self.delay_us(to, from));
+        let there_us = self.delay_us(from, to);
+        let back_us = self.delay_us(to, from);
         let connection = self.connection(from, to, purpose);
         let read_us = connection.last_arrival_us.max(now_us + there_us);
         connection.ping = Some(Ping { read_us, back_us, answer: None });
@@ -338,7 +339,8 @@ impl Network {
         purpose: Purpose,
         len: u64,
     ) -> Posted {
-        let (quality, link) = (self.quality(from, to), self.link(from, to));
+        let quality = self.quality(from, to);
+        let link = self.link(from, to);
         let Network { plan, connections, rngs, .. } = self;
         let is_shared = plan.shared_line;
         let shared_at_us = match quality.bytes_per_ms {
@@ -349,7 +351,8 @@ impl Network {
                 .unwrap_or(0),
             None => 0,
         };
-        let (connection, rng) = (&mut connections[3 * link + purpose.number()], &mut rngs[link]);
+        let connection = &mut connections[3 * link + purpose.number()];
+        let rng = &mut rngs[link];
         if connection.up.is_none() {
             return Posted::NotConnected;
         }
@@ -395,8 +398,9 @@ impl Network {
     /// until the end of the cut.
     pub(crate) fn arrived(&mut self, packet: &Packet, incarnation: u64) -> Arrived {
         let Packet { from, to, to_incarnation, purpose, number, is_old, .. } = *packet;
-        let (is_open, in_order, past_incarnations) =
-            (self.is_open(from, to), self.plan.in_order, self.plan.past_incarnations);
+        let is_open = self.is_open(from, to);
+        let in_order = self.plan.in_order;
+        let past_incarnations = self.plan.past_incarnations;
         let connection = self.connection(from, to, purpose);
         if in_order && !is_old {
             if connection.accepted != Some(number) || to_incarnation != incarnation {

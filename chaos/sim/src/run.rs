@@ -72,8 +72,8 @@ pub fn repeat(plan: &Plan, report: &Report) -> Result<(), Failure> {
         Ok(again) => format!("{again:?}"),
         Err(failure) => failure.to_string(),
     };
-    let (rule, detail) =
-        (SAME_SEED_SAME_RUN.into(), format!("first run: {report:?}\nsecond run: {then}"));
+    let rule = SAME_SEED_SAME_RUN.into();
+    let detail = format!("first run: {report:?}\nsecond run: {then}");
     Err(Failure {
         seed: plan.seed,
         kind: FailureKind::Safety,
@@ -114,7 +114,8 @@ impl Run {
             }
         });
         advanced.map_err(|Broken { kind, rule, detail }| {
-            let (seed, at_us) = (self.world.plan.seed, self.world.now_us);
+            let seed = self.world.plan.seed;
+            let at_us = self.world.now_us;
             Failure { seed, kind, rule, detail, at_us, last_events: self.take_events() }
         })
     }

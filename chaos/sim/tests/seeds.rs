@@ -126,7 +126,8 @@ fn run_range(node_count: usize, seeds: u64) {
     // About one power cut in six reverts a sector, including those of idle machines. A hundred
     // seeds may fall far below that, so more are run if necessary.
     let total = |effect| sum(&reports, |r| r.effects[effect]);
-    let (mut cuts, mut lost) = (total(Effect::PowerLost), total(Effect::LostSector));
+    let mut cuts = total(Effect::PowerLost);
+    let mut lost = total(Effect::LostSector);
     let mut more = (first + seeds..first + 8 * seeds).map(run_seed);
     while 20 * lost < cuts {
         let report = more.next().unwrap_or_else(|| {
@@ -162,7 +163,9 @@ fn five_nodes_are_linearizable_under_random_faults() {
 fn keys_and_values_of_every_size_are_read_as_written() {
     let first = first_seed();
     println!("seeds from {first} on (again with: KVRAFT_SEED={first})");
-    let (mut longest_key, mut longest_value, mut too_long) = (0, 0, 0);
+    let mut longest_key = 0;
+    let mut longest_value = 0;
+    let mut too_long = 0;
     // One range of thirty seeds in ten lacks one of these, so more seeds are run if necessary.
     let has_all = (1..=300).any(|count| {
         let report = run(&Plan::draw(first + count - 1, 3, Profile::Sizes));
@@ -378,7 +381,8 @@ fn story(seed: u64, faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
 #[test]
 #[ignore = "full tier"]
 fn a_planned_kill_happens_even_if_its_sync_returns_after_the_end_of_the_faults() {
-    let (target, mut killed) = (Target::All, 0);
+    let target = Target::All;
+    let mut killed = 0;
     for seed in 1..=share(100) {
         let slow = Fault::SlowSyncs { target, sync_us: 200_000, count: 20 };
         let kill = Fault::Kill { target, moment: Moment::AtStep(seed % 12), down_us: 50_000 };

@@ -23,7 +23,8 @@ pub(super) fn read(text: &str, faults: &mut Vec<FaultSpan>) -> Result<History, S
     let at = |rest: &str, why: String| {
         format!("line {}: {why}", text[..text.len() - rest.len()].matches('\n').count() + 1)
     };
-    let (mut rest, mut events) = (skip(text), Vec::new());
+    let mut rest = skip(text);
+    let mut events = Vec::new();
     while !rest.is_empty() {
         let (event, after) =
             edn::read(rest).map_err(|error| at(rest, format!("not EDN: {:?}", error.code)))?;

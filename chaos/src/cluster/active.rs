@@ -141,7 +141,8 @@ impl Cluster {
                 (vec![leader], Affected::Down { nodes: Vec::new() })
             }
         };
-        let (targets, cut) = (self.names(&hosts), self.describe_cut(&affected));
+        let targets = self.names(&hosts);
+        let cut = self.describe_cut(&affected);
         let mut active = ActiveFault {
             id,
             fault: fault.clone(),
@@ -278,7 +279,9 @@ impl Cluster {
             None
         };
         let backend = links.map(|_| self.network.backend());
-        let (id, fault, targets) = (active.id, active.fault.to_string(), &active.targets);
+        let id = active.id;
+        let fault = active.fault.to_string();
+        let targets = &active.targets;
         let line = Line {
             event: Event::Begin,
             id,
@@ -316,7 +319,8 @@ impl Cluster {
             return Err(failure);
         }
         self.note_conditions(&[]);
-        let (fault, effect) = (active.fault.to_string(), active.done);
+        let fault = active.fault.to_string();
+        let effect = active.done;
         let line = Line {
             event: Event::End,
             id,
@@ -619,7 +623,8 @@ impl Cluster {
     }
 
     fn between(&mut self, from: &Target, to: &Target) -> Result<(Vec<usize>, Vec<Link>), Failure> {
-        let (mut from, to) = (self.resolve(from)?, self.resolve(to)?);
+        let mut from = self.resolve(from)?;
+        let to = self.resolve(to)?;
         let pairs = from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to)));
         let links = pairs.filter(|(from, to)| from != to).collect();
         from.extend(to);

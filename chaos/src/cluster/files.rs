@@ -163,11 +163,13 @@ impl Cluster {
         member: usize,
         effect: &mut Effect,
     ) -> Result<(), Failure> {
-        let (name, dir) = (self.nodes[at].name.clone(), self.nodes[at].data_dir.clone());
+        let name = self.nodes[at].name.clone();
+        let dir = self.nodes[at].data_dir.clone();
         let cannot = |what| failure_of(&name, what);
         let late =
             |why| Exit::Late.with_message(format!("{name} cannot become a new member: {why}"));
-        let (new, addr) = (|| name.clone(), self.nodes[at].peer_addr.clone());
+        let new = || name.clone();
+        let addr = self.nodes[at].peer_addr.clone();
         // Only the leader knows whether it is still a member, and declines the change that does not
         // fit. `force`: a node that was killed just now seems to be alive for some milliseconds.
         let changes = [

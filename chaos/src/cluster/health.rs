@@ -119,7 +119,8 @@ impl Health {
         probes: &[Result<String, String>],
         leader: Option<(String, u64)>,
     ) -> Health {
-        let (mut problem, mut nodes) = (None, Vec::new());
+        let mut problem = None;
+        let mut nodes = Vec::new();
         for ((name, _), probe) in deployment.nodes.iter().zip(probes) {
             let term = leader.as_ref().filter(|leader| leader.0 == *name).map(|leader| leader.1);
             if let Err(why) = probe {
@@ -130,7 +131,8 @@ impl Health {
                 (_, Ok(_)) => "ready",
                 (_, Err(_)) => "not ready",
             };
-            let (role, term) = (Some(role.into()), term.filter(|term| *term > 0));
+            let role = Some(role.into());
+            let term = term.filter(|term| *term > 0);
             nodes.push(NodeHealth { role, term, commit_index: None, applied_index: None });
         }
         let verdict = if problem.is_none() { HEALTHY } else { "degraded" };
@@ -138,7 +140,8 @@ impl Health {
         if deployment.system.leader.is_some() && leader.is_none() {
             problem.get_or_insert("; the command `leader` succeeds for none of them".into());
         }
-        let (ready, problem) = (probes.iter().flatten().count(), problem.unwrap_or_default());
+        let ready = probes.iter().flatten().count();
+        let problem = problem.unwrap_or_default();
         let headline = format!("{verdict}: {ready}/{} nodes are ready{problem}", nodes.len());
         Health { verdict, headline, leader: leader.map(|leader| leader.0), nodes }
     }
@@ -188,7 +191,8 @@ impl Job {
         network: &NetNs,
         mut command: Command,
     ) -> io::Result<Job> {
-        let (stdout, stderr) = (tempfile::tempfile()?, tempfile::tempfile()?);
+        let stdout = tempfile::tempfile()?;
+        let stderr = tempfile::tempfile()?;
         command.stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
         Ok(Job { group: ProcessGroup(processes.spawn(network, command)?), stdout, stderr })
     }

@@ -88,7 +88,8 @@ mod tests {
         let is_over = AtomicBool::new(false);
         thread::scope(|scope| {
             for number in 0..3 {
-                let (others, is_over) = (dir.path().join(number.to_string()), &is_over);
+                let others = dir.path().join(number.to_string());
+                let is_over = &is_over;
                 scope.spawn(move || {
                     std::fs::create_dir(&others).unwrap();
                     while !is_over.load(Ordering::Relaxed) {

@@ -112,8 +112,9 @@ impl Node {
             let why = "it has neither unit nor start, so it cannot be started again";
             return Err(Exit::Unsupported.with_message(format!("{}: {why}", self.name)));
         }
-        let (unit, pid_file, command) =
-            (self.unit.clone(), self.pid_file.clone(), self.start.clone());
+        let unit = self.unit.clone();
+        let pid_file = self.pid_file.clone();
+        let command = self.start.clone();
         Ok(Undo::Start { unit, pid_file, command, since_ms: None })
     }
 

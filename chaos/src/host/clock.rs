@@ -126,7 +126,8 @@ impl Gauge {
     /// By how much the clock is wrong at least, in milliseconds; `None`: no answer.
     pub(crate) fn error_ms(&mut self) -> Option<u64> {
         let now_us = || UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
-        let (before, mut line) = (now_us(), String::new());
+        let before = now_us();
+        let mut line = String::new();
         writeln!(self.0.stdin.as_mut()?, "now").ok()?;
         BufReader::new(self.0.stdout.as_mut()?).read_line(&mut line).ok()?;
         let shown: u128 = line.trim().parse().ok()?;

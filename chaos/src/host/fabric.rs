@@ -37,7 +37,8 @@ impl Fabric {
 
     /// Sets the policies of links.
     pub(crate) fn set(&self, changes: &[(usize, usize, Policy)]) {
-        let (mut links, now) = (self.links(), Instant::now());
+        let mut links = self.links();
+        let now = Instant::now();
         for (from, to, policy) in changes {
             links.set(*from, *to, *policy, now);
         }

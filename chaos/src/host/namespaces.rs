@@ -29,7 +29,8 @@ pub(crate) fn enter() -> Result<Rights, Failure> {
     let rights = match unshare(ours) {
         Ok(()) => Rights::Root,
         Err(Errno::EPERM) => {
-            let (user, group) = (getuid(), getgid());
+            let user = getuid();
+            let group = getgid();
             unshare(ours | CloneFlags::CLONE_NEWUSER).map_err(|errno| no_namespaces(&errno))?;
             become_root(user.as_raw(), group.as_raw()).map_err(|error| no_namespaces(&error))?;
             Rights::UserNamespace

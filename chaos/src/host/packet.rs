@@ -23,7 +23,8 @@ pub(super) fn resets(packet: &[u8]) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
     if tcp.rst() {
         return None; // resets are not answered, or they would go on for ever
     }
-    let (from, to) = (ip.header().source(), ip.header().destination());
+    let from = ip.header().source();
+    let to = ip.header().destination();
     // A reset is accepted only with the expected sequence number: the packet's acknowledgement
     // number, if it has one.
     let seq = if tcp.ack() { tcp.acknowledgment_number() } else { 0 };

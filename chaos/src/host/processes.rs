@@ -132,7 +132,8 @@ impl HostProcesses {
 
     /// Kills all, and waits until they have released their ports and files. Returns their number.
     pub(crate) fn kill(&self) -> u64 {
-        let (pids, deadline) = (self.signal(Signal::SIGKILL), Instant::now() + KILL_WAIT);
+        let pids = self.signal(Signal::SIGKILL);
+        let deadline = Instant::now() + KILL_WAIT;
         let lives = |pid: &i32| {
             std::fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|status| {
                 !status.contains("State:\tZ") || !status.contains("Threads:\t1\n")

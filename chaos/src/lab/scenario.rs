@@ -27,7 +27,8 @@ pub(super) fn file(case: &Case, is_short: bool) -> String {
     }
     settings.extend(has("clients=1").then_some(("sequential", "true")));
 
-    let (mut steps, mut now_ms) = (Vec::new(), 0);
+    let mut steps = Vec::new();
+    let mut now_ms = 0;
     for _ in 0..if is_short || has("once") { 1 } else { 3 } {
         let began_ms = now_ms;
         for word in words.iter().filter(|word| !word.contains('=')) {

@@ -66,7 +66,8 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
             }
         }
     }
-    let (mut effect, mut failures) = (Effect::default(), Vec::new());
+    let mut effect = Effect::default();
+    let mut failures = Vec::new();
     for (id, undo) in &open {
         // Files are restored in order, because a name may have been used for another file since.
         if !failures.is_empty() && !undo.is_external() {

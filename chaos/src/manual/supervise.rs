@@ -206,7 +206,8 @@ impl Supervisor {
             }
         };
         let faults = self.cluster.faults_with_effects()?;
-        let (hosts, mut nodes) = (self.cluster.network().hosts(), Vec::new());
+        let hosts = self.cluster.network().hosts();
+        let mut nodes = Vec::new();
         for ((node, host), health) in self.cluster.nodes().iter().zip(hosts).zip(&health.nodes) {
             let ended = node.failed().map(describe_exit);
             let process =

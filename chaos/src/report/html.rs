@@ -18,7 +18,8 @@ pub(crate) fn render(template: &str, values: &serde_json::Value) -> Result<Strin
 pub(crate) fn player(recording: &serde_json::Value) -> String {
     // Without a `<`, no text can end the script.
     let json = recording.to_string().replace('<', "\\u003c");
-    let (markup, script) = (include_str!("player.html"), include_str!("player.js"));
+    let markup = include_str!("player.html");
+    let script = include_str!("player.js");
     format!("{markup}<script>\nconst recording = {json};\n{script}</script>\n")
 }
 

@@ -37,8 +37,8 @@ pub(super) fn of(timeline: &Timeline, records: &Records) -> Vec<Impact> {
         let from_ns = fault.from_ns;
         let to_ns =
             fault.to_ns.saturating_add(RECOVERY_NS).min(next.map_or(u64::MAX, |next| next.from_ns));
-        let (calls, write_gap) =
-            (timeline.between(from_ns, to_ns), timeline.longest_gap(false, from_ns, to_ns));
+        let calls = timeline.between(from_ns, to_ns);
+        let write_gap = timeline.longest_gap(false, from_ns, to_ns);
         Impact {
             name: fault.name.clone(),
             detail: fault.detail.clone(),
@@ -66,7 +66,8 @@ fn leaders(records: &Records, from_ns: u64, to_ns: u64) -> Vec<String> {
     let poll_ns = if records.run.scenario.is_some() { 1_000_000_000 } else { 10_000_000 };
     let all = &records.leaders;
     let before = all.partition_point(|seen| seen.at_ns() <= from_ns).saturating_sub(1);
-    let (mut names, mut known_ns) = (Vec::new(), from_ns);
+    let mut names = Vec::new();
+    let mut known_ns = from_ns;
     for seen in all[before..].iter().take_while(|seen| seen.at_ns() < to_ns) {
         names.extend((seen.at_ns().saturating_sub(known_ns) > poll_ns).then_some("-"));
         names.extend((from_ns.saturating_sub(seen.until_ns()) <= poll_ns).then_some(&*seen.leader));

@@ -69,7 +69,8 @@ pub(super) fn rate(timeline: &Timeline) -> Result<String> {
     };
     plot(timeline, 0.0..limit, &label, |chart, step| {
         for (calls, at) in timeline.buckets(BUCKETS).zip(0..) {
-            let (x, mut base) = ((f64::from(at) + 0.5) * step, 0.0);
+            let x = (f64::from(at) + 0.5) * step;
+            let mut base = 0.0;
             for (end, colour) in [(End::Ok, OK), (End::Failed, FAILED), (End::Unknown, UNKNOWN)] {
                 let top = limit.min(base + per_second(end.count(calls)));
                 if top > base {
@@ -89,7 +90,8 @@ pub(super) fn rate(timeline: &Timeline) -> Result<String> {
 pub(super) fn errors(timeline: &Timeline) -> Vec<Bar> {
     let width = 100.0 / BUCKETS as f64;
     let marks = timeline.buckets(BUCKETS).zip(0..).filter_map(|(calls, at)| {
-        let (failed, unknown) = (End::Failed.count(calls), End::Unknown.count(calls));
+        let failed = End::Failed.count(calls);
+        let unknown = End::Unknown.count(calls);
         (failed + unknown > 0).then(|| Bar {
             left: f64::from(at) * width,
             width,
@@ -109,7 +111,8 @@ fn plot(
     draw: impl FnOnce(&mut Chart<'_, '_>, f64) -> Result<()>,
 ) -> Result<String> {
     let (name, unit_ns) = unit(timeline.len_ns as f64);
-    let (len, mut svg) = (timeline.len_ns as f64 / unit_ns, String::new());
+    let len = timeline.len_ns as f64 / unit_ns;
+    let mut svg = String::new();
     {
         let area = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
         let mut chart = ChartBuilder::on(&area)

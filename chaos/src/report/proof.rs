@@ -90,7 +90,8 @@ fn rows(violation: &Violation, ops: &[Op]) -> Vec<Value> {
     }
     let mut clients: BTreeMap<_, Vec<Bar>> = BTreeMap::new();
     for id in shown {
-        let (op, title) = (&ops[id], ops[id].to_string());
+        let op = &ops[id];
+        let title = ops[id].to_string();
         let proof = violation
             .ops
             .iter()

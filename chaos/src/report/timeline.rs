@@ -43,7 +43,8 @@ impl Timeline {
         // `chaos check` may get the history of a run without its other records.
         let is_run = records.run.scenario.is_some() || ops.iter().any(|op| op.client == checks[2]);
         let sample = |op: &Op| {
-            let (at_ns, is_read) = (op.return_ns.unwrap_or(op.call_ns), op.call.is_read());
+            let at_ns = op.return_ns.unwrap_or(op.call_ns);
+            let is_read = op.call.is_read();
             let end = match op.outcome {
                 Outcome::Ok(_) => End::Ok,
                 Outcome::Fail => End::Failed,

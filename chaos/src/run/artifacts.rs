@@ -93,7 +93,8 @@ impl Artifacts {
 
     /// Rewrites the whole history after positions were added.
     pub(crate) fn rewrite(&mut self, ops: &[Op]) -> Result<(), Failure> {
-        let (fresh, place) = (self.dir.join(".history.jsonl"), self.dir.join(HISTORY));
+        let fresh = self.dir.join(".history.jsonl");
+        let place = self.dir.join(HISTORY);
         self.history =
             BufWriter::new(File::create(&fresh).map_err(|error| cannot_write(&fresh, &error))?);
         self.record(ops)?;

@@ -84,7 +84,8 @@ impl Clients {
     pub(crate) fn start(options: &ClientOptions) -> io::Result<Clients> {
         let (sender, ops) = mpsc::channel();
         let (event_sender, events) = mpsc::channel();
-        let (stop, settled) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let settled = Arc::new(AtomicU64::new(0));
         let rotation = Arc::new(Rotation::default());
         let started = Arc::new(Barrier::new(options.clients + 1));
         let mut threads = Vec::new();
@@ -103,7 +104,8 @@ impl Clients {
                 due: None,
                 unsettled: Vec::new(),
             };
-            let (name, started) = (format!("client {number}"), Arc::clone(&started));
+            let name = format!("client {number}");
+            let started = Arc::clone(&started);
             threads
                 .push(std::thread::Builder::new().name(name).spawn(move || client.work(&started))?);
         }
@@ -219,7 +221,8 @@ impl Client {
     }
 
     fn follow_script(&mut self) -> Result<(), String> {
-        let (mut clerk, mut knows_cluster) = (self.clerk()?, false);
+        let mut clerk = self.clerk()?;
+        let mut knows_cluster = false;
         while self.wait_until_due() {
             self.settle_due()?;
             if !knows_cluster {

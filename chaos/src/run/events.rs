@@ -188,7 +188,8 @@ pub(crate) fn real_time_violation(events: &[Event]) -> Option<String> {
     let mut by_call: Vec<&Event> =
         by_return.iter().copied().filter(|event| event.call_ns.is_some()).collect();
     by_call.sort_by_key(|event| event.call_ns);
-    let (mut returned, mut newest) = (by_return.into_iter().peekable(), None::<&Event>);
+    let mut returned = by_return.into_iter().peekable();
+    let mut newest = None::<&Event>;
     by_call.into_iter().find_map(|event| {
         while let Some(before) = returned.next_if(|before| Some(before.return_ns) < event.call_ns) {
             newest = newest.into_iter().chain([before]).max_by_key(|event| event.position);

@@ -180,7 +180,8 @@ mod tests {
         let ops = [Op::new(1, Call::Get { key: b"city".into() }, 0)];
         let mut reads = Vec::new();
         // No process listens on this port.
-        let (endpoints, timeout) = (["127.0.0.1:1".to_owned()], Duration::from_millis(50));
+        let endpoints = ["127.0.0.1:1".to_owned()];
+        let timeout = Duration::from_millis(50);
         let failure = read_all(&ops, &endpoints, timeout, Instant::now(), &mut reads)
             .expect_err("nobody answers");
         assert_eq!((failure.exit, reads.len()), (Exit::Late, 1));

@@ -60,7 +60,8 @@ pub(crate) fn periods_with_majority(
     nodes: usize,
     asked: usize,
 ) -> Vec<Range<Instant>> {
-    let (mut periods, mut since) = (Vec::new(), Some(run.start));
+    let mut periods = Vec::new();
+    let mut since = Some(run.start);
     for change in changes.iter().filter(|change| run.contains(&change.since)) {
         if has_majority(&change.reaches, nodes, asked) {
             since.get_or_insert(change.since);

@@ -181,7 +181,8 @@ impl<'e> Judge<'e> {
         let mut wrong = Vec::new();
         // For each write the last position at which the key was found with it, and the first one at
         // which it was gone.
-        let (mut there, mut gone) = (Observations::new(), Observations::new());
+        let mut there = Observations::new();
+        let mut gone = Observations::new();
         let mut is_there = |key: &'e str, write: u64, position: u64, event: &'e Event| {
             let last = there.entry((key, write)).or_insert((position, event));
             *last = if last.0 < position { (position, event) } else { *last };
@@ -266,7 +267,8 @@ impl<'e> Judge<'e> {
 
     /// No lease ends early, and none is renewed after its end.
     fn ends(&self, tested: &mut Tested) -> Vec<String> {
-        let (mut wrong, mut expired) = (BTreeMap::new(), BTreeSet::new());
+        let mut wrong = BTreeMap::new();
+        let mut expired = BTreeSet::new();
         for event in self.events {
             if let (EventKind::Refused { lease }, Some(position)) = (&event.what, event.position) {
                 wrong.extend(

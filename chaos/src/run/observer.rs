@@ -21,9 +21,10 @@ pub(crate) struct Observer {
 
 impl Observer {
     pub(crate) fn start(monitor: Monitor, start: Instant) -> std::io::Result<Observer> {
-        let (stop, seen) =
-            (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Vec::<Leadership>::new())));
-        let (stops, sees) = (Arc::clone(&stop), Arc::clone(&seen));
+        let stop = Arc::new(AtomicBool::new(false));
+        let seen = Arc::new(Mutex::new(Vec::<Leadership>::new()));
+        let stops = Arc::clone(&stop);
+        let sees = Arc::clone(&seen);
         let thread = std::thread::Builder::new().name("observer".into()).spawn(move || {
             let interval =
                 if let Monitor::Other(_) = monitor { COMMAND_INTERVAL } else { POLL_INTERVAL };

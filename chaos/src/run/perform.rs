@@ -71,7 +71,8 @@ impl Ended {
                 return Ended::of(Outcome::Fail);
             }
         };
-        let (position, version) = (Some(written.position.0), written.version());
+        let position = Some(written.position.0);
+        let version = written.version();
         Ended { position, version, ..Ended::of(Outcome::Ok(answer)) }
     }
 

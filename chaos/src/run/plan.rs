@@ -25,7 +25,8 @@ pub(crate) struct Step {
 impl Step {
     /// Says so if the nodes that it names have other roles than in the original run.
     pub(crate) fn change_of_roles(&self, leader: Option<&str>) -> Option<String> {
-        let (then, now) = (self.leader.as_deref()?, leader.unwrap_or("no node"));
+        let then = self.leader.as_deref()?;
+        let now = leader.unwrap_or("no node");
         let words = self.fault.to_string();
         let place = |node| words.split(' ').position(|word| word.split(',').any(|it| it == node));
         let is_ordered = matches!(self.fault, Fault::Partition(Shape::Ring(_) | Shape::Bridge(_)));
@@ -221,7 +222,8 @@ pub(crate) fn draw(names: &[String], nodes: usize, time: Duration, seed: u64) ->
     let mut steps = Vec::new();
     let mut deck: Vec<&(&Kind, Vec<Fault>)> = Vec::new();
     let share = share(kinds.len(), time);
-    let (mut at, end) = (QUIET, time.saturating_sub(AFTERWARDS));
+    let mut at = QUIET;
+    let end = time.saturating_sub(AFTERWARDS);
     while !kinds.is_empty() {
         if deck.is_empty() {
             deck = kinds.iter().collect();
@@ -303,7 +305,8 @@ mod tests {
         for (count, seed) in
             (1..=KINDS.len()).flat_map(|count| (0..50).map(move |seed| (count, seed)))
         {
-            let (names, time) = (&all()[..count], time_min(count).max(Duration::from_secs(5)));
+            let names = &all()[..count];
+            let time = time_min(count).max(Duration::from_secs(5));
             let steps = draw(names, 5, time, seed);
             for name in names {
                 assert!(

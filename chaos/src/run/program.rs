@@ -71,7 +71,8 @@ impl Programs {
         let newest: BTreeSet<&[u8]> = writes.take(10).flat_map(|op| op.call.keys()).collect();
         let times = |key| std::iter::repeat_n(key, if newest.contains(key) { count } else { 1 });
         for (number, key) in keys.into_iter().flat_map(times).enumerate() {
-            let (client, deadline) = (&mut clients[number % count], Instant::now() + limit);
+            let client = &mut clients[number % count];
+            let deadline = Instant::now() + limit;
             loop {
                 reads.push(client.perform("final", Call::Get { key: key.into() }));
                 if reads.last().is_some_and(is_ok) {
@@ -79,7 +80,8 @@ impl Programs {
                 } else if client.process.is_none() {
                     return reads;
                 } else if Instant::now() > deadline {
-                    let (key, node) = (key.escape_ascii(), client.node + 1);
+                    let key = key.escape_ascii();
+                    let node = client.node + 1;
                     found.0.push((
                         Exit::Late,
                         format!("all faults are healed, but key {key} cannot be read at n{node}"),
@@ -105,10 +107,13 @@ impl Programs {
         let Some(earlier) = ops.iter().find(|op| is_ok(op) && !op.call.is_read()) else {
             return Vec::new(); // the run is inconclusive
         };
-        let (mut clients, deadline) = (self.client_per_node(), Instant::now() + limit);
-        let (count, mut writes) = (clients.len(), Vec::new());
+        let mut clients = self.client_per_node();
+        let deadline = Instant::now() + limit;
+        let count = clients.len();
+        let mut writes = Vec::new();
         loop {
-            let (key, value) = (format!("{name}-{}", writes.len()).into_bytes(), b"v".to_vec());
+            let key = format!("{name}-{}", writes.len()).into_bytes();
+            let value = b"v".to_vec();
             let call = match earlier.call {
                 Call::Append { .. } => Call::Append { key, value },
                 Call::Cas { .. } => Call::Cas { key, expect: None, value },
@@ -207,7 +212,8 @@ impl Program {
         let limit = self.limit();
         let process = self.process.take().map_or_else(|| self.spawn(), Ok)?;
         let (_, stream) = self.process.insert(process);
-        let (deadline, mut line) = (Instant::now() + limit, Vec::new());
+        let deadline = Instant::now() + limit;
+        let mut line = Vec::new();
         stream.get_mut().write_all(format!("{request}\n").as_bytes())?;
         while !line.ends_with(b"\n") && line.len() < REPLY_LEN_MAX {
             let left =

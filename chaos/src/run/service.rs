@@ -54,12 +54,14 @@ pub(super) fn judge(
             .filter(|window| window.start + WINDOW_MIN <= window.end);
         let Some(longest) = windows.clone().map(|it| it.end - it.start).max() else { continue };
         // For writes and for reads.
-        let (mut has_succeeded, mut has_failed) = ([false; 2], [false; 2]);
+        let mut has_succeeded = [false; 2];
+        let mut has_failed = [false; 2];
         for Range { start, end } in windows {
             // At first a system may not have noticed the fault, and later the fault is over.
             let second_half = start + (end - start) / 2..end;
             for op in &ops[place(start)..place(end)] {
-                let (kind, is_ok) = (op.call.is_read(), matches!(op.outcome, Outcome::Ok(_)));
+                let kind = op.call.is_read();
+                let is_ok = matches!(op.outcome, Outcome::Ok(_));
                 has_failed[usize::from(kind)] |= !is_ok;
                 has_succeeded[usize::from(kind)] |=
                     is_ok && op.return_ns.is_some_and(|ns| second_half.contains(&at(ns)));
@@ -116,12 +118,14 @@ mod tests {
     /// Whether a run with these faults and requests can pass, and what it has not checked. Times
     /// are in seconds, and there is no majority from 50 to 60.
     fn judged(faults: &[(&str, u64, u64)], ops: &[Op], are_scheduled: bool) -> (bool, String) {
-        let (start, s) = (Instant::now(), Duration::from_secs);
+        let start = Instant::now();
+        let s = Duration::from_secs;
         let span = |(from, to)| start + s(from)..start + s(to);
         let held = Vec::from_iter(faults.iter().map(|&(kind, from, to)| {
             (Fault::parse(&[kind, "n1"]).expect("a fault"), from as f64, span((from, to)))
         }));
-        let (periods, mut coverage) = ([(0, 50), (60, 99)].map(span), Coverage::default());
+        let periods = [(0, 50), (60, 99)].map(span);
+        let mut coverage = Coverage::default();
         let reason = judge(ops, start, &held, &periods, are_scheduled, &mut coverage);
         (reason.is_none(), coverage.not_checked.join("; "))
     }

@@ -316,7 +316,8 @@ mod tests {
 
     /// A write, and a concurrent read that shows it, or shows a value that was never written.
     fn history(value: &[u8]) -> History {
-        let (key, write) = (b"k".to_vec(), b"v".to_vec());
+        let key = b"k".to_vec();
+        let write = b"v".to_vec();
         let mut history = History::new();
         let ops = [
             Op::new(1, Call::Put { key: key.clone(), value: write }, 0).ok(100, Answer::Done),

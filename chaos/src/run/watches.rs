@@ -221,7 +221,8 @@ impl Judge {
     }
 
     fn judge_order(&mut self, watcher: Watcher, events: &[Event]) -> Checked {
-        let (watch, mut seen) = (self.watches[&watcher], BTreeSet::new());
+        let watch = self.watches[&watcher];
+        let mut seen = BTreeSet::new();
         for event in events {
             if !event.kv.key.starts_with(watcher.1) {
                 return Err(("true events", format!("it got {event}, which it does not watch")));
@@ -244,7 +245,8 @@ impl Judge {
     fn advance(&mut self, watcher: Watcher, events: &[Event], to: i64) -> Checked {
         let watch = self.watches[&watcher];
         self.watches.insert(watcher, Watch { reached: Some(to), ..watch });
-        let (from, got) = (watch.position(), BTreeSet::from_iter(events.iter().map(Event::id)));
+        let from = watch.position();
+        let got = BTreeSet::from_iter(events.iter().map(Event::id));
         let mut due = self.log.after(from).take_while(|(revision, _)| *revision <= to);
         let Some((revision, key)) = due.find(|id| id.1.starts_with(watcher.1) && !got.contains(id))
         else {
@@ -288,7 +290,8 @@ impl Judge {
         if (known.is_delete, &known.kv) != (event.is_delete, &event.kv) {
             return Err(("true events", format!("it saw {event:?}, but another saw {known:?}")));
         }
-        let (previous, expected) = (event.prev_kv.as_ref(), self.log.get(key, revision - 1));
+        let previous = event.prev_kv.as_ref();
+        let expected = self.log.get(key, revision - 1);
         // etcd reads the previous value when it sends the event, unless that is compacted by then.
         let is_excused = is_watched && previous.is_none() && revision <= self.compacted;
         if previous != expected && !is_excused {
@@ -311,7 +314,8 @@ impl Judge {
         self.count(PAGES, 1);
         let keys = self.log.keys.keys().filter(|key| (&range.key..&range.range_end).contains(key));
         let mut expected = keys.filter_map(|key| self.log.get(key, range.revision));
-        let (count, mut listed) = (expected.clone().count() as u64, page.kvs.iter());
+        let count = expected.clone().count() as u64;
+        let mut listed = page.kvs.iter();
         let mut pairs = (0..range.limit).map(|_| (listed.next(), expected.next()));
         let why = if let Some((got, due)) = pairs.find(|(got, due)| got != due) {
             format!("has {got:?} where the events left {due:?}")

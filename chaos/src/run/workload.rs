@@ -326,7 +326,8 @@ impl Script {
     /// Takes the lock only if it was free, and releases only its own. So two holders at once would
     /// make a history that is not linearizable.
     fn mutex(&mut self, is_write: bool) -> Call {
-        let (key, mine) = (b"mutex".to_vec(), format!("held-c{}w", self.client));
+        let key = b"mutex".to_vec();
+        let mine = format!("held-c{}w", self.client);
         let expect = self.seen.get(&key).and_then(|seen| seen.value.clone());
         let state = match expect.as_deref().unwrap_or(b"free-") {
             seen if is_write && seen.starts_with(b"free-") => b"held-",
@@ -432,7 +433,8 @@ impl Script {
     }
 
     fn scan(&mut self) -> Call {
-        let (first, last) = (self.rng.usize(..SLOTS), self.rng.usize(..SLOTS));
+        let first = self.rng.usize(..SLOTS);
+        let last = self.rng.usize(..SLOTS);
         let bound = |slot: usize| Some(format!("m{slot}").into_bytes());
         let limit = (self.rng.u32(..4) == 0).then(|| self.rng.u64(..SLOTS as u64));
         Call::Scan { from: bound(first.min(last)), to: bound(first.max(last) + 1), limit }
@@ -530,8 +532,11 @@ mod tests {
     fn the_mixed_workload_contains_every_operation() {
         let mut script = Script::new(Workload::Mixed, 3, 7, Arc::default());
         let mut kinds = std::collections::HashSet::new();
-        let (mut longest_key, mut longest_value, mut stale, mut by_version, mut transactions) =
-            (0, 0, 0, 0, 0);
+        let mut longest_key = 0;
+        let mut longest_value = 0;
+        let mut stale = 0;
+        let mut by_version = 0;
+        let mut transactions = 0;
         let mut counters: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
         for _ in 0..120_000 {
             let NextCall { call, request } = script.next();

@@ -22,7 +22,9 @@ pub(crate) fn run(
     interrupt: &Interrupt,
     out: &mut impl Write,
 ) -> Result<Exit, Failure> {
-    let (plan, began, trace) = (recipe.plan(seed), Stopwatch::now(), args.trace);
+    let plan = recipe.plan(seed);
+    let began = Stopwatch::now();
+    let trace = args.trace;
     writeln!(out, "seed={seed} nodes={} profile={}", recipe.node_count, recipe.profile)?;
     let mut run = Run::new(&plan);
     if trace {

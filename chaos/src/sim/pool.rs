@@ -41,7 +41,8 @@ pub(crate) fn in_order<I: Send, T: Send>(
             });
         }
         drop(send);
-        let (mut early, mut next) = (BTreeMap::new(), 0);
+        let mut early = BTreeMap::new();
+        let mut next = 0;
         loop {
             let received = match results.recv_timeout(LOOK_UP_EVERY) {
                 Ok((number, result)) => {

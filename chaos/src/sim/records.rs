@@ -36,7 +36,9 @@ pub(super) fn write(
     out: &mut impl Write,
 ) -> Result<(), Failure> {
     let plan = recipe.plan(seed);
-    let (mut run, mut leaders, mut faults) = (Run::new(&plan), Vec::new(), Vec::new());
+    let mut run = Run::new(&plan);
+    let mut leaders = Vec::new();
+    let mut faults = Vec::new();
     run.record();
     let reasons = loop {
         match run.advance(SAMPLE_US) {
@@ -59,7 +61,8 @@ pub(super) fn write(
         }
     }
     let cannot = |error| cannot_write(dir, &error);
-    let (mut files, history) = (Artifacts::create_in(dir.into()).map_err(cannot)?, run.history());
+    let mut files = Artifacts::create_in(dir.into()).map_err(cannot)?;
+    let history = run.history();
     files.record(history.ops())?;
     files.flush()?;
     let about = json!({"title": "kvraft, simulated", "seed": seed, "replay": recipe.command(seed)});

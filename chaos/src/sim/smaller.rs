@@ -15,7 +15,8 @@ pub(crate) fn find(
 ) -> Result<(), Failure> {
     writeln!(out, "shrinking ...")?;
     out.flush()?;
-    let (drawn, before) = (recipe.drawn(failure.seed), recipe.plan(failure.seed));
+    let drawn = recipe.drawn(failure.seed);
+    let before = recipe.plan(failure.seed);
     let shown = io::stderr().is_terminal();
     let mut interrupted = false;
     let shrunk = sim::shrink(&drawn, recipe.omissions.clone(), failure, &mut |tried| {
@@ -30,8 +31,10 @@ pub(crate) fn find(
     }
     let smaller = Recipe { omissions: shrunk.omissions, ..*recipe };
     let after = smaller.plan(failure.seed);
-    let (clerks, clerks_before) = (after.workload.clerk_count, before.workload.clerk_count);
-    let (faults, faults_before) = (after.faults.len(), before.faults.len());
+    let clerks = after.workload.clerk_count;
+    let clerks_before = before.workload.clerk_count;
+    let faults = after.faults.len();
+    let faults_before = before.faults.len();
     let stopped = if interrupted { ", interrupted" } else { "" };
     writeln!(
         out,

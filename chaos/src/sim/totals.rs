@@ -147,7 +147,8 @@ impl Totals {
     /// The speed: virtual time against real time and processor time.
     pub(crate) fn speed(&self, spent: &Elapsed) -> String {
         let simulated = (self.simulated_us + self.repeated_us) as f64 / 1e6;
-        let (wall, cpu) = (spent.wall.as_secs_f64(), spent.cpu.as_secs_f64());
+        let wall = spent.wall.as_secs_f64();
+        let cpu = spent.cpu.as_secs_f64();
         format!(
             "simulated {simulated:.0} s in {wall:.1} s: {:.0} x real time, {:.0} x per core; {:.0} \
              committed operations per core-second",

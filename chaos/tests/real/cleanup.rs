@@ -109,7 +109,8 @@ fn processes(dir: &Path) -> Vec<String> {
                 .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
                 .unwrap_or_default()
         };
-        let (environment, line) = (read("environ"), read("cmdline"));
+        let environment = read("environ");
+        let line = read("cmdline");
         let is_marked = environment
             .split('\0')
             .filter_map(|variable| variable.strip_prefix("CHAOS_RUN="))

@@ -21,7 +21,8 @@ fn kills_leave_a_node_down_and_restarts_do_not() {
         );
     }
     let leader = target(&up.inject("kill leader"));
-    let (pid, pid_file) = (pids[&leader], up.file(&format!("{leader}.pid")));
+    let pid = pids[&leader];
+    let pid_file = up.file(&format!("{leader}.pid"));
     assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists() && !pid_file.exists());
     assert_eq!(up.node(&leader)["process"], "down");
     wait_until("the others elect another", WAIT_MAX, || up.leader() != leader);

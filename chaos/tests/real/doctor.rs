@@ -82,8 +82,8 @@ fn without_namespaces_nothing_runs_and_no_run_passes() {
         "{text}"
     );
     let dir = unique::directory();
-    let (out, dir) =
-        (format!("--out={}", dir.path().display()), format!("--dir={}", dir.path().display()));
+    let out = format!("--out={}", dir.path().display());
+    let dir = format!("--dir={}", dir.path().display());
     inside(&["up", &dir, &kvnode]).expect_code(5);
     inside(&["up", &dir, &kvnode]).expect_code(5); // and not: first clean up
     inside(&["run", &out, &kvnode, "--time=10s"]).expect_code(5);

@@ -30,7 +30,8 @@ impl ExternalCluster {
         let start =
             format!("{} run --insecure --data-dir {}", kvnode.display(), up.file("n1").display());
         // The node is no child of this program, so a shell ends it when the test program has ended.
-        let (pid_file, us) = (up.file("n1.pid"), std::process::id());
+        let pid_file = up.file("n1.pid");
+        let us = std::process::id();
         let start = format!(
             "exec >/dev/null 2>&1; {start} --listen-client 10.117.0.1:7117 & pid=$!; echo $pid \
              >{}; (while kill -0 {us}; do sleep 0.2; done; kill -9 $pid) &",

@@ -55,7 +55,8 @@ fn every_call_finishes_after_partitions_restarts_and_lost_packets() {
     }
     for case in ["K-A6", "K-B9"] {
         let dir = unique::directory();
-        let (said, result) = (pass(dir.path(), &[case]), result(dir.path()));
+        let said = pass(dir.path(), &[case]);
+        let result = result(dir.path());
         assert_eq!(result["ok"], result["operations"], "{said}");
     }
 }

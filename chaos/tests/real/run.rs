@@ -15,8 +15,8 @@ use crate::up::{chaos, lacks};
 
 /// Runs with these flags, in a directory of the test's own.
 fn run(out: &Path, flags: &[&str]) -> CommandOutput {
-    let (out, kvnode) =
-        (format!("--out={}", out.display()), format!("--kvnode={}", programs::kvnode().display()));
+    let out = format!("--out={}", out.display());
+    let kvnode = format!("--kvnode={}", programs::kvnode().display());
     let mut words = vec!["run", &out, &kvnode];
     words.extend(flags);
     CommandOutput::run(chaos(&words), b"")
@@ -94,7 +94,8 @@ fn a_run_injects_its_planned_faults_and_keeps_the_history() {
     let history = lines(&out, "history.jsonl");
     assert_eq!(result["operations"].as_u64(), Some(history.len() as u64));
     // Every fault of the plan began and ended, and had an effect; so did the restart at the end.
-    let (plan, faults) = (lines(&out, "plan.jsonl"), lines(&out, "faults.jsonl"));
+    let plan = lines(&out, "plan.jsonl");
+    let faults = lines(&out, "faults.jsonl");
     assert!(
         plan.iter().any(|step| step["inject"] == "kill leader"),
         "another seed is needed: {plan:?}"
@@ -396,10 +397,8 @@ fn ctrl_c_heals_and_keeps_the_history() {
 /// Interrupts a run in which replies are lost, and checks its history.
 fn interrupted_history() -> Vec<Value> {
     let dir = unique::directory();
-    let (out, kvnode) = (
-        format!("--out={}", dir.path().display()),
-        format!("--kvnode={}", programs::kvnode().display()),
-    );
+    let out = format!("--out={}", dir.path().display());
+    let kvnode = format!("--kvnode={}", programs::kvnode().display());
     let mut command = chaos(&[
         "run",
         &lost_replies(dir.path()),
@@ -431,10 +430,8 @@ fn the_history_is_checked_even_if_another_process_killed_a_node() {
     let dir = unique::directory();
     let scenario = dir.path().join("scenario.toml");
     std::fs::write(&scenario, "faults = []\n").expect("a file");
-    let (out, kvnode) = (
-        format!("--out={}", dir.path().display()),
-        format!("--kvnode={}", programs::kvnode().display()),
-    );
+    let out = format!("--out={}", dir.path().display());
+    let kvnode = format!("--kvnode={}", programs::kvnode().display());
     let mut command = chaos(&[
         "run",
         scenario.to_str().expect("text"),
@@ -510,7 +507,8 @@ fn slow_disks_do_not_excuse_a_gap_without_writes() {
         return;
     }
     let dir = unique::directory();
-    let (out, file) = (dir.path().join("runs"), dir.path().join("slow.toml"));
+    let out = dir.path().join("runs");
+    let file = dir.path().join("slow.toml");
     // No write can succeed while each sync takes longer than the fault lasts.
     let fault = "[[fault]]\nat = '1s'\nfor = '3s'\ninject = 'slow-disk all 4s'";
     std::fs::write(&file, format!("nodes = 3\ntime = '5s'\nrate = 100\n{fault}")).expect("a file");

@@ -49,8 +49,8 @@ fn run(out: &Path, system: &Path, flags: &[&str]) -> CommandOutput {
 /// Runs a shipped system, and returns its page. A violation is certain once a second leader has
 /// served beside the first. Only a stalled machine prevents that; then the run is repeated.
 fn page_of(system: &str, flags: &[&str], code: i32) -> String {
-    let (dir, system) =
-        (unique::directory(), Path::new(env!("CARGO_MANIFEST_DIR")).join("systems").join(system));
+    let dir = unique::directory();
+    let system = Path::new(env!("CARGO_MANIFEST_DIR")).join("systems").join(system);
     with_evidence(|| {
         let ran = run(dir.path(), &system, flags).expect_one_of(&[code, 0, 3, 4]);
         if ran.code == code { Ok(()) } else { Err(format!("too little evidence\n{ran}")) }
@@ -151,7 +151,8 @@ fn a_system_passes_only_if_it_serves_during_faults_and_survives_a_restart() {
     }
     let attempt = |(setting, code, message): (&str, i32, &str)| {
         let dir = unique::directory();
-        let (out, file) = (dir.path(), dir.path().join("files.toml"));
+        let out = dir.path();
+        let file = dir.path().join("files.toml");
         fs::write(&file, FILES).expect("a file");
         let flags = [&scenario(out, "kill n2"), "--workload=insert", "--set", setting];
         let ran = run(out, &file, &flags).expect_one_of(&[code, 4]);
@@ -161,7 +162,8 @@ fn a_system_passes_only_if_it_serves_during_faults_and_survives_a_restart() {
         }
         // The summary, the page and the record agree, and invent no figure.
         let page = fs::read_to_string(out.join("latest/report.html")).expect("a page");
-        let (page, result) = (page.replace("&#x27;", "'"), result(out));
+        let page = page.replace("&#x27;", "'");
+        let result = result(out);
         for list in ["checked", "not_checked"] {
             for line in result[list].as_array().expect(list).iter().filter_map(|it| it.as_str()) {
                 assert!(summary.contains(line) && page.contains(line), "{line}");
@@ -211,7 +213,9 @@ fn a_replay_aims_at_the_new_leader_and_warns_if_a_named_node_has_another_role() 
         return;
     }
     let dir = unique::directory();
-    let (out, file, plan) = (dir.path(), dir.path().join("idle.toml"), dir.path().join("plan"));
+    let out = dir.path();
+    let file = dir.path().join("idle.toml");
+    let plan = dir.path().join("plan");
     let faults = "fault = [{ at = '0s', for = '1s', inject = 'pause leader' },
         { at = '3s', for = '1s', inject = 'pause n1' }]";
     fs::write(&plan, faults).expect("a file");
@@ -240,8 +244,9 @@ fn a_client_that_breaks_the_protocol_gives_unknown_calls_and_no_verdict() {
     }
     let attempt = |(client, message): (&str, &str)| {
         let dir = unique::directory();
-        let (out, file, client) =
-            (dir.path(), dir.path().join("idle.toml"), format!("--set=CLIENT={client}"));
+        let out = dir.path();
+        let file = dir.path().join("idle.toml");
+        let client = format!("--set=CLIENT={client}");
         fs::write(&file, IDLE).expect("a file");
         run(out, &file, &["--nodes=1", "--clients=1", "--time=5s", "--faults=kill", &client])
             .expect_code(4);
@@ -269,7 +274,8 @@ fn a_replay_hits_the_same_nodes_in_the_same_order() {
         return;
     }
     let dir = unique::directory();
-    let (out, file) = (dir.path(), dir.path().join("idle.toml"));
+    let out = dir.path();
+    let file = dir.path().join("idle.toml");
     fs::write(&file, IDLE).expect("a file");
     let faults = |field: &str| {
         let begun = lines(out, "faults.jsonl").into_iter().filter(|line| line["event"] == "begin");
@@ -328,7 +334,8 @@ fn a_fault_hits_every_process_of_a_node() {
 #[test]
 fn a_wrong_system_file_is_refused_with_its_line() {
     let dir = unique::directory();
-    let (out, file) = (dir.path().join("runs"), dir.path().join("wrong.toml"));
+    let out = dir.path().join("runs");
+    let file = dir.path().join("wrong.toml");
     for (old, new, line, why) in [
         ("port = 1", "port = 70000", "line 2", "70000"),
         ("start = [", "start = [] #", "line 3", "at least one command"),

@@ -66,8 +66,8 @@ impl Up {
 
     /// `chaos up`.
     pub(crate) fn up(&self, nodes: usize, more: &[&str]) -> CommandOutput {
-        let (nodes, kvnode) =
-            (format!("--nodes={nodes}"), format!("--kvnode={}", programs::kvnode().display()));
+        let nodes = format!("--nodes={nodes}");
+        let kvnode = format!("--kvnode={}", programs::kvnode().display());
         let mut words = vec!["up", &nodes, &kvnode];
         let with = with_us();
         words.push(&with);

@@ -111,7 +111,8 @@ impl Cached {
         claim.validate().map_err(|reason| ClerkError::Rejected { reason })?;
         let upkeep =
             Upkeep::new(prefix.clone(), buffer.is_none(), micros(options.ttl), options.bytes_max);
-        let (memory, timeout) = (upkeep.memory.clone(), clerk.options.timeout);
+        let memory = upkeep.memory.clone();
+        let timeout = clerk.options.timeout;
         let (requests, received) = channel();
         let shared_prefix = prefix.as_slice().into();
         let thread = Thread {

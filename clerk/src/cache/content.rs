@@ -99,7 +99,8 @@ impl Content {
     pub(super) fn change(&mut self, position: Index, events: Vec<KeyEvent>) {
         self.position = position;
         for event in events {
-            let (key, modified) = (event.key().to_vec(), event.position);
+            let key = event.key().to_vec();
+            let modified = event.position;
             let known = self.known.get(&key[..]);
             if known.is_some_and(|known| modified <= known.position) {
                 continue;

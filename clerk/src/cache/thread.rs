@@ -166,7 +166,8 @@ impl Thread {
                     let request = Request::from(transaction.build());
                     return self.submit(request.clone(), PendingCall::Plain(request, answer));
                 };
-                let (mut checked, own_check) = (transaction.clone(), transaction.check_count());
+                let mut checked = transaction.clone();
+                let own_check = transaction.check_count();
                 checked.check(&self.prefix, Condition::Locked(token));
                 let write = OwnWrite { token, keys, own_check, again: Some(transaction) };
                 self.submit(checked.build().into(), PendingCall::Write(write, answer));

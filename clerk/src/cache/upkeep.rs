@@ -140,8 +140,8 @@ impl Upkeep {
             .into();
             return self.submit(now_us, Job::Claim, request, self.ttl_us);
         };
-        let (token, left_us) =
-            (claim.token, claim.until_us.load(Ordering::Relaxed).saturating_sub(now_us));
+        let token = claim.token;
+        let left_us = claim.until_us.load(Ordering::Relaxed).saturating_sub(now_us);
         if left_us == 0 {
             self.end_claim();
             return self.next(now_us);
@@ -467,7 +467,8 @@ mod tests {
     fn changes(upkeep: &mut Upkeep, position: u64, changes: &[(ChangeKind, &str, u64)]) {
         let position = Index(position);
         let change = |(kind, text, version): &(ChangeKind, &str, u64)| {
-            let (key, value) = (b"a/k".to_vec(), text.as_bytes().to_vec());
+            let key = b"a/k".to_vec();
+            let value = text.as_bytes().to_vec();
             let record = Some(KeyRecord { key, value, version: *version, ..KeyRecord::default() });
             let is_gone = *kind == ChangeKind::Expire;
             let (previous, record) = if is_gone { (record, None) } else { (None, record) };
@@ -483,7 +484,8 @@ mod tests {
         let mut upkeep = upkeep();
         claim(&mut upkeep, 5, 0);
         upkeep.has_read(Index(5), b"a/k".to_vec(), value("old", 2));
-        let (kind, record) = (ChangeKind::Put, value(&"x".repeat(20_000), 3));
+        let kind = ChangeKind::Put;
+        let record = value(&"x".repeat(20_000), 3);
         let position = Index(6);
         let event =
             KeyEvent { position, wall_ms: 0, age_ms: 0, kind, kept_len: 0, previous: None, record };

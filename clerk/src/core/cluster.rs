@@ -55,7 +55,9 @@ impl Core {
         let is_listed = |id: ServerId| {
             welcome.members.iter().any(|member| member.client_addr == self.servers.get(id).address)
         };
-        let (mut agreeing_count, mut missing, mut is_split) = (0, Vec::new(), false);
+        let mut agreeing_count = 0;
+        let mut missing = Vec::new();
+        let mut is_split = false;
         for id in self.servers.ids().filter(|id| self.servers.get(*id).is_given) {
             match self.welcome(id) {
                 Some(other) if ClusterName::of(other) != name => is_split = true,

@@ -206,7 +206,8 @@ mod tests {
         let mut sessions = sessions();
         sessions.learn(Index(9));
         sessions.learn(Index(4));
-        let (first, second) = (sessions.assign().unwrap(), sessions.assign().unwrap());
+        let first = sessions.assign().unwrap();
+        let second = sessions.assign().unwrap();
         assert_eq!(first, CallSlot { session: SessionId(100), birth_index: Index(9), seq: 1 });
         assert_eq!(second.seq, 2);
         assert_eq!(sessions.call_id(second).first_unanswered, 1);
@@ -232,7 +233,8 @@ mod tests {
     #[test]
     fn an_abandoned_call_keeps_its_reply_and_ends_its_session() {
         let mut sessions = sessions();
-        let (first, second) = (sessions.assign().unwrap(), sessions.assign().unwrap());
+        let first = sessions.assign().unwrap();
+        let second = sessions.assign().unwrap();
         sessions.given_up(first);
         assert_eq!(sessions.call_id(second).first_unanswered, 1);
         assert_eq!(
@@ -248,7 +250,8 @@ mod tests {
         let mut sessions = sessions();
         sessions.learn(Index(9));
         sessions.hold();
-        let (first, second) = (sessions.assign().unwrap(), sessions.assign().unwrap());
+        let first = sessions.assign().unwrap();
+        let second = sessions.assign().unwrap();
         sessions.given_up(second);
         assert_eq!(
             sessions.assign().map(|slot| (slot.session, slot.seq)),

@@ -457,8 +457,9 @@ impl Core {
 
     fn token(&self, number: CallNumber) -> Option<Box<ResumeToken>> {
         let call = self.calls.get(&number)?;
-        let (op_digest, slot, cluster_id) =
-            (ResumeToken::digest_of(&call.request)?, call.slot?, self.cluster_id?);
+        let op_digest = ResumeToken::digest_of(&call.request)?;
+        let slot = call.slot?;
+        let cluster_id = self.cluster_id?;
         let CallSlot { session, birth_index, seq } = slot;
         let purpose = call.resumed.unwrap_or(Purpose::Write);
         Some(Box::new(ResumeToken {

@@ -13,7 +13,8 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
 /// `None`: the future was not ready within this time.
 pub(crate) fn block_within<T>(wait: Duration, future: impl Future<Output = T>) -> Option<T> {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
-    let (mut future, until) = (pin!(future), Instant::now().checked_add(wait));
+    let mut future = pin!(future);
+    let until = Instant::now().checked_add(wait);
     loop {
         if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
             return Some(output);

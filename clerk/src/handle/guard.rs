@@ -117,7 +117,8 @@ impl AsyncClerk {
         wait: Duration,
         held: impl FnOnce(Index) -> T,
     ) -> Result<Guard<T>, ClerkError> {
-        let (id, kept) = (self.worker.new_id(), Arc::new(Mutex::new(kept)));
+        let id = self.worker.new_id();
+        let kept = Arc::new(Mutex::new(kept));
         let registration = Registration {
             worker: self.worker.clone(),
             id,

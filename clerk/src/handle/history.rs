@@ -57,7 +57,9 @@ operations! {
         let RangeRead { from, to, .. } = RangeRead::key(key);
         let first =
             EventsRead { from, to, previous_values: true, brief: true, ..EventsRead::default() };
-        let (mut read, mut events, mut end) = (first.clone(), Vec::new(), None);
+        let mut read = first.clone();
+        let mut events = Vec::new();
+        let mut end = None;
         let mut restarts = 0..10;
         loop {
             match self.events(read.clone()).await {

@@ -246,7 +246,8 @@ pub(crate) fn run_until_done<T, E: From<ClerkError>>(
     let mut retries = Retries::new(timeout);
     loop {
         let mut transaction = Transaction { keys, draft: Draft::default() };
-        let (result, draft) = (run(&mut transaction)?, transaction.draft);
+        let result = run(&mut transaction)?;
+        let draft = transaction.draft;
         let is_done = match block_on(draft.verify(|read| std::future::ready(keys.versions(read))))?
         {
             Some(is_unchanged) => is_unchanged,

@@ -122,7 +122,8 @@ impl WatchState {
     ) -> Result<Option<Update>, ClerkError> {
         match answer {
             Ok(Answer::Range { page: RangePage { records: items, position, .. }, next }) => {
-                let (first, last) = (self.next_page.is_none(), next.is_none());
+                let first = self.next_page.is_none();
+                let last = next.is_none();
                 self.next_page = next;
                 self.position = last.then_some(position);
                 Ok(Some(match self.options.with_state {

@@ -300,7 +300,9 @@ impl EventLoop {
         let Some(guard) = self.guards.get_mut(&id) else { return };
         let shared = guard.kept.clone();
         // The clock is read under the lock, so no answer revives a lock that was seen expired.
-        let (mut kept, now, timeout) = (locked(&shared), since_boot(), self.lanes.options.timeout);
+        let mut kept = locked(&shared);
+        let now = since_boot();
+        let timeout = self.lanes.options.timeout;
         if kept.has_ended() {
             guard.observers.clear();
         }
@@ -337,7 +339,8 @@ impl EventLoop {
                 self.lanes.submit(Kind::Upkeep, request, None, timeout, Caller::Guard(id));
             }
         }
-        let (acquired, token) = (guard.acquiring.take_if(|_| kept.is_held()), kept.token());
+        let acquired = guard.acquiring.take_if(|_| kept.is_held());
+        let token = kept.token();
         drop(kept);
         acquired.map(|(_, reply)| reply.send(Ok(token)));
     }

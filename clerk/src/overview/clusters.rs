@@ -36,7 +36,8 @@ pub(super) fn keep_one(answers: &mut Answers, endpoints: &[String]) {
         let name = name_of(status);
         if status.formed && name != chosen {
             let members: Vec<&str> = status.members.iter().map(|member| &*member.name).collect();
-            let (members, keys) = (members.join(", "), status.keys);
+            let members = members.join(", ");
+            let keys = status.keys;
             let text = format!("belongs to another cluster: {name} of {members}; keys: {keys}");
             *answer = Err(Some(Reason::Refused(RefusedReason::WrongCluster, text)));
         } else if name.id != chosen.id {

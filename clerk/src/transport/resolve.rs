@@ -58,8 +58,9 @@ impl Resolver {
             waiting.push(socket);
             return Lookup::Pending;
         }
-        let (sender, waker, name) =
-            (self.sender.clone(), Arc::clone(&self.waker), address.to_string());
+        let sender = self.sender.clone();
+        let waker = Arc::clone(&self.waker);
+        let name = address.to_string();
         let thread =
             thread::Builder::new().name("resolve".into()).stack_size(256 << 10).spawn(move || {
                 let result = name

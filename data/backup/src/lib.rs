@@ -147,7 +147,8 @@ pub struct Reader<R> {
 impl<R: Read> Reader<R> {
     /// Reads and checks the header.
     pub fn new(mut file: R) -> Result<Reader<R>, Error> {
-        let (mut decoder, mut bytes) = (SnapshotDecoder::of_any_cluster(), Vec::new());
+        let mut decoder = SnapshotDecoder::of_any_cluster();
+        let mut bytes = Vec::new();
         file.by_ref().take(HEADER_LEN).read_to_end(&mut bytes)?;
         if !is_backup(&bytes) && !BEGINNING.starts_with(&bytes) {
             return Err(Error::NotABackup { offset: 0 });
@@ -171,7 +172,8 @@ impl<R: Read> Reader<R> {
         self.bytes.clear();
         let has_ended = self.file.by_ref().take(READ_LEN).read_to_end(&mut self.bytes)? == 0;
         self.tail.extend(self.decoder.push_until_complete(&self.bytes)?);
-        let (offset, tail) = (self.decoder.len(), &self.tail);
+        let offset = self.decoder.len();
+        let tail = &self.tail;
         let padding = padding(offset);
         if !padding.starts_with(tail) || has_ended && (1..padding.len()).contains(&tail.len()) {
             return Err(Error::Damaged { offset });
@@ -234,7 +236,8 @@ impl Content {
     ) -> Result<(), Error> {
         let Content { summary, pending, key_count, last_key } = self;
         pending.extend_from_slice(bytes);
-        let (offset, mut rest) = (summary.bytes, &pending[..]);
+        let offset = summary.bytes;
+        let mut rest = &pending[..];
         if key_count.is_none() {
             // The preamble stays pending until the head is complete.
             let Some(([mark, time_ms @ ..], records)) = rest.split_first_chunk::<9>() else {
@@ -310,7 +313,8 @@ mod tests {
     }
 
     fn backup(keys: &[&[u8]]) -> (Summary, Vec<u8>) {
-        let (mut writer, mut file) = (Writer::new(ClusterId(5), Index(9), 1000, 7), Vec::new());
+        let mut writer = Writer::new(ClusterId(5), Index(9), 1000, 7);
+        let mut file = Vec::new();
         writer.push(&records(keys), &mut file).unwrap();
         (writer.finish(&mut file).unwrap(), file)
     }
@@ -377,8 +381,8 @@ mod tests {
     #[test]
     fn other_files_are_not_backups() {
         let with_content = |content: &[u8]| {
-            let (mut encoder, mut file) =
-                (SnapshotEncoder::new(ClusterId(5), SnapshotMeta::default()), Vec::new());
+            let mut encoder = SnapshotEncoder::new(ClusterId(5), SnapshotMeta::default());
+            let mut file = Vec::new();
             encoder.push(content, &mut file);
             encoder.finish(&mut file);
             file

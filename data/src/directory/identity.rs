@@ -93,7 +93,8 @@ pub fn read_identity(disk: &mut dyn Disk) -> Result<Option<Identity>, IdentityEr
 
 /// The identity in the first of these files that is intact. `None`: none of them exists.
 fn read(disk: &mut dyn Disk, paths: &[&str]) -> Result<Option<Identity>, IdentityError> {
-    let (mut bytes, mut damage) = (Vec::new(), None);
+    let mut bytes = Vec::new();
+    let mut damage = None;
     for path in paths {
         salvage(disk, path, 0, IDENTITY_LEN_MAX as u64 + 1, &mut bytes)?;
         match Identity::decode(&bytes) {

@@ -146,12 +146,10 @@ impl Promised {
             starts,
             roster,
         } = self;
-        let (floor, flags) = (
-            floor.unwrap_or_default(),
-            u64::from(*is_closed)
-                | u64::from(roster.is_sole_voter) << 1
-                | u64::from(segment.is_recycled) << 2,
-        );
+        let floor = floor.unwrap_or_default();
+        let flags = u64::from(*is_closed)
+            | u64::from(roster.is_sole_voter) << 1
+            | u64::from(segment.is_recycled) << 2;
         let mut numbers = vec![
             *sequence,
             hard_state.term.0,
@@ -184,7 +182,8 @@ impl Promised {
     }
 
     fn decode(mut bytes: &[u8], identity: &Identity) -> Option<Promised> {
-        let (crc, len) = (bytes.read_u32::<LE>().ok()?, bytes.read_u32::<LE>().ok()?);
+        let crc = bytes.read_u32::<LE>().ok()?;
+        let len = bytes.read_u32::<LE>().ok()?;
         let mut body = bytes.get(..len as usize).filter(|body| checksum(identity, body) == crc)?;
         let mut next = || body.read_u64::<LE>().ok();
         let sequence = next()?;
@@ -193,12 +192,17 @@ impl Promised {
             voted_for: Some(NodeId(next()?)).filter(|node| node.0 != 0),
         };
         let first = SegmentName(next()?);
-        let (name, size, salt) = (SegmentName(next()?), next()?, Salt::new(next()?));
-        let (offset, last) = (next()?, EntryId { index: Index(next()?), term: Term(next()?) });
+        let name = SegmentName(next()?);
+        let size = next()?;
+        let salt = Salt::new(next()?);
+        let offset = next()?;
+        let last = EntryId { index: Index(next()?), term: Term(next()?) };
         let floor = Some(EntryId { index: Index(next()?), term: Term(next()?) })
             .filter(|floor| *floor != EntryId::default());
-        let (flags, count) = (next()?, next()?);
-        let (cluster_id, is_recycled) = (identity.cluster_id, flags & 4 != 0);
+        let flags = next()?;
+        let count = next()?;
+        let cluster_id = identity.cluster_id;
+        let is_recycled = flags & 4 != 0;
         let segment = SegmentHeader { cluster_id, name, size, salt, is_recycled };
         let start =
             |_| Some(Start { number: next()?.try_into().ok()?, incarnation: Incarnation(next()?) });

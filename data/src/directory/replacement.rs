@@ -105,7 +105,9 @@ fn write_snapshot(
         disk.make_dir(SNAPSHOT_DIR)?;
         let file = disk.create(&path)?;
         let mut encoder = SnapshotEncoder::new(identity.cluster_id, meta);
-        let (mut piece, mut bytes, mut len) = (Vec::new(), Vec::new(), 0);
+        let mut piece = Vec::new();
+        let mut bytes = Vec::new();
+        let mut len = 0;
         let mut has_more = true;
         while has_more {
             has_more = content(&mut piece);
@@ -275,10 +277,13 @@ mod tests {
         let before = whole.steps();
         replace_all(&mut whole).expect("nothing fails");
         assert_eq!(number(&whole, "without a crash"), 2);
-        let (mut old, mut new, mut unfinished) = (0, 0, 0);
+        let mut old = 0;
+        let mut new = 0;
+        let mut unfinished = 0;
         for step in 0..whole.steps() - before {
             for seed in effort::sample(0..40) {
-                let (mut disk, what) = (old_disk(), format!("step {step}, seed {seed}"));
+                let mut disk = old_disk();
+                let what = format!("step {step}, seed {seed}");
                 disk.stop_after(step);
                 if replace_all(&mut disk).is_ok() {
                     continue; // only opening the result was left
@@ -328,7 +333,8 @@ mod tests {
         assert_eq!(number(&whole, "without a crash"), 2);
         for step in 0..whole.steps() {
             for seed in 0..10 {
-                let (mut disk, what) = (FakeDisk::new(), format!("step {step}, seed {seed}"));
+                let mut disk = FakeDisk::new();
+                let what = format!("step {step}, seed {seed}");
                 disk.stop_after(step);
                 if replace_all(&mut disk).is_ok() {
                     continue; // only opening the result was left

@@ -89,9 +89,11 @@ mod tests {
     #[test]
     fn a_direct_write_keeps_the_bytes_before_it_and_the_blocks_after_it() {
         let mut rng = fastrand::Rng::with_seed(1);
-        let (file, mut expected) = (tempfile::tempfile().unwrap(), vec![0xee; 1 << 20]);
+        let file = tempfile::tempfile().unwrap();
+        let mut expected = vec![0xee; 1 << 20];
         file.write_all_at(&expected, 0).unwrap();
-        let (mut writer, mut offset) = (DirectWriter::new(&file, WriteBuffer::default()), 0);
+        let mut writer = DirectWriter::new(&file, WriteBuffer::default());
+        let mut offset = 0;
         for number in 1..=100 {
             match number % 20 {
                 0 => writer = DirectWriter::new(&file, writer.into_buffer()),

@@ -38,7 +38,8 @@ impl Rot {
 impl FakeDisk {
     /// Damages a file at an offset within it.
     pub fn rot(&self, path: &str, offset: usize, rot: Rot, seed: u64) {
-        let (mut rng, block) = (Rng::with_seed(seed), offset / BLOCK_LEN);
+        let mut rng = Rng::with_seed(seed);
+        let block = offset / BLOCK_LEN;
         let mut bytes = [0; BLOCK_LEN];
         match rot {
             Rot::Deleted => return self.delete(path),

@@ -400,7 +400,8 @@ mod tests {
 
     /// Header and body, without the padding.
     fn batch(fields: &BatchFields, entries: &[&[u8]]) -> Vec<u8> {
-        let (count, entries) = (u32::try_from(entries.len()).unwrap(), entries.concat());
+        let count = u32::try_from(entries.len()).unwrap();
+        let entries = entries.concat();
         let (header, zeros) = header_and_padding(&SEED, fields, count, &entries);
         [&header, &entries[..], &zeros[..zeros.len() % ALIGNMENT]].concat()
     }
@@ -499,7 +500,8 @@ mod tests {
             bytes[0..4].copy_from_slice(&crc.to_le_bytes());
             decoded(&bytes).map(|header| header.kind)
         };
-        let (empty, with_entries) = (batch(&fields, &[]), batch(&fields, &[&entry]));
+        let empty = batch(&fields, &[]);
+        let with_entries = batch(&fields, &[&entry]);
         assert_eq!(with_kind(empty.clone(), 56, 1), Some(BatchKind::Base));
         assert_eq!(with_kind(empty.clone(), 56, 2), None);
         assert_eq!(with_kind(empty.clone(), 57, 1), None);

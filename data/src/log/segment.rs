@@ -120,7 +120,8 @@ impl SegmentHeader {
         {
             return Err(damaged);
         }
-        let (name, salt) = (SegmentName(sequence), Salt::new(salt));
+        let name = SegmentName(sequence);
+        let salt = Salt::new(salt);
         Ok(SegmentHeader { cluster_id, name, size, salt, is_recycled: recycled == 1 })
     }
 }

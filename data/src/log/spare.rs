@@ -67,7 +67,8 @@ impl Spare {
             Err(error) if is_lost(&error) => return Ok(()),
             file => file?,
         };
-        let (file_len, mut head) = (file.size()?.min(SEGMENT_LEN_MAX), Vec::new());
+        let file_len = file.size()?.min(SEGMENT_LEN_MAX);
+        let mut head = Vec::new();
         salvage_file(&*file, 0, SEGMENT_HEADER_LEN as u64, &mut head)?;
         // A file without a header may have holes after a crash, so it is filled again.
         if let Ok(header) = SegmentHeader::decode_any(&head) {

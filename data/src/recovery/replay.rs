@@ -55,7 +55,8 @@ impl Replay {
     pub(super) fn new(from_entry_1: bool) -> Replay {
         let begin =
             if from_entry_1 { LogStart::After(EntryId::default()) } else { LogStart::Unknown };
-        let (hard_state, commit_index) = (HardState::default(), Index(0));
+        let hard_state = HardState::default();
+        let commit_index = Index(0);
         Replay {
             begin,
             hard_state,
@@ -92,8 +93,8 @@ impl Replay {
         snapshot: Option<EntryId>,
         oldest: SegmentName,
     ) -> Result<bool, OpenError> {
-        let (base_index, covered) =
-            (self.begin.base_index(), snapshot.map_or(Index(0), |last| last.index));
+        let base_index = self.begin.base_index();
+        let covered = snapshot.map_or(Index(0), |last| last.index);
         if covered < base_index {
             return Err(corrupt(oldest, 0, Damage::Hole { first: base_index.next(), snapshot }));
         }

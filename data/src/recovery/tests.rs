@@ -46,7 +46,8 @@ type Batch = (BatchFields, Vec<Vec<u8>>);
 fn segment(header: &SegmentHeader, batches: &[Batch]) -> (Vec<u8>, u64) {
     let mut segment = header.encode().to_vec();
     for (fields, entries) in batches {
-        let (count, entries) = (u32::try_from(entries.len()).expect("few"), entries.concat());
+        let count = u32::try_from(entries.len()).expect("few");
+        let entries = entries.concat();
         let seed = header.seed(segment.len() as u64);
         let (batch, padding) = batch::header_and_padding(&seed, fields, count, &entries);
         segment.extend_from_slice(&[&batch, &entries[..], padding].concat());
@@ -167,7 +168,8 @@ fn damage(opened: Result<Recovered, OpenError>) -> String {
 #[track_caller]
 fn nonsense(batches: &[Batch]) -> Inconsistency {
     use Inconsistency::{Entries, EntryTermAhead, EntryTermFell, Gap, TermFell};
-    let (found, offset) = (damage(open_log(batches)), ((batches.len() - 1) * BLOCK_LEN).max(64));
+    let found = damage(open_log(batches));
+    let offset = ((batches.len() - 1) * BLOCK_LEN).max(64);
     let message = |what| corrupt(SegmentName::FIRST, offset as u64, Damage::Inconsistency(what));
     [Entries, EntryTermAhead, EntryTermFell, Gap, TermFell]
         .into_iter()
@@ -229,7 +231,8 @@ fn any_fields_with_valid_checksums_are_opened_or_refused_without_a_panic() {
         2 => (1 << 56) - rng.u64(..3),
         _ => rng.u64(..4),
     };
-    let (mut opened, mut refused) = (0, 0);
+    let mut opened = 0;
+    let mut refused = 0;
     for _ in 0..4000 {
         let batches: Vec<_> = (0..rng.usize(1..4))
             .map(|_| {

@@ -96,7 +96,8 @@ pub(crate) fn survey(
     disk: &mut dyn Disk,
     cluster_id: ClusterId,
 ) -> Result<(SnapshotFiles, Vec<(EntryId, OpenError)>), OpenError> {
-    let (mut names, mut damaged) = (list(disk)?, Vec::new());
+    let mut names = list(disk)?;
+    let mut damaged = Vec::new();
     while let Some(names) = &mut names
         && let Some(last) = names.iter().filter_map(|name| parse_snapshot_name(name)).max()
         && let Err(error) = load(disk, cluster_id, last, |_, _| {})
@@ -584,7 +585,8 @@ mod tests {
 
     #[test]
     fn a_large_aborted_snapshot_is_freed_in_slices() {
-        let (mut disk, cluster_id) = (FakeDisk::new(), ClusterId(5));
+        let mut disk = FakeDisk::new();
+        let cluster_id = ClusterId(5);
         let (found, _) = survey(&mut disk, cluster_id).unwrap();
         let mut snapshots = Snapshots::open(&mut disk, cluster_id, found).unwrap();
         snapshots.begin_incoming(&mut disk, EntryId::default()).unwrap();
@@ -602,7 +604,8 @@ mod tests {
 
     #[test]
     fn a_received_snapshot_must_leave_room_for_later_terms_and_indexes() {
-        let (mut disk, cluster_id) = (FakeDisk::new(), ClusterId(5));
+        let mut disk = FakeDisk::new();
+        let cluster_id = ClusterId(5);
         let (found, _) = survey(&mut disk, cluster_id).expect("it is healthy");
         let mut snapshots = Snapshots::open(&mut disk, cluster_id, found).expect("it is healthy");
         let limit = TERM_AND_INDEX_LIMIT;

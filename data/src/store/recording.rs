@@ -65,7 +65,8 @@ impl Store {
             self.change_record(|_| {});
         }
         self.poison_on_error(|store| {
-            let (promised, files) = (&store.promised, &mut store.recorded.files);
+            let promised = &store.promised;
+            let files = &mut store.recorded.files;
             let older = usize::from(files[1] < files[0]);
             files[older] = promised.sequence;
             promised
@@ -103,7 +104,8 @@ impl Store {
 
     /// Changes the record in memory, and adds the synced end of the log. Returns its `sequence`.
     pub(super) fn change_record(&mut self, change: impl FnOnce(&mut Promised)) -> u64 {
-        let (last, reach) = (self.written_last_id(), self.reach());
+        let last = self.written_last_id();
+        let reach = self.reach();
         let promised = &mut self.promised;
         if self.pending.is_none() {
             (promised.hard_state, promised.last, promised.offset) =

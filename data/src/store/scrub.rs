@@ -66,7 +66,8 @@ impl SegmentCheck {
         file_len: u64,
         end: RangeInclusive<u64>,
     ) -> Result<bool, OpenError> {
-        let (segment, start) = (self.name, self.offset);
+        let segment = self.name;
+        let start = self.offset;
         let damaged = |offset, damage| Err(OpenError::Corrupt { segment, offset, damage });
         self.header =
             self.header.or_else(|| SegmentHeader::decode_head(slice, cluster_id, segment).ok());

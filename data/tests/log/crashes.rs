@@ -283,7 +283,8 @@ fn a_crash_at_any_step_of_a_segment_change_loses_nothing() {
     let mut cut_short = 0;
     for steps in effort::sample(0..all_steps) {
         let disk = new_disk();
-        let (mut acknowledged, mut under_way) = (Content::new(), None);
+        let mut acknowledged = Content::new();
+        let mut under_way = None;
         disk.stop_after(steps);
         cut_short += u64::from(fixed_run(&disk, &mut acknowledged, &mut under_way).is_err());
         for seed in 0..6 {
@@ -336,7 +337,8 @@ fn a_failed_write_or_sync_stops_the_log_and_loses_nothing() {
         let mut failures = 0;
         for nth in 0..healthy.steps() {
             let disk = new_disk();
-            let (mut acknowledged, mut under_way) = (Content::new(), None);
+            let mut acknowledged = Content::new();
+            let mut under_way = None;
             fail(&disk, nth);
             if fixed_run(&disk, &mut acknowledged, &mut under_way).is_ok() {
                 break;
@@ -388,7 +390,8 @@ fn a_crash_at_any_step_towards_a_longer_segment_loses_nothing() {
     for steps in (0..=all_steps).filter(|steps| steps % 100 == 0 || all_steps < steps + 18) {
         let (acknowledged, _, stopped) = run(steps);
         for seed in 0..effort::share(10) {
-            let (disk, case) = (stopped.fork(), format!("step {steps}, seed {seed}"));
+            let disk = stopped.fork();
+            let case = format!("step {steps}, seed {seed}");
             disk.crash(10 * steps + seed);
             let (mut store, found) = open_with(&disk, options).expect(&case);
             let kept = contents.iter().position(|content| *content == found).expect(&case);

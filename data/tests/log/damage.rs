@@ -44,8 +44,8 @@ fn start(log: &mut Log, disk: &FakeDisk) -> Outcome {
     let Recovered { hard_state, snapshot, .. } = recovered;
     assert_eq!((hard_state, snapshot), (log.content.hard_state, log.store.snapshot()));
     assert_eq!(loaded(&mut store), loaded(&mut log.store));
-    let (first, last) =
-        (snapshot.map_or(Index(1), |it| it.meta.last.index.next()), store.last_index());
+    let first = snapshot.map_or(Index(1), |it| it.meta.last.index.next());
+    let last = store.last_index();
     assert_eq!(last, log.store.last_index());
     assert!(store.entries(first, last).unwrap() == log.store.entries(first, last).unwrap());
     store.damage().map_or(Outcome::Intact, |damage| Outcome::Skipped(damage.to_owned()))
@@ -53,7 +53,8 @@ fn start(log: &mut Log, disk: &FakeDisk) -> Outcome {
 
 /// A copy of the disk, in which one file is changed.
 fn changed(disk: &FakeDisk, path: &str, change: impl FnOnce(&mut Vec<u8>)) -> FakeDisk {
-    let (copy, mut bytes) = (disk.fork(), disk.content(path).expect("it exists"));
+    let copy = disk.fork();
+    let mut bytes = disk.content(path).expect("it exists");
     change(&mut bytes);
     copy.set_content(path, &bytes);
     copy
@@ -86,7 +87,8 @@ fn long_log() -> Log {
 /// Flips every `stride`-th byte of all headers and bodies before the last batch by `pattern`. Only
 /// padding is left out, which has no meaning.
 fn flip_everything(mut log: Log, pattern: u8, stride: usize) {
-    let (mut parts, mut segment) = (Vec::new(), String::new());
+    let mut parts = Vec::new();
+    let mut segment = String::new();
     inspect(&mut log.disk, &mut |record| match record {
         Record::Segment { name, header: Some(_), .. } => {
             segment = name.to_string();
@@ -168,7 +170,8 @@ fn random_damage_is_refused_or_loses_nothing() {
     for mut log in [long_log(), compacted_log(false), compacted_log(true)] {
         let mut files = log.disk.files();
         files.retain(|path| path.contains('/'));
-        let (mut opened, mut refused) = (0, 0);
+        let mut opened = 0;
+        let mut refused = 0;
         for round in 0..effort::share(1500) {
             println!("round {round}");
             let disk = log.disk.fork();
@@ -313,7 +316,8 @@ fn trailing_zeros_after_a_segment_are_harmless() {
         assert_eq!(content, log.content, "{segment}");
         // And the log goes on, into the next segments.
         for _ in 0..12 {
-            let (first, entries) = (content.last_index() + 1, [entry(2, &[7; 2000])]);
+            let first = content.last_index() + 1;
+            let entries = [entry(2, &[7; 2000])];
             save(&mut store, vote(2, 3), 2, first, &entries).expect("the disk is healthy");
             content = content.after(vote(2, 3), 2, first, &entries);
         }
@@ -325,9 +329,11 @@ fn trailing_zeros_after_a_segment_are_harmless() {
 fn swapped_segment_files_are_refused() {
     let log = long_log();
     let in_use = segments_in_use(&log.disk);
-    let (second, third) = (&in_use[1], &in_use[2]);
+    let second = &in_use[1];
+    let third = &in_use[2];
     let content = |path: &str| log.disk.content(path).expect("it exists");
-    let (second_bytes, third_bytes) = (content(second), content(third));
+    let second_bytes = content(second);
+    let third_bytes = content(third);
     log.disk.set_content(second, &third_bytes);
     log.disk.set_content(third, &second_bytes);
     assert_eq!(
@@ -424,7 +430,9 @@ fn inspect_shows_the_readable_part_of_a_damaged_log() {
     let all = batches(&log.disk);
     let (segment, offset, _) = all[4].clone();
     log.disk.flip(&segment, offset + 70, 1);
-    let (mut intact, mut not_intact, mut bad) = (0, 0, Vec::new());
+    let mut intact = 0;
+    let mut not_intact = 0;
+    let mut bad = Vec::new();
     data::inspect(&mut log.disk.clone(), &mut |record| match record {
         Record::Batch { intact: true, .. } => intact += 1,
         Record::Batch { offset, intact: false, .. } => not_intact += offset,
@@ -491,7 +499,9 @@ fn inspect_names_missing_files_and_an_unreadable_identity() {
     log.disk.delete("log/0000000000000002.seg");
     log.disk.flip("identity", 30, 1);
     log.disk.delete("identity.copy");
-    let (mut identities, mut bad, mut entries) = (Vec::new(), Vec::new(), 0);
+    let mut identities = Vec::new();
+    let mut bad = Vec::new();
+    let mut entries = 0;
     data::inspect(&mut log.disk.clone(), &mut |record| match record {
         Record::NoIdentity(error) => identities.push(error.map(|error| error.to_string())),
         Record::Bad { segment, what, .. } => bad.push(format!("{segment}: {what}")),

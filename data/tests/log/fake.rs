@@ -7,7 +7,8 @@ use fastrand::Rng;
 fn scribble(disk: &mut FakeDisk, rng: &mut Rng) {
     let path = |rng: &mut Rng| ["a", "b", "c"][rng.usize(..3)];
     for _ in 0..rng.usize(1..40) {
-        let (name, other) = (path(rng), path(rng));
+        let name = path(rng);
+        let other = path(rng);
         let Ok(file) = disk.open(name).or_else(|_| disk.create(name)) else { continue };
         match rng.u8(..8) {
             0..4 => {
@@ -28,7 +29,9 @@ fn scribble(disk: &mut FakeDisk, rng: &mut Rng) {
 
 #[test]
 fn the_fake_disk_keeps_synced_bytes_in_every_power_cut_and_may_lose_others() {
-    let (mut survivors, mut others, mut lost) = (0, 0, 0);
+    let mut survivors = 0;
+    let mut others = 0;
+    let mut lost = 0;
     for seed in 0..400 {
         let mut rng = Rng::with_seed(seed);
         let mut disk = FakeDisk::new();

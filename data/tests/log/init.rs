@@ -25,10 +25,12 @@ fn start(disk: &FakeDisk, case: &str) -> usize {
 #[test]
 fn after_a_crash_during_init_the_directory_is_complete_or_init_can_be_repeated() {
     let whole = new_disk();
-    let (mut finished, mut redone) = (0, 0);
+    let mut finished = 0;
+    let mut redone = 0;
     for (steps, seed) in (0..whole.steps()).flat_map(|steps| (0..60).map(move |seed| (steps, seed)))
     {
-        let (mut disk, case) = (FakeDisk::new(), format!("step {steps}, seed {seed}"));
+        let mut disk = FakeDisk::new();
+        let case = format!("step {steps}, seed {seed}");
         disk.stop_after(steps);
         init(&mut disk, &identity(), &first_entry()).expect_err("it was cut short");
         disk.crash(seed);
@@ -58,7 +60,8 @@ fn a_crash_while_an_unused_directory_gets_another_identity_leaves_no_mixture() {
     }
     log.store.close().unwrap();
     for (steps, seed) in (0..).flat_map(|steps| (0..30).map(move |seed| (steps, seed))) {
-        let (mut disk, case) = (log.disk.fork(), format!("step {steps}, seed {seed}"));
+        let mut disk = log.disk.fork();
+        let case = format!("step {steps}, seed {seed}");
         disk.stop_after(steps);
         if undo_init(&mut disk).is_ok() && init_empty(&mut disk, &other()).is_ok() {
             return assert!(20 < steps, "{case}");

@@ -147,7 +147,8 @@ fn t65_compaction_drops_exactly_the_entries_up_to_the_base_and_each_once() {
         log.append(&vec![index; 1200]);
     }
     let snapshot = take(&mut log.store, id(80, 1), b"state");
-    let (log_bytes, log_entries) = (log.store.log_bytes(), log.store.log_entries());
+    let log_bytes = log.store.log_bytes();
+    let log_entries = log.store.log_entries();
     let mut segments = crate::common::segments_in_use(&log.disk).len();
     for (to, removed) in [(10, 10), (50, 40), (50, 0), (60, 10), (20, 0)] {
         let before = log.store.first_index().0;
@@ -159,7 +160,8 @@ fn t65_compaction_drops_exactly_the_entries_up_to_the_base_and_each_once() {
         let left = crate::common::segments_in_use(&log.disk).len();
         assert!(left <= segments, "up to {to}");
         segments = left;
-        let (first, last) = (log.store.first_index(), log.store.last_index());
+        let first = log.store.first_index();
+        let last = log.store.last_index();
         let mut bytes = Vec::new();
         log.store.read(first, last, &mut bytes).expect("they exist");
         assert_eq!(
@@ -195,11 +197,13 @@ fn t65_compaction_drops_exactly_the_entries_up_to_the_base_and_each_once() {
 #[test]
 fn t69_a_snapshot_file_is_built_sent_received_and_removed() {
     for data in [content(200_000), Vec::new()] {
-        let (mut from, mut to) = (Log::new(), Log::new());
+        let mut from = Log::new();
+        let mut to = Log::new();
         for _ in 0..9 {
             from.append(b"value");
         }
-        let (last, path) = (id(8, 1), snapshot_path(id(8, 1)));
+        let last = id(8, 1);
+        let path = snapshot_path(id(8, 1));
         let file_len = |log: &Log| log.disk.content(&path).map(|bytes| bytes.len() as u64);
         from.store.begin_snapshot(SnapshotMeta { last, time_ms: 5 }).expect("the disk is healthy");
         from.store.write_snapshot(&data).expect("the disk is healthy");

@@ -36,7 +36,8 @@ fn compact(node: &mut Node<'_>) -> Result<(), StoreError> {
 
 /// A log whose last segments are recycled, and which has free ones.
 fn recycled_log() -> (FakeDisk, Known) {
-    let (disk, mut known) = (new_disk(), Known::new());
+    let disk = new_disk();
+    let mut known = Known::new();
     let mut node = open(&disk, &mut known);
     node.new_term(1).unwrap();
     node.append_exactly(65_000).unwrap();
@@ -90,14 +91,16 @@ fn a_crash_at_any_step_of_recycling_loses_nothing() {
         append(node, &[3000, 6000, 3000, 3000])
     };
     for steps in 0.. {
-        let (disk, mut known) = (start.fork(), known.clone());
+        let disk = start.fork();
+        let mut known = known.clone();
         let mut node = open(&disk, &mut known);
         disk.stop_after(steps);
         if run(&mut node).is_ok() {
             return assert!(steps > 60, "{steps} steps");
         }
         for (number, (what, crash)) in (steps..).zip(CRASHES) {
-            let (disk, what) = (disk.fork(), format!("step {steps}, {what}"));
+            let disk = disk.fork();
+            let what = format!("step {steps}, {what}");
             crash(&disk);
             drop(
                 known.clone().open(&disk.fork()).unwrap_or_else(|error| panic!("{what}: {error}")),
@@ -115,7 +118,9 @@ fn random_failures_of_a_recycled_log_lose_nothing_and_invent_nothing() {
     let (start, known) = recycled_log();
     for seed in 0..effort::share(500) {
         println!("seed={seed}");
-        let (mut rng, disk, mut known) = (Rng::with_seed(seed), start.fork(), known.clone());
+        let mut rng = Rng::with_seed(seed);
+        let disk = start.fork();
+        let mut known = known.clone();
         for _ in 0..12 {
             let mut node = open(&disk, &mut known);
             let fail = rng
@@ -167,7 +172,8 @@ fn damage_before_the_last_batch_of_a_recycled_log_is_refused() {
             damaged.flip(&path, at, 0x10);
             assert!(is_refused(&damaged), "{path}, byte {at}");
         }
-        let (damaged, mut bytes) = (disk.fork(), disk.content(&path).unwrap());
+        let damaged = disk.fork();
+        let mut bytes = disk.content(&path).unwrap();
         bytes[offset.try_into().unwrap()..(offset + len).try_into().unwrap()].fill(0);
         damaged.set_content(&path, &bytes);
         assert!(is_refused(&damaged), "{path}, zeros at {offset}");
@@ -179,7 +185,8 @@ fn a_lost_write_that_leaves_an_end_mark_before_later_batches_is_refused() {
     let (disk, mut known) = recycled_log();
     append(&mut open(&disk, &mut known), &[3000, 3000, 100, 100]).unwrap();
     for (path, offset, _) in batches(&disk).into_iter().rev().skip(1).take(2) {
-        let (damaged, mut bytes) = (disk.fork(), disk.content(&path).unwrap());
+        let damaged = disk.fork();
+        let mut bytes = disk.content(&path).unwrap();
         let end = data::written_len(&bytes);
         bytes.copy_within(end..end + 8, offset.try_into().unwrap());
         damaged.set_content(&path, &bytes);
@@ -192,7 +199,8 @@ fn batches_that_were_forged_without_the_secret_are_old_bytes() {
     // The forger knows everything but the disk id, and writes one batch more.
     let [disk, forged] =
         [(identity().disk_id, 20), (DiskId(7 << 40), 21)].map(|(disk_id, count)| {
-            let (mut disk, identity) = (FakeDisk::new(), Identity { disk_id, ..identity() });
+            let mut disk = FakeDisk::new();
+            let identity = Identity { disk_id, ..identity() };
             data::init_empty(&mut disk, &identity).unwrap();
             let (mut store, _) = Store::open(disk.clone(), &identity, SMALL).unwrap();
             for index in 1..=count {

@@ -80,13 +80,15 @@ fn no_damage_to_any_block_makes_a_log_forget_its_vote_or_its_reach() {
     log.store.compact(Index(4)).unwrap();
     log.save(vote(2, 3), 21, &[]);
     tidy(&mut log.store);
-    let (mut whole, mut refilled) = (0, 0);
+    let mut whole = 0;
+    let mut refilled = 0;
     for path in log.disk.files() {
         let offsets = (0..log.disk.content(&path).unwrap().len())
             .step_by(BLOCK_LEN)
             .flat_map(|block| [block + 5, block + 55]);
         for (offset, rot) in offsets.flat_map(|offset| Rot::ALL.map(|rot| (offset, rot))) {
-            let (disk, case) = (log.disk.fork(), format!("{rot:?} at {offset} of {path}"));
+            let disk = log.disk.fork();
+            let case = format!("{rot:?} at {offset} of {path}");
             disk.rot(&path, offset, rot, offset as u64);
             let (mut store, recovered) = restart(&disk);
             assert!(
@@ -112,7 +114,8 @@ fn a_power_cut_that_garbles_the_sector_being_written_loses_nothing_and_sets_no_f
     let start = log_up_to(12);
     for (steps, seed) in (0..70).flat_map(|steps| (0..4).map(move |seed| (steps, 4 * steps + seed)))
     {
-        let (disk, mut saved) = (start.disk.fork(), id(12, 1));
+        let disk = start.disk.fork();
+        let mut saved = id(12, 1);
         disk.stop_after(steps);
         if let Ok((mut store, _)) = Store::open(disk.clone(), &identity(), SMALL) {
             while let next = id(saved.index.0 + 1, saved.index.0 / 2)

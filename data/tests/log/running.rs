@@ -105,7 +105,8 @@ fn unsaved_entries_stay_in_memory_with_any_cache_size() {
 fn evicted_entries_come_from_the_disk_and_unsaved_ones_are_not_evicted() {
     let mut log = Log::new();
     log.fill_segments(3);
-    let (next, unsaved) = (log.store.last_index().next(), entry(1, b"unsaved"));
+    let next = log.store.last_index().next();
+    let unsaved = entry(1, b"unsaved");
     log.store.stage(next, &[&unsaved]);
     log.store.evict(next);
     assert!(matches!(log.store.entries(next, next), Ok(Cow::Borrowed(bytes)) if bytes == unsaved));
@@ -503,7 +504,8 @@ fn huge_batches_share_a_longer_segment_if_the_disk_has_plenty_of_space() {
         disk.set_space(space);
         let options = Options { max_log_bytes: Some(16 << 20), ..Options::default() };
         let (mut store, _) = open_with(&disk, options).unwrap();
-        let (before, entries) = (disk.files().len(), vec![entry(1, &vec![7; 1 << 20]); 5]);
+        let before = disk.files().len();
+        let entries = vec![entry(1, &vec![7; 1 << 20]); 5];
         for first in [2, 7, 12] {
             assert_eq!(
                 save(&mut store, vote(1, 0), 1, first, &entries).unwrap(),

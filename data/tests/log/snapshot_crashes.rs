@@ -43,7 +43,8 @@ fn first_half(disk: &FakeDisk, known: &mut Known) -> Result<(), StoreError> {
         node.append(1500)?;
     }
     node.new_term(0)?;
-    let (first, hard_state) = (node.model().commit_index + 1, node.model().hard_state);
+    let first = node.model().commit_index + 1;
+    let hard_state = node.model().hard_state;
     node.save(hard_state, first - 1, first, &[entry(hard_state.term.0, &[1; 800])])?;
     node.commit()?;
     let last = node.model().last_index();
@@ -123,7 +124,8 @@ fn a_crash_at_any_step_of_a_snapshot_loses_nothing_that_was_acknowledged() {
     let all_steps = healthy.steps();
     let mut recoveries = 0;
     for steps in effort::sample(0..all_steps - new_disk().steps()) {
-        let (disk, mut known) = (new_disk(), Known::new());
+        let disk = new_disk();
+        let mut known = Known::new();
         disk.stop_after(steps);
         assert!(fixed_run(&disk, &mut known).is_err(), "the run did not reach step {steps}");
         for (what, crash) in CRASHES {
@@ -148,7 +150,8 @@ pub(crate) fn recover_through_crashes(disk: &FakeDisk, known: &Known, what: &str
     let shown = found.acknowledged.clone();
     works(&straight, &mut found, what);
     for steps in 0..recovery_steps {
-        let (disk, mut after) = (disk.fork(), known.clone());
+        let disk = disk.fork();
+        let mut after = known.clone();
         disk.stop_after(steps);
         let attempt = after.open(&disk).is_ok();
         disk.crash(steps ^ 0x9e37);
@@ -224,7 +227,8 @@ fn goes_on_without(disk: &FakeDisk, mut node: Node<'_>, taken: bool, what: &str)
 #[test]
 fn without_space_for_a_snapshot_the_node_continues_without_one() {
     for taken in [true, false] {
-        let (mut given_up, mut finished) = (0, 0);
+        let mut given_up = 0;
+        let mut finished = 0;
         for space in (0..160_000).step_by(4000) {
             let mut known = Known::new();
             let disk = settled(&mut known);
@@ -248,7 +252,8 @@ fn without_space_for_a_snapshot_the_node_continues_without_one() {
 #[test]
 fn a_full_disk_at_any_step_of_a_snapshot_stops_the_node_only_during_a_rename() {
     for taken in [true, false] {
-        let (mut given_up, mut stopped) = (0, Vec::new());
+        let mut given_up = 0;
+        let mut stopped = Vec::new();
         for steps in 0.. {
             let mut known = Known::new();
             let disk = settled(&mut known);
@@ -349,8 +354,9 @@ fn random_act(
 ) -> Result<(), StoreError> {
     let pending = !node.known.under_way.is_empty();
     counts.beside_pending += u64::from(pending);
-    let (commit, last, covered) =
-        (node.model().commit_index, node.model().last_index(), node.model().covered());
+    let commit = node.model().commit_index;
+    let last = node.model().last_index();
+    let covered = node.model().covered();
     match rng.u8(..20) {
         0 | 19 if pending => {
             let held = disk.sync_is_held();
@@ -397,7 +403,8 @@ fn random_act(
             node.begin_receiving(if agrees { node.model().id_at(index) } else { beyond })?;
         }
         12..=14 if !pending && node.incoming.is_some() => {
-            let (base, before) = (node.model().base, node.model().snapshot);
+            let base = node.model().base;
+            let before = node.model().snapshot;
             let last_incoming = node.incoming.as_ref().map_or(id(0, 0), |(last, _)| *last);
             // What is committed is the same everywhere: a leader does not send another history of
             // that.
@@ -482,8 +489,10 @@ fn random_crashes_with_snapshots_lose_nothing_and_invent_nothing() {
     let mut total = Counts::default();
     for seed in 0..effort::share(1000) {
         let run = std::panic::catch_unwind(|| {
-            let (mut rng, disk, mut known, mut counts) =
-                (Rng::with_seed(seed), new_disk(), Known::new(), Counts::default());
+            let mut rng = Rng::with_seed(seed);
+            let disk = new_disk();
+            let mut known = Known::new();
+            let mut counts = Counts::default();
             for _ in 0..6 {
                 random_run(&disk, &mut known, &mut rng, &mut counts);
                 end_run(&disk, &mut known, &mut rng, &mut counts);
@@ -578,9 +587,11 @@ fn temporary_files(disk: &FakeDisk) -> Vec<String> {
 
 #[test]
 fn a_large_file_is_deleted_in_slices() {
-    let (disk, mut known) = (new_disk(), Known::new());
+    let disk = new_disk();
+    let mut known = Known::new();
     let mut node = with_large_files(&disk, &mut known);
-    let (mut used, mut calls) = (disk.used(), 0);
+    let mut used = disk.used();
+    let mut calls = 0;
     while node.trim().expect("the disk is healthy") {
         assert!(used - disk.used() <= 4 << 20, "{used} bytes, then {}", disk.used());
         (used, calls) = (disk.used(), calls + 1);
@@ -596,7 +607,8 @@ fn a_large_file_is_deleted_in_slices() {
 #[test]
 #[ignore = "full tier"]
 fn a_file_whose_deletion_was_interrupted_by_a_crash_is_ignored() {
-    let (disk, mut known) = (new_disk(), Known::new());
+    let disk = new_disk();
+    let mut known = Known::new();
     let mut node = with_large_files(&disk, &mut known);
     let before = disk.steps();
     while node.trim().expect("the disk is healthy") {}
@@ -604,13 +616,15 @@ fn a_file_whose_deletion_was_interrupted_by_a_crash_is_ignored() {
     let mut seen = 0;
     for cut in effort::sample(0..steps) {
         // A start removes the older snapshot at once, so every run is a new one.
-        let (disk, mut known) = (new_disk(), Known::new());
+        let disk = new_disk();
+        let mut known = Known::new();
         let mut node = with_large_files(&disk, &mut known);
         disk.stop_after(cut);
         while node.trim().is_ok() {}
         seen += temporary_files(&disk).len();
         for (what, crash) in CRASHES {
-            let (disk, mut known) = (disk.fork(), node.known.clone());
+            let disk = disk.fork();
+            let mut known = node.known.clone();
             crash(&disk);
             drop(known.open(&disk).unwrap_or_else(|error| panic!("step {cut}, {what}: {error}")));
             assert!(temporary_files(&disk).is_empty(), "step {cut}, {what}: {:?}", disk.files());

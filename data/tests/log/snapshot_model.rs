@@ -201,7 +201,8 @@ impl Known {
         let covered = snapshot.map_or(0, |last| last.index.0);
         let (tail, above): (Vec<_>, Vec<_>) =
             entries.into_iter().partition(|(index, _)| *index <= covered);
-        let (hard_state, commit_index) = (recovered.hard_state, recovered.commit_index.0);
+        let hard_state = recovered.hard_state;
+        let commit_index = recovered.commit_index.0;
         let shown = Shown { hard_state, commit_index, snapshot, entries: above };
         let possible = self.possible();
         let Some(model) = possible.iter().find(|model| model.shown() == shown) else {
@@ -241,7 +242,8 @@ impl Known {
     pub(crate) fn check(&self, store: &Store) {
         let model = &self.acknowledged;
         let len = |index: u64| model.entries.get(&index).map_or(0, |entry| entry.len() as u64);
-        let (covered, last) = (model.covered(), model.last_index());
+        let covered = model.covered();
+        let last = model.last_index();
         assert_eq!(
             store.log_entries(),
             last.saturating_sub(covered.max(store.first_index().0 - 1))
@@ -337,7 +339,8 @@ impl<'a> Node<'a> {
 
     /// Everything is committed.
     pub(crate) fn commit(&mut self) -> Result<(), StoreError> {
-        let (hard_state, last) = (self.model().hard_state, self.model().last_index());
+        let hard_state = self.model().hard_state;
+        let last = self.model().last_index();
         self.save(hard_state, last, last + 1, &[]).map(|_| ())
     }
 

@@ -100,7 +100,8 @@ fn a_received_snapshot_replaces_a_log_that_ends_before_it() {
     for _ in 0..4 {
         follower.save(vote(0, 3), 21, &[entry(0, &vec![8; 60_000])]);
     }
-    let (disk, mut store) = (follower.disk, follower.store);
+    let disk = follower.disk;
+    let mut store = follower.store;
     assert_eq!(segments_in_use(&disk).len(), 5);
     assert_eq!(transfer(&mut leader.store, &mut store, 4096), info);
     assert!(!store.holds(id(30, 1)));
@@ -214,7 +215,8 @@ fn a_snapshot_is_not_deleted_while_it_is_pinned_for_sending() {
         disk.files().into_iter().filter(|path| path.starts_with("snapshot/")).collect::<Vec<_>>()
     };
     assert_eq!(complete(&log.disk), [snapshot_path(id(3, 1)), snapshot_path(id(7, 1))]);
-    let (mut bytes, mut read) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut read = 0;
     while read < first.len {
         let len = log
             .store
@@ -380,7 +382,8 @@ fn inspect_shows_snapshots_and_what_will_be_removed() {
         .begin_snapshot(SnapshotMeta { last: id(2, 1), time_ms: 20 })
         .expect("the disk is healthy");
     let show = |disk: &FakeDisk| {
-        let (mut lines, mut content) = (Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut content = Vec::new();
         data::inspect(&mut disk.clone(), &mut |record| match record {
             Record::Snapshot { file, file_len, state } => {
                 lines.push(format!("{file} {file_len} {state:?}"))
@@ -544,7 +547,8 @@ fn snapshots_work_on_a_real_disk() {
 /// So many entries of this term.
 fn append(store: &mut Store, hard_state: HardState, count: u64) {
     for _ in 0..count {
-        let (index, entry) = (store.last_index().next(), entry(hard_state.term.0, &[0x5a; 900]));
+        let index = store.last_index().next();
+        let entry = entry(hard_state.term.0, &[0x5a; 900]);
         let saved = save(store, hard_state, index.0, index.0, &[entry]);
         assert_eq!(saved.expect("it is healthy"), SaveStatus::Synced);
     }
@@ -569,7 +573,9 @@ fn a_damaged_newest_snapshot_stops_the_start_before_other_files_are_changed() {
 #[test]
 fn a_long_snapshot_is_synced_in_parts_only_on_request() {
     for is_asked in [true, false] {
-        let (mut log, last, slice) = (Log::new(), id(2, 1), content(1 << 20));
+        let mut log = Log::new();
+        let last = id(2, 1);
+        let slice = content(1 << 20);
         log.append(b"value");
         log.store.begin_snapshot(SnapshotMeta { last, time_ms: 0 }).expect("the disk is healthy");
         log.store.begin_incoming(last).expect("the disk is healthy");

@@ -53,7 +53,8 @@ fn tear_everywhere(log: &Log, with_batch: &Content) {
 
 /// Lets any subset of its sectors reach the disk.
 fn scatter(log: &Log, with_batch: &Content) {
-    let (mut without, mut with) = (0, 0);
+    let mut without = 0;
+    let mut with = 0;
     for seed in 0..400 {
         let disk = log.disk.fork();
         disk.crash(seed);

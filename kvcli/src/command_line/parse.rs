@@ -87,10 +87,8 @@ fn no_value(name: &str) -> clap::Error {
 }
 
 fn in_place_of_value(words: &[OsString], name: &str) -> clap::Error {
-    let (shown, value) = (
-        cli::words::join(words.iter().map(OsString::as_os_str)),
-        quote(words.join(OsStr::new(" ")).as_bytes()),
-    );
+    let shown = cli::words::join(words.iter().map(OsString::as_os_str));
+    let value = quote(words.join(OsStr::new(" ")).as_bytes());
     refuse(&format!(
         "`{shown}` is in the place of VALUE, and VALUE is missing\n  to store it:        kvcli \
          {name} ... -- KEY {value}\n  as an option:       write it before KEY"

@@ -339,8 +339,9 @@ mod tests {
     #[test]
     fn a_token_resumes_only_the_kind_of_command_that_printed_it() {
         let text = |purpose| {
-            let (cluster_id, session, birth_index) =
-                (raft::ClusterId(1), wire::SessionId(2), raft::Index(3));
+            let cluster_id = raft::ClusterId(1);
+            let session = wire::SessionId(2);
+            let birth_index = raft::Index(3);
             ResumeToken {
                 purpose,
                 cluster_id,
@@ -352,7 +353,8 @@ mod tests {
             }
             .to_string()
         };
-        let (write, load) = (text(Purpose::Write), text(Purpose::Load));
+        let write = text(Purpose::Write);
+        let load = text(Purpose::Load);
         let resume = |token: &str, command: &[&str]| {
             settings(&[command, &["--resume", token]].concat(), &[])
         };

@@ -54,7 +54,8 @@ pub(crate) fn run(args: BackupArgs, settings: &Settings) -> Result<(), Failure> 
         UNIX_EPOCH + Duration::from_millis(time_ms.min(TIME_MS_MAX)),
     )
     .to_string();
-    let (position, cluster_id) = (position.0, cluster_id.to_string());
+    let position = position.0;
+    let cluster_id = cluster_id.to_string();
     let print = |out: &mut Vec<u8>| match settings.mode {
         Mode::Json | Mode::Jsonl => {
             document(out, &Document { keys, users, leases, position, bytes, time, cluster_id })
@@ -82,7 +83,8 @@ pub(crate) fn open(path: &Path) -> Result<File, Failure> {
 
 fn verify(path: &Path) -> Result<Summary, Failure> {
     let file = open(path)?;
-    let (mut progress, total) = (Progress::begin(), file.metadata().ok().map(|file| file.len()));
+    let mut progress = Progress::begin();
+    let total = file.metadata().ok().map(|file| file.len());
     let read = backup::read(file, |_| true, |done| progress.show_bytes("verifying", done, total));
     progress.clear();
     read.map_err(|error| match error {
@@ -145,7 +147,9 @@ fn fetch(
 ) -> Result<Summary, Failure> {
     let mut clerk = clerk(settings)?;
     let first = calls::run(&mut clerk, Request::Read(Query::Backup { part: 0 }), settings)?;
-    let (interrupts, mut progress, mut done) = (Interrupts::catch()?, Progress::begin(), 0);
+    let interrupts = Interrupts::catch()?;
+    let mut progress = Progress::begin();
+    let mut done = 0;
     clerk.watch_descriptor(&interrupts).map_err(plainly)?;
     let summary = encode(&mut clerk, first, settings, &interrupts, |bytes, total| {
         done += bytes.len() as u64;
@@ -174,8 +178,8 @@ fn encode(
     let now_ms =
         u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(TIME_MS_MAX);
     let cluster_id = clerk.cluster_id().expect("a server has answered");
-    let (mut writer, mut bytes) =
-        (Writer::new(cluster_id, part.position, now_ms, part.time_ms), Vec::new());
+    let mut writer = Writer::new(cluster_id, part.position, now_ms, part.time_ms);
+    let mut bytes = Vec::new();
     loop {
         writer.push(&part.records, &mut bytes).map_err(unusable)?;
         let Some(request) = next else { break };

@@ -145,7 +145,8 @@ fn problems(overview: &Overview, has_tls: bool) -> Vec<Finding> {
 }
 
 fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
-    let (problem, name) = (row.problem.as_ref()?, row.name());
+    let problem = row.problem.as_ref()?;
+    let name = row.name();
     let (voters, up) = overview.voters();
     // A node that refills may be unable to vote.
     let is_refilling =
@@ -332,9 +333,11 @@ fn clocks(clerk: &mut Driver, overview: &Overview) -> Result<Vec<Finding>, Failu
 fn deviation(first: &Reading, last: &Reading) -> Option<f64> {
     let passed = last.uptime_ms.checked_sub(first.uptime_ms)? as f64;
     let ms = |time: Duration| time.as_secs_f64() * 1000.0;
-    let (least, most) = (ms(last.before - first.after), ms(last.after - first.before));
+    let least = ms(last.before - first.after);
+    let most = ms(last.after - first.before);
     // Uptimes are whole milliseconds.
-    let (fast, slow) = ((passed - 1.0) / most - 1.0, (passed + 1.0) / least - 1.0);
+    let fast = (passed - 1.0) / most - 1.0;
+    let slow = (passed + 1.0) / least - 1.0;
     if fast > CLOCK_TOLERANCE {
         Some(fast * 100.0)
     } else {

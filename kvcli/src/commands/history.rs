@@ -117,7 +117,8 @@ pub(crate) fn before_delete(prefix: &[u8], settings: &Settings) -> Result<(), Fa
 /// Reads no more values than the history could hold.
 fn fits(keys: RangeRead, settings: &Settings) -> Result<bool, Failure> {
     let spared_bytes = HistoryStatus::spared_bytes(status(settings)?.budget_bytes);
-    let (mut records, mut bytes) = (Records::open(keys, settings)?, 0);
+    let mut records = Records::open(keys, settings)?;
+    let mut bytes = 0;
     while bytes <= spared_bytes {
         let Some(record) = records.next()? else { return Ok(true) };
         bytes += HistoryStatus::change_bytes(&record.key, &record.value);

@@ -35,7 +35,8 @@ const IN_FLIGHT_MAX: u64 = SESSION_WINDOW;
 
 pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> {
     let mut progress = Progress::begin();
-    let (input, options) = (backups::open(args.path())?, args.clone());
+    let input = backups::open(args.path())?;
+    let options = args.clone();
     let interrupts = Interrupts::catch()?; // block the signals before starting another thread
     let reader = LineReader::new(move || format::open(input, &options), args.from_line)
         .context("cannot begin to read")
@@ -74,12 +75,14 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
     let unsettled = load.fence.map(|fence| fence.token).or(left);
     let mut outcomes = load.outcomes;
     let written = outcomes.written.take();
-    let (done, lines, position) = (outcomes.done(), outcomes.acknowledged, outcomes.position);
+    let done = outcomes.done();
+    let lines = outcomes.acknowledged;
+    let position = outcomes.position;
     let why = match interrupted {
         Err(failure) => Some(failure),
         Ok(true) => {
-            let (signal, error) =
-                (interrupts.last(), ClerkError::NotDone { endpoints: Vec::new() });
+            let signal = interrupts.last();
+            let error = ClerkError::NotDone { endpoints: Vec::new() };
             Some(outcomes.failure(settings, Some(signal)).unwrap_or(Failure::Interrupted {
                 signal,
                 error,
@@ -328,7 +331,9 @@ struct LineOutcomes {
 
 impl LineOutcomes {
     fn new(first: u64) -> LineOutcomes {
-        let (in_flight, busy, failed) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
+        let in_flight = BTreeMap::new();
+        let busy = BTreeSet::new();
+        let failed = BTreeMap::new();
         LineOutcomes {
             first,
             last: first - 1,

@@ -43,10 +43,8 @@ pub(crate) fn run(args: &LockArgs, settings: &Settings) -> Result<(), Failure> {
     // Under `nohup` it is meant to outlive its parent.
     let parent = Some(Pid::parent())
         .filter(|_| args.command.is_empty() && ending_signals().contains(&Signal::SIGHUP));
-    let (until, mut lock) = (
-        args.wait.and_then(|wait| Instant::now().checked_add(wait)),
-        KeepAlive::lock(&name, args.shared, args.ttl),
-    );
+    let until = args.wait.and_then(|wait| Instant::now().checked_add(wait));
+    let mut lock = KeepAlive::lock(&name, args.shared, args.ttl);
     clerk.keep_alive(&mut lock, Duration::MAX).map_err(plainly)?;
     let signals = Interrupts::of(&caught_signals())?;
     clerk.watch_descriptor(&signals).map_err(plainly)?;

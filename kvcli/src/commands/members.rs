@@ -231,7 +231,8 @@ pub(crate) fn start_line(
         return service_start_line(&service, settings);
     }
 
-    let (mut run, mut tls) = (String::new(), String::new());
+    let mut run = String::new();
+    let mut tls = String::new();
     for (setting, value) in settings {
         let words = [format!("--{setting}"), value].into_iter().filter(|word| !word.is_empty());
         if setting.starts_with("tls") { &mut tls } else { &mut run }
@@ -268,7 +269,8 @@ fn service_start_line(service: &Service, settings: Vec<(&str, String)>) -> Strin
         quote(format!("{key} = {value}").as_bytes())
     };
     let lines = settings.into_iter().map(line).collect::<Vec<_>>().join(" ");
-    let (file, start) = (service.config_file(), service.systemctl("enable --now"));
+    let file = service.config_file();
+    let start = service.systemctl("enable --now");
     // No backslash for `printf`: `doctor` would escape it.
     format!("test -e {file} || for line in {lines}; do echo \"$line\"; done > {file}; {start}")
 }

@@ -47,7 +47,8 @@ pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(
     let mut items = Items::new(settings.mode, false);
     let is_plain = matches!(settings.mode, Mode::Plain | Mode::Raw);
     let read = RangeRead::prefix(settings.namespace.prefix()).at(at.unwrap_or_default());
-    let (omits_leases, mut leased) = (is_plain || at.is_some(), 0);
+    let omits_leases = is_plain || at.is_some();
+    let mut leased = 0;
     let dumped =
         stream(Query::Range { stale, view: at.is_none(), read }, settings, |out, page| {
             leased += page.iter().filter(|item| omits_leases && item.lease.is_some()).count();
@@ -121,7 +122,8 @@ fn print(
     interrupts: &Interrupts,
     mut write: impl FnMut(&mut Vec<u8>, &[KeyRecord]) -> io::Result<()>,
 ) -> Result<u64, Failure> {
-    let (mut count, mut last_key) = (0, Vec::new());
+    let mut count = 0;
+    let mut last_key = Vec::new();
     loop {
         let items = scan
             .next_items_unless(|| interrupts.came())
@@ -152,8 +154,9 @@ mod tests {
     #[test]
     fn prefix_from_and_to_are_combined_to_the_smallest_range() {
         let range = |prefix: Option<&str>, from: Option<&str>, to: Option<&str>| {
-            let (prefix, from, to) =
-                (prefix.map(Into::into), from.map(Into::into), to.map(Into::into));
+            let prefix = prefix.map(Into::into);
+            let from = from.map(Into::into);
+            let to = to.map(Into::into);
             let range = super::range(RangeArgs { prefix, from, to, keys_only: false });
             let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
             (text(range.from), range.to.map(text))

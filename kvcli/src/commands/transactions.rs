@@ -304,10 +304,8 @@ fn parse_document(input: &[u8], namespace: &Namespace) -> Result<Parsed, String>
         let at = |why: String| format!("writes[{number}]: {why}");
         let key = json::bytes("key", write.key, write.key_b64).map_err(at)?;
         let name = format!("writes[{number}] (key {})", shown(&key));
-        let (has_value, stored) = (
-            write.value.is_some() || write.value_b64.is_some(),
-            stored_key(namespace, &key).map_err(at)?,
-        );
+        let has_value = write.value.is_some() || write.value_b64.is_some();
+        let stored = stored_key(namespace, &key).map_err(at)?;
         let takes_value = matches!(write.op, Operation::Put | Operation::Append);
         if has_value && !takes_value || write.amount.is_some() && write.op != Operation::Incr {
             return Err(at("put and append have a value, and incr has an amount".to_owned()));
@@ -325,7 +323,8 @@ fn parse_document(input: &[u8], namespace: &Namespace) -> Result<Parsed, String>
         } else {
             Vec::new()
         };
-        let (key, value) = (stored.as_slice(), value.as_slice());
+        let key = stored.as_slice();
+        let value = value.as_slice();
         let write = match write.op {
             Operation::Put => Write::Put { lease, value },
             Operation::Append => Write::Append { value },

@@ -147,7 +147,8 @@ pub(crate) fn run(command: UserCommand, settings: &Settings) -> Result<(), Failu
 }
 
 fn grant(args: &RoleArgs, settings: &Settings) -> Result<(), Failure> {
-    let (role, prefix) = (role(args), prefix(args)?);
+    let role = role(args);
+    let prefix = prefix(args)?;
     change(UserOp::Grant { name: &args.name, role, prefix }, "grant", settings)?;
     prefixes::warn_of_wildcard(prefix, settings);
     if !(role == Role::Admin && args.all)

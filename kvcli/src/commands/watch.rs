@@ -92,7 +92,9 @@ fn handle_all(
     mut handle: impl FnMut(&[Event<'_>], &mut usize) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let keys_only = args.range.keys_only;
-    let (mut left, mut begin, mut state) = (args.limit, None, Vec::new());
+    let mut left = args.limit;
+    let mut begin = None;
+    let mut state = Vec::new();
     while left != Some(0) || reached.is_none() {
         let update = updates.next().inspect_err(|_| *reached = updates.position())?;
         let mut handled = 0;

@@ -86,7 +86,8 @@ fn append(clerk: &Clerk, client: usize, value: String, start: Instant) -> Op {
 /// Returns a summary if the last read shows every acknowledged append once and in order.
 fn judge(appends: Vec<Op>, read: Op) -> anyhow::Result<String> {
     let count = |outcome| appends.iter().filter(|op| op.outcome == outcome).count();
-    let (done, unknown) = (count(Outcome::Ok(Answer::Done)), count(Outcome::Unknown));
+    let done = count(Outcome::Ok(Answer::Done));
+    let unknown = count(Outcome::Unknown);
     let mut summary = format!("{done} acknowledged appends: 0 lost, 0 doubled");
     if unknown > 0 {
         summary += &format!(", {unknown} of unknown outcome");
@@ -115,7 +116,8 @@ impl Writers {
         let mut threads = Vec::new();
         for client in 0..CLIENTS {
             let clerk = clerk(demo)?;
-            let (stop, acknowledged) = (Arc::clone(&stop), Arc::clone(&acknowledged));
+            let stop = Arc::clone(&stop);
+            let acknowledged = Arc::clone(&acknowledged);
             threads.push(std::thread::spawn(move || {
                 let mut ops = Vec::new();
                 while !stop.load(Ordering::Relaxed) && ops.len() < APPENDS_EACH_MAX {

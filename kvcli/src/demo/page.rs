@@ -16,7 +16,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) fn serve(nodes: Vec<String>) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     for _ in 0..CONNECTIONS_MAX {
-        let (listener, nodes) = (listener.try_clone()?, nodes.clone());
+        let listener = listener.try_clone()?;
+        let nodes = nodes.clone();
         std::thread::spawn(move || {
             for browser in listener.incoming().flatten() {
                 let _ = redirect(&browser, &nodes); // an error ends only this connection

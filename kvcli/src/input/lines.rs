@@ -120,10 +120,8 @@ fn parse_document(line: &[u8]) -> Result<Pair, String> {
     // serde_json adds "at line 1 column N", but this is not line 1.
     let document: Document = serde_json::from_slice(line)
         .map_err(|error| error.to_string().replace(" at line 1 column ", " at byte "))?;
-    let (key, value) = (
-        json::bytes("key", document.key, document.key_b64)?,
-        json::bytes("value", document.value, document.value_b64)?,
-    );
+    let key = json::bytes("key", document.key, document.key_b64)?;
+    let value = json::bytes("value", document.value, document.value_b64)?;
     if document.lease.is_some() && document.remaining_ms.is_none() {
         return Err("it has a lease, but no remaining_ms".into());
     }

@@ -96,7 +96,9 @@ impl<'a> Found<'a> {
         value: &'a wire::KeyRecord,
         position: raft::Index,
     ) -> Found<'a> {
-        let (version, modified, lease) = (value.version, value.modified.0, Lease::of(value));
+        let version = value.version;
+        let modified = value.modified.0;
+        let lease = Lease::of(value);
         Found {
             pair: Pair::new(key, Some(&value.value)),
             version,
@@ -172,7 +174,8 @@ pub(crate) struct History {
 impl From<HistoryStatus> for History {
     fn from(status: HistoryStatus) -> History {
         let HistoryStatus { age_ms, bytes, budget_bytes, wanted_age_ms, .. } = status;
-        let (oldest, limited_by) = (status.oldest.0, status.limited_by.name());
+        let oldest = status.oldest.0;
+        let limited_by = status.limited_by.name();
         History { oldest, age_ms, bytes, budget_bytes, limited_by, wanted_age_ms }
     }
 }
@@ -370,7 +373,8 @@ impl<'a> Status<'a> {
 
 impl<'a> Node<'a> {
     fn new(row: &'a clerk::overview::Row) -> Node<'a> {
-        let (member, status) = (row.member.as_ref(), row.status());
+        let member = row.member.as_ref();
+        let status = row.status();
         let number = |field: fn(&NodeStatus) -> u64| status.map(field);
         Node {
             name: member

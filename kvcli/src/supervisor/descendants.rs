@@ -23,7 +23,8 @@ pub(super) fn signal(signal: Signal, except: Option<Pid>) -> bool {
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     ids.filter_map(read)
         .for_each(|process| children.entry(process.parent).or_default().push(process));
-    let (mut parents, mut is_any_alive) = (vec![Pid::this()], false);
+    let mut parents = vec![Pid::this()];
+    let mut is_any_alive = false;
     while let Some(parent) = parents.pop() {
         for process in children.remove(&parent).unwrap_or_default() {
             is_any_alive |= Some(process.group) != except

@@ -40,7 +40,8 @@ fn run(arguments: &[OsString], signals: &Interrupts) -> anyhow::Result<()> {
     let [orders, report, program, arguments @ ..] = arguments else {
         bail!("only kvcli starts {NAME}")
     };
-    let (orders, report_pipe) = (inherited(orders, false)?, inherited(report, true)?);
+    let orders = inherited(orders, false)?;
+    let report_pipe = inherited(report, true)?;
     prctl::set_name(&CString::new(NAME)?)?;
     prctl::set_child_subreaper(true)?;
     let mut command = Command::new(program);
@@ -50,11 +51,13 @@ fn run(arguments: &[OsString], signals: &Interrupts) -> anyhow::Result<()> {
     if File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open("/dev/tty").is_err() {
         command.process_group(0);
     }
-    let (job, parent) = (getpgrp(), Pid::parent());
+    let job = getpgrp();
+    let parent = Pid::parent();
     let report = match launcher::spawn(command) {
         Ok(child) => {
             let _ = setsid(); // signals for the job must neither stop nor kill the supervisor
-            let (main, grace) = (Pid::from_raw(child.id().cast_signed()), Duration::ZERO);
+            let main = Pid::from_raw(child.id().cast_signed());
+            let grace = Duration::ZERO;
             let mut supervisor = Supervisor {
                 orders: Some(orders),
                 parent,

@@ -31,7 +31,8 @@ fn text(path: &Path) -> &str {
 
 #[test]
 fn a_backup_is_verified_and_says_what_it_has() {
-    let (node, dir) = (node(), tempfile::tempdir().unwrap());
+    let node = node();
+    let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("all");
     // A backup is of the whole cluster, whatever the namespace.
     let mut command = command_at(&[&node]);
@@ -51,7 +52,8 @@ fn a_backup_is_verified_and_says_what_it_has() {
 
 #[test]
 fn a_damaged_file_and_other_files_are_named_with_the_reason() {
-    let (node, dir) = (node(), tempfile::tempdir().unwrap());
+    let node = node();
+    let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("all");
     run_at(&[&node], ["backup", text(&file)]).expect(0);
     let good = fs::read(&file).unwrap();
@@ -75,7 +77,8 @@ fn a_damaged_file_and_other_files_are_named_with_the_reason() {
 
 #[test]
 fn an_existing_file_is_replaced_only_on_request() {
-    let (node, dir) = (node(), tempfile::tempdir().unwrap());
+    let node = node();
+    let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("all");
     fs::write(&file, "mine").unwrap();
     let ran = run_at(&[&node], ["backup", text(&file)]).expect(2);
@@ -91,7 +94,8 @@ fn an_existing_file_is_replaced_only_on_request() {
 
 #[test]
 fn a_backup_that_fails_leaves_no_file() {
-    let (node, dir) = (node(), tempfile::tempdir().unwrap());
+    let node = node();
+    let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("all");
     node.lose_scans_after(2);
     run_at(&[&node], ["backup", text(&file)]).expect(3);

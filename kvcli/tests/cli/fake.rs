@@ -446,7 +446,8 @@ impl Shared {
     fn backup_part(&mut self, part: u64) -> Reply {
         let Some(pages_left) = self.pages_left.checked_sub(1) else { return Reply::ScanLost };
         self.pages_left = pages_left;
-        let (key_count, mut records) = (self.state.len() as u64, Vec::new());
+        let key_count = self.state.len() as u64;
+        let mut records = Vec::new();
         match (1..).zip(&self.state).find(|(number, _)| *number == part) {
             None => ImageHead { key_count, ..ImageHead::default() }.encode(&mut records),
             Some((_, (key, (value, version, modified)))) => {
@@ -460,7 +461,8 @@ impl Shared {
                 .encode(None, &mut records);
             }
         }
-        let (position, last) = (Index(self.applied_index), part == key_count);
+        let position = Index(self.applied_index);
+        let last = part == key_count;
         Reply::Backup(wire::BackupPart { position, time_ms: 0, total_len: 0, last, records })
     }
 

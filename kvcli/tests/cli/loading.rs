@@ -63,7 +63,8 @@ fn a_file_is_loaded_and_an_unreadable_one_is_a_local_error() {
 #[test]
 fn csv_and_the_output_of_etcdctl_and_redis_cli_are_loaded_and_resumed_like_lines() {
     let node = Fake::new(Behaviour::HoldsBack);
-    let (file, dir) = ("mail,id\na@b,1\n\"x,y\",2\n", tempfile::tempdir().unwrap());
+    let file = "mail,id\na@b,1\n\"x,y\",2\n";
+    let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("users");
     std::fs::write(&path, file).unwrap();
     let args = [

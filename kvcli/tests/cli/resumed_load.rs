@@ -162,7 +162,8 @@ fn a_resumed_load_that_is_interrupted_prints_a_new_token() {
     node.hold_back_after(2);
     let again =
         settle_reading(&node, &format!("--timeout 300ms {}", ran.finish()), INPUT).expect(4);
-    let (first, second) = (ran.finish(), again.finish());
+    let first = ran.finish();
+    let second = again.finish();
     assert!(
         first.split(' ').nth(1) != second.split(' ').nth(1)
             && second.ends_with(" load --from-line 3"),
@@ -223,7 +224,8 @@ fn the_error_document_has_the_token() {
     let node = Fake::new(Behaviour::Mute);
     let ran = run_reading(&[&node], INPUT, ["--timeout", "300ms", "-o", "json", "load"]).expect(4);
     let error = ran.error();
-    let (message, token) = (error["message"].as_str().unwrap(), error["resume"].as_str().unwrap());
+    let message = error["message"].as_str().unwrap();
+    let token = error["resume"].as_str().unwrap();
     assert!(
         message.ends_with(&format!(
             "0 lines done, finish safely with: kvcli --resume {token} load --from-line 1"

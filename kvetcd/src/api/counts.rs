@@ -52,7 +52,8 @@ fn passed(wider: &RangeRead, rest: &RangeRead) -> Option<RangeRead> {
 
 async fn walk(user: &User, keys: &RangeRead, stale: bool) -> Result<u64> {
     let read = RangeRead { limit: Some(0), count: true, ..keys.clone() };
-    let (mut next, mut count) = (Some(Request::Read(Query::range(read, stale))), 0);
+    let mut next = Some(Request::Read(Query::range(read, stale)));
+    let mut count = 0;
     while let Some(request) = next {
         let page;
         (page, next) = user.page(request).await?;

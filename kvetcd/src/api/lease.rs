@@ -59,7 +59,8 @@ pub(crate) fn keep_alive(caller: Caller, requests: Messages<Lease>) -> Messages<
         std::future::ready(count == 1)
     });
     let renewals = read_ahead(&caller, distinct.boxed()).map_ok(move |(Lease { id }, memory)| {
-        let (count, caller) = (locked(&waiting).remove(&id).unwrap_or(1), caller.clone());
+        let count = locked(&waiting).remove(&id).unwrap_or(1);
+        let caller = caller.clone();
         // As a task, it counts for as long as the clerk has it, even if the client hangs up.
         let renewal = tokio::spawn(async move { (renew(caller, id).await, memory) });
         async move {
@@ -108,7 +109,8 @@ async fn read_lease(
     let Some(lease) = native_lease(id) else {
         return ended(user.gateway.header(user.revision().await?));
     };
-    let (mut from, mut keys) = (keys.then(Vec::new), Vec::new());
+    let mut from = keys.then(Vec::new);
+    let mut keys = Vec::new();
     loop {
         let page = user.clerk.lease_keys(lease, from).await?;
         let header = user.gateway.header(page.revision.0);
@@ -117,7 +119,8 @@ async fn read_lease(
         keys.extend(page.keys);
         from = page.rest;
         if from.is_none() {
-            let (ttl, granted_ttl) = (seconds(status.remaining_ms), seconds(status.ttl_ms).max(1));
+            let ttl = seconds(status.remaining_ms);
+            let granted_ttl = seconds(status.ttl_ms).max(1);
             return Ok(LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys });
         }
     }

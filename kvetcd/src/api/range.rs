@@ -20,7 +20,8 @@ pub(crate) async fn range(
     caller: &Caller,
     request: RangeRequest,
 ) -> Result<Buffered<RangeResponse>> {
-    let (mut buffer, stale) = (caller.reply_buffer(), request.serializable);
+    let mut buffer = caller.reply_buffer();
+    let stale = request.serializable;
     let page = loop {
         match read_all(caller, read_for(&request)?, stale, &mut buffer).await {
             Ok(page) => break page,

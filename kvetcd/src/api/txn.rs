@@ -54,7 +54,8 @@ async fn alone<T>(
 }
 
 pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<Buffered<TxnResponse>> {
-    let (gateway, mut buffer) = (&*caller.gateway, caller.reply_buffer());
+    let gateway = &*caller.gateway;
+    let mut buffer = caller.reply_buffer();
     let checked = Checked::new(request, gateway.options.max_txn_ops, &mut { TXN_ITEMS_MAX })?;
     let has_one_delete = checked.writes()?.deletes.len() == 1;
     while let Some(reads) = checked.plain_reads() {
@@ -77,8 +78,8 @@ pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<Buffered
     let pages = reads_of(caller, &steps, &mut done, &mut buffer).await;
     let pages = pages.map_err(|_| Error::TimedOut)?.into_iter();
     let changes = done.deleted > 0 || steps.into_iter().any(Step::stores);
-    let (header, revision) =
-        (gateway.header(done.revision.0), done.revision.0 - u64::from(changes));
+    let header = gateway.header(done.revision.0);
+    let revision = done.revision.0 - u64::from(changes);
     let mut outcome = Outcome { gateway, done, pages, has_one_delete, revision };
     Ok(buffer.with(TxnResponse { header, ..outcome.of_txn(&checked).ok_or(Error::TimedOut)? }))
 }
@@ -90,7 +91,8 @@ async fn read_together(
     buffer: &mut Buffer,
 ) -> Result<TxnResponse> {
     let now = user.probe(&keys_of(&requests[0].key, &requests[0].range_end)?).await?;
-    let (header, mut responses) = (user.gateway.header(now.revision.0), Vec::new());
+    let header = user.gateway.header(now.revision.0);
+    let mut responses = Vec::new();
     for request in requests {
         range::checked_revision(request, &now)?;
         let read = range::read_for(request)?;
@@ -168,7 +170,8 @@ async fn read_from_history(
                 records.extend(event.previous.map(|previous| (key.from, previous)));
             }
         }
-        let (count, records) = (records.len() as u64, records.into_values().collect());
+        let count = records.len() as u64;
+        let records = records.into_values().collect();
         pages.push(range::select(read, RangePage { count, records, ..RangePage::default() }));
     }
     Ok(pages)
@@ -273,7 +276,8 @@ impl Checked {
     fn native(&self, has_one_delete: bool) -> Result<Txn<'_>> {
         let mut txn = Txn::default();
         for (compare, keys) in &self.compares {
-            let (from, to) = (&keys.from[..], keys.to.as_deref());
+            let from = &keys.from[..];
+            let to = keys.to.as_deref();
             let native =
                 |(relation, operand)| clerk::Compare::Range { from, to, relation, operand };
             txn.compares.extend(conditions(compare)?.into_iter().map(native));
@@ -334,7 +338,8 @@ fn check_put(put: &PutRequest) -> Result<()> {
 }
 
 fn put_step(put: &PutRequest) -> Step<'_> {
-    let (key, value) = (&put.key[..], &put.value[..]);
+    let key = &put.key[..];
+    let value = &put.value[..];
     let lease = native_lease(put.lease);
     let write = if put.ignore_value || put.ignore_lease {
         Write::Update {

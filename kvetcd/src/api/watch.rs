@@ -87,7 +87,8 @@ impl Stream {
     ) -> Result<()> {
         let mut requests = read_ahead(&self.caller, requests).ready_chunks(CATCHING_UP_MAX);
         let mut due = Vec::new();
-        let (interval, mut is_open) = (self.caller.gateway.options.progress_interval, true);
+        let interval = self.caller.gateway.options.progress_interval;
+        let mut is_open = true;
         let mut ticks = interval_at(Instant::now() + interval, interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while is_open || !self.watches.is_empty() {
@@ -196,7 +197,8 @@ impl Stream {
                 return self.send(WatchResponse { created: true, ..refusal }).await;
             }
         };
-        let (watcher, revision) = (watch.watcher.clone(), start.now.revision.0);
+        let watcher = watch.watcher.clone();
+        let revision = start.now.revision.0;
         self.watches.insert(watcher.id, watch);
         self.send(WatchResponse { created: true, ..self.response(watcher.id, revision) }).await?;
         if watcher.since() < revision
@@ -284,7 +286,8 @@ impl Stream {
     async fn catch_up(&mut self) -> Result<u64> {
         let revision = self.present_revision().await?;
         let watchers = self.watches.values().map(|watch| watch.watcher.clone());
-        let (mut behind, mut reads) = (Vec::from_iter(watchers), FuturesUnordered::new());
+        let mut behind = Vec::from_iter(watchers);
+        let mut reads = FuturesUnordered::new();
         loop {
             while let Some(watcher) = behind.pop_if(|_| reads.len() < CATCHING_UP_MAX) {
                 if watcher.since() < revision && self.watches.contains_key(&watcher.id) {
@@ -358,7 +361,8 @@ impl Stream {
 
 /// Splits events into parts of at most `len_max` bytes, or of one event.
 fn fragments(events: Vec<Event>, len_max: usize) -> Vec<Vec<Event>> {
-    let (mut parts, mut len) = (Vec::<Vec<Event>>::new(), 0);
+    let mut parts = Vec::<Vec<Event>>::new();
+    let mut len = 0;
     for event in events {
         len += event.encoded_len();
         if let Some(part) = parts.last_mut().filter(|_| len <= len_max) {
@@ -390,7 +394,8 @@ impl Watch {
         let (is_wanted, kind, kv) = match event.record {
             Some(record) => (self.wants_puts, EventKind::Put, record.into()),
             None => {
-                let (key, mod_revision) = (event.key().to_vec(), event.position.0.cast_signed());
+                let key = event.key().to_vec();
+                let mod_revision = event.position.0.cast_signed();
                 let kv = KeyValue { key, mod_revision, ..KeyValue::default() };
                 (self.wants_deletes, EventKind::Delete, kv)
             }

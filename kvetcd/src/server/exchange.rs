@@ -222,7 +222,8 @@ pub(super) fn failure(status: Status, is_grpc: bool) -> Response {
     if is_grpc {
         return status.into_http();
     }
-    let (code, message) = (status.code(), status.message());
+    let code = status.code();
+    let message = status.message();
     let error = json!({ "error": message, "message": message, "code": code as i32 });
     whole_response(http_status(code), JSON, error.to_string())
 }

@@ -115,7 +115,9 @@ impl Requests {
 
     /// The text of the next object, or at the end whatever else there is.
     async fn next_object(&mut self) -> Result<Option<Vec<u8>>> {
-        let (mut text, mut splitter, mut end) = (Vec::new(), Splitter::default(), None);
+        let mut text = Vec::new();
+        let mut splitter = Splitter::default();
+        let mut end = None;
         while end.is_none() && self.has_more().await? {
             end = self.unread.iter().position(|byte| splitter.is_end(*byte));
             let len = end.map_or(self.unread.len(), |end| end + 1);
@@ -162,7 +164,8 @@ fn malformed(why: impl std::fmt::Display) -> Error {
 /// Refuses an encoded transaction with too many items. One of two bytes takes 112 when decoded.
 fn check_txn_items(txn: &[u8]) -> Result<()> {
     // Each is a `TxnRequest`, or else a `RequestOp`.
-    let (mut messages, mut count) = (vec![(txn, true)], 0);
+    let mut messages = vec![(txn, true)];
+    let mut count = 0;
     while let Some((mut rest, is_txn)) = messages.pop() {
         while !rest.is_empty() {
             let (tag, kind) = decode_key(&mut rest).map_err(malformed)?;

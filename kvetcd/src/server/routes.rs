@@ -286,7 +286,8 @@ async fn page(
     Connection { server, open_memory, .. }: &Connection,
     head: &Parts,
 ) -> Result<Response> {
-    let (own, _memory) = (&server.users.own, admit(open_memory)?);
+    let own = &server.users.own;
+    let _memory = admit(open_memory)?;
     let has = |option| head.uri.query().unwrap_or_default().split('&').any(|one| one == option);
     let ok = |content_type, text: String| {
         let memory = open_memory.charge(text.len());

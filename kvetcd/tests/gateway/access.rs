@@ -72,7 +72,8 @@ fn roles_hold_at_every_gateway_and_end_with_their_user() {
     let refusal = app.call("watch", json!({"create_request": {"key": "secret"}})).unwrap();
     assert_eq!(refusal["cancel_reason"], reason);
 
-    let (other, mut stream) = (Server::gateway(&cluster, ""), app.watch(json!({"key": "app/k"})));
+    let other = Server::gateway(&cluster, "");
+    let mut stream = app.watch(json!({"key": "app/k"}));
     other.with(app.fields.trim()).put("app/k", "v").unwrap();
     assert_eq!(stream.events().len(), 1);
     let mut empty = app.watch(json!({"key": "app/other"}));

@@ -50,7 +50,8 @@ impl Client {
             Some(tls) => Box::new(tls.connect(tcp, "localhost").unwrap()),
             None => Box::new(tcp),
         };
-        let (v3, fields) = (if path.starts_with('/') { "" } else { "/v3/" }, &self.fields);
+        let v3 = if path.starts_with('/') { "" } else { "/v3/" };
+        let fields = &self.fields;
         let head = format!("POST {v3}{path} HTTP/1.1\r\nHost: h\r\n{fields}");
         let _may_be_refused =
             socket.write_all((head + "Transfer-Encoding: chunked\r\n\r\n").as_bytes());
@@ -123,7 +124,8 @@ impl Client {
         request: Value,
     ) -> Result<Vec<R>, String> {
         let message = Q::read(&encoded(request), &[]).unwrap().encode_to_vec();
-        let (mut body, mut all) = (self.raw_grpc(method, frame(false, &message))?, Vec::new());
+        let mut body = self.raw_grpc(method, frame(false, &message))?;
+        let mut all = Vec::new();
         while !body.is_empty() {
             let len = u32::from_be_bytes(body.split_to(5)[1..].try_into().unwrap());
             all.push(R::decode(body.split_to(len as usize)).unwrap());

@@ -90,7 +90,8 @@ fn send(server: &Client, path: &str, request: Value, as_grpc: bool) -> Reply {
 /// All events up to a new put, or the cancel.
 fn watch(server: &Client, create: Value) -> Reply {
     let mut stream = server.begin("watch", json!({"create_request": create}));
-    let (created, last) = (stream.next()?, server.put("z", "last")?);
+    let created = stream.next()?;
+    let last = server.put("z", "last")?;
     let mut seen = vec![created];
     while seen
         .last()
@@ -203,8 +204,8 @@ impl Draw {
                 2 => json!({"request_delete_range": self.delete(&[])}),
                 3 if std::mem::take(&mut may_nest) => json!({"request_txn": self.txn(depth - 1)}),
                 kind => {
-                    let (mut range, kept) =
-                        (self.range(), self.random.i64(self.compacted..=self.now));
+                    let mut range = self.range();
+                    let kept = self.random.i64(self.compacted..=self.now);
                     range["revision"] = if kind == 4 { kept } else { 0 }.into();
                     json!({"request_range": range})
                 }
@@ -226,7 +227,8 @@ impl Draw {
                 self.pick(&[0, 1, if result == "GREATER" { 9 } else { -5 }]).into(),
             ),
         };
-        let (key, end) = (self.key(), self.end(&["\0"]));
+        let key = self.key();
+        let end = self.end(&["\0"]);
         json!({"key": key, "range_end": end, "result": result, "target": target, field: operand})
     }
 

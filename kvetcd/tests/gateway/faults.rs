@@ -11,7 +11,8 @@ use crate::server::{Server, start};
 fn no_call_fails_and_no_event_is_lost_when_the_leader_and_a_gateway_are_killed() {
     let mut cluster = Cluster::start(3);
     let [one, other] = [(); 2].map(|()| Server::gateway(&cluster, ""));
-    let (mut stream, leader) = (one.watch(json!({"key": "k"})), cluster.leader());
+    let mut stream = one.watch(json!({"key": "k"}));
+    let leader = cluster.leader();
     let mut events = Vec::new();
     let written = std::thread::scope(|scope| {
         let writer = scope.spawn(|| Vec::from_iter((0..40).map(|_| other.put("k", "").unwrap())));
@@ -60,8 +61,9 @@ fn a_full_cluster_raises_the_alarm_until_keys_are_deleted() {
     let mut cluster = Cluster::prepare(1);
     cluster.run_args.extend(["--max-data-bytes", "16MiB"].map(String::from));
     cluster.start_all();
-    let (gateway, clerk, value) =
-        (Server::gateway(&cluster, ""), cluster.clerk(), "v".repeat(200_000));
+    let gateway = Server::gateway(&cluster, "");
+    let clerk = cluster.clerk();
+    let value = "v".repeat(200_000);
     (0..1000).find(|number| clerk.put(format!("k{number}"), &value).is_err()).unwrap();
     assert_eq!(
         gateway.put("k", &value).unwrap_err(),

@@ -11,7 +11,8 @@ use crate::server::{Server, all_keys, fill, start};
 
 #[test]
 fn an_address_gets_half_of_the_connections() {
-    let (cluster, host) = (Cluster::start(1), unique::loopback().to_string());
+    let cluster = Cluster::start(1);
+    let host = unique::loopback().to_string();
     let mut command = launcher::command("sh");
     command.args(["-c", r#"ulimit -n 80; exec "$0" "$@""#, env!("CARGO_BIN_EXE_kvetcd")]);
     command.args(["--listen", &format!("{host}:7379"), "--endpoints", &cluster.endpoints()]);
@@ -37,7 +38,8 @@ fn a_long_head_and_a_get_are_refused() {
     let (_cluster, gateway) = start("");
     let long = format!("GET /livez HTTP/1.1\r\nOther: {}\r\n\r\n", "x".repeat(100_000));
     for (head, status) in [(&long[..], b"431"), ("GET /v3/lease/grant HTTP/1.1\r\n\r\n", b"501")] {
-        let (mut socket, mut line) = (gateway.connect(), *b"HTTP/1.1 ???");
+        let mut socket = gateway.connect();
+        let mut line = *b"HTTP/1.1 ???";
         let _may_be_closed = socket.write_all(head.as_bytes());
         socket.read_exact(&mut line).unwrap();
         assert!(line.ends_with(status), "{}", line.escape_ascii());
@@ -110,7 +112,8 @@ async fn a_burst_of_tiny_requests_keeps_its_connection_and_waits_when_its_memory
     let head = hyper::Request::post("http://h/etcdserverpb.Watch/Watch");
     let head = head.header("content-type", "application/grpc").body(()).unwrap();
     let (response, mut requests) = sender.send_request(head, false).unwrap();
-    let (create, cancel) = (b"\x0a\x03\x0a\x01k", b"\x12\x02\x08\x00");
+    let create = b"\x0a\x03\x0a\x01k";
+    let cancel = b"\x12\x02\x08\x00";
     requests.send_data(frame(false, create).into(), false).unwrap();
     for left in (0..20_000).rev() {
         requests.send_data(frame(false, cancel).into(), left == 0).unwrap();

@@ -51,7 +51,8 @@ impl Server {
 
     /// Its data is in the directory of the cluster.
     pub(crate) fn etcd(beside: &Cluster) -> Server {
-        let (host, mut command) = (unique::loopback().to_string(), Command::new("etcd"));
+        let host = unique::loopback().to_string();
+        let mut command = Command::new("etcd");
         command.args(
             ["listen", "advertise"].map(|verb| format!("--{verb}-client-urls=http://{host}:7379")),
         );

@@ -73,7 +73,8 @@ fn a_revision_is_split_only_for_a_watcher_that_wants_fragments() {
 #[test]
 fn a_notification_of_progress_follows_all_events_up_to_its_revision() {
     let (cluster, gateway) = start("");
-    let (clerk, first) = (cluster.clerk(), gateway.put("k", "").unwrap());
+    let clerk = cluster.clerk();
+    let first = gateway.put("k", "").unwrap();
     // Each is a page of its own.
     for _ in 0..8 {
         clerk.put("k", vec![b'v'; 140_000]).unwrap();
@@ -120,7 +121,8 @@ fn a_compacted_watcher_is_cancelled_and_its_response_ends() {
 #[test]
 fn a_watcher_that_does_not_read_is_cancelled_and_takes_little_memory() {
     let (cluster, gateway) = start("--client-timeout 3s");
-    let (clerk, mut stream) = (cluster.clerk(), gateway.watch(json!({"key": "k"})));
+    let clerk = cluster.clerk();
+    let mut stream = gateway.watch(json!({"key": "k"}));
     // More than the sockets hold.
     for _ in 0..80 {
         clerk.put("k", vec![b'v'; 256 << 10]).unwrap();
@@ -152,8 +154,8 @@ fn a_revision_larger_than_the_memory_limit_is_sent_whole() {
 #[test]
 fn an_event_that_is_too_long_for_one_of_many_feeds_arrives_in_its_place() {
     let (cluster, gateway) = start("");
-    let (mut stream, clerk) =
-        (gateway.watch(json!({"key": "k", "prev_kv": true})), cluster.clerk());
+    let mut stream = gateway.watch(json!({"key": "k", "prev_kv": true}));
+    let clerk = cluster.clerk();
     for number in 0..200 {
         stream.send(json!({"create_request": {"key": format!("other{number}")}})).next().unwrap();
     }
@@ -174,7 +176,8 @@ fn watchers_that_resume_together_are_created_in_order_and_get_what_they_have_mis
         stream.send(json!({"create_request": create(id)}));
     }
     stream.send(json!({"progress_request": {}}));
-    let (mut created, mut changed) = (0, Vec::new());
+    let mut created = 0;
+    let mut changed = Vec::new();
     for _ in 0..80 + 40 {
         let response = stream.next().unwrap();
         let id = response["watch_id"].as_i64().unwrap_or(0);

@@ -163,7 +163,8 @@ fn sign(
     replace(&dir.join(format!("{file}.crt")), &certificate, 0o644)?;
     let all = dir.join(format!("{file}.pem"));
     replace(&all, &format!("{certificate}{}{cas}", key.serialize_pem()), 0o600)?;
-    let (all, hosts) = (all.display(), if hosts.is_empty() { name } else { &hosts });
+    let all = all.display();
+    let hosts = if hosts.is_empty() { name } else { &hosts };
     say(format_args!("{all} is for {hosts}, until {until}. It has a key, so keep it secret:"));
     Ok(all.to_string())
 }

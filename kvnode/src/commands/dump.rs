@@ -160,8 +160,9 @@ impl<W: Write> Printer<W> {
                     count => format!("{count} entries"),
                 };
                 let intact = if *intact { "" } else { ", bad body" };
-                let (term, commit, len) =
-                    (header.hard_state.term, header.commit_index, header.batch_len());
+                let term = header.hard_state.term;
+                let commit = header.commit_index;
+                let len = header.batch_len();
                 self.line(format!(
                     "  batch at {offset}, {len} bytes: {term}{vote} commit {commit}, {what} from \
                      {}{intact}",
@@ -209,8 +210,10 @@ impl<W: Write> Printer<W> {
     fn image(&mut self, record: &image::Record<'_>) {
         match record {
             image::Record::Head(head) => {
-                let (digest, horizon, sessions, keys) =
-                    (head.digest, head.horizon, head.session_count, head.key_count);
+                let digest = head.digest;
+                let horizon = head.horizon;
+                let sessions = head.session_count;
+                let keys = head.key_count;
                 self.line(format!(
                     "  digest {digest:016x}, horizon {horizon}, sessions {sessions}, keys {keys}"
                 ));
@@ -256,8 +259,9 @@ impl<W: Write> Printer<W> {
                     .iter()
                     .map(|(ahead, _)| session.seq(*ahead).to_string())
                     .collect();
-                let (active, ms, first) =
-                    (session.last_active_index, session.last_active_ms, session.first_unanswered);
+                let active = session.last_active_index;
+                let ms = session.last_active_ms;
+                let first = session.first_unanswered;
                 let kept = if numbers.is_empty() {
                     "no reply kept".to_owned()
                 } else {
@@ -274,19 +278,24 @@ impl<W: Write> Printer<W> {
                 self.line(format!("    user {} {}", bytes(user.name.as_bytes()), roles.join(", ")));
             }
             image::Record::Lease(lease) => {
-                let (id, ttl_ms, end_ms) = (lease.id, lease.ttl_ms, lease.end_ms);
+                let id = lease.id;
+                let ttl_ms = lease.ttl_ms;
+                let end_ms = lease.end_ms;
                 self.line(format!("    lease {id} of {ttl_ms} ms ends at {end_ms}ms"));
             }
             image::Record::Claim(claim) => {
-                let (token, lease, kind) =
-                    (claim.token, claim.lease, if claim.shared { "shared" } else { "exclusive" });
+                let token = claim.token;
+                let lease = claim.lease;
+                let kind = if claim.shared { "shared" } else { "exclusive" };
                 self.line(format!(
                     "    lock={} claimed {token} {kind} lease {lease}",
                     bytes(claim.name)
                 ));
             }
             image::Record::Key(lease, key) => {
-                let (version, modified, len) = (key.version, key.modified, key.value.len());
+                let version = key.version;
+                let modified = key.modified;
+                let len = key.value.len();
                 let lease = lease.map_or(String::new(), |lease| format!(" lease {lease}"));
                 self.line(format!(
                     "    key={} version {version} modified {modified}{lease} value({len})",

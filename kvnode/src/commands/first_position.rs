@@ -68,7 +68,8 @@ mod tests {
 
     #[test]
     fn the_position_follows_the_clock_unless_that_cannot_be_right() {
-        let (second, none) = (Duration::from_secs(1), Duration::ZERO);
+        let second = Duration::from_secs(1);
+        let none = Duration::ZERO;
         let now = EPOCH + 9 * second;
         assert_eq!(by_clock(now, Index(7), now + CLOCK_TOLERANCE), Some((Index(9_000_000), none)));
         assert_eq!(by_clock(now, Index(8_500_000), none), Some((Index(9_500_000), second / 2)));

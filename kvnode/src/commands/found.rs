@@ -42,7 +42,8 @@ pub(crate) fn found(dir: &Path) -> Result<(), Failure> {
 }
 
 fn connect(dir: &Path) -> Result<UnixStream, Failure> {
-    let (began, shown) = (Instant::now(), dir.display());
+    let began = Instant::now();
+    let shown = dir.display();
     loop {
         let disk = RealDisk::open_read_only(dir).ok();
         if let Some(present) = disk.and_then(|mut disk| data::read_identity(&mut disk).ok()?) {

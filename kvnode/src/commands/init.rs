@@ -179,7 +179,8 @@ pub(crate) fn lock(dir: &Path) -> Result<LockGuard, Failure> {
     refuse_earlier_build(dir)?; // locking writes to the directory
     data::lock(dir).map_err(|error| match error {
         LockError::Held { pid } if let Some(service) = Service::of(dir) => {
-            let (dir, stop) = (dir.display(), service.systemctl("stop"));
+            let dir = dir.display();
+            let stop = service.systemctl("stop");
             Exit::InUse.with_message(format!("{dir} is in use by process {pid}. First run: {stop}"))
         }
         LockError::Held { pid } => Exit::InUse.with_message(format!(
@@ -312,7 +313,8 @@ mod tests {
 
     #[test]
     fn the_first_entry_is_the_same_on_every_node() {
-        let (one, two) = (identity("n1=h:1,n2=h:2", "n1", ""), identity("n1=h:1,n2=h:2", "n2", ""));
+        let one = identity("n1=h:1,n2=h:2", "n1", "");
+        let two = identity("n1=h:1,n2=h:2", "n2", "");
         assert_eq!(first_entry(&one.members), first_entry(&two.members));
         assert_eq!(one.cluster_id, two.cluster_id);
         assert_ne!(one.disk_id, two.disk_id);

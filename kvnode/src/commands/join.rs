@@ -28,7 +28,8 @@ pub(crate) fn invitation(
 ) -> Result<Invitation, Failure> {
     let begun = Instant::now();
     loop {
-        let (mut refusal, mut silent) = (None, Vec::new());
+        let mut refusal = None;
+        let mut silent = Vec::new();
         for (member, named) in members {
             match greet(
                 member,

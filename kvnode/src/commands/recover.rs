@@ -67,7 +67,8 @@ impl fmt::Display for Copy<'_> {
 
 /// Prints what each directory has, and how to continue with the best.
 fn compare(dirs: &[PathBuf]) -> Result<(), Failure> {
-    let (mut copies, mut damaged) = (Vec::new(), Vec::new());
+    let mut copies = Vec::new();
+    let mut damaged = Vec::new();
     for dir in dirs {
         let _owner = ActingAs::owner_of(dir);
         let (identity, _lock) = stopped(dir)?;
@@ -113,7 +114,9 @@ fn advice(best: &Copy<'_>) -> String {
     let Identity { name, node, members, .. } = &best.identity;
     let peer_addr =
         members.iter().find(|member| member.id == *node).map_or("HOST:PORT", |own| &own.peer_addr);
-    let (dir, last, committed) = (best.dir.display(), best.last(), best.recovered.commit_index);
+    let dir = best.dir.display();
+    let last = best.last();
+    let committed = best.recovered.commit_index;
     let uncommitted = match committed < last.index {
         true => format!(
             "Entries after {committed} may never have been committed. They will take effect.\n"

@@ -79,7 +79,8 @@ fn read(path: &Path) -> Result<(Survivor, Summary), Failure> {
             "{name} is a terminal: name a file with --backup, or pipe one into this command"
         )));
     }
-    let (mut progress, total) = (Progress::begin(), file.metadata().ok().map(|file| file.len()));
+    let mut progress = Progress::begin();
+    let total = file.metadata().ok().map(|file| file.len());
     let restored = Survivor::restored(file, |done| progress.show_bytes("reading", done, total));
     progress.clear();
     restored.map_err(|error| {
@@ -95,7 +96,8 @@ fn read(path: &Path) -> Result<(Survivor, Summary), Failure> {
 /// Locks the directory. Fails if it has the data of a node, unless an interrupted restore has left
 /// that.
 fn lock_unused(dir: &Path) -> Result<LockGuard, Failure> {
-    let (lock, mut disk) = (lock(dir)?, open_disk(dir)?);
+    let lock = lock(dir)?;
+    let mut disk = open_disk(dir)?;
     data::finish_replacement(&mut disk).or_exit(Exit::Io, || {
         format!("cannot finish an interrupted restore in {}", dir.display())
     })?;

@@ -143,7 +143,8 @@ fn advice(dir: &Path, identity: &Identity) -> String {
     let promised =
         open_disk(dir).ok().and_then(|mut disk| Promised::read(&mut disk, identity).ok());
     let own = identity.members.iter().find(|member| member.id == identity.node);
-    let (name, peer_addr) = (&identity.name, own.map_or("HOST:PORT", |own| &own.peer_addr));
+    let name = &identity.name;
+    let peer_addr = own.map_or("HOST:PORT", |own| &own.peer_addr);
     let replace = format!(
         "add this node again as a new member: kvcli member replace {name} {name}={peer_addr}"
     );
@@ -200,7 +201,8 @@ pub(crate) fn start(
     let (Some((client, client_addr)), Some((peer, peer_addr))) = (client, peer) else {
         return Ok(Started::Stopped);
     };
-    let (mut listeners, mut http_addr) = (vec![client, peer], String::new());
+    let mut listeners = vec![client, peer];
+    let mut http_addr = String::new();
     if let Some(address) = &addresses.listen_http {
         let Some((http, advertised)) =
             listen("http", address, addresses.advertise_http.as_ref(), &signals, log)?
@@ -263,10 +265,8 @@ pub(crate) fn start(
     let opened =
         Store::open(disk, identity, Options { max_log_bytes: segments_for, ..Options::default() });
     let (store, recovered) = opened.map_err(|error| open_failure(dir, &error))?;
-    let (first, last) = (
-        recovered.base.index.next(),
-        recovered.entries.last().map_or(recovered.base, |meta| meta.id()),
-    );
+    let first = recovered.base.index.next();
+    let last = recovered.entries.last().map_or(recovered.base, |meta| meta.id());
     if let Some((snapshot, memory)) = store.snapshot().zip(memory)
         && memory / 2 < snapshot.len
     {

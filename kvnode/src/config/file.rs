@@ -130,7 +130,8 @@ pub(crate) fn assignment(flag: &Arg, values: Vec<String>) -> String {
         |text: String| if is_bare(&text) { text } else { toml::Value::from(text).to_string() };
     let values: Vec<String> = values.into_iter().map(literal).collect();
     let is_list = matches!(flag.get_action(), ArgAction::Append);
-    let (key, values) = (flag.get_long().expect("all flags have long names"), values.join(", "));
+    let key = flag.get_long().expect("all flags have long names");
+    let values = values.join(", ");
     if is_list { format!("{key} = [{values}]") } else { format!("{key} = {values}") }
 }
 
@@ -152,7 +153,8 @@ fn parse(text: &str) -> Result<BTreeMap<String, Setting>, Vec<(usize, String)>> 
         )]
     })?;
     let flags = settings();
-    let (mut settings, mut errors) = (BTreeMap::new(), Vec::new());
+    let mut settings = BTreeMap::new();
+    let mut errors = Vec::new();
     for (key, at, value) in entries("", table.get_ref()) {
         match values(&flags, &key, value, &text[at.clone()]) {
             Ok(values) => drop(settings.insert(key, Setting { line: line(&at), values })),
@@ -288,7 +290,8 @@ mod tests {
                             config show --config FILE`
 # prints what is in effect. Changes need a restart.
 ";
-        let (mut text, mut defaults) = (HEAD.to_owned(), String::new());
+        let mut text = HEAD.to_owned();
+        let mut defaults = String::new();
         for flag in settings() {
             let mut line = "#".to_owned();
             for word in flag.get_help().unwrap().to_string().split_whitespace() {

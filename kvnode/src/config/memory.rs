@@ -135,10 +135,8 @@ mod tests {
     #[test]
     fn the_smallest_memory_limit_of_all_parent_cgroups_counts() {
         let service = "0::/system.slice/kvnode@n1.service\n";
-        let (own, above) = (
-            "/sys/fs/cgroup/system.slice/kvnode@n1.service/memory.max",
-            "/sys/fs/cgroup/system.slice/memory.max",
-        );
+        let own = "/sys/fs/cgroup/system.slice/kvnode@n1.service/memory.max";
+        let above = "/sys/fs/cgroup/system.slice/memory.max";
         assert_eq!(limit_in(service, &[(own, "2000\n"), (above, "max\n")]), Some(2000));
         assert_eq!(limit_in(service, &[(own, "max\n"), (above, "1000\n")]), Some(1000));
         assert_eq!(limit_in(service, &[(own, "max\n"), (above, "max\n")]), None);

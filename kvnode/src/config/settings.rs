@@ -46,8 +46,8 @@ pub(crate) fn reported(flags: &ArgMatches, file: &ConfigFile) -> Vec<String> {
         "avoid-leading",
     ];
     let setting = |flag: &Arg| {
-        let (name, value) =
-            (flag.get_long().filter(|name| !OWN.contains(name))?, values(flag, flags).join(","));
+        let name = flag.get_long().filter(|name| !OWN.contains(name))?;
+        let value = values(flag, flags).join(",");
         let is_given = flags.value_source(flag.get_id().as_str())? != ValueSource::DefaultValue
             || file.place(name).is_some();
         match flag.get_action().takes_values() {
@@ -114,10 +114,8 @@ struct Conflict {
 /// Checks the rules for several settings. The error names file and line, if one of them is there.
 pub(crate) fn check(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure> {
     let cannot = |error: clap::Error| Exit::Internal.with_error(error);
-    let (addresses, tuning) = (
-        AddressArgs::from_arg_matches(flags).map_err(cannot)?,
-        Tuning::from_arg_matches(flags).map_err(cannot)?,
-    );
+    let addresses = AddressArgs::from_arg_matches(flags).map_err(cannot)?;
+    let tuning = Tuning::from_arg_matches(flags).map_err(cannot)?;
     let first_start = FirstStartArgs::from_arg_matches(flags).map_err(cannot)?;
     let Some(conflict) = conflict(&addresses, &tuning).or_else(|| unnamed(&first_start)) else {
         return Ok(());
@@ -169,7 +167,8 @@ fn unnamed(args: &FirstStartArgs) -> Option<Conflict> {
 }
 
 fn too_few_ticks(tuning: &Tuning) -> Option<Conflict> {
-    let (election, heartbeat) = (tuning.election_ticks, tuning.heartbeat_ticks);
+    let election = tuning.election_ticks;
+    let heartbeat = tuning.heartbeat_ticks;
     let message = format!(
         "--election-ticks is {election}, which is less than twice --heartbeat-ticks, {heartbeat}: \
          one lost heartbeat would end a leadership. Set it to {}",

@@ -101,7 +101,8 @@ impl ApplyTrace {
     /// Opens the file anew under the same path, after a rotation.
     pub(crate) fn reopen(mut self) -> Result<ApplyTrace, Failure> {
         let ApplyTrace { path, last, .. } = &self;
-        let (path, last) = (path.clone(), *last);
+        let path = path.clone();
+        let last = *last;
         self.flush().or_exit(Exit::Io, || {
             format!("--apply-trace {}: cannot write to it", path.display())
         })?;
@@ -126,7 +127,9 @@ impl ApplyTrace {
         };
         let first =
             if let WriteResult::Repeated(first) = result { Some(first.position.0) } else { None };
-        let (index, term, seq) = (entry.index.0, entry.term.0, call.seq);
+        let index = entry.index.0;
+        let term = entry.term.0;
+        let seq = call.seq;
         let session = &format!("{:032x}", call.session.0);
         serde_json::to_writer(
             &mut self.buffer,

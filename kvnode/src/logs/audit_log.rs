@@ -192,7 +192,8 @@ impl Writer {
             while waiting.lines.is_empty() && !waiting.reopen && !waiting.ends {
                 waiting = self.shared.changed.wait(waiting).unwrap_or_else(PoisonError::into_inner);
             }
-            let (lines, ends) = (std::mem::take(&mut waiting.lines), waiting.ends);
+            let lines = std::mem::take(&mut waiting.lines);
+            let ends = waiting.ends;
             drop(waiting);
             self.write(&lines);
             self.shared.written_len.fetch_add(lines.len(), Ordering::Relaxed);
@@ -219,7 +220,8 @@ impl Writer {
 
     /// Tries again until the disk has taken everything.
     fn write(&mut self, lines: &[u8]) {
-        let (mut written, mut is_told) = (0, false);
+        let mut written = 0;
+        let mut is_told = false;
         while written < lines.len() {
             match self.file.write(&lines[written..]) {
                 Ok(count) => written += count,

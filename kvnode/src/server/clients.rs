@@ -50,8 +50,8 @@ impl Server {
         let is_full = self.is_turn_full();
         let Server { node, network, clock, request_bytes, .. } = self;
         let Some(connection) = network.get_mut(key) else { return Ok(ReadStatus::Drained) };
-        let (unsent, pending) =
-            (connection.stream.output.len(), connection.stream.input.pending_len());
+        let unsent = connection.stream.output.len();
+        let pending = connection.stream.input.pending_len();
         let ConnectionState::Client(client) = &mut connection.state else {
             return Ok(ReadStatus::Drained);
         };
@@ -77,7 +77,10 @@ impl Server {
             return self.serve_http(key, now);
         }
         let share = if is_full { 1 } else { TURN_CONNECTION_BYTES_MAX };
-        let (mut paused, mut stopped, mut whole, mut answered) = (false, false, false, false);
+        let mut paused = false;
+        let mut stopped = false;
+        let mut whole = false;
+        let mut answered = false;
         let mut bytes = 0;
         let status = connection.read_share(share, &mut bytes, |frame, output, state, received| {
             let ConnectionState::Client(client) = state else { unreachable!("a client stays one") };

@@ -95,11 +95,9 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(account: &Rc<Account>, now: Instant) -> Client {
-        let (place, output, input) = (
-            account.hold(Resource::Connections, 0),
-            account.hold(Resource::Output, 0),
-            account.hold(Resource::Input, 0),
-        );
+        let place = account.hold(Resource::Connections, 0);
+        let output = account.hold(Resource::Output, 0);
+        let input = account.hold(Resource::Input, 0);
         Client {
             used: now,
             in_flight: 0,

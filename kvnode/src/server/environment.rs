@@ -146,8 +146,10 @@ mod tests {
     #[test]
     fn a_long_turn_reads_a_request_that_came_after_its_first_poll() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut server, mut events) = (server(dir.path()), Events::with_capacity(8));
-        let (mut client, mut get) = (greeted_client(&mut server), Vec::new());
+        let mut server = server(dir.path());
+        let mut events = Events::with_capacity(8);
+        let mut client = greeted_client(&mut server);
+        let mut get = Vec::new();
         let mut turn = Sockets::new(&mut server, &mut events);
         turn.read_clients().unwrap();
 

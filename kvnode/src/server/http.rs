@@ -100,7 +100,8 @@ impl Server {
             }
             taken += connection.stream.fill()?;
         };
-        let (is_whole, received) = (task.is_some(), connection.stream.received);
+        let is_whole = task.is_some();
+        let received = connection.stream.received;
         let status = if connection.stream.readable && !is_whole {
             ReadStatus::More
         } else {
@@ -139,10 +140,8 @@ impl Server {
         let refusal = self.refuse_web_page(&head, stream.socket.is_encrypted());
         let mut task = refusal
             .map_or_else(|| task(&head, self.node.state().last_applied().index), Task::Respond);
-        let (mut exchange, token) = (
-            Exchange::of(&head, stream.received),
-            head.token.map(|token| AccessToken(token.to_owned())),
-        );
+        let mut exchange = Exchange::of(&head, stream.received);
+        let token = head.token.map(|token| AccessToken(token.to_owned()));
         let Head { len, body, awaits_continue, .. } = head;
         if self.catches_up_for(key, token.as_ref(), now) {
             return None;
@@ -207,8 +206,8 @@ impl Server {
                 Ok(())
             }
             Err(refused @ Refused { reason: RefusedReason::NoUser, .. }) => {
-                let (response, remote) =
-                    (Response::text("401 Unauthorized", refused.message.clone()), *remote);
+                let response = Response::text("401 Unauthorized", refused.message.clone());
+                let remote = *remote;
                 self.log_closed(remote, &CloseReason::Refuse(refused), now);
                 Err(response.with("WWW-Authenticate: Bearer"))
             }

@@ -61,7 +61,8 @@ mod tests {
         let [newest, gone, busy, oldest, active] =
             [9, 2, 0, 1, 3].map(|seconds| connections.insert(at(seconds)));
         connections[busy] = None;
-        let (mut idle, searches) = (IdleConnections::default(), Cell::new(0));
+        let mut idle = IdleConnections::default();
+        let searches = Cell::new(0);
         let mut longest = |connections: &SlotMap<ConnectionKey, Option<Instant>>, now| {
             let all = || {
                 searches.set(searches.get() + 1);

@@ -274,9 +274,11 @@ impl Links {
         now: Instant,
     ) -> Option<PeerEvent> {
         self.polled = None;
-        let (jitter, first_greeting_max) = (self.random.f64(), self.first_greeting_max());
+        let jitter = self.random.f64();
+        let first_greeting_max = self.first_greeting_max();
         let peer = self.peers.get_mut(&peer)?;
-        let (slot, link) = (&mut peer.slots[purpose.number()], &mut peer.links[purpose]);
+        let slot = &mut peer.slots[purpose.number()];
+        let link = &mut peer.links[purpose];
         if slot.key != key {
             return None;
         }
@@ -388,7 +390,8 @@ mod tests {
 
     #[test]
     fn a_peer_that_refuses_a_greeting_is_dialled_the_other_way_with_or_without_tls() {
-        let (peer, start) = (NodeId(2), Instant::now());
+        let peer = NodeId(2);
+        let start = Instant::now();
         let mut links = Links::new(PACE, 1);
         links.set_members(vec![(peer, "n2".into(), "127.0.0.1:7217".into())], start);
         let refused = |what: &str| CloseReason::from(tls::Refusal(what.to_owned()));
@@ -414,7 +417,8 @@ mod tests {
 
     #[test]
     fn a_part_of_a_long_frame_keeps_every_link_to_that_peer_open() {
-        let (peer, start) = (NodeId(2), Instant::now());
+        let peer = NodeId(2);
+        let start = Instant::now();
         let mut links = Links::new(PACE, 1);
         links.set_members(vec![(peer, "n2".into(), "127.0.0.1:7217".into())], start);
         assert_eq!(closed(&mut links, start), []);
@@ -436,7 +440,9 @@ mod tests {
 
     #[test]
     fn a_link_that_its_peer_has_closed_dials_again_without_a_delay() {
-        let (peer, now, key) = (NodeId(2), Instant::now(), KeyData::from_ffi(1).into());
+        let peer = NodeId(2);
+        let now = Instant::now();
+        let key = KeyData::from_ffi(1).into();
         let mut links = Links::new(PACE, 1);
         links.set_members(vec![(peer, "n2".into(), "127.0.0.1:7217".into())], now);
         links.poll(|_| PACE.election, now, &mut Vec::new());
@@ -454,7 +460,8 @@ mod tests {
 
     #[test]
     fn a_new_member_and_a_peer_that_has_dialled_are_dialled_without_a_delay() {
-        let (peer, now) = (NodeId(2), Instant::now());
+        let peer = NodeId(2);
+        let now = Instant::now();
         let dials = |links: &mut Links| {
             let mut due = Vec::new();
             links.poll(|_| PACE.election, now, &mut due);

@@ -37,7 +37,8 @@ pub(crate) struct SelfCheck {
 impl SelfCheck {
     /// `None`: the start cannot be repeated, because it was not `kvnode run`, or has read a pipe.
     pub(crate) fn new(dir: &Path, tuning: &Tuning, descriptors: u64) -> Option<SelfCheck> {
-        let (mut watched, tls) = (tuning.config_files.clone()?, tuning.tls.files().ok()?);
+        let mut watched = tuning.config_files.clone()?;
+        let tls = tuning.tls.files().ok()?;
         watched.extend(tls.iter().flat_map(|tls| [&tls.cert, &tls.key, &tls.ca]).cloned());
         if watched.iter().flat_map(|path| path.metadata()).any(|file| !file.is_file()) {
             return None;

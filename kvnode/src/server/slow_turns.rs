@@ -83,7 +83,8 @@ mod tests {
 
     #[test]
     fn the_slowest_turns_are_kept_with_their_steps_until_they_are_old() {
-        let (start, mut slow) = (Instant::now(), SlowTurns::default());
+        let start = Instant::now();
+        let mut slow = SlowTurns::default();
         let mut add = |at_s, step, ms| {
             let mut turn = Turn::begin(start + Duration::from_secs(at_s));
             turn.add(step, Duration::from_millis(ms));

@@ -174,7 +174,8 @@ pub(crate) fn greeted_client(server: &mut Server) -> TcpStream {
 
 /// Connects a client that sends `count` gets at once. The server has taken the first.
 fn pipelining_client(server: &mut Server, count: u64) -> TcpStream {
-    let (mut stream, mut gets) = (greeted_client(server), Vec::new());
+    let mut stream = greeted_client(server);
+    let mut gets = Vec::new();
     (1..=count).for_each(|id| {
         wire::encode_request(id, &wire::Request::Read(Query::get([b'k'; 100])), &mut gets)
     });
@@ -202,7 +203,8 @@ fn full_turns_serve_a_short_pipeline_and_postpone_a_long_one() {
 fn full_turns_serve_a_small_request_that_comes_in_pieces() {
     let dir = tempfile::tempdir().unwrap();
     let mut server = server(dir.path());
-    let (mut stream, mut get) = (greeted_client(&mut server), Vec::new());
+    let mut stream = greeted_client(&mut server);
+    let mut get = Vec::new();
     wire::encode_request(
         1,
         &wire::Request::Read(Query::get([b'k'; limits::LONG_PIPELINE_BYTES_MIN])),

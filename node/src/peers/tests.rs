@@ -176,7 +176,8 @@ fn a_fetch_beyond_the_end_of_a_snapshot_is_answered_with_its_length() {
 #[test]
 fn a_term_that_no_cluster_reaches_is_refused_in_every_frame_and_changes_nothing() {
     let mut member = Member::leader();
-    let (own, zero) = (member.node.raft().term(), Index(0));
+    let own = member.node.raft().term();
+    let zero = Index(0);
     let frames = |term: Term| {
         let raft = |message| PeerFrame::Raft { message, entries: &[] };
         let last = EntryId { index: zero, term };
@@ -243,11 +244,10 @@ fn number(random: &mut fastrand::Rng, near: &[u64]) -> u64 {
 
 /// The body of a random frame, valid or not.
 fn any_frame(random: &mut fastrand::Rng, to: &raft::Raft) -> (Kind, Vec<u8>) {
-    let (log, snapshot) = (to.log(), to.snapshot());
-    let (terms, indexes) = (
-        [to.term().0, to.term().0, log.last().term.0],
-        [log.last_index().0, to.commit_index().0, log.base().index.0, snapshot.index.0],
-    );
+    let log = to.log();
+    let snapshot = to.snapshot();
+    let terms = [to.term().0, to.term().0, log.last().term.0];
+    let indexes = [log.last_index().0, to.commit_index().0, log.base().index.0, snapshot.index.0];
     let index = number(random, &indexes);
     let term_there = match log.term_at(Index(index)) {
         Some(term) if random.u32(0..8) > 0 => term.0,
@@ -333,7 +333,10 @@ fn any_frame(random: &mut fastrand::Rng, to: &raft::Raft) -> (Kind, Vec<u8>) {
 #[test]
 #[ignore = "full tier"]
 fn random_frames_during_slow_syncs_stop_no_node() {
-    let (mut taken, mut refused, mut most_entries, mut led) = (0, 0, 0, 0);
+    let mut taken = 0;
+    let mut refused = 0;
+    let mut most_entries = 0;
+    let mut led = 0;
     for seed in 0..400 {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut member = if seed % 4 == 0 { Member::new() } else { Member::leader() };

@@ -317,7 +317,8 @@ impl Announcements {
             );
             return Err(Refused { reason: RefusedReason::NotAMember, message });
         }
-        let (name, found) = (members.name(hello.node), hello.disk_id);
+        let name = members.name(hello.node);
+        let found = hello.disk_id;
         if self.disk_id(members, hello.node).is_none_or(|disk_id| disk_id == hello.disk_id) {
             if members
                 .announced(hello.node)
@@ -526,7 +527,8 @@ mod tests {
 
     #[test]
     fn a_member_that_greeted_before_it_was_one_is_found_at_its_address() {
-        let (mut announcements, mut members) = (Announcements::new(hello(1, 1)), three());
+        let mut announcements = Announcements::new(hello(1, 1));
+        let mut members = three();
         let new = PeerHello { peer_addr: "new:1".into(), ..hello(4, 4) };
         announcements.heard.insert(new.node, new.clone());
         announcements.greeted_from(&members, &new);
@@ -544,7 +546,8 @@ mod tests {
 
     #[test]
     fn a_wiped_member_is_refused_as_soon_as_its_disk_is_in_the_log() {
-        let (mut members, mut announcements) = (three(), Announcements::new(hello(1, 11)));
+        let mut members = three();
+        let mut announcements = Announcements::new(hello(1, 11));
         assert_eq!(
             announcements.check(&members, Index(9), &hello(3, 99)),
             Ok(()),
@@ -602,7 +605,8 @@ mod tests {
         ] {
             assert_eq!(remembers_start(&starts, committed), is_known, "{committed:?}");
         }
-        let (mut members, announcements) = (three(), Announcements::new(hello(1, 11)));
+        let mut members = three();
+        let announcements = Announcements::new(hello(1, 11));
         members.announce(Announce { start: start(9, 90), ..announce(3, 13) });
         let refused = announcements
             .check(&members, Index(9), &hello(3, 13))
@@ -625,7 +629,8 @@ mod tests {
 
     #[test]
     fn the_address_of_the_last_start_counts_even_if_the_log_names_an_earlier_one_later() {
-        let (mut members, mut announcements) = (three(), Announcements::new(hello(1, 11)));
+        let mut members = three();
+        let mut announcements = Announcements::new(hello(1, 11));
         let started = |number| Start { number, incarnation: Incarnation(number.into()) };
         members.announce(announce(3, 13));
         // it was elsewhere, and is back
@@ -658,7 +663,8 @@ mod tests {
     /// those two had them, and did not find each other.
     #[test]
     fn members_tell_each_other_an_address_that_only_the_logs_of_others_lack() {
-        let (mut members, mut announcements) = (three(), Announcements::new(hello(1, 11)));
+        let mut members = three();
+        let mut announcements = Announcements::new(hello(1, 11));
         (1..=3).for_each(|id| members.announce(announce(id, 10 + u128::from(id))));
         announcements.tick(&members, 9, 9, true);
         assert!(!announcements.has_new_addresses(), "the leader brings the logs up to date");
@@ -680,7 +686,8 @@ mod tests {
 
     #[test]
     fn the_address_of_a_wiped_disk_does_not_hide_the_present_one() {
-        let (mut members, mut announcements) = (three(), Announcements::new(hello(1, 11)));
+        let mut members = three();
+        let mut announcements = Announcements::new(hello(1, 11));
         announcements.moved(&members, NodeId(3), at(99, 7, "wiped:7217"));
         announcements
             .greeted_from(&members, &PeerHello { peer_addr: "new:7217".into(), ..hello(3, 13) });
@@ -703,7 +710,8 @@ mod tests {
 
     #[test]
     fn truncated_announcements_are_dropped_and_applied_ones_are_kept() {
-        let (mut members, mut announcements) = (three(), Announcements::new(hello(1, 1)));
+        let mut members = three();
+        let mut announcements = Announcements::new(hello(1, 1));
         for (index, id) in [(2, 1), (3, 2), (4, 3)] {
             announcements.appended(Index(index), Some(disk(id, id.into())));
         }

@@ -156,7 +156,9 @@ impl Replica {
     pub(super) fn update_catch_ups(&mut self) -> bool {
         let now_us = self.clock.now_us;
         let tick_us = self.config.tick_us;
-        let (raft, count, full_credit) = (&self.raft, self.catch_ups.len(), self.full_credit());
+        let raft = &self.raft;
+        let count = self.catch_ups.len();
+        let full_credit = self.full_credit();
         self.catch_ups.retain(|peer, catch_up| {
             let progress =
                 raft.progress().find_map(|(other, progress)| (other == *peer).then_some(progress));

@@ -30,8 +30,8 @@ impl Replica {
         if self.space.is_none() && !self.ticked || self.config.max_log_bytes == MaxLogBytes::Never {
             return Ok(());
         }
-        let (free, snapshot) =
-            (self.store.disk_free_bytes().unwrap_or(u64::MAX), self.next_snapshot_len(state));
+        let free = self.store.disk_free_bytes().unwrap_or(u64::MAX);
+        let snapshot = self.next_snapshot_len(state);
         let segment = self.segment_len();
         if !(Space { free, usable: free, segment }).is_full(snapshot) {
             self.space = None;

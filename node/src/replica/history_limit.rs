@@ -53,7 +53,8 @@ impl Replica {
     }
 
     fn own_room(&mut self, state: &State) -> HistoryRoom {
-        let (any, before) = (HistoryRoom::default(), self.history.own.unwrap_or_default());
+        let any = HistoryRoom::default();
+        let before = self.history.own.unwrap_or_default();
         let mut usable = self.store.disk_free_bytes().unwrap_or(u64::MAX);
         if self.store.no_space() || self.lacks_room_for_snapshot(state) {
             usable = 0;

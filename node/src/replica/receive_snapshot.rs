@@ -50,8 +50,8 @@ impl Replica {
                 None if now_us < self.receiver.pause_until_us => {}
                 None => {
                     self.store.begin_incoming(last)?;
-                    let (cluster_id, level_max) =
-                        (self.config.identity.cluster_id, self.config.level_max);
+                    let cluster_id = self.config.identity.cluster_id;
+                    let level_max = self.config.level_max;
                     self.receiver.incoming =
                         Some(IncomingSnapshot::new(last, from, cluster_id, level_max, now_us));
                 }
@@ -67,8 +67,9 @@ impl Replica {
         {
             incoming.unanswered += u32::from(incoming.asked_us.is_some());
             incoming.asked_us = Some(now_us);
-            let (last, offset, damaged) =
-                (incoming.last, incoming.received, self.receiver.damaged == Some(incoming.last));
+            let last = incoming.last;
+            let offset = incoming.received;
+            let damaged = self.receiver.damaged == Some(incoming.last);
             outbox
                 .send_auxiliary(incoming.from, &PeerFrame::SnapshotFetch { last, offset, damaged });
         }
@@ -92,7 +93,8 @@ impl Replica {
 
     /// Logs now and then that this follower waits for a snapshot, or that its state `is_old`.
     pub(crate) fn report_lag(&mut self, is_old: bool) {
-        let (now_us, snapshot) = (self.clock.now_us, self.awaited_snapshot());
+        let now_us = self.clock.now_us;
+        let snapshot = self.awaited_snapshot();
         let lags = !self.raft.is_leader() && (is_old || snapshot.is_some());
         match self.raft.leader().filter(|_| lags) {
             Some(leader) if self.report_lag_at_us <= now_us => {
@@ -124,7 +126,8 @@ impl Replica {
             // The level has risen since the greeting. Another transfer would not help.
             Err(SnapshotError::Content(ImageError::TooOld(error))) => Err(error.into()),
             Err(unusable) => {
-                let (from, last) = (incoming.from, incoming.last);
+                let from = incoming.from;
+                let last = incoming.last;
                 self.events.push(Event::SnapshotRefused {
                     from,
                     last,
@@ -208,13 +211,15 @@ mod tests {
     /// A follower that has just received a snapshot of a later level. `change` edits the file on
     /// its way.
     fn with_later_snapshot(change: impl FnOnce(&mut [u8])) -> Member {
-        let (mut member, mut state) = (Member::new(), State::default());
+        let mut member = Member::new();
+        let mut state = State::default();
         state.level = wire::ClusterLevel {
             level: wire::LEVEL_MAX + 1,
             version: "9.8.7".to_owned(),
             pinned: None,
         };
-        let (mut content, mut file) = (Vec::new(), Vec::new());
+        let mut content = Vec::new();
+        let mut file = Vec::new();
         ImageEncoder::begin(&mut state).slice(&mut state, 1 << 20, &mut content);
         let mut encoder = SnapshotEncoder::new(
             member.node.replica.config.identity.cluster_id,

@@ -147,7 +147,8 @@ mod tests {
     }
 
     fn write(leader: &mut Member, op: &Op<'_>) -> Result<(), NodeError> {
-        let (mut command, seq) = (Vec::new(), leader.node.raft().log().last_index().0);
+        let mut command = Vec::new();
+        let seq = leader.node.raft().log().last_index().0;
         let call = CallId {
             session: SessionId(seq.into()),
             birth_index: Index(1),
@@ -157,8 +158,8 @@ mod tests {
         wire::encode_write(&call, op, &mut command);
         leader.node.replica.append(&command).unwrap();
         leader.try_drive()?;
-        let (term, match_index) =
-            (leader.node.raft().term(), leader.node.raft().log().last_index());
+        let term = leader.node.raft().term();
+        let match_index = leader.node.raft().log().last_index();
         let reply = Message::AppendReply { term, outcome: AppendOutcome::Accepted { match_index } };
         leader.node.peer_message(raft::NodeId(2), reply, &[]).unwrap();
         leader.tick(1);

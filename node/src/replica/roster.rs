@@ -25,7 +25,8 @@ impl Roster {
     pub(crate) fn encode(state: &State, me: NodeId) -> data::Roster {
         let State { members, level, .. } = state;
         let mut bytes = state.last_applied().index.0.to_le_bytes().to_vec();
-        let (level, formed) = (level.clone(), members.formed());
+        let level = level.clone();
+        let formed = members.formed();
         ImageHead {
             digest: 0,
             horizon: Index(0),

@@ -62,7 +62,8 @@ impl Replica {
         offset: u64,
         damaged: bool,
     ) {
-        let (sender, now_us) = (&mut self.sender, self.clock.now_us);
+        let sender = &mut self.sender;
+        let now_us = self.clock.now_us;
         // A request that is no further than the last one means that chunks were lost.
         let earlier = sender.transfers.remove(&peer);
         let (next_offset, is_at_end) = earlier

@@ -204,7 +204,8 @@ impl Replica {
         taking: &mut ImageEncoder,
         is_small: bool,
     ) -> Result<SliceStatus, StoreError> {
-        let (own, ordinary) = (&mut self.own_snapshot, self.config.bounds.slice_bytes);
+        let own = &mut self.own_snapshot;
+        let ordinary = self.config.bounds.slice_bytes;
         // Short entries can replace long values. Then the view grows faster than the log.
         let behind = taking
             .kept_bytes(state)

@@ -157,7 +157,8 @@ impl Replica {
 
     /// Gives raft the timeouts that follow from the measurements, before it counts these ticks.
     pub(super) fn adapt_timeouts(&mut self, ticks: u32) {
-        let (now_us, tick_us) = (self.clock.now_us, self.config.tick_us);
+        let now_us = self.clock.now_us;
+        let tick_us = self.config.tick_us;
         self.timing.listened_us = now_us;
         self.timing.sync = self.timing.syncs.estimate(now_us);
         self.timing.read = self.timing.reads.estimate(now_us);
@@ -217,7 +218,8 @@ impl Replica {
 
     /// Reports when the timeout has doubled, and some seconds later when it has halved.
     fn log_timeout(&mut self) {
-        let (timeout_us, now_us) = (self.election_us(), self.clock.now_us);
+        let timeout_us = self.election_us();
+        let now_us = self.clock.now_us;
         let (logged_us, at_us) = self.timing.logged.unwrap_or((self.config.election_us_min(), 0));
         let has_fallen = 2 * timeout_us <= logged_us && at_us + TIMEOUT_US_MAX <= now_us;
         if (2 * logged_us <= timeout_us || has_fallen) && !self.is_sole_voter() {

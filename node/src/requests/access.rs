@@ -383,7 +383,8 @@ impl Node {
     /// The reply if nobody might be able to act as an admin after this write.
     pub(super) fn prevent_lockout(&self, caller: &Caller, op: &Op<'_>) -> Option<Reply> {
         let Op::User(change) = op else { return None };
-        let (name, user) = (change.name(), self.state.users.get(change.name())?);
+        let name = change.name();
+        let user = self.state.users.get(change.name())?;
         let message = match change {
             UserOp::Grant { role: Role::Admin, prefix: b"", .. }
                 if !self.is_restricted() && user.tokens.is_empty() && self.user(caller) != user =>

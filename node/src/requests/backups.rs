@@ -37,7 +37,8 @@ impl Backups {
                 return Reply::Busy { reason: BusyReason::Waiting };
             }
             // In an idle cluster the time of the last entry is long past, and would prolong leases.
-            let (position, time_ms) = (state.last_applied().index, clock.now_ms());
+            let position = state.last_applied().index;
+            let time_ms = clock.now_ms();
             let empty_part = BackupPart {
                 position,
                 time_ms,
@@ -98,7 +99,8 @@ mod tests {
 
     #[test]
     fn backups_are_limited_read_in_order_and_closed_when_idle() {
-        let (mut state, mut backups) = (State::default(), Backups::default());
+        let mut state = State::default();
+        let mut backups = Backups::default();
         for key in [b"a", b"b", b"c"] {
             state.keyspace.restore(
                 &KeyImage {

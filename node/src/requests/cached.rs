@@ -89,7 +89,8 @@ impl Node {
 
     /// Whether the write renews or makes a claim that is in the way of writers, or one too many.
     fn is_unwanted_cache(&self, write: &NewWrite<'_>) -> bool {
-        let (cached, caches) = (&self.requests.cached, &self.state.keyspace.locks.caches);
+        let cached = &self.requests.cached;
+        let caches = &self.state.keyspace.locks.caches;
         match write.op {
             Op::Lease(LeaseOp::Keep { lease }) => cached.is_unwanted(Index(lease.0.get())),
             Op::Lock(LockOp::Cache { prefix, .. }) => {

@@ -96,7 +96,8 @@ impl Node {
         from: RequestId,
         request: Request<'_>,
     ) -> Option<Reply> {
-        let (account, len) = (from.account(), request.content_len());
+        let account = from.account();
+        let len = request.content_len();
         let room = match request {
             _ if from.is_renewal() => None,
             Request::Write { .. } => Some(account.hold(Resource::ForwardedWrites, len)),
@@ -121,7 +122,8 @@ impl Node {
         let since_us = self.replica.clock.now_us + wait_us;
         let forwarding = &mut self.requests.forwarding;
         forwarding.last_id += 1;
-        let (id, mut frame) = (forwarding.last_id, Vec::with_capacity(256 + len));
+        let id = forwarding.last_id;
+        let mut frame = Vec::with_capacity(256 + len);
         wire::encode_peer(
             &PeerFrame::Forward { id, credentials: from.caller.credentials.clone(), request },
             &mut frame,
@@ -181,7 +183,8 @@ impl Node {
         let timeout_us = FORWARDED_ELECTIONS_MAX * self.replica.election_us();
         let is_far_behind = self.is_cut_off();
         // While this node is busy with entries, the leader is probably busy with them, too.
-        let (is_applying, applied) = (self.has_backlog(), self.state.last_applied().index);
+        let is_applying = self.has_backlog();
+        let applied = self.state.last_applied().index;
         let forwarding = &mut self.requests.forwarding;
         let answered_id = forwarding.answered_id.take();
         let unanswered = forwarding.pending.extract_if(.., |id, forwarded| {

@@ -65,7 +65,8 @@ impl Node {
         read: &RangeRead,
         age_ms: Option<u64>,
     ) -> Reply {
-        let (keyspace, applied) = (&self.state.keyspace, self.state.last_applied().index);
+        let keyspace = &self.state.keyspace;
+        let applied = self.state.last_applied().index;
         let at_time = |wall_ms| self.position_at(KeyRange::of(read), wall_ms);
         // The clock of an earlier leader may have been a little ahead.
         let now_ms = self.wall_ms().min(self.replica.wall_ms().saturating_add(CLOCK_TOLERANCE_MS));

@@ -149,7 +149,8 @@ impl Node {
         planned: &[wire::Member],
         since_ticks: u64,
     ) -> Result<(), String> {
-        let (raft, members) = (&self.replica.raft, &self.state.members);
+        let raft = &self.replica.raft;
+        let members = &self.state.members;
         let answers = |member| raft.has_heard_since(member, since_ticks);
         match change {
             MemberChange::Add { .. } if !raft.membership().is_quorum(answers) => {

@@ -70,7 +70,8 @@ mod tests {
             ),
             keys in vec(key(), 1..20),
         ) {
-            let (mut ranges, mut all) = (Ranges::default(), Vec::new());
+            let mut ranges = Ranges::default();
+            let mut all = Vec::new();
             for (id, (from, to, removed)) in (0..).zip(steps) {
                 ranges.insert(&from, to.as_deref(), id);
                 all.push((from, to, id));

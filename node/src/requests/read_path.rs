@@ -43,7 +43,8 @@ impl Node {
             {
                 let is_changed =
                     self.has_changes(request.account(), KeyRange::of_events(read), since);
-                let (wait_us, now_us) = (u64::from(wait_ms) * 1000, self.replica.clock.now_us);
+                let wait_us = u64::from(wait_ms) * 1000;
+                let now_us = self.replica.clock.now_us;
                 self.requests.watches.wait(request, query, is_changed, wait_us, now_us);
                 return None;
             }
@@ -89,7 +90,8 @@ impl Node {
             self.write_again(writes);
         }
         let pace_us = if unused && !is_decided { limits::UNUSED_CLAIM_PACE_US } else { 0 };
-        let (wait_us, now_us) = (u64::from(wait_ms) * 1000, self.replica.clock.now_us);
+        let wait_us = u64::from(wait_ms) * 1000;
+        let now_us = self.replica.clock.now_us;
         self.requests.watches.wait_at_least(
             pace_us,
             request,
@@ -149,7 +151,8 @@ impl Node {
         if let Some(denied) = self.deny_read(&request.caller, query) {
             return denied;
         }
-        let (position, clock) = (self.state.last_applied().index, &self.replica.clock);
+        let position = self.state.last_applied().index;
+        let clock = &self.replica.clock;
         let age_ms = if query.is_stale() { self.requests.staleness.ms(clock.now_us) } else { None };
         match query {
             Query::Get { keys, .. } => self.records(keys, age_ms),
@@ -194,8 +197,9 @@ impl Node {
     }
 
     fn leases(&self, caller: &Caller, after: u64) -> Reply {
-        let (all, user, time_ms) =
-            (&self.state.keyspace.leases, self.user(caller), self.replica.clock.now_ms());
+        let all = &self.state.keyspace.leases;
+        let user = self.user(caller);
+        let time_ms = self.replica.clock.now_ms();
         let (leases, last) = match self.is_restricted() && !user.may(Role::Read, b"") {
             true => all.list_of(&user.name, after, LEASES_PER_PAGE_MAX, time_ms),
             false => all.list(after, LEASES_PER_PAGE_MAX, time_ms),
@@ -209,19 +213,21 @@ impl Node {
         let leases = &self.state.keyspace.leases;
         let (mut next, _) = leases.list(lease.0.get() - 1, 1, self.replica.clock.now_ms());
         let mut later = from.into_iter().flat_map(|from| leases.keys_from(lease, from)).peekable();
-        let (mut keys, mut bytes) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut bytes = 0;
         while let Some(key) = later.next_if(|_| bytes < self.replica.config.bounds.page_bytes_max) {
             bytes += size_of::<Vec<u8>>() + key.len();
             keys.push(key.to_vec());
         }
-        let (status, rest) =
-            (next.pop_if(|next| next.lease == lease), later.next().map(<[u8]>::to_vec));
+        let status = next.pop_if(|next| next.lease == lease);
+        let rest = later.next().map(<[u8]>::to_vec);
         Reply::LeaseKeys(wire::LeaseKeys { revision: self.revision(), status, rest, keys })
     }
 
     /// The claims that the user may read. It does not look at the others.
     fn claims(&self, request: &RequestId, after: ClaimId) -> Reply {
-        let (keyspace, time_ms) = (&self.state.keyspace, self.replica.clock.now_ms());
+        let keyspace = &self.state.keyspace;
+        let time_ms = self.replica.clock.now_ms();
         let granted = self.user(&request.caller).grants.iter().map(|grant| &grant.prefix[..]);
         let mut prefixes: Vec<&[u8]> =
             if self.is_restricted() { granted.collect() } else { vec![b""] };
@@ -235,8 +241,10 @@ impl Node {
                 .claims(after.clone().max((prefix.into(), Index(0))), time_ms)
                 .take_while(|claim| claim.name.starts_with(prefix))
         });
-        let (mut later, mut claims, mut holders, mut bytes) =
-            (later.peekable(), Vec::new(), Vec::new(), 0);
+        let mut later = later.peekable();
+        let mut claims = Vec::new();
+        let mut holders = Vec::new();
+        let mut bytes = 0;
         while let Some(claim) = later.next_if(|_| bytes < self.replica.config.bounds.page_bytes_max)
         {
             bytes += size_of::<LockClaim>() + HOLDER_LEN_MAX + claim.name.len();
@@ -255,7 +263,8 @@ impl Node {
     /// Those of the keys that exist. They must fit into one reply, since they are read at one
     /// position.
     fn records(&mut self, keys: &Keys, age_ms: Option<u64>) -> Reply {
-        let (keyspace, now_ms) = (&self.state.keyspace, self.replica.clock.now_ms());
+        let keyspace = &self.state.keyspace;
+        let now_ms = self.replica.clock.now_ms();
         let records = match (keys.single(), &mut self.requests.spare_records[..]) {
             (Some(key), [spare]) => match keyspace.get_into(spare, key, now_ms) {
                 true => std::mem::take(&mut self.requests.spare_records),

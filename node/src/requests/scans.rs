@@ -60,11 +60,9 @@ impl Scans {
         if request.account().is_limited() {
             keyspace.set_view_owner(id, request.account().id);
         }
-        let (client, caller, place) = (
-            request.client,
-            Rc::clone(&request.caller),
-            request.account().hold(Resource::Scans, 1),
-        );
+        let client = request.client;
+        let caller = Rc::clone(&request.caller);
+        let place = request.account().hold(Resource::Scans, 1);
         if !range.keys_only {
             keyspace.check_view(
                 id,
@@ -106,7 +104,8 @@ impl Scans {
         open.last_used_us = clock.now_us;
         let mut records = Vec::new();
         let mut bytes = 0;
-        let (keys_only, page_bytes_max) = (open.range.keys_only, self.page_bytes_max);
+        let keys_only = open.range.keys_only;
+        let page_bytes_max = self.page_bytes_max;
         let left = &mut open.left;
         let slice = keyspace.read_view(id, *left != Some(0), |key, slot, leases| {
             let value = if keys_only { Vec::new() } else { slot.value.to_vec() };
@@ -130,8 +129,10 @@ impl Scans {
         if last {
             self.close(keyspace, id);
         }
-        let (position, revision) = (slice.position, keyspace.history.revision());
-        let (count, scan) = (records.len() as u64, (!last).then_some(scan));
+        let position = slice.position;
+        let revision = keyspace.history.revision();
+        let count = records.len() as u64;
+        let scan = (!last).then_some(scan);
         Reply::Range(RangePage { position, revision, age_ms, count, rest: None, scan, records })
     }
 
@@ -214,7 +215,9 @@ mod tests {
             None,
             &CLOCK,
         ));
-        let (scan, mut keys, mut pages) = (got.scan.unwrap(), got.records.len(), 1);
+        let scan = got.scan.unwrap();
+        let mut keys = got.records.len();
+        let mut pages = 1;
         while got.scan.is_some() {
             assert!(got.records.len() <= PAGE_BYTES_MAX / 1000 + 1);
             got = page(scans.next(&mut keyspace, ME, scan, &CLOCK));
@@ -278,7 +281,8 @@ mod tests {
 
     #[test]
     fn a_scan_that_keeps_many_old_values_is_lost_only_if_it_stalls() {
-        let (mut keyspace, mut scans) = (keyspace(10, &[7; 1000]), Scans::new(1));
+        let mut keyspace = keyspace(10, &[7; 1000]);
+        let mut scans = Scans::new(1);
         let bounds = Bounds { view_bytes_max: 1000, ..Bounds::default() };
         let scan = page(scans.open(
             &mut keyspace,
@@ -301,7 +305,8 @@ mod tests {
 
     #[test]
     fn a_scan_of_a_replaced_state_is_lost_and_not_confused_with_a_later_scan() {
-        let (mut old, mut scans) = (keyspace(1000, &[7; 1000]), Scans::new(PAGE_BYTES_MAX));
+        let mut old = keyspace(1000, &[7; 1000]);
+        let mut scans = Scans::new(PAGE_BYTES_MAX);
         let lost =
             page(scans.open(&mut old, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK))
                 .scan

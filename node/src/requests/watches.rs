@@ -312,7 +312,8 @@ mod tests {
 
     #[test]
     fn a_change_is_due_at_once_for_the_clients_that_watch_its_key() {
-        let (mut watches, mut history) = (Watches::default(), History::default());
+        let mut watches = Watches::default();
+        let mut history = History::default();
         watches.applied(&history, Index(4));
         for (client, (from, to)) in
             (1..).zip([(b"a", b"c"), (b"b", b"c"), (b"c", b"d"), (b"c", b"a")])
@@ -332,7 +333,8 @@ mod tests {
 
     #[test]
     fn changes_soon_after_the_request_wait_for_more() {
-        let (mut watches, mut history) = (Watches::default(), History::default());
+        let mut watches = Watches::default();
+        let mut history = History::default();
         let all = || keys(b"", b"z", 0);
         watches.wait(request(1), all(), false, WAIT_US, 100);
         history.push(at(1), ChangeKind::Put, b"k", None);
@@ -358,7 +360,8 @@ mod tests {
 
     #[test]
     fn a_lock_waiter_is_answered_at_once_when_its_claim_changes() {
-        let (mut watches, claim) = (Watches::default(), |token| (b"lock"[..].into(), Index(token)));
+        let mut watches = Watches::default();
+        let claim = |token| (b"lock"[..].into(), Index(token));
         for (client, token) in [(1, 5), (2, 6), (3, 5)] {
             watches.wait(request(client), wait_for(claim(token)), false, WAIT_US, 0);
         }

@@ -150,8 +150,11 @@ impl Node {
 
     /// Counts the work that a write will cause, and checks that there is room for it.
     fn take_share(&mut self, write: &mut NewWrite<'_>) -> ControlFlow<Stop, Cost> {
-        let (account, op, bytes) = (write.request.account(), &write.op, write.command.len());
-        let (changed_len, key_count) = (self.state.keyspace.changed_len(op), op.key_count());
+        let account = write.request.account();
+        let op = &write.op;
+        let bytes = write.command.len();
+        let changed_len = self.state.keyspace.changed_len(op);
+        let key_count = op.key_count();
         if changed_len > CHANGED_VALUES_LEN_MAX {
             return Stop::rejected(RejectedReason::TooLarge);
         }
@@ -238,7 +241,8 @@ impl Node {
         op: &Op<'_>,
         command_len: usize,
     ) -> Option<BusyReason> {
-        let (data_bytes, adds_data) = (self.data_bytes_after(op, command_len), !only_deletes(op));
+        let data_bytes = self.data_bytes_after(op, command_len);
+        let adds_data = !only_deletes(op);
         let replica = &mut self.replica;
         let majority_has_room = replica.raft.majority_has_room();
         let has_space = if adds_data {

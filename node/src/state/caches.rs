@@ -67,7 +67,8 @@ impl Caches {
         if self.prefixes.is_empty() {
             return Vec::new();
         }
-        let (mut found, mut checked) = (BTreeMap::new(), BTreeSet::new());
+        let mut found = BTreeMap::new();
+        let mut checked = BTreeSet::new();
         match op {
             Op::Lock(LockOp::Cache { prefix, shared, .. }) => found
                 .extend(self.overlapping(prefix).filter(|(_, claims)| !(*shared && claims.shared))),

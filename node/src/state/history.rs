@@ -259,7 +259,8 @@ impl History {
         (self.head.revision, self.head.added_bytes) = (now.position, change.offset);
         let limit = self.limit().0;
         let recent_max = self.recent.bytes().max(HistoryStatus::spared_bytes(limit));
-        let (bytes_max, change) = (self.bytes().max(limit), Rc::new(change));
+        let bytes_max = self.bytes().max(limit);
+        let change = Rc::new(change);
         self.index.add(&change);
         self.recent.push(change);
         while self.recent.bytes() > recent_max {
@@ -279,7 +280,8 @@ impl History {
 
     /// Takes one short step towards the limits. Returns its work, or `None` if they are met.
     pub(super) fn trim(&mut self, now_ms: u64) -> Option<usize> {
-        let (count, bytes) = (self.index.count, self.bytes());
+        let count = self.index.count;
+        let bytes = self.bytes();
         let start = self.kept.start.position;
         if self.older.total.first <= start {
             self.older.drop_up_to(BATCH_BYTES_MAX, start, &mut |change| self.index.remove(change));

@@ -53,7 +53,8 @@ impl ImageEncoder {
 
     fn with_history(state: &mut State, other: Option<&History>) -> ImageEncoder {
         let history = other.unwrap_or(&state.keyspace.history);
-        let (digest, position) = (state.digest_with(history.digest()), state.position.last.index);
+        let digest = state.digest_with(history.digest());
+        let position = state.position.last.index;
         let history = HistoryEncoder::begin(history);
         let State { keyspace, sessions, members, users, level, .. } = state;
         let head = ImageHead {
@@ -512,7 +513,8 @@ mod tests {
 
     #[test]
     fn a_key_before_the_head_or_after_a_greater_key_is_refused() {
-        let (content, mut key) = (state().take(1 << 20, |_| {}), Vec::new());
+        let content = state().take(1 << 20, |_| {});
+        let mut key = Vec::new();
         KeyImage { generation: None, key: b"a", value: b"v", version: 1, modified: Index(1) }
             .encode(None, &mut key);
         assert_eq!(load(&key, 64).err(), Some(ImageError::Order));
@@ -565,7 +567,8 @@ mod tests {
 
     #[test]
     fn the_backup_of_a_cluster_that_was_pinned_below_the_first_level_is_loaded_at_that_level() {
-        let (mut state, mut content) = (state(), Vec::new());
+        let mut state = state();
+        let mut content = Vec::new();
         (state.level.level, state.level.pinned) = (4, Some(4));
         let mut image = ImageEncoder::begin(&mut state);
         image.history = HistoryEncoder::default();

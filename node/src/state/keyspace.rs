@@ -195,7 +195,8 @@ impl Keyspace {
         any: bool,
         mut take: impl FnMut(&[u8], Slot<&[u8]>, &Leases) -> bool,
     ) -> Option<Slice> {
-        let (mut check, is_rotten) = (self.checked_views.remove(&id), self.is_rotten.get_mut());
+        let mut check = self.checked_views.remove(&id);
+        let is_rotten = self.is_rotten.get_mut();
         let slice = self.views.read(id, &self.map, any, |key, slot| {
             if let Some(left) = &mut check {
                 *is_rotten |= crc32c(slot.value) != slot.checksum;

@@ -447,7 +447,8 @@ mod tests {
     fn a_revoked_lease_goes_with_its_keys_at_once() {
         for time_ms in [0, 1] {
             let mut log = Log::default();
-            let (lease, other) = (log.grant(0, 100), log.grant(0, 100));
+            let lease = log.grant(0, 100);
+            let other = log.grant(0, 100);
             for (key, lease) in [("a", lease), ("b", other), ("c", lease)] {
                 log.put(0, key, lease.into());
             }

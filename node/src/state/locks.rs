@@ -223,7 +223,8 @@ impl Locks {
     pub(crate) fn records(&self) -> impl Iterator<Item = Vec<u8>> + use<> {
         self.claims.clone().into_iter().map(|((name, _), claim)| {
             let Claim { token, lease, shared, cache, .. } = claim;
-            let (name, holder) = (&*name, Holder::clone(&claim.holder));
+            let name = &*name;
+            let holder = Holder::clone(&claim.holder);
             encoded(|out| ClaimImage { token, lease, shared, cache, name, holder }.encode(out))
         })
     }

@@ -166,7 +166,8 @@ impl Map {
     /// Splits a leaf that has no room for this key.
     fn split_for(&mut self, range: RangeId, key: &[u8]) {
         let leaf = self.leaves.value_mut(range);
-        let (count, middle) = (leaf.count(), leaf.count() / 2);
+        let count = leaf.count();
+        let middle = leaf.count() / 2;
         let (number, separator) = match leaf.search(key) {
             // Keys often come in order. Then the leaves stay full.
             Err(number) if number == count => (count, separator(leaf.key(count - 1), key)),
@@ -247,7 +248,8 @@ mod tests {
         ) {
             let (mut map, mut model) = (Map::default(), BTreeMap::<Vec<u8>, Slot<Vec<u8>>>::new());
             for (step, (action, key, len, from)) in (1..=u8::MAX).zip(steps) {
-                let (added, old) = (vec![step; len], model.remove(&key));
+                let added = vec![step; len];
+                let old = model.remove(&key);
                 let old = old.as_ref().map(Slot::borrowed);
                 if action < 2 {
                     assert_eq!(map.remove(&key, |slot| assert_eq!(Some(slot), old)), old.is_some());
@@ -297,7 +299,8 @@ mod tests {
         fn a_loaded_map_has_its_keys_and_little_spare_memory(
             lens in btree_map(keys(), lens(), 0..100)
         ) {
-            let (mut map, bytes) = (Map::default(), vec![1; 70_000]);
+            let mut map = Map::default();
+            let bytes = vec![1; 70_000];
             let slot_of = |len: usize| Slot {
                 lease: (len % 2 == 1).then(|| LeaseId::granted_at(Index(1))),
                 ..slot(&[]).with(&bytes[..len])
@@ -342,7 +345,8 @@ mod tests {
     fn ascending_keys_leave_spare_memory_only_in_the_last_leaf() {
         // The third value begins a leaf with room for the first two, and stays alone in it.
         let lens = [LEAF_LEN_MAX / 2 - 50, LEAF_LEN_MAX / 2 - 50, 100, LEAF_LEN_MAX];
-        let (mut map, mut needed) = (Map::default(), 0);
+        let mut map = Map::default();
+        let mut needed = 0;
         for (key, len) in (0..=u8::MAX).zip(lens.into_iter().cycle()) {
             map.write(&[key], |_| slot(&[0; LEAF_LEN_MAX][..len]));
             needed += len + 200;
@@ -358,7 +362,8 @@ mod tests {
     fn a_short_queue_of_ascending_keys_is_not_allocated_again_and_again() {
         // well below a power of two, so that a doubled capacity would shrink again
         const QUEUE_LEN: u8 = 20;
-        let (mut map, mut lens) = (Map::default(), Vec::new());
+        let mut map = Map::default();
+        let mut lens = Vec::new();
         for key in 0..100 {
             map.write(&[key], |_| slot(&[0; 100]));
             if key >= QUEUE_LEN {

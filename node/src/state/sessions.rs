@@ -360,7 +360,8 @@ impl Sessions {
 
 fn session_digest(id: SessionId, session: &Session) -> u64 {
     let bytes = id.0.to_le_bytes();
-    let (low, high) = (LE::read_u64(&bytes), LE::read_u64(&bytes[size_of::<u64>()..]));
+    let low = LE::read_u64(&bytes);
+    let high = LE::read_u64(&bytes[size_of::<u64>()..]);
     [high, session.last_active_index.0, session.first_unanswered]
         .into_iter()
         .fold(mix_name(mix(low), &session.user), |digest, part| mix(digest ^ part))
@@ -411,7 +412,8 @@ mod tests {
 
     #[test]
     fn a_call_that_runs_in_parts_leaves_the_same_table_as_one_that_runs_at_once() {
-        let (mut in_parts, mut at_once) = (Sessions::default(), Sessions::default());
+        let mut in_parts = Sessions::default();
+        let mut at_once = Sessions::default();
         for (call, index) in [(call(7, 1, 1, 1), 10), (call(7, 1, 2, 2), 11)] {
             assert_eq!(in_parts.admit("", &call, Index(index), 5, || None), Admission::Run);
             run(&mut in_parts, &call, index, 5);
@@ -501,7 +503,8 @@ mod tests {
     fn a_write_of_an_evicted_session_is_refused_whether_it_had_run_or_not() {
         let bounds = Bounds { sessions_max: 2, ..Bounds::default() };
         let mut sessions = Sessions::default().bounded(bounds);
-        let (ran, lost) = (call(1, 5, 1, 1), call(2, 5, 1, 1));
+        let ran = call(1, 5, 1, 1);
+        let lost = call(2, 5, 1, 1);
         run(&mut sessions, &ran, 10, 0);
         for newer in 3..=5 {
             run(&mut sessions, &call(newer, 12, 1, 1), 10 + u64::try_from(newer).unwrap(), 0);

@@ -197,7 +197,8 @@ impl Views {
             value: value.with(value.value.to_vec()),
         }));
         self.saved_bytes += saved.content();
-        let (mut counts, mut dropped) = (BTreeMap::new(), Vec::new());
+        let mut counts = BTreeMap::new();
+        let mut dropped = Vec::new();
         for (id, view) in self.open.iter_mut().filter(|(_, view)| is_needed(view)) {
             if view.owner != 0
                 && *counts.entry(view.owner).and_modify(|count| *count += 1).or_insert(1)
@@ -269,7 +270,8 @@ impl Views {
             return Some(Slice { position: view.position, is_last: false });
         }
         let stopped_after = {
-            let (from, to) = (view.from.as_ref().map(|from| &**from), view.to.as_deref());
+            let from = view.from.as_ref().map(|from| &**from);
+            let to = view.to.as_deref();
             let mut live =
                 map.iter_from(from).take_while(|(key, _)| to.is_none_or(|to| *key < to)).peekable();
             let mut saved = view
@@ -479,8 +481,8 @@ mod tests {
     #[test]
     fn the_largest_scan_is_closed_when_all_scans_hold_more_than_the_keys() {
         let mut keyspace = large();
-        let (modest, greedy) =
-            (keyspace.open_view(Index(1), &[99], None), keyspace.open_view(Index(1), b"", None));
+        let modest = keyspace.open_view(Index(1), &[99], None);
+        let greedy = keyspace.open_view(Index(1), b"", None);
         for index in 2..9 {
             write_all(&mut keyspace, index);
             keyspace.open_view(Index(index.into()), b"", None);
@@ -503,7 +505,8 @@ mod tests {
     #[test]
     fn views_share_one_copy_of_a_large_value() {
         let mut keyspace = Keyspace::default();
-        let (key, big) = (vec![b'k'; 64 << 10], vec![b'v'; 1 << 20]);
+        let key = vec![b'k'; 64 << 10];
+        let big = vec![b'v'; 1 << 20];
         put(&mut keyspace, 1, &key, &big);
         let views: Vec<ViewId> =
             (0..256).map(|_| keyspace.open_view(Index(1), b"", None)).collect();
@@ -554,7 +557,8 @@ mod tests {
             let mut expected: BTreeMap<Vec<u8>, Vec<u8>> = BTreeMap::new();
             expected.extend(before.iter().map(|(key, value)| (vec![*key], vec![*value])));
             let view = keyspace.open_view(Index(index), b"", None);
-            let (mut seen, mut done) = (Vec::new(), false);
+            let mut seen = Vec::new();
+            let mut done = false;
             let mut later: Vec<(ViewId, Items)> = Vec::new();
             for (key, value, most) in &during {
                 index += 1;

@@ -72,7 +72,8 @@ fn watch<'a>(from: &'a [u8], to: &'a [u8], since: Index, wait_ms: u32) -> Reques
 #[test]
 fn a_lease_that_is_logged_but_not_applied_is_neither_used_nor_denied() {
     let mut world = World::of_two_users();
-    let (birth_index, mut command) = (world.position(), Vec::new());
+    let birth_index = world.position();
+    let mut command = Vec::new();
     let call = CallId { session: SessionId(999), birth_index, seq: 1, first_unanswered: 1 };
     wire::encode_write(&call, &Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 }), &mut command);
     world.node.request(USER, 0, Request::Write { command: &command }, world.now_us);
@@ -159,18 +160,17 @@ fn only_its_owner_passes_or_gives_up_a_cache() {
 #[test]
 fn a_user_neither_uses_nor_evicts_the_session_of_another() {
     let mut world = World::of_two_users();
-    let (session, append) = (SessionId(u128::MAX), Op::append(b"a", b"+"));
+    let session = SessionId(u128::MAX);
+    let append = Op::append(b"a", b"+");
     let first = only(world.write_in(session, OTHER, &append));
     assert!(is_denied(&only(world.write_in(session, USER, &append))));
-    let (call, mut own) = (
-        CallId {
-            session: SessionId(0),
-            birth_index: world.position(),
-            seq: 1,
-            first_unanswered: 1,
-        },
-        Vec::new(),
-    );
+    let call = CallId {
+        session: SessionId(0),
+        birth_index: world.position(),
+        seq: 1,
+        first_unanswered: 1,
+    };
+    let mut own = Vec::new();
     wire::encode_write(&call, &append, &mut own);
     world.ask(USER, Request::Write { command: &own });
     for _ in 0..200 {
@@ -219,7 +219,8 @@ fn a_removed_user_loses_its_watches_and_scans_and_writes_nothing_but_its_lock_on
 
 #[test]
 fn a_user_gets_only_its_share_of_watches_and_scans() {
-    let (mut world, long) = (World::of_two_users(), vec![b'a'; KEY_LEN_MAX]);
+    let mut world = World::of_two_users();
+    let long = vec![b'a'; KEY_LEN_MAX];
     for request in [
         Request::Read(Query::scan(RangeRead::prefix("a"), false)),
         watch(&long, &long, world.position(), 60_000),
@@ -235,7 +236,8 @@ fn a_user_gets_only_its_share_of_watches_and_scans() {
 
 #[test]
 fn a_user_who_fills_the_memory_leaves_room_for_others_and_can_be_removed() {
-    let (mut world, value) = (World::of_two_users(), vec![0; LONG_VALUE_LEN]);
+    let mut world = World::of_two_users();
+    let value = vec![0; LONG_VALUE_LEN];
     let fill = |world: &mut World, client: ClientId| {
         for len in [LONG_VALUE_LEN, 20_000, 0] {
             let mut puts = (0..1_000).map(|number| {
@@ -316,7 +318,8 @@ fn many_scans_do_not_multiply_the_work_of_a_delete() {
 
 #[test]
 fn long_fields_and_requests_that_cause_much_work_are_rejected() {
-    let (mut world, long) = (World::of_two_users(), vec![b'a'; LONG_VALUE_LEN]);
+    let mut world = World::of_two_users();
+    let long = vec![b'a'; LONG_VALUE_LEN];
     for request in [
         Request::Read(Query::scan(
             RangeRead { to: Some(long.clone()), ..RangeRead::prefix("a") },
@@ -349,7 +352,8 @@ fn long_fields_and_requests_that_cause_much_work_are_rejected() {
 
 #[test]
 fn the_admin_of_a_prefix_cannot_fill_the_table_of_users() {
-    let (mut world, long) = (World::of_two_users(), vec![b'a'; KEY_LEN_MAX]);
+    let mut world = World::of_two_users();
+    let long = vec![b'a'; KEY_LEN_MAX];
     world.done(ADMIN, Op::User(UserOp::Grant { name: "user", role: Role::Admin, prefix: b"a" }));
     let mut grant = |client, len| {
         world
@@ -368,7 +372,8 @@ fn the_admin_of_a_prefix_cannot_fill_the_table_of_users() {
 
 #[test]
 fn writes_are_busy_until_their_audit_records_have_room() {
-    let (mut world, key) = (World::of_two_users(), vec![b'a'; KEY_LEN_MAX]);
+    let mut world = World::of_two_users();
+    let key = vec![b'a'; KEY_LEN_MAX];
     world.node.keep_audit();
     let done = (0..200)
         .take_while(|_| {
@@ -438,7 +443,8 @@ fn the_present_roles_decide_about_the_past_and_about_both_lists_of_a_transaction
     world.done(ADMIN, Op::User(UserOp::Revoke { name: "other", role: Role::Write, prefix: b"b" }));
     for (key, is_allowed) in [(b"a", true), (b"b", false)] {
         let read = RangeRead::key(key).at(at);
-        let (from, to) = (&read.from[..], read.to.as_deref());
+        let from = &read.from[..];
+        let to = read.to.as_deref();
         let events =
             EventsRead { from: from.to_vec(), to: read.to.clone(), ..EventsRead::default() };
         for request in
@@ -473,20 +479,17 @@ fn the_present_roles_decide_about_the_past_and_about_both_lists_of_a_transaction
 
 #[test]
 fn a_chosen_lease_belongs_to_its_user_even_before_its_grant_is_applied() {
-    let (mut world, lease) = (World::of_two_users(), LeaseId(std::num::NonZeroU64::MAX));
-    let (grant, revoke) = (
-        Op::Lease(LeaseOp::GrantAs { lease, ttl_ms: 60_000 }),
-        Op::Lease(LeaseOp::Revoke { lease }),
-    );
-    let (call, mut command) = (
-        CallId {
-            session: SessionId(0),
-            birth_index: world.position(),
-            seq: 1,
-            first_unanswered: 1,
-        },
-        Vec::new(),
-    );
+    let mut world = World::of_two_users();
+    let lease = LeaseId(std::num::NonZeroU64::MAX);
+    let grant = Op::Lease(LeaseOp::GrantAs { lease, ttl_ms: 60_000 });
+    let revoke = Op::Lease(LeaseOp::Revoke { lease });
+    let call = CallId {
+        session: SessionId(0),
+        birth_index: world.position(),
+        seq: 1,
+        first_unanswered: 1,
+    };
+    let mut command = Vec::new();
     wire::encode_write(&call, &grant, &mut command);
     world.node.request(OTHER, 1, Request::Write { command: &command }, 0);
     assert_eq!(world.write(USER, &revoke).len(), 2);

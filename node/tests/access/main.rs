@@ -238,7 +238,9 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let (key, prefix, role) = (0..KEYS.len(), 0..PREFIXES.len(), 0..ROLES.len());
+    let key = 0..KEYS.len();
+    let prefix = 0..PREFIXES.len();
+    let role = 0..ROLES.len();
     prop_oneof![
         2 => (role.clone(), prefix.clone()).prop_map(|(role, prefix)| Step::Grant(role, prefix)),
         1 => (role, prefix.clone()).prop_map(|(role, prefix)| Step::Revoke(role, prefix)),
@@ -368,7 +370,9 @@ fn a_connection_loses_its_user_with_the_token() {
 #[test]
 fn a_scan_goes_on_only_with_the_role_that_it_needs() {
     let mut world = World::new();
-    let (name, role, prefix) = ("user", Role::Read, &b"a"[..]);
+    let name = "user";
+    let role = Role::Read;
+    let prefix = &b"a"[..];
     world.write(ADMIN, &Op::User(UserOp::Grant { name, role, prefix }));
     world.write(ADMIN, &Op::User(UserOp::Grant { name, role, prefix: b"c" }));
     let first = world.ask(USER, Request::Read(Query::scan(RangeRead::prefix(prefix), false)));

@@ -136,7 +136,8 @@ impl History {
 
     /// Checks one node against the history.
     pub(crate) fn check(&self, node: &Node) -> Checked {
-        let (raft, log) = (&node.raft, node.raft.log());
+        let raft = &node.raft;
+        let log = node.raft.log();
         for (entry, known_in) in self.committed() {
             let held = log.term_at(entry.index);
             let is_gone = entry.index < log.base().index; // compared as applied, below

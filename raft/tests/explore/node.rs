@@ -266,7 +266,8 @@ impl Node {
         input: impl FnOnce(&mut Node, &mut StepOutput),
     ) -> StepOutput {
         let mut said = StepOutput::default();
-        let (led, commit_index) = (self.raft.is_leader(), self.raft.commit_index());
+        let led = self.raft.is_leader();
+        let commit_index = self.raft.commit_index();
         self.checked(|node| input(node, &mut said));
         while self.raft.has_ready() {
             let ready = self.checked(|node| node.raft.take_ready());

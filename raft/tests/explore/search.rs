@@ -181,7 +181,8 @@ pub(crate) fn search(model: Model, depth_max: usize) -> Result<Searched, Violati
         searched.depth += usize::from(!next.is_empty());
         layer = next;
     }
-    let (states, node_states) = (visited.len(), space.nodes.len());
+    let states = visited.len();
+    let node_states = space.nodes.len();
     Ok(Searched {
         states,
         node_states,

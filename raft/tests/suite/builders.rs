@@ -6,7 +6,8 @@ use crate::cluster::{Cluster, Envelope, Start, meta};
 
 pub(crate) fn append(term: u64, prev: (u64, u64), terms: &[u64], commit: u64) -> Message {
     let entries = (prev.0 + 1..).zip(terms).map(|(index, term)| meta(index, *term)).collect();
-    let (prev_log_index, prev_log_term) = (Index(prev.0), Term(prev.1));
+    let prev_log_index = Index(prev.0);
+    let prev_log_term = Term(prev.1);
     Message::Append {
         term: Term(term),
         prev_log_index,
@@ -96,7 +97,8 @@ pub(crate) fn node_in_role(role: RoleName, count: u64, start: Start) -> Cluster 
 /// acknowledged.
 pub(crate) fn settled_leader(count: u64, start: Start) -> Cluster {
     let mut cluster = node_in_role(RoleName::Leader, count, start);
-    let (term, last) = (cluster.raft(1).term().0, cluster.raft(1).log().last_index().0);
+    let term = cluster.raft(1).term().0;
+    let last = cluster.raft(1).log().last_index().0;
     (2..=count).for_each(|peer| cluster.step(1, peer, accepted(term, last)));
     assert_eq!(cluster.commit(1), last);
     cluster.queue.clear();

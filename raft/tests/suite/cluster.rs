@@ -464,7 +464,8 @@ impl Cluster {
 
     pub(crate) fn restart(&mut self, node: u64) {
         let Member { config, disk, .. } = self.member(node);
-        let (config, disk) = (config.clone(), disk.clone());
+        let config = config.clone();
+        let disk = disk.clone();
         let member = self.boot(config, disk);
         self.members.insert(NodeId(node), member);
         self.trace.push(notation(self.raft(node)));

@@ -116,7 +116,8 @@ fn votes_that_arrive_before_the_vote_request_is_sent_do_not_count() {
 #[test]
 fn an_append_with_a_gap_is_ignored() {
     let entries = vec![meta(4, 4), meta(6, 4)];
-    let (prev_log_index, prev_log_term) = (Index(3), Term(3));
+    let prev_log_index = Index(3);
+    let prev_log_term = Term(3);
     assert_ignores(
         follower(),
         2,
@@ -249,7 +250,8 @@ fn a_follower_accepts_a_read_index_only_from_its_leader() {
 fn any_message() -> impl Strategy<Value = Message> {
     let number =
         || prop_oneof![8 => 0u64..7, 1 => any::<u64>(), 1 => Just(TERM_AND_INDEX_LIMIT - 1)];
-    let (term, index) = (move || number().prop_map(Term), move || number().prop_map(Index));
+    let term = move || number().prop_map(Term);
+    let index = move || number().prop_map(Index);
     let entry = (index(), term()).prop_map(|(index, term)| EntryMeta { term, ..meta(index.0, 0) });
     let tag = (0u64..3, 0u64..4)
         .prop_map(|(incarnation, round)| ReadTag { incarnation: Incarnation(incarnation), round });

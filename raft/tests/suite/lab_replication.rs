@@ -520,7 +520,8 @@ fn alone(base: EntryId, terms: &[u64], commit: u64, applied: u64) -> Raft {
         .zip(terms)
         .map(|(index, term)| crate::cluster::meta(index, *term))
         .collect();
-    let (commit_index, applied_index) = (Index(commit), Index(applied));
+    let commit_index = Index(commit);
+    let applied_index = Index(applied);
     let hard_state =
         HardState { term: Term(if terms.is_empty() { 0 } else { 1 }), voted_for: None };
     let membership = Membership::of_voters([NodeId(1)]);

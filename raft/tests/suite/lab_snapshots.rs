@@ -11,11 +11,9 @@ use crate::cluster::{Cluster, config, meta};
 fn restarted(snapshot: EntryId, terms: &[u64], commit: u64, membership: Membership) -> Raft {
     let entries =
         (snapshot.index.0 + 1..).zip(terms).map(|(index, term)| meta(index, *term)).collect();
-    let (term, commit_index, applied_index) = (
-        snapshot.term.max(Term(terms.last().copied().unwrap_or(0))),
-        Index(commit),
-        snapshot.index,
-    );
+    let term = snapshot.term.max(Term(terms.last().copied().unwrap_or(0)));
+    let commit_index = Index(commit);
+    let applied_index = snapshot.index;
     let hard_state = HardState { term, voted_for: None };
     Raft::new(
         config(1, 1),

@@ -181,7 +181,8 @@ impl Service {
     }
 
     fn restart(&mut self, node: u64) {
-        let (snapshot, term) = (self.cluster.raft(node).snapshot(), self.cluster.raft(node).term());
+        let snapshot = self.cluster.raft(node).snapshot();
+        let term = self.cluster.raft(node).term();
         self.cluster.restart(node);
         let raft = self.cluster.raft(node);
         assert_eq!(

@@ -278,8 +278,8 @@ impl Run {
             // The last entries are often kept, for followers that are only a little behind.
             Event::Compact { node, kept } => {
                 if let Some(node) = self.up(node) {
-                    let (base, snapshot) =
-                        (self.cluster.raft(node).log().base(), self.cluster.raft(node).snapshot());
+                    let base = self.cluster.raft(node).log().base();
+                    let snapshot = self.cluster.raft(node).snapshot();
                     let to = snapshot.index.0.saturating_sub(u64::from(kept));
                     if base.index.0 < to {
                         self.cluster.compact(node, raft::Index(to));
@@ -449,8 +449,12 @@ proptest! {
 fn random_schedules_exercise_leaders_commits_reads_snapshots_and_membership_changes() {
     use proptest::strategy::ValueTree;
     let mut runner = proptest::test_runner::TestRunner::deterministic();
-    let (mut terms, mut committed, mut reads, mut compactions, mut installs, mut changes) =
-        (0, 0, 0, 0, 0, 0);
+    let mut terms = 0;
+    let mut committed = 0;
+    let mut reads = 0;
+    let mut compactions = 0;
+    let mut installs = 0;
+    let mut changes = 0;
     for _ in 0..20 {
         let events =
             proptest::collection::vec(event(), 600).new_tree(&mut runner).unwrap().current();

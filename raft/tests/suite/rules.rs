@@ -503,7 +503,8 @@ fn replies_with_nothing_to_save_are_sent_in_the_same_turn() {
 
 #[test]
 fn a_hundred_entries_of_divergence_take_four_appends_at_most() {
-    let (mut leader, mut other) = (vec![1; 10], vec![1; 10]);
+    let mut leader = vec![1; 10];
+    let mut other = vec![1; 10];
     leader.extend([[2; 25], [4; 25]].concat());
     other.extend([[3; 25], [5; 25]].concat());
     let mut cluster =

@@ -64,14 +64,16 @@ impl Runner {
             }),
             "elect" => self.cluster.elect(node(args)?),
             "tick" => {
-                let (ticks, gap) = (number(args, "ticks", 1)?, number(args, "gap", 1)?);
+                let ticks = number(args, "ticks", 1)?;
+                let gap = number(args, "gap", 1)?;
                 for node in nodes(args)? {
                     (0..ticks).for_each(|_| self.cluster.tick(node, gap));
                 }
             }
             "tick_all" => (0..number(args, "ticks", 1)?).for_each(|_| self.cluster.tick_all()),
             "propose" => {
-                let (count, bytes) = (number(args, "count", 1)?, number(args, "bytes", 10)?);
+                let count = number(args, "count", 1)?;
+                let bytes = number(args, "bytes", 10)?;
                 let node = node(args)?;
                 for _ in 0..count {
                     output.push_str(&match self.cluster.input(node, |raft| raft.propose(bytes)) {
@@ -81,7 +83,8 @@ impl Runner {
                 }
             }
             "read" => {
-                let (node, read) = (node(args)?, args.next_pos().ok_or("which read?")?.parse()?);
+                let node = node(args)?;
+                let read = args.next_pos().ok_or("which read?")?.parse()?;
                 if let Err(error) = self.cluster.read(node, read) {
                     output.push_str(&format!("n{node} refuses r{read}: {error:?}\n"));
                 }
@@ -134,10 +137,9 @@ impl Runner {
                 nodes(args)?.into_iter().for_each(|node| self.cluster.take_snapshot(node))
             }
             "compact" => {
-                let (to, node) = (
-                    args.take_key("to").map(|to| to.trim_start_matches('i').parse()).transpose()?,
-                    node(args)?,
-                );
+                let to =
+                    args.take_key("to").map(|to| to.trim_start_matches('i').parse()).transpose()?;
+                let node = node(args)?;
                 let to = to.map_or_else(|| self.cluster.raft(node).snapshot().index, Index);
                 self.cluster.compact(node, to);
             }
@@ -185,11 +187,9 @@ impl Runner {
                         (_, true) => "snapshot",
                         _ => "probe",
                     };
-                    let (matched, next, inflight) = (
-                        progress.match_index(),
-                        progress.next_index(),
-                        progress.inflight_appends(),
-                    );
+                    let matched = progress.match_index();
+                    let next = progress.next_index();
+                    let inflight = progress.inflight_appends();
                     output.push_str(&format!(
                         "{peer}: {pace}, match {matched}, next {next}, {inflight} in flight\n"
                     ));
@@ -205,7 +205,8 @@ impl Runner {
         &self,
         args: &mut ArgumentConsumer<'_>,
     ) -> Result<(Vec<Envelope>, Vec<Envelope>), Box<dyn Error>> {
-        let (from, to) = (key_node(args, "from")?, key_node(args, "to")?);
+        let from = key_node(args, "from")?;
+        let to = key_node(args, "to")?;
         let mut max = number(args, "max", usize::MAX)?;
         let is_chosen = |envelope: &Envelope| {
             let is_between = from.is_none_or(|id| id == envelope.from.0)
@@ -225,7 +226,8 @@ impl Runner {
 
 fn build(args: &mut ArgumentConsumer<'_>) -> Result<Cluster, Box<dyn Error>> {
     let count: u64 = args.next_pos().ok_or("how many nodes?")?.parse()?;
-    let (seed, heartbeat_ticks) = (number(args, "seed", 0)?, number(args, "heartbeat", 1)?);
+    let seed = number(args, "seed", 0)?;
+    let heartbeat_ticks = number(args, "heartbeat", 1)?;
     let append_bytes_max = number(args, "append_bytes", 1 << 20)?;
     let inflight_appends_max = number(args, "inflight", 64)?;
     let uncommitted_bytes_max = number(args, "uncommitted_bytes", 16 << 20)?;

@@ -46,7 +46,8 @@ fn a_transfer_waits_until_the_voter_has_all_entries_and_they_are_committed() {
             .any(|(_, message)| matches!(message, Message::TimeoutNow { .. }))
     );
     assert_eq!(cluster.propose(1), Err(ProposeError::Busy));
-    let (term, last) = (cluster.raft(1).term().0, cluster.raft(1).log().last_index().0);
+    let term = cluster.raft(1).term().0;
+    let last = cluster.raft(1).log().last_index().0;
     cluster.step(1, 3, accepted(term, last));
     assert_eq!(
         (cluster.commit(1), sent_messages(&mut cluster)),

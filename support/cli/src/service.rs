@@ -40,14 +40,16 @@ impl Service {
     /// `DIR` stands for the data directory.
     pub fn advice(&self, step: &str) -> String {
         let Some((text, command)) = step.rsplit_once(": ") else { return step.to_owned() };
-        let (file, dir) = (self.config_file(), format!(" {}", self.data_dir()));
+        let file = self.config_file();
+        let dir = format!(" {}", self.data_dir());
         match command.split(' ').collect::<Vec<_>>()[..] {
             ["kvnode", "run", "--data-dir", "DIR"] => {
                 format!("{text}: {}", self.systemctl("start"))
             }
             ["kvnode", "run", "--data-dir", _] => format!("{text}: systemctl start kvnode.target"),
             ["kvnode", "run", flag, value] => {
-                let (key, restart) = (flag.trim_start_matches('-'), self.systemctl("restart"));
+                let key = flag.trim_start_matches('-');
+                let restart = self.systemctl("restart");
                 format!("{text} ({key} = \"{value}\" in {file}): {restart}")
             }
             ["kvnode", "config", _] => format!("{step} --config {file}"),

@@ -115,8 +115,8 @@ impl Client {
     pub fn load(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Client, FileError> {
         let (cert, key) = own.unwrap_or((ca, ca));
         let files = Files { cert: cert.to_owned(), key: key.to_owned(), ca: ca.to_owned() };
-        let (versions, loaded) =
-            (Versions::of(&files), Arc::new(Loaded::new(&files, own.is_some())?));
+        let versions = Versions::of(&files);
+        let loaded = Arc::new(Loaded::new(&files, own.is_some())?);
         Ok(Client(Arc::new(Mutex::new(Dialler { source: Some((files, versions)), loaded }))))
     }
 
@@ -220,11 +220,9 @@ impl Node {
                 (Arc::new(NoServerSessionStorage {}), 0);
             Arc::new(config)
         };
-        let (server, for_anyone, for_http) = (
-            config(strict, &[&TLS13]),
-            config(Arc::clone(&lenient), &[&TLS13]),
-            config(lenient, &[&TLS13, &TLS12]),
-        );
+        let server = config(strict, &[&TLS13]);
+        let for_anyone = config(Arc::clone(&lenient), &[&TLS13]);
+        let for_http = config(lenient, &[&TLS13, &TLS12]);
         let client =
             Client(Arc::new(Mutex::new(Dialler { source: None, loaded: Arc::clone(&loaded) })));
         Ok((

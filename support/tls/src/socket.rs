@@ -74,7 +74,8 @@ fn is_tls(first: &[u8]) -> Option<bool> {
 impl<S> Socket<S> {
     pub(crate) fn with_session(socket: S, mut session: Connection) -> Socket<S> {
         session.set_buffer_limit(Some(BUFFERED_LEN_MAX));
-        let (state, first) = (State::Secured, Vec::new());
+        let state = State::Secured;
+        let first = Vec::new();
         Socket::Tls(Box::new(Secured {
             socket,
             session,

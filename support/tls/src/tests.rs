@@ -29,11 +29,9 @@ struct Ca {
 
 impl Ca {
     fn new() -> Ca {
-        let (dir, key, mut params) = (
-            tempfile::tempdir().unwrap(),
-            KeyPair::generate().unwrap(),
-            CertificateParams::default(),
-        );
+        let dir = tempfile::tempdir().unwrap();
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "a CA");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         std::fs::write(dir.path().join("ca.crt"), params.self_signed(&key).unwrap().pem()).unwrap();
@@ -42,7 +40,8 @@ impl Ca {
 
     /// Valid from and until so many days from now.
     fn sign(&self, name: &str, purposes: &[Purpose], days: [i64; 2]) -> Files {
-        let (params, key) = (params(name, purposes, days), KeyPair::generate().unwrap());
+        let params = params(name, purposes, days);
+        let key = KeyPair::generate().unwrap();
         self.write(&params.signed_by(&key, &self.issuer).unwrap().pem(), &key)
     }
 
@@ -133,8 +132,9 @@ fn assert_told([server, client]: [String; 2], at_server: &str, at_client: &str) 
 #[test]
 fn nodes_and_clients_of_one_ca_talk_to_each_other() {
     let ca = Ca::new();
-    let (n1, n2, alice) =
-        (ca.node("n1"), ca.node("n2"), ca.sign("alice", &[Purpose::ClientAuth], [-1, 365]));
+    let n1 = ca.node("n1");
+    let n2 = ca.node("n2");
+    let alice = ca.sign("alice", &[Purpose::ClientAuth], [-1, 365]);
     for own in [&n2, &alice] {
         assert_eq!(meet(Some(&node(&n1)), Some(&client(&ca.file(), own))), ["hello", "world"]);
     }
@@ -144,8 +144,9 @@ fn nodes_and_clients_of_one_ca_talk_to_each_other() {
 #[test]
 fn a_client_reads_its_files_again_when_they_have_changed() {
     let ca = Ca::new();
-    let (server, used, renewed) =
-        (node(&ca.node("n1")), ca.sign("n2", &BOTH, [-9, -2]), ca.node("n2"));
+    let server = node(&ca.node("n1"));
+    let used = ca.sign("n2", &BOTH, [-9, -2]);
+    let renewed = ca.node("n2");
     let dialler = client(&ca.file(), &used);
     std::fs::rename(&renewed.cert, &used.cert).unwrap();
     assert!(
@@ -162,7 +163,8 @@ fn a_client_reads_its_files_again_when_they_have_changed() {
 #[test]
 fn an_expired_certificate_is_refused() {
     let ca = Ca::new();
-    let (good, expired) = (ca.node("n1"), ca.sign("n1", &BOTH, [-9, -1]));
+    let good = ca.node("n1");
+    let expired = ca.sign("n1", &BOTH, [-9, -1]);
     assert_told(
         meet(Some(&node(&good)), Some(&client(&ca.file(), &expired))),
         "its certificate has expired",
@@ -182,7 +184,8 @@ fn an_expired_certificate_is_refused() {
 #[test]
 fn a_certificate_that_is_not_valid_yet_is_refused() {
     let ca = Ca::new();
-    let (good, early) = (ca.node("n1"), ca.sign("n1", &BOTH, [1, 9]));
+    let good = ca.node("n1");
+    let early = ca.sign("n1", &BOTH, [1, 9]);
     assert_told(
         meet(Some(&node(&good)), Some(&client(&ca.file(), &early))),
         "not valid yet",
@@ -198,7 +201,8 @@ fn a_certificate_that_is_not_valid_yet_is_refused() {
 #[test]
 fn a_self_signed_certificate_is_refused() {
     let ca = Ca::new();
-    let (good, key) = (ca.node("n1"), KeyPair::generate().unwrap());
+    let good = ca.node("n1");
+    let key = KeyPair::generate().unwrap();
     let own = ca.write(&params("n1", &BOTH, [-1, 365]).self_signed(&key).unwrap().pem(), &key);
     assert_told(
         meet(Some(&node(&good)), Some(&client(&ca.file(), &own))),
@@ -214,8 +218,10 @@ fn a_self_signed_certificate_is_refused() {
 
 #[test]
 fn a_certificate_of_another_ca_is_refused() {
-    let (ca, other) = (Ca::new(), Ca::new());
-    let (good, foreign) = (ca.node("n1"), other.node("n1"));
+    let ca = Ca::new();
+    let other = Ca::new();
+    let good = ca.node("n1");
+    let foreign = other.node("n1");
     assert_told(
         meet(Some(&node(&good)), Some(&client(&ca.file(), &foreign))),
         "not from a CA in the file",
@@ -337,7 +343,8 @@ fn one_file_can_have_everything_and_its_owner_is_no_ca() {
         std::fs::write(&path, parts.concat()).unwrap();
         Files::in_one(path)
     };
-    let (one, own) = (in_one(&n1), in_one(&ca.sign("alice", &[Purpose::ClientAuth], [-1, 365])));
+    let one = in_one(&n1);
+    let own = in_one(&ca.sign("alice", &[Purpose::ClientAuth], [-1, 365]));
     assert_eq!(meet(Some(&node(&one)), Some(&client(&own.ca, &own))), ["hello", "world"]);
 
     let issuer = Issuer::new(
@@ -391,7 +398,8 @@ fn a_node_knows_when_its_certificate_expires() {
 #[test]
 fn files_that_cannot_be_used_are_named() {
     let ca = Ca::new();
-    let (n1, n2) = (ca.node("n1"), ca.node("n2"));
+    let n1 = ca.node("n1");
+    let n2 = ca.node("n2");
     let error = |files: Files| Node::load(&files, "n1").unwrap_err().to_string();
     assert!(
         error(Files { key: n2.key, ..n1.clone() })
@@ -448,7 +456,8 @@ impl Write for End {
 fn connected(room: usize) -> (Socket<End>, Socket<End>, Rc<RefCell<VecDeque<u8>>>) {
     let ca = Ca::new();
     let n1 = ca.node("n1");
-    let (here, there) = (Rc::default(), Rc::default());
+    let here = Rc::default();
+    let there = Rc::default();
     let end = |input: &Rc<_>, output: &Rc<_>| End {
         input: Rc::clone(input),
         output: Rc::clone(output),
@@ -477,7 +486,9 @@ fn a_full_socket_neither_loses_nor_repeats_bytes_and_an_empty_one_is_known() {
     for room in [700, 5_000, 100_000] {
         let (mut accepted, mut dialled, _) = connected(room);
         let sent: Vec<u8> = (0..300_000_u32).map(|at| (at % 251) as u8).collect();
-        let (mut sent_len, mut received, mut bytes) = (0, Vec::new(), [0; 9_000]);
+        let mut sent_len = 0;
+        let mut received = Vec::new();
+        let mut bytes = [0; 9_000];
         while received.len() < sent.len() {
             // As at the end of a turn: the poll reports that the socket has room, or bytes.
             if dialled.is_unflushed() {

@@ -53,7 +53,8 @@ fn panel(
         |store| rows.iter().filter_map(move |(x, row)| Some((*x, row.median(store)?.max(1.0))));
     let powers =
         COLOURS.iter().flat_map(|(store, _)| points(*store)).map(|(_, y)| y.log10() as i32);
-    let (low, high) = (powers.clone().min().unwrap_or(0), powers.max().unwrap_or(0) + 1);
+    let low = powers.clone().min().unwrap_or(0);
+    let high = powers.max().unwrap_or(0) + 1;
     let lines = Vec::from_iter((low..=high).map(|power| 10_f64.powi(power)));
     let x_axis = (first..last).log_scale().with_key_points(rows.iter().map(|(x, _)| *x).collect());
     let y_axis = (lines[0]..lines[lines.len() - 1]).log_scale().with_key_points(lines);

@@ -153,7 +153,8 @@ impl Cluster {
     pub(crate) async fn fail_over(&mut self, signal: Signal) -> Result<Duration> {
         let leader = self.leader().await?;
         let address = self.address((leader + 1) % self.nodes.len());
-        let (mut puts, failed) = (JoinSet::new(), Instant::now());
+        let mut puts = JoinSet::new();
+        let failed = Instant::now();
         self.nodes[leader].signal(signal)?;
         // Until the signal has taken effect, the old leader could still commit a put.
         let has_effect = WaitPidFlag::WEXITED | WaitPidFlag::WSTOPPED | WaitPidFlag::WNOWAIT;

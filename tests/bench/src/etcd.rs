@@ -79,7 +79,8 @@ async fn client(mut channel: Channel, load: Rc<Load>) -> Result<()> {
     let mut now = Instant::now();
     while let Some(call) = load.next_call(now) {
         channel = channel.ready().await?; // a broken connection ends this client
-        let (sent, outcome) = (now, execute(&channel, load.point.operation, &call).await);
+        let sent = now;
+        let outcome = execute(&channel, load.point.operation, &call).await;
         now = Instant::now();
         load.answered(sent, now, outcome);
     }

@@ -14,7 +14,8 @@ use crate::pipeline::{self, Connection, Protocol};
 use crate::point::{Operation, Point};
 
 pub(crate) async fn run(address: &str, point: Point, plan: Plan) -> Result<Figures> {
-    let (status, mut connections) = (status(address)?, Vec::new());
+    let status = status(address)?;
+    let mut connections = Vec::new();
     for _ in 0..point.connections {
         let session = Session { first_call: first_call(&status), command: Vec::new() };
         connections.push((connect(address)?, session));
@@ -100,7 +101,8 @@ impl Protocol for Session {
         first_unanswered: u64,
         out: &mut Vec<u8>,
     ) {
-        let (key, value) = (&call.key(0), call.value);
+        let key = &call.key(0);
+        let value = call.value;
         let mut transaction = TxnBuilder::default();
         let built;
         let op = match operation {

@@ -33,7 +33,8 @@ pub(crate) struct Call<'a> {
 impl Call<'_> {
     /// Its first key (0), or the second of a transaction (1). `format!` would allocate.
     pub(crate) fn key(&self, which: u32) -> [u8; 12] {
-        let (mut key, mut number) = (*b"key/00000000", (self.number + which) % self.keys);
+        let mut key = *b"key/00000000";
+        let mut number = (self.number + which) % self.keys;
         for digit in key[4..].iter_mut().rev() {
             *digit += (number % 10) as u8;
             number /= 10;
@@ -110,7 +111,8 @@ impl Load {
                 break;
             }
         }
-        let (errors, latency_us) = (load.errors.get(), load.latency_us.borrow().clone());
+        let errors = load.errors.get();
+        let latency_us = load.latency_us.borrow().clone();
         ensure!(errors == 0 || !load.is_counted(), "{errors} calls failed, but all are needed");
         Ok(Figures {
             per_second: load.done.get() as f64 / length.as_secs_f64(),

@@ -62,7 +62,8 @@ struct Run<'a> {
 
 impl Run<'_> {
     async fn throughput(&mut self) -> Result<()> {
-        let (usual, large) = (self.puts(1, 256), self.puts(16, 64 << 10));
+        let usual = self.puts(1, 256);
+        let large = self.puts(16, 64 << 10);
         let measure = async |trial: &mut Trial| {
             trial.fill(usual, usual.keys).await?;
             for (operation, name) in [(Put, "puts"), (Get, "gets")] {
@@ -85,7 +86,8 @@ impl Run<'_> {
     }
 
     async fn failover(&mut self) -> Result<()> {
-        let (puts, rounds) = (self.puts(16, 256), 3 * self.options.rounds);
+        let puts = self.puts(16, 256);
+        let rounds = 3 * self.options.rounds;
         let measure = async |trial: &mut Trial| {
             for (signal, what) in [(SIGKILL, "killed"), (SIGSTOP, "paused")] {
                 for _ in 0..rounds {
@@ -244,7 +246,8 @@ impl Trial<'_, '_> {
     async fn fill(&mut self, puts: Point, count: u32) -> Result<()> {
         let depth = (FILL_BYTES_MAX / puts.value_len).clamp(1, 64);
         let puts = Point { connections: 16, depth, ..puts };
-        let (mut done, mut retries) = (0, 0);
+        let mut done = 0;
+        let mut retries = 0;
         while done < count {
             let end = count.min(done + (FILL_STEP_BYTES / puts.value_len) as u32);
             match self.cluster.run(puts, Plan::Calls(done..end)).await {

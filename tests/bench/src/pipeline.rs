@@ -102,7 +102,8 @@ pub(crate) async fn run(
 }
 
 async fn run_clients(clients: Vec<Client<impl Protocol>>, load: Rc<Load>) -> Result<()> {
-    let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(clients.len()));
+    let mut poll = Poll::new()?;
+    let mut events = Events::with_capacity(clients.len());
     for (number, Client { connection: Connection { stream, .. }, .. }) in clients.iter().enumerate()
     {
         stream.set_nonblocking(true)?;
@@ -113,7 +114,9 @@ async fn run_clients(clients: Vec<Client<impl Protocol>>, load: Rc<Load>) -> Res
             Interest::READABLE | Interest::WRITABLE,
         )?;
     }
-    let (mut running, mut memory, mut yielded) = (clients.len(), Vec::new(), Instant::now());
+    let mut running = clients.len();
+    let mut memory = Vec::new();
+    let mut yielded = Instant::now();
     let mut clients: Vec<_> = clients.into_iter().map(Some).collect();
     while running > 0 {
         match poll.poll(&mut events, Some(YIELD_EVERY)) {
@@ -153,7 +156,8 @@ impl<P: Protocol> Client<P> {
     fn step(&mut self, load: &Load, memory: &mut Vec<u8>) -> Result<bool> {
         self.connection.input.borrow_memory(memory);
         let now = loop {
-            let (has_more, now) = (self.connection.receive()?, Instant::now());
+            let has_more = self.connection.receive()?;
+            let now = Instant::now();
             self.take_replies(load, now)?;
             if !has_more {
                 break now;

@@ -45,7 +45,8 @@ impl Report<'_> {
         );
         eprintln!("{origin}");
         let notes = format!("- Before the run: {}.\n", probe::measure()?);
-        let (began, rows) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let rows = Vec::new();
         let report = Report { options, origin, began, rows, notes, failures: 0, has_ended: false };
         report.save()?;
         Ok(report)
@@ -163,7 +164,8 @@ fn versions(options: &Options) -> Result<String> {
 }
 
 fn replace(file: &str, name: &str, new: &str) -> Result<()> {
-    let (begin, end) = (format!("<!-- begin {name} -->"), format!("<!-- end {name} -->"));
+    let begin = format!("<!-- begin {name} -->");
+    let end = format!("<!-- end {name} -->");
     let path = in_repository(file);
     let text = std::fs::read_to_string(&path)?;
     let (before, rest) =

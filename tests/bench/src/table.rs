@@ -146,7 +146,10 @@ pub(crate) fn losses(rows: &[Row], ours: Store, theirs: Store) -> String {
     let compared = rows
         .iter()
         .filter(|row| row.section.excludes(ours).is_none() && row.median(theirs).is_some());
-    let (ours, theirs, lost, all) = (ours.name(), theirs.name(), lines.len(), compared.count());
+    let ours = ours.name();
+    let theirs = theirs.name();
+    let lost = lines.len();
+    let all = compared.count();
     let mut text = format!("**{ours} is behind {theirs}** in {lost} of {all} measurements.\n");
     if lost > 0 {
         text += &format!("\n{}{}", head(&[ours, theirs, "factor"]), lines.concat());

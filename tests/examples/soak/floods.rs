@@ -25,7 +25,8 @@ pub(crate) fn run(rounds: u64) -> bool {
     }
     cluster.kvcli_args = vec![format!("--tls={}/client-admin.pem", certs.display())];
     cluster.start_all();
-    let (term, leader) = (cluster.wait_healthy().term(), cluster.leader());
+    let term = cluster.wait_healthy().term();
+    let leader = cluster.leader();
     let hello = record_hello(&cluster);
 
     println!(
@@ -40,7 +41,8 @@ pub(crate) fn run(rounds: u64) -> bool {
     };
     let mut shares: Vec<f64> = (0..rounds)
         .map(|_| {
-            let (quiet, ends) = (bench(), AtomicBool::new(false));
+            let quiet = bench();
+            let ends = AtomicBool::new(false);
             let (sent, flooded) = thread::scope(|scope| {
                 let flood =
                     scope.spawn(|| flood(&cluster.nodes[leader].client_addr, &hello, &ends));
@@ -77,7 +79,9 @@ fn record_hello(cluster: &Cluster) -> Vec<u8> {
 
 /// Returns how many there were per second.
 fn flood(address: &str, hello: &[u8], ends: &AtomicBool) -> f64 {
-    let (began, mut sent, mut open) = (Instant::now(), 0, Vec::new());
+    let began = Instant::now();
+    let mut sent = 0;
+    let mut open = Vec::new();
     while !ends.load(Ordering::Relaxed) {
         while f64::from(sent) < began.elapsed().as_secs_f64() * f64::from(PER_SECOND) {
             if let Ok(mut stream) = TcpStream::connect(address) {

@@ -9,7 +9,8 @@ use crate::bench::Bench;
 
 pub(crate) fn run(clients: usize, value_len: usize, seconds: u64) -> bool {
     let cluster = crate::cluster();
-    let (reader, mut longest) = (cluster.clerk(), Duration::ZERO);
+    let reader = cluster.clerk();
+    let mut longest = Duration::ZERO;
     reader.put("probe", "1").expect("a put");
     let args = format!(
         "--clients={clients} --keys={clients} --value-size={value_len} --seconds={seconds}"

@@ -17,7 +17,8 @@ pub(crate) fn run(rounds: u64) -> bool {
     cluster.wait_healthy();
     let start = Instant::now();
     let load = Load::start(&cluster.endpoints(), 8);
-    let (mut one, mut all) = (0, 0);
+    let mut one = 0;
+    let mut all = 0;
     for _ in 0..rounds {
         let_pass(Duration::from_millis(random.u64(0..1500)));
         if random.u8(..5) == 0 {
@@ -39,7 +40,8 @@ pub(crate) fn run(rounds: u64) -> bool {
     history.check_all(&cluster.endpoints());
     let installs: usize =
         (0..3).map(|number| cluster.log(number).matches("caught up").count()).sum();
-    let (done, seconds) = (history.done(), start.elapsed().as_secs());
+    let done = history.done();
+    let seconds = start.elapsed().as_secs();
     println!(
         "SIGKILL while snapshots are taken, seed {seed}: {one} times one node, {all} times all \
          three, {seconds} s under load"

@@ -59,7 +59,8 @@ fn main() -> ExitCode {
         }
     };
     let seconds = |default| length.map_or(default, NonZeroU64::get);
-    let (rounds, gib) = (seconds, seconds);
+    let rounds = seconds;
+    let gib = seconds;
     let passed = match part {
         Part::Small => heavy::run(64, 256, seconds(300)),
         Part::Large => heavy::run(16, 1 << 20, seconds(60)),

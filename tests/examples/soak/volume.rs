@@ -43,7 +43,8 @@ pub(crate) fn run(nodes: usize, gib: u64) -> bool {
 fn step(cluster: &mut Cluster, name: &str, act: impl FnOnce(&mut Cluster)) {
     let began = Instant::now();
     act(cluster);
-    let (seconds, term) = (began.elapsed().as_secs(), cluster.status().term());
+    let seconds = began.elapsed().as_secs();
+    let term = cluster.status().term();
     let pids = cluster.nodes.iter().filter_map(|node| node.pid());
     let peaks: Vec<u64> = pids.map(|pid| memory_kib(pid, "VmHWM:") >> 10).collect();
     println!("  {name:<18} {seconds:>4} s, term {term}, peak memory {peaks:?} MiB");

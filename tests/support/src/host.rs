@@ -26,7 +26,8 @@ pub fn lacks(facility: &str, name: &str) -> bool {
 
 /// Reports that the test of this thread repeats a run, with the first line of the reason.
 pub fn repeated(reason: impl Display) {
-    let (thread, reason) = (std::thread::current(), reason.to_string());
+    let thread = std::thread::current();
+    let reason = reason.to_string();
     println!("{reason}");
     note(&format!(
         "repeated: {}: {}",

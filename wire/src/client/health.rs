@@ -351,7 +351,9 @@ pub fn is_clearly_less_memory(bytes: u64, other_bytes: u64) -> bool {
 
 /// Everything that is wrong with a node, the worst first.
 pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
-    let (setup, behind, mut found) = (&node.setup, context.entries_behind, Vec::new());
+    let setup = &node.setup;
+    let behind = context.entries_behind;
+    let mut found = Vec::new();
     let mut add = |rule, text| found.push(Finding { rule, text });
     if !node.refused.is_empty() && (node.leader.is_none() || behind > 0) {
         add(&REFUSED, Some(format!("refused by the others: {}", node.refused)));
@@ -464,8 +466,9 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     if setup.history.is_short && node.leader == Some(node.id) {
         let crate::HistoryStatus { age_ms, wanted_age_ms, budget_bytes, limited_by, .. } =
             setup.history;
-        let (age_s, wanted_s, mib) =
-            (age_ms / 1000, wanted_age_ms / 1000, budget_bytes.div_ceil(1 << 20));
+        let age_s = age_ms / 1000;
+        let wanted_s = wanted_age_ms / 1000;
+        let mib = budget_bytes.div_ceil(1 << 20);
         let text = format!(
             "the history of the busiest keys lasts {age_s} s instead of {wanted_s} s: it is limited \
              to {mib}MiB by {limited_by}"

@@ -112,7 +112,8 @@ impl EventsRead {
     /// Waits for changes of these keys after `since`, with no more than a [`Change`] needs.
     pub fn watch(keys: RangeRead, since: Index, wait_ms: u32) -> EventsRead {
         let RangeRead { from, to, keys_only, .. } = keys;
-        let (since, wait_ms) = (Some(since), Some(wait_ms));
+        let since = Some(since);
+        let wait_ms = Some(wait_ms);
         EventsRead { from, to, since, keys_only, brief: true, wait_ms, ..EventsRead::default() }
     }
 

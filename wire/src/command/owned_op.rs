@@ -22,7 +22,8 @@ pub struct OwnedOp {
 
 impl From<Op<'_>> for OwnedOp {
     fn from(op: Op<'_>) -> OwnedOp {
-        let (mut bytes, validity) = (Vec::with_capacity(SHORT_COMMAND_LEN), op.validate());
+        let mut bytes = Vec::with_capacity(SHORT_COMMAND_LEN);
+        let validity = op.validate();
         // An invalid write of one key needs its bytes, too: the resume token of a load may have
         // their checksum.
         if validity.is_ok() || op.key().is_some() && Op::longest_bytes(&op) <= FRAME_BODY_LEN_MAX {

@@ -218,7 +218,8 @@ struct Items;
 
 impl<'a, T: Field<'a>> Field<'a, Vec<T>> for Items {
     fn read(reader: &mut Reader<'a>, what: &'static str) -> Result<Vec<T>, DecodeError> {
-        let (offset, count) = (reader.offset(), u16::read(reader, what)?);
+        let offset = reader.offset();
+        let count = u16::read(reader, what)?;
         reader.items += usize::from(count);
         reader.depth += 1;
         for (found, max) in [(reader.items, TXN_ITEMS_MAX), (reader.depth, TXN_DEPTH_MAX)] {

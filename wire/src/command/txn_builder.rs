@@ -63,7 +63,8 @@ impl TxnBuilder {
             u16::write(&list.count, &mut encoded);
             encoded.extend_from_slice(&list.bytes);
         }
-        let (op, mut written) = (Op::Txn { encoded: &encoded }, BTreeSet::new());
+        let op = Op::Txn { encoded: &encoded };
+        let mut written = BTreeSet::new();
         if op.keys().into_iter().all(|key| written.insert(key)) {
             op.into()
         } else {
@@ -87,7 +88,8 @@ mod tests {
 
     #[test]
     fn a_transaction_is_read_as_it_was_written() {
-        let (mut builder, mut txn) = (TxnBuilder::default(), Txn::default());
+        let mut builder = TxnBuilder::default();
+        let mut txn = Txn::default();
         for condition in Condition::kinds() {
             builder.check(b"k", condition);
             txn.compares.push(Compare::Key { key: b"k", condition });

@@ -92,7 +92,8 @@ fn the_test_allocator_counts_allocations() {
 fn reading_a_write_allocates_nothing() {
     let call =
         CallId { session: SessionId(1), birth_index: raft::Index(1), seq: 1, first_unanswered: 1 };
-    let (mut payload, mut frame) = (Vec::new(), Vec::new());
+    let mut payload = Vec::new();
+    let mut frame = Vec::new();
     wire::encode_write(&call, &Op::put(b"key", &[7; 1000]), &mut payload);
     wire::encode_request(1, &wire::Request::Write { command: &payload }, &mut frame);
     let frame = Frame { kind: Kind::Request, body: &frame[wire::FRAME_HEADER_LEN..] };

@@ -69,7 +69,8 @@ fn name(frame: Frame<'_>) -> String {
 /// One frame for each name, always the same.
 fn record(file: &Path) {
     assert!(!file.exists(), "this version is already recorded: see tests/compat/README.md");
-    let (mut runner, frames) = (TestRunner::deterministic(), strategies::frame());
+    let mut runner = TestRunner::deterministic();
+    let frames = strategies::frame();
     let mut recorded = BTreeMap::new();
     for _ in 0..100_000 {
         let bytes = frames.new_tree(&mut runner).expect("nothing is filtered").current();

@@ -845,8 +845,10 @@ fn append() -> impl Strategy<Value = (Message, Vec<u8>)> {
     (0..LIMIT / 2, index(), index(), vec((0_u64..3, entry), 0..6), 0_u64..3).prop_map(
         |(prev_term, prev, leader_commit, steps, more)| {
             let prev_log_index = Index(prev.0 / 2);
-            let (mut term, mut index) = (Term(prev_term), prev_log_index);
-            let (mut entries, mut bytes) = (Vec::new(), Vec::new());
+            let mut term = Term(prev_term);
+            let mut index = prev_log_index;
+            let mut entries = Vec::new();
+            let mut bytes = Vec::new();
             for (step, (time_ms, kind, payload)) in steps {
                 (term, index) = (Term(term.0 + step), index.next());
                 let header = EntryHeader {

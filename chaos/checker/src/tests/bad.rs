@@ -125,7 +125,8 @@ impl Execution {
 
     /// Whether a read must show this append.
     fn had_to_show(&self, read: usize, append: usize) -> bool {
-        let (ops, key) = (&self.ops, self.ops[read].call.key());
+        let ops = &self.ops;
+        let key = self.ops[read].call.key();
         let first = found(&ops[read]).and_then(|value| self.writer(key, words(value).first()?));
         let could_be_covered = first.is_some_and(|first| {
             matches!(ops[first].call, Call::Put { .. }) && !over(&ops[first], &ops[append])
@@ -153,7 +154,8 @@ impl Execution {
 
 fn stale_append(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
     let (read, word, _) = execution.last_words(rng).into_iter().find(|(read, word, append)| {
-        let (ops, key) = (&execution.ops, execution.ops[*read].call.key());
+        let ops = &execution.ops;
+        let key = execution.ops[*read].call.key();
         let others: Vec<usize> = execution
             .reads()
             .filter(|other| other != read && execution.shows(*other, key, word))
@@ -170,7 +172,8 @@ fn stale_append(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [An
 fn went_back_append(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
     let (read, word, append) =
         execution.last_words(rng).into_iter().find(|(read, word, append)| {
-            let (ops, key) = (&execution.ops, execution.ops[*read].call.key());
+            let ops = &execution.ops;
+            let key = execution.ops[*read].call.key();
             matches!(ops[*append].call, Call::Append { .. })
                 && execution.reads().any(|other| {
                     execution.shows(other, key, word) && over(&ops[other], &ops[*read])
@@ -288,8 +291,8 @@ fn stale_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anoma
 
 fn went_back_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
     let (read, new, old) = overwritten(rng, execution, false)?;
-    let (value, newer) =
-        (written(&execution.ops[old]).to_vec(), written(&execution.ops[new]).to_vec());
+    let value = written(&execution.ops[old]).to_vec();
+    let newer = written(&execution.ops[new]).to_vec();
     execution.reads().find(|other| {
         found(&execution.ops[*other]) == Some(&newer)
             && over(&execution.ops[*other], &execution.ops[read])
@@ -304,8 +307,8 @@ fn lost_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomal
     if !over(&execution.ops[new], &execution.ops[read]) {
         return None;
     }
-    let (value, newer) =
-        (written(&execution.ops[old]).to_vec(), written(&execution.ops[new]).to_vec());
+    let value = written(&execution.ops[old]).to_vec();
+    let newer = written(&execution.ops[new]).to_vec();
     for other in execution.reads().collect::<Vec<_>>() {
         if found(&execution.ops[other]) == Some(&newer) {
             set(&mut execution.ops[other], &value);

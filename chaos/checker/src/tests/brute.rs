@@ -224,7 +224,8 @@ fn workload(seed: u64) -> Workload {
 
 /// The number of histories with a wrong verdict, and the number of linearizable ones.
 fn disagreements(seeds: std::ops::Range<u64>) -> (Vec<String>, usize) {
-    let (mut disagreements, mut linearizable) = (Vec::new(), 0);
+    let mut disagreements = Vec::new();
+    let mut linearizable = 0;
     for seed in seeds {
         let mut rng = Rng::with_seed(seed);
         let workload = workload(seed);

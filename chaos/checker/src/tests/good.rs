@@ -158,7 +158,8 @@ fn a_search_that_exceeds_its_limits_stops_and_names_the_key() {
     // Sixteen concurrent writes, two of the same value, and a read that none of their orders
     // explains: all must be tried.
     for client in 0..16 {
-        let (key, value) = (b"hot".to_vec(), vec![b'a' + u8::try_from(client % 15).unwrap()]);
+        let key = b"hot".to_vec();
+        let value = vec![b'a' + u8::try_from(client % 15).unwrap()];
         let call =
             if client % 2 == 0 { Call::Append { key, value } } else { Call::Put { key, value } };
         history.push(Op::new(client, call, 0).ok(100, Answer::Done)).unwrap();

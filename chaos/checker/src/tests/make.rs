@@ -160,7 +160,8 @@ pub(super) fn several(rng: &mut Rng, keys: u64) -> Call {
     let value = |rng: &mut Rng| vec![b'a' + rng.u8(..3)];
     let mut some =
         |of_three: u8| (0..keys).map(key).filter(|_| rng.u8(..3) < of_three).collect::<Vec<_>>();
-    let (checked, written) = (some(1), some(2));
+    let checked = some(1);
+    let written = some(2);
     if rng.u8(..3) == 0 {
         return Call::GetMany { keys: written };
     }
@@ -204,7 +205,8 @@ fn call(rng: &mut Rng, shape: &Shape, number: usize) -> Call {
 
 pub(super) fn make(rng: &mut Rng, shape: Shape) -> Execution {
     let mut copy = Copy::default();
-    let (mut ops, mut happened) = (Vec::new(), Vec::new());
+    let mut ops = Vec::new();
+    let mut happened = Vec::new();
     for number in 0..shape.ops {
         let call = call(rng, &shape, number);
         // Several take effect at one moment: if one ends when another begins, either may have been

@@ -50,7 +50,8 @@ impl Words {
         if self.backwards {
             value.reverse();
         }
-        let (mut found, mut rest) = (Vec::new(), &value[..]);
+        let mut found = Vec::new();
+        let mut rest = &value[..];
         while !rest.is_empty() {
             let (word, by) = self.words
                 [..self.words.partition_point(|(word, _)| word.as_slice() <= rest)]

@@ -125,7 +125,8 @@ impl<'a, 'h> Mixed<'a, 'h> {
         }
         let (read, at) = behind_others?;
         let shown = self.shown(read)?;
-        let (before, put) = (shown[at - 1], shown[at]);
+        let before = shown[at - 1];
+        let put = shown[at];
         let [id, before_id, put_id] = [read, before, put].map(|index| self.events[index].id);
         let mut why = vec![Explanation::Of(
             id,

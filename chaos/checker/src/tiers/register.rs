@@ -89,7 +89,8 @@ impl<'h> Case<'_, 'h> {
             let Some(zone) = of_value.get(value) else { return Some(self.phantom(index, refused)) };
             let zone = &mut zones[*zone];
             if self.over(index, zone.write) {
-                let (read, write) = (event.id, self.events[zone.write].id);
+                let read = event.id;
+                let write = self.events[zone.write].id;
                 let why = [
                     Explanation::Before(read, write),
                     Explanation::Of(read, "read it before anybody wrote it".into()),
@@ -149,7 +150,8 @@ impl<'h> Case<'_, 'h> {
         if let Some(old) = old {
             ops.extend([id(old.write), id(old.first_over), id(new.last_called)]);
             why.push(Explanation::Before(id(old.first_over), id(new.last_called)));
-            let (old, new) = (show_value(self.found(old.write)), show_value(self.found(new.write)));
+            let old = show_value(self.found(old.write));
+            let new = show_value(self.found(new.write));
             why.push(Explanation::Text(format!("So {old} was written before {new}")));
         }
         why.push(Explanation::Before(id(new.first_over), id(read)));

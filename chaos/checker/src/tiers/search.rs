@@ -106,13 +106,15 @@ impl<'e, 'h> Remaining<'e, 'h> {
     }
 
     fn take(&mut self, index: usize) {
-        let (prev, next) = (self.prev[index], self.next[index]);
+        let prev = self.prev[index];
+        let next = self.next[index];
         (self.next[prev], self.prev[next], self.is_left[index]) = (next, prev, false);
         self.count(index, false);
     }
 
     fn put_back(&mut self, index: usize) {
-        let (prev, next) = (self.prev[index], self.next[index]);
+        let prev = self.prev[index];
+        let next = self.next[index];
         (self.next[prev], self.prev[next], self.is_left[index]) = (index, index, true);
         self.count(index, true);
     }

@@ -323,7 +323,8 @@ impl<'h> Replay<'_, 'h> {
     ) -> Box<Violation> {
         let claimed = event.version.unwrap_or_default();
         let ops: Vec<usize> = [event.id].into_iter().chain(last_write).collect();
-        let (least, most) = (*can.start(), *can.end());
+        let least = *can.start();
+        let most = *can.end();
         let known = if least == most {
             format!(
                 "reports version {claimed}, but the earlier writes left the key at version {most}"

@@ -178,15 +178,16 @@ fn compare_states(world: &World) {
     let ledger = &world.clerks.ledger;
     for host in members(world) {
         let Some(node) = &host.process else { continue };
-        let (count, sessions_max) =
-            (node.state().session_count(), world.plan.workload.bounds.sessions_max);
+        let count = node.state().session_count();
+        let sessions_max = world.plan.workload.bounds.sessions_max;
         must!(
             count <= sessions_max as u64,
             "the number of sessions must stay within its limit",
             "{} has {count} sessions, but the limit is {sessions_max}",
             host.identity.name
         );
-        let (level, known) = (node.state().level(), &ledger.levels);
+        let level = node.state().level();
+        let known = &ledger.levels;
         must!(
             (level.level, level.pinned) == (known.level, known.pinned)
                 && level.level <= host.program,
@@ -198,7 +199,8 @@ fn compare_states(world: &World) {
             known.pinned
         );
         for key in ledger.keys() {
-            let (held, known) = (node.state().get(key).map(value_of), ledger.value(key));
+            let held = node.state().get(key).map(value_of);
+            let known = ledger.value(key);
             let name = &host.identity.name;
             must!(
                 held.as_ref() == known,
@@ -238,7 +240,8 @@ pub(crate) fn judge_outcomes(world: &World) {
         if let (Some(fence), Some(fenced_at)) = (call.fence, call.fenced_at) {
             let late = world.clerks.ledger.effects_before(fence).find(|(_, at)| fenced_at < **at);
             if let Some((late, at)) = late {
-                let (fence, late) = (Named(fence), Named(*late));
+                let fence = Named(fence);
+                let late = Named(*late);
                 must!(
                     false,
                     "a write of a bulk load must not take effect after its fence",

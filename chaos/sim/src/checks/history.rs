@@ -66,7 +66,8 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
     }
     check_forgotten(world, place);
     let call = &world.clerks.calls[place];
-    let (ledger, report) = (&world.clerks.ledger, &mut world.report);
+    let ledger = &world.clerks.ledger;
+    let report = &mut world.report;
     let workload = &world.plan.workload;
     let may_be_cut = ledger.is_history_cut
         || workload.bounds.history_bytes_max < node::limits::HISTORY_BYTES_DEFAULT
@@ -524,7 +525,8 @@ fn read<'a>(query: &Query, answer: &'a Answer) -> Option<(RecordedCall, &'a [Key
         (Query::Range { stale: false, read, .. }, Answer::Range { page, .. })
             if read.at == At::Now && !read.descending && !read.keys_only =>
         {
-            let (from, to) = (Some(shorten(&read.from)), read.to.as_deref().map(shorten));
+            let from = Some(shorten(&read.from));
+            let to = read.to.as_deref().map(shorten);
             let asked = RecordedCall::Scan { from, to, limit: read.limit };
             let is_known = |KeyRecord { key, .. }: &KeyRecord| {
                 !is_leased(key) && !key.starts_with(crate::clients::hostile::PREFIX)

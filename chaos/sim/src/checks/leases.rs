@@ -51,7 +51,8 @@ impl Leases {
 
     /// Advances to the cluster time of an entry. Returns the keys that expire.
     pub(crate) fn pass(&mut self, time_ms: u64) -> Vec<Vec<u8>> {
-        let (mut gone, mut begun) = (Vec::new(), None);
+        let mut gone = Vec::new();
+        let mut begun = None;
         for _ in 0..ENDED_PER_ENTRY_MAX {
             let over = self
                 .known
@@ -241,7 +242,8 @@ mod tests {
 
     #[test]
     fn a_lease_can_be_revoked_in_the_first_millisecond_of_a_cluster() {
-        let (mut leases, lease) = (Leases::default(), LeaseId::granted_at(Index(6)));
+        let mut leases = Leases::default();
+        let lease = LeaseId::granted_at(Index(6));
         leases.grant(lease, 300, 0, false);
         leases.change(LeaseOp::Revoke { lease }, lease, 0);
         assert_eq!(leases.list(0), []);

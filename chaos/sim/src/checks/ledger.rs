@@ -87,7 +87,8 @@ impl Ledger {
         );
         self.entries.push((entry.to_vec(), digest));
         let before = self.leases().cloned().unwrap_or_default();
-        let (mut leases, time_ms) = (before.clone(), state.time_ms());
+        let mut leases = before.clone();
+        let time_ms = state.time_ms();
         let earlier_ms = std::mem::replace(&mut self.time_ms, time_ms);
         must!(
             earlier_ms <= time_ms,
@@ -298,7 +299,8 @@ impl Ledger {
 
     /// The new cluster continues at `position`, which is the version of all its keys. Claims end.
     pub(crate) fn renumber(&mut self, position: Index) {
-        let (term, time_ms) = (raft::Term(0), self.time_ms);
+        let term = raft::Term(0);
+        let time_ms = self.time_ms;
         let skipped =
             EntryHeader { term, time_ms, wall_ms: 0, payload_len: 0, kind: EntryKind::NoOp };
         self.entries.resize(place(position.next()), (skipped.encode().to_vec(), 0));
@@ -348,10 +350,8 @@ impl Ledger {
     }
 
     fn update_level(&mut self, state: &State, entry: &[u8]) {
-        let (header, payload) = (
-            EntryHeader::decode(entry).expect("what was applied is an entry"),
-            &entry[ENTRY_HEADER_LEN..],
-        );
+        let header = EntryHeader::decode(entry).expect("what was applied is an entry");
+        let payload = &entry[ENTRY_HEADER_LEN..];
         match (header.kind, Command::decode(payload)) {
             (EntryKind::Membership, _) => self
                 .levels

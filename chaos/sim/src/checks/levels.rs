@@ -56,7 +56,8 @@ impl Levels {
 
     /// The level after the entry at `index`.
     pub(crate) fn is_now(&mut self, index: Index, now: &ClusterLevel) {
-        let (level, raised) = (self.level, now.level);
+        let level = self.level;
+        let raised = now.level;
         must!(level <= raised, "the level must not fall", "from {level} to {raised} at {index}");
         if level < raised {
             self.raised_count += u64::from(raised > wire::LEVEL_MAX);
@@ -66,7 +67,8 @@ impl Levels {
                 "a pinned level must not rise",
                 "it rose to {raised} at {index}, although it is pinned at {pinned:?}"
             );
-            let (is_supported, announced) = (self.is_supported(raised), &self.announced);
+            let is_supported = self.is_supported(raised);
+            let announced = &self.announced;
             must!(
                 is_supported,
                 "the level must not rise until all members support it",

@@ -27,7 +27,8 @@ pub(crate) fn check(call: &Call, answer: &Answer, ledger: &Ledger) {
             compare(call, &Vec::from_iter(found), &known, *last);
         }
         (Some(Query::Backup { part: 0 }), Answer::Backup { part, .. }) => {
-            let (mut rest, mut found) = (&part.records[..], Vec::new());
+            let mut rest = &part.records[..];
+            let mut found = Vec::new();
             while let Some((record, len)) = decode_record(rest).expect("a backup has records") {
                 if let Record::Key(lease, key) = record {
                     found.push((key.key, key.value, key.version, lease));

@@ -55,7 +55,8 @@ impl Logs {
         disk.take_written(&mut written);
         for Written { first_index, mut prev_term, entries } in written.drain(..) {
             for (index, (term, digest)) in (first_index.0..).map(Index).zip(entries) {
-                let (at, entry) = (EntryId { index, term }, Entry { digest, prev_term });
+                let at = EntryId { index, term };
+                let entry = Entry { digest, prev_term };
                 let known = self.learn(at, entry);
                 let rule = "logs that share an entry must agree up to it (log matching, Raft 5.3)";
                 must!(
@@ -90,7 +91,9 @@ impl Logs {
 
     /// The commit index of a node has risen from `from`.
     pub(super) fn committed(&mut self, raft: &Raft, from: Index) {
-        let (id, log, to) = (raft.id(), raft.log(), raft.commit_index());
+        let id = raft.id();
+        let log = raft.log();
+        let to = raft.commit_index();
         if to == from {
             return;
         }
@@ -154,7 +157,8 @@ impl Logs {
     /// A new leader must hold all entries that were committed before its term. Its votes may have
     /// been late, so later leaders may have been elected and have committed more by now.
     pub(super) fn elected(&mut self, raft: &Raft) {
-        let (log, term) = (raft.log(), raft.term());
+        let log = raft.log();
+        let term = raft.term();
         // Entries of its own term were added after the election.
         let mut last = log.last();
         while last.term == term && log.base().index < last.index {

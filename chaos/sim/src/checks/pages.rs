@@ -69,7 +69,8 @@ fn check_records(call: &Call, position: Index, found: &[KeyRecord], known: &[Key
     };
     for place in 0..found.len().max(known.len()) {
         let found = found.get(place).map(|found| KeyRecord { remaining_ms: None, ..found.clone() });
-        let (found, known) = (found.as_ref(), known.get(place));
+        let found = found.as_ref();
+        let known = known.get(place);
         must!(
             found == known,
             RULE,

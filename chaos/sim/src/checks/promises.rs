@@ -77,8 +77,8 @@ impl Checker {
         holds: impl Fn(NodeId) -> bool,
     ) {
         let (changed_at, members) = &self.members;
-        let (voters, holders) =
-            (members.voters.len(), members.voters.iter().filter(|voter| holds(**voter)).count());
+        let voters = members.voters.len();
+        let holders = members.voters.iter().filter(|voter| holds(**voter)).count();
         // A majority of the voters before or after a change of one voter may be only half of the
         // present ones. The other half elects no leader.
         let is_enough = voters < 2 * holders || Index(1) < *changed_at && voters == 2 * holders;

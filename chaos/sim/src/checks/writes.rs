@@ -126,7 +126,8 @@ impl Model<'_> {
             (_, outcome) => outcome,
         };
         let Run { reads, changes, forgotten, .. } = run;
-        let (changes_keys, needs_cut_history) = (!changes.is_empty(), !forgotten.is_empty());
+        let changes_keys = !changes.is_empty();
+        let needs_cut_history = !forgotten.is_empty();
         (Expected { outcome, reads, changes_keys, needs_cut_history }, changes)
     }
 
@@ -239,7 +240,8 @@ impl Run<'_> {
     }
 
     fn write(&mut self, key: &[u8], write: Write<'_>) -> Result<WriteOutcome, WriteError> {
-        let (old, modified) = (self.model.record(key), self.model.index);
+        let old = self.model.record(key);
+        let modified = self.model.index;
         let (version, created, writes) = match &old {
             Some(old) => (old.version + 1, old.created, old.writes + 1),
             None => (self.deleted_version + 1, modified, 1),

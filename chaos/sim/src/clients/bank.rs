@@ -50,7 +50,8 @@ pub fn transfer(seen: impl Fn(&[u8]) -> Option<Account>, name: &str, rng: &mut R
         Change { key, found: Some(account), value: format!("{balance} {name}").into_bytes() }
     };
     let mut known = known.into_iter();
-    let (from, to) = (known.next().expect("two accounts"), known.next().expect("two accounts"));
+    let from = known.next().expect("two accounts");
+    let to = known.next().expect("two accounts");
     vec![change(from, 0, amount), change(to, amount, 0)]
 }
 
@@ -79,8 +80,8 @@ fn balance(value: &[u8]) -> Option<u64> {
 /// sum of the balances is always the same.
 pub fn wrong_total<'a>(values: impl Iterator<Item = &'a [u8]>) -> Option<String> {
     let balances: Vec<Option<u64>> = values.map(balance).collect();
-    let (total, expected) =
-        (balances.iter().copied().sum::<Option<u64>>(), BALANCE * ACCOUNTS as u64);
+    let total = balances.iter().copied().sum::<Option<u64>>();
+    let expected = BALANCE * ACCOUNTS as u64;
     match (balances.len(), total) {
         (0, _) => None,
         (ACCOUNTS, Some(total)) if total == expected => None,

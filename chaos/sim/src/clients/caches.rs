@@ -71,7 +71,9 @@ impl Cache {
             [300_000, 1_000_000, 3_000_000][rng.usize(0..3)],
             BYTES_MAX,
         );
-        let (jobs, writes, buffer) = (BTreeMap::new(), BTreeMap::new(), Buffer::default());
+        let jobs = BTreeMap::new();
+        let writes = BTreeMap::new();
+        let buffer = Buffer::default();
         Cache {
             prefix,
             upkeep,
@@ -309,8 +311,8 @@ pub(crate) fn write_later(world: &mut World, number: u64) -> bool {
         return false;
     }
     for _ in 0..world.clerks.rng.u32(1..8) {
-        let (key, value) =
-            (owned_key(&mut world.clerks.rng), format!("b{};", world.report.buffered_writes));
+        let key = owned_key(&mut world.clerks.rng);
+        let value = format!("b{};", world.report.buffered_writes);
         let Some(cache) =
             world.clerks.living.get_mut(&number).and_then(|clerk| clerk.cache.as_mut())
         else {

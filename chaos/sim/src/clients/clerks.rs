@@ -96,7 +96,8 @@ pub(crate) struct Call {
 /// The call as on the command line.
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (call, at) = (ShowCall(&self.request), Seconds(self.called_us));
+        let call = ShowCall(&self.request);
+        let at = Seconds(self.called_us);
         write!(f, "c{} {call}, sent at {at} s", self.clerk)
     }
 }
@@ -212,7 +213,8 @@ fn new_follower(world: &mut World, place: usize) -> Option<Follower> {
 
 /// Adds a clerk of the workload.
 fn hire(world: &mut World, place: usize, follower: Option<Follower>) -> u64 {
-    let (number, cache) = (add_clerk(world, None), caches::new_cache(world, place));
+    let number = add_clerk(world, None);
+    let cache = caches::new_cache(world, place);
     let clerk = world.clerks.living.get_mut(&number).expect("it was just added");
     (clerk.follower, clerk.cache) = (follower, cache);
     follow(world, number);
@@ -237,7 +239,8 @@ pub(crate) fn add_clerk_of(world: &mut World, nodes: Vec<usize>) -> u64 {
     let rng = &mut world.clerks.rng;
     let endpoints = nodes.into_iter().map(|node| world.hosts[node].address.for_clients()).collect();
     let timeouts = world.plan.workload.timeouts;
-    let (session, seed) = (SessionId(rng.u128(..)), rng.u64(..));
+    let session = SessionId(rng.u128(..));
+    let seed = rng.u64(..);
     // A load stops after a call with an unknown outcome, so its writes cannot all be in time.
     let limit_us = world.plan.workload.write_us_max.or(world.plan.workload.gap_us_max);
     let is_loader = world.conditions.is_none() && rng.bool() && limit_us.is_none();

@@ -131,7 +131,8 @@ fn wire_delay_us(world: &mut World) -> u64 {
 pub(crate) fn dial(world: &mut World, clerk: u64, id: ConnectionId, address: &str) -> u64 {
     let address = Address::parse(address);
     let node = world.addresses.machine(address);
-    let (up, down) = (Pipe::default(), Pipe::default());
+    let up = Pipe::default();
+    let down = Pipe::default();
     let connection = Connection {
         clerk,
         id,
@@ -178,7 +179,8 @@ pub(crate) fn answer(world: &mut World, client: ClientId, request_id: u64, reply
         return;
     }
     let Some(connection) = world.clerks.connections.get(client.0) else { return };
-    let (node, clerk) = (connection.node, connection.clerk);
+    let node = connection.node;
+    let clerk = connection.clerk;
     record!(world, "n{} -> c{clerk} {}", node + 1, ShowReply(reply));
     recording::reply(world, node, clerk, reply);
     let mut bytes = Vec::new();
@@ -205,7 +207,8 @@ pub(crate) fn handle_wire(world: &mut World, event: Wire) {
     | Wire::Down(number)
     | Wire::Over(number)) = event;
     let Some(connection) = world.clerks.connections.get(number) else { return };
-    let (clerk, node) = (connection.clerk, connection.node);
+    let clerk = connection.clerk;
+    let node = connection.node;
     let is_cut =
         !world.calm && (world.clerks.is_cut(clerk, node) || is_hidden_leader(world, clerk, node));
     // While a majority must serve, clerks reach only its nodes.
@@ -256,13 +259,16 @@ fn connect_requested(world: &mut World, number: u64) {
 
 fn tell_connected(world: &mut World, number: u64) {
     let Some(connection) = world.clerks.connections.get(number) else { return };
-    let (clerk, id) = (connection.clerk, connection.id);
+    let clerk = connection.clerk;
+    let id = connection.id;
     clerks::record(world, clerk, |core, now_us| core.connected(now_us, id));
 }
 
 fn flow_up(world: &mut World, number: u64) {
     let connection = world.clerks.connections.get_mut(number).expect("it was looked up");
-    let (clerk, node, incarnation) = (connection.clerk, connection.node, connection.incarnation);
+    let clerk = connection.clerk;
+    let node = connection.node;
+    let incarnation = connection.incarnation;
     let host = &world.hosts[node];
     if host.paused_until_us > world.now_us {
         return world.hosts[node].inbox.push(Event::Wire(Wire::Up(number)));
@@ -296,7 +302,9 @@ fn flow_up(world: &mut World, number: u64) {
 
 fn flow_down(world: &mut World, number: u64) {
     let connection = world.clerks.connections.get_mut(number).expect("it was looked up");
-    let (clerk, id, node) = (connection.clerk, connection.id, connection.node);
+    let clerk = connection.clerk;
+    let id = connection.id;
+    let node = connection.node;
     if connection.down.pieces.is_empty() {
         connection.down.is_flowing = false;
         return; // lost with the connection
@@ -383,7 +391,8 @@ pub(crate) fn break_connection_of_clerk(world: &mut World, clerk: u64) {
     }
     let number = numbers[world.clerks.rng.usize(0..numbers.len())];
     let Some(connection) = world.clerks.connections.get(number) else { return };
-    let (node, incarnation) = (connection.node, connection.incarnation);
+    let node = connection.node;
+    let incarnation = connection.incarnation;
     if incarnation > 0
         && world.hosts[node].incarnation == incarnation
         && !process::is_paused(world, node)
@@ -444,7 +453,8 @@ fn leave_if_empty(world: &mut World, number: u64) {
     if !connection.is_left || !connection.up.pieces.is_empty() {
         return;
     }
-    let (node, incarnation) = (connection.node, connection.incarnation);
+    let node = connection.node;
+    let incarnation = connection.incarnation;
     if world.hosts[node].incarnation == incarnation && process::is_paused(world, node) {
         return world.hosts[node].inbox.push(Event::Wire(Wire::Up(number)));
     }

@@ -51,7 +51,8 @@ pub fn long_len(longest: usize, rng: &mut Rng) -> usize {
 
 /// Removes intact filler. Damaged filler is kept and shown.
 pub fn shorten(bytes: &[u8]) -> Vec<u8> {
-    let (mut short, mut rest) = (Vec::new(), bytes);
+    let mut short = Vec::new();
+    let mut rest = bytes;
     while let Some((head, behind, filler)) = split(rest) {
         short.extend_from_slice(head);
         let same = if behind.starts_with(filler) {
@@ -89,7 +90,8 @@ pub fn as_read(key: &[u8], value: &[u8]) -> Vec<u8> {
 
 /// Reverses [`shorten`] for intact words.
 pub fn lengthen(short: &[u8]) -> Vec<u8> {
-    let (mut bytes, mut rest) = (Vec::new(), short);
+    let mut bytes = Vec::new();
+    let mut rest = short;
     while let Some((head, behind, filler)) = split(rest) {
         bytes.extend_from_slice(head);
         bytes.extend_from_slice(filler);

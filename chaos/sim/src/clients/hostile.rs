@@ -88,12 +88,11 @@ pub(crate) fn start_hostile(world: &mut World) {
 /// The admin repeats its next step, and the hostile user sends a burst of requests.
 pub(crate) fn attack(world: &mut World) {
     let Some(hostile) = world.hostile.as_mut().filter(|_| !world.calm) else { return };
-    let (mut rng, step) = (hostile.rng.fork(), hostile.done.len());
-    let (node, has_roles, is_removal_due) = (
-        rng.usize(..world.hosts.len()),
-        step + 1 >= STEPS.len(),
-        hostile.removal_us <= world.now_us,
-    );
+    let mut rng = hostile.rng.fork();
+    let step = hostile.done.len();
+    let node = rng.usize(..world.hosts.len());
+    let has_roles = step + 1 >= STEPS.len();
+    let is_removal_due = hostile.removal_us <= world.now_us;
     world.after(rng.u64(..40_000), Event::Hostile);
     if process::is_paused(world, node) {
         return;
@@ -131,8 +130,9 @@ pub(crate) fn attack(world: &mut World) {
 /// Tries to read the past of other keys, to drop it, and to hide steps in lists that are rarely
 /// taken.
 fn attack_history(world: &mut World, node: usize, rng: &mut Rng) {
-    let (last, is_own, lease) =
-        (world.clerks.ledger.last_index(), rng.bool(), past::chosen_lease(rng));
+    let last = world.clerks.ledger.last_index();
+    let is_own = rng.bool();
+    let lease = past::chosen_lease(rng);
     let since = Index(last.0.saturating_sub(rng.u64(..50)));
     let read = RangeRead::prefix(if is_own { PREFIX } else { b"s" }).at(since);
     match rng.u32(..16) {
@@ -189,8 +189,10 @@ fn attack_history(world: &mut World, node: usize, rng: &mut Rng) {
 }
 
 fn burst(world: &mut World, node: usize, rng: &mut Rng) {
-    let (kind, last) = (rng.u32(0..30), world.clerks.ledger.last_index());
-    let (is_own, is_flood) = (rng.u32(0..4) > 0, rng.u32(0..12) == 0);
+    let kind = rng.u32(0..30);
+    let last = world.clerks.ledger.last_index();
+    let is_own = rng.u32(0..4) > 0;
+    let is_flood = rng.u32(0..12) == 0;
     let (mut key, end) = if is_own {
         ([PREFIX, &[rng.u8(b'0'..b'4')]].concat(), PREFIX_END)
     } else {
@@ -207,8 +209,9 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
             rng.usize(0..1_000)
         }
     ];
-    let (key, value, ttl_ms) =
-        (&key[..], &value[..], [100, 300, TTL_MS_MAX, u64::MAX][rng.usize(..4)]);
+    let key = &key[..];
+    let value = &value[..];
+    let ttl_ms = [100, 300, TTL_MS_MAX, u64::MAX][rng.usize(..4)];
     let count = match kind {
         0..=2 if is_flood => 600,
         _ if key.len() + value.len() > 2_000 => 1,
@@ -223,8 +226,9 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
             Some(claim) => (&claim.name[..], claim.token),
             None => (key, Index((last.0 + 5).saturating_sub(rng.u64(0..10)).max(1))),
         };
-        let (lease, stale, mut transaction) =
-            (LeaseId::granted_at(token), rng.bool(), TxnBuilder::default());
+        let lease = LeaseId::granted_at(token);
+        let stale = rng.bool();
+        let mut transaction = TxnBuilder::default();
         let mut request =
             |request, is_forbidden| attempt(world, node, Some(request), None, is_forbidden, None);
         let built;
@@ -371,8 +375,8 @@ fn attempt(
 ) {
     let Some(hostile) = &mut world.hostile else { return };
     hostile.last_id += 1;
-    let (id, is_forbidden) =
-        (hostile.last_id, is_forbidden || op.is_some() && hostile.done.len() == STEPS.len());
+    let id = hostile.last_id;
+    let is_forbidden = is_forbidden || op.is_some() && hostile.done.len() == STEPS.len();
     let command = op.map(|op| command(id, &op)).unwrap_or_default();
     let request = request.unwrap_or(Request::Write { command: &command });
     let shown = if request.content_len() < 2_000 {
@@ -460,15 +464,13 @@ pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply:
 }
 
 fn command(session: u64, op: &Op<'_>) -> Vec<u8> {
-    let (call, mut command) = (
-        CallId {
-            session: SessionId(session.into()),
-            birth_index: Index(1 << 50),
-            seq: 1,
-            first_unanswered: 1,
-        },
-        Vec::new(),
-    );
+    let call = CallId {
+        session: SessionId(session.into()),
+        birth_index: Index(1 << 50),
+        seq: 1,
+        first_unanswered: 1,
+    };
+    let mut command = Vec::new();
     wire::encode_write(&call, op, &mut command);
     command
 }

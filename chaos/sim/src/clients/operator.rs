@@ -50,7 +50,8 @@ pub(crate) fn lose_machine(world: &mut World, node: usize, down_us: u64) {
 
 /// See `Fault::FoundAgain`.
 pub(crate) fn found_again(world: &mut World, for_us: u64) {
-    let (node, old) = (0, world.hosts[0].identity.clone());
+    let node = 0;
+    let old = world.hosts[0].identity.clone();
     let is_founder = world.former.is_none() && old.node == NodeId(1);
     if !world.formed || !is_founder || !inject::may_lose_disk(world, node) {
         return;

@@ -52,8 +52,8 @@ pub(crate) fn draw(range: Range, last: Dated, may_be_denied: bool, rng: &mut Rng
             _ => Query::Locks { from: b"lock".to_vec(), after: Index(position) },
         }),
         6..10 => {
-            let (since, wait_ms) =
-                ((rng.u32(..4) > 0).then_some(Index(position)), rng.bool().then_some(1_000));
+            let since = (rng.u32(..4) > 0).then_some(Index(position));
+            let wait_ms = rng.bool().then_some(1_000);
             Request::Read(Query::Events(EventsRead {
                 from,
                 to,
@@ -67,8 +67,8 @@ pub(crate) fn draw(range: Range, last: Dated, may_be_denied: bool, rng: &mut Rng
             }))
         }
         _ => {
-            let (age_ms, time) =
-                (rng.u64(..2_000), At::WallMs(last.wall_ms.saturating_sub(rng.u64(..2_000))));
+            let age_ms = rng.u64(..2_000);
+            let time = At::WallMs(last.wall_ms.saturating_sub(rng.u64(..2_000)));
             let at = [At::Now, At::AgeMs(age_ms), time, time]
                 .get(rng.usize(..8))
                 .copied()

@@ -118,8 +118,10 @@ impl Workload {
         };
         let defaults = Bounds::default();
         let mut sometimes = |most: f64| if rng.bool() { rng.f64() * most } else { 0.0 };
-        let (short_lived, bursts, stall, refusal) =
-            (sometimes(0.6), sometimes(0.5), sometimes(0.02), sometimes(0.1));
+        let short_lived = sometimes(0.6);
+        let bursts = sometimes(0.5);
+        let stall = sometimes(0.02);
+        let refusal = sometimes(0.1);
         let bounds = Bounds {
             sessions_max: if rng.u32(0..4) > 0 { rng.usize(2..=16) } else { defaults.sessions_max },
             session_idle_ms_max: if rng.bool() {
@@ -242,7 +244,8 @@ impl Workload {
 
     /// This workload without client faults and unusual settings.
     pub fn calm(self) -> Workload {
-        let (clerk_count, bounds) = (self.clerk_count.min(4), Bounds::default());
+        let clerk_count = self.clerk_count.min(4);
+        let bounds = Bounds::default();
         let small =
             Workload { padding_len: 0, long_value_len_max: None, key_padding_len: 0, ..self };
         Workload {
@@ -350,8 +353,8 @@ impl RequestGenerator {
     fn lease(&self, rng: &mut Rng) -> Request {
         let key = leased_key(rng.u8(0..LEASED_KEYS));
         let ttl_ms = TTLS_MS[rng.usize(0..TTLS_MS.len())];
-        let (lease, own) =
-            (self.leases.get(rng.usize(0..LEASES_USED)).copied(), NewLease::Ttl { ttl_ms });
+        let lease = self.leases.get(rng.usize(0..LEASES_USED)).copied();
+        let own = NewLease::Ttl { ttl_ms };
         match (lease, rng.u32(0..26)) {
             (_, 0) | (None, 1..6) => Op::Lease(LeaseOp::Grant { ttl_ms }).into(),
             (Some(lease), 1..6) => Op::Lease(LeaseOp::Keep { lease }).into(),
@@ -377,8 +380,10 @@ impl RequestGenerator {
 
     /// Writes a key with a lease, and writes or deletes another one.
     fn write_leased(&self, transaction: &mut TxnBuilder, rng: &mut Rng) {
-        let (first, ttl_ms) = (rng.u8(0..LEASED_KEYS), TTLS_MS[rng.usize(0..TTLS_MS.len())]);
-        let (second, deleted) = ((first + rng.u8(1..LEASED_KEYS)) % LEASED_KEYS, rng.usize(0..3));
+        let first = rng.u8(0..LEASED_KEYS);
+        let ttl_ms = TTLS_MS[rng.usize(0..TTLS_MS.len())];
+        let second = (first + rng.u8(1..LEASED_KEYS)) % LEASED_KEYS;
+        let deleted = rng.usize(0..3);
         for (place, number) in [first, second].into_iter().enumerate() {
             let key = &leased_key(number);
             let lease = self
@@ -440,7 +445,8 @@ impl RequestGenerator {
                 .long_value_len_max
                 .map_or(VALUE_LEN_ENOUGH, |longest| longest + VALUE_LEN_ENOUGH);
             let is_long = self.seen.get(&key).is_some_and(|(value, _)| value.len() > enough);
-            let (key, value) = (&key, &self.value(workload, rng));
+            let key = &key;
+            let value = &self.value(workload, rng);
             Request::from(if is_long { Op::put(key, value) } else { Op::append(key, value) })
         } else if is(delete) {
             Op::delete(&key).into()

@@ -25,7 +25,8 @@ pub(crate) struct Writes<'a> {
 }
 
 fn write(rng: &mut Rng) -> Write<'static> {
-    let (value, lease) = (any(VALUES, rng), chosen_lease(rng));
+    let value = any(VALUES, rng);
+    let lease = chosen_lease(rng);
     match any(Write::kinds(), rng) {
         Write::Put { .. } => {
             let own = NewLease::Ttl { ttl_ms: 1_000 };
@@ -54,7 +55,8 @@ impl<'a> Writes<'a> {
     /// A transaction with up to `depth` levels inside it.
     pub(crate) fn txn(&self, depth: u32, rng: &mut Rng) -> Txn<'a> {
         let mut steps = || (0..rng.u32(..5)).map(|_| self.step(depth, rng)).collect();
-        let (then, otherwise) = (steps(), steps());
+        let then = steps();
+        let otherwise = steps();
         Txn { compares: (0..rng.u32(..3)).map(|_| self.compare(rng)).collect(), then, otherwise }
     }
 

@@ -104,8 +104,8 @@ mod tests {
 
     #[test]
     fn the_unreliable_network_has_the_loss_and_delay_of_the_labs() {
-        let (requests, answers) =
-            (sample(&Conditions::unreliable(), false), sample(&Conditions::unreliable(), true));
+        let requests = sample(&Conditions::unreliable(), false);
+        let answers = sample(&Conditions::unreliable(), true);
         assert!(
             (8_900..9_100).contains(&requests.len()) && (8_900..9_100).contains(&answers.len())
         );

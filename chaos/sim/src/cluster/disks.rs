@@ -37,7 +37,8 @@ impl Cluster {
 
     /// Every sync of a disk takes so long from now on, and its node waits for it.
     pub fn set_sync_ms(&mut self, node: usize, sync_ms: u64) {
-        let (host, sync_us) = (&mut self.world.hosts[node], 1000 * sync_ms);
+        let host = &mut self.world.hosts[node];
+        let sync_us = 1000 * sync_ms;
         host.disk_plan = DiskPlan {
             sync_us_min: sync_us,
             sync_us_max: sync_us,

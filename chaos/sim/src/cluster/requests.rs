@@ -44,7 +44,8 @@ impl Cluster {
     /// Returns also the entry that the node has appended for the request, if any.
     fn pass(&mut self, node: usize, request: Request<'_>) -> (RequestId, Option<EntryId>) {
         self.request_count += 1;
-        let (id, host) = (self.request_count, &self.world.hosts[node]);
+        let id = self.request_count;
+        let host = &self.world.hosts[node];
         let now_us = host.clock.micros(self.world.now_us);
         self.world.checker.asked(host.identity.node, NOBODY, id, &request);
         let mut appended = None;

@@ -41,7 +41,8 @@ pub(crate) fn damage(world: &mut World, node: usize, rot: Rot, pick: u64, down_u
     if down_us.is_some() {
         process::kill(world, node, Death::Process, down_us);
     }
-    let (host, mut rng) = (&mut world.hosts[node], Rng::with_seed(pick));
+    let host = &mut world.hosts[node];
+    let mut rng = Rng::with_seed(pick);
     let Some((path, offset)) = (0..8).find_map(|_| place(host, rot, &mut rng)) else { return };
     host.disk.rot(&path, offset, rot, rng.u64(..));
     host.damage.get_or_insert_default().has_bad_copy |= !path.contains('/');
@@ -116,7 +117,9 @@ fn place(host: &Host, rot: Rot, rng: &mut Rng) -> Option<(String, usize)> {
 /// The offset in the last segment from which nothing may prove that batches were synced. The very
 /// last batch may yet be torn, so it is no proof.
 fn unproven_from(disk: &mut FakeDisk, promised: &Promised) -> u64 {
-    let (mut is_last, mut is_readable, mut later) = (false, false, Vec::new());
+    let mut is_last = false;
+    let mut is_readable = false;
+    let mut later = Vec::new();
     inspect(disk, |record| match record {
         Record::Segment { name, header, .. } => {
             is_last = name == promised.segment.name;

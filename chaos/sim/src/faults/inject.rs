@@ -59,7 +59,8 @@ fn reset_all(world: &mut World, pairs: Vec<(usize, usize)>) {
 
 /// Pairs of two different nodes.
 fn pairs(world: &World, from: Target, to: Target) -> Vec<(usize, usize)> {
-    let (from, to) = (targets(world, from), targets(world, to));
+    let from = targets(world, from);
+    let to = targets(world, to);
     from.iter()
         .flat_map(|from| to.iter().map(move |to| (*from, *to)))
         .filter(|(from, to)| from != to)

@@ -79,7 +79,8 @@ pub(crate) fn recover_cluster(world: &mut World, come_back: bool) {
 /// read the disk, a newer one is installed.
 fn holds_data(world: &mut World, node: usize) -> bool {
     loop {
-        let (disk, host) = (copy_of_disk(world, node), &mut world.hosts[node]);
+        let disk = copy_of_disk(world, node);
+        let host = &mut world.hosts[node];
         match Survivor::read(
             disk,
             &host.identity,
@@ -99,8 +100,9 @@ fn holds_data(world: &mut World, node: usize) -> bool {
 }
 
 fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
-    let (old, program, bounds) =
-        (world.hosts[best].identity.clone(), world.hosts[best].program, world.plan.workload.bounds);
+    let old = world.hosts[best].identity.clone();
+    let program = world.hosts[best].program;
+    let bounds = world.plan.workload.bounds;
     end::judge_outcomes(world);
     end::judge_history(world);
 

@@ -146,7 +146,9 @@ fn calm_node(world: &mut World, node: usize) {
     host.crash_loop.0.clear();
     host.disk_plan = DiskPlan::good(host.disk_plan.background_sync);
     host.paused_until_us = host.paused_until_us.min(world.now_us);
-    let (incarnation, number, is_syncing) = (host.incarnation, host.sync_number, host.syncing);
+    let incarnation = host.incarnation;
+    let number = host.sync_number;
+    let is_syncing = host.syncing;
     if host.process.is_none() {
         return process::start(world, node);
     }

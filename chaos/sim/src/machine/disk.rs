@@ -320,8 +320,10 @@ impl Watch {
 
     fn batch(&mut self, path: &Rc<str>, offset: u64, bytes: &[u8]) {
         let Some(header) = Header::decode(bytes) else { return };
-        let (len, is_base, hard_state, first_index) =
-            (header.batch_len, header.is_base, header.hard_state, header.first_index);
+        let len = header.batch_len;
+        let is_base = header.is_base;
+        let hard_state = header.hard_state;
+        let first_index = header.first_index;
         let segment = segment_number(path);
         let prev_term = self.log.term_at(first_index.prev()).unwrap_or_default();
         if let Some(kept) = &mut self.entries {
@@ -620,7 +622,8 @@ impl File for WatchedFile {
     /// Writes whole blocks, as a real disk does.
     fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         let mut bytes = parts.concat();
-        let (len, end) = (bytes.len(), offset + bytes.len() as u64);
+        let len = bytes.len();
+        let end = offset + bytes.len() as u64;
         bytes.extend_from_slice(
             &[0; BLOCK_LEN][..usize::try_from(end.next_multiple_of(BLOCK_LEN as u64) - end)
                 .expect("less than a block")],

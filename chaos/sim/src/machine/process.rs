@@ -36,7 +36,8 @@ pub(crate) fn start(world: &mut World, node: usize) {
     // Clients that were connected before a power cut learn only now that their connections are
     // gone.
     connections::reset_connections_of(world, node);
-    let (now_us, ticks) = (world.now_us, world.plan.ticks.clone());
+    let now_us = world.now_us;
+    let ticks = world.plan.ticks.clone();
     let host = &mut world.hosts[node];
     host.incarnation += 1;
     host.has_no_power = false;
@@ -92,7 +93,8 @@ pub(crate) fn start(world: &mut World, node: usize) {
         Err(error) => return recovery_failed(world, node, &error),
     };
     host.process = Some(started);
-    let (id, incarnation) = (host.identity.node, host.incarnation);
+    let id = host.identity.node;
+    let incarnation = host.incarnation;
     lost_majority::checker_of(world, node).restarted(id);
     record!(world, "n{} starts, incarnation {incarnation}", node + 1);
     turn(world, node, TurnKind::Start);
@@ -220,7 +222,8 @@ pub(crate) fn pause(world: &mut World, node: usize, until_us: u64) {
     host.paused_until_us = host.paused_until_us.max(until_us);
     record!(world, "n{} is paused", node + 1);
     let host = &world.hosts[node];
-    let (incarnation, for_us) = (host.incarnation, host.paused_until_us - world.now_us);
+    let incarnation = host.incarnation;
+    let for_us = host.paused_until_us - world.now_us;
     world.after(for_us, Event::Wake { node, incarnation });
 }
 
@@ -268,7 +271,8 @@ pub(crate) fn wake(world: &mut World, node: usize, incarnation: u64) {
 /// Handles the waiting events of peers or of clients in one turn. The two alternate as in the real
 /// loop, also if a sync follows each.
 fn read_inbox(world: &mut World, node: usize, source: Source) {
-    let (host, of_clients) = (&mut world.hosts[node], source == Source::Client);
+    let host = &mut world.hosts[node];
+    let of_clients = source == Source::Client;
     host.clients_are_next = !of_clients;
     let events: Vec<Event> =
         host.inbox.extract_if(.., |event| matches!(event, Event::Wire(_)) == of_clients).collect();
@@ -334,7 +338,8 @@ pub(crate) fn pass_input(
     input(running);
     host.inputs += 1;
     if is_due {
-        let (wait_us, incarnation) = (running.gather_us().unwrap_or(0), host.incarnation);
+        let wait_us = running.gather_us().unwrap_or(0);
+        let incarnation = host.incarnation;
         world.report.effects[Effect::Gathered] += u64::from(wait_us > 0);
         world.after(wait_us, Event::TurnDue { node, incarnation });
     }
@@ -519,7 +524,8 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
 fn worked(world: &mut World, node: usize, work_us: u64) {
     let host = &mut world.hosts[node];
     host.paused_until_us = host.paused_until_us.max(world.now_us) + work_us;
-    let (incarnation, for_us) = (host.incarnation, host.paused_until_us - world.now_us);
+    let incarnation = host.incarnation;
+    let for_us = host.paused_until_us - world.now_us;
     record!(world, "n{} works for {work_us} us", node + 1);
     world.after(for_us, Event::Wake { node, incarnation });
 }
@@ -529,7 +535,8 @@ fn sync_begins(world: &mut World, node: usize) {
     let host = &mut world.hosts[node];
     host.syncing = true;
     host.sync_number += 1;
-    let (incarnation, number) = (host.incarnation, host.sync_number);
+    let incarnation = host.incarnation;
+    let number = host.sync_number;
     let took_us = match &mut host.slow_syncs {
         (0, _) => host.disk_plan.sync_us(&mut host.disk_rng),
         (left, slow_us) => {

@@ -29,7 +29,8 @@ pub(crate) fn install(world: &mut World, node: usize, level: u16, down_us: u64) 
 /// A node has stopped because of its program. The operator installs the version that the message
 /// names.
 pub(crate) fn is_too_old(world: &mut World, node: usize, error: &TooOld) {
-    let (program, pinned) = (world.hosts[node].program, world.clerks.ledger.levels.pinned);
+    let program = world.hosts[node].program;
+    let pinned = world.clerks.ledger.levels.pinned;
     let may_be = pinned.is_none_or(|pinned| program < pinned);
     must!(
         may_be,
@@ -43,7 +44,8 @@ pub(crate) fn is_too_old(world: &mut World, node: usize, error: &TooOld) {
 
 /// A node was refused because of its program.
 pub(crate) fn refused_as_too_old(world: &mut World, node: usize, message: &str) {
-    let (program, level) = (world.hosts[node].program, world.clerks.ledger.levels.level);
+    let program = world.hosts[node].program;
+    let level = world.clerks.ledger.levels.level;
     must!(
         program < level,
         "a version that supports the cluster's level must be accepted",

@@ -233,7 +233,8 @@ pub(crate) fn greets(world: &mut World, dial: Dial, to_incarnation: u64) {
     }
     let is_accepted = exchange_hellos(world, from, machine, Some(to_id));
     if machine != to {
-        let (from, machine) = (from + 1, machine + 1);
+        let from = from + 1;
+        let machine = machine + 1;
         must!(
             !is_accepted,
             "a node must refuse a handshake that is meant for another",
@@ -318,7 +319,8 @@ fn pass_hello(
     peer: usize,
     hello: &PeerHello,
 ) -> Result<(), Refused> {
-    let (cluster_id, mut refusal) = (world.hosts[peer].identity.cluster_id, None);
+    let cluster_id = world.hosts[peer].identity.cluster_id;
+    let mut refusal = None;
     process::with_node(world, node, Source::Peer, |node| {
         let answer = node.check_peer(cluster_id, hello).and_then(|()| node.greeted(hello));
         refusal = answer.err().map(|refused| (refused, node.refuser()));
@@ -370,7 +372,8 @@ pub(crate) fn check_refused(world: &World, node: usize, peer: usize, message: &s
 
 /// A connection has ended, or could not be opened.
 fn link_ended(world: &mut World, node: usize, peer: usize, purpose: Purpose, end: Disconnect) {
-    let (now, jitter) = (world.hosts[node].clock.instant(world.now_us), world.network.jitter());
+    let now = world.hosts[node].clock.instant(world.now_us);
+    let jitter = world.network.jitter();
     let event = world.network.peer_links(node, peer)[purpose].ended(end, now, jitter);
     closed(world, node, peer, purpose, end, event);
 }

@@ -30,7 +30,8 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
     if part.is_empty() {
         return;
     }
-    let (id, from_incarnation) = (world.hosts[node].identity.node, world.hosts[node].incarnation);
+    let id = world.hosts[node].identity.node;
+    let from_incarnation = world.hosts[node].incarnation;
     for (term, commit) in part.leads {
         lost_majority::checker_of(world, node).hear_leader(id, term, commit);
     }
@@ -115,8 +116,8 @@ fn tell_progress(world: &mut World, packet: &Packet, delay_us: u64) {
     let Some(bytes_per_ms) = world.network.quality(packet.from, packet.to).bytes_per_ms else {
         return;
     };
-    let (carried_us, every_us) =
-        (len * 1_000 / bytes_per_ms.max(1), world.plan.ticks.heartbeat_us());
+    let carried_us = len * 1_000 / bytes_per_ms.max(1);
+    let every_us = world.plan.ticks.heartbeat_us();
     for part in 1..=carried_us.min(delay_us) / every_us {
         world.after(delay_us - part * every_us, Event::Progress { packet: packet.clone() });
     }
@@ -161,7 +162,8 @@ pub(crate) fn receipt(world: &mut World, packet: Packet) {
 }
 
 pub(crate) fn deliver(world: &mut World, packet: Packet) {
-    let (from, to) = (packet.from, packet.to);
+    let from = packet.from;
+    let to = packet.to;
     if process::is_paused(world, to) {
         return world.hosts[to].inbox.push(Event::Deliver { packet });
     }

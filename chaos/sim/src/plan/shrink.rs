@@ -151,7 +151,8 @@ impl Search<'_> {
         if at_ms * 1_000 < self.best.omissions.end_us(self.plan) {
             self.fails(omissions);
         }
-        let (mut fails_at, mut passes_at) = (self.best.omissions.end_us(self.plan) / 1_000, 0);
+        let mut fails_at = self.best.omissions.end_us(self.plan) / 1_000;
+        let mut passes_at = 0;
         while fails_at - passes_at > 100 {
             let middle = (fails_at + passes_at) / 2;
             let omissions = self.with(|omissions| omissions.end_ms = Some(middle));
@@ -201,7 +202,8 @@ impl Search<'_> {
 fn minimal<T: Copy>(mut items: Vec<T>, mut fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
     let mut chunk = items.len();
     while chunk > 0 {
-        let (mut from, mut dropped) = (0, false);
+        let mut from = 0;
+        let mut dropped = false;
         while from < items.len() {
             let to = (from + chunk).min(items.len());
             let rest = [&items[..from], &items[to..]].concat();

@@ -50,7 +50,9 @@ impl Plan {
         if rng.bool() {
             self.network.links.fill(quality);
         } else {
-            let (from, to, for_us) = (Target::All, Target::All, self.faulty_us - SERVES_US);
+            let from = Target::All;
+            let to = Target::All;
+            let for_us = self.faulty_us - SERVES_US;
             self.add(SERVES_US, Fault::DegradedLink { from, to, quality, for_us });
         }
     }

@@ -179,7 +179,8 @@ mod tests {
         let assertion = |value: u64| {
             catch(move || assert_eq!(value, 0, "value {value}")).expect_err("it fails")
         };
-        let (one, two) = (assertion(1), assertion(2));
+        let one = assertion(1);
+        let two = assertion(2);
         assert_eq!(one.rule, two.rule);
         assert!(
             one.rule.starts_with("assertion at chaos/sim/src/report/failure.rs:"),

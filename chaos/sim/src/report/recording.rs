@@ -131,14 +131,18 @@ fn state(world: &World, node: usize, before: State, counted: &mut u64) -> State 
         let kept = if host.is_lost { State::default() } else { before };
         return State { role: "down", timer: None, paused: false, value: None, ..kept };
     };
-    let (raft, tick_us) = (running.raft(), world.plan.ticks.tick_us);
+    let raft = running.raft();
+    let tick_us = world.plan.ticks.tick_us;
     let timer = raft.election_timer().map(|(ticks, timeout)| {
         let is_running = std::mem::replace(counted, ticks) <= ticks;
-        let (set_us, us) = (world.now_us.saturating_sub(ticks * tick_us), timeout * tick_us);
+        let set_us = world.now_us.saturating_sub(ticks * tick_us);
+        let us = timeout * tick_us;
         let same = before.timer.filter(|(set_us, end_us)| is_running && end_us - set_us == us);
         same.unwrap_or((set_us, set_us + us))
     });
-    let (base, last, mut log) = (raft.log().base().index.0, raft.log().last(), before.log);
+    let base = raft.log().base().index.0;
+    let last = raft.log().last();
+    let mut log = before.log;
     if (before.base, log.last()) != (base, Some(&(last.index.0, last.term.0))) {
         log.clear();
         for entry in raft.log().from(raft.log().first_index()) {
@@ -196,7 +200,8 @@ fn client_delay_us(world: &World) -> u64 {
 pub(crate) fn request(world: &mut World, clerk: u64, node: usize, request: &Request<'_>) {
     let us = [world.now_us.saturating_sub(client_delay_us(world)), world.now_us];
     let Some(recording) = &mut world.recording else { return };
-    let (ends, text) = ([format!("c{clerk}"), format!("n{}", node + 1)], ShowRequest(request));
+    let ends = [format!("c{clerk}"), format!("n{}", node + 1)];
+    let text = ShowRequest(request);
     let text = labels::short(text.to_string());
     recording.flights.push(Flight { ends, us, label: labels::verb(&text), text, lost: false });
 }

@@ -326,7 +326,8 @@ pub(crate) fn shown(bytes: &[u8]) -> Cow<'static, str> {
     let short = shorten(bytes);
     let text = short.escape_ascii().to_string();
     if text.len() > SHOWN_MAX {
-        let (first, last) = (&text[..SHOWN_MAX / 2], &text[text.len() - SHOWN_MAX / 2..]);
+        let first = &text[..SHOWN_MAX / 2];
+        let last = &text[text.len() - SHOWN_MAX / 2..];
         return format!("\"{first}\" ... \"{last}\" ({} bytes)", bytes.len()).into();
     }
     let is_word =
@@ -362,7 +363,8 @@ mod tests {
             modified: Index(7),
             lease: None,
         };
-        let (whole, cut) = (value(&word("12", 5000)), value(&word("12", 5000)[..4096]));
+        let whole = value(&word("12", 5000));
+        let cut = value(&word("12", 5000)[..4096]);
         assert_eq!(instead(None, Some(&whole)), "no such key instead of 12:5000;, version 3 of i7");
         let said = instead(Some(&cut), Some(&whole));
         assert!(said.contains("wrong from byte 4096 on: the end"), "{said}");

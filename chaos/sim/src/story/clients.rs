@@ -20,7 +20,8 @@ pub(super) const RETRY: Story = Story {
 fn retry(s: &mut Stage) -> Result<(), Unmet> {
     s.form(N1)?;
     s.begin()?;
-    let (append, index) = (Request::from(Op::append(KEY, b"B")), s.last(N1).next());
+    let append = Request::from(Op::append(KEY, b"B"));
+    let index = s.last(N1).next();
     let timeout_ms = if s.is_broken { 300 } else { LONG_MS };
     let mut call = s.ask(C1, append.clone(), timeout_ms);
     s.focus = Some(index);

@@ -91,7 +91,8 @@ impl Stage {
     pub(super) fn say(&mut self, source: &'static str, text: &str) -> &mut Step {
         // Messages that were just sent get out of their node.
         self.run_for_us(WAY_US / 2);
-        let (at_us, focus) = (self.world.now_us - 1, self.focus.map(|index| index.0));
+        let at_us = self.world.now_us - 1;
+        let focus = self.focus.map(|index| index.0);
         let text = text.replace("{i}", &focus.unwrap_or(0).to_string());
         let steps = &mut self.world.recording.as_mut().expect("it is recorded").steps;
         steps.push_mut(Step { at_us, source, text, focus, is_wrong: false })

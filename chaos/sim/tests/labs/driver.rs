@@ -146,7 +146,9 @@ pub(crate) fn a_thousand(writes: Writes, max_log: Option<u64>) {
         let mut cluster = Cluster::new(seed, 3, conditions(false), limits(max_log));
         let clerk = cluster.clerk();
         assert_eq!(get_by(&mut cluster, clerk, "speed"), None);
-        let (began_ms, mut last, mut longest_ms) = (cluster.now_ms(), None, 0);
+        let began_ms = cluster.now_ms();
+        let mut last = None;
+        let mut longest_ms = 0;
         for count in 0..1000 {
             let call_ms = cluster.now_ms();
             let request = writes.request(b"speed", format!("x 0 {count} y").as_bytes(), count);
@@ -177,7 +179,8 @@ pub(crate) fn one_partition(writes: Writes, seed: u64) {
     let majority = [(leader + 2) % 5, (leader + 3) % 5, (leader + 4) % 5];
     cluster.partition(&minority);
 
-    let (inside, outside) = ([cluster.clerk(), cluster.clerk()], cluster.clerk());
+    let inside = [cluster.clerk(), cluster.clerk()];
+    let outside = cluster.clerk();
     cluster.reach_only(outside, &majority);
     writes.set(&mut cluster, outside, "1", "14", 1);
 
@@ -261,7 +264,8 @@ pub(crate) fn rejoin(writes: Writes) {
 pub(crate) fn snapshot_size(writes: Writes) {
     under_seeds(3, |seed| {
         let mut cluster = Cluster::new(seed, 3, conditions(false), limits(LABS_MAX));
-        let (clerk, began_ms) = (cluster.clerk(), cluster.now_ms());
+        let clerk = cluster.clerk();
+        let began_ms = cluster.now_ms();
         cluster.done(clerk, wire::Op::History(wire::HistoryOp::SetBudget { bytes: 0 }).into());
         for version in 0..400 {
             writes.set(&mut cluster, clerk, "x", &(version % 2).to_string(), version);

@@ -60,7 +60,8 @@ fn r_c1_nothing_is_lost_by_power_cuts_of_all_of_the_leader_and_of_a_follower() {
 #[test]
 fn r_c2_a_majority_of_restarted_nodes_keeps_the_log() {
     under_seeds(5, |seed| {
-        let (mut cluster, mut values) = (cluster(seed, 5, Conditions::reliable()), Values(0));
+        let mut cluster = cluster(seed, 5, Conditions::reliable());
+        let mut values = Values(0);
         let mut count = 0;
         for _ in 0..5 {
             count += 1;
@@ -96,7 +97,8 @@ fn r_c3_a_node_that_missed_a_command_is_not_elected() {
         let mut cluster = cluster(seed, 3, Conditions::reliable());
         assert_eq!(cluster.agree(b"101", 3), 1);
         let leader = cluster.one_leader();
-        let (other, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+        let other = (leader + 1) % 3;
+        let behind = (leader + 2) % 3;
         cluster.disconnect(behind);
         assert_eq!(cluster.agree(b"102", 2), 2);
         cluster.crash(leader);
@@ -124,9 +126,11 @@ fn offer_to_all(cluster: &mut Cluster, value: &[u8]) -> Option<(usize, Proposal)
 #[test]
 #[ignore = "full tier"]
 fn r_c4_entries_of_older_terms_are_not_committed_by_counting_while_leaders_crash() {
-    let (cases, lost_sectors) = (Cell::new(0), Cell::new(0));
+    let cases = Cell::new(0);
+    let lost_sectors = Cell::new(0);
     under_seeds(6, |seed| {
-        let (mut cluster, mut values) = (cluster(seed, 5, Conditions::reliable()), Values(0));
+        let mut cluster = cluster(seed, 5, Conditions::reliable());
+        let mut values = Values(0);
         cluster.agree(&values.next(), 1);
         let mut crashes = 0;
         for round in 0..2000 {
@@ -168,7 +172,8 @@ fn r_c4_entries_of_older_terms_are_not_committed_by_counting_while_leaders_crash
 #[test]
 fn r_c5_many_commands_are_committed_while_messages_are_lost() {
     under_seeds(5, |seed| {
-        let (mut cluster, mut values) = (cluster(seed, 5, Conditions::unreliable()), Values(0));
+        let mut cluster = cluster(seed, 5, Conditions::unreliable());
+        let mut values = Values(0);
         let mut beside: Vec<Agreement> = Vec::new();
         for _ in 1..50 {
             beside.extend((0..4).map(|_| cluster.agreement(&values.next(), 1, true)));
@@ -189,7 +194,8 @@ fn r_c5_many_commands_are_committed_while_messages_are_lost() {
 }
 
 fn figure_8_without_crashes(seed: u64, early: Conditions, late: Conditions) {
-    let (mut cluster, mut values) = (cluster(seed, 5, early), Values(0));
+    let mut cluster = cluster(seed, 5, early);
+    let mut values = Values(0);
     cluster.agree(&values.next(), 1);
     let mut cuts = 0;
     for round in 0..1000 {
@@ -269,7 +275,8 @@ impl Churner {
 }
 
 fn churn(seed: u64, conditions: Conditions) {
-    let (mut cluster, mut values) = (cluster(seed, 5, conditions), Values(0));
+    let mut cluster = cluster(seed, 5, conditions);
+    let mut values = Values(0);
     let mut clients = [Churner::default(), Churner::default(), Churner::default()];
     let mut faults = 0;
     let load = |cluster: &mut Cluster, values: &mut Values, clients: &mut [Churner; 3], ms: u64| {

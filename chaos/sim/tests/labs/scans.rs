@@ -91,7 +91,8 @@ impl PutAndScan {
             (0..self.clients).map(|client| Scanner { client, round, count: 0, is_put: false });
         let mut clients = Clients::new(cluster, REQUEST_MS, scanners);
         clients.run_for_ms(cluster, 300);
-        let (end_ms, mut filters) = (cluster.now_ms() + 5_000 - 300, 0);
+        let end_ms = cluster.now_ms() + 5_000 - 300;
+        let mut filters = 0;
         while cluster.now_ms() < end_ms {
             if self.partitions {
                 clients.partition_randomly(cluster);
@@ -105,7 +106,8 @@ impl PutAndScan {
             let ms = 500 + cluster.draw(200);
             let until_ms = end_ms.min(cluster.now_ms() + ms);
             while self.member_changes && cluster.now_ms() + 200 < until_ms {
-                let (node, ms) = (cluster.draw_node(), cluster.draw(200));
+                let node = cluster.draw_node();
+                let ms = cluster.draw(200);
                 cluster.remove_and_add_member(node, ms);
                 clients.run_for_ms(cluster, ms);
             }

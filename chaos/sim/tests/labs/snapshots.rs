@@ -33,7 +33,8 @@ fn thirty_rounds(seed: u64, fault: Fault, conditions: Conditions) {
     let mut leader = cluster.one_leader();
     let all = if fault == Fault::None { 3 } else { 2 };
     for round in 0..30 {
-        let (mut victim, mut sender) = ((leader + 1) % 3, leader);
+        let mut victim = (leader + 1) % 3;
+        let mut sender = leader;
         if round % 3 == 1 {
             (victim, sender) = (sender, victim);
         }
@@ -66,7 +67,8 @@ fn thirty_rounds(seed: u64, fault: Fault, conditions: Conditions) {
         }
     }
     check_logs(&cluster);
-    let (snapshots, installs) = (cluster.report().snapshots, cluster.report().installs);
+    let snapshots = cluster.report().snapshots;
+    let installs = cluster.report().installs;
     assert!(snapshots > 30, "{snapshots} snapshots");
     if fault == Fault::None {
         assert_eq!(installs, 0, "nobody was away, and somebody was sent a snapshot");

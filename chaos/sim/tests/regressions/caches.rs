@@ -138,7 +138,8 @@ fn a_write_that_comes_into_the_log_behind_a_claim_waits_for_its_end_all_the_same
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.run_for_ms(1_000);
-    let (claim, put) = (cluster.write(leader, &CACHE), cluster.write(leader, &PUT));
+    let claim = cluster.write(leader, &CACHE);
+    let put = cluster.write(leader, &PUT);
     cluster.run_for_ms(100);
     assert_eq!(written(&cluster, put), None);
     let token = written(&cluster, claim).expect("it came first");

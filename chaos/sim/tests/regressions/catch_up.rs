@@ -27,7 +27,8 @@ impl Loaded {
     fn new(node_count: usize) -> Loaded {
         let limits = Limits { max_log_bytes: Some(LOG_BYTES), max_log_entries: None };
         let mut cluster = Cluster::new(SEED, node_count, Conditions::reliable(), limits);
-        let (leader, clerk) = (cluster.one_leader(), cluster.clerk());
+        let leader = cluster.one_leader();
+        let clerk = cluster.clerk();
         let behind = Vec::from_iter((1..=node_count / 2).map(|n| (leader + n) % node_count));
         behind.iter().for_each(|node| cluster.crash(*node));
         for n in 0..10 {
@@ -42,7 +43,8 @@ impl Loaded {
     /// Three nodes, of which the returned one is in the middle of a transfer.
     fn receiving() -> (Loaded, usize) {
         let mut loaded = Loaded::new(3);
-        let (node, has_begun) = (loaded.behind[0], Rc::new(Cell::new(false)));
+        let node = loaded.behind[0];
+        let has_begun = Rc::new(Cell::new(false));
         let seen = Rc::clone(&has_begun);
         loaded.cluster.lose(move |_, _, frame| {
             seen.set(seen.get() || matches!(frame, PeerFrame::SnapshotChunk { offset: 1.., .. }));
@@ -225,7 +227,8 @@ fn a_leader_that_is_short_of_space_drops_the_entries_and_accepts_writes() {
     loaded.cluster.set_disk_bytes(loaded.leader, 20 << 20);
     loaded.value = vec![1; 50_000];
     loaded.run_for_ms(1_000);
-    let (start, before) = (loaded.log_start(), loaded.committed());
+    let start = loaded.log_start();
+    let before = loaded.committed();
     loaded.run_for_ms(10_000);
     assert!(start < loaded.log_start() && before + 490 < loaded.committed());
     lose_nothing(&mut loaded.cluster);

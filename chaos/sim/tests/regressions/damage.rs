@@ -13,8 +13,10 @@ const VALUE: &[u8] = b"acknowledged";
 /// them in this order.
 fn held_by_two() -> (Cluster, [usize; 3]) {
     let mut cluster = cluster();
-    let (leader, clerk) = (cluster.one_leader(), cluster.clerk());
-    let (holder, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+    let leader = cluster.one_leader();
+    let clerk = cluster.clerk();
+    let holder = (leader + 1) % 3;
+    let behind = (leader + 2) % 3;
     cluster.crash(behind);
     cluster.done(clerk, Op::put(b"k", VALUE).into());
     cluster.run_for_ms(500);
@@ -78,7 +80,8 @@ fn the_loss_of_the_last_batches_does_not_pass_for_a_torn_write() {
 fn a_node_that_refills_still_refuses_an_older_copy_of_a_peer() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
-    let (damaged, copied) = ((leader + 1) % 3, (leader + 2) % 3);
+    let damaged = (leader + 1) % 3;
+    let copied = (leader + 2) % 3;
     let older = cluster.copy_disk(copied);
     cluster.crash(copied);
     cluster.start(copied);
@@ -97,7 +100,8 @@ fn a_node_that_refills_still_refuses_an_older_copy_of_a_peer() {
 #[ignore = "full tier"]
 fn a_leader_that_cannot_read_an_entry_for_a_follower_heals_and_leads_on() {
     let (mut cluster, [leader, _, behind]) = held_by_two();
-    let (term, clerk) = (cluster.term(leader), cluster.clerk());
+    let term = cluster.term(leader);
+    let clerk = cluster.clerk();
     // More than it keeps in memory.
     (0..24).for_each(|_| _ = cluster.done(clerk, Op::put(b"large", &vec![1; 1 << 20]).into()));
     cluster.damage(leader, VALUE, Rot::UnreadableBlock, 1);

@@ -47,7 +47,8 @@ fn a_single_node_leads_on_however_slow_its_disk_is() {
 #[test]
 fn a_leader_with_a_full_disk_is_replaced_by_a_node_with_free_space() {
     let mut cluster = cluster();
-    let (leader, clerk) = (cluster.one_leader(), cluster.clerk());
+    let leader = cluster.one_leader();
+    let clerk = cluster.clerk();
     cluster.fill_disk(leader);
     for _ in 0..200 {
         cluster.done(clerk, Op::put(b"k", &vec![1; 1_000]).into());
@@ -63,7 +64,8 @@ fn a_leader_that_cannot_save_a_write_steps_down_and_its_reads_are_answered() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.fill_disk(leader);
-    let (write, read) = (write_large(&mut cluster, leader), cluster.request(leader, get()));
+    let write = write_large(&mut cluster, leader);
+    let read = cluster.request(leader, get());
     assert_eq!(reply_within(&mut cluster, 3_000, write), Some(Reply::LeadershipLost));
     assert!(reply_within(&mut cluster, 3_000, read).is_some());
     assert_ne!(cluster.one_leader(), leader);
@@ -170,7 +172,8 @@ fn deletes_make_room_when_the_data_has_filled_all_disks() {
 #[test]
 fn a_leader_without_room_for_its_snapshots_hands_over() {
     let mut cluster = with_disks(100);
-    let (leader, clerk) = (cluster.one_leader(), cluster.clerk());
+    let leader = cluster.one_leader();
+    let clerk = cluster.clerk();
     cluster.set_disk_bytes(leader, 12 << 20);
     for key in 0..50 {
         cluster.done(clerk, put_long(key));

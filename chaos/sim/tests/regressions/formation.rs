@@ -107,7 +107,8 @@ fn without_a_leader_that_alone_knew_all_disks_a_wiped_node_cannot_help_to_elect_
         5,
         "its first batch has a no-op and the announcements of all three disks"
     );
-    let (wiped, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let wiped = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     cluster.run_for_ms(100); // the leader syncs the batch, and its appends are lost
     cluster.crash(leader);
     cluster.crash(wiped);
@@ -146,7 +147,8 @@ fn a_wiped_node_is_disconnected_by_a_node_that_learns_of_its_old_disk() {
     (0..3).for_each(|node| cluster.start(node));
     assert!(cluster.run_until(10_000, |cluster| cluster.leader().is_some()));
     let leader = cluster.leader().expect("it was just there");
-    let (wiped, unaware) = ((leader + 1) % 3, (leader + 2) % 3);
+    let wiped = (leader + 1) % 3;
+    let unaware = (leader + 2) % 3;
     cluster.lose(move |_, to, frame| to == unaware && is_append(frame));
     cluster.agree(b"x", 2);
     assert_eq!(cluster.status(unaware).last_log_index.0, 1);
@@ -171,7 +173,8 @@ fn a_copy_that_was_made_while_its_node_ran_is_refused_if_it_lacks_acknowledged_e
     let mut cluster = cluster();
     cluster.agree(b"x", 3);
     let leader = cluster.one_leader();
-    let (copied, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let copied = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let whole = cluster.copy_disk(copied);
     restart_on(&mut cluster, copied, whole);
     assert!(!is_refused(&mut cluster, copied), "it has all that it had acknowledged");

@@ -89,7 +89,8 @@ fn a_lease_is_not_restarted_by_the_election_of_a_node_that_has_just_started() {
 #[ignore = "full tier"]
 fn a_refused_renewal_stays_refused_if_its_lease_is_granted_before_the_retry() {
     let mut cluster = crate::cluster();
-    let (leader, clerk) = (cluster.one_leader(), cluster.clerk());
+    let leader = cluster.one_leader();
+    let clerk = cluster.clerk();
     let lease = LeaseId(NonZeroU64::MAX);
     let keep = Op::Lease(LeaseOp::Keep { lease });
     cluster.done(clerk, Op::put(b"opens the session", b"").into());

@@ -76,7 +76,8 @@ fn a_second_of_work_that_is_committed_at_once_causes_no_election() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.agree(b"x", 3);
-    let (term, began_ms) = (cluster.term(leader), cluster.now_ms());
+    let term = cluster.term(leader);
+    let began_ms = cluster.now_ms();
     cluster.lose(|_, _, frame| is_append(frame));
     cluster.write(leader, &Op::put(b"k", &vec![1; 1 << 20]));
     let appends = [(); 1_000].map(|()| cluster.write(leader, &Op::append(b"k", b"+")));

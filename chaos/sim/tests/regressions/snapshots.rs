@@ -55,7 +55,8 @@ fn with_one_behind(values: u8) -> (Cluster, usize) {
         Conditions::reliable(),
         Limits { max_log_bytes: Some(64 << 10), max_log_entries: None },
     );
-    let (behind, clerk) = ((cluster.one_leader() + 1) % 3, cluster.clerk());
+    let behind = (cluster.one_leader() + 1) % 3;
+    let clerk = cluster.clerk();
     cluster.crash(behind);
     for n in 0..values {
         cluster.done(clerk, Op::put(&[n], &vec![n; VALUE_LEN]).into());
@@ -154,7 +155,8 @@ fn no_more_than_two_chunks_are_sent_per_tick() {
     assert!(cluster.run_until(1_000, |_| transfers.chunks.get() > 0));
     let start_ms = cluster.now_ms();
     assert!(cluster.run_until(1_000, is_installed));
-    let (chunks, ticks) = (transfers.chunks.get(), (cluster.now_ms() - start_ms) / 10 + 1);
+    let chunks = transfers.chunks.get();
+    let ticks = (cluster.now_ms() - start_ms) / 10 + 1;
     assert!(
         chunks > 30 && (ticks..=2 * ticks).contains(&chunks),
         "{chunks} chunks in {ticks} ticks"

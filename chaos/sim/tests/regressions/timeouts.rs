@@ -14,7 +14,8 @@ const DISKS_AND_LINKS: [Slow; 2] = [Cluster::set_sync_ms, Cluster::set_round_tri
 
 /// Writes one value after the other for so long.
 fn write_for_ms(cluster: &mut Cluster, ms: u64) {
-    let (clerk, end_ms) = (cluster.clerk(), cluster.now_ms() + ms);
+    let clerk = cluster.clerk();
+    let end_ms = cluster.now_ms() + ms;
     while cluster.now_ms() < end_ms {
         cluster.call(clerk, PUT.into(), 20_000).as_ref().expect("writes go on");
         cluster.run_for_ms(20);
@@ -64,7 +65,9 @@ fn one_slow_follower_raises_only_its_own_timeout_until_the_leader_needs_it() {
     for slow in DISKS_AND_LINKS {
         let mut cluster = cluster();
         let leader = cluster.one_leader();
-        let (term, slow_one, other) = (cluster.term(leader), (leader + 1) % 3, (leader + 2) % 3);
+        let term = cluster.term(leader);
+        let slow_one = (leader + 1) % 3;
+        let other = (leader + 2) % 3;
         slow(&mut cluster, slow_one, 500);
         write_for_ms(&mut cluster, 6_000);
         assert_eq!([leader, other].map(|node| timeout_ms(&cluster, node)), [300, 300]);
@@ -216,7 +219,8 @@ fn a_lost_vote_does_not_cost_a_slow_cluster_another_term() {
     let mut cluster = cluster();
     (0..3).for_each(|node| cluster.set_sync_ms(node, 1_000));
     write_for_ms(&mut cluster, 20_000);
-    let (old, has_lost) = (cluster.leader().expect("a leader"), std::cell::Cell::new(false));
+    let old = cluster.leader().expect("a leader");
+    let has_lost = std::cell::Cell::new(false);
     let term = cluster.term(old);
     cluster.lose(move |_, _, frame| {
         matches!(frame, PeerFrame::Raft { message: Message::RequestVoteReply { .. }, .. })
@@ -231,7 +235,8 @@ fn a_lost_vote_does_not_cost_a_slow_cluster_another_term() {
 fn only_a_leader_that_reaches_a_majority_denies_a_write() {
     use wire::{Op, Role, TokenHash, UserOp};
     let mut cluster = cluster();
-    let (leader, name) = (cluster.one_leader(), "admin");
+    let leader = cluster.one_leader();
+    let name = "admin";
     let is_denied = |cluster: &mut Cluster, op| {
         let write = cluster.write(leader, &op);
         cluster.run_until(5_000, |cluster| cluster.reply(write).is_some());

@@ -30,7 +30,8 @@ impl Client {
     /// `None`: another cache is needed.
     fn call_cached(&mut self, clerk: &mut Clerk, cached: &Cached) -> Result<Option<()>, String> {
         let NextCall { mut call, .. } = self.script.next();
-        let (misses, begun) = (cached.misses(), now_ns(self.options.start));
+        let misses = cached.misses();
+        let begun = now_ns(self.options.start);
         // A transaction through a cache does not tell its position. So each also writes a key that
         // no other client writes.
         let own_key = format!("{CACHED}{}", self.name()).into_bytes();

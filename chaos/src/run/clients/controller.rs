@@ -32,7 +32,8 @@ struct Controller {
 
 impl Client {
     pub(super) fn control(&mut self) {
-        let (mut controller, mut connection) = (Controller::default(), None);
+        let mut controller = Controller::default();
+        let mut connection = None;
         self.options.judge().writers += 1;
         while self.wait_until_due() {
             connection = connection.or_else(|| self.connect().ok());

@@ -78,7 +78,8 @@ impl Client {
 
     /// Prefers the revision of a change, where an error of one shows.
     fn past_revision(&mut self, prefix: &str) -> i64 {
-        let (judge, distance_max) = (self.options.judge(), self.rng.i64(0..REWIND_MAX));
+        let judge = self.options.judge();
+        let distance_max = self.rng.i64(0..REWIND_MAX);
         let revision = (judge.latest() - self.rng.i64(0..=distance_max)).max(1);
         judge.change_after(revision, prefix).unwrap_or(revision)
     }
@@ -106,7 +107,8 @@ impl Client {
             stream.send(&WatchRequest { create: Some(create), progress: None })?;
         }
         etcd.timeout += life / 4;
-        let (began, mut ids) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let mut ids = Vec::new();
         while (began.elapsed() < life || ids.len() < informers.len())
             && !goal.map_or(self.is_over(), |goal| have_reached(informers, goal))
         {
@@ -155,7 +157,8 @@ impl Client {
     }
 
     pub(super) fn report(&self, etcd: &Connection, record: Record) {
-        let (at_ns, endpoint) = (now_ns(self.options.start), etcd.endpoint.clone());
+        let at_ns = now_ns(self.options.start);
+        let endpoint = etcd.endpoint.clone();
         self.options.judge().add(Line { at_ns, endpoint, record });
     }
 }

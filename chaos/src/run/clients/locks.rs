@@ -49,8 +49,8 @@ impl Client {
     /// Waits for a lock, works under it, and releases it. `None`: the client has died, or could not
     /// claim the lock.
     fn take_lock(&mut self, clerk: &mut Driver) -> Result<Option<()>, String> {
-        let (name, shared) =
-            (format!("{PREFIX}{}", self.rng.usize(..LOCKS)), self.rng.u32(..3) == 0);
+        let name = format!("{PREFIX}{}", self.rng.usize(..LOCKS));
+        let shared = self.rng.u32(..3) == 0;
         let ttl_ms = self.rng.u64(500..1_500);
         let call_ns = now_ns(self.options.start);
         let mut lock = KeepAlive::lock(&name, shared, Duration::from_millis(ttl_ms));
@@ -91,7 +91,8 @@ impl Client {
         } else {
             Duration::MAX
         };
-        let (began, mut over) = (Instant::now(), None);
+        let began = Instant::now();
+        let mut over = None;
         while !claim.lock.is_held() {
             if claim.lock.has_ended() {
                 return Ok(false);
@@ -118,7 +119,8 @@ impl Client {
         claim: &mut Claim,
         wait: Duration,
     ) -> Result<(), String> {
-        let (before, call_ns) = (claim.lock.clone(), now_ns(self.options.start));
+        let before = claim.lock.clone();
+        let call_ns = now_ns(self.options.start);
         if let Err(error @ (ClerkError::Refused { .. } | ClerkError::Local { .. })) =
             clerk.keep_alive(&mut claim.lock, wait)
         {
@@ -139,7 +141,8 @@ impl Client {
 
     /// Writes a key if the claim holds its lock. The value is the token.
     fn write_under(&mut self, clerk: &mut Driver, claim: &Claim) -> Result<(), String> {
-        let (key, token) = (claim.name.as_bytes(), claim.lock.token());
+        let key = claim.name.as_bytes();
+        let token = claim.lock.token();
         let mut transaction = TxnBuilder::default();
         transaction.check(key, Condition::Locked(token));
         transaction.write(key, Write::put(token.to_string().as_bytes()));

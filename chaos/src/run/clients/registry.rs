@@ -50,7 +50,8 @@ impl Client {
         }
         let end = Instant::now() + Duration::from_millis(self.rng.u64(500..6_000));
         while Instant::now() < end && !self.is_over() {
-            let (pause_ms, key) = (self.rng.u64(..ttl_ms / 4), self.rng.usize(..KEYS));
+            let pause_ms = self.rng.u64(..ttl_ms / 4);
+            let key = self.rng.usize(..KEYS);
             self.pause(pause_ms);
             let written = match self.rng.u32(..8) {
                 0..3 => {
@@ -93,10 +94,8 @@ impl Client {
     ) -> Result<Option<Written>, String> {
         let has_own = key == KEYS - 1;
         // No value is written twice.
-        let (key, value) = (
-            format!("{PREFIX}{}/{key}", self.number),
-            format!("c{}t{}", self.number, now_ns(self.options.start)),
-        );
+        let key = format!("{PREFIX}{}/{key}", self.number);
+        let value = format!("c{}t{}", self.number, now_ns(self.options.start));
         let ttl_ms = self.rng.u64(300..2_000);
         let (lease, what) = match has_own {
             true => (
@@ -144,7 +143,8 @@ impl Client {
 
     /// Reads all keys, or one of any service.
     fn read(&mut self, clerk: &Clerk) -> Result<(), String> {
-        let (service, is_stale) = (self.rng.usize(..self.options.clients), self.rng.u32(..4) == 0);
+        let service = self.rng.usize(..self.options.clients);
+        let is_stale = self.rng.u32(..4) == 0;
         let key = (self.rng.u32(..4) > 0)
             .then(|| format!("{PREFIX}{service}/{}", self.rng.usize(..KEYS)));
         let request = match &key {

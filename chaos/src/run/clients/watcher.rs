@@ -35,7 +35,9 @@ pub(super) fn found(item: &KeyRecord) -> KeyState {
 impl Client {
     /// Follows the keys with this prefix, and records every update.
     pub(super) fn watch(&mut self, prefix: &str) -> Result<(), String> {
-        let (mut view, mut position, mut updates) = (View::new(), None, 0);
+        let mut view = View::new();
+        let mut position = None;
+        let mut updates = 0;
         while !self.is_over() {
             let clerk = self.clerk()?;
             let options =

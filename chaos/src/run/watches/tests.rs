@@ -10,9 +10,10 @@ fn put(key: &str, old: Option<&Event>, revision: i64) -> Event {
 
 /// Three writes, with gaps between them. The last shares its revision with an expiry.
 fn changes() -> [Event; 4] {
-    let (a, b) = (put("a", None, 10), put("b", None, 20));
-    let (update, expiry) =
-        (put("a", Some(&a), 30), Event::of(&b.kv.key, None, Some(b.kv.clone()), 30));
+    let a = put("a", None, 10);
+    let b = put("b", None, 20);
+    let update = put("a", Some(&a), 30);
+    let expiry = Event::of(&b.kv.key, None, Some(b.kv.clone()), 30);
     [a, b, update, expiry]
 }
 
@@ -30,7 +31,8 @@ fn judge() -> Judge {
 
 /// The guarantee that these records break, or "none".
 fn broken(records: impl IntoIterator<Item = Record>) -> String {
-    let (mut judge, mut found) = (judge(), Findings::default());
+    let mut judge = judge();
+    let mut found = Findings::default();
     records.into_iter().for_each(|record| add(&mut judge, record));
     judge.finish(&mut found);
     let violation = found.0.iter().find(|(exit, _)| *exit == Exit::Violation);
@@ -156,7 +158,8 @@ fn a_run_that_checked_too_little_is_inconclusive() {
 
 #[test]
 fn a_long_run_forgets_old_changes_but_not_the_values_of_quiet_keys() {
-    let (mut judge, mut last) = (judge(), None);
+    let mut judge = judge();
+    let mut last = None;
     for revision in (40..).take(REVISIONS_MAX + CONTEXT) {
         last = Some(put("busy", last.as_ref(), revision));
         add(&mut judge, Record::Watched(WITNESS, Response::Events(Vec::from_iter(last.clone()))));

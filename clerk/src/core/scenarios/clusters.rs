@@ -7,7 +7,8 @@ const ENDPOINTS: [&str; 3] = ["n1:1", "n2:1", "n3:1"];
 /// A write has reached n1, which is the only member of another cluster.
 fn at_lone_copy() -> (Script, CallNumber, ConnectionId) {
     let mut script = Script::new(&ENDPOINTS);
-    let (call, mut bytes) = (script.submit(put("k")), Vec::new());
+    let call = script.submit(put("k"));
+    let mut bytes = Vec::new();
     let welcome = wire::Welcome {
         origin: wire::Origin::Known(9),
         has_foreign_peers: false,

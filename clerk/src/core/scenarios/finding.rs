@@ -339,7 +339,9 @@ fn a_request_that_takes_10_s_to_send_is_answered() {
 fn the_delay_caused_by_a_dead_endpoint_does_not_grow() {
     let mut script = Script::new(&["n1:1", "n2:1", "n3:1"]);
     let call = script.submit_for(put("k"), 60_000 * MS);
-    let (mut asked_us, mut longest_us, mut dials) = (0, 0, BTreeSet::new());
+    let mut asked_us = 0;
+    let mut longest_us = 0;
+    let mut dials = BTreeSet::new();
     while script.now_us < 30_000 * MS {
         dials.extend(
             script

@@ -139,7 +139,8 @@ fn a_write_is_unknown_if_an_earlier_attempt_was_not_answered() {
     script.welcome("n2:1", None);
     let second = script.take();
     script.reply(&second, &not_leader(None));
-    let (mut answered, mut silent) = (script, call);
+    let mut answered = script;
+    let mut silent = call;
     answered.reply(&first, &not_leader(None));
     answered.pass(100 * MS);
     assert!(

@@ -154,7 +154,8 @@ fn a_token_settles_the_write_from_another_process() {
     other.welcome("n2:1", Some(2));
     assert_eq!(other.hellos, [Some(CLUSTER)], "only its own cluster may answer");
     let again = other.take();
-    let (first, second) = (call_of(&seen), call_of(&again));
+    let first = call_of(&seen);
+    let second = call_of(&again);
     assert_eq!(
         (first.session, first.birth_index, first.seq),
         (second.session, second.birth_index, second.seq)

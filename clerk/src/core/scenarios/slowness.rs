@@ -21,7 +21,9 @@ const FAR_WITH_TLS: Delays =
 fn write(script: &mut Script, delays: Delays) -> usize {
     script.core.extend_default_timeout(5 * SECOND, 30 * SECOND);
     let call = script.submit(put("k"));
-    let (mut dials, mut hellos, mut requests) = (BTreeMap::new(), Vec::new(), Vec::new());
+    let mut dials = BTreeMap::new();
+    let mut hellos = Vec::new();
+    let mut requests = Vec::new();
     while !script.finished.contains_key(&call) {
         let now_us = script.now_us;
         for (connection, address) in script.dialling.clone() {
@@ -46,7 +48,8 @@ fn write(script: &mut Script, delays: Delays) -> usize {
 
 /// How long a write waits for a server that does not answer.
 fn attempt_us(script: &mut Script) -> u64 {
-    let (call, began_us) = (script.submit_for(put("k"), u64::MAX), script.now_us);
+    let call = script.submit_for(put("k"), u64::MAX);
+    let began_us = script.now_us;
     while script.core.calls[&call].reasons.is_empty() {
         script.pass(MS);
     }
@@ -83,7 +86,8 @@ fn the_timeout_of_an_attempt_has_a_maximum_and_falls_with_time_and_with_fast_wri
         script
     };
     assert_eq!(attempt_us(&mut slowed()), ATTEMPT_US_MAX);
-    let (mut idle, mut busy) = (slowed(), slowed());
+    let mut idle = slowed();
+    let mut busy = slowed();
     idle.pass(20 * SECOND);
     for _ in 0..11 {
         write(&mut busy, HEALTHY);

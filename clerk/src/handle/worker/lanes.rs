@@ -74,7 +74,8 @@ impl<T> Lanes<T> {
             request if request.is_renewal() => self.choose(Kind::Upkeep),
             _ => self.choose(kind),
         };
-        let (now_us, core) = (self.transport.now_us(), self.transport.core_mut(lane));
+        let now_us = self.transport.now_us();
+        let core = self.transport.core_mut(lane);
         let call = match resumed {
             Some(token) => core.resume(now_us, request, token, micros(timeout)),
             None => core.submit(now_us, request, micros(timeout)),
@@ -91,7 +92,8 @@ impl<T> Lanes<T> {
         {
             return lane;
         }
-        let (least_loaded, next) = (lanes().min_by_key(load).unwrap_or(0), self.kinds.len());
+        let least_loaded = lanes().min_by_key(load).unwrap_or(0);
+        let next = self.kinds.len();
         let lanes_max = if kind == Kind::Upkeep { UPKEEP_LANES_MAX } else { LANES_MAX };
         if kind != Kind::Waiting && lanes().count() >= lanes_max {
             return least_loaded;

@@ -161,8 +161,8 @@ impl Load {
     pub(super) fn tick(&mut self, transport: &mut Transport, now_us: u64) {
         for at in 0..self.clients.len() {
             let BenchClient { again, replacements_due, .. } = &mut self.clients[at];
-            let (again, replacements_due) =
-                (std::mem::take(again), std::mem::take(replacements_due));
+            let again = std::mem::take(again);
+            let replacements_due = std::mem::take(replacements_due);
             for (call, token) in again {
                 self.submit(at, transport.core_mut(at), call, token, now_us);
             }
@@ -290,8 +290,8 @@ impl Load {
             Kind::Append => Op::append(&key, value()).into(),
             Kind::Get => Request::Read(Query::get(key)),
             Kind::Txn => {
-                let (next, value) =
-                    (self.namespace.key(name((call.key + 1) % self.keys).as_bytes()), value());
+                let next = self.namespace.key(name((call.key + 1) % self.keys).as_bytes());
+                let value = value();
                 let mut transaction = TxnBuilder::default();
                 for key in [&key, &next].into_iter().take(if key == next { 1 } else { 2 }) {
                     transaction.check(key, Condition::Present);

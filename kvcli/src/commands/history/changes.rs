@@ -64,9 +64,11 @@ fn print(
     printer: &mut Printer<'_>,
     settings: &Settings,
 ) -> Result<Index, Failure> {
-    let (from, to) = (keys.from.clone(), keys.to.clone());
+    let from = keys.from.clone();
+    let to = keys.to.clone();
     let mut read = EventsRead { from, to, ..EventsRead::default() };
-    let (mut oldest, mut end) = (Index(0), None);
+    let mut oldest = Index(0);
+    let mut end = None;
     loop {
         // Only the first change of a key has replaced a value that no other row shows.
         let shows_start = !printer.is_prefix && printer.first.is_none();
@@ -122,12 +124,14 @@ struct Row {
 
 impl Row {
     fn exists(position: Index, KeyRecord { key, version, value, .. }: KeyRecord) -> Row {
-        let (wall_ms, age_ms) = (None, None);
+        let wall_ms = None;
+        let age_ms = None;
         Row { position, wall_ms, age_ms, event: "exists", key, version, value: Some(value) }
     }
 
     fn change(event: KeyEvent) -> Row {
-        let (wall_ms, age_ms) = (Some(event.wall_ms), Some(event.age_ms));
+        let wall_ms = Some(event.wall_ms);
+        let age_ms = Some(event.age_ms);
         let exists = event.record.is_some();
         let Change { position, kind, key, version, value } = event.into();
         let value = exists.then_some(value);
@@ -166,7 +170,8 @@ impl Printer<'_> {
         let [position, version] = [row.position.0, row.version].map(|number| number.to_string());
         let [time, age] = [row.time(self.mode), row.age_ms.map(output::rough_time)]
             .map(|text| text.unwrap_or("-".into()));
-        let (event, key) = (row.event.to_owned(), self.is_prefix.then(|| escape(&row.key)));
+        let event = row.event.to_owned();
+        let key = self.is_prefix.then(|| escape(&row.key));
         let value = |width| output::cut(row.value.as_deref().unwrap_or_default(), width);
         if self.mode != Mode::Table {
             let mut cells = vec![position, age, event, version, value(usize::MAX), time];

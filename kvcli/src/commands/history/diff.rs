@@ -35,7 +35,8 @@ pub(crate) fn run(args: DiffArgs, settings: &Settings) -> Result<(), Failure> {
     let keys =
         RangeRead::prefix(settings.namespace.key(args.prefix.unwrap_or_default().as_bytes()));
     let mut differences = Differences::open(keys, [args.at, args.until], settings)?;
-    let (mut out, printer) = (BufWriter::new(io::stdout().lock()), Printer::new(settings.mode));
+    let mut out = BufWriter::new(io::stdout().lock());
+    let printer = Printer::new(settings.mode);
     let mut counts = Counts::default();
     while let Some(difference) = differences.next()? {
         counts.add(&difference);
@@ -110,7 +111,8 @@ impl<'a> Differences<'a> {
                 before: if order.is_le() { self.before.next()? } else { None },
                 after: if order.is_ge() { self.after.next()? } else { None },
             };
-            let (values, leases) = (pair.values(), pair.leases());
+            let values = pair.values();
+            let leases = pair.leases();
             if values[0] != values[1] || leases[0] != leases[1] {
                 return Ok(Some(pair));
             }
@@ -166,7 +168,9 @@ impl Printer {
     }
 
     pub(crate) fn write(&self, out: &mut impl Write, difference: &Difference) -> io::Result<()> {
-        let (change, key, values) = (difference.name(), difference.key(), difference.values());
+        let change = difference.name();
+        let key = difference.key();
+        let values = difference.values();
         match self.mode {
             Mode::Json | Mode::Jsonl => {
                 let (previous, previous_b64) = values[0].map_or((None, None), text_or_base64);

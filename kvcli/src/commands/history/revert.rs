@@ -149,7 +149,9 @@ fn make_plan(
         Mode::Json | Mode::Jsonl if args.yes => (Box::new(io::sink()), Printer::brief(), 0),
         _ => (Box::new(io::stderr()), Printer::brief(), SHOWN_MAX),
     };
-    let (mut steps, mut counts, mut expired) = (Vec::new(), Counts::default(), Vec::new());
+    let mut steps = Vec::new();
+    let mut counts = Counts::default();
+    let mut expired = Vec::new();
     let mut leases = None;
     while let Some(mut difference) = differences.next()? {
         let has_ended = drop_ended_lease(&mut difference, &mut leases, settings)?;
@@ -185,7 +187,8 @@ fn make_plan(
     );
     output::summary(&mut io::stderr(), settings.mode, &summary)?;
     if let Some(first) = expired.first() {
-        let (count, first) = (key_count(expired.len() as u64), escape(first));
+        let count = key_count(expired.len() as u64);
+        let first = escape(first);
         let warning = format!(
             "left out: {count} whose lease has ended or is of another user, such as {first}. To \
              revert them with a new lease, add: --ttl TIME"
@@ -217,7 +220,8 @@ fn drop_ended_lease(
 
 /// Asks on the terminal. Ctrl-C ends only this command, not a shell that runs it.
 fn confirm(count: usize) -> Result<(), Failure> {
-    let (interrupts, stdin) = (Interrupts::catch()?, io::stdin());
+    let interrupts = Interrupts::catch()?;
+    let stdin = io::stdin();
     write!(io::stderr(), "revert {}? [y/N] ", key_count(count as u64))?;
     let mut inputs =
         [interrupts.as_fd(), stdin.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));

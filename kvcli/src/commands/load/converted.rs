@@ -42,7 +42,9 @@ impl Converted {
                 .position(|found| found == name.as_bytes())
                 .ok_or_else(|| invalid(format!("no column {name}; there are: {}", shown())))
         };
-        let (key, value, mut record) = (place(key)?, place(value)?, csv::ByteRecord::new());
+        let key = place(key)?;
+        let value = place(value)?;
+        let mut record = csv::ByteRecord::new();
         Ok(Converted::new((1_u64..).map_while(move |number| {
             match reader.read_byte_record(&mut record) {
                 Ok(false) => None,

@@ -21,7 +21,8 @@ pub(super) fn run(
     args: &LoadArgs,
     settings: &Settings,
 ) -> Result<(), Failure> {
-    let (mut counts, mut total) = (Counts::default(), 0);
+    let mut counts = Counts::default();
+    let mut total = 0;
     loop {
         match reader.wait() {
             ReaderMessage::Lines(lines) => {

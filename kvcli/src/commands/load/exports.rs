@@ -55,8 +55,8 @@ pub(super) fn etcd(
             "not what `etcdctl get -w json` prints: it has no header and no keys".into(),
         ));
     }
-    let (found, count) =
-        (kvs.len() as u64, count.as_u64().or_else(|| count.as_str()?.parse().ok()).unwrap_or(0));
+    let found = kvs.len() as u64;
+    let count = count.as_u64().or_else(|| count.as_str()?.parse().ok()).unwrap_or(0);
     if more || found < count {
         return Err(invalid(format!(
             "the export is partial: it has {found} keys, and says that there are more. Export \
@@ -109,7 +109,8 @@ fn pairs(
         "flags, which are dropped",
         "a namespace or partition, which is dropped: load each with its own --namespace",
     ];
-    let (mut pairs, mut losses) = (Vec::new(), LOSSES.map(|what| (what, 0, None)));
+    let mut pairs = Vec::new();
+    let mut losses = LOSSES.map(|what| (what, 0, None));
     for (number, Entry { key, value, lease, flags, namespace, partition }) in (1..).zip(entries) {
         let wrong = |why: &str| invalid(format!("record {number}: {why}"));
         let key = decode_key(key).ok_or_else(|| wrong("the key is not base 64"))?;

@@ -48,8 +48,9 @@ enum Format {
 pub(super) fn open(mut file: File, args: &LoadArgs) -> io::Result<(Box<dyn Read>, Vec<String>)> {
     let refuse = |why: String| invalid(format!("{} cannot be loaded: {why}", shown(args.path())));
     let start = file.stream_position().ok();
-    let (mut rest, mut sample, mut warnings) =
-        (BufReader::new(file.try_clone()?).take(SAMPLE_LEN), Vec::new(), Vec::new());
+    let mut rest = BufReader::new(file.try_clone()?).take(SAMPLE_LEN);
+    let mut sample = Vec::new();
+    let mut warnings = Vec::new();
     // A person may type the lines one by one, so only a suspicious line is a reason to wait for
     // more.
     rest.read_until(b'\n', &mut sample)?;

@@ -36,8 +36,8 @@ impl<'a> Event<'a> {
     }
 
     pub(super) fn change(change: &'a Change, keys_only: bool) -> Event<'a> {
-        let (name, has_value) =
-            (change.kind.name(), matches!(change.kind, ChangeKind::Put | ChangeKind::Append));
+        let name = change.kind.name();
+        let has_value = matches!(change.kind, ChangeKind::Put | ChangeKind::Append);
         let value = (has_value && !keys_only).then_some(change.value.as_slice());
         Event {
             name,

@@ -37,7 +37,8 @@ mod tests {
 
     #[test]
     fn only_keys_that_name_a_file_below_the_directory_become_files() {
-        let (long, too_long) = ("x".repeat(255), "x".repeat(256));
+        let long = "x".repeat(255);
+        let too_long = "x".repeat(256);
         for path in ["a", "a/b", ".a", "a..b", "...", "a b\n", "a/.kvcli-watch", &long] {
             assert_eq!(unfit(path.as_bytes()), None, "{path}");
         }

@@ -115,7 +115,8 @@ impl Folder {
     /// Removes a file, and the folders above it that are empty then. Returns those folders. A
     /// directory of that name stays.
     pub(super) fn remove(&mut self, path: &[u8]) -> io::Result<Vec<Vec<u8>>> {
-        let (mut path, mut removed) = (path, Vec::new());
+        let mut path = path;
+        let mut removed = Vec::new();
         let mut unlink = UnlinkatFlags::NoRemoveDir;
         while !path.is_empty() {
             match self
@@ -235,7 +236,8 @@ mod tests {
     #[test]
     fn a_replaced_file_keeps_its_mode() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut folder, file) = (Folder::open(dir.path()).unwrap(), dir.path().join("a"));
+        let mut folder = Folder::open(dir.path()).unwrap();
+        let file = dir.path().join("a");
         folder.write(b"a", b"1").unwrap();
         for mode in [0o600, 0o775, 0o440] {
             fs::set_permissions(&file, Permissions::from_mode(mode)).unwrap();

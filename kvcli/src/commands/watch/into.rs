@@ -52,7 +52,8 @@ pub(super) fn keep(
     let prefix = stored_prefix(args, settings);
     let options = WatchOptions { range: Range::prefix(&*prefix), since: None, with_state: true };
     let mut updates = Updates::start(clerk, options, prefix.len(), settings, signals);
-    let (mut count, mut has_worked) = (0, true);
+    let mut count = 0;
+    let mut has_worked = true;
     loop {
         match updates.next()? {
             Update::State { items, first, last, .. } => {

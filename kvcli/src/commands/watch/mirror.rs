@@ -265,7 +265,8 @@ mod tests {
 
     fn items(pairs: &[(&str, &str)]) -> Vec<KeyRecord> {
         let item = |(key, value): &(&str, &str)| {
-            let (key, value) = (key.as_bytes().to_vec(), value.as_bytes().to_vec());
+            let key = key.as_bytes().to_vec();
+            let value = value.as_bytes().to_vec();
             KeyRecord { key, value, version: 1, modified: Index(1), ..KeyRecord::default() }
         };
         pairs.iter().map(item).collect()

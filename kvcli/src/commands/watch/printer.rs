@@ -66,7 +66,8 @@ impl Printer {
             }
             (_, None) => writeln!(out, "{}", event.name)?,
             (Mode::Table, Some(Key { name, version, value })) => {
-                let (key, value) = (escape(name), value.map(escape).unwrap_or_default());
+                let key = escape(name);
+                let value = value.map(escape).unwrap_or_default();
                 self.key_width = self.key_width.max(key.chars().count()).min(KEY_WIDTH_MAX);
                 let line = format!(
                     "{:8}  {key:width$}  {version:>7}  {value}",
@@ -106,7 +107,8 @@ mod tests {
     use super::*;
 
     fn lines(mode: Mode) -> String {
-        let (mut printer, position) = (Printer::new(mode), Index(7));
+        let mut printer = Printer::new(mode);
+        let position = Index(7);
         let key = |name, value| Some(Key { name, version: 3, value });
         let events = [
             Event::state(position),

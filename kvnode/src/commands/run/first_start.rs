@@ -99,11 +99,13 @@ pub(crate) fn prepare(args: &RunArgs, signals: &Signals) -> Result<ControlFlow<(
     else {
         return Ok(ControlFlow::Continue(()));
     };
-    let (dir, mut disk) = (&args.data_dir, create_disk(&args.data_dir)?);
+    let dir = &args.data_dir;
+    let mut disk = create_disk(&args.data_dir)?;
     match read_identity(dir, &mut disk)? {
         Some(present) if present.name == *name => return Ok(ControlFlow::Continue(())),
         Some(present) => {
-            let (dir, present) = (dir.display(), description(&present));
+            let dir = dir.display();
+            let present = description(&present);
             return Err(Exit::Config.with_message(format!(
                 "{dir} holds the data of {present}, not of {name}: correct --name or --data-dir"
             )));
@@ -222,8 +224,10 @@ pub(crate) fn join_anew(
         Decision::Other(()) => return Ok(ControlFlow::Continue(())),
         Decision::Stop => return Ok(ControlFlow::Break(())),
     };
-    let (dir, joined) = (&args.data_dir, joined(&invitation, &identity.name, identity.disk_id));
-    let (_lock, mut disk) = (lock(dir)?, open_disk(dir)?);
+    let dir = &args.data_dir;
+    let joined = joined(&invitation, &identity.name, identity.disk_id);
+    let _lock = lock(dir)?;
+    let mut disk = open_disk(dir)?;
     let cannot = || format!("cannot initialise {} again", dir.display());
     data::undo_init(&mut disk).or_exit(Exit::Io, cannot)?;
     data::init_empty(&mut disk, &joined).or_exit(Exit::Io, cannot)?;
@@ -245,7 +249,9 @@ fn decide<T>(
     let log = Log::start(name, &tuning.logging).map_err(|error| Exit::Io.with_message(error))?;
     let certificates = Certificates::given(&tuning.tls, name, tuning.insecure)?;
     let own = addresses.listen_peer.as_ref().or(own);
-    let (mut clients, mut peers, mut http) = (None, None, None);
+    let mut clients = None;
+    let mut peers = None;
+    let mut http = None;
     for (who, address, socket) in [
         ("client", Some(&addresses.listen_client), &mut clients),
         ("peer", own, &mut peers),
@@ -272,8 +278,8 @@ fn decide<T>(
             tls: certificates.as_ref().map(|certificates| certificates.client().clone()),
             or_plain: tuning.insecure,
         };
-        let (thread, sender) =
-            (std::thread::Builder::new().name("join".to_owned()), sender.clone());
+        let thread = std::thread::Builder::new().name("join".to_owned());
+        let sender = sender.clone();
         thread
             .spawn(move || question.repeat(place, &sender))
             .or_exit(Exit::Io, || "cannot start a thread")
@@ -281,7 +287,8 @@ fn decide<T>(
     };
     let mut members: Vec<Asked> =
         members.iter().cloned().enumerate().map(ask).collect::<Result<_, _>>()?;
-    let (began, listen_time) = (Instant::now(), LISTEN_TIME + tuning.tick * tuning.election_ticks);
+    let began = Instant::now();
+    let listen_time = LISTEN_TIME + tuning.tick * tuning.election_ticks;
     let peer_addr = addresses
         .advertise_peer
         .as_ref()
@@ -467,7 +474,9 @@ mod tests {
         let address: Address = "h:1".parse().unwrap();
         let own = wanted(&Cluster(vec![("n1".into(), address.clone())]), "n1", "").unwrap();
         let follows = |cluster_id, has_first_admin, third| {
-            let (node, members, origin) = (own.node, Vec::new(), None);
+            let node = own.node;
+            let members = Vec::new();
+            let origin = None;
             let invitation = Invitation { cluster_id, node, members, origin, has_first_admin };
             let members = [Answer::Founding(invitation), third].map(|answer| Asked {
                 name: "other".into(),

@@ -179,8 +179,8 @@ mod tests {
     fn load_during(loading: Loading, client: impl FnOnce() + Send) {
         let dir = tempfile::tempdir().unwrap();
         let mut disk = RealDisk::open(dir.path()).unwrap();
-        let (_loading, file) =
-            (loading.between_reads_of(&disk), data::Disk::create(&mut disk, "file").unwrap());
+        let _loading = loading.between_reads_of(&disk);
+        let file = data::Disk::create(&mut disk, "file").unwrap();
         std::thread::scope(|scope| {
             let client = scope.spawn(client);
             while !client.is_finished() {
@@ -211,8 +211,8 @@ mod tests {
                 ("GET /readyz HTTP/1.1\r\n\r\n", "503 "),
                 ("", "503 "),
             ] {
-                let (mut stream, mut answer) =
-                    (TcpStream::connect(http.local_addr().unwrap()).unwrap(), String::new());
+                let mut stream = TcpStream::connect(http.local_addr().unwrap()).unwrap();
+                let mut answer = String::new();
                 stream.write_all(request.as_bytes()).unwrap();
                 stream.read_to_string(&mut answer).unwrap();
                 assert!(

@@ -51,7 +51,8 @@ impl ErrorLimits {
         takes_tokens: bool,
         identify: impl FnOnce(Credentials) -> Result<T, Refused>,
     ) -> Result<T, Refused> {
-        let (source, certificate) = (remote.ip().to_canonical(), socket.certificate());
+        let source = remote.ip().to_canonical();
+        let certificate = socket.certificate();
         let refuse = |why: &str| {
             Err(Refused { reason: RefusedReason::NoUser, message: format!("{source}: {why}") })
         };

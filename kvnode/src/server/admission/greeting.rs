@@ -99,7 +99,8 @@ impl Server {
         match (hello, kind) {
             (None, _) => return Ok(status),
             (Some(Hello::Client { cluster_id, token }), ListenerKind::Client) => {
-                let (node, from) = (&mut self.node, (&connection.stream.socket, connection.remote));
+                let node = &mut self.node;
+                let from = (&connection.stream.socket, connection.remote);
                 let takes_tokens = node.takes_tokens();
                 let identify =
                     |credentials| node.client_greeted(client_id(key), cluster_id, credentials);
@@ -227,7 +228,8 @@ impl Server {
             }
         }
         *connected = true;
-        let (peer, purpose) = (*peer, *purpose);
+        let peer = *peer;
+        let purpose = *purpose;
         // Output is written once per turn, so Nagle's algorithm would only add delay.
         let _ = socket.set_nodelay(true);
         // Entries that arrive keep the other links to that peer from timing out, so a dead
@@ -305,7 +307,8 @@ impl Server {
             self.log_closed(remote, &reason, now);
             return None;
         }
-        let (kind, out) = (connection.kind(), connection.stream.output.buffer());
+        let kind = connection.kind();
+        let out = connection.stream.output.buffer();
         match kind {
             ListenerKind::Peer => wire::encode_peer_refused(refused, &self.node.refuser(), out),
             ListenerKind::Client => wire::encode_refused(refused, out),

@@ -79,7 +79,8 @@ mod tests {
     fn chunks_are_read_wherever_the_input_is_cut() {
         let input = b"2;a=b\r\nh\n\r\nA\r\n0123456789\r\n0\r\nField: x\r\n\r\nnext";
         for cut in 0..input.len() {
-            let (mut framing, mut body) = (Framing::ChunkSize, Vec::new());
+            let mut framing = Framing::ChunkSize;
+            let mut body = Vec::new();
             let mut used = framing.read(&input[..cut], &mut body).unwrap();
             used += framing.read(&input[used..], &mut body).unwrap();
             assert_eq!(

@@ -239,7 +239,8 @@ impl Exchange {
     /// Each change is an event. The id of an event is the position from which the client can
     /// resume, so the changes of a transaction share one id.
     fn events(&mut self, next: EventsRead, page: &EventsPage, out: &mut Vec<u8>) {
-        let (reached, changes) = (page.position, &page.events);
+        let reached = page.position;
+        let changes = &page.events;
         // Otherwise nginx keeps the events until its buffer is full.
         self.begin("text/event-stream\r\nX-Accel-Buffering: no", reached, out);
         response::part(self.is_chunked, out, |out| {
@@ -371,7 +372,8 @@ mod tests {
 
     #[test]
     fn a_request_is_repeated_for_longer_in_a_slow_cluster() {
-        let (start, extra) = (Instant::now(), Duration::from_secs(3));
+        let start = Instant::now();
+        let extra = Duration::from_secs(3);
         let mut exchange = Exchange::new(start);
         exchange.ask = HttpRequestKind::Write { command: Vec::new(), has_condition: false };
         let times = [start, start + HTTP_RETRY_MAX, start + HTTP_RETRY_MAX + extra];
@@ -426,7 +428,8 @@ mod tests {
 
     #[test]
     fn a_response_that_has_begun_ends_without_its_end_if_the_node_cannot_go_on() {
-        let (mut exchange, mut out) = (Exchange::new(Instant::now()), Vec::new());
+        let mut exchange = Exchange::new(Instant::now());
+        let mut out = Vec::new();
         let all = Query::scan(RangeRead::default(), false);
         exchange.ask = HttpRequestKind::Lines(List::new(all, usize::MAX));
         let page = RangePage { scan: Some(7), position: Index(9), ..RangePage::default() };
@@ -442,7 +445,8 @@ mod tests {
 
     #[test]
     fn the_changes_of_a_transaction_have_one_id_together() {
-        let (mut exchange, mut out) = (Exchange::new(Instant::now()), Vec::new());
+        let mut exchange = Exchange::new(Instant::now());
+        let mut out = Vec::new();
         let watch = |since, wait_ms| EventsRead::watch(RangeRead::default(), Index(since), wait_ms);
         exchange.ask = HttpRequestKind::Watch(watch(1, 0));
         let event = |position| KeyEvent {
@@ -455,7 +459,8 @@ mod tests {
             record: None,
         };
         // More changes at position 9 are to come, so it has no id yet.
-        let (events, cursor) = ([5, 5, 6, 9].map(event).into(), Some(77));
+        let events = [5, 5, 6, 9].map(event).into();
+        let cursor = Some(77);
         let page = EventsPage { position: Index(8), cursor, events, ..EventsPage::default() };
         exchange.reply(&Reply::Events(page), &mut out);
         let text = String::from_utf8(out).unwrap();

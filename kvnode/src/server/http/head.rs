@@ -58,7 +58,8 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
             ));
         }
     };
-    let (method, target) = (request.method.unwrap_or_default(), request.path.unwrap_or_default());
+    let method = request.method.unwrap_or_default();
+    let target = request.path.unwrap_or_default();
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let has = |name, word: &str| {
         let mut words =

@@ -61,8 +61,10 @@ fn list(query: &str) -> Result<Task, Response<'static>> {
         .map(|limit| number(&limit).ok_or_else(|| bad("limit is a number of keys")))
         .transpose()?;
     let from = from.max(after.map(|key| [&key[..], &[0]].concat()));
-    let (keys, stale) = (RangeRead::prefix(prefix.unwrap_or_default()), is_stale(stale)?);
-    let (view, at) = (at.is_none(), at.map_or(Ok(At::Now), |at| moment(&at))?);
+    let keys = RangeRead::prefix(prefix.unwrap_or_default());
+    let stale = is_stale(stale)?;
+    let view = at.is_none();
+    let at = at.map_or(Ok(At::Now), |at| moment(&at))?;
     let read = RangeRead { from: from.unwrap_or_default().max(keys.from), limit, at, ..keys };
     lines(Query::Range { stale, view, read }, cut)
 }
@@ -121,8 +123,8 @@ fn of_key(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
     let verb = match head.method {
         "GET" | "HEAD" => {
             let [stale, at] = parameters(head.query, ["stale", "at"])?;
-            let (stale, known) =
-                (is_stale(stale)?, head.if_none_match.unwrap_or_default().to_owned());
+            let stale = is_stale(stale)?;
+            let known = head.if_none_match.unwrap_or_default().to_owned();
             let query = match at {
                 None => Query::get_many([key], stale),
                 Some(at) => Query::range(RangeRead::key(key).at(moment(&at)?), stale),

@@ -35,7 +35,8 @@ impl List {
                 (page.position, page.scan.map(|scan| Query::ScanNext { scan }))
             }
             (Query::Events(read), Reply::Events(page)) => {
-                let (mut read, end) = (read.clone().after(page), *end.get_or_insert(page.revision));
+                let mut read = read.clone().after(page);
+                let end = *end.get_or_insert(page.revision);
                 for event in &page.events {
                     // Only the first change has replaced a value that no other line shows.
                     if std::mem::take(&mut read.previous_values)

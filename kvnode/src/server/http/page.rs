@@ -37,7 +37,8 @@ pub(crate) fn page() -> Response<'static> {
 
 impl Server {
     pub(crate) fn members(&self) -> Response<'static> {
-        let (state, own) = (self.node.state(), self.node.hello(None).node);
+        let state = self.node.state();
+        let own = self.node.hello(None).node;
         let member = |(id, name)| Member {
             name,
             peer: state.members.peer_addr(id),

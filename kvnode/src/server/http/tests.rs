@@ -73,7 +73,8 @@ impl Host {
     }
 
     fn read_to_end(&mut self, mut stream: TcpStream) -> String {
-        let (mut answer, mut buffer) = (Vec::new(), [0; 4096]);
+        let mut answer = Vec::new();
+        let mut buffer = [0; 4096];
         loop {
             match stream.read(&mut buffer) {
                 Ok(0) => return String::from_utf8(answer).unwrap(),

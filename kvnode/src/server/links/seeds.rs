@@ -43,7 +43,9 @@ impl Seeds {
     ) -> Result<(), Failure> {
         let (sender, answers) = channel();
         for address in std::mem::take(&mut self.addresses) {
-            let (hello, tls, sender) = (hello.clone(), tls.cloned(), sender.clone());
+            let hello = hello.clone();
+            let tls = tls.cloned();
+            let sender = sender.clone();
             let greet =
                 move || greet_until_answered(&address, &hello, tls.as_ref(), or_plain, &sender);
             std::thread::Builder::new()

@@ -50,12 +50,14 @@ impl Leader {
 
     fn turn(&mut self) {
         let Member { node, disk, now_us } = &mut self.member;
-        let (term, match_index) = (node.raft().term(), node.raft().log().stable_index());
+        let term = node.raft().term();
+        let match_index = node.raft().log().stable_index();
         for peer in [2, 3] {
             let outcome = AppendOutcome::Accepted { match_index };
             node.peer_message(NodeId(peer), Message::AppendReply { term, outcome }, &[]).unwrap();
         }
-        let (syncs, saves_us) = (disk.syncs(), node.counters.syncs_us);
+        let syncs = disk.syncs();
+        let saves_us = node.counters.syncs_us;
         while node.has_work() {
             node.drive(&mut Auxiliary(Vec::new())).unwrap();
         }

@@ -94,7 +94,8 @@ impl Branch {
     }
 
     fn add_to_child(&mut self, change: Rc<Change>, leaf_bytes: u64) {
-        let (key, byte) = (&*change.key, self.byte_of(&change.key));
+        let key = &*change.key;
+        let byte = self.byte_of(&change.key);
         let place = self.children.partition_point(|(other, _)| *other < byte);
         match self.children.get(place).filter(|(other, _)| *other == byte) {
             Some((_, child)) => self.total.bytes -= child.total.bytes,

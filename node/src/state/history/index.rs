@@ -91,7 +91,8 @@ impl KeyIndex {
             };
             self.deletes.select(order, move |stamp| then < *stamp, descending).peekable()
         };
-        let (mut rest, mut second) = (beyond(None), None);
+        let mut rest = beyond(None);
+        let mut second = None;
         std::iter::from_fn(move || {
             if second.is_some() {
                 return second.take();

@@ -56,7 +56,8 @@ impl Log {
     }
 
     fn apply(&mut self, command: &Command<'_>) -> crate::Change {
-        let (mut payload, index) = (Vec::new(), self.last().next());
+        let mut payload = Vec::new();
+        let index = self.last().next();
         command.encode(&mut payload);
         let payload_len = payload.len().try_into().unwrap();
         self.wall_ms += 1_000;
@@ -102,7 +103,8 @@ impl Log {
 
     /// In pages of a few keys.
     fn read(&self, read: RangeRead, position: Index) -> Result<Vec<KeyRecord>, Gone> {
-        let (mut next, mut records) = (Some(read), Vec::new());
+        let mut next = Some(read);
+        let mut records = Vec::new();
         while let Some(read) = next {
             let page = self.state.keyspace.read_at(
                 &read,
@@ -130,7 +132,8 @@ impl Log {
     }
 
     fn image(&mut self, begin: fn(&mut State) -> ImageEncoder) -> Vec<u8> {
-        let (mut encoder, mut content) = (begin(&mut self.state), Vec::new());
+        let mut encoder = begin(&mut self.state);
+        let mut content = Vec::new();
         while encoder.slice(&mut self.state, 500, &mut content) == SliceStatus::More {}
         content
     }
@@ -165,7 +168,8 @@ fn every_kept_position_reads_as_it_did_while_changes_age() {
 }
 
 fn compare_with_copies(bounds: Bounds) {
-    let (mut rng, mut copies) = (fastrand::Rng::with_seed(1), Vec::new());
+    let mut rng = fastrand::Rng::with_seed(1);
+    let mut copies = Vec::new();
     let mut logs = [Log::with(bounds), Log::with(Bounds { turn_work_max: 1, ..bounds })];
     for round in 0..3_000 {
         let key = &[rng.u8(b'a'..b'e'), rng.u8(..4), rng.u8(..3)][..rng.usize(1..9).min(3)];
@@ -384,7 +388,8 @@ fn an_old_read_takes_no_step_for_each_later_delete_of_its_key() {
         log.put("k", "");
     }
     for descending in [false, true] {
-        let (read, mut left) = (RangeRead { descending, ..RangeRead::default() }, PLENTY);
+        let read = RangeRead { descending, ..RangeRead::default() };
+        let mut left = PLENTY;
         let page = log.state.keyspace.read_at(&read, first, &mut left).unwrap();
         assert!(page.records[0].value == b"first" && PLENTY.steps - left.steps < 50);
     }
@@ -394,7 +399,8 @@ fn an_old_read_takes_no_step_for_each_later_delete_of_its_key() {
 fn a_long_walk_through_the_tree_drops_much() {
     let mut tree = Branch::new(b"", false, None);
     for (len, byte) in (0..50).cartesian_product(1..=255) {
-        let (key, at) = ([vec![0; len], vec![byte]].concat(), Moment::default());
+        let key = [vec![0; len], vec![byte]].concat();
+        let at = Moment::default();
         tree.add(Rc::new(Change::new(0, at, 0, ChangeKind::Put, &key, None)), 0);
     }
     let mut counts = [0; 2];
@@ -409,7 +415,8 @@ fn a_quiet_key_can_be_read_by_time_after_a_compaction_that_keeps_its_last_change
     log.put("quiet", "1");
     let position = log.fill("k", 10);
     log.write(Op::History(HistoryOp::Compact { position: position.0, keep_changes: true }));
-    let (keys, wall_ms) = (RangeRead::key("quiet"), log.wall_ms);
+    let keys = RangeRead::key("quiet");
+    let wall_ms = log.wall_ms;
     log.fill("k", 1_000);
     assert_eq!(log.state.keyspace.position_at(KeyRange::of(&keys), wall_ms), Ok(position));
 }
@@ -448,7 +455,8 @@ fn a_compacted_value_is_in_no_reply_and_no_snapshot_and_a_backup_never_has_old_v
     let mut log = Log::new(1 << 20);
     let has_secret = |content: Vec<u8>| content.windows(6).any(|bytes| bytes == b"secret");
     log.fill("k", 300);
-    let (leaked, replaced) = (log.put("key", "secret"), log.put("key", "new"));
+    let leaked = log.put("key", "secret");
+    let replaced = log.put("key", "new");
     let backup = log.image(ImageEncoder::begin_backup);
     assert_eq!(log.loaded(&backup).state.history_bytes(), 0);
     assert!(has_secret(log.image(ImageEncoder::begin)) && !has_secret(backup));
@@ -513,7 +521,8 @@ fn a_reply_reaches_a_position_only_with_all_its_changes() {
 fn all_keys_of_a_lease_end_at_one_position_whose_events_may_take_several_replies() {
     const COUNT: usize = 3 * ENDED_PER_ENTRY_MAX;
     for is_revoked in [false, true] {
-        let (mut log, lease) = (Log::new(1 << 20), LeaseId(std::num::NonZeroU64::MAX));
+        let mut log = Log::new(1 << 20);
+        let lease = LeaseId(std::num::NonZeroU64::MAX);
         let outcomes =
             [0, 1].map(|_| log.write(Op::Lease(LeaseOp::GrantAs { lease, ttl_ms: 1_000 })).outcome);
         assert_eq!(outcomes, [WriteOutcome::Done, WriteOutcome::LeaseExists]);
@@ -527,8 +536,8 @@ fn all_keys_of_a_lease_end_at_one_position_whose_events_may_take_several_replies
                 Op::delete(b"none")
             });
         }
-        let (mut read, mut keys) =
-            (EventsRead { since: Some(log.last().prev()), ..EventsRead::default() }, Vec::new());
+        let mut read = EventsRead { since: Some(log.last().prev()), ..EventsRead::default() };
+        let mut keys = Vec::new();
         while read.since < Some(log.last()) {
             let page = log
                 .state
@@ -545,8 +554,8 @@ fn all_keys_of_a_lease_end_at_one_position_whose_events_may_take_several_replies
 
 #[test]
 fn with_a_budget_of_0_watches_work_but_snapshots_and_digests_have_no_changes() {
-    let (mut log, budget) =
-        (Log::new(1 << 20), |bytes| Op::History(HistoryOp::SetBudget { bytes }));
+    let mut log = Log::new(1 << 20);
+    let budget = |bytes| Op::History(HistoryOp::SetBudget { bytes });
     let since = log.write(budget(0)).position;
     (0..100).for_each(|_| assert!(since < log.put("k", [0; 100])));
     let content = log.image(ImageEncoder::begin);
@@ -571,10 +580,8 @@ fn a_transaction_has_its_first_reads_until_they_are_gone() {
     let mut log = Log::new(10_000);
     log.put("a", "1");
     let read = || Step::Read(RangeRead::default());
-    let (put, delete) = (
-        Step::Write { key: b"b", write: Write::put(b"2") },
-        Step::DeleteRange { from: b"a", to: Some(b"b") },
-    );
+    let put = Step::Write { key: b"b", write: Write::put(b"2") };
+    let delete = Step::DeleteRange { from: b"a", to: Some(b"b") };
     let txn = steps(vec![read(), put, read(), delete, read()]);
     let written = log.txn(&txn);
     assert_eq!(written.outcome, decided(1, true, written));

@@ -45,7 +45,8 @@ impl Allowance {
 impl Keyspace {
     /// All changes of these keys after this position are kept.
     pub(crate) fn oldest(&self, range: KeyRange<'_>) -> Index {
-        let (lost, start) = (self.history.oldest(range).position, self.history.start());
+        let lost = self.history.oldest(range).position;
+        let start = self.history.start();
         if lost == start || !range.is_one_key() {
             return lost;
         }
@@ -104,7 +105,8 @@ impl Keyspace {
         let mut page = RangePage { revision: self.history.revision(), ..RangePage::default() };
         let rest_from =
             |key: &[u8]| Some(if read.descending { [key, &[0]].concat() } else { key.to_vec() });
-        let (mut last, mut time) = (None, None);
+        let mut last = None;
+        let mut time = None;
         for (key, slot, deleted) in self.generations(KeyRange::of(read), earliest, read.descending)
         {
             if last.replace(key).is_some_and(|last| last != key) {
@@ -178,7 +180,8 @@ impl Keyspace {
     /// A position up to which these keys have not changed after `since`. If they are few, their
     /// records tell that, so a quiet watcher need not pass over the changes of all other keys.
     fn unchanged_until(&self, range: KeyRange<'_>, since: Index) -> Index {
-        let (then, mut until) = (Stamp::after(since), self.history.revision());
+        let then = Stamp::after(since);
+        let mut until = self.history.revision();
         for (count, (key, slot, deleted)) in self.generations(range, then, false).enumerate() {
             if count == FEW_CHANGES || until <= since {
                 return since;
@@ -263,7 +266,8 @@ impl Keyspace {
         let revision = self.history.revision().min(now.position);
         let mut page =
             EventsPage { position: now.position, revision, oldest, ..EventsPage::default() };
-        let (mut last, mut len) = (None::<&Change>, 0);
+        let mut last = None::<&Change>;
+        let mut len = 0;
         for change in changes {
             let is_wanted = range.contains(&change.key);
             let is_too_long = read.bytes_max.filter(|_| is_wanted).is_some_and(|bytes_max| {
@@ -304,7 +308,8 @@ impl Keyspace {
             }
             _ => self.record(key, slot, !read.keys_only),
         });
-        let (age_ms, kept_len) = (now_ms.saturating_sub(at.wall_ms), kept_len - omitted_len);
+        let age_ms = now_ms.saturating_sub(at.wall_ms);
+        let kept_len = kept_len - omitted_len;
         KeyEvent {
             position: at.position,
             wall_ms: at.wall_ms,

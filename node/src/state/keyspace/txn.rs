@@ -66,7 +66,8 @@ impl Keyspace {
             Ok(plan) => plan,
             Err((step, error)) => return WriteOutcome::Failed { step: Some(step), error },
         };
-        let (deleted, revision) = (0, Index(0)); // `finished` sets them
+        let deleted = 0;
+        let revision = Index(0); // `finished` sets them
         if let Some(check) = failed[0].filter(|_| txn.otherwise.is_empty()) {
             return WriteOutcome::CheckFailed { check, revision };
         }
@@ -110,7 +111,8 @@ impl Keyspace {
         if allowance.is_spent() || failed.len() > u64::BITS as usize {
             return Err((0, WriteError::TooLarge));
         }
-        let (mut touched, mut reads) = (Touched::default(), Reads::new());
+        let mut touched = Touched::default();
+        let mut reads = Reads::new();
         for (number, step) in (0..).zip(&steps) {
             if let Step::Read(read) = step {
                 let page = self.plan_read(read, at.position, &touched, allowance);
@@ -252,8 +254,8 @@ impl Keyspace {
     fn complete_read(&mut self, number: usize, read: &RangeRead) {
         let Some((position, mut reads)) = self.planned_reads.pop_back() else { return };
         reads.entry(number).or_insert_with(|| {
-            let (now, mut left) =
-                (Stamp::after(position), Allowance { steps: usize::MAX, ..ALLOWANCE });
+            let now = Stamp::after(position);
+            let mut left = Allowance { steps: usize::MAX, ..ALLOWANCE };
             let page = self.read_page(read, now, |_, _| Some(now), &mut left);
             self.work.add(STEP_WORK * (usize::MAX - left.steps));
             (read.clone(), RangePage { position, ..page })
@@ -275,8 +277,9 @@ impl Keyspace {
         let planned = self.planned_reads.iter().find(|(at, _)| *at == index);
         // More than the plan had: keys that were deleted or created since are examined, too.
         let steps = 4 * EXAMINED_MAX;
-        let (mut allowance, mut touched, mut pages) =
-            (Allowance { steps, ..ALLOWANCE }, Touched::default(), Vec::new());
+        let mut allowance = Allowance { steps, ..ALLOWANCE };
+        let mut touched = Touched::default();
+        let mut pages = Vec::new();
         for (number, step) in txn.taken(branches).into_iter().enumerate() {
             touched.add(step, 0);
             let Step::Read(read) = step else { continue };

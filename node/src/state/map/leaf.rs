@@ -108,7 +108,8 @@ impl Leaf {
         key: &[u8],
         slot: &Slot<NewValue<'_>>,
     ) -> bool {
-        let (old, key_offset) = (self.range(search), key_offset(slot.lease.is_some()));
+        let old = self.range(search);
+        let key_offset = key_offset(slot.lease.is_some());
         let len = key_offset + key.len() + slot.value.len();
         let others_len = self.records.len() - old.len();
         if others_len > 0 && others_len + len > LEAF_LEN_MAX {
@@ -135,7 +136,8 @@ impl Leaf {
     /// long.
     #[inline(always)]
     pub(crate) fn try_push(&mut self, key: &[u8], slot: &Slot<&[u8]>) -> bool {
-        let (offset, key_offset) = (self.records.len(), key_offset(slot.lease.is_some()));
+        let offset = self.records.len();
+        let key_offset = key_offset(slot.lease.is_some());
         let total = offset + key_offset + key.len() + slot.value.len();
         if offset > 0 && total > LEAF_LEN_MAX {
             return false;
@@ -188,7 +190,8 @@ impl Leaf {
 
     /// Changes the length of a record at its end, and moves the later ones.
     fn resize(&mut self, number: usize, len: usize) {
-        let (old, old_total) = (self.range(Ok(number)), self.records.len());
+        let old = self.range(Ok(number));
+        let old_total = self.records.len();
         if len == old.len() {
             return;
         }

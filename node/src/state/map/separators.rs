@@ -160,7 +160,8 @@ mod tests {
         fn every_key_is_in_the_range_of_the_last_separator_that_is_not_greater(
             steps in vec((0..3, 1..60_u8, 1..30_usize), 0..300)
         ) {
-            let (mut ranges, mut model) = (Separators::new(0), BTreeMap::from([(Vec::new(), 0)]));
+            let mut ranges = Separators::new(0);
+            let mut model = BTreeMap::from([(Vec::new(), 0)]);
             for (step, (action, byte, len)) in (1..).zip(steps) {
                 let key = vec![byte; len];
                 let range = ranges.find(&key);

@@ -36,7 +36,8 @@ impl<V> Slot<V> {
     /// What a client gets. `value` is as much of the value as it has asked for.
     pub(crate) fn record(&self, key: Vec<u8>, value: Vec<u8>) -> KeyRecord {
         let Slot { version, modified, generation, lease, .. } = *self;
-        let (created, writes) = (generation.created, generation.writes);
+        let created = generation.created;
+        let writes = generation.writes;
         KeyRecord { key, value, version, modified, created, writes, lease, remaining_ms: None }
     }
 
@@ -48,7 +49,8 @@ impl<V> Slot<V> {
 
     /// The first argument has the parts that depend only on the key.
     pub(crate) fn digest(&self, [key_sum, key_len]: [u64; 2], value_len: usize) -> u64 {
-        let (sums, lens) = (key_sum | u64::from(self.checksum), key_len | value_len as u64);
+        let sums = key_sum | u64::from(self.checksum);
+        let lens = key_len | value_len as u64;
         let digest = [lens, self.version, self.modified.0]
             .into_iter()
             .fold(mix(sums), |digest, part| mix(digest ^ part));

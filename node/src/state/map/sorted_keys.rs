@@ -74,7 +74,8 @@ impl SortedKeys {
 
     /// Returns the key with this number and those after it. Those before it stay.
     pub(crate) fn split_at(&mut self, number: usize) -> (Key, SortedKeys) {
-        let (right, key) = (self.keys.split_off(number + 1), self.keys.remove(number));
+        let right = self.keys.split_off(number + 1);
+        let key = self.keys.remove(number);
         self.keys.shrink_to_fit();
         *self = SortedKeys::new(std::mem::take(&mut self.keys));
         (key, SortedKeys::new(right))

@@ -137,7 +137,8 @@ impl PlanFile {
 
     fn write(dir: &Path, cluster: &str, steps: &[Step]) -> Result<PlanFile> {
         let mut out = BufWriter::new(tempfile::NamedTempFile::with_prefix_in("revert-", dir)?);
-        let (mut ends, mut end) = (Vec::new(), 0);
+        let mut ends = Vec::new();
+        let mut end = 0;
         let lines = steps.iter().rev().map(serde_json::to_string);
         for line in std::iter::once(Ok(format!("{HEADER}{cluster}"))).chain(lines) {
             let line = line? + "\n";
@@ -165,7 +166,8 @@ impl PlanFile {
         let mut lines = BufReader::new(&file).lines();
         let header = lines.next().transpose()?.unwrap_or_default();
         let cluster = header.strip_prefix(HEADER).context("it is not the plan of a revert")?;
-        let (mut ends, mut steps) = (vec![header.len() as u64 + 1], Vec::new());
+        let mut ends = vec![header.len() as u64 + 1];
+        let mut steps = Vec::new();
         for line in lines {
             let line = line?;
             ends.push(ends[steps.len()] + line.len() as u64 + 1);
@@ -224,7 +226,8 @@ mod tests {
 
     #[test]
     fn batches_stay_within_the_limits_of_a_transaction() {
-        let (mut transaction, one) = (wire::TxnBuilder::default(), step(0, 9));
+        let mut transaction = wire::TxnBuilder::default();
+        let one = step(0, 9);
         transaction.check(&one.key, one.condition());
         transaction.write(&one.key, one.write());
         assert!(transaction.encoded_len() <= one.encoded_len());
