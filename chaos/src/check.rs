@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::Path;
 
-use checker::{History, Limits, Outcome, Verdict};
+use checker::{Limits, Outcome, Recording, Verdict};
 
 use crate::command_line::CheckArgs;
 use crate::exit::{Exit, Failure};
@@ -32,7 +32,7 @@ pub(crate) fn report(dir: &Path) -> Result<Exit, Failure> {
 }
 
 /// Reads a file, standard input, or the directory of a run, also one of Jepsen.
-fn read(path: &Path) -> Result<(History, Records), Failure> {
+fn read(path: &Path) -> Result<(Recording, Records), Failure> {
     let (file, mut records) = if path.is_dir() {
         let jepsen = path.join("history.edn");
         (if jepsen.is_file() { jepsen } else { path.join(HISTORY) }, Records::read(path)?)

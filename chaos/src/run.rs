@@ -36,7 +36,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use checker::{History, Op};
+use checker::{Op, Recording};
 use serde::{Deserialize, Serialize};
 
 use self::applied::Applied;
@@ -322,7 +322,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     found.wrong(bugs(execution.cluster.nodes()));
 
     found.wrong(execution.place(&mut artifacts)?);
-    let mut history = History::new();
+    let mut history = Recording::new();
     for op in std::mem::take(&mut execution.ops) {
         let asked = (op.client.clone(), op.call_ns);
         if let Err(error) = history.push(op) {

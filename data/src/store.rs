@@ -62,7 +62,7 @@ impl Default for Options {
 pub enum SaveStatus {
     /// The save is on disk.
     Synced,
-    /// It waits for `make_room_step`, or for the sync of a simulated disk: call `poll_saved`.
+    /// It waits for `free_space_step`, or for the sync of a simulated disk: call `poll_saved`.
     Pending,
 }
 
@@ -331,7 +331,7 @@ impl Store {
 
     /// Returns the pending save once its sync has finished.
     pub fn poll_saved(&mut self) -> Result<Option<SaveId>, StoreError> {
-        if self.has_room_again() {
+        if self.has_space_again() {
             let save = self
                 .waiting
                 .as_ref()
@@ -361,7 +361,7 @@ impl Store {
     }
 
     /// Whether a save that waits for the next segment could be written now: call `poll_saved`.
-    pub fn has_room_again(&self) -> bool {
+    pub fn has_space_again(&self) -> bool {
         !self.poisoned && self.waiting.is_some() && self.has_room(self.next_batch_len())
     }
 
@@ -415,7 +415,7 @@ impl Store {
 
     /// If the current segment is full or damaged, makes one sync towards the next one. Returns
     /// false if there is no need, or if the disk is full.
-    pub fn make_room_step(&mut self) -> Result<bool, StoreError> {
+    pub fn free_space_step(&mut self) -> Result<bool, StoreError> {
         let batch_len = self.next_batch_len();
         let must_leave =
             !self.has_room(batch_len) || self.repairs.leaving == Some(self.current.header.name);
@@ -425,7 +425,7 @@ impl Store {
     /// Whether the disk was full when the next segment was last prepared. Refuse writes then: once
     /// the current segment is full too, saves have to wait.
     pub fn no_space(&self) -> bool {
-        self.no_space || self.waits_for_room()
+        self.no_space || self.waits_for_space()
     }
 
     /// Free space on its disk in bytes, with that of free segments. `None`: unknown.
@@ -434,7 +434,7 @@ impl Store {
     }
 
     /// Whether a save waits for disk space.
-    pub fn waits_for_room(&self) -> bool {
+    pub fn waits_for_space(&self) -> bool {
         self.waiting.as_ref().is_some_and(|waiting| waiting.found_disk_full)
     }
 

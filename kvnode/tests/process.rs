@@ -11,8 +11,8 @@ use raft::{ClusterId, DiskId, EntryId, Incarnation, Index, NodeId, Term};
 use test_support::host;
 use wire::limits::{FRAME_BODY_LEN_MAX, VALUE_LEN_MAX};
 use wire::{
-    CallId, FrameBuffer, Hello, Op, PeerHello, Purpose, Query, Refused, RefusedReason, Reply,
-    Request, SessionId, WriteOutcome, Written,
+    FrameBuffer, Hello, Op, PeerHello, Purpose, Query, Refused, RefusedReason, Reply, Request,
+    SessionId, WriteId, WriteOutcome, Written,
 };
 
 /// The time limit of all waits; only a failed node takes that long.
@@ -175,7 +175,7 @@ impl Client {
 
     fn put(&mut self, key: &[u8], value: &[u8]) -> Reply {
         self.seq += 1;
-        let call = CallId {
+        let call = WriteId {
             session: self.session,
             birth_index: Index(1),
             seq: self.seq,

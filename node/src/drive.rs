@@ -28,7 +28,7 @@ impl Node {
             || self.has_backlog() && !self.applying.is_spent()
             || requests.reads.has_ready() && !self.answering.is_spent()
             || replica.must_check_disk_space(state)
-            || replica.store.has_room_again()
+            || replica.store.has_space_again()
             || requests.has_work(replica.clock.now_us)
             || self.can_release_parked()
             || replica.announcements.has_new_addresses()

@@ -22,7 +22,7 @@ pub enum NodeError {
     Image {
         /// Relative to the data directory.
         file: String,
-        error: ImageError,
+        error: SnapshotContentError,
     },
     /// The node's own snapshot cannot be read.
     #[error(transparent)]
@@ -75,7 +75,7 @@ impl TooOld {
 
 /// Why the content of a snapshot is not a valid state.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum ImageError {
+pub enum SnapshotContentError {
     #[error("{0}")]
     Record(#[from] wire::DecodeError),
     #[error(transparent)]

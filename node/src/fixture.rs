@@ -199,13 +199,13 @@ pub(crate) fn append(
 
 /// A client asks to delete a key.
 pub(crate) fn request_write(node: &mut Node) {
-    let call = wire::CallId {
+    let write_id = wire::WriteId {
         session: wire::SessionId(1),
         birth_index: Index(1),
         seq: 1,
         first_unanswered: 1,
     };
     let mut command = Vec::new();
-    wire::encode_write(&call, &wire::Op::delete(b"k"), &mut command);
+    wire::encode_write(&write_id, &wire::Op::delete(b"k"), &mut command);
     node.request(ClientId(1), 1, wire::Request::Write { command: &command }, 0);
 }

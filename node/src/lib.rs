@@ -32,7 +32,7 @@ pub mod turn; // one turn of the event loop
 pub mod work; // how much one turn may do
 
 pub use config::{MaxLogBytes, NodeConfig};
-pub use error::{ImageError, NodeError, TooOld};
+pub use error::{NodeError, SnapshotContentError, TooOld};
 pub use event::Event;
 pub use limits::{Bounds, LINK_OUTPUT_BYTES_MAX};
 pub use link::PeerLinks;

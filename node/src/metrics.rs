@@ -348,8 +348,9 @@ impl Node {
 
 fn add_disk_usage(metrics: &mut Metrics, usage: &DiskUsage) {
     let by_kind = |figure: fn(CallTotals) -> u64| {
-        let sample =
-            |call: DiskCall| (vec![("kind", call.name().to_owned())], figure(usage.of(call)));
+        let sample = |write_id: DiskCall| {
+            (vec![("kind", write_id.name().to_owned())], figure(usage.of(write_id)))
+        };
         DiskCall::ALL.map(sample).into_iter()
     };
     metrics.counters("disk_calls", "Calls to the disk", by_kind(|totals| totals.count));

@@ -15,8 +15,8 @@ use wire::{Announce, LEVEL_MAX, Member, MemberRole};
 use crate::error::{NodeError, TooOld};
 use crate::limits::{Bounds, SLICE_BYTES_MAX};
 use crate::node::load;
-use crate::state::image::{ImageEncoder, Loading, SliceStatus};
 use crate::state::members::Members;
+use crate::state::snapshot::{Loading, SliceStatus, StateEncoder};
 use crate::state::{Applied, State};
 
 /// The state after the last entry of a log, or that of a backup.
@@ -87,9 +87,9 @@ impl Survivor {
         let Survivor { mut state, hard_state } = self;
         state.members = only_member(&state.members, new);
         let position = state.position;
-        let mut image = ImageEncoder::begin(&mut state);
+        let mut image = StateEncoder::begin(&mut state);
         let mut done = 0;
-        let total = state.image_len_max();
+        let total = state.snapshot_len_max();
         let content = |out: &mut Vec<u8>| {
             let status = image.slice(&mut state, SLICE_BYTES_MAX, out);
             done += out.len() as u64;

@@ -18,8 +18,8 @@ use crate::replica::announcements::announced_in;
 use crate::replica::roster::Roster;
 use crate::requests::pending::Requests;
 use crate::state::hash::mix;
-use crate::state::image::Loading;
 use crate::state::members::{Members, membership_of};
+use crate::state::snapshot::Loading;
 use crate::state::{State, payload};
 use crate::work::WorkMeter;
 

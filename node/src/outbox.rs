@@ -21,7 +21,7 @@ pub trait Outbox {
     /// so.
     fn flush(&mut self);
     /// Bytes that a reply to this client may have now. If this is less than `usize::MAX`, call
-    /// `Node::client_has_room` when it has changed.
+    /// `Node::client_drained` when it has changed.
     fn room(&mut self, _client: ClientId) -> usize {
         usize::MAX
     }

@@ -200,7 +200,7 @@ impl Node {
     }
 
     /// The client has read its output, so parked replies may fit now.
-    pub fn client_has_room(&mut self, client: ClientId) {
+    pub fn client_drained(&mut self, client: ClientId) {
         self.requests.reads.unpark(client);
     }
 

@@ -7,7 +7,6 @@
 mod caches; // finds the claims of caches that a write concerns
 pub(crate) mod hash; // the hash function of the digest
 pub(crate) mod history; // the latest changes of keys
-pub(crate) mod image; // conversion to and from the content of a snapshot
 pub(crate) mod keyspace; // keys, and what writes do to them
 pub(crate) mod leases; // leases, and which keys belong to them
 pub(crate) mod locks; // named locks and their queues
@@ -15,6 +14,7 @@ pub(crate) mod map; // the ordered map of keys
 mod member_change; // the members after a change
 pub(crate) mod members; // members, and what they have announced
 pub(crate) mod sessions; // makes a repeated call run only once
+pub(crate) mod snapshot; // conversion to and from the content of a snapshot
 pub(crate) mod users; // users and their roles
 pub(crate) mod views; // a map as of one position, read in slices
 
@@ -26,7 +26,7 @@ use raft::{EntryHeader, EntryId, EntryKind, Index, NodeId};
 use sessions::{Admission, Sessions};
 use users::Users;
 use wire::client::{WriteError, Written};
-use wire::command::{CallId, ClusterLevel, Command, Op};
+use wire::command::{ClusterLevel, Command, Op, WriteId};
 use wire::{Author, Holder, KeyRecord, LeaseStatus, LockClaim};
 
 use crate::error::NodeError;
@@ -80,7 +80,7 @@ pub enum Change {
     /// The level of the cluster was raised or pinned.
     Level,
     /// A client's write. It may not have run: see the result.
-    Write(CallId, WriteResult),
+    Write(WriteId, WriteResult),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -213,12 +213,12 @@ impl State {
                     Change::Nothing
                 }
                 command @ (Command::Write { .. } | Command::WriteBy { .. }) => {
-                    let (author, call, op) = command.into_write().expect("it is a write");
-                    let Some(result) = self.run_call(index, header.time_ms, author, &call, &op)
+                    let (author, write_id, op) = command.into_write().expect("it is a write");
+                    let Some(result) = self.run_call(index, header.time_ms, author, &write_id, &op)
                     else {
                         return Ok(None);
                     };
-                    Change::Write(call, result)
+                    Change::Write(write_id, result)
                 }
             },
         };
@@ -229,10 +229,10 @@ impl State {
     }
 
     /// Whether the call would run, but a client has claimed a key for its cache.
-    fn is_cached(&self, user: &str, call: &CallId, op: &Op<'_>) -> bool {
+    fn is_cached(&self, user: &str, write_id: &WriteId, op: &Op<'_>) -> bool {
         let claims = self.keyspace.locks.caches.against(op);
         self.keyspace.work.add(STEP_WORK * claims.len());
-        !claims.is_empty() && self.sessions.check(user, call) == Admission::Run
+        !claims.is_empty() && self.sessions.check(user, write_id) == Admission::Run
     }
 
     /// A chosen id can get another owner after the leader has checked the write, so it is checked
@@ -253,18 +253,18 @@ impl State {
         index: Index,
         time_ms: u64,
         author: Author<'_>,
-        call: &CallId,
+        write_id: &WriteId,
         op: &Op<'_>,
     ) -> Option<WriteResult> {
         let begun =
             if let Some(Partial::Written(written)) = self.partial { Some(written) } else { None };
-        if begun.is_none() && self.is_cached(author.user, call, op) {
+        if begun.is_none() && self.is_cached(author.user, write_id, op) {
             return Some(WriteResult::Cached);
         }
         let uses_foreign_lease = self.uses_foreign_lease(author.user, op);
         let at_index = |outcome| Written { outcome, position: index };
         let mut written = None;
-        let admission = self.sessions.admit(author.user, call, index, time_ms, || {
+        let admission = self.sessions.admit(author.user, write_id, index, time_ms, || {
             let so_far = begun.unwrap_or_else(|| match op {
                 _ if uses_foreign_lease => at_index(WriteError::LeaseNotFound.into()),
                 Op::User(op) => {
@@ -304,11 +304,11 @@ impl State {
 
     /// An upper bound for the length of a snapshot, apart from members and users. Leases and locks
     /// take less than in memory.
-    pub(crate) fn image_len_max(&self) -> u64 {
+    pub(crate) fn snapshot_len_max(&self) -> u64 {
         const KEY_RECORD_BYTES: u64 = 48;
         self.keyspace.data_bytes()
             - (keyspace::KEY_BYTES - KEY_RECORD_BYTES) * self.keyspace.key_count()
-            + self.sessions.image_len_max()
+            + self.sessions.snapshot_len_max()
             + self.history_bytes()
     }
 
@@ -394,14 +394,14 @@ mod tests {
         const COUNT: usize = 250;
         let mut state = State::default();
         let mut apply = |seq: u64, op: Op<'_>| {
-            let call = CallId {
+            let write_id = WriteId {
                 session: wire::SessionId(1),
                 birth_index: Index(1),
                 seq,
                 first_unanswered: seq,
             };
             let mut payload = Vec::new();
-            wire::encode_write(&call, &op, &mut payload);
+            wire::encode_write(&write_id, &op, &mut payload);
             let payload_len = u32::try_from(payload.len()).unwrap();
             let header = EntryHeader {
                 term: raft::Term(1),

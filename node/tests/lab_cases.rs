@@ -12,7 +12,7 @@ use data::{FakeDisk, Options, Store};
 use node::{ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
 use raft::{Incarnation, Index, Message, NodeId, RoleName};
 use wire::{
-    CallId, Op, PeerFrame, Query, RangePage, RangeRead, Reply, Request, SessionId, WriteOutcome,
+    Op, PeerFrame, Query, RangePage, RangeRead, Reply, Request, SessionId, WriteId, WriteOutcome,
     Written,
 };
 
@@ -104,14 +104,14 @@ impl SingleNode {
 
     fn write(&mut self, op: Op<'_>) -> Written {
         self.seq += 1;
-        let call = CallId {
+        let write_id = WriteId {
             session: SessionId(9),
             birth_index: Index(1),
             seq: self.seq,
             first_unanswered: self.seq,
         };
         let mut command = Vec::new();
-        wire::encode_write(&call, &op, &mut command);
+        wire::encode_write(&write_id, &op, &mut command);
         match self.request(Request::Write { command: &command }) {
             Reply::Written(written) => written,
             other => panic!("{other:?}"),

@@ -13,8 +13,8 @@ use node::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
 use raft::{Index, Message, NodeId};
 use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX};
 use wire::{
-    BusyReason, CallId, LeaseId, LeaseOp, NewLease, Op, OwnedOp, PeerFrame, Query, RangeRead,
-    Reply, Request, SessionId, Step, Txn, Write,
+    BusyReason, LeaseId, LeaseOp, NewLease, Op, OwnedOp, PeerFrame, Query, RangeRead, Reply,
+    Request, SessionId, Step, Txn, Write, WriteId,
 };
 
 const LONG_VALUE_LEN: usize = 1 << 20;
@@ -83,14 +83,14 @@ impl SingleNode {
     }
 
     fn write(&mut self, number: u64, op: &Op<'_>) {
-        let call = CallId {
+        let write_id = WriteId {
             session: SessionId(number.into()),
             birth_index: Index(1),
             seq: 1,
             first_unanswered: 1,
         };
         let mut command = Vec::new();
-        wire::encode_write(&call, op, &mut command);
+        wire::encode_write(&write_id, op, &mut command);
         self.node.request(ClientId(1), number, Request::Write { command: &command }, self.now_us);
     }
 
@@ -348,12 +348,12 @@ fn read_replies_wait_for_buffer_space_unless_their_client_is_gone() {
     let mut small = node.answered();
     small.sort_unstable();
     assert_eq!(small, [11, 13, 21, 23]);
-    node.node.client_has_room(ClientId(1));
+    node.node.client_drained(ClientId(1));
     assert_eq!(node.answered(), [0; 0], "there was none after all");
     node.node.client_gone(ClientId(1));
     node.replies.1 = usize::MAX;
-    node.node.client_has_room(ClientId(1));
-    node.node.client_has_room(ClientId(2));
+    node.node.client_drained(ClientId(1));
+    node.node.client_drained(ClientId(2));
     let mut large = node.answered();
     large.sort_unstable();
     assert_eq!(large, [20, 22, 24]);

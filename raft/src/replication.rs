@@ -121,7 +121,7 @@ impl Raft {
 
     /// Whether a majority of disks has room, as far as this leader knows. Otherwise nothing can be
     /// committed.
-    pub fn majority_has_room(&self) -> bool {
+    pub fn majority_has_space(&self) -> bool {
         self.is_majority(!self.disk_full, Progress::could_lead)
     }
 

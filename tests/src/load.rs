@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use checker::{Answer, Call, History, Limits, Op, Outcome, Verdict};
+use checker::{Answer, Call, Limits, Op, Outcome, Recording, Verdict};
 use clerk::Options;
 use test_support::{effort, host};
 
@@ -49,7 +49,7 @@ impl AppendHistory {
 /// Panics unless these operations are a linearizable recording.
 #[track_caller]
 pub fn assert_linearizable(ops: impl IntoIterator<Item = Op>) {
-    let mut history = History::new();
+    let mut history = Recording::new();
     for op in ops {
         history.push(op).expect("a valid operation");
     }

@@ -13,8 +13,8 @@ use tests::{Cluster, process, raw, unique};
 use tls::Socket;
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{
-    AccessToken, CallId, FrameBuffer, Hello, Kind, MemberChange, Op, Query, RangeRead, Reply,
-    Request, SessionId, UserOp,
+    AccessToken, FrameBuffer, Hello, Kind, MemberChange, Op, Query, RangeRead, Reply, Request,
+    SessionId, UserOp, WriteId,
 };
 
 use crate::tls::Secure;
@@ -68,7 +68,7 @@ fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20
     };
     let write = |name, session, op| {
         let mut command = Vec::new();
-        let call = CallId {
+        let call = WriteId {
             session: SessionId(session),
             birth_index: Index(1),
             seq: 1,

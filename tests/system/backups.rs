@@ -6,7 +6,7 @@ use tests::cli::LONG_TIMEOUT;
 use tests::dumps::Dumps;
 use tests::raw::Raw;
 use tests::{Cluster, CommandOutput, programs, unique};
-use wire::{CallId, Op, Reply, Request, SessionId};
+use wire::{Op, Reply, Request, SessionId, WriteId};
 
 use crate::members::{join, wait_for_voters};
 
@@ -79,7 +79,7 @@ fn a_restored_cluster_has_all_keys_and_leases_but_no_sessions_and_grows() {
     // A client of the old cluster whose call may still be on its way.
     let (_, welcome) = Raw::client(&old.nodes[0].client_addr);
     let mut command = Vec::new();
-    let call = CallId {
+    let call = WriteId {
         session: SessionId(7),
         birth_index: welcome.applied_index,
         seq: 1,

@@ -15,7 +15,7 @@ use tests::raw::Raw;
 use tests::values::{value, value_lines};
 use tests::wait::{WAIT_MAX, let_pass, repeat};
 use tests::{Cluster, CommandOutput, host, wait_until};
-use wire::{BusyReason, CallId, EventsRead, Op, Query, RangeRead, Reply, Request, SessionId};
+use wire::{BusyReason, EventsRead, Op, Query, RangeRead, Reply, Request, SessionId, WriteId};
 
 /// Writes values of this length to numbered keys until one is refused. Returns the number of
 /// successful puts and the message of the refusal.
@@ -351,7 +351,7 @@ fn resume_all_but(cluster: &mut Cluster, leader: usize) {
 
 /// A put as the first call of a new session.
 fn put_command(session: u128, birth_index: Index, key: &[u8], value: &[u8]) -> Vec<u8> {
-    let call = CallId { session: SessionId(session), birth_index, seq: 1, first_unanswered: 1 };
+    let call = WriteId { session: SessionId(session), birth_index, seq: 1, first_unanswered: 1 };
     let mut command = Vec::new();
     wire::encode_write(&call, &Op::put(key, value), &mut command);
     command

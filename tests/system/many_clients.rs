@@ -9,7 +9,7 @@ use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, host, wait_for};
 use wire::limits::SESSIONS_MAX;
-use wire::{CallId, Op, Reply, Request, SessionId, WriteOutcome};
+use wire::{Op, Reply, Request, SessionId, WriteId, WriteOutcome};
 
 /// Sessions that write once each.
 const SESSIONS: usize = 70_000;
@@ -17,7 +17,7 @@ const SESSIONS: usize = 70_000;
 const IN_FLIGHT: usize = 2_000;
 
 /// Sends a put whose value is the id of the request.
-fn put(raw: &mut Raw, id: u64, call: &CallId) {
+fn put(raw: &mut Raw, id: u64, call: &WriteId) {
     let mut command = Vec::new();
     wire::encode_write(call, &Op::put(b"k", &id.to_le_bytes()), &mut command);
     raw.request(id, &Request::Write { command: &command });
@@ -25,13 +25,13 @@ fn put(raw: &mut Raw, id: u64, call: &CallId) {
 
 /// One write in each of so many new sessions, with the newest known index as birth index. Returns
 /// the calls and their positions.
-fn put_all(raw: &mut Raw, known: Index, mut random: fastrand::Rng) -> Vec<(CallId, Index)> {
+fn put_all(raw: &mut Raw, known: Index, mut random: fastrand::Rng) -> Vec<(WriteId, Index)> {
     let mut calls = Vec::new();
     let mut answered = 0;
     let mut known = known;
     while answered < SESSIONS {
         while calls.len() < SESSIONS && calls.len() < answered + IN_FLIGHT {
-            let call = CallId {
+            let call = WriteId {
                 session: SessionId(random.u128(..)),
                 birth_index: known,
                 seq: 1,

@@ -8,8 +8,8 @@ use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, CommandOutput, programs};
 use wire::{
-    CallId, Compare, Condition, LockOp, NewLease, Op, Operand, Relation, Reply, Request, SessionId,
-    Step, Txn, Write,
+    Compare, Condition, LockOp, NewLease, Op, Operand, Relation, Reply, Request, SessionId, Step,
+    Txn, Write, WriteId,
 };
 
 use crate::backups::restore_recorded;
@@ -98,7 +98,7 @@ fn write_all_kinds(cluster: &Cluster, version: &Path, name: &str) {
 /// Runs `incr visits 3`, and returns its resume token.
 fn increment(cluster: &Cluster) -> ResumeToken {
     let (mut raw, welcome) = Raw::client(&cluster.nodes[0].client_addr);
-    let call = CallId {
+    let call = WriteId {
         session: SessionId(7),
         birth_index: welcome.applied_index,
         seq: 1,

@@ -8,7 +8,7 @@ use raft::Index;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, CommandOutput, programs, unique};
-use wire::{CallId, Frame, Hello, Op, RefusedReason, Reply, Request, SessionId};
+use wire::{Frame, Hello, Op, RefusedReason, Reply, Request, SessionId, WriteId};
 
 use crate::members::{join, wait_for_voters};
 
@@ -23,7 +23,7 @@ fn recover(dirs: &[&Path], more: &[&str]) -> CommandOutput {
 fn incr(client_addr: &str, birth_index: Index) -> Reply {
     let (mut raw, _) = Raw::client(client_addr);
     let mut command = Vec::new();
-    let call = CallId { session: SessionId(7), birth_index, seq: 1, first_unanswered: 1 };
+    let call = WriteId { session: SessionId(7), birth_index, seq: 1, first_unanswered: 1 };
     wire::encode_write(&call, &Op::incr(b"visits", 1), &mut command);
     raw.request(1, &Request::Write { command: &command });
     raw.reply().1

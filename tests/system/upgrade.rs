@@ -4,7 +4,7 @@ use serde_json::Value;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, programs};
-use wire::{CallId, Op, RejectedReason, Reply, Request, SessionId, WriteOutcome};
+use wire::{Op, RejectedReason, Reply, Request, SessionId, WriteId, WriteOutcome};
 
 use crate::members::start_load;
 
@@ -31,7 +31,7 @@ fn levels(cluster: &Cluster) -> (Value, Value) {
 /// Asks the leader for an operation that needs the next level, and that this program does not know.
 fn touch(cluster: &Cluster, seq: u64) -> Reply {
     let (mut raw, welcome) = Raw::client(&cluster.nodes[cluster.leader()].client_addr);
-    let call = CallId {
+    let call = WriteId {
         session: SessionId(7),
         birth_index: welcome.applied_index,
         seq,

@@ -13,7 +13,7 @@ use reasons::{BusyReason, RejectedReason};
 use status::NodeStatus;
 
 use crate::codec::{Address, DecodeError, Explanation, Field, Many, Name, Reader, Reason, Rest};
-use crate::command::CallId;
+use crate::command::WriteId;
 use crate::command::lease::LeaseStatus;
 use crate::command::lock::{ClaimState, LockClaim};
 use crate::command::owned_op::OwnedOp;
@@ -420,11 +420,11 @@ pub fn encode_request(request_id: u64, request: &Request<'_>, out: &mut Vec<u8>)
 
 /// Appends the frame of a `Request::Write`. The command is encoded in place, which saves a copy of
 /// the value.
-pub fn encode_write_request(request_id: u64, call: &CallId, op: &OwnedOp, out: &mut Vec<u8>) {
+pub fn encode_write_request(request_id: u64, write_id: &WriteId, op: &OwnedOp, out: &mut Vec<u8>) {
     encode_frame(out, Kind::Request, |out| {
         u64::write(&request_id, out);
         Request::write(&Request::Write { command: &[] }, out);
-        op.encode_write(call, out);
+        op.encode_write(write_id, out);
     });
 }
 

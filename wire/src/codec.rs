@@ -105,7 +105,7 @@ pub enum DecodeError {
         "its content is of version {found}, which this program cannot read: start the version \
          that wrote it"
     )]
-    ImageVersion {
+    ContentVersion {
         /// Its version.
         found: u8,
     },

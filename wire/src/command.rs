@@ -63,7 +63,7 @@ encoded! {
         /// A client's write.
         Write {
             /// Identifies the call.
-            call: CallId,
+            write_id: WriteId,
             /// The operation.
             op: Op<'a>,
         } = 1,
@@ -89,20 +89,20 @@ encoded! {
             /// Who has sent it.
             author: Author<'a>,
             /// Identifies the call.
-            call: CallId,
+            write_id: WriteId,
             /// The operation.
             op: Op<'a>,
         } = 7,
         /// Drops some of the changes that the history has no room for, or that are too old.
         TrimHistory {
             /// What the members have room for from now on.
-            room: history::HistoryRoom,
+            room: history::HistoryBudget,
         } = 8,
     }
 
     /// Identifies a call, which takes effect once, however often it is sent.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct CallId {
+    pub struct WriteId {
         /// The client's session.
         pub session: SessionId,
         /// A log index from before the session's first write, learnt from a node's `Welcome`. An
@@ -244,10 +244,10 @@ impl<'a> Op<'a> {
 impl<'a> Command<'a> {
     /// The parts of a client's write, in either form.
     #[inline(always)]
-    pub fn into_write(self) -> Option<(Author<'a>, CallId, Op<'a>)> {
+    pub fn into_write(self) -> Option<(Author<'a>, WriteId, Op<'a>)> {
         match self {
-            Command::Write { call, op } => Some((Author::default(), call, op)),
-            Command::WriteBy { author, call, op } => Some((author, call, op)),
+            Command::Write { write_id, op } => Some((Author::default(), write_id, op)),
+            Command::WriteBy { author, write_id, op } => Some((author, write_id, op)),
             _ => None,
         }
     }
@@ -272,9 +272,9 @@ impl<'a> Command<'a> {
 pub(crate) const SHORT_COMMAND_LEN: usize = 128;
 
 /// Appends the payload of a write, as in `Request::Write`.
-pub fn encode_write(call: &CallId, op: &Op<'_>, out: &mut Vec<u8>) {
+pub fn encode_write(write_id: &WriteId, op: &Op<'_>, out: &mut Vec<u8>) {
     out.reserve(SHORT_COMMAND_LEN);
-    Command::Write { call: *call, op: *op }.encode(out);
+    Command::Write { write_id: *write_id, op: *op }.encode(out);
 }
 
 /// Appends the payload of a membership entry. The ids must ascend, so that each membership has only
@@ -318,7 +318,7 @@ mod tests {
     use crate::hex::hex;
     use crate::limits::{COMMAND_LEN_MAX, FRAME_BODY_LEN_MAX, KEY_LEN_MAX, VALUE_LEN_MAX};
 
-    const CALL: CallId = CallId {
+    const CALL: WriteId = WriteId {
         session: SessionId(0x0f0e_0d0c_0b0a_0908_0706_0504_0302_0100),
         birth_index: Index(0x11),
         seq: 0x22,
@@ -336,7 +336,7 @@ mod tests {
 
     #[test]
     fn command_bytes_are_fixed_for_ever() {
-        let call = "01 01 # version, write
+        let write_id = "01 01 # version, write
             00 01 02 03 04 05 06 07 08 09 0a 0b 0c 0d 0e 0f # session
             1100000000000000 # birth index
             2200000000000000 # seq
@@ -405,7 +405,7 @@ mod tests {
                 "01 01000000 6b 01 00 01 01 02 0400000000000000 02000000 7677",
             ),
         ] {
-            pinned(&Command::Write { call: CALL, op }, &format!("{call}{bytes}"));
+            pinned(&Command::Write { write_id: CALL, op }, &format!("{write_id}{bytes}"));
         }
         pinned(&Command::Expire, "01 04");
         pinned(&Command::AddAdmin { token: HASH }, &format!("01 06 {}", "07".repeat(32)));
@@ -570,7 +570,7 @@ mod tests {
             only_if: Some(Condition::Value(value)),
             write: Write::Put { lease: Some(NewLease::Ttl { ttl_ms: 100 }), value },
         };
-        Command::WriteBy { author: Author { user: &name, host: &name }, call: CALL, op }
+        Command::WriteBy { author: Author { user: &name, host: &name }, write_id: CALL, op }
             .encode(&mut out);
         assert!(out.len() <= COMMAND_LEN_MAX && COMMAND_LEN_MAX - out.len() < 32, "{}", out.len());
         out.clear();

@@ -7,14 +7,15 @@
 //!
 //! ```
 //! use raft::Index;
-//! use wire::{CallId, Command, FrameBuffer, Op, Request, SessionId, limits::FRAME_BODY_LEN_MAX};
+//! use wire::{Command, FrameBuffer, Op, Request, SessionId, WriteId, limits::FRAME_BODY_LEN_MAX};
 //!
 //! // A client writes a request...
-//! let call = CallId { session: SessionId(7), birth_index: Index(5), seq: 1, first_unanswered: 1 };
+//! let session = SessionId(7);
+//! let write_id = WriteId { session, birth_index: Index(5), seq: 1, first_unanswered: 1 };
 //! let op = Op::put(b"color", b"green");
 //! op.validate().expect("within the limits");
 //! let (mut command, mut sent) = (Vec::new(), Vec::new());
-//! wire::encode_write(&call, &op, &mut command);
+//! wire::encode_write(&write_id, &op, &mut command);
 //! wire::encode_request(42, &Request::Write { command: &command }, &mut sent);
 //!
 //! // ...a node reads it, however the stream was cut on the way.
@@ -25,7 +26,7 @@
 //! let frame = buffer.next()?.expect("a whole frame");
 //! let (request_id, request) = wire::decode_request(frame)?;
 //! assert_eq!((request_id, &request), (42, &Request::Write { command: &command }));
-//! assert_eq!(Command::decode(&command)?, Command::Write { call, op });
+//! assert_eq!(Command::decode(&command)?, Command::Write { write_id, op });
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 #![warn(missing_docs)]
@@ -41,9 +42,9 @@ pub mod frame; // separates messages in a stream of bytes
 pub mod hello; // the first frame on every connection
 #[cfg(test)]
 mod hex; // hexadecimal digits in tests
-pub mod image; // the content of a snapshot
 pub mod limits; // limits of all input, with their reasons
 pub mod peer; // messages between nodes
+pub mod snapshot; // the content of a snapshot
 #[cfg(test)]
 mod tests; // tests that docs/reference/protocol.md agrees with the code
 
@@ -57,7 +58,7 @@ pub use client::{
     decode_request, encode_reply, encode_request, encode_write_request,
 };
 pub use codec::DecodeError;
-pub use command::history::{HistoryLimit, HistoryOp, HistoryRoom};
+pub use command::history::{HistoryBudget, HistoryLimit, HistoryOp};
 pub use command::key::{prefix_end, prefixes_of};
 pub use command::lease::{KeyLease, LeaseId, LeaseKeys, LeaseOp, LeaseStatus, NewLease};
 pub use command::lock::{ClaimState, LockClaim, LockOp};
@@ -69,8 +70,8 @@ pub use command::user::{
 };
 pub use command::write::{Condition, Write};
 pub use command::{
-    Announce, CallId, ClusterLevel, Command, LEVEL_MAX, LEVEL_MIN, Member, MemberRole, Op,
-    SessionId, decode_membership, encode_membership, encode_write, validate_key,
+    Announce, ClusterLevel, Command, LEVEL_MAX, LEVEL_MIN, Member, MemberRole, Op, SessionId,
+    WriteId, decode_membership, encode_membership, encode_write, validate_key,
 };
 /// The checksum of frames: CRC-32C.
 pub use crc32c::crc32c as checksum;

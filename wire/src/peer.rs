@@ -108,7 +108,7 @@ encoded! {
         /// What a commit would take if it were the leader.
         pub commit_ms: u16,
         /// How much history it has room for. `None`: it has not measured that yet.
-        pub history_room: Option<crate::HistoryRoom>,
+        pub history_budget: Option<crate::HistoryBudget>,
         /// Its wall clock, in milliseconds since 1970. Version 0.3.0 neither sends nor accepts it.
         pub wall_ms: Option<u64> as Added<u64>,
     }
@@ -686,7 +686,7 @@ mod tests {
             recent_sync_ms: 1,
             next_sync_ms: 2,
             commit_ms: 3,
-            history_room: None,
+            history_budget: None,
             wall_ms: None,
         };
         encode_pong(timings, &mut pong);

@@ -127,7 +127,7 @@ fn the_tables_match_the_types() {
         RoleName,
         MemberStatus
     );
-    compare!(Command<'_>, CallId, Op<'_>, Announce, Member);
+    compare!(Command<'_>, WriteId, Op<'_>, Announce, Member);
     compare!(Condition<'_>, Write<'_>, client::WriteError);
     compare!(
         At,
@@ -139,7 +139,7 @@ fn the_tables_match_the_types() {
         KeyEvent,
         HistoryOp,
         HistoryLimit,
-        HistoryRoom,
+        HistoryBudget,
         HistoryStatus,
         AwaitedSnapshot
     );
@@ -261,9 +261,9 @@ fn the_example_matches_the_encoder() {
     assert_eq!(out, example("welcome"));
 
     let session = SessionId(0x0f1e_2d3c_4b5a_6978_8796_a5b4_c3d2_e1f0);
-    let call = CallId { session, birth_index: Index(17), seq: 1, first_unanswered: 1 };
+    let write_id = WriteId { session, birth_index: Index(17), seq: 1, first_unanswered: 1 };
     let mut command = Vec::new();
-    encode_write(&call, &Op::put(b"color", b"green"), &mut command);
+    encode_write(&write_id, &Op::put(b"color", b"green"), &mut command);
     out.clear();
     encode_request(42, &Request::Write { command: &command }, &mut out);
     assert_eq!(out, example("put"));

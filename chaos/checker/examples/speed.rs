@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::BufReader;
 use std::time::Instant;
 
-use checker::{Answer, Call, History, Limits, Op, Outcome, Verdict, check};
+use checker::{Answer, Call, Limits, Op, Outcome, Recording, Verdict, check};
 use fastrand::Rng;
 
 const CLIENTS: u64 = 64;
@@ -17,7 +17,7 @@ struct Copy {
     values: BTreeMap<Vec<u8>, Vec<u8>>,
     position: u64,
     moment: u64,
-    history: History,
+    recording: Recording,
 }
 
 impl Copy {
@@ -27,7 +27,7 @@ impl Copy {
             values: BTreeMap::new(),
             position: 0,
             moment: 1_000_000,
-            history: History::new(),
+            recording: Recording::new(),
         }
     }
 
@@ -73,11 +73,11 @@ impl Copy {
             1 => op.at(self.position),
             _ => op.ok(self.moment + after, answer).at(self.position),
         };
-        self.history.push(op).expect("one copy contradicts nobody");
+        self.recording.push(op).expect("one copy contradicts nobody");
     }
 }
 
-fn mixed(ops: usize) -> History {
+fn mixed(ops: usize) -> Recording {
     let mut copy = Copy::new();
     for number in 0..ops {
         let key = format!("key-{:05}", copy.rng.u64(..10_000)).into_bytes();
@@ -92,11 +92,11 @@ fn mixed(ops: usize) -> History {
         };
         copy.run(call);
     }
-    copy.history
+    copy.recording
 }
 
 /// Appends on 100 keys, and a read for every five of them.
-fn appends(appends: usize) -> History {
+fn appends(appends: usize) -> Recording {
     let mut copy = Copy::new();
     for number in 0..appends {
         let key = |copy: &mut Copy| format!("key-{:02}", copy.rng.u64(..100)).into_bytes();
@@ -107,11 +107,11 @@ fn appends(appends: usize) -> History {
             copy.run(call);
         }
     }
-    copy.history
+    copy.recording
 }
 
 /// Everything but scans on so many keys.
-fn without_scans(ops: usize, keys: u64) -> History {
+fn without_scans(ops: usize, keys: u64) -> Recording {
     let mut copy = Copy::new();
     for number in 0..ops {
         let key = format!("key-{:05}", copy.rng.u64(..keys)).into_bytes();
@@ -124,11 +124,11 @@ fn without_scans(ops: usize, keys: u64) -> History {
         };
         copy.run(call);
     }
-    copy.history
+    copy.recording
 }
 
 /// Puts of unique values, and gets.
-fn registers(ops: usize) -> History {
+fn registers(ops: usize) -> Recording {
     let mut copy = Copy::new();
     for number in 0..ops {
         let key = format!("key-{:02}", copy.rng.u64(..100)).into_bytes();
@@ -139,15 +139,15 @@ fn registers(ops: usize) -> History {
         };
         copy.run(call);
     }
-    copy.history
+    copy.recording
 }
 
-fn judge(what: &str, history: &History) {
+fn judge(what: &str, recording: &Recording) {
     let begin = Instant::now();
-    let verdict = check(history, &Limits::default());
+    let verdict = check(recording, &Limits::default());
     println!(
         "{what}: {} operations checked in {:.2} s",
-        history.ops().len(),
+        recording.ops().len(),
         begin.elapsed().as_secs_f64()
     );
     match verdict {
@@ -158,8 +158,8 @@ fn judge(what: &str, history: &History) {
 }
 
 /// Times a history with one read in the middle that shows the previous value.
-fn judge_bad(history: &History) {
-    let ops = history.ops();
+fn judge_bad(recording: &Recording) {
+    let ops = recording.ops();
     let read_of = |op: &Op, key: &[u8]| {
         matches!(&op.outcome, Outcome::Ok(Answer::Value(Some(_)))) && op.call.key() == Some(key)
     };
@@ -175,7 +175,7 @@ fn judge_bad(history: &History) {
     let read = (put..ops.len())
         .find(|read| read_of(&ops[*read], &key) && Some(ops[*read].call_ns) > ops[put].return_ns)
         .expect("it is read again");
-    let mut bad = History::new();
+    let mut bad = Recording::new();
     for (number, op) in ops.iter().enumerate() {
         let outcome = if number == read { old.clone() } else { op.outcome.clone() };
         bad.push(Op { outcome, ..op.clone() }).expect("it was in a history before");
@@ -193,12 +193,12 @@ fn judge_bad(history: &History) {
 }
 
 fn main() {
-    let history = mixed(1_000_000);
-    judge("mixed with scans and cas, with positions", &history);
-    judge_bad(&history);
+    let recording = mixed(1_000_000);
+    judge("mixed with scans and cas, with positions", &recording);
+    judge_bad(&recording);
     let begin = Instant::now();
     let mut text = Vec::new();
-    for op in history.ops() {
+    for op in recording.ops() {
         checker::write(op, &mut text).expect("writing to a Vec cannot fail");
     }
     println!(
@@ -209,8 +209,8 @@ fn main() {
     let begin = Instant::now();
     let read = checker::read(BufReader::new(&text[..])).expect("what was written can be read");
     println!("  and read back in {:.2} s", begin.elapsed().as_secs_f64());
-    assert_eq!(read, history, "what was written is read back");
-    drop((history, read, text));
+    assert_eq!(read, recording, "what was written is read back");
+    drop((recording, read, text));
 
     judge(
         "appends on 100 keys and reads, without positions",
@@ -218,10 +218,10 @@ fn main() {
     );
     judge("registers, 100 keys, without positions", &registers(1_000_000).without_positions());
     for keys in [100, 10, 1] {
-        let history = without_scans(100_000, keys).without_positions();
+        let recording = without_scans(100_000, keys).without_positions();
         judge(
             &format!("put, get, delete, cas on {keys} keys, without positions (search)"),
-            &history,
+            &recording,
         );
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::explain::explain;
-use crate::history::History;
 use crate::model::{Action, Event, Key, Prepared};
+use crate::recording::Recording;
 use crate::tiers::search::{Search, search};
 use crate::tiers::witness::{Witness, witness};
 use crate::tiers::{append, mixed, register, torn, versions};
@@ -14,8 +14,8 @@ use crate::{Judged, Limits, Refused};
 
 /// Judges a history.
 #[must_use]
-pub fn check(history: &History, limits: &Limits) -> Verdict {
-    let prepared = Prepared::new(history);
+pub fn check(recording: &Recording, limits: &Limits) -> Verdict {
+    let prepared = Prepared::new(recording);
     let claimed = witness(&prepared, limits);
     if let Witness::Fits = claimed {
         return Verdict::Linearizable;
@@ -101,7 +101,7 @@ fn misplaced(mut violation: Box<Violation>, by_time: bool) -> Box<Violation> {
 /// Refused writes by key: no read may show them.
 fn refused<'h>(prepared: &Prepared<'h>) -> Vec<Vec<Refused<'h>>> {
     let mut refused = vec![Vec::new(); prepared.keys.len()];
-    for (id, op) in prepared.history.ops().iter().enumerate() {
+    for (id, op) in prepared.recording.ops().iter().enumerate() {
         for write in op.refused_writes() {
             if let Some(key) = write.key() {
                 refused[prepared.keys.partition_point(|other| *other < key)].push((id, write));

@@ -4,8 +4,8 @@
 use std::ops::Range;
 
 use crate::Limits;
-use crate::history::Call;
 use crate::model::{Action, Event, Key, Prepared};
+use crate::recording::Call;
 use crate::tiers::mixed::Mixed;
 use crate::tiers::search::{Search, search};
 use crate::verdict::{Anomaly, Explanation, OPS_MAX, Violation, show, show_value};
@@ -194,7 +194,7 @@ fn name(
                         )
                 };
                 if let Some(refused) = prepared
-                    .history
+                    .recording
                     .ops()
                     .iter()
                     .position(|op| op.refused_writes().iter().any(is_refused))
@@ -300,7 +300,7 @@ fn name(
         ops.push(event.id);
     }
     why.push(Explanation::Text("No order that fits their times gives all of these results".into()));
-    Violation::new(prepared.history, anomaly, key.map(|key| prepared.keys[key]), &ops, &why)
+    Violation::new(prepared.recording, anomaly, key.map(|key| prepared.keys[key]), &ops, &why)
 }
 
 /// All events on a key.

@@ -27,7 +27,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD as STANDARD;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::history::{Answer, Call, History, Name, Op, OpError, Outcome};
+use crate::recording::{Answer, Call, Name, Op, OpError, Outcome, Recording};
 
 /// A longer line is refused before it is held: a value has at most 1 MiB, and a scan at most some
 /// tens of them.
@@ -88,8 +88,8 @@ pub enum LineError {
 /// # Errors
 ///
 /// The first line that is no operation: its number and the reason.
-pub fn read(mut input: impl BufRead) -> Result<History, ReadError> {
-    let mut history = History::new();
+pub fn read(mut input: impl BufRead) -> Result<Recording, ReadError> {
+    let mut recording = Recording::new();
     let mut text = Vec::new();
     for line in 1.. {
         text.clear();
@@ -113,10 +113,10 @@ pub fn read(mut input: impl BufRead) -> Result<History, ReadError> {
             continue;
         }
         parse(text)
-            .and_then(|op| Ok(history.push(op)?))
+            .and_then(|op| Ok(recording.push(op)?))
             .map_err(|reason| ReadError::Line { line, reason })?;
     }
-    Ok(history)
+    Ok(recording)
 }
 
 /// One operation from one line.

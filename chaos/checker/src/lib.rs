@@ -22,9 +22,9 @@
 //! [`write()`]). `src/json.rs` lists the fields.
 //!
 //! ```
-//! use checker::{Answer, Call, History, Limits, Op, Verdict, check};
+//! use checker::{Answer, Call, Recording, Limits, Op, Verdict, check};
 //!
-//! let mut history = History::new();
+//! let mut history = Recording::new();
 //! let put = |value: &str| Call::Put { key: b"x".into(), value: value.into() };
 //! history.push(Op::new(1, put("old"), 10).ok(20, Answer::Done))?;
 //! history.push(Op::new(1, put("new"), 30).ok(40, Answer::Done))?;
@@ -37,10 +37,10 @@
 
 mod check; // runs the tiers in order
 mod explain; // explains why a search found no order
-mod history; // the calls of the clients, with their results
 mod json; // histories as lines of JSON
 mod limits; // the limits of a search
 mod model; // the sequential model of the store
+mod recording; // the calls of the clients, with their results
 mod verdict; // the verdict and its explanation
 
 #[cfg(test)]
@@ -48,9 +48,9 @@ mod tests;
 mod tiers; // the ways to judge a history; `check` tries them in order
 
 pub use check::check;
-pub use history::{Answer, Call, History, Name, Op, OpError, Outcome};
 pub use json::{LINE_LEN_MAX, LineError, ReadError, parse, read, write};
 pub use limits::Limits;
+pub use recording::{Answer, Call, Name, Op, OpError, Outcome, Recording};
 pub use verdict::{Anomaly, GaveUp, OPS_MAX, Verdict, Violation};
 
 /// A write that had no effect, and the index of its operation.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
-use crate::history::{Answer, Call, History, Outcome};
+use crate::recording::{Answer, Call, Outcome, Recording};
 use crate::verdict::{Anomaly, common};
 
 /// The index of a key among all keys of the history, in byte order.
@@ -128,7 +128,7 @@ pub(crate) fn over_before(end: u64, call: u64) -> bool {
 
 /// A history, prepared for the tiers.
 pub(crate) struct Prepared<'h> {
-    pub(crate) history: &'h History,
+    pub(crate) recording: &'h Recording,
     /// All keys, in byte order.
     pub(crate) keys: Vec<&'h [u8]>,
     /// All events that happened or may have happened, in order of their calls.
@@ -138,9 +138,9 @@ pub(crate) struct Prepared<'h> {
 }
 
 impl<'h> Prepared<'h> {
-    pub(crate) fn new(history: &'h History) -> Prepared<'h> {
+    pub(crate) fn new(recording: &'h Recording) -> Prepared<'h> {
         let mut places: HashMap<&[u8], Key> = HashMap::new();
-        for op in history.ops() {
+        for op in recording.ops() {
             places.extend(op.call.keys().into_iter().map(|key| (key, 0)));
             if let Outcome::Ok(Answer::List(items)) = &op.outcome {
                 places.extend(items.iter().map(|(key, _)| (&key[..], 0)));
@@ -151,13 +151,14 @@ impl<'h> Prepared<'h> {
         for (place, key) in keys.iter().enumerate() {
             places.insert(key, place);
         }
-        let mut events: Vec<Event<'_>> =
-            (0..history.ops().len()).filter_map(|id| event(history, &keys, &places, id)).collect();
+        let mut events: Vec<Event<'_>> = (0..recording.ops().len())
+            .filter_map(|id| event(recording, &keys, &places, id))
+            .collect();
         events.sort_by_key(|event| (event.call, event.id));
         let scans = (0..events.len())
             .filter(|index| matches!(events[*index].does, Action::Scan { .. }))
             .collect();
-        Prepared { history, keys, events, scans }
+        Prepared { recording, keys, events, scans }
     }
 
     /// The write whose value has the longest common prefix with `found`: if `found` was never
@@ -238,12 +239,12 @@ impl<'h> Event<'h> {
 }
 
 fn event<'h>(
-    history: &'h History,
+    recording: &'h Recording,
     keys: &[&[u8]],
     places: &HashMap<&[u8], Key>,
     id: usize,
 ) -> Option<Event<'h>> {
-    let op = &history.ops()[id];
+    let op = &recording.ops()[id];
     let answer = match &op.outcome {
         Outcome::Fail => return None,
         Outcome::Unknown if op.call.is_read() => return None,
@@ -261,7 +262,7 @@ fn event<'h>(
         Call::Put { key, value } => Action::Put { key: place(key), value },
         Call::Append { key, value } => Action::Append { key: place(key), value },
         Call::Delete { key } => Action::Delete { key: place(key), existed: None },
-        _ => unreachable!("`History::push` lets no such transaction in"),
+        _ => unreachable!("`Recording::push` lets no such transaction in"),
     };
     let does = match (&op.call, answer) {
         (Call::Get { key }, Some(Answer::Value(found))) => {
@@ -315,7 +316,7 @@ fn event<'h>(
             Action::Cas { key: place(key), expect: expect.as_deref(), value, swapped: flag }
         }
         (Call::Get { .. } | Call::GetMany { .. } | Call::Scan { .. }, _) => {
-            unreachable!("`History::push` lets no such answer in")
+            unreachable!("`Recording::push` lets no such answer in")
         }
     };
     let unknown = answer.is_none();

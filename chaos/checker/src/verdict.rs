@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::history::{Answer, Call, History, Op, Outcome};
+use crate::recording::{Answer, Call, Op, Outcome, Recording};
 
 /// The verdict on a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -190,7 +190,7 @@ pub(crate) enum Explanation {
 impl Violation {
     /// `ops`: the operations that prove it, the one with the wrong answer first.
     pub(crate) fn new(
-        history: &History,
+        recording: &Recording,
         anomaly: Anomaly,
         key: Option<&[u8]>,
         ops: &[usize],
@@ -202,7 +202,7 @@ impl Violation {
                 chosen.push(*op);
             }
         }
-        chosen.sort_by_key(|op| (history.ops()[*op].call_ns, *op));
+        chosen.sort_by_key(|op| (recording.ops()[*op].call_ns, *op));
         let label = |op: &usize| {
             chosen
                 .iter()
@@ -211,11 +211,13 @@ impl Violation {
                 .map_or(format!("#{op}"), |(_, label)| label.into())
         };
         let values: Vec<&[u8]> =
-            chosen.iter().flat_map(|op| values(&history.ops()[*op], key)).collect();
+            chosen.iter().flat_map(|op| values(&recording.ops()[*op], key)).collect();
         let about = Subject { key, values: &values };
         let mut sentences: Vec<String> = chosen
             .iter()
-            .map(|op| format!("{} (#{op}): {}.", label(op), describe(&history.ops()[*op], &about)))
+            .map(|op| {
+                format!("{} (#{op}): {}.", label(op), describe(&recording.ops()[*op], &about))
+            })
             .collect();
         sentences.extend(why.iter().map(|why| match why {
             Explanation::Before(first, second) => {
@@ -224,8 +226,8 @@ impl Violation {
             Explanation::Of(op, what) => format!("{} {what}.", label(op)),
             Explanation::Text(what) => format!("{what}."),
         }));
-        let drawing = draw(history, &chosen, &about);
-        let summaries = chosen.iter().map(|op| summary(&history.ops()[*op], &about)).collect();
+        let drawing = draw(recording, &chosen, &about);
+        let summaries = chosen.iter().map(|op| summary(&recording.ops()[*op], &about)).collect();
         Box::new(Violation {
             anomaly,
             key: key.map(Into::into),
@@ -460,9 +462,9 @@ fn ms(ns: u64) -> String {
 
 /// Draws a line per operation. Columns are moments in order, not to scale, because only the order
 /// matters.
-fn draw(history: &History, ops: &[usize], about: &Subject<'_>) -> String {
+fn draw(recording: &Recording, ops: &[usize], about: &Subject<'_>) -> String {
     const STEP: usize = 4;
-    let op = |id: &usize| &history.ops()[*id];
+    let op = |id: &usize| &recording.ops()[*id];
     let end = |op: &Op| if op.outcome == Outcome::Unknown { None } else { op.return_ns };
     let mut columns: BTreeMap<u64, usize> = ops
         .iter()

@@ -30,7 +30,7 @@ use wire::{KeyRecord, NodeStatus, PeerFrame};
 
 pub use self::agree::Agreement;
 use self::applied::Applied;
-pub use self::clerks::{CallId, ClerkId, Outcome};
+pub use self::clerks::{ClerkId, ClerkRequestId, Outcome};
 pub use self::conditions::Conditions;
 pub use self::disks::DiskCopy;
 pub use self::requests::RequestId;

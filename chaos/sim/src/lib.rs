@@ -25,7 +25,8 @@ pub use clients::bank::{Account, Change, accounts, transaction, transfer, wrong_
 pub use clients::contents::{COUNTER, STROKE, as_read, lengthen, long_len, shorten, word};
 pub use clients::workload::{Weights, Workload};
 pub use cluster::{
-    Agreement, CallId, ClerkId, Cluster, Conditions, DiskCopy, Limits, Outcome, Proposal, RequestId,
+    Agreement, ClerkId, ClerkRequestId, Cluster, Conditions, DiskCopy, Limits, Outcome, Proposal,
+    RequestId,
 };
 pub use faults::effects::{Effect, Effects};
 pub use faults::kind::FaultKind;
@@ -40,7 +41,7 @@ pub use plan::{ClockPlan, DiskPlan, MinorityState, Plan, Ticks};
 pub use report::Report;
 pub use report::failure::{Failure, FailureKind};
 pub use report::reached::{RARE_PATHS, Reached};
-pub use report::recording::Recording;
+pub use report::recording::Playback;
 pub use report::trace::Keep;
 pub use run::{Run, explain, repeat, run, run_twice};
 pub use story::{Played, STORIES, Story};

@@ -8,7 +8,7 @@ use crate::machine::view::NodeView;
 use crate::plan::Plan;
 use crate::report::Report;
 use crate::report::failure::{self, Broken, Failure, FailureKind};
-use crate::report::recording::{self, Recording};
+use crate::report::recording::{self, Playback};
 use crate::report::trace::Keep;
 use crate::world::World;
 
@@ -131,7 +131,7 @@ impl Run {
     }
 
     /// Ends the recording, and returns it.
-    pub fn take_recording(&mut self) -> Recording {
+    pub fn take_recording(&mut self) -> Playback {
         recording::finish(&mut self.world)
     }
 
@@ -161,7 +161,7 @@ impl Run {
     }
 
     /// The calls of the clients so far, as the checker gets them.
-    pub fn history(&self) -> checker::History {
+    pub fn history(&self) -> checker::Recording {
         let clerks = &self.world.clerks;
         crate::checks::history::history(&clerks.calls, Some(&clerks.ledger))
     }

@@ -10,7 +10,7 @@ mod stage; // what a script can do
 
 use self::stage::{Stage, Unmet};
 use crate::report::failure::{self, Broken};
-use crate::report::recording::{self, Recording};
+use crate::report::recording::{self, Playback};
 
 /// Timeouts are random, and a script may need some luck with them, such as who is elected.
 const SEEDS_MAX: u64 = 100;
@@ -40,7 +40,7 @@ pub struct Story {
 
 /// A story that has reached its end.
 pub struct Played {
-    pub recording: Recording,
+    pub recording: Playback,
     /// The simulator's rules that the flaw has violated.
     pub violated: Vec<String>,
 }

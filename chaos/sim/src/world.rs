@@ -31,7 +31,7 @@ use crate::network::addresses::{Address, Addresses};
 use crate::network::{Network, Traffic, links, peers};
 use crate::plan::{Plan, stream};
 use crate::report::Report;
-use crate::report::recording::{self, Recording};
+use crate::report::recording::{self, Playback};
 use crate::report::trace::Trace;
 
 /// Whether a script loses this frame from one node to another.
@@ -59,7 +59,7 @@ pub(crate) struct World {
     pub(crate) checker: Checker,
     pub(crate) trace: Trace,
     /// Only if somebody wants to watch the run.
-    pub(crate) recording: Option<Box<Recording>>,
+    pub(crate) recording: Option<Box<Playback>>,
     pub(crate) report: Report,
     pub(crate) triggers: Triggers,
     /// No new faults begin.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use checker::{Answer, Call, History, Op};
+use checker::{Answer, Call, Op, Recording};
 use clojure_reader::edn::{self, Edn};
 
 use crate::report::records::FaultSpan;
@@ -19,7 +19,7 @@ pub(super) fn is_edn(start: &[u8]) -> bool {
 }
 
 /// Reads a history, and adds what its nemesis did to `faults`. An error names its line.
-pub(super) fn read(text: &str, faults: &mut Vec<FaultSpan>) -> Result<History, String> {
+pub(super) fn read(text: &str, faults: &mut Vec<FaultSpan>) -> Result<Recording, String> {
     let at = |rest: &str, why: String| {
         format!("line {}: {why}", text[..text.len() - rest.len()].matches('\n').count() + 1)
     };
@@ -71,7 +71,7 @@ struct Reader {
     now_ns: u64,
     /// The call that each process waits for.
     pending: BTreeMap<String, Op>,
-    history: History,
+    history: Recording,
 }
 
 impl Reader {

@@ -14,7 +14,7 @@ pub(crate) fn render(template: &str, values: &serde_json::Value) -> Result<Strin
     page.map_err(|error| Exit::Internal.with_message(error))
 }
 
-/// The markup that plays a `sim::Recording`. Only a page with the value `player` may run scripts.
+/// The markup that plays a `sim::Playback`. Only a page with the value `player` may run scripts.
 pub(crate) fn player(recording: &serde_json::Value) -> String {
     // Without a `<`, no text can end the script.
     let json = recording.to_string().replace('<', "\\u003c");

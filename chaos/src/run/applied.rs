@@ -19,13 +19,13 @@ use checker::{Name, Op, Outcome};
 use serde::Deserialize;
 
 /// Session and sequence number of a write.
-type CallId = (u128, u64);
+type WriteId = (u128, u64);
 
 /// The content of all traces.
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
     /// The position of each write that ran.
-    ran: HashMap<CallId, u64>,
+    ran: HashMap<WriteId, u64>,
     /// The violations.
     pub(crate) wrong: Vec<String>,
 }
@@ -71,7 +71,7 @@ enum TracedOutcome {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Entry {
     term: u64,
-    call: CallId,
+    call: WriteId,
     came: TracedOutcome,
 }
 
@@ -163,11 +163,11 @@ impl Applied {
     }
 }
 
-fn call((session, seq): CallId) -> String {
+fn call((session, seq): WriteId) -> String {
     format!("call {seq} of session {session:032x}")
 }
 
-fn call_of(op: &Op) -> Option<CallId> {
+fn call_of(op: &Op) -> Option<WriteId> {
     let (Some(Name::Text(session)), Some(seq)) = (&op.session, op.seq) else { return None };
     Some((u128::from_str_radix(session, 16).ok()?, seq))
 }

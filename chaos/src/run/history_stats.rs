@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use checker::{Answer, Call, History, Op, Outcome};
+use checker::{Answer, Call, Op, Outcome, Recording};
 use serde::Serialize;
 
 use super::memory::is_from_memory;
@@ -28,7 +28,7 @@ pub(crate) struct HistoryStats {
 }
 
 impl HistoryStats {
-    pub(crate) fn of(history: &History) -> HistoryStats {
+    pub(crate) fn of(history: &Recording) -> HistoryStats {
         let mut stats = HistoryStats {
             contended_reads: contended_reads(history.ops()),
             unknown_applied: history.ops().iter().any(|op| op.position.is_some()).then_some(0),
@@ -112,7 +112,7 @@ mod tests {
     }
 
     fn stats(ops: &[Op]) -> HistoryStats {
-        let mut history = History::new();
+        let mut history = Recording::new();
         ops.iter().for_each(|op| history.push(op.clone()).expect("a good operation"));
         HistoryStats::of(&history)
     }

@@ -35,7 +35,7 @@ pub(crate) fn place(ops: &mut [Op]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use checker::{Answer, Call, History, Limits, Verdict, check};
+    use checker::{Answer, Call, Limits, Recording, Verdict, check};
 
     use super::*;
 
@@ -58,7 +58,7 @@ mod tests {
         };
         let mut ops = [&[put("a", [10, 20, 5]), put("b", [30, 40, 7])], reads].concat();
         assert_eq!(place(&mut ops), reads.iter().filter(|op| is_from_memory(op)).count());
-        let mut history = History::new();
+        let mut history = Recording::new();
         ops.into_iter().for_each(|op| history.push(op).expect("a valid operation"));
         check(&history, &Limits::default()) == Verdict::Linearizable
     }

@@ -247,7 +247,7 @@ fn transaction(checks: &[(Vec<u8>, Option<Vec<u8>>)], writes: &[Call]) -> TxnBui
 
 #[cfg(test)]
 mod tests {
-    use checker::{History, Limits, Verdict, check};
+    use checker::{Limits, Recording, Verdict, check};
     use clerk::WriteOutcome;
 
     use super::*;
@@ -279,7 +279,7 @@ mod tests {
             let read = Op::new("reader", Call::Get { key: b"b".into() }, 30)
                 .ok(40, Answer::Value(found.map(Into::into)))
                 .at(6);
-            let mut history = History::new();
+            let mut history = Recording::new();
             ops.iter()
                 .copied()
                 .chain([&read])

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Instant;
 
-use checker::{Answer, Call, History, Limits, Verdict};
+use checker::{Answer, Call, Limits, Recording, Verdict};
 use serde::Serialize;
 
 use super::findings::Findings;
@@ -109,7 +109,7 @@ impl Result {
     pub(crate) fn of(
         scenario: &Scenario,
         seed: u64,
-        history: &History,
+        history: &Recording,
         plan: &PlanOutcomes<'_>,
         leaders: usize,
         settled: u64,
@@ -201,7 +201,7 @@ impl Result {
 
 /// The first read that shows another sum of all accounts. The checker finds that, too, but may give
 /// up.
-fn wrong_total(history: &History) -> Option<String> {
+fn wrong_total(history: &Recording) -> Option<String> {
     history.ops().iter().find_map(|op| {
         let (Call::GetMany { .. }, checker::Outcome::Ok(Answer::List(items))) =
             (&op.call, &op.outcome)
@@ -214,7 +214,7 @@ fn wrong_total(history: &History) -> Option<String> {
 }
 
 /// Says so if too few reads or writes have succeeded for a verdict.
-pub(crate) fn too_few(workload: Workload, history: &History) -> Option<String> {
+pub(crate) fn too_few(workload: Workload, history: &Recording) -> Option<String> {
     // Few calls of these workloads write.
     let needed = if matches!(workload, Workload::Cached | Workload::Bank) { 1 } else { 10 };
     let ok = history.ops().iter().filter(|op| matches!(op.outcome, checker::Outcome::Ok(_)));
@@ -315,10 +315,10 @@ mod tests {
     use crate::fault::Fault;
 
     /// A write, and a concurrent read that shows it, or shows a value that was never written.
-    fn history(value: &[u8]) -> History {
+    fn history(value: &[u8]) -> Recording {
         let key = b"k".to_vec();
         let write = b"v".to_vec();
-        let mut history = History::new();
+        let mut history = Recording::new();
         let ops = [
             Op::new(1, Call::Put { key: key.clone(), value: write }, 0).ok(100, Answer::Done),
             Op::new(2, Call::Get { key }, 50).ok(150, Answer::Value(Some(value.into()))),

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 use raft::Index;
-use wire::{BusyReason, CallId, Query, RangePage, Reply, WriteOutcome};
+use wire::{BusyReason, Query, RangePage, Reply, WriteId, WriteOutcome};
 
 use super::script::*;
 use super::*;
@@ -220,7 +220,7 @@ impl Walk {
     /// Takes the requests that the nodes have received.
     fn notice(&mut self) {
         for seen in std::mem::take(&mut self.script.asked) {
-            if let RequestKind::Write { call: CallId { session, seq, .. }, key } = &seen.what {
+            if let RequestKind::Write { call: WriteId { session, seq, .. }, key } = &seen.what {
                 let id = (*session, *seq);
                 let truth = self.truth.entry(key.clone()).or_insert(ActualOutcome {
                     id,

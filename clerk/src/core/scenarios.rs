@@ -19,7 +19,7 @@ use wire::{
 use super::script::*;
 use super::*;
 
-fn call_of(seen: &Seen) -> wire::CallId {
+fn call_of(seen: &Seen) -> wire::WriteId {
     match &seen.what {
         RequestKind::Write { call, .. } => *call,
         other => panic!("a write, not {other:?}"),

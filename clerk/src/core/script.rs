@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use raft::{ClusterId, Index, NodeId};
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{
-    CallId, Command, FrameBuffer, Hello, KeyRecord, Kind, MemberAddress, Op, Query, RangePage,
-    Reply, SessionId, Welcome, WriteOutcome, Written, decode_hello, decode_request, encode_reply,
+    Command, FrameBuffer, Hello, KeyRecord, Kind, MemberAddress, Op, Query, RangePage, Reply,
+    SessionId, Welcome, WriteId, WriteOutcome, Written, decode_hello, decode_request, encode_reply,
     encode_welcome,
 };
 
@@ -28,7 +28,7 @@ pub(super) struct Seen {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum RequestKind {
-    Write { call: CallId, key: Vec<u8> },
+    Write { call: WriteId, key: Vec<u8> },
     Read(Query),
     ChangeMembers { known: raft::Index },
     Status,
@@ -283,7 +283,7 @@ impl Script {
                 let what = match request {
                     wire::Request::Write { command } => {
                         match Command::decode(command).expect("a command") {
-                            Command::Write { call, op } => RequestKind::Write {
+                            Command::Write { write_id: call, op } => RequestKind::Write {
                                 call,
                                 key: op.key().unwrap_or_default().to_vec(),
                             },

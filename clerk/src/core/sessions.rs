@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft::Index;
-use wire::command::{CallId, SessionId};
+use wire::command::{SessionId, WriteId};
 use wire::limits::SESSION_WINDOW;
 
 /// The sessions with calls in flight, and the one for new writes.
@@ -116,14 +116,14 @@ impl Sessions {
     }
 
     /// The id sent with every attempt of a call.
-    pub(super) fn call_id(&self, slot: CallSlot) -> CallId {
+    pub(super) fn call_id(&self, slot: CallSlot) -> WriteId {
         let first_unanswered = match self.sessions.get(&slot.session) {
             Some(session) => session.first_unanswered(),
             // Resumed from another process. There may be tokens for any call within the window, so
             // forget none of their replies.
             None => (slot.seq + 1).saturating_sub(SESSION_WINDOW).max(1),
         };
-        CallId {
+        WriteId {
             session: slot.session,
             birth_index: slot.birth_index,
             seq: slot.seq,
@@ -132,8 +132,8 @@ impl Sessions {
     }
 
     /// The id for a call after which no older one of its session may take effect.
-    pub(super) fn fence_id(slot: CallSlot) -> CallId {
-        CallId {
+    pub(super) fn fence_id(slot: CallSlot) -> WriteId {
+        WriteId {
             session: slot.session,
             birth_index: slot.birth_index,
             seq: slot.seq,

@@ -9,7 +9,7 @@
 //! |-------:|-----:|---------|-------------------------------------------------------------------|
 //! |      0 |    1 | mark    | 0, which begins no record                                         |
 //! |      1 |    8 | time_ms | cluster time, little-endian: the ends of leases are relative to it |
-//! |      9 |      | records | the content of a snapshot (`wire/src/image.rs`)                   |
+//! |      9 |      | records | the content of a snapshot (`wire/src/snapshot.rs`)                   |
 //!
 //! A backup from the gateway ends with [`padding`] after its last chunk.
 
@@ -18,7 +18,7 @@ use std::io::{self, Read};
 use data::{SnapshotDamage, SnapshotDecoder, SnapshotEncoder, SnapshotFault, SnapshotMeta};
 use raft::{ClusterId, EntryId, Index, Term};
 use wire::LEVEL_MAX;
-use wire::image::{Record, decode_backup_record};
+use wire::snapshot::{Record, decode_backup_record};
 
 /// The magic and the format version of the header.
 const BEGINNING: &[u8] = b"kvraftsn\x01\0\0\0";
@@ -295,19 +295,20 @@ impl Content {
 
 #[cfg(test)]
 mod tests {
-    use wire::image::{ImageHead, KeyImage};
+    use wire::snapshot::{SavedKey, SnapshotHead};
 
     use super::*;
 
     static VALUE: [u8; 40_000] = [7; 40_000];
 
-    fn image(key: &[u8]) -> KeyImage<'_> {
-        KeyImage { generation: None, version: 3, modified: Index(8), key, value: &VALUE }
+    fn image(key: &[u8]) -> SavedKey<'_> {
+        SavedKey { generation: None, version: 3, modified: Index(8), key, value: &VALUE }
     }
 
     fn records(keys: &[&[u8]]) -> Vec<u8> {
         let mut records = Vec::new();
-        ImageHead { key_count: keys.len() as u64, ..ImageHead::default() }.encode(&mut records);
+        SnapshotHead { key_count: keys.len() as u64, ..SnapshotHead::default() }
+            .encode(&mut records);
         keys.iter().for_each(|key| image(key).encode(None, &mut records));
         records
     }

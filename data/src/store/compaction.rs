@@ -138,7 +138,7 @@ impl Store {
         self.poison_on_error(|store| store.snapshots.sync_incoming(&mut *store.disk))
     }
 
-    /// Whether `sync_incoming` and `make_room_step` have done what they can, so that
+    /// Whether `sync_incoming` and `free_space_step` have done what they can, so that
     /// `finish_incoming` and `install` take one sync each.
     pub fn is_ready_to_install(&self) -> bool {
         self.snapshots.incoming_unsynced_len() == 0

@@ -39,7 +39,7 @@ pub(crate) struct Repairs {
     damage: Option<String>,
     /// This segment and all earlier ones must go.
     pub(super) segment: Option<SegmentName>,
-    /// `make_room_step` must move the log out of this segment.
+    /// `free_space_step` must move the log out of this segment.
     pub(super) leaving: Option<SegmentName>,
     /// The last entry that could not be read.
     pub(super) entry: Index,

@@ -151,7 +151,7 @@ pub(crate) fn save(
     if start_save(store, hard_state, commit_index, first, entries)? == SaveStatus::Synced {
         return Ok(SaveStatus::Synced);
     }
-    while store.make_room_step()? {}
+    while store.free_space_step()? {}
     Ok(store.poll_saved()?.map_or(SaveStatus::Pending, |_| SaveStatus::Synced))
 }
 

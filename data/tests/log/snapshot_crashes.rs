@@ -374,7 +374,7 @@ fn random_act(
             let syncs = disk.syncs();
             match rng.u8(..6) {
                 0 => node.store.record_step()?,
-                1 | 2 => _ = node.store.make_room_step()?,
+                1 | 2 => _ = node.store.free_space_step()?,
                 _ => node.prepare()?,
             }
             assert!(disk.syncs() <= syncs + 1, "a step with several syncs");

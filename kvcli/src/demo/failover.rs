@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use checker::{Answer, Call, History, Limits, Op, Outcome, Verdict};
+use checker::{Answer, Call, Limits, Op, Outcome, Recording, Verdict};
 use clerk::{Clerk, ClerkError, Options};
 
 use super::context::{CheckFailed, DemoContext, say};
@@ -92,7 +92,7 @@ fn judge(appends: Vec<Op>, read: Op) -> anyhow::Result<String> {
     if unknown > 0 {
         summary += &format!(", {unknown} of unknown outcome");
     }
-    let mut history = History::new();
+    let mut history = Recording::new();
     appends.into_iter().chain([read]).try_for_each(|op| history.push(op))?;
     let why = match checker::check(&history, &Limits::default()) {
         Verdict::Linearizable => return Ok(summary),

@@ -10,12 +10,12 @@ use std::time::Instant;
 
 use raft::{ClusterId, Index, NodeId, Term};
 use wire::client::status::MemberStatus;
-use wire::image::{ImageHead, KeyImage};
 use wire::limits::FRAME_BODY_LEN_MAX;
+use wire::snapshot::{SavedKey, SnapshotHead};
 use wire::{
-    BusyReason, CallId, Command, Compare, Condition, FrameBuffer, KeyRecord, Kind, MemberAddress,
+    BusyReason, Command, Compare, Condition, FrameBuffer, KeyRecord, Kind, MemberAddress,
     MemberRole, NodeStatus, Op, Query, RangePage, RangeRead, RefusedReason, RejectedReason, Reply,
-    Request, RoleName, SessionId, Welcome, WriteError, WriteOutcome, Written,
+    Request, RoleName, SessionId, Welcome, WriteError, WriteId, WriteOutcome, Written,
 };
 
 /// The cluster of all fake nodes.
@@ -449,9 +449,9 @@ impl Shared {
         let key_count = self.state.len() as u64;
         let mut records = Vec::new();
         match (1..).zip(&self.state).find(|(number, _)| *number == part) {
-            None => ImageHead { key_count, ..ImageHead::default() }.encode(&mut records),
+            None => SnapshotHead { key_count, ..SnapshotHead::default() }.encode(&mut records),
             Some((_, (key, (value, version, modified)))) => {
-                KeyImage {
+                SavedKey {
                     key,
                     value,
                     version: *version,
@@ -477,7 +477,9 @@ impl Shared {
 
     /// Applies a command like a real node.
     fn run(&mut self, command: &[u8]) -> Option<Reply> {
-        let Command::Write { call, op } = Command::decode(command).ok()? else { return None };
+        let Command::Write { write_id: call, op } = Command::decode(command).ok()? else {
+            return None;
+        };
         if self.forgotten.contains(&call.session) {
             return Some(Reply::SessionExpired);
         }
@@ -660,9 +662,9 @@ impl Shared {
     }
 }
 
-fn call_of(command: &[u8]) -> Option<CallId> {
+fn call_of(command: &[u8]) -> Option<WriteId> {
     match Command::decode(command) {
-        Ok(Command::Write { call, .. }) => Some(call),
+        Ok(Command::Write { write_id: call, .. }) => Some(call),
         _ => None,
     }
 }
@@ -670,7 +672,9 @@ fn call_of(command: &[u8]) -> Option<CallId> {
 fn name_of(request: &Request<'_>) -> String {
     match request {
         Request::Write { command } => match Command::decode(command) {
-            Ok(Command::Write { call, .. }) => format!("write {} {}", call.session.0, call.seq),
+            Ok(Command::Write { write_id: call, .. }) => {
+                format!("write {} {}", call.session.0, call.seq)
+            }
             _ => "write of something else".into(),
         },
         Request::Read(Query::Get { stale: false, .. }) => "get".into(),

@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, Write};
 
 use data::{Bad, BatchKind, Identity, IdentityError, RealDisk, Record, SnapshotState, inspect};
 use raft::{EntryHeader, EntryKind, Index};
-use wire::image::{self, decode_record};
+use wire::snapshot::{self, decode_record};
 use wire::{
     ClusterLevel, Command, Compare, Condition, HistoryOp, LeaseOp, LockOp, Member, MemberRole,
     NewLease, Op, Operand, Role, Step, Txn, UserOp, decode_membership,
@@ -207,9 +207,9 @@ impl<W: Write> Printer<W> {
         }
     }
 
-    fn image(&mut self, record: &image::Record<'_>) {
+    fn image(&mut self, record: &snapshot::Record<'_>) {
         match record {
-            image::Record::Head(head) => {
+            snapshot::Record::Head(head) => {
                 let digest = head.digest;
                 let horizon = head.horizon;
                 let sessions = head.session_count;
@@ -224,13 +224,13 @@ impl<W: Write> Printer<W> {
                     }
                 }
             }
-            image::Record::History(history) => self.line(format!(
+            snapshot::Record::History(history) => self.line(format!(
                 "  history, last change {}, compacted {}",
                 history.revision, history.compacted
             )),
-            image::Record::FormerPart(_) => {}
-            image::Record::Kept(kept) => self.line(format!("    after {}", kept.start.position)),
-            image::Record::Branch(branch) => {
+            snapshot::Record::FormerPart(_) => {}
+            snapshot::Record::Kept(kept) => self.line(format!("    after {}", kept.start.position)),
+            snapshot::Record::Branch(branch) => {
                 let kind = if branch.is_key { "key" } else { "prefix" };
                 let lost = branch.lost.map(|lost| format!(" after {}", lost.position));
                 self.line(format!(
@@ -239,7 +239,7 @@ impl<W: Write> Printer<W> {
                     lost.unwrap_or_default()
                 ))
             }
-            image::Record::Change(change) => {
+            snapshot::Record::Change(change) => {
                 let old = change
                     .old
                     .map_or("nothing".to_owned(), |old| format!("version {}", old.version));
@@ -250,10 +250,10 @@ impl<W: Write> Printer<W> {
                     bytes(change.key)
                 ));
             }
-            image::Record::Horizon(of) => {
+            snapshot::Record::Horizon(of) => {
                 self.line(format!("    horizon {} of {}", of.horizon, bytes(of.user.as_bytes())))
             }
-            image::Record::Session(_, session) => {
+            snapshot::Record::Session(_, session) => {
                 let numbers: Vec<String> = session
                     .replies
                     .iter()
@@ -272,18 +272,18 @@ impl<W: Write> Printer<W> {
                     session.id.0
                 ));
             }
-            image::Record::User(user) => {
+            snapshot::Record::User(user) => {
                 let roles: Vec<String> =
                     user.grants.iter().map(|grant| role(grant.role, &grant.prefix)).collect();
                 self.line(format!("    user {} {}", bytes(user.name.as_bytes()), roles.join(", ")));
             }
-            image::Record::Lease(lease) => {
+            snapshot::Record::Lease(lease) => {
                 let id = lease.id;
                 let ttl_ms = lease.ttl_ms;
                 let end_ms = lease.end_ms;
                 self.line(format!("    lease {id} of {ttl_ms} ms ends at {end_ms}ms"));
             }
-            image::Record::Claim(claim) => {
+            snapshot::Record::Claim(claim) => {
                 let token = claim.token;
                 let lease = claim.lease;
                 let kind = if claim.shared { "shared" } else { "exclusive" };
@@ -292,7 +292,7 @@ impl<W: Write> Printer<W> {
                     bytes(claim.name)
                 ));
             }
-            image::Record::Key(lease, key) => {
+            snapshot::Record::Key(lease, key) => {
                 let version = key.version;
                 let modified = key.modified;
                 let len = key.value.len();
@@ -372,16 +372,16 @@ fn member(member: &Member) -> String {
 
 fn command(command: &Command<'_>) -> String {
     match command {
-        Command::Write { call, op } => {
+        Command::Write { write_id: call, op } => {
             let op = operation(op);
             format!(
                 "{op} session {:032x} seq {} born {}",
                 call.session.0, call.seq, call.birth_index
             )
         }
-        Command::WriteBy { author, call, op } => format!(
+        Command::WriteBy { author, write_id: call, op } => format!(
             "{} by {:?} {}",
-            self::command(&Command::Write { call: *call, op: *op }),
+            self::command(&Command::Write { write_id: *call, op: *op }),
             author.user,
             author.host
         )
@@ -553,15 +553,19 @@ fn bytes(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use raft::{DiskId, NodeId, Term};
-    use wire::{Announce, CallId, SessionId, TxnBuilder, Write};
+    use wire::{Announce, SessionId, TxnBuilder, Write, WriteId};
 
     use super::*;
 
     fn written(op: Op<'_>) -> String {
-        let call =
-            CallId { session: SessionId(0xab), birth_index: Index(3), seq: 2, first_unanswered: 1 };
+        let call = WriteId {
+            session: SessionId(0xab),
+            birth_index: Index(3),
+            seq: 2,
+            first_unanswered: 1,
+        };
         let mut payload = Vec::new();
-        Command::Write { call, op }.encode(&mut payload);
+        Command::Write { write_id: call, op }.encode(&mut payload);
         let payload_len = u32::try_from(payload.len()).unwrap();
         entry(
             Index(7),

@@ -15,7 +15,7 @@ use cli::Service;
 use data::{Identity, OpenError, Options, Promised, SnapshotDamage, SnapshotFault, Store};
 use loading::Loading;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use node::{Bounds, ImageError, MaxLogBytes, Node, NodeConfig, NodeError};
+use node::{Bounds, MaxLogBytes, Node, NodeConfig, NodeError, SnapshotContentError};
 use raft::Incarnation;
 use wire::address::Address;
 use wire::{DecodeError, LEVEL_MAX, SessionId};
@@ -447,7 +447,9 @@ pub(crate) fn load_failure(dir: &Path, error: &NodeError) -> Failure {
     match error {
         NodeError::Snapshot(error) => open_failure(dir, error),
         NodeError::Image {
-            error: ImageError::Record(DecodeError::ImageVersion { .. }) | ImageError::TooOld(_),
+            error:
+                SnapshotContentError::Record(DecodeError::ContentVersion { .. })
+                | SnapshotContentError::TooOld(_),
             ..
         } => Exit::Config.with_message(format!("{}/{error}", dir.display())),
         NodeError::Image { .. } => Exit::Corrupt.with_message(format!("{}/{error}", dir.display())),

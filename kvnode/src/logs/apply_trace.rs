@@ -180,14 +180,14 @@ fn end_of(tail: &[u8], is_all: bool) -> Option<(Index, usize)> {
 #[cfg(test)]
 mod tests {
     use raft::{EntryId, Term};
-    use wire::command::{CallId, SessionId};
+    use wire::command::{SessionId, WriteId};
     use wire::{WriteOutcome, Written};
 
     use super::*;
 
     fn write(index: u64, seq: u64, result: WriteResult) -> Applied {
         let call =
-            CallId { session: SessionId(0xab), birth_index: Index(1), seq, first_unanswered: 1 };
+            WriteId { session: SessionId(0xab), birth_index: Index(1), seq, first_unanswered: 1 };
         Applied {
             entry: EntryId { index: Index(index), term: Term(3) },
             change: Change::Write(call, result),
@@ -260,7 +260,7 @@ mod tests {
         let path = dir.path().join("trace");
         let mut trace = open(&path);
         for index in [u64::MAX - 2, u64::MAX - 1] {
-            let call = CallId {
+            let call = WriteId {
                 session: SessionId(u128::MAX),
                 birth_index: Index(1),
                 seq: u64::MAX,

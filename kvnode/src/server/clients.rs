@@ -121,7 +121,7 @@ impl Server {
     /// Tells the node which clients have room for replies again.
     pub(crate) fn resume_replies(&mut self) {
         let Server { node, network, .. } = self;
-        network.clients_with_room(|key| node.client_has_room(client_id(key)));
+        network.clients_with_room(|key| node.client_drained(client_id(key)));
     }
 
     /// Closes connections that have timed out. Runs once a second.

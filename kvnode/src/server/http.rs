@@ -26,7 +26,7 @@ use node::work::REQUEST_WORK;
 use raft::Index;
 use refusal::unavailable;
 use response::Response;
-use wire::{AccessToken, CallId, Refused, RefusedReason, SessionId};
+use wire::{AccessToken, Refused, RefusedReason, SessionId, WriteId};
 
 use super::Server;
 use super::connection::{
@@ -239,7 +239,7 @@ impl Server {
         let birth_index = self.node.state().last_applied().index;
         Some(write.with_value(
             &value,
-            CallId { session: self.next_session, birth_index, seq: 1, first_unanswered: 1 },
+            WriteId { session: self.next_session, birth_index, seq: 1, first_unanswered: 1 },
         ))
     }
 

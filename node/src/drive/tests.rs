@@ -1,7 +1,7 @@
 //! The order of effects when a save finishes in a later pass than it began.
 
 use raft::{AppendOutcome, EntryKind, NodeId, Term};
-use wire::{CallId, Op, Reply, SessionId};
+use wire::{Op, Reply, SessionId, WriteId};
 
 use super::*;
 use crate::ClientId;
@@ -71,7 +71,7 @@ fn followers_are_due_to_learn_of_a_commit_while_its_deletion_is_unfinished() {
     ]) {
         let mut command = Vec::new();
         wire::encode_write(
-            &CallId { session: SessionId(1), birth_index: Index(1), seq, first_unanswered: 1 },
+            &WriteId { session: SessionId(1), birth_index: Index(1), seq, first_unanswered: 1 },
             &op,
             &mut command,
         );

@@ -96,7 +96,7 @@ impl Replica {
         Ok(must_trim && self.trim_step()?
             || self.finish_snapshot_step()?
             || self.receiver.is_complete() && self.store.sync_incoming()?
-            || self.store.make_room_step()?)
+            || self.store.free_space_step()?)
     }
 
     /// Does in advance what would become urgent later.

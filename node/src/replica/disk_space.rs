@@ -65,7 +65,7 @@ impl Replica {
 
     /// An upper bound for the length of a snapshot, once the proposed entries are applied.
     pub(super) fn next_snapshot_len(&self, state: &State) -> u64 {
-        state.image_len_max() + self.raft.uncommitted_bytes() as u64
+        state.snapshot_len_max() + self.raft.uncommitted_bytes() as u64
     }
 
     pub(super) fn is_space_short(&self, state: &State) -> bool {
@@ -81,7 +81,7 @@ impl Replica {
     /// followers with full disks save nothing any more, it adds no further entries whose outcome
     /// would stay unknown.
     pub(crate) fn has_room_for_deletes(&self) -> bool {
-        !self.store.no_space() && (self.raft.majority_has_room() || self.raft.majority_keeps_up())
+        !self.store.no_space() && (self.raft.majority_has_space() || self.raft.majority_keeps_up())
     }
 
     fn finds_disk_full(&self, state: &State) -> bool {
@@ -107,8 +107,8 @@ impl Replica {
         if !disk_full || !self.raft.is_leader() {
             return false;
         }
-        if !self.store.waits_for_room() {
-            if self.raft.majority_has_room() && self.try_hand_over() {
+        if !self.store.waits_for_space() {
+            if self.raft.majority_has_space() && self.try_hand_over() {
                 self.coverage.mark("a leader with a full disk hands over");
             }
             return false;

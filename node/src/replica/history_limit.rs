@@ -6,7 +6,7 @@
 //! counts only if a majority lacks it, because then the cluster would refuse writes.
 
 use raft::{EntryId, NodeId};
-use wire::{Command, HistoryRoom};
+use wire::{Command, HistoryBudget};
 
 use super::Replica;
 use crate::event::Event;
@@ -16,7 +16,7 @@ use crate::state::State;
 #[derive(Default)]
 pub(crate) struct HistoryFit {
     /// What this node has room for. `None`: it has not measured yet.
-    pub(crate) own: Option<HistoryRoom>,
+    pub(crate) own: Option<HistoryBudget>,
     measure_at_us: u64,
     /// Whether it has measured since it last compared the members with the log.
     is_new: bool,
@@ -52,8 +52,8 @@ impl Replica {
         }
     }
 
-    fn own_room(&mut self, state: &State) -> HistoryRoom {
-        let any = HistoryRoom::default();
+    fn own_room(&mut self, state: &State) -> HistoryBudget {
+        let any = HistoryBudget::default();
         let before = self.history.own.unwrap_or_default();
         let mut usable = self.store.disk_free_bytes().unwrap_or(u64::MAX);
         if self.store.no_space() || self.lacks_room_for_snapshot(state) {
@@ -63,8 +63,8 @@ impl Replica {
         }
         let memory = self.config.memory_bytes.unwrap_or(u64::MAX);
         let disk = self.config.disk_bytes.unwrap_or(u64::MAX);
-        HistoryRoom {
-            memory_bytes: HistoryRoom::clamp(memory / HISTORY_MEMORY_PARTS),
+        HistoryBudget {
+            memory_bytes: HistoryBudget::clamp(memory / HISTORY_MEMORY_PARTS),
             disk_bytes: self.room_on_disk(state, disk, before.disk_bytes),
             free_space_bytes: self.room_on_disk(state, usable, before.free_space_bytes),
         }
@@ -73,26 +73,26 @@ impl Replica {
     /// Half of what the data leaves of the longest snapshot. So that it changes rarely, it is a
     /// power of two, and rises above the value `before` only with a margin.
     fn room_on_disk(&self, state: &State, usable: u64, before: u32) -> u32 {
-        let data = state.image_len_max() - state.history_bytes();
+        let data = state.snapshot_len_max() - state.history_bytes();
         let room = self.snapshot_len_max(usable).saturating_sub(data) / 2;
         let least = HISTORY_BYTES_ON_FULL_DISK.min(self.config.bounds.old_history_bytes / 2).max(1);
-        let rounded = |bytes: u64| HistoryRoom::clamp(1 << bytes.max(least).ilog2());
+        let rounded = |bytes: u64| HistoryBudget::clamp(1 << bytes.max(least).ilog2());
         before.clamp(rounded(room - room / 4), rounded(room))
     }
 
     /// A member that is down counts with the room in the log, which its own has helped to set.
-    fn common_room(&self, state: &State) -> HistoryRoom {
+    fn common_room(&self, state: &State) -> HistoryBudget {
         let logged = state.keyspace.history.room();
         let room_of = |id: NodeId| {
             let told =
-                if id == self.id() { self.history.own } else { self.timing.history_room(id) };
+                if id == self.id() { self.history.own } else { self.timing.history_budget(id) };
             told.unwrap_or(logged)
         };
         let all = || state.members.iter().map(|(id, ..)| room_of(id));
         let of_majority = all().map(|room| room.free_space_bytes).filter(|bytes| {
             self.raft.membership().is_quorum(|id| *bytes <= room_of(id).free_space_bytes)
         });
-        HistoryRoom {
+        HistoryBudget {
             memory_bytes: all().map(|room| room.memory_bytes).min().unwrap_or(logged.memory_bytes),
             disk_bytes: all().map(|room| room.disk_bytes).min().unwrap_or(logged.disk_bytes),
             free_space_bytes: of_majority.max().unwrap_or(logged.free_space_bytes),

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use data::SnapshotDecoder;
 use raft::{ClusterId, EntryId, NodeId};
 
-use crate::error::ImageError;
+use crate::error::SnapshotContentError;
 use crate::limits::{SNAPSHOT_WINDOW_BYTES_MAX, SNAPSHOT_WINDOW_CHUNKS_MAX};
 use crate::state::State;
-use crate::state::image::Loading;
+use crate::state::snapshot::Loading;
 
 /// Receives one snapshot at a time.
 #[derive(Default)]
@@ -97,7 +97,7 @@ pub(crate) enum SnapshotError {
     #[error("{0}")]
     File(#[from] data::SnapshotDamage),
     #[error("{0}")]
-    Content(#[from] ImageError),
+    Content(#[from] SnapshotContentError),
     #[error("it is another snapshot than the one that was offered, or of another length")]
     Other,
 }

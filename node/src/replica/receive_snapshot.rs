@@ -11,7 +11,7 @@ use raft::HardState;
 use wire::AwaitedSnapshot;
 use wire::peer::PeerFrame;
 
-use crate::error::{ImageError, NodeError};
+use crate::error::{NodeError, SnapshotContentError};
 use crate::event::Event;
 use crate::limits::{BEHIND_LOGGED_AFTER_US, BEHIND_LOGGED_EVERY_US, TRANSFER_PAUSE_US};
 use crate::outbox::Outbox;
@@ -124,7 +124,7 @@ impl Replica {
         match incoming.check(chunk) {
             Ok(()) => Ok(()),
             // The level has risen since the greeting. Another transfer would not help.
-            Err(SnapshotError::Content(ImageError::TooOld(error))) => Err(error.into()),
+            Err(SnapshotError::Content(SnapshotContentError::TooOld(error))) => Err(error.into()),
             Err(unusable) => {
                 let from = incoming.from;
                 let last = incoming.last;
@@ -204,7 +204,7 @@ mod tests {
 
     use super::*;
     use crate::fixture::Member;
-    use crate::state::image::ImageEncoder;
+    use crate::state::snapshot::StateEncoder;
 
     const LAST: EntryId = EntryId { index: Index(9), term: Term(1) };
 
@@ -220,7 +220,7 @@ mod tests {
         };
         let mut content = Vec::new();
         let mut file = Vec::new();
-        ImageEncoder::begin(&mut state).slice(&mut state, 1 << 20, &mut content);
+        StateEncoder::begin(&mut state).slice(&mut state, 1 << 20, &mut content);
         let mut encoder = SnapshotEncoder::new(
             member.node.replica.config.identity.cluster_id,
             SnapshotMeta { last: LAST, ..state.position },

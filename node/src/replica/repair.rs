@@ -135,7 +135,7 @@ impl Replica {
 #[cfg(test)]
 mod tests {
     use raft::{AppendOutcome, Index, Message};
-    use wire::{CallId, Op, Query, RangeRead, RefusedReason, Request, SessionId, TokenHash};
+    use wire::{Op, Query, RangeRead, RefusedReason, Request, SessionId, TokenHash, WriteId};
 
     use super::*;
     use crate::fixture::Member;
@@ -149,13 +149,13 @@ mod tests {
     fn write(leader: &mut Member, op: &Op<'_>) -> Result<(), NodeError> {
         let mut command = Vec::new();
         let seq = leader.node.raft().log().last_index().0;
-        let call = CallId {
+        let write_id = WriteId {
             session: SessionId(seq.into()),
             birth_index: Index(1),
             seq: 1,
             first_unanswered: 1,
         };
-        wire::encode_write(&call, op, &mut command);
+        wire::encode_write(&write_id, op, &mut command);
         leader.node.replica.append(&command).unwrap();
         leader.try_drive()?;
         let term = leader.node.raft().term();

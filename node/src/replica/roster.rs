@@ -7,7 +7,7 @@
 
 use raft::{Index, NodeId};
 use wire::ClusterLevel;
-use wire::image::{ImageHead, Record, decode_record};
+use wire::snapshot::{Record, SnapshotHead, decode_record};
 
 use crate::state::State;
 use crate::state::members::Members;
@@ -27,7 +27,7 @@ impl Roster {
         let mut bytes = state.last_applied().index.0.to_le_bytes().to_vec();
         let level = level.clone();
         let formed = members.formed();
-        ImageHead {
+        SnapshotHead {
             digest: 0,
             horizon: Index(0),
             deleted_version_max: 0,

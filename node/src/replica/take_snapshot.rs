@@ -16,7 +16,7 @@ use crate::limits::{
 };
 use crate::replica::Replica;
 use crate::state::State;
-use crate::state::image::{ImageEncoder, SliceStatus};
+use crate::state::snapshot::{SliceStatus, StateEncoder};
 
 impl Replica {
     /// Whether the log is too long to accept writes: most of it is not committed, so no snapshot
@@ -28,7 +28,7 @@ impl Replica {
 
     /// The changes that the unfinished snapshot has still to write.
     pub(crate) fn frozen_history_bytes(&self) -> u64 {
-        self.own_snapshot.taking.as_ref().map_or(0, ImageEncoder::history_bytes)
+        self.own_snapshot.taking.as_ref().map_or(0, StateEncoder::history_bytes)
     }
 
     /// A save has finished: the snapshot must keep up with it.
@@ -96,7 +96,7 @@ impl Replica {
         let history = &state.keyspace.history;
         let limit = if history.is_replicated() { history.limit().0 } else { 0 };
         let is_large = |len| {
-            slack < len && slack + 2 * state.image_len_max() < len
+            slack < len && slack + 2 * state.snapshot_len_max() < len
                 || exceeds_history(len, limit, state)
         };
         self.config.max_log_bytes != MaxLogBytes::Never
@@ -107,7 +107,7 @@ impl Replica {
     /// Whether a snapshot of this length has more history than the peer has memory for. The limit
     /// of the history follows that peer, so a shorter one will soon be taken.
     pub(super) fn is_too_long_for(&self, peer: NodeId, len: u64, state: &State) -> bool {
-        let room = self.timing.history_room(peer).unwrap_or_default();
+        let room = self.timing.history_budget(peer).unwrap_or_default();
         exceeds_history(len, room.memory_bytes.into(), state)
             && self.config.max_log_bytes != MaxLogBytes::Never
             && !self.is_disk_full()
@@ -137,7 +137,7 @@ impl Replica {
         let mut taking = match self.own_snapshot.taking.take() {
             Some(taking) => taking,
             // An attempt would take the room that the log needs for deletes.
-            None if self.space.is_some_and(|space| space.free < state.image_len_max()) => {
+            None if self.space.is_some_and(|space| space.free < state.snapshot_len_max()) => {
                 self.snapshot_had_no_room();
                 self.own_snapshot.pause_until_us = self.clock.now_us + SNAPSHOT_PAUSE_US;
                 return Ok(false);
@@ -146,7 +146,7 @@ impl Replica {
                 self.store.begin_snapshot(state.position)?;
                 (self.own_snapshot.is_written, self.own_snapshot.is_durable) = (false, false);
                 (self.own_snapshot.done_bytes, self.own_snapshot.due_bytes) = (0, 0);
-                ImageEncoder::begin(state)
+                StateEncoder::begin(state)
             }
         };
         let is_small = state.keyspace.data_bytes() + state.history_bytes()
@@ -201,7 +201,7 @@ impl Replica {
     fn write_slice(
         &mut self,
         state: &mut State,
-        taking: &mut ImageEncoder,
+        taking: &mut StateEncoder,
         is_small: bool,
     ) -> Result<SliceStatus, StoreError> {
         let own = &mut self.own_snapshot;
@@ -296,12 +296,12 @@ impl Replica {
 /// Whether a snapshot is clearly longer than the present data and a history of `limit` bytes.
 fn exceeds_history(len: u64, limit: u64, state: &State) -> bool {
     len.checked_sub(limit + wire::limits::HISTORY_BYTES_MIN)
-        .is_some_and(|rest| 2 * (state.image_len_max() - state.history_bytes()) < rest)
+        .is_some_and(|rest| 2 * (state.snapshot_len_max() - state.history_bytes()) < rest)
 }
 
 #[derive(Default)]
 pub(crate) struct OwnSnapshot {
-    pub(super) taking: Option<ImageEncoder>,
+    pub(super) taking: Option<StateEncoder>,
     /// All slices are written. `finish_snapshot_step` makes the snapshot durable.
     pub(super) is_written: bool,
     pub(super) is_durable: bool,

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use raft::NodeId;
-use wire::HistoryRoom;
+use wire::HistoryBudget;
 use wire::client::status::{Measured, RoundTrip};
 use wire::limits::TIMEOUT_FACTOR;
 use wire::peer::Timings;
@@ -107,18 +107,22 @@ impl Timing {
     }
 
     /// What the peer has said in a pong of the last seconds.
-    pub(super) fn history_room(&self, peer: NodeId) -> Option<HistoryRoom> {
-        self.peers.get(&peer)?.timings.history_room
+    pub(super) fn history_budget(&self, peer: NodeId) -> Option<HistoryBudget> {
+        self.peers.get(&peer)?.timings.history_budget
     }
 
     /// What this node says in its pongs.
-    pub(crate) fn own(&self, history_room: Option<HistoryRoom>, wall_ms: Option<u64>) -> Timings {
+    pub(crate) fn own(
+        &self,
+        history_budget: Option<HistoryBudget>,
+        wall_ms: Option<u64>,
+    ) -> Timings {
         let millis = |us: u64| u16::try_from(us / 1_000).unwrap_or(u16::MAX);
         Timings {
             recent_sync_ms: millis(self.stall_us()),
             next_sync_ms: millis(self.sync.next_us),
             commit_ms: self.commit_us.map_or(u16::MAX, |us| millis(us.max(self.sync.next_us))),
-            history_room,
+            history_budget,
             wall_ms,
         }
     }

@@ -107,11 +107,11 @@ impl Node {
             | Request::TransferLeader { .. }
             | Request::PinLevel { .. } => need(user, Role::Admin, b""),
             Request::Write { command } => {
-                let Ok(Command::Write { call, op }) = Command::decode(command) else {
+                let Ok(Command::Write { write_id, op }) = Command::decode(command) else {
                     return need(user, Role::Admin, b"");
                 };
                 self.authorize_write(user, &op)?;
-                if self.state.sessions.check(&user.name, &call) == Admission::Foreign {
+                if self.state.sessions.check(&user.name, &write_id) == Admission::Foreign {
                     Err(Missing::Session)
                 } else {
                     Ok(())

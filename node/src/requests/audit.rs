@@ -302,7 +302,7 @@ fn operation(op: &Op<'_>) -> Operation {
 
 #[cfg(test)]
 mod tests {
-    use wire::{CallId, SessionId, WriteOutcome, Written};
+    use wire::{SessionId, WriteId, WriteOutcome, Written};
 
     use super::*;
 
@@ -332,13 +332,13 @@ mod tests {
     #[test]
     fn a_change_is_recorded_when_its_own_entry_has_run() {
         let mut audit = audit(&[6, 7, 8, 9]);
-        let call =
-            CallId { session: SessionId(1), birth_index: Index(1), seq: 1, first_unanswered: 1 };
+        let write_id =
+            WriteId { session: SessionId(1), birth_index: Index(1), seq: 1, first_unanswered: 1 };
         let written = Written { outcome: WriteOutcome::Stored { version: 1 }, position: Index(6) };
         let mut apply = |index, term, result| {
             audit.applied(&Applied {
                 entry: EntryId { index: Index(index), term: Term(term) },
-                change: Change::Write(call, result),
+                change: Change::Write(write_id, result),
             });
             taken(&mut audit)
         };

@@ -9,13 +9,13 @@ use crate::limits::{BACKUPS_MAX, Bounds, PAGE_BYTES_MAX, SCAN_IDLE_US_MAX};
 use crate::replica::clock::ClusterClock;
 use crate::requests::request_id::ClientId;
 use crate::state::State;
-use crate::state::image::{ImageEncoder, SliceStatus};
+use crate::state::snapshot::{SliceStatus, StateEncoder};
 
 #[derive(Default)]
 pub(crate) struct Backups(BTreeMap<ClientId, Backup>);
 
 struct Backup {
-    image: ImageEncoder,
+    image: StateEncoder,
     /// The fields that all parts share.
     empty_part: BackupPart,
     next_part: u64,
@@ -42,14 +42,14 @@ impl Backups {
             let empty_part = BackupPart {
                 position,
                 time_ms,
-                total_len: state.image_len_max() - state.history_bytes(),
+                total_len: state.snapshot_len_max() - state.history_bytes(),
                 last: false,
                 records: Vec::new(),
             };
             self.0.insert(
                 client,
                 Backup {
-                    image: ImageEncoder::begin_backup(state),
+                    image: StateEncoder::begin_backup(state),
                     empty_part,
                     next_part: 0,
                     last_used_us: 0,
@@ -93,7 +93,7 @@ impl Backups {
 #[cfg(test)]
 mod tests {
     use raft::Index;
-    use wire::image::KeyImage;
+    use wire::snapshot::SavedKey;
 
     use super::*;
 
@@ -103,7 +103,7 @@ mod tests {
         let mut backups = Backups::default();
         for key in [b"a", b"b", b"c"] {
             state.keyspace.restore(
-                &KeyImage {
+                &SavedKey {
                     generation: None,
                     version: 1,
                     modified: Index(0),

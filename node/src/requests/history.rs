@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use raft::Index;
-use wire::image::Dated;
+use wire::snapshot::Dated;
 use wire::{
     At, Command, EventsRead, HistoryStatus, Op, Query, RangePage, RangeRead, RejectedReason, Reply,
     Step, Written,

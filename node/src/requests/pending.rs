@@ -112,7 +112,7 @@ impl Requests {
     pub(crate) fn applied(&mut self, applied: &Applied, entry: &[u8]) {
         self.audit.applied(applied);
         let written = match applied.change {
-            Change::Write(call, result) => Some((call, reply_to(result))),
+            Change::Write(write_id, result) => Some((write_id, reply_to(result))),
             _ => None,
         };
         self.writes.applied(applied.entry.index, written, |request, reply| match reply {
@@ -233,12 +233,12 @@ pub(super) fn may_grow(account: &Account, data_bytes: u64, max: u64) -> bool {
 
 /// The write in an entry, as its client has sent it.
 fn as_requested(entry: &[u8]) -> Vec<u8> {
-    let (_, call, op) = Command::decode(payload(entry))
+    let (_, write_id, op) = Command::decode(payload(entry))
         .ok()
         .and_then(Command::into_write)
         .expect("it was applied as a write");
     let mut command = Vec::new();
-    wire::encode_write(&call, &op, &mut command);
+    wire::encode_write(&write_id, &op, &mut command);
     command
 }
 

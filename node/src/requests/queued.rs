@@ -92,7 +92,7 @@ impl Node {
         let raft = &self.replica.raft;
         let has_room = match raft.is_leader() {
             // On full disks the proposed writes may wait for ever. Later ones must learn why.
-            true => !self.requests.writes.is_full() || !raft.majority_has_room(),
+            true => !self.requests.writes.is_full() || !raft.majority_has_space(),
             false => account.has_room(Resource::ForwardedWrites),
         };
         has_room && account.may_work()

@@ -7,8 +7,8 @@ use std::ops::ControlFlow::{Break, Continue};
 use raft::{EntryId, ProposeError};
 use wire::limits::CHANGED_VALUES_LEN_MAX;
 use wire::{
-    Author, BusyReason, CallId, Command, LeaseOp, LockOp, Op, RejectedReason, Reply, Request, Step,
-    WriteOutcome, Written,
+    Author, BusyReason, Command, LeaseOp, LockOp, Op, RejectedReason, Reply, Request, Step,
+    WriteId, WriteOutcome, Written,
 };
 
 use super::cached::Since;
@@ -26,9 +26,9 @@ use crate::work::{REQUEST_WORK, STEP_WORK};
 /// A write on its way to the log.
 pub(super) struct NewWrite<'a> {
     pub(super) request: RequestId,
-    /// `call` and `op`, encoded.
+    /// `write_id` and `op`, encoded.
     pub(super) command: &'a [u8],
-    call: CallId,
+    write_id: WriteId,
     pub(super) op: Op<'a>,
     /// When it began to wait for claims of caches, if it has waited.
     pub(super) since: Option<Since>,
@@ -66,10 +66,10 @@ impl Node {
         command: &[u8],
         since: Option<Since>,
     ) -> Option<Reply> {
-        let Ok(Command::Write { call, op }) = Command::decode(command) else {
+        let Ok(Command::Write { write_id, op }) = Command::decode(command) else {
             return Some(Reply::Rejected { reason: RejectedReason::Version });
         };
-        let mut write = NewWrite { request, command, call, op, since, work: 0 };
+        let mut write = NewWrite { request, command, write_id, op, since, work: 0 };
         let outcome = self.try_write(&mut write);
         self.requests.shares.charge(write.request.account(), write.work);
         self.audit_write(&write, &outcome);
@@ -119,7 +119,8 @@ impl Node {
 
     /// A result in the session table is valid on any node, because its entry is committed.
     fn check_session(&mut self, write: &NewWrite<'_>) -> ControlFlow<Stop> {
-        let admission = self.state.sessions.check(self.owner(&write.request.caller), &write.call);
+        let admission =
+            self.state.sessions.check(self.owner(&write.request.caller), &write.write_id);
         let Admission::Repeated(written) = admission else { return Continue(()) };
         self.replica.coverage.mark("a repeated call is answered from the session table");
         Break(Stop::Repeated(written))
@@ -138,7 +139,7 @@ impl Node {
 
     /// A write waits if an earlier attempt of it is in the log, and while this leader hands over.
     fn wait_for_attempt_or_transfer(&mut self, write: &NewWrite<'_>) -> ControlFlow<Stop> {
-        if self.requests.writes.join(&write.request, &write.call) {
+        if self.requests.writes.join(&write.request, &write.write_id) {
             return Break(Stop::Waiting);
         }
         if self.replica.raft.transferring_to().is_some() {
@@ -184,8 +185,8 @@ impl Node {
     }
 
     fn propose(&mut self, write: &NewWrite<'_>) -> ControlFlow<Stop, EntryId> {
-        let NewWrite { ref request, command, call, op, .. } = *write;
-        let authored = self.with_author(&request.caller, call, op);
+        let NewWrite { ref request, command, write_id, op, .. } = *write;
+        let authored = self.with_author(&request.caller, write_id, op);
         self.append_command(authored.as_deref().unwrap_or(command))
     }
 
@@ -210,11 +211,13 @@ impl Node {
     /// Returns the reply, or leaves the request where it will get one.
     fn answer_write(
         &mut self,
-        NewWrite { request, command, call, .. }: NewWrite<'_>,
+        NewWrite { request, command, write_id, .. }: NewWrite<'_>,
         outcome: ControlFlow<Stop, (EntryId, Cost)>,
     ) -> Option<Reply> {
         match outcome {
-            Continue((entry, cost)) => self.requests.writes.wait(entry.index, request, call, cost),
+            Continue((entry, cost)) => {
+                self.requests.writes.wait(entry.index, request, write_id, cost)
+            }
             Break(Stop::Repeated(written))
                 if matches!(written.outcome, WriteOutcome::Decided { has_reads: true, .. }) =>
             {
@@ -244,14 +247,14 @@ impl Node {
         let data_bytes = self.data_bytes_after(op, command_len);
         let adds_data = !only_deletes(op);
         let replica = &mut self.replica;
-        let majority_has_room = replica.raft.majority_has_room();
+        let majority_has_space = replica.raft.majority_has_space();
         let has_space = if adds_data {
-            majority_has_room && !replica.is_disk_full()
+            majority_has_space && !replica.is_disk_full()
         } else {
             replica.has_room_for_deletes()
         };
         if !has_space {
-            return Some(if majority_has_room {
+            return Some(if majority_has_space {
                 BusyReason::HandingOver
             } else {
                 BusyReason::NoSpace
@@ -286,7 +289,7 @@ impl Node {
     }
 
     /// The command with its author, if the state needs that.
-    fn with_author(&self, caller: &Caller, call: CallId, op: Op<'_>) -> Option<Vec<u8>> {
+    fn with_author(&self, caller: &Caller, write_id: WriteId, op: Op<'_>) -> Option<Vec<u8>> {
         let host = if op.has_holder() {
             caller.credentials.from.rsplit_once(':').map_or("", |(host, _)| host)
         } else {
@@ -295,7 +298,7 @@ impl Node {
         let author = Author { user: self.owner(caller), host: host.trim_matches(['[', ']']) };
         (author != Author::default()).then(|| {
             let mut command = Vec::with_capacity(256);
-            Command::WriteBy { author, call, op }.encode(&mut command);
+            Command::WriteBy { author, write_id, op }.encode(&mut command);
             command
         })
     }

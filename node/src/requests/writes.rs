@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use raft::Index;
 use wire::client::Reply;
-use wire::command::{CallId, SessionId};
+use wire::command::{SessionId, WriteId};
 
 use crate::limits::{PROPOSED_BYTES_MAX, PROPOSED_WORK_MAX, QUEUE_CAPACITY_KEPT};
 use crate::requests::request_id::{AddressedReply, RequestId};
@@ -29,7 +29,7 @@ pub(crate) struct WaitingWrites {
 struct WaitingWrite {
     index: Index,
     request: RequestId,
-    call: CallId,
+    write_id: WriteId,
     cost: Cost,
 }
 
@@ -49,19 +49,19 @@ impl WaitingWrites {
         self.queue.len() + self.joined.values().map(Vec::len).sum::<usize>()
     }
 
-    /// `request` waits for the entry at `index`, which this leader has just appended for `call`.
-    pub(crate) fn wait(&mut self, index: Index, request: RequestId, call: CallId, cost: Cost) {
+    /// Makes `request` wait for the entry at `index`, which this leader has just appended.
+    pub(crate) fn wait(&mut self, index: Index, request: RequestId, write_id: WriteId, cost: Cost) {
         assert!(
             self.queue.back().is_none_or(|last| last.index < index),
             "{index} is not the leader's last entry"
         );
         let account = request.account().id;
-        self.queue.push_back(WaitingWrite { index, request, call, cost });
+        self.queue.push_back(WaitingWrite { index, request, write_id, cost });
         self.cost.bytes += cost.bytes;
         self.cost.work += cost.work;
         self.cost.transaction_keys += cost.transaction_keys;
         if cost.bytes >= LONG_COMMAND_LEN {
-            self.long.insert((account, call.session, call.seq), index);
+            self.long.insert((account, write_id.session, write_id.seq), index);
         }
     }
 
@@ -84,8 +84,9 @@ impl WaitingWrites {
     }
 
     /// If `request` repeats a long command that is in the log already, it waits for the same entry.
-    pub(crate) fn join(&mut self, request: &RequestId, call: &CallId) -> bool {
-        let Some(index) = self.long.get(&(request.account().id, call.session, call.seq)) else {
+    pub(crate) fn join(&mut self, request: &RequestId, write_id: &WriteId) -> bool {
+        let Some(index) = self.long.get(&(request.account().id, write_id.session, write_id.seq))
+        else {
             return false;
         };
         self.joined.entry(*index).or_default().push(request.clone());
@@ -97,10 +98,10 @@ impl WaitingWrites {
     pub(crate) fn applied(
         &mut self,
         index: Index,
-        written: Option<(CallId, Reply)>,
+        written: Option<(WriteId, Reply)>,
         mut answer: impl FnMut(RequestId, Reply),
     ) {
-        let Some(WaitingWrite { request, call, cost, .. }) =
+        let Some(WaitingWrite { request, write_id, cost, .. }) =
             self.queue.pop_front_if(|first| first.index == index)
         else {
             return;
@@ -113,7 +114,7 @@ impl WaitingWrites {
         self.cost.transaction_keys -= cost.transaction_keys;
         let reply = match written {
             Some((written, reply))
-                if (written.session, written.seq) == (call.session, call.seq) =>
+                if (written.session, written.seq) == (write_id.session, write_id.seq) =>
             {
                 reply
             }
@@ -143,8 +144,8 @@ mod tests {
 
     use super::*;
 
-    fn call(seq: u64) -> CallId {
-        CallId { session: SessionId(7), birth_index: Index(1), seq, first_unanswered: 1 }
+    fn write_id(seq: u64) -> WriteId {
+        WriteId { session: SessionId(7), birth_index: Index(1), seq, first_unanswered: 1 }
     }
 
     fn done() -> Reply {
@@ -154,7 +155,7 @@ mod tests {
     fn applied(
         waiting: &mut WaitingWrites,
         index: Index,
-        written: Option<(CallId, Reply)>,
+        written: Option<(WriteId, Reply)>,
     ) -> Vec<Reply> {
         let mut replies = Vec::new();
         waiting.applied(index, written, |_, reply| replies.push(reply));
@@ -164,12 +165,12 @@ mod tests {
     #[test]
     fn a_writer_is_answered_only_for_its_own_command() {
         let mut waiting = WaitingWrites::default();
-        waiting.wait(Index(5), RequestId::of(1), call(1), Cost::default());
-        assert_eq!(applied(&mut waiting, Index(4), Some((call(1), done()))), []);
-        assert_eq!(applied(&mut waiting, Index(5), Some((call(1), done()))), [done()]);
-        waiting.wait(Index(6), RequestId::of(1), call(2), Cost::default());
-        assert_eq!(applied(&mut waiting, Index(6), Some((call(3), done()))), [Reply::Replaced]);
-        waiting.wait(Index(7), RequestId::of(1), call(2), Cost::default());
+        waiting.wait(Index(5), RequestId::of(1), write_id(1), Cost::default());
+        assert_eq!(applied(&mut waiting, Index(4), Some((write_id(1), done()))), []);
+        assert_eq!(applied(&mut waiting, Index(5), Some((write_id(1), done()))), [done()]);
+        waiting.wait(Index(6), RequestId::of(1), write_id(2), Cost::default());
+        assert_eq!(applied(&mut waiting, Index(6), Some((write_id(3), done()))), [Reply::Replaced]);
+        waiting.wait(Index(7), RequestId::of(1), write_id(2), Cost::default());
         assert_eq!(
             applied(&mut waiting, Index(7), None),
             [Reply::Replaced],
@@ -178,11 +179,11 @@ mod tests {
         waiting.wait(
             Index(8),
             RequestId::of(1),
-            call(3),
+            write_id(3),
             Cost { transaction_keys: 9, ..Cost::default() },
         );
         assert_eq!(waiting.cost().transaction_keys, 9);
-        applied(&mut waiting, Index(8), Some((call(3), done())));
+        applied(&mut waiting, Index(8), Some((write_id(3), done())));
         assert_eq!((waiting.len(), waiting.cost().transaction_keys), (0, 0));
     }
 }

@@ -14,10 +14,10 @@
 
 mod branch; // the older changes, by prefix
 pub(crate) mod change; // one change, and the order of changes
-pub(crate) mod image; // the history in a snapshot
 mod index; // finds the changes of a key
 pub(crate) mod labels; // finds wall times that are wrong
 mod queue; // changes in the order of the log
+pub(crate) mod snapshot; // the history in a snapshot
 #[cfg(test)]
 mod tests;
 
@@ -29,8 +29,8 @@ use index::KeyIndex;
 use itertools::Itertools as _;
 use queue::Queue;
 use raft::Index;
-use wire::image::{Dated, HistoryImage, KeptImage};
-use wire::{ChangeKind, HistoryLimit, HistoryRoom, HistoryStatus};
+use wire::snapshot::{Dated, SavedHistory, SavedRetention};
+use wire::{ChangeKind, HistoryBudget, HistoryLimit, HistoryStatus};
 
 use crate::limits::Bounds;
 use crate::state::hash::mix;
@@ -49,8 +49,8 @@ const UNDATED: u64 = u64::MAX;
 
 #[derive(Debug)]
 pub(crate) struct History {
-    head: HistoryImage,
-    kept: KeptImage,
+    head: SavedHistory,
+    kept: SavedRetention,
     recent: Queue,
     older: Branch,
     index: KeyIndex,
@@ -66,8 +66,8 @@ pub(crate) struct Gone(pub(crate) Index);
 impl Default for History {
     fn default() -> History {
         History {
-            head: HistoryImage { revision: Index(1), ..HistoryImage::default() },
-            kept: KeptImage::default(),
+            head: SavedHistory { revision: Index(1), ..SavedHistory::default() },
+            kept: SavedRetention::default(),
             recent: Queue::default(),
             older: Branch::new(b"", false, None),
             index: KeyIndex::default(),
@@ -81,7 +81,7 @@ impl History {
     /// An empty history with the same settings, which begins after `position`.
     pub(crate) fn restarted(&self, position: Index) -> History {
         // Clients may watch from the revision on, including its own changes.
-        let head = HistoryImage { revision: position.next(), ..self.head };
+        let head = SavedHistory { revision: position.next(), ..self.head };
         let mut history = History { head, bounds: self.bounds, ..History::default() };
         history.begin_after(position);
         history
@@ -127,7 +127,7 @@ impl History {
 
     /// Covers what is replicated.
     pub(crate) fn digest(&self) -> u64 {
-        let KeptImage { start, wall_ms, older_offset, room, .. } = self.kept;
+        let SavedRetention { start, wall_ms, older_offset, room, .. } = self.kept;
         let lost = self.oldest(KeyRange::ALL).position.0;
         let kept = [start.position.0, wall_ms, older_offset, lost, self.bytes()];
         let room = [room.memory_bytes, room.disk_bytes, room.free_space_bytes].map(u64::from);
@@ -136,7 +136,7 @@ impl History {
 
     /// Covers the settings, these numbers, and the replicated changes.
     pub(super) fn digest_with(&self, numbers: impl Iterator<Item = u64>) -> u64 {
-        let HistoryImage { budget, revision, compacted, added_bytes, age_ms } = self.head;
+        let SavedHistory { budget, revision, compacted, added_bytes, age_ms } = self.head;
         let head = [budget.unwrap_or(0), revision.0, compacted.0, added_bytes].into_iter();
         let changes = self.is_replicated().then_some(self.index.digest);
         head.chain(age_ms).chain(numbers).chain(changes).fold(0, |sum, number| mix(sum ^ number))
@@ -165,7 +165,7 @@ impl History {
             Some(0) => (history_bytes_max as u64).min(old_history_bytes) / 2,
             set => set.unwrap_or(history_bytes_max as u64),
         };
-        let HistoryRoom { memory_bytes, disk_bytes, free_space_bytes } = self.kept.room;
+        let HistoryBudget { memory_bytes, disk_bytes, free_space_bytes } = self.kept.room;
         (budget, HistoryLimit::Setting)
             .min((memory_bytes.into(), HistoryLimit::Memory))
             .min((disk_bytes.into(), HistoryLimit::Disk))
@@ -191,11 +191,11 @@ impl History {
         self.age_ms() < now_ms.saturating_sub(time_ms)
     }
 
-    pub(crate) fn room(&self) -> HistoryRoom {
+    pub(crate) fn room(&self) -> HistoryBudget {
         self.kept.room
     }
 
-    pub(super) fn set_room(&mut self, room: HistoryRoom) {
+    pub(super) fn set_room(&mut self, room: HistoryBudget) {
         self.kept.room = room;
     }
 
@@ -212,7 +212,7 @@ impl History {
             self.begin_entry(wall_ms);
         }
         if bytes == 0 {
-            self.kept.room = HistoryRoom::default(); // leaders no longer update it
+            self.kept.room = HistoryBudget::default(); // leaders no longer update it
         }
         self.head.budget = Some(bytes);
     }

@@ -15,8 +15,8 @@ use crc32c::{crc32c, crc32c_append};
 use effect::{Effect, effect};
 use raft::Index;
 use wire::client::{WriteError, WriteOutcome, Written};
-use wire::image::{Generation, KeyImage};
 use wire::limits::VALUE_LEN_MAX;
+use wire::snapshot::{Generation, SavedKey};
 use wire::{
     ChangeKind, ClaimState, Condition, Holder, KeyRecord, LeaseId, LeaseOp, LockClaim, LockOp,
     NewLease, Op, Role, User, Write,
@@ -292,8 +292,8 @@ impl Keyspace {
     /// Adds a key from a snapshot. Returns false if it is out of order, or if its lease does not
     /// exist.
     #[inline(always)]
-    pub(crate) fn restore(&mut self, image: &KeyImage<'_>, lease: Option<LeaseId>) -> bool {
-        let KeyImage { key, value, version, modified, generation } = *image;
+    pub(crate) fn restore(&mut self, image: &SavedKey<'_>, lease: Option<LeaseId>) -> bool {
+        let SavedKey { key, value, version, modified, generation } = *image;
         let generation = generation.unwrap_or(Generation { created: modified, writes: 1 });
         let slot = Slot { value, checksum: crc32c(value), version, modified, generation, lease };
         let is_valid =

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use raft::Index;
-use wire::image::LeaseImage;
+use wire::snapshot::SavedLease;
 use wire::{Holder, KeyLease, LeaseId, LeaseStatus, NewLease};
 
 use crate::state::hash::{mix, mix_name};
-use crate::state::image::{Table, encoded};
+use crate::state::snapshot::{Table, encoded};
 
 /// Memory of a lease, in bytes.
 const LEASE_BYTES: u64 = 256;
@@ -271,8 +271,8 @@ impl Leases {
     // Snapshots.
 
     /// Adds a lease from a snapshot, before its keys. Returns false if it exists already.
-    pub(crate) fn restore(&mut self, image: &LeaseImage) -> bool {
-        let LeaseImage { id, ttl_ms, end_ms, renewed, is_own, ref holder } = *image;
+    pub(crate) fn restore(&mut self, image: &SavedLease) -> bool {
+        let SavedLease { id, ttl_ms, end_ms, renewed, is_own, ref holder } = *image;
         let is_new = !self.table.contains_key(&id);
         if is_new {
             self.insert(
@@ -299,7 +299,7 @@ impl Leases {
         self.table.clone().into_iter().map(|(id, lease)| {
             let Lease { ttl_ms, end_ms, renewed, is_own, .. } = lease;
             let holder = Holder::clone(&lease.holder);
-            encoded(|out| LeaseImage { id, ttl_ms, end_ms, renewed, is_own, holder }.encode(out))
+            encoded(|out| SavedLease { id, ttl_ms, end_ms, renewed, is_own, holder }.encode(out))
         })
     }
 

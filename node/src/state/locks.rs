@@ -11,12 +11,12 @@ use std::rc::Rc;
 
 use crc32c::crc32c;
 use raft::Index;
-use wire::image::ClaimImage;
+use wire::snapshot::SavedClaim;
 use wire::{ClaimState, Holder, LeaseId};
 
 use crate::state::caches::Caches;
 use crate::state::hash::{mix, mix_name};
-use crate::state::image::{Table, encoded};
+use crate::state::snapshot::{Table, encoded};
 
 /// Memory of a claim besides the name of its lock, which it stores twice.
 const CLAIM_BYTES: u64 = 192;
@@ -201,7 +201,7 @@ impl Locks {
     // Snapshots.
 
     /// Adds a claim from a snapshot. Returns false if it does not sort after the last one.
-    pub(crate) fn restore(&mut self, image: &ClaimImage<'_>) -> bool {
+    pub(crate) fn restore(&mut self, image: &SavedClaim<'_>) -> bool {
         let id: ClaimId = (image.name.into(), image.token);
         let is_next = self.claims.get_max().is_none_or(|(last, _)| *last < id);
         if is_next {
@@ -225,7 +225,7 @@ impl Locks {
             let Claim { token, lease, shared, cache, .. } = claim;
             let name = &*name;
             let holder = Holder::clone(&claim.holder);
-            encoded(|out| ClaimImage { token, lease, shared, cache, name, holder }.encode(out))
+            encoded(|out| SavedClaim { token, lease, shared, cache, name, holder }.encode(out))
         })
     }
 

@@ -215,7 +215,7 @@ mod tests {
 
     fn slot(added: &[u8]) -> Slot<NewValue<'_>> {
         Slot {
-            generation: wire::image::Generation { created: Index(1), writes: 1 },
+            generation: wire::snapshot::Generation { created: Index(1), writes: 1 },
             value: NewValue { kept_len: 0, added },
             checksum: 7,
             version: 8,

@@ -10,8 +10,8 @@ use data::InitialMember;
 use raft::{DiskId, EntryHeader, EntryKind, Membership, NodeId, Term};
 use wire::command::{Announce, Member, MemberRole};
 use wire::hello::MemberAddress;
-use wire::image::{ImageHead, RemovedImage};
 use wire::limits::MEMBERS_MAX;
+use wire::snapshot::{SavedRemoval, SnapshotHead};
 
 use crate::state::hash::mix;
 
@@ -71,7 +71,7 @@ impl Members {
     }
 
     /// From the head of a snapshot.
-    pub(crate) fn of_head(head: &ImageHead) -> Members {
+    pub(crate) fn of_head(head: &SnapshotHead) -> Members {
         Members {
             kept_origin: head.removed.origin,
             ..Members::restored(head.formed, &head.members, head.removed.names.clone())
@@ -90,8 +90,8 @@ impl Members {
     }
 
     /// For a snapshot: what is kept of removed members.
-    pub(crate) fn removed_image(&self) -> RemovedImage {
-        RemovedImage { names: self.removed.clone(), origin: self.kept_origin }
+    pub(crate) fn removed_image(&self) -> SavedRemoval {
+        SavedRemoval { names: self.removed.clone(), origin: self.kept_origin }
     }
 
     /// For a snapshot: every member with its announcement.

@@ -18,13 +18,13 @@ use byteorder::{ByteOrder, LE};
 use raft::{CoverageMarks, Index};
 use smallvec::SmallVec;
 use wire::client::Written;
-use wire::command::{CallId, SessionId};
-use wire::image::{HorizonImage, SessionImage};
+use wire::command::{SessionId, WriteId};
 use wire::limits::SESSION_WINDOW;
+use wire::snapshot::{SavedHorizon, SavedSession};
 
 use crate::limits::Bounds;
 use crate::state::hash::{mix, mix_name};
-use crate::state::image::{Table, encoded};
+use crate::state::snapshot::{Table, encoded};
 
 #[derive(Default)]
 pub(crate) struct Sessions {
@@ -66,26 +66,26 @@ impl Session {
         !self.user.is_empty() && *self.user != *user
     }
 
-    fn check(&self, call: &CallId) -> Admission {
-        let candidates = if call.seq <= self.seq_max { &self.replies[..] } else { &[] };
-        match candidates.iter().find(|(seq, _)| *seq == call.seq) {
+    fn check(&self, write_id: &WriteId) -> Admission {
+        let candidates = if write_id.seq <= self.seq_max { &self.replies[..] } else { &[] };
+        match candidates.iter().find(|(seq, _)| *seq == write_id.seq) {
             Some((_, written)) => Admission::Repeated(*written),
-            None => in_window(call, self.first_unanswered.max(call.first_unanswered)),
+            None => in_window(write_id, self.first_unanswered.max(write_id.first_unanswered)),
         }
     }
 
     /// Returns the number of added replies.
-    fn keep(&mut self, call: &CallId, written: Option<Written>) -> usize {
+    fn keep(&mut self, write_id: &WriteId, written: Option<Written>) -> usize {
         let Some(written) = written else { return 0 };
-        self.replies.push((call.seq, written));
-        self.seq_max = self.seq_max.max(call.seq);
+        self.replies.push((write_id.seq, written));
+        self.seq_max = self.seq_max.max(write_id.seq);
         1
     }
 }
 
-fn in_window(call: &CallId, first_unanswered: u64) -> Admission {
+fn in_window(write_id: &WriteId, first_unanswered: u64) -> Admission {
     let in_window =
-        call.seq >= first_unanswered.max(1) && call.seq - first_unanswered < SESSION_WINDOW;
+        write_id.seq >= first_unanswered.max(1) && write_id.seq - first_unanswered < SESSION_WINDOW;
     if in_window { Admission::Run } else { Admission::OutOfWindow }
 }
 
@@ -114,21 +114,22 @@ impl Sessions {
     pub(crate) fn admit(
         &mut self,
         user: &str,
-        call: &CallId,
+        write_id: &WriteId,
         index: Index,
         time_ms: u64,
         run: impl FnOnce() -> Option<Written>,
     ) -> Admission {
         self.evict_idle(time_ms);
-        let Some(session) = self.table.get_mut(&call.session) else {
-            let admission = self.check(user, call);
+        let Some(session) = self.table.get_mut(&write_id.session) else {
+            let admission = self.check(user, write_id);
             match admission {
                 Admission::Run => {
-                    self.reply_count += self.open(user, call, index, time_ms).keep(call, run())
+                    self.reply_count +=
+                        self.open(user, write_id, index, time_ms).keep(write_id, run())
                 }
                 // A first call may come from a client that knew only an old index. A later one
                 // belongs to a session that existed and was evicted.
-                _ if call.seq > 1 => {
+                _ if write_id.seq > 1 => {
                     self.coverage.mark("a session was evicted while its calls were in flight")
                 }
                 _ => self.coverage.mark("a call below the eviction horizon is refused"),
@@ -138,22 +139,22 @@ impl Sessions {
         if session.is_foreign(user) {
             return Admission::Foreign;
         }
-        self.digest = self.digest.wrapping_sub(session_digest(call.session, session));
+        self.digest = self.digest.wrapping_sub(session_digest(write_id.session, session));
         session.last_active_index = index;
         session.last_active_ms = time_ms;
-        if session.first_unanswered < call.first_unanswered {
-            session.first_unanswered = call.first_unanswered;
+        if session.first_unanswered < write_id.first_unanswered {
+            session.first_unanswered = write_id.first_unanswered;
             let kept = session.replies.len();
-            session.replies.retain(|(seq, _)| *seq >= call.first_unanswered);
+            session.replies.retain(|(seq, _)| *seq >= write_id.first_unanswered);
             if session.replies.len() < kept {
                 self.reply_count -= kept - session.replies.len();
                 self.coverage.mark("the lowest unanswered number drops kept replies");
             }
         }
-        self.digest = self.digest.wrapping_add(session_digest(call.session, session));
-        let admission = session.check(call);
+        self.digest = self.digest.wrapping_add(session_digest(write_id.session, session));
+        let admission = session.check(write_id);
         match admission {
-            Admission::Run => self.reply_count += session.keep(call, run()),
+            Admission::Run => self.reply_count += session.keep(write_id, run()),
             Admission::Repeated(_) => {
                 self.coverage.mark("a call that is in the log twice runs once")
             }
@@ -169,14 +170,14 @@ impl Sessions {
 
     /// Returns what `admit` would return now, without changes. With it a leader answers a repeated
     /// call without logging it again.
-    pub(crate) fn check(&self, user: &str, call: &CallId) -> Admission {
-        match self.table.get(&call.session) {
+    pub(crate) fn check(&self, user: &str, write_id: &WriteId) -> Admission {
+        match self.table.get(&write_id.session) {
             Some(session) if session.is_foreign(user) => Admission::Foreign,
-            Some(session) => session.check(call),
-            None if call.birth_index <= *self.horizons.get(user).unwrap_or(&self.horizon) => {
+            Some(session) => session.check(write_id),
+            None if write_id.birth_index <= *self.horizons.get(user).unwrap_or(&self.horizon) => {
                 Admission::Expired
             }
-            None => in_window(call, call.first_unanswered),
+            None => in_window(write_id, write_id.first_unanswered),
         }
     }
 
@@ -192,8 +193,8 @@ impl Sessions {
 
     /// Adds a session from a snapshot. Returns false if it exists already, or another one was
     /// active at the same index.
-    pub(crate) fn restore(&mut self, user: &str, image: SessionImage) -> bool {
-        let SessionImage { id, last_active_index, last_active_ms, first_unanswered, .. } = image;
+    pub(crate) fn restore(&mut self, user: &str, image: SavedSession) -> bool {
+        let SavedSession { id, last_active_index, last_active_ms, first_unanswered, .. } = image;
         let replies: SmallVec<_> =
             image.replies.iter().map(|(ahead, written)| (image.seq(*ahead), *written)).collect();
         let is_new =
@@ -224,7 +225,7 @@ impl Sessions {
             };
             let replies = session.replies.iter().map(relative).collect();
             let image =
-                SessionImage { id, last_active_index, last_active_ms, first_unanswered, replies };
+                SavedSession { id, last_active_index, last_active_ms, first_unanswered, replies };
             encoded(|out| image.encode(&session.user, out))
         })
     }
@@ -235,13 +236,13 @@ impl Sessions {
     }
 
     /// The users with a higher horizon.
-    pub(crate) fn horizons(&self) -> impl Iterator<Item = HorizonImage> {
+    pub(crate) fn horizons(&self) -> impl Iterator<Item = SavedHorizon> {
         self.horizons
             .iter()
-            .map(|(user, horizon)| HorizonImage { user: user.to_string(), horizon: *horizon })
+            .map(|(user, horizon)| SavedHorizon { user: user.to_string(), horizon: *horizon })
     }
 
-    pub(crate) fn restore_horizon(&mut self, image: HorizonImage) {
+    pub(crate) fn restore_horizon(&mut self, image: SavedHorizon) {
         self.horizons.insert(image.user.into(), image.horizon);
     }
 
@@ -250,11 +251,11 @@ impl Sessions {
     }
 
     /// An upper bound for their length in a snapshot.
-    pub(crate) fn image_len_max(&self) -> u64 {
+    pub(crate) fn snapshot_len_max(&self) -> u64 {
         let names_len: usize =
             self.by_user.iter().map(|(user, sessions)| user.len() * sessions.len()).sum();
         (names_len
-            + self.table.len() * size_of::<SessionImage>()
+            + self.table.len() * size_of::<SavedSession>()
             + self.reply_count * size_of::<(u64, Written)>()) as u64
     }
 
@@ -272,7 +273,7 @@ impl Sessions {
         self.by_user.get_key_value(user).map_or_else(|| user.into(), |(name, _)| Rc::clone(name))
     }
 
-    fn open(&mut self, user: &str, call: &CallId, index: Index, time_ms: u64) -> &mut Session {
+    fn open(&mut self, user: &str, write_id: &WriteId, index: Index, time_ms: u64) -> &mut Session {
         if self.table.len() >= self.bounds.sessions_max {
             self.coverage.mark("a session is evicted for a new one");
             self.evict_of_largest_user();
@@ -281,11 +282,11 @@ impl Sessions {
             user: self.shared_name(user),
             last_active_index: index,
             last_active_ms: time_ms,
-            first_unanswered: call.first_unanswered,
+            first_unanswered: write_id.first_unanswered,
             replies: SmallVec::new(),
             seq_max: 0,
         };
-        self.insert(call.session, session)
+        self.insert(write_id.session, session)
     }
 
     fn insert(&mut self, id: SessionId, session: Session) -> &mut Session {
@@ -375,17 +376,17 @@ mod tests {
     use super::*;
     use crate::limits::SESSION_IDLE_MS_MAX;
 
-    fn call(session: u128, birth: u64, seq: u64, first_unanswered: u64) -> CallId {
-        CallId { session: SessionId(session), birth_index: Index(birth), seq, first_unanswered }
+    fn write_id(session: u128, birth: u64, seq: u64, first_unanswered: u64) -> WriteId {
+        WriteId { session: SessionId(session), birth_index: Index(birth), seq, first_unanswered }
     }
 
     fn written(index: u64) -> Written {
         Written { outcome: WriteOutcome::Stored { version: 1 }, position: Index(index) }
     }
 
-    fn run(sessions: &mut Sessions, call: &CallId, index: u64, time_ms: u64) {
+    fn run(sessions: &mut Sessions, write_id: &WriteId, index: u64, time_ms: u64) {
         assert_eq!(
-            sessions.admit("", call, Index(index), time_ms, || Some(written(index))),
+            sessions.admit("", write_id, Index(index), time_ms, || Some(written(index))),
             Admission::Run
         );
     }
@@ -397,14 +398,14 @@ mod tests {
     #[test]
     fn a_repeated_call_gets_the_first_reply_and_does_not_run() {
         let mut sessions = Sessions::default();
-        run(&mut sessions, &call(7, 1, 1, 1), 10, 0);
-        run(&mut sessions, &call(7, 1, 2, 1), 11, 0);
+        run(&mut sessions, &write_id(7, 1, 1, 1), 10, 0);
+        run(&mut sessions, &write_id(7, 1, 2, 1), 11, 0);
         assert_eq!(
-            sessions.admit("", &call(7, 1, 1, 1), Index(12), 0, never),
+            sessions.admit("", &write_id(7, 1, 1, 1), Index(12), 0, never),
             Admission::Repeated(written(10))
         );
         assert_eq!(
-            sessions.admit("", &call(7, 1, 2, 1), Index(13), 0, never),
+            sessions.admit("", &write_id(7, 1, 2, 1), Index(13), 0, never),
             Admission::Repeated(written(11))
         );
         assert_eq!(sessions.count(), 1);
@@ -414,12 +415,12 @@ mod tests {
     fn a_call_that_runs_in_parts_leaves_the_same_table_as_one_that_runs_at_once() {
         let mut in_parts = Sessions::default();
         let mut at_once = Sessions::default();
-        for (call, index) in [(call(7, 1, 1, 1), 10), (call(7, 1, 2, 2), 11)] {
-            assert_eq!(in_parts.admit("", &call, Index(index), 5, || None), Admission::Run);
-            run(&mut in_parts, &call, index, 5);
-            run(&mut at_once, &call, index, 5);
+        for (write_id, index) in [(write_id(7, 1, 1, 1), 10), (write_id(7, 1, 2, 2), 11)] {
+            assert_eq!(in_parts.admit("", &write_id, Index(index), 5, || None), Admission::Run);
+            run(&mut in_parts, &write_id, index, 5);
+            run(&mut at_once, &write_id, index, 5);
             assert_eq!(
-                (in_parts.digest(), in_parts.check("", &call)),
+                (in_parts.digest(), in_parts.check("", &write_id)),
                 (at_once.digest(), Admission::Repeated(written(index)))
             );
         }
@@ -429,28 +430,28 @@ mod tests {
     fn calls_in_flight_may_be_applied_in_any_order() {
         let mut sessions = Sessions::default();
         for seq in [64, 2, 63, 1] {
-            run(&mut sessions, &call(7, 1, seq, 1), 100 + seq, 0);
+            run(&mut sessions, &write_id(7, 1, seq, 1), 100 + seq, 0);
         }
         assert_eq!(
-            sessions.admit("", &call(7, 1, 65, 1), Index(200), 0, never),
+            sessions.admit("", &write_id(7, 1, 65, 1), Index(200), 0, never),
             Admission::OutOfWindow
         );
-        run(&mut sessions, &call(7, 1, 65, 2), 201, 0);
+        run(&mut sessions, &write_id(7, 1, 65, 2), 201, 0);
     }
 
     #[test]
     fn an_answered_call_is_forgotten_and_never_runs_again() {
         let mut sessions = Sessions::default();
-        run(&mut sessions, &call(7, 1, 1, 1), 10, 0);
-        run(&mut sessions, &call(7, 1, 2, 2), 11, 0);
+        run(&mut sessions, &write_id(7, 1, 1, 1), 10, 0);
+        run(&mut sessions, &write_id(7, 1, 2, 2), 11, 0);
         // A duplicate delayed by the network. The client has its reply, so the reply is no longer
         // kept. The call must not run.
         assert_eq!(
-            sessions.admit("", &call(7, 1, 1, 1), Index(12), 0, never),
+            sessions.admit("", &write_id(7, 1, 1, 1), Index(12), 0, never),
             Admission::OutOfWindow
         );
         assert_eq!(
-            sessions.check("", &call(7, 1, 0, 0)),
+            sessions.check("", &write_id(7, 1, 0, 0)),
             Admission::OutOfWindow,
             "numbers begin at 1"
         );
@@ -459,28 +460,28 @@ mod tests {
     #[test]
     fn an_evicted_session_can_never_be_used_again() {
         let mut sessions = Sessions::default();
-        let old = call(7, 5, 1, 1);
+        let old = write_id(7, 5, 1, 1);
         run(&mut sessions, &old, 10, 0);
-        run(&mut sessions, &call(8, 12, 1, 1), 20, SESSION_IDLE_MS_MAX + 1);
+        run(&mut sessions, &write_id(8, 12, 1, 1), 20, SESSION_IDLE_MS_MAX + 1);
         assert_eq!((sessions.count(), sessions.horizon), (1, Index(10)));
         assert_eq!(
             sessions.admit("", &old, Index(21), SESSION_IDLE_MS_MAX + 1, never),
             Admission::Expired
         );
         assert_eq!(
-            sessions.admit("", &call(9, 10, 1, 1), Index(22), SESSION_IDLE_MS_MAX + 1, never),
+            sessions.admit("", &write_id(9, 10, 1, 1), Index(22), SESSION_IDLE_MS_MAX + 1, never),
             Admission::Expired,
             "born at the horizon"
         );
-        run(&mut sessions, &call(9, 11, 1, 1), 23, SESSION_IDLE_MS_MAX + 1);
+        run(&mut sessions, &write_id(9, 11, 1, 1), 23, SESSION_IDLE_MS_MAX + 1);
     }
 
     #[test]
     fn the_idle_time_of_a_session_starts_at_its_last_call() {
         let mut sessions = Sessions::default();
-        run(&mut sessions, &call(7, 1, 1, 1), 10, 0);
-        run(&mut sessions, &call(7, 1, 2, 2), 11, SESSION_IDLE_MS_MAX);
-        run(&mut sessions, &call(7, 1, 3, 3), 12, 2 * SESSION_IDLE_MS_MAX);
+        run(&mut sessions, &write_id(7, 1, 1, 1), 10, 0);
+        run(&mut sessions, &write_id(7, 1, 2, 2), 11, SESSION_IDLE_MS_MAX);
+        run(&mut sessions, &write_id(7, 1, 3, 3), 12, 2 * SESSION_IDLE_MS_MAX);
         assert_eq!(sessions.count(), 1);
     }
 
@@ -488,14 +489,17 @@ mod tests {
     fn at_the_limit_the_longest_idle_session_is_evicted() {
         let mut sessions = Sessions::default();
         for n in 0..SESSIONS_MAX as u64 {
-            run(&mut sessions, &call(u128::from(n), 1, 1, 1), 10 + n, 0);
+            run(&mut sessions, &write_id(u128::from(n), 1, 1, 1), 10 + n, 0);
         }
         // session 0 is no longer the longest idle
-        run(&mut sessions, &call(0, 1, 2, 2), 1_000_000, 0);
-        run(&mut sessions, &call(u128::MAX, 900_000, 1, 1), 1_000_001, 0);
+        run(&mut sessions, &write_id(0, 1, 2, 2), 1_000_000, 0);
+        run(&mut sessions, &write_id(u128::MAX, 900_000, 1, 1), 1_000_001, 0);
         assert_eq!((sessions.count(), sessions.horizon), (SESSIONS_MAX as u64, Index(11)));
-        assert_eq!(sessions.check("", &call(1, 1, 1, 1)), Admission::Expired);
-        assert_eq!(sessions.check("", &call(0, 1, 2, 2)), Admission::Repeated(written(1_000_000)));
+        assert_eq!(sessions.check("", &write_id(1, 1, 1, 1)), Admission::Expired);
+        assert_eq!(
+            sessions.check("", &write_id(0, 1, 2, 2)),
+            Admission::Repeated(written(1_000_000))
+        );
     }
 
     /// The client learns that the write will never run, but not whether it has run.
@@ -503,14 +507,14 @@ mod tests {
     fn a_write_of_an_evicted_session_is_refused_whether_it_had_run_or_not() {
         let bounds = Bounds { sessions_max: 2, ..Bounds::default() };
         let mut sessions = Sessions::default().bounded(bounds);
-        let ran = call(1, 5, 1, 1);
-        let lost = call(2, 5, 1, 1);
+        let ran = write_id(1, 5, 1, 1);
+        let lost = write_id(2, 5, 1, 1);
         run(&mut sessions, &ran, 10, 0);
         for newer in 3..=5 {
-            run(&mut sessions, &call(newer, 12, 1, 1), 10 + u64::try_from(newer).unwrap(), 0);
+            run(&mut sessions, &write_id(newer, 12, 1, 1), 10 + u64::try_from(newer).unwrap(), 0);
         }
         assert_eq!(
-            [ran, lost].map(|call| sessions.admit("", &call, Index(20), 0, never)),
+            [ran, lost].map(|write_id| sessions.admit("", &write_id, Index(20), 0, never)),
             [Admission::Expired; 2]
         );
     }
@@ -520,22 +524,22 @@ mod tests {
         let bounds = Bounds { sessions_max: 2, session_idle_ms_max: 100, ..Bounds::default() };
         let mut sessions = Sessions::default().bounded(bounds);
         for n in 1..=3 {
-            run(&mut sessions, &call(n, 1, 1, 1), 10 + u64::try_from(n).unwrap(), 0);
+            run(&mut sessions, &write_id(n, 1, 1, 1), 10 + u64::try_from(n).unwrap(), 0);
         }
         assert_eq!((sessions.count(), sessions.horizon), (2, Index(11)));
-        run(&mut sessions, &call(4, 20, 1, 1), 30, 101);
+        run(&mut sessions, &write_id(4, 20, 1, 1), 30, 101);
         assert_eq!((sessions.count(), sessions.horizon), (1, Index(13)));
     }
 
     #[test]
     fn the_digest_changes_when_a_session_is_added_or_evicted() {
         let mut sessions = Sessions::default();
-        run(&mut sessions, &call(7, 1, 1, 1), 10, 0);
+        run(&mut sessions, &write_id(7, 1, 1, 1), 10, 0);
         let one = sessions.digest();
-        run(&mut sessions, &call(8, 1, 1, 1), 11, 0);
+        run(&mut sessions, &write_id(8, 1, 1, 1), 11, 0);
         assert_ne!(sessions.digest(), one);
         let mut again = Sessions::default();
-        run(&mut again, &call(7, 1, 1, 1), 10, 0);
+        run(&mut again, &write_id(7, 1, 1, 1), 10, 0);
         assert_eq!(again.digest(), one);
     }
 
@@ -550,7 +554,7 @@ mod tests {
                 random = random
                     .wrapping_mul(0x2d99_787f_d3a1_3c9d_ab54_9f1b_7a2e_c1c5)
                     .wrapping_add(0x5851_f42d_4c95_7f2d);
-                run(&mut sessions, &call(random, 1 + n, 1, 1), 10 + n, 0);
+                run(&mut sessions, &write_id(random, 1 + n, 1, 1), 10 + n, 0);
             }
         });
         assert_eq!(sessions.count(), SESSIONS_MAX as u64);

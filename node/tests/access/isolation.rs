@@ -74,8 +74,8 @@ fn a_lease_that_is_logged_but_not_applied_is_neither_used_nor_denied() {
     let mut world = World::of_two_users();
     let birth_index = world.position();
     let mut command = Vec::new();
-    let call = CallId { session: SessionId(999), birth_index, seq: 1, first_unanswered: 1 };
-    wire::encode_write(&call, &Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 }), &mut command);
+    let write_id = WriteId { session: SessionId(999), birth_index, seq: 1, first_unanswered: 1 };
+    wire::encode_write(&write_id, &Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 }), &mut command);
     world.node.request(USER, 0, Request::Write { command: &command }, world.now_us);
     let keep = Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(birth_index.next()) });
     let replies = world.write(USER, &keep);
@@ -164,14 +164,14 @@ fn a_user_neither_uses_nor_evicts_the_session_of_another() {
     let append = Op::append(b"a", b"+");
     let first = only(world.write_in(session, OTHER, &append));
     assert!(is_denied(&only(world.write_in(session, USER, &append))));
-    let call = CallId {
+    let write_id = WriteId {
         session: SessionId(0),
         birth_index: world.position(),
         seq: 1,
         first_unanswered: 1,
     };
     let mut own = Vec::new();
-    wire::encode_write(&call, &append, &mut own);
+    wire::encode_write(&write_id, &append, &mut own);
     world.ask(USER, Request::Write { command: &own });
     for _ in 0..200 {
         world.done(USER, append);
@@ -483,14 +483,14 @@ fn a_chosen_lease_belongs_to_its_user_even_before_its_grant_is_applied() {
     let lease = LeaseId(std::num::NonZeroU64::MAX);
     let grant = Op::Lease(LeaseOp::GrantAs { lease, ttl_ms: 60_000 });
     let revoke = Op::Lease(LeaseOp::Revoke { lease });
-    let call = CallId {
+    let write_id = WriteId {
         session: SessionId(0),
         birth_index: world.position(),
         seq: 1,
         first_unanswered: 1,
     };
     let mut command = Vec::new();
-    wire::encode_write(&call, &grant, &mut command);
+    wire::encode_write(&write_id, &grant, &mut command);
     world.node.request(OTHER, 1, Request::Write { command: &command }, 0);
     assert_eq!(world.write(USER, &revoke).len(), 2);
     assert_eq!(world.done(USER, grant).outcome, WriteOutcome::LeaseExists);

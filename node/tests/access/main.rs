@@ -13,8 +13,8 @@ use node::{Bounds, ClientId, Credentials, Node, NodeConfig, Outbox};
 use proptest::prelude::*;
 use raft::{Index, Message, NodeId};
 use wire::{
-    AccessToken, CallId, Condition, EventsRead, LeaseId, LeaseOp, LockOp, NewLease, Op, OwnedOp,
-    PeerFrame, Query, RangeRead, Reply, Request, Role, SessionId, TxnBuilder, UserOp, Write,
+    AccessToken, Condition, EventsRead, LeaseId, LeaseOp, LockOp, NewLease, Op, OwnedOp, PeerFrame,
+    Query, RangeRead, Reply, Request, Role, SessionId, TxnBuilder, UserOp, Write, WriteId,
 };
 
 const ADMIN: ClientId = ClientId(1);
@@ -155,14 +155,14 @@ impl World {
         client: ClientId,
         op: &Op<'_>,
     ) -> Vec<(ClientId, u64, Reply)> {
-        let call = CallId {
+        let write_id = WriteId {
             session,
             birth_index: self.node.state().last_applied().index,
             seq: 1,
             first_unanswered: 1,
         };
         let mut command = Vec::new();
-        wire::encode_write(&call, op, &mut command);
+        wire::encode_write(&write_id, op, &mut command);
         self.ask(client, Request::Write { command: &command })
     }
 

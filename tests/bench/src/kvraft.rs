@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Result, anyhow, bail};
 use wire::{
-    CallId, Condition, FrameBuffer, Hello, NodeStatus, Op, Query, Reply, Request, RoleName,
-    SessionId, TxnBuilder, Write, WriteOutcome, Written,
+    Condition, FrameBuffer, Hello, NodeStatus, Op, Query, Reply, Request, RoleName, SessionId,
+    TxnBuilder, Write, WriteId, WriteOutcome, Written,
 };
 
 use crate::load::{Call, Figures, Plan};
@@ -44,10 +44,10 @@ pub(crate) fn get(address: &str) -> Result<()> {
 }
 
 /// Begins a session. Every run uses the same ids, so that `--guard` counts the same instructions.
-fn first_call(status: &NodeStatus) -> CallId {
+fn first_call(status: &NodeStatus) -> WriteId {
     static SESSIONS: AtomicU64 = AtomicU64::new(1);
     let id = fastrand::Rng::with_seed(SESSIONS.fetch_add(1, Ordering::Relaxed)).u128(..);
-    CallId {
+    WriteId {
         session: SessionId(id),
         birth_index: status.applied_index,
         seq: 1,
@@ -87,7 +87,7 @@ fn status(address: &str) -> Result<NodeStatus> {
 }
 
 struct Session {
-    first_call: CallId,
+    first_call: WriteId,
     /// Memory for encoding a write.
     command: Vec<u8>,
 }
@@ -121,7 +121,7 @@ impl Protocol for Session {
         };
         self.command.clear();
         wire::encode_write(
-            &CallId { seq: id, first_unanswered, ..self.first_call },
+            &WriteId { seq: id, first_unanswered, ..self.first_call },
             &op,
             &mut self.command,
         );

@@ -101,7 +101,7 @@ encoded! {
         pub total_len: u64,
         /// Whether this is the last part.
         pub last: bool,
-        /// Records of a snapshot: see [`crate::image`].
+        /// Records of a snapshot: see [`crate::snapshot`].
         pub records: Vec<u8>,
     }
 }

@@ -31,7 +31,7 @@ encoded! {
 
     /// The largest history that machines allow, in bytes. The default allows any.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct HistoryRoom {
+    pub struct HistoryBudget {
         /// By their memory.
         pub memory_bytes: u32,
         /// By the size of their disks.
@@ -55,14 +55,14 @@ encoded! {
     }
 }
 
-impl Default for HistoryRoom {
-    fn default() -> HistoryRoom {
-        let any = HistoryRoom::clamp(u64::MAX);
-        HistoryRoom { memory_bytes: any, disk_bytes: any, free_space_bytes: any }
+impl Default for HistoryBudget {
+    fn default() -> HistoryBudget {
+        let any = HistoryBudget::clamp(u64::MAX);
+        HistoryBudget { memory_bytes: any, disk_bytes: any, free_space_bytes: any }
     }
 }
 
-impl HistoryRoom {
+impl HistoryBudget {
     /// This size, or `HISTORY_BYTES_MAX` if that is less.
     pub fn clamp(bytes: u64) -> u32 {
         u32::try_from(bytes.min(HISTORY_BYTES_MAX)).expect("the maximum fits")

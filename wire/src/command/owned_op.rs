@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::client::reasons::RejectedReason;
 use crate::codec::{Field, decode};
-use crate::command::{COMMAND_VERSION, CallId, Op, SHORT_COMMAND_LEN};
+use crate::command::{COMMAND_VERSION, Op, SHORT_COMMAND_LEN, WriteId};
 use crate::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX};
 use crate::{Step, Txn, prefix_end};
 
@@ -64,9 +64,9 @@ impl OwnedOp {
     }
 
     /// Appends the same bytes as `encode_write`.
-    pub(crate) fn encode_write(&self, call: &CallId, out: &mut Vec<u8>) {
+    pub(crate) fn encode_write(&self, write_id: &WriteId, out: &mut Vec<u8>) {
         out.extend([COMMAND_VERSION, WRITE]);
-        CallId::write(call, out);
+        WriteId::write(write_id, out);
         out.extend_from_slice(&self.bytes);
     }
 }
@@ -92,16 +92,16 @@ mod tests {
 
     #[test]
     fn an_owned_operation_has_the_request_and_the_checksum_of_the_borrowed_one() {
-        let call =
-            CallId { session: SessionId(1), birth_index: Index(2), seq: 4, first_unanswered: 3 };
+        let write_id =
+            WriteId { session: SessionId(1), birth_index: Index(2), seq: 4, first_unanswered: 3 };
         for key in [b"k".as_slice(), &vec![0; KEY_LEN_MAX + 1]] {
             let op = Op::put(key, b"v");
             let owned = OwnedOp::from(op);
             let [mut bytes, mut command, mut expected, mut request] = [const { Vec::new() }; 4];
             op.encode(&mut bytes);
-            encode_write(&call, &op, &mut command);
+            encode_write(&write_id, &op, &mut command);
             encode_request(7, &Request::Write { command: &command }, &mut expected);
-            encode_write_request(7, &call, &owned, &mut request);
+            encode_write_request(7, &write_id, &owned, &mut request);
             assert_eq!((request, owned.checksum()), (expected, crate::checksum(&bytes)));
             assert_eq!(owned.borrow(), op.validate().ok().map(|()| op));
         }

@@ -7,7 +7,7 @@ use std::hint::black_box;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index as Position;
-use wire::{CallId, Command, Frame, Kind, NodeStatus, Op, SessionId};
+use wire::{Command, Frame, Kind, NodeStatus, Op, SessionId, WriteId};
 
 use crate::strategies;
 
@@ -90,11 +90,11 @@ fn the_test_allocator_counts_allocations() {
 
 #[test]
 fn reading_a_write_allocates_nothing() {
-    let call =
-        CallId { session: SessionId(1), birth_index: raft::Index(1), seq: 1, first_unanswered: 1 };
+    let write_id =
+        WriteId { session: SessionId(1), birth_index: raft::Index(1), seq: 1, first_unanswered: 1 };
     let mut payload = Vec::new();
     let mut frame = Vec::new();
-    wire::encode_write(&call, &Op::put(b"key", &[7; 1000]), &mut payload);
+    wire::encode_write(&write_id, &Op::put(b"key", &[7; 1000]), &mut payload);
     wire::encode_request(1, &wire::Request::Write { command: &payload }, &mut frame);
     let frame = Frame { kind: Kind::Request, body: &frame[wire::FRAME_HEADER_LEN..] };
     let allocated = allocated_by(|| {

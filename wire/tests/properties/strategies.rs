@@ -16,13 +16,13 @@ use wire::limits::{
     ADDRESS_LEN_MAX, MEMBERS_MAX, MESSAGE_LEN_MAX, NAME_LEN_MAX, TOKEN_LEN_MAX, VERSION_LEN_MAX,
 };
 use wire::{
-    AccessToken, Announce, At, BusyReason, CallId, ChangeKind, ClaimState, ClusterLevel, Command,
-    Condition, EventsPage, EventsRead, Grant, Hello, HistoryOp, HistoryRoom, KeyEvent, KeyLease,
+    AccessToken, Announce, At, BusyReason, ChangeKind, ClaimState, ClusterLevel, Command,
+    Condition, EventsPage, EventsRead, Grant, Hello, HistoryBudget, HistoryOp, KeyEvent, KeyLease,
     KeyRecord, LeaseId, LeaseKeys, LeaseOp, LeaseStatus, LockClaim, LockOp, Member, MemberAddress,
     MemberChange, MemberRole, MemberStatus, NewLease, NodeStatus, Op, OwnedOp, PeerFrame,
     PeerHello, Purpose, Query, RangePage, RangeRead, Refused, RefusedReason, RejectedReason, Reply,
     Request, Role, RoleName, SessionId, TokenHash, TxnBuilder, User, UserError, UserOp, Welcome,
-    Write, WriteError, WriteOutcome, Written,
+    Write, WriteError, WriteId, WriteOutcome, Written,
 };
 
 const LIMIT: u64 = raft::TERM_AND_INDEX_LIMIT;
@@ -612,20 +612,21 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
 /// A command with bytes of its own.
 #[derive(Clone, Debug)]
 pub(crate) enum OwnedCommand {
-    Write { call: CallId, op: u8, key: Vec<u8>, expect: (u8, Vec<u8>, u64), value: Vec<u8> },
-    Transaction(CallId, OwnedOp),
+    Write { write_id: WriteId, op: u8, key: Vec<u8>, expect: (u8, Vec<u8>, u64), value: Vec<u8> },
+    Transaction(WriteId, OwnedOp),
     Other(Command<'static>),
-    User(CallId, String, u8, Role, Vec<u8>),
+    User(WriteId, String, u8, Role, Vec<u8>),
 }
 
 impl OwnedCommand {
     pub(crate) fn command(&self) -> Command<'_> {
         match self {
-            OwnedCommand::Transaction(call, transaction) => {
-                Command::Write { call: *call, op: transaction.borrow().expect("it is valid") }
-            }
+            OwnedCommand::Transaction(write_id, transaction) => Command::Write {
+                write_id: *write_id,
+                op: transaction.borrow().expect("it is valid"),
+            },
             OwnedCommand::Other(command) => command.clone(),
-            OwnedCommand::User(call, name, which, role, prefix) => {
+            OwnedCommand::User(write_id, name, which, role, prefix) => {
                 let op = match which {
                     0 => UserOp::Add { name },
                     1 => UserOp::Remove { name },
@@ -636,15 +637,15 @@ impl OwnedCommand {
                     7 => {
                         return Command::WriteBy {
                             author: wire::Author { user: name, host: "::1" },
-                            call: *call,
+                            write_id: *write_id,
                             op: Op::delete(prefix),
                         };
                     }
                     _ => UserOp::SetToken { name, token: TokenHash([*which; 32]) },
                 };
-                Command::Write { call: *call, op: Op::User(op) }
+                Command::Write { write_id: *write_id, op: Op::User(op) }
             }
-            OwnedCommand::Write { call, op, key, expect, value } => {
+            OwnedCommand::Write { write_id, op, key, expect, value } => {
                 let expect = match expect {
                     (0, ..) => Condition::Absent,
                     (1, value, _) => Condition::Value(value),
@@ -658,10 +659,10 @@ impl OwnedCommand {
                     4 => Op::Key {
                         key,
                         only_if: Some(expect),
-                        write: Write::Put { lease: Some(new_lease(call.seq)), value },
+                        write: Write::Put { lease: Some(new_lease(write_id.seq)), value },
                     },
-                    5 => Op::put_leased(key, value, new_lease(call.seq)),
-                    6 => Op::Lease(lease_op(call.seq)),
+                    5 => Op::put_leased(key, value, new_lease(write_id.seq)),
+                    6 => Op::Lease(lease_op(write_id.seq)),
                     7 => Op::Key {
                         key,
                         only_if: Some(expect),
@@ -669,23 +670,24 @@ impl OwnedCommand {
                     },
                     8 => Op::Lock(LockOp::Claim {
                         name: key,
-                        shared: call.seq.is_multiple_of(2),
-                        lease: new_lease(call.seq),
+                        shared: write_id.seq.is_multiple_of(2),
+                        lease: new_lease(write_id.seq),
                     }),
-                    9 => Op::Lock(LockOp::Release { name: key, token: call.birth_index }),
+                    9 => Op::Lock(LockOp::Release { name: key, token: write_id.birth_index }),
                     10 => Op::Lock(LockOp::Cache {
                         prefix: key,
-                        shared: call.seq.is_multiple_of(2),
-                        ttl_ms: call.seq,
+                        shared: write_id.seq.is_multiple_of(2),
+                        ttl_ms: write_id.seq,
                     }),
-                    11 => {
-                        Op::History(HistoryOp::Compact { position: call.seq, keep_changes: true })
-                    }
-                    12 => Op::History(HistoryOp::SetBudget { bytes: call.seq }),
-                    13 => Op::History(HistoryOp::SetAge { age_ms: call.seq }),
-                    _ => Op::incr(key, call.seq.cast_signed()),
+                    11 => Op::History(HistoryOp::Compact {
+                        position: write_id.seq,
+                        keep_changes: true,
+                    }),
+                    12 => Op::History(HistoryOp::SetBudget { bytes: write_id.seq }),
+                    13 => Op::History(HistoryOp::SetAge { age_ms: write_id.seq }),
+                    _ => Op::incr(key, write_id.seq.cast_signed()),
                 };
-                Command::Write { call: *call, op }
+                Command::Write { write_id: *write_id, op }
             }
         }
     }
@@ -738,9 +740,9 @@ fn transaction() -> impl Strategy<Value = OwnedOp> {
 }
 
 pub(crate) fn command() -> impl Strategy<Value = OwnedCommand> {
-    let call = || {
+    let write_id = || {
         (any::<u128>(), index(), any::<[u64; 2]>()).prop_map(
-            |(session, birth_index, [seq, first_unanswered])| CallId {
+            |(session, birth_index, [seq, first_unanswered])| WriteId {
                 session: SessionId(session),
                 birth_index,
                 seq,
@@ -748,9 +750,14 @@ pub(crate) fn command() -> impl Strategy<Value = OwnedCommand> {
             },
         )
     };
-    let write = (call(), 0_u8..15, bytes(), (0_u8..3, bytes(), any::<u64>()), bytes()).prop_map(
-        |(call, op, key, expect, value)| OwnedCommand::Write { call, op, key, expect, value },
-    );
+    let write = (write_id(), 0_u8..15, bytes(), (0_u8..3, bytes(), any::<u64>()), bytes())
+        .prop_map(|(write_id, op, key, expect, value)| OwnedCommand::Write {
+            write_id,
+            op,
+            key,
+            expect,
+            value,
+        });
     let announce = (
         node(),
         disk_id(),
@@ -771,8 +778,10 @@ pub(crate) fn command() -> impl Strategy<Value = OwnedCommand> {
                 refused_start,
             })
         });
-    let user = (call(), text(NAME_LEN_MAX), 0_u8..8, role(), bytes()).prop_map(
-        |(call, name, which, role, prefix)| OwnedCommand::User(call, name, which, role, prefix),
+    let user = (write_id(), text(NAME_LEN_MAX), 0_u8..8, role(), bytes()).prop_map(
+        |(write_id, name, which, role, prefix)| {
+            OwnedCommand::User(write_id, name, which, role, prefix)
+        },
     );
     let other = prop_oneof![
         announce,
@@ -782,12 +791,12 @@ pub(crate) fn command() -> impl Strategy<Value = OwnedCommand> {
         vec(index(), 0..4).prop_map(|tokens| Command::EndCaches { tokens }),
         any::<[u32; 3]>().prop_map(|[memory_bytes, disk_bytes, free_space_bytes]| {
             Command::TrimHistory {
-                room: HistoryRoom { memory_bytes, disk_bytes, free_space_bytes },
+                room: HistoryBudget { memory_bytes, disk_bytes, free_space_bytes },
             }
         }),
     ];
-    let transaction = (call(), transaction())
-        .prop_map(|(call, transaction)| OwnedCommand::Transaction(call, transaction));
+    let transaction = (write_id(), transaction())
+        .prop_map(|(write_id, transaction)| OwnedCommand::Transaction(write_id, transaction));
     prop_oneof![4 => write, 2 => transaction, 1 => user, 5 => other.prop_map(OwnedCommand::Other)]
 }
 
@@ -956,7 +965,7 @@ pub(crate) fn peer_frame() -> impl Strategy<Value = OwnedPeerFrame> {
                 recent_sync_ms,
                 next_sync_ms,
                 commit_ms,
-                history_room: Some(Default::default()),
+                history_budget: Some(Default::default()),
                 wall_ms: commit_ms.is_multiple_of(2).then_some(7)
             }
         }),

@@ -5,8 +5,8 @@ use fastrand::Rng;
 use test_support::effort;
 
 use super::make::{Execution, Shape, Workload, found, key, make};
-use crate::history::{Answer, Call, History, Op, Outcome};
 use crate::model::Prepared;
+use crate::recording::{Answer, Call, Op, Outcome, Recording};
 use crate::tiers::search::{Search, search};
 use crate::tiers::witness::{Witness, witness};
 use crate::verdict::Anomaly::{self, *};
@@ -439,7 +439,7 @@ fn torn_scan(_: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly
 /// The result of a mutation.
 struct Bad {
     what: String,
-    history: History,
+    recording: Recording,
     names: &'static [Anomaly],
     /// Whether each key alone shows it.
     by_key: bool,
@@ -465,10 +465,10 @@ fn bad(seeds: std::ops::Range<u64>) -> Vec<Bad> {
                 let mut execution =
                     make(&mut rng, Shape { workload, ops, keys: 3, spread, unknown });
                 if let Some(names) = mutation(&mut rng, &mut execution) {
-                    let history = execution.history();
+                    let recording = execution.recording();
                     all.push(Bad {
                         what: format!("seed {seed} {workload:?}, {name}"),
-                        history,
+                        recording,
                         names,
                         by_key: *name != "torn scan",
                     });
@@ -482,10 +482,10 @@ fn bad(seeds: std::ops::Range<u64>) -> Vec<Bad> {
 /// Bad histories that are not found, or named wrongly, or not explained.
 fn not_caught(seeds: std::ops::Range<u64>) -> Vec<String> {
     let mut wrong = Vec::new();
-    for Bad { what, history, names, .. } in bad(seeds) {
-        let bare = history.clone().without_positions();
-        for (how, history) in [("with positions", &history), ("without positions", &bare)] {
-            match check(history, &Limits::default()) {
+    for Bad { what, recording, names, .. } in bad(seeds) {
+        let bare = recording.clone().without_positions();
+        for (how, recording) in [("with positions", &recording), ("without positions", &bare)] {
+            match check(recording, &Limits::default()) {
                 Verdict::Violation(violation) if names.contains(&violation.anomaly) => {
                     let count = violation.ops.len();
                     if !(1..=OPS_MAX).contains(&count)
@@ -514,20 +514,20 @@ fn every_kind_of_bad_history_is_rejected_by_name() {
 #[test]
 fn a_value_that_a_read_shows_twice_is_a_duplicate_also_after_a_put() {
     let says = |shown: &str| {
-        let mut history = History::new();
+        let mut recording = Recording::new();
         let append = Call::Append { key: key(0), value: b"a;".into() };
-        history
+        recording
             .push(
                 Op::new(1, Call::Put { key: key(0), value: b"p;".into() }, 10).ok(20, Answer::Done),
             )
             .unwrap();
-        history.push(Op::new(1, append, 30).ok(40, Answer::Done)).unwrap();
-        history
+        recording.push(Op::new(1, append, 30).ok(40, Answer::Done)).unwrap();
+        recording
             .push(
                 Op::new(1, Call::Get { key: key(0) }, 50).ok(60, Answer::Value(Some(shown.into()))),
             )
             .unwrap();
-        match check(&history, &Limits::default()) {
+        match check(&recording, &Limits::default()) {
             Verdict::Violation(violation) => (violation.anomaly, violation.sentences.join(" ")),
             other => panic!("{other:?}"),
         }
@@ -556,9 +556,9 @@ fn a_value_that_a_read_shows_twice_is_a_duplicate_also_after_a_put() {
 
 /// The history reduced to these operations: other reads are left out, and other writes may have
 /// happened at any time or never.
-pub(super) fn only(history: &History, ops: &[usize]) -> History {
-    let mut named = History::new();
-    for (id, op) in history.ops().iter().enumerate() {
+pub(super) fn only(recording: &Recording, ops: &[usize]) -> Recording {
+    let mut named = Recording::new();
+    for (id, op) in recording.ops().iter().enumerate() {
         if ops.contains(&id) || op.outcome == Outcome::Fail {
             named.push(op.clone()).unwrap();
         } else if matches!(op.outcome, Outcome::Ok(Answer::CheckFailed(_))) {
@@ -572,12 +572,12 @@ pub(super) fn only(history: &History, ops: &[usize]) -> History {
 
 #[test]
 fn the_reported_operations_alone_prove_the_violation() {
-    for Bad { what, history, .. } in bad(400..400 + effort::share(100)) {
-        let history = history.without_positions();
-        let Verdict::Violation(violation) = check(&history, &Limits::default()) else {
+    for Bad { what, recording, .. } in bad(400..400 + effort::share(100)) {
+        let recording = recording.without_positions();
+        let Verdict::Violation(violation) = check(&recording, &Limits::default()) else {
             panic!("{what}: not caught")
         };
-        let named = only(&history, &violation.ops);
+        let named = only(&recording, &violation.ops);
         assert!(
             matches!(check(&named, &Limits::default()), Verdict::Violation(_)),
             "{what}: {violation}"
@@ -617,7 +617,7 @@ fn with_positions_every_changed_result_is_a_violation() {
             outcome => panic!("{outcome:?}"),
         });
         changed += 1;
-        let verdict = check(&execution.history(), &Limits::default());
+        let verdict = check(&execution.recording(), &Limits::default());
         assert!(matches!(verdict, Verdict::Violation(_)), "seed {seed}: {verdict:?}");
     }
     assert!(changed > 150, "{changed} of 200 changed");
@@ -639,9 +639,9 @@ fn every_mutation_is_applied_often() {
 
 #[test]
 fn positions_alone_reveal_every_kind_of_violation() {
-    for Bad { what, history, .. } in bad(200..260) {
+    for Bad { what, recording, .. } in bad(200..260) {
         assert!(
-            !matches!(witness(&Prepared::new(&history), &Limits::default()), Witness::Fits),
+            !matches!(witness(&Prepared::new(&recording), &Limits::default()), Witness::Fits),
             "{what}"
         );
     }
@@ -649,8 +649,8 @@ fn positions_alone_reveal_every_kind_of_violation() {
 
 #[test]
 fn the_search_alone_finds_every_kind_of_violation() {
-    for Bad { what, history, by_key, .. } in bad(300..330) {
-        let prepared = Prepared::new(&history);
+    for Bad { what, recording, by_key, .. } in bad(300..330) {
+        let prepared = Prepared::new(&recording);
         let limits = Limits { steps_max: 300_000, states_max: 300_000 };
         let mut found = prepared
             .by_key()
@@ -668,17 +668,17 @@ fn the_search_alone_finds_every_kind_of_violation() {
 
 #[test]
 fn the_text_of_a_violation() {
-    let mut history = History::new();
+    let mut recording = Recording::new();
     let append = |value: &str| Call::Append { key: key(1), value: value.into() };
     let get = || Call::Get { key: key(1) };
     let shown = |value: &str| Answer::Value(Some(value.into()));
-    history.push(Op::new(1, append(".1"), 1_000_000).ok(2_000_000, Answer::Done).at(3)).unwrap();
-    history.push(Op::new("reader", get(), 1_500_000).ok(4_000_000, shown(".1.2")).at(4)).unwrap();
-    history.push(Op::new(2, append(".2"), 2_500_000).ok(3_000_000, Answer::Done).at(4)).unwrap();
+    recording.push(Op::new(1, append(".1"), 1_000_000).ok(2_000_000, Answer::Done).at(3)).unwrap();
+    recording.push(Op::new("reader", get(), 1_500_000).ok(4_000_000, shown(".1.2")).at(4)).unwrap();
+    recording.push(Op::new(2, append(".2"), 2_500_000).ok(3_000_000, Answer::Done).at(4)).unwrap();
     let mut stale = Op::new(3, get(), 3_500_000).ok(4_500_000, shown(".1")).at(4);
     stale.node = Some("n2".into());
-    history.push(stale).unwrap();
-    let Verdict::Violation(violation) = check(&history, &Limits::default()) else {
+    recording.push(stale).unwrap();
+    let Verdict::Violation(violation) = check(&recording, &Limits::default()) else {
         panic!("not noticed")
     };
     assert_eq!(
@@ -701,9 +701,9 @@ stale read on key \"k1\": a read missed a write that had already completed
 
 #[test]
 fn only_the_different_part_of_long_values_is_shown() {
-    let mut history = History::new();
+    let mut recording = Recording::new();
     let words = |count: u32| (0..count).map(|word| format!("w{word};")).collect::<String>();
-    history
+    recording
         .push(
             Op::new(1, Call::Put { key: key(1), value: words(100).into() }, 10)
                 .ok(20, Answer::Done)
@@ -711,14 +711,14 @@ fn only_the_different_part_of_long_values_is_shown() {
         )
         .unwrap();
     let changed = words(100).replace("w50;", "w5;");
-    history
+    recording
         .push(
             Op::new(2, Call::Get { key: key(1) }, 30)
                 .ok(40, Answer::Value(Some(changed.into())))
                 .at(1),
         )
         .unwrap();
-    let Verdict::Violation(violation) = check(&history, &Limits::default()) else {
+    let Verdict::Violation(violation) = check(&recording, &Limits::default()) else {
         panic!("not noticed")
     };
     let text = violation.to_string();

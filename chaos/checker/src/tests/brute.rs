@@ -7,8 +7,8 @@ use test_support::effort::share;
 
 use super::bad::only;
 use super::make::{WORKLOADS, Workload, key, several};
-use crate::history::{Answer, Call, History, Op, Outcome};
 use crate::model::Prepared;
+use crate::recording::{Answer, Call, Op, Outcome, Recording};
 use crate::tiers::search::{Search, search};
 use crate::tiers::witness::{Witness, witness};
 use crate::{Limits, Verdict, check};
@@ -127,8 +127,8 @@ fn run(store: &mut Store, call: &Call) -> Answer {
 }
 
 /// Random calls at random times with answers that are often possible.
-fn random(rng: &mut Rng, workload: Workload) -> History {
-    let mut history = History::new();
+fn random(rng: &mut Rng, workload: Workload) -> Recording {
+    let mut recording = Recording::new();
     let count = rng.usize(1..8);
     let keys = rng.u64(1..3);
     let letter = |rng: &mut Rng| vec![b'a' + rng.u8(..3)];
@@ -195,9 +195,9 @@ fn random(rng: &mut Rng, workload: Workload) -> History {
             1 if rng.bool() => op.fail(end),
             _ => op.ok(end, answer),
         };
-        history.push(op).unwrap();
+        recording.push(op).unwrap();
     }
-    history
+    recording
 }
 
 fn line(op: &Op) -> String {
@@ -206,16 +206,16 @@ fn line(op: &Op) -> String {
     String::from_utf8(line).unwrap()
 }
 
-fn truth(history: &History) -> bool {
-    some_order(&happened(history), 0, &Store::default(), false)
+fn truth(recording: &Recording) -> bool {
+    some_order(&happened(recording), 0, &Store::default(), false)
 }
 
 /// All operations except refused calls and reads without an answer.
-fn happened(history: &History) -> Vec<&Op> {
+fn happened(recording: &Recording) -> Vec<&Op> {
     let counts = |op: &&Op| {
         op.outcome != Outcome::Fail && !(op.outcome == Outcome::Unknown && op.call.is_read())
     };
-    history.ops().iter().filter(counts).collect()
+    recording.ops().iter().filter(counts).collect()
 }
 
 fn workload(seed: u64) -> Workload {
@@ -229,14 +229,14 @@ fn disagreements(seeds: std::ops::Range<u64>) -> (Vec<String>, usize) {
     for seed in seeds {
         let mut rng = Rng::with_seed(seed);
         let workload = workload(seed);
-        let history = random(&mut rng, workload);
-        let truth = truth(&history);
+        let recording = random(&mut rng, workload);
+        let truth = truth(&recording);
         linearizable += usize::from(truth);
-        let verdict = check(&history, &Limits::default());
+        let verdict = check(&recording, &Limits::default());
         if (verdict == Verdict::Linearizable) != truth || matches!(verdict, Verdict::Unknown(_)) {
             disagreements.push(format!(
                 "seed {seed} {workload:?}, linearizable: {truth}, but {verdict:?} of {:#?}",
-                history.ops()
+                recording.ops()
             ));
         }
     }
@@ -264,12 +264,12 @@ fn a_brute_force_search_confirms_the_reported_operations() {
     for seed in (400_000..).take(share(20_000)) {
         let mut rng = Rng::with_seed(seed);
         let workload = workload(seed);
-        let history = random(&mut rng, workload);
-        let Verdict::Violation(violation) = check(&history, &Limits::default()) else { continue };
+        let recording = random(&mut rng, workload);
+        let Verdict::Violation(violation) = check(&recording, &Limits::default()) else { continue };
         violations += 1;
-        let lines: String = history.ops().iter().map(line).collect();
+        let lines: String = recording.ops().iter().map(line).collect();
         assert!(
-            !truth(&only(&history, &violation.ops)),
+            !truth(&only(&recording, &violation.ops)),
             "seed {seed} {workload:?}:\n{lines}{violation}"
         );
     }
@@ -281,8 +281,8 @@ fn a_brute_force_search_confirms_the_reported_operations() {
 fn the_search_agrees_with_the_checks_that_need_no_search() {
     for seed in (100_000..).take(share(20_000)) {
         let mut rng = Rng::with_seed(seed);
-        let history = random(&mut rng, WORKLOADS[usize::try_from(seed % 3).unwrap()]);
-        let prepared = Prepared::new(&history);
+        let recording = random(&mut rng, WORKLOADS[usize::try_from(seed % 3).unwrap()]);
+        let prepared = Prepared::new(&recording);
         let fits = |(key, own): (usize, &Vec<_>)| {
             matches!(
                 search(&prepared.of_key(key, own), key..key + 1, &Limits::default()),
@@ -291,9 +291,9 @@ fn the_search_agrees_with_the_checks_that_need_no_search() {
         };
         assert_eq!(
             prepared.by_key().iter().enumerate().all(fits),
-            truth(&history),
+            truth(&recording),
             "seed {seed}: {:#?}",
-            history.ops()
+            recording.ops()
         );
     }
 }
@@ -305,16 +305,16 @@ fn invented_positions_do_not_make_a_bad_history_linearizable() {
     for seed in (200_000..).take(share(60_000)) {
         let mut rng = Rng::with_seed(seed);
         let workload = WORKLOADS[usize::try_from(seed % 5).unwrap()];
-        let mut history = History::new();
+        let mut recording = Recording::new();
         for op in random(&mut rng, workload).ops() {
             let unplaced = op.outcome == Outcome::Unknown && rng.bool();
-            history
+            recording
                 .push(if unplaced { op.clone() } else { op.clone().at(op.call_ns + rng.u64(..4)) })
                 .unwrap();
         }
-        if let Witness::Fits = witness(&Prepared::new(&history), &Limits::default()) {
+        if let Witness::Fits = witness(&Prepared::new(&recording), &Limits::default()) {
             passed += 1;
-            assert!(truth(&history), "seed {seed} {workload:?}: {:#?}", history.ops());
+            assert!(truth(&recording), "seed {seed} {workload:?}: {:#?}", recording.ops());
         }
     }
     assert!(passed > share(3000), "{passed} pass: hardly anything is tested");
@@ -328,17 +328,17 @@ fn histories_with_positions_get_the_verdict_of_a_brute_force_search() {
     for seed in (300_000..).take(share(60_000)) {
         let mut rng = Rng::with_seed(seed);
         let workload = WORKLOADS[usize::try_from(seed % 5).unwrap()];
-        let mut history = History::new();
+        let mut recording = Recording::new();
         for (number, op) in random(&mut rng, workload).ops().iter().enumerate() {
             let unplaced = op.outcome == Outcome::Unknown && rng.u8(..4) > 0;
             // No two have one position: two reads of one position are of one state, whatever is
             // unknown.
             let position = 10 * (op.call_ns + rng.u64(..3)) + number as u64;
-            history.push(if unplaced { op.clone() } else { op.clone().at(position) }).unwrap();
+            recording.push(if unplaced { op.clone() } else { op.clone().at(position) }).unwrap();
         }
-        let truth = some_order(&happened(&history), 0, &Store::default(), true);
-        let witness = witness(&Prepared::new(&history), &Limits::default());
-        let lines: String = history.ops().iter().map(line).collect();
+        let truth = some_order(&happened(&recording), 0, &Store::default(), true);
+        let witness = witness(&Prepared::new(&recording), &Limits::default());
+        let lines: String = recording.ops().iter().map(line).collect();
         // Whether a transaction of unknown outcome explains the answers is left to the search.
         if let Witness::Broken { certain: false, .. } = witness {
             assert_eq!(workload, Workload::Transactions, "seed {seed}");
@@ -363,7 +363,7 @@ fn versions_that_are_possible_are_not_rejected() {
         let mut rng = Rng::with_seed(seed);
         let workload = WORKLOADS[usize::try_from(seed % 5).unwrap()];
         let with_positions = rng.bool();
-        let mut history = History::new();
+        let mut recording = Recording::new();
         for (number, op) in random(&mut rng, workload).ops().iter().enumerate() {
             let version = Some(rng.u64(..4)).filter(|_| {
                 op.outcome != Outcome::Unknown && counts_versions(&op.call) && rng.bool()
@@ -371,15 +371,15 @@ fn versions_that_are_possible_are_not_rejected() {
             let unplaced = op.outcome == Outcome::Unknown && rng.u8(..4) > 0 || !with_positions;
             let position =
                 Some(10 * (op.call_ns + rng.u64(..3)) + number as u64).filter(|_| !unplaced);
-            history.push(Op { version, position, ..op.clone() }).unwrap();
+            recording.push(Op { version, position, ..op.clone() }).unwrap();
         }
-        let truth = some_order(&happened(&history), 0, &Store::default(), with_positions);
-        let verdict = check(&history, &Limits::default());
-        let lines: String = history.ops().iter().map(line).collect();
+        let truth = some_order(&happened(&recording), 0, &Store::default(), with_positions);
+        let verdict = check(&recording, &Limits::default());
+        let lines: String = recording.ops().iter().map(line).collect();
         if truth {
             assert_eq!(verdict, Verdict::Linearizable, "seed {seed} {workload:?}:\n{lines}");
         }
-        let by_answers = check(&history.clone().without_positions(), &Limits::default());
+        let by_answers = check(&recording.clone().without_positions(), &Limits::default());
         wrong +=
             usize::from(by_answers == Verdict::Linearizable && verdict != Verdict::Linearizable);
         fits += usize::from(truth);

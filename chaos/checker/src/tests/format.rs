@@ -1,12 +1,12 @@
 //! The text format of histories.
 
 use super::good::executions;
-use crate::history::{Answer, Call, History, Op, OpError, Outcome};
 use crate::json::{LINE_LEN_MAX, parse, read, write};
+use crate::recording::{Answer, Call, Op, OpError, Outcome, Recording};
 
-fn text(history: &History) -> Vec<u8> {
+fn text(recording: &Recording) -> Vec<u8> {
     let mut text = Vec::new();
-    for op in history.ops() {
+    for op in recording.ops() {
         write(op, &mut text).unwrap();
     }
     text
@@ -15,14 +15,14 @@ fn text(history: &History) -> Vec<u8> {
 #[test]
 fn a_written_history_is_read_back() {
     for (_, _, execution) in executions(0..20) {
-        let history = execution.history();
-        assert_eq!(read(&text(&history)[..]).unwrap(), history);
+        let recording = execution.recording();
+        assert_eq!(read(&text(&recording)[..]).unwrap(), recording);
     }
 }
 
 #[test]
 fn the_format_of_every_operation_is_fixed() {
-    let mut history = History::new();
+    let mut recording = Recording::new();
     let mut put = Op::new(1, Call::Put { key: b"k".into(), value: b"\xfe".into() }, 5)
         .ok(7, Answer::Done)
         .at(9);
@@ -30,38 +30,40 @@ fn the_format_of_every_operation_is_fixed() {
     put.session = Some("5eed".into());
     put.seq = Some(3);
     put.node = Some("n1".into());
-    history.push(put).unwrap();
-    history
+    recording.push(put).unwrap();
+    recording
         .push(Op::new("c2", Call::Get { key: b"\xff".into() }, 5).ok(7, Answer::Value(None)))
         .unwrap();
-    history
+    recording
         .push(
             Op::new("c2", Call::Get { key: b"k".into() }, 5)
                 .ok(7, Answer::Value(Some(b"\xfe".into()))),
         )
         .unwrap();
-    history.push(Op::new("c2", Call::Append { key: b"k".into(), value: b"".into() }, 5)).unwrap();
-    history.push(Op::new("c2", Call::Delete { key: b"k".into() }, 5).fail(6)).unwrap();
-    history
+    recording.push(Op::new("c2", Call::Append { key: b"k".into(), value: b"".into() }, 5)).unwrap();
+    recording.push(Op::new("c2", Call::Delete { key: b"k".into() }, 5).fail(6)).unwrap();
+    recording
         .push(
             Op::new("c2", Call::Cas { key: b"k".into(), expect: None, value: b"v".into() }, 5)
                 .ok(6, Answer::Flag(false)),
         )
         .unwrap();
     let scan = Call::Scan { from: Some(b"a".into()), to: None, limit: Some(2) };
-    history
+    recording
         .push(Op::new(1, scan, 5).ok(6, Answer::List(vec![(b"k".into(), b"\xfe".into())])))
         .unwrap();
     let get = Call::GetMany { keys: vec![b"k".into(), b"\xff".into()] };
-    history.push(Op::new(1, get, 5).ok(6, Answer::List(vec![(b"k".into(), b"v".into())]))).unwrap();
+    recording
+        .push(Op::new(1, get, 5).ok(6, Answer::List(vec![(b"k".into(), b"v".into())])))
+        .unwrap();
     let checks = vec![(b"k".into(), Some(b"v".into())), (b"\xff".into(), None)];
     let writes = vec![
         Call::Append { key: b"k".into(), value: b"v".into() },
         Call::Delete { key: b"\xff".into() },
     ];
     let transaction = Op::new(1, Call::Transaction { checks, writes }, 5);
-    history.push(transaction.clone().ok(6, Answer::Done)).unwrap();
-    history.push(transaction.ok(6, Answer::CheckFailed(1))).unwrap();
+    recording.push(transaction.clone().ok(6, Answer::Done)).unwrap();
+    recording.push(transaction.ok(6, Answer::CheckFailed(1))).unwrap();
     let lines = "\
 {\"client\":1,\"op\":\"put\",\"key\":\"k\",\"value_b64\":\"/g==\",\"call_ns\":5,\"return_ns\":7,\"\
                  outcome\":\"ok\",\"position\":9,\"session\":\"5eed\",\"seq\":3,\"node\":\"n1\",\"\
@@ -88,8 +90,8 @@ fn the_format_of_every_operation_is_fixed() {
                  key_b64\":\"/w==\"}],\"call_ns\":5,\"return_ns\":6,\"outcome\":\"ok\",\"\
                  failed_check\":1}
 ";
-    assert_eq!(String::from_utf8(text(&history)).unwrap(), lines);
-    assert_eq!(read(lines.as_bytes()).unwrap(), history);
+    assert_eq!(String::from_utf8(text(&recording)).unwrap(), lines);
+    assert_eq!(read(lines.as_bytes()).unwrap(), recording);
 }
 
 #[test]
@@ -189,21 +191,21 @@ fn an_endless_line_is_refused_before_it_is_stored() {
 
 #[test]
 fn a_contradictory_operation_is_refused() {
-    let mut history = History::new();
+    let mut recording = Recording::new();
     let get = || Op::new(1, Call::Get { key: b"k".into() }, 5);
-    assert_eq!(history.push(get().ok(4, Answer::Value(None))), Err(OpError::ReturnBeforeCall));
-    assert_eq!(history.push(get().ok(u64::MAX, Answer::Value(None))), Err(OpError::TooLate));
-    assert_eq!(history.push(Op { call_ns: u64::MAX, ..get() }), Err(OpError::TooLate));
-    assert_eq!(history.push(get().ok(6, Answer::Done)), Err(OpError::WrongAnswer));
+    assert_eq!(recording.push(get().ok(4, Answer::Value(None))), Err(OpError::ReturnBeforeCall));
+    assert_eq!(recording.push(get().ok(u64::MAX, Answer::Value(None))), Err(OpError::TooLate));
+    assert_eq!(recording.push(Op { call_ns: u64::MAX, ..get() }), Err(OpError::TooLate));
+    assert_eq!(recording.push(get().ok(6, Answer::Done)), Err(OpError::WrongAnswer));
     assert_eq!(
-        history.push(Op { return_ns: None, ..get().ok(6, Answer::Value(None)) }),
+        recording.push(Op { return_ns: None, ..get().ok(6, Answer::Value(None)) }),
         Err(OpError::NoReturn)
     );
     let scan = Call::Scan { from: None, to: None, limit: None };
     let items = vec![(b"b".to_vec(), b"".to_vec()), (b"a".to_vec(), b"".to_vec())];
     assert_eq!(
-        history.push(Op::new(1, scan, 5).ok(6, Answer::List(items))),
+        recording.push(Op::new(1, scan, 5).ok(6, Answer::List(items))),
         Err(OpError::WrongScan)
     );
-    assert!(history.ops().is_empty());
+    assert!(recording.ops().is_empty());
 }

@@ -4,8 +4,8 @@ use fastrand::Rng;
 use test_support::effort;
 
 use super::make::{Execution, Shape, WORKLOADS, Workload, make};
-use crate::history::{Answer, Call, History, Op, Outcome};
 use crate::model::Prepared;
+use crate::recording::{Answer, Call, Op, Outcome, Recording};
 use crate::tiers::search::{Search, search};
 use crate::tiers::witness::{Witness, witness};
 use crate::{Limits, Verdict, check};
@@ -50,10 +50,10 @@ pub(super) fn executions(
 fn rejected(seeds: std::ops::Range<u64>) -> Vec<String> {
     let mut rejected = Vec::new();
     for (seed, shape, execution) in executions(seeds) {
-        let history = execution.history();
-        let bare = history.clone().without_positions();
-        for (what, history) in [("with positions", &history), ("without positions", &bare)] {
-            match check(history, &Limits::default()) {
+        let recording = execution.recording();
+        let bare = recording.clone().without_positions();
+        for (what, recording) in [("with positions", &recording), ("without positions", &bare)] {
+            match check(recording, &Limits::default()) {
                 Verdict::Linearizable => {}
                 Verdict::Violation(violation) => {
                     rejected.push(format!(
@@ -86,8 +86,8 @@ fn histories_of_a_single_copy_are_linearizable() {
 #[test]
 fn positions_alone_prove_a_history_linearizable() {
     for (seed, shape, execution) in executions(1000..1000 + effort::share(300)) {
-        let history = execution.history();
-        match witness(&Prepared::new(&history), &Limits::default()) {
+        let recording = execution.recording();
+        match witness(&Prepared::new(&recording), &Limits::default()) {
             Witness::Fits => {}
             // A transaction of unknown outcome has happened, and has no position: that is left to
             // the search.
@@ -117,18 +117,18 @@ fn unknown_writes_with_positions_need_no_search() {
         .filter(|op| op.outcome == Outcome::Unknown && op.position.is_none() && !op.call.is_read())
         .count();
     assert!(unknown > 50, "{unknown} are too few");
-    let history = Execution { ops, happened: Vec::new() }.history();
+    let recording = Execution { ops, happened: Vec::new() }.recording();
     // A step per operation, and not one more.
     let limits = Limits { steps_max: 100_000, ..Limits::default() };
-    assert!(matches!(witness(&Prepared::new(&history), &limits), Witness::Fits));
+    assert!(matches!(witness(&Prepared::new(&recording), &limits), Witness::Fits));
 }
 
 /// The search needs neither positions nor unique values.
 #[test]
 fn the_search_agrees_on_appends_and_registers() {
     for (seed, shape, execution) in executions(2000..2100) {
-        let history = execution.history();
-        let prepared = Prepared::new(&history);
+        let recording = execution.recording();
+        let prepared = Prepared::new(&recording);
         for (key, own) in prepared.by_key().iter().enumerate().filter(|(_, own)| own.len() < 60) {
             let result = search(&prepared.of_key(key, own), key..key + 1, &Limits::default());
             assert!(matches!(result, Search::Fits), "seed {seed} {:?} key {key}", shape.workload);
@@ -139,22 +139,22 @@ fn the_search_agrees_on_appends_and_registers() {
 #[test]
 fn the_same_history_gets_the_same_verdict() {
     for (_, _, execution) in executions(3000..3020) {
-        let mut history = execution.history().without_positions();
+        let mut recording = execution.recording().without_positions();
         for _ in 0..2 {
-            assert_eq!(check(&history, &Limits::default()), Verdict::Linearizable);
+            assert_eq!(check(&recording, &Limits::default()), Verdict::Linearizable);
         }
         let phantom = Op::new(9, Call::Get { key: b"k0".into() }, 0)
             .ok(1, Answer::Value(Some(b"phantom".into())));
-        history.push(phantom).unwrap();
-        let verdict = check(&history, &Limits::default());
+        recording.push(phantom).unwrap();
+        let verdict = check(&recording, &Limits::default());
         assert!(matches!(verdict, Verdict::Violation(_)));
-        assert_eq!(verdict, check(&history.clone(), &Limits::default()));
+        assert_eq!(verdict, check(&recording.clone(), &Limits::default()));
     }
 }
 
 #[test]
 fn a_search_that_exceeds_its_limits_stops_and_names_the_key() {
-    let mut history = History::new();
+    let mut recording = Recording::new();
     // Sixteen concurrent writes, two of the same value, and a read that none of their orders
     // explains: all must be tried.
     for client in 0..16 {
@@ -162,18 +162,18 @@ fn a_search_that_exceeds_its_limits_stops_and_names_the_key() {
         let value = vec![b'a' + u8::try_from(client % 15).unwrap()];
         let call =
             if client % 2 == 0 { Call::Append { key, value } } else { Call::Put { key, value } };
-        history.push(Op::new(client, call, 0).ok(100, Answer::Done)).unwrap();
+        recording.push(Op::new(client, call, 0).ok(100, Answer::Done)).unwrap();
     }
-    history
+    recording
         .push(
             Op::new(99, Call::Get { key: b"hot".into() }, 200)
                 .ok(300, Answer::Value(Some(b"zz".into()))),
         )
         .unwrap();
     let limits = Limits { steps_max: 1000, states_max: 1_000_000 };
-    let Verdict::Unknown(why) = check(&history, &limits) else { panic!("not given up") };
+    let Verdict::Unknown(why) = check(&recording, &limits) else { panic!("not given up") };
     assert_eq!(why.to_string(), "17 operations on key \"hot\" need more than 1000 steps to search");
     let limits = Limits { steps_max: 1_000_000, states_max: 100 };
-    let Verdict::Unknown(why) = check(&history, &limits) else { panic!("not given up") };
+    let Verdict::Unknown(why) = check(&recording, &limits) else { panic!("not given up") };
     assert_eq!(why.to_string(), "17 operations on key \"hot\" need more than 100 states to search");
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 
-use crate::history::{Answer, Call, History, Op, Outcome};
+use crate::recording::{Answer, Call, Op, Outcome, Recording};
 
 /// What clients do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,12 +40,12 @@ pub(super) struct Execution {
 }
 
 impl Execution {
-    pub(super) fn history(&self) -> History {
-        let mut history = History::new();
+    pub(super) fn recording(&self) -> Recording {
+        let mut recording = Recording::new();
         for op in &self.ops {
-            history.push(op.clone()).expect("one copy contradicts nobody");
+            recording.push(op.clone()).expect("one copy contradicts nobody");
         }
-        history
+        recording
     }
 }
 

@@ -4,8 +4,8 @@ use fastrand::Rng;
 use test_support::effort;
 
 use super::good::executions;
-use crate::history::{Answer, Call, History, Op};
 use crate::model::Prepared;
+use crate::recording::{Answer, Call, Op, Recording};
 use crate::tiers::witness::{Witness, witness};
 use crate::verdict::Anomaly::{self, *};
 use crate::verdict::show_against;
@@ -24,22 +24,22 @@ fn found(value: &str) -> Answer {
 }
 
 /// One operation after the other.
-fn in_turn(ops: impl IntoIterator<Item = Op>) -> History {
-    let mut history = History::new();
+fn in_turn(ops: impl IntoIterator<Item = Op>) -> Recording {
+    let mut recording = Recording::new();
     for (number, mut op) in ops.into_iter().enumerate() {
         op.call_ns += 100 * number as u64;
         op.return_ns = op.return_ns.map(|end| end + 100 * number as u64);
-        history.push(op).unwrap();
+        recording.push(op).unwrap();
     }
-    history
+    recording
 }
 
 fn done(call: Call) -> Op {
     Op::new(1, call, 10).ok(20, Answer::Done)
 }
 
-fn named(history: &History) -> Anomaly {
-    match check(history, &Limits::default()) {
+fn named(recording: &Recording) -> Anomaly {
+    match check(recording, &Limits::default()) {
         Verdict::Violation(violation) => violation.anomaly,
         other => panic!("{other:?}"),
     }
@@ -73,9 +73,9 @@ fn a_key_with_all_positions_is_replayed_even_if_another_key_lacks_some() {
         Op::new(2, get(), 10).ok(20, found("a")).at(2),
         other,
     ];
-    let mut history = History::new();
-    ops.into_iter().for_each(|op| history.push(overlapping(op)).unwrap());
-    assert_eq!(named(&history), WrongPosition);
+    let mut recording = Recording::new();
+    ops.into_iter().for_each(|op| recording.push(overlapping(op)).unwrap());
+    assert_eq!(named(&recording), WrongPosition);
 }
 
 /// A good history stays good if positions or versions are left out.
@@ -85,17 +85,17 @@ fn a_good_history_is_linearizable_with_any_part_of_its_positions_and_versions() 
     for (seed, shape, execution) in executions(5000..5000 + effort::share(200)) {
         for keep_positions in [0, 1, 2] {
             let mut rng = Rng::with_seed(seed);
-            let mut history = History::new();
-            for op in execution.history().ops() {
+            let mut recording = Recording::new();
+            for op in execution.recording().ops() {
                 let position = op.position.filter(|_| rng.u8(..2) < keep_positions);
                 let version = op.version.filter(|_| rng.u8(..4) > 0);
-                history.push(Op { position, version, ..op.clone() }).unwrap();
+                recording.push(Op { position, version, ..op.clone() }).unwrap();
             }
             untold += usize::from(matches!(
-                witness(&Prepared::new(&history), &Limits::default()),
+                witness(&Prepared::new(&recording), &Limits::default()),
                 Witness::Untold
             ));
-            let verdict = check(&history, &Limits::default());
+            let verdict = check(&recording, &Limits::default());
             assert_eq!(
                 verdict,
                 Verdict::Linearizable,
@@ -163,7 +163,7 @@ fn an_unknown_write_explains_at_most_one_version() {
 fn an_unknown_write_that_was_counted_stays_counted() {
     // Version 3 after two known puts shows that the unknown one was among them; a third known put
     // then makes version 4.
-    let history = |last| {
+    let recording = |last| {
         let known = |value: &str, position| done(put(value)).at(position);
         in_turn([
             Op::new(7, put("u"), 10),
@@ -172,14 +172,14 @@ fn an_unknown_write_that_was_counted_stays_counted() {
             versioned(known("c", 4), last),
         ])
     };
-    assert_eq!(check(&history(4), &Limits::default()), Verdict::Linearizable);
-    assert_eq!(named(&history(3)), LostWrite);
-    assert_eq!(named(&history(5)), Duplicate);
+    assert_eq!(check(&recording(4), &Limits::default()), Verdict::Linearizable);
+    assert_eq!(named(&recording(3)), LostWrite);
+    assert_eq!(named(&recording(5)), Duplicate);
 }
 
 #[test]
 fn a_recreated_key_repeats_no_version() {
-    let history = |version| {
+    let recording = |version| {
         let delete = Op::new(1, Call::Delete { key: b"k".into() }, 10).ok(20, Answer::Flag(true));
         in_turn([
             Op::new(7, put("u"), 10),
@@ -189,34 +189,34 @@ fn a_recreated_key_repeats_no_version() {
             versioned(done(put("b")).at(4), version),
         ])
     };
-    assert_eq!(check(&history(3), &Limits::default()), Verdict::Linearizable);
-    assert_eq!(named(&history(1)), LostWrite);
-    assert_eq!(named(&history(2)), LostWrite);
-    assert_eq!(named(&history(4)), Duplicate, "three writes cannot make four versions");
+    assert_eq!(check(&recording(3), &Limits::default()), Verdict::Linearizable);
+    assert_eq!(named(&recording(1)), LostWrite);
+    assert_eq!(named(&recording(2)), LostWrite);
+    assert_eq!(named(&recording(4)), Duplicate, "three writes cannot make four versions");
 }
 
-fn without_any_position(ops: impl IntoIterator<Item = Op>) -> History {
+fn without_any_position(ops: impl IntoIterator<Item = Op>) -> Recording {
     in_turn(ops.into_iter().map(|op| Op { position: None, ..op }))
 }
 
 #[test]
 fn a_version_above_the_number_of_writes_is_detected_without_positions() {
-    let history = |version| {
+    let recording = |version| {
         without_any_position([
             Op::new(7, put("b"), 10),
             done(put("a")),
             versioned(read("a"), version),
         ])
     };
-    assert_eq!(check(&history(1), &Limits::default()), Verdict::Linearizable);
+    assert_eq!(check(&recording(1), &Limits::default()), Verdict::Linearizable);
     assert_eq!(
-        check(&history(2), &Limits::default()),
+        check(&recording(2), &Limits::default()),
         Verdict::Linearizable,
         "the unknown put may have come first"
     );
-    assert_eq!(named(&history(3)), Duplicate);
-    assert_eq!(named(&history(7)), Duplicate);
-    assert_eq!(named(&history(0)), LostWrite);
+    assert_eq!(named(&recording(3)), Duplicate);
+    assert_eq!(named(&recording(7)), Duplicate);
+    assert_eq!(named(&recording(0)), LostWrite);
 }
 
 #[test]
@@ -229,37 +229,37 @@ fn versions_must_match_the_real_time_order_without_positions() {
     assert_eq!(named(&three([1, 1, 3])), LostWrite);
     // At once, so that no count is too low.
     let at_once = |versions: [u64; 3]| {
-        let mut history = History::new();
+        let mut recording = Recording::new();
         for op in three(versions).ops() {
-            history.push(Op { call_ns: 10, return_ns: Some(500), ..op.clone() }).unwrap();
+            recording.push(Op { call_ns: 10, return_ns: Some(500), ..op.clone() }).unwrap();
         }
-        history
+        recording
     };
     assert_eq!(check(&at_once([3, 1, 2]), &Limits::default()), Verdict::Linearizable);
     assert_eq!(named(&at_once([3, 2, 2])), Fork);
     let maybe = |value: &str| Op::new(7, put(value), 10);
-    let history = without_any_position([
+    let recording = without_any_position([
         maybe("u"),
         maybe("v"),
         versioned(done(put("a")), 3),
         versioned(done(put("b")), 2),
     ]);
-    assert_eq!(named(&history), ReorderedWrites);
+    assert_eq!(named(&recording), ReorderedWrites);
 }
 
 #[test]
 fn a_deleted_key_repeats_no_version_without_positions() {
     let delete = Op::new(7, Call::Delete { key: b"k".into() }, 10);
-    let history = |version| {
+    let recording = |version| {
         without_any_position([
             delete.clone(),
             versioned(done(put("a")), 1),
             versioned(done(put("b")), version),
         ])
     };
-    assert_eq!(check(&history(2), &Limits::default()), Verdict::Linearizable);
-    assert_eq!(named(&history(1)), LostWrite);
-    assert_eq!(named(&history(3)), Duplicate);
+    assert_eq!(check(&recording(2), &Limits::default()), Verdict::Linearizable);
+    assert_eq!(named(&recording(1)), LostWrite);
+    assert_eq!(named(&recording(3)), Duplicate);
 }
 
 #[test]
@@ -269,7 +269,7 @@ fn the_deletion_of_another_key_may_raise_the_first_version() {
     let write = || other(|key| Call::Put { key, value: b"v".into() }, Answer::Done);
     let delete = other(|key| Call::Delete { key }, Answer::Flag(true));
     for positions in [true, false] {
-        let history = |version, deletes: bool| {
+        let recording = |version, deletes: bool| {
             let ops = [
                 write(),
                 write(),
@@ -282,9 +282,9 @@ fn the_deletion_of_another_key_may_raise_the_first_version() {
                     .map(|(op, position)| if positions { op.at(position) } else { op }),
             )
         };
-        assert_eq!(check(&history(3, true), &Limits::default()), Verdict::Linearizable);
-        assert_eq!(named(&history(4, true)), Duplicate);
-        assert_eq!(named(&history(3, false)), Duplicate);
+        assert_eq!(check(&recording(3, true), &Limits::default()), Verdict::Linearizable);
+        assert_eq!(named(&recording(4, true)), Duplicate);
+        assert_eq!(named(&recording(3, false)), Duplicate);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Transactions and reads of several keys, on accounts between which money is moved.
 
-use crate::history::{Answer, Call, History, Op};
+use crate::recording::{Answer, Call, Op, Recording};
 use crate::verdict::Anomaly::{self, *};
 use crate::{Limits, Verdict, Violation, check};
 
@@ -25,12 +25,12 @@ const BEGIN: [(&str, &str); 2] = [("a", "10 x"), ("b", "0 x")];
 const MOVED: [(&str, &str); 2] = [("a", "7 y"), ("b", "3 y")];
 
 /// Operations with the moments of their calls and returns, and their positions.
-fn history(ops: &[(Call, Answer, [u64; 3])]) -> History {
+fn recording(ops: &[(Call, Answer, [u64; 3])]) -> Recording {
     let open = Op::new(0, transfer(&[], &BEGIN), 1).ok(2, Answer::Done).at(1);
-    let mut history = History::new();
-    history.push(open).unwrap();
+    let mut recording = Recording::new();
+    recording.push(open).unwrap();
     for (number, (call, answer, [from, to, position])) in ops.iter().enumerate() {
-        history
+        recording
             .push(
                 Op::new(number as u64 + 1, call.clone(), *from)
                     .ok(*to, answer.clone())
@@ -38,7 +38,7 @@ fn history(ops: &[(Call, Answer, [u64; 3])]) -> History {
             )
             .unwrap();
     }
-    history
+    recording
 }
 
 fn of((call, answer): (Call, Answer), times: [u64; 3]) -> (Call, Answer, [u64; 3]) {
@@ -46,37 +46,37 @@ fn of((call, answer): (Call, Answer), times: [u64; 3]) -> (Call, Answer, [u64; 3
 }
 
 /// The violations with and without positions.
-fn violations(history: &History) -> [Box<Violation>; 2] {
-    [history.clone(), history.clone().without_positions()].map(|history| {
-        match check(&history, &Limits::default()) {
+fn violations(recording: &Recording) -> [Box<Violation>; 2] {
+    [recording.clone(), recording.clone().without_positions()].map(|recording| {
+        match check(&recording, &Limits::default()) {
             Verdict::Violation(violation) => violation,
             other => panic!("{other:?}"),
         }
     })
 }
 
-fn names(history: &History) -> [Anomaly; 2] {
-    violations(history).map(|violation| violation.anomaly)
+fn names(recording: &Recording) -> [Anomaly; 2] {
+    violations(recording).map(|violation| violation.anomaly)
 }
 
-fn is_good(history: &History) -> bool {
-    [history.clone(), history.clone().without_positions()]
+fn is_good(recording: &Recording) -> bool {
+    [recording.clone(), recording.clone().without_positions()]
         .iter()
-        .all(|history| check(history, &Limits::default()) == Verdict::Linearizable)
+        .all(|recording| check(recording, &Limits::default()) == Verdict::Linearizable)
 }
 
 #[test]
 fn a_transfer_is_seen_as_a_whole_or_not_at_all() {
     let moved = || of((transfer(&BEGIN, &MOVED), Answer::Done), [10, 50, 2]);
     let late = transfer(&BEGIN, &[("a", "0 z")]);
-    assert!(is_good(&history(&[
+    assert!(is_good(&recording(&[
         moved(),
         of(read(&BEGIN), [20, 30, 1]),
         of(read(&MOVED), [20, 30, 2]),
         (late, Answer::CheckFailed(0), [60, 70, 3])
     ])));
     // Neither key alone shows it: the read and the transfer are concurrent.
-    let torn = history(&[moved(), of(read(&[BEGIN[0], MOVED[1]]), [20, 30, 2])]);
+    let torn = recording(&[moved(), of(read(&[BEGIN[0], MOVED[1]]), [20, 30, 2])]);
     assert_eq!(names(&torn), [TornRead; 2]);
     assert_eq!(violations(&torn)[1].ops, [1, 2]);
 }
@@ -87,24 +87,25 @@ fn a_check_that_does_not_hold_prevents_every_write() {
     let late = |answer| of((transfer(&BEGIN, &[("a", "0 z"), ("b", "10 z")]), answer), [30, 40, 3]);
     let seen = || of(read(&[("a", "0 z"), ("b", "10 z")]), [50, 60, 3]);
     assert_eq!(
-        names(&history(&[moved(), late(Answer::CheckFailed(0)), seen()])),
+        names(&recording(&[moved(), late(Answer::CheckFailed(0)), seen()])),
         [PhantomValue; 2],
         "its writes happened all the same"
     );
     assert_eq!(
-        names(&history(&[moved(), late(Answer::Done), seen()])),
+        names(&recording(&[moved(), late(Answer::Done), seen()])),
         [StaleRead; 2],
         "it has found a value that was replaced before"
     );
     // Concurrent transfers from one state: each key alone has an order.
     let rival = of((transfer(&BEGIN, &[("a", "0 z"), ("b", "10 z")]), Answer::Done), [10, 20, 3]);
-    assert_eq!(names(&history(&[moved(), rival])), [WrongCheck { held: true }; 2]);
+    assert_eq!(names(&recording(&[moved(), rival])), [WrongCheck { held: true }; 2]);
 }
 
 #[test]
 fn a_check_that_holds_does_not_fail() {
-    let refused =
-        |check| history(&[of((transfer(&BEGIN, &MOVED), Answer::CheckFailed(check)), [10, 20, 2])]);
+    let refused = |check| {
+        recording(&[of((transfer(&BEGIN, &MOVED), Answer::CheckFailed(check)), [10, 20, 2])])
+    };
     assert_eq!(names(&refused(0)), [WrongCheck { held: false }; 2]);
     assert_eq!(names(&refused(1)), [WrongCheck { held: false }; 2]);
 }
@@ -117,7 +118,7 @@ fn a_transfer_that_happens_twice_is_found() {
     let get =
         |key: &str, value: &str| (Call::Get { key: key.into() }, Answer::Value(Some(value.into())));
     let twice = |value| {
-        history(&[of((log.clone(), Answer::Done), [10, 20, 2]), of(get("d", value), [30, 40, 2])])
+        recording(&[of((log.clone(), Answer::Done), [10, 20, 2]), of(get("d", value), [30, 40, 2])])
     };
     assert!(is_good(&twice("+3;")));
     assert_eq!(names(&twice("+3;+3;")), [Duplicate; 2]);
@@ -126,7 +127,7 @@ fn a_transfer_that_happens_twice_is_found() {
         [of((transfer(&BEGIN, &MOVED), Answer::Done), [10, 20, 2]), of(read(&MOVED), [50, 60, 3])];
     let later = of((transfer(&MOVED, &[("a", "0 z"), ("b", "10 z")]), Answer::Done), [30, 40, 3]);
     assert!(
-        names(&history(&[moved, later, back]))
+        names(&recording(&[moved, later, back]))
             .iter()
             .all(|name| matches!(name, StaleRead | LostWrite))
     );
@@ -134,7 +135,7 @@ fn a_transfer_that_happens_twice_is_found() {
 
 #[test]
 fn no_effect_precedes_its_call() {
-    let early = history(&[
+    let early = recording(&[
         of(read(&MOVED), [10, 20, 2]),
         of((transfer(&BEGIN, &MOVED), Answer::Done), [30, 40, 2]),
     ]);
@@ -145,9 +146,9 @@ fn no_effect_precedes_its_call() {
 fn a_transfer_of_unknown_outcome_happens_at_any_time_or_never() {
     let unknown = Op::new(9, transfer(&BEGIN, &MOVED), 10);
     let with = |position: Option<u64>, reads: &[(Call, Answer, [u64; 3])]| {
-        let mut history = history(reads);
-        history.push(Op { position, ..unknown.clone() }).unwrap();
-        history
+        let mut recording = recording(reads);
+        recording.push(Op { position, ..unknown.clone() }).unwrap();
+        recording
     };
     for position in [None, Some(2)] {
         let late = if position.is_some() { 2 } else { 1 };
@@ -164,7 +165,7 @@ fn a_transfer_of_unknown_outcome_happens_at_any_time_or_never() {
 #[test]
 fn the_text_of_a_torn_read() {
     let moved = of((transfer(&BEGIN, &MOVED), Answer::Done), [1_000_000, 5_000_000, 2]);
-    let torn = history(&[moved, of(read(&[BEGIN[0], MOVED[1]]), [2_000_000, 3_000_000, 2])]);
+    let torn = recording(&[moved, of(read(&[BEGIN[0], MOVED[1]]), [2_000_000, 3_000_000, 2])]);
     assert_eq!(
         violations(&torn)[0].to_string(),
         "\

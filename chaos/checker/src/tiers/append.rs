@@ -5,8 +5,8 @@
 //! prefix of it. This gives every operation a position, and only the positions and the clock remain
 //! to be compared. Appends that no read shows come after all reads.
 
-use crate::history::Call;
 use crate::model::{Action, Event, Key, Prepared};
+use crate::recording::Call;
 use crate::tiers::order;
 use crate::verdict::{Anomaly, Explanation, Violation, show, show_value};
 use crate::{Judged, Refused};
@@ -311,6 +311,12 @@ impl Case<'_, '_> {
     }
 
     fn violation(&self, anomaly: Anomaly, ops: &[usize], why: &[Explanation]) -> Box<Violation> {
-        Violation::new(self.prepared.history, anomaly, Some(self.prepared.keys[self.key]), ops, why)
+        Violation::new(
+            self.prepared.recording,
+            anomaly,
+            Some(self.prepared.keys[self.key]),
+            ops,
+            why,
+        )
     }
 }

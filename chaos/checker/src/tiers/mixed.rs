@@ -7,8 +7,8 @@
 
 use std::collections::HashMap;
 
-use crate::history::Call;
 use crate::model::{Action, Event, Key, Prepared, over_before};
+use crate::recording::Call;
 use crate::tiers::append::{Words, Writer};
 use crate::verdict::{Anomaly, Explanation, Violation, show, show_value};
 use crate::{Judged, Refused};
@@ -231,7 +231,13 @@ impl<'a, 'h> Mixed<'a, 'h> {
     }
 
     fn violation(&self, anomaly: Anomaly, ops: &[usize], why: &[Explanation]) -> Box<Violation> {
-        Violation::new(self.prepared.history, anomaly, Some(self.prepared.keys[self.key]), ops, why)
+        Violation::new(
+            self.prepared.recording,
+            anomaly,
+            Some(self.prepared.keys[self.key]),
+            ops,
+            why,
+        )
     }
 
     /// The operations that a read shows.

@@ -91,7 +91,7 @@ pub(crate) fn read(prepared: &Prepared<'_>) -> Option<Box<Violation>> {
                 ),
             ];
             Some(Violation::new(
-                prepared.history,
+                prepared.recording,
                 Anomaly::TornRead,
                 None,
                 &[read.id, transaction.id],

@@ -187,7 +187,7 @@ pub(crate) fn contradiction(
         return None;
     }
     let violation = |anomaly, ops: &[usize], why: &[Explanation]| {
-        Some(Violation::new(prepared.history, anomaly, Some(prepared.keys[key]), ops, why))
+        Some(Violation::new(prepared.recording, anomaly, Some(prepared.keys[key]), ops, why))
     };
     let writes: Vec<&Event<'_>> = events.iter().filter(|event| can_write(&event.does)).collect();
     let is_deleted = events.iter().any(|event| can_delete(&event.does));

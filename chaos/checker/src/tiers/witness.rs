@@ -347,7 +347,7 @@ impl<'h> Replay<'_, 'h> {
         why: &[Explanation],
     ) -> Box<Violation> {
         Violation::new(
-            self.prepared.history,
+            self.prepared.recording,
             anomaly,
             key.map(|key| self.prepared.keys[key]),
             ops,

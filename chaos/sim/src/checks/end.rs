@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use checker::{Answer, Call, History, Limits, Op, Outcome, Verdict};
+use checker::{Answer, Call, Limits, Op, Outcome, Recording, Verdict};
 use clerk::{ClerkError, Range, Request};
 use node::limits::{CLIENT_SCANS_MAX, SCAN_IDLE_US_MAX};
 use raft::{Index, Term};
@@ -266,7 +266,7 @@ pub(crate) fn judge_history(world: &mut World) {
         // too many concurrent calls hides no other.
         let answers = history(&clerks.calls, None).without_positions();
         for key in clerks.ledger.keys().map(|key| shorten(key)) {
-            let mut of_key = History::new();
+            let mut of_key = Recording::new();
             for op in answers.ops().iter().filter_map(|op| on_key(op, &key)) {
                 of_key.push(op).expect("it was one already");
             }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use checker::{Answer as RecordedAnswer, Call as RecordedCall, History, Op};
+use checker::{Answer as RecordedAnswer, Call as RecordedCall, Op, Recording};
 use clerk::{Answer, At, ClerkError, KeyRecord, Query, Reason, Request};
 use raft::Index;
 use wire::client::{WriteOutcome, Written};
@@ -40,7 +40,7 @@ const NEVER_WRITTEN: &[u8] = b"never written";
 /// A request has reached a node.
 pub(crate) fn note_request(world: &mut World, request: &wire::Request<'_>) {
     if let wire::Request::Write { command } = request
-        && let Ok(Command::Write { call, .. }) = Command::decode(command)
+        && let Ok(Command::Write { write_id: call, .. }) = Command::decode(command)
     {
         let is_first = world.clerks.asked.insert((call.session, call.seq));
         world.report.retries += u64::from(!is_first);
@@ -408,8 +408,8 @@ fn check_write(
 /// All calls as operations. With a ledger, a write of unknown outcome gets the position at which it
 /// was applied, or is left out if it was not. Without one the history holds only what the clients
 /// know.
-pub(crate) fn history(calls: &[Call], ledger: Option<&Ledger>) -> History {
-    let mut history = History::new();
+pub(crate) fn history(calls: &[Call], ledger: Option<&Ledger>) -> Recording {
+    let mut history = Recording::new();
     // The end of a lease deletes keys, and new keys begin above the versions of deleted ones. The
     // checker cannot know that; the ledger does.
     let has_leases = calls

@@ -8,7 +8,7 @@ use std::ops::Bound;
 use node::State;
 use raft::{ENTRY_HEADER_LEN, EntryHeader, EntryId, EntryKind, Index, NodeId};
 use wire::command::{ClusterLevel, Command, Op, SessionId, decode_membership};
-use wire::image::Generation;
+use wire::snapshot::Generation;
 use wire::{HistoryOp, KeyLease, KeyRecord, LeaseId, LeaseOp, LockClaim, LockOp, NewLease};
 
 use crate::checks::leases::Leases;
@@ -529,7 +529,7 @@ fn write_in(entry: &[u8]) -> Option<(Identity, Op<'_>)> {
         return None;
     }
     match Command::decode(&entry[ENTRY_HEADER_LEN..]).expect("what was applied is a command") {
-        Command::Write { call, op } | Command::WriteBy { call, op, .. } => {
+        Command::Write { write_id: call, op } | Command::WriteBy { write_id: call, op, .. } => {
             Some(((call.session, call.seq), op))
         }
         Command::Announce(_)

@@ -1,7 +1,7 @@
 //! Judges the first reply of a list of leases, of a list of locks, and of a backup.
 
 use clerk::{Answer, KeyLease, LeaseStatus, LockClaim, Query};
-use wire::image::{Record, decode_record};
+use wire::snapshot::{Record, decode_record};
 
 use crate::checks::ledger::Ledger;
 use crate::clients::clerks::Call;

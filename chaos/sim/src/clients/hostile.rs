@@ -9,9 +9,9 @@ use node::{ClientId, Credentials};
 use raft::Index;
 use wire::limits::{KEY_LEN_MAX, KEYS_MAX, TTL_MS_MAX, VALUE_LEN_MAX};
 use wire::{
-    BusyReason, CallId, Condition, EventsRead, HistoryOp, LeaseId, LeaseOp, LockOp, MemberChange,
-    NewLease, Op, OwnedOp, Query, RangeRead, Reply, Request, Role, SessionId, Step, TokenHash, Txn,
-    TxnBuilder, UserOp, Write, WriteOutcome,
+    BusyReason, Condition, EventsRead, HistoryOp, LeaseId, LeaseOp, LockOp, MemberChange, NewLease,
+    Op, OwnedOp, Query, RangeRead, Reply, Request, Role, SessionId, Step, TokenHash, Txn,
+    TxnBuilder, UserOp, Write, WriteId, WriteOutcome,
 };
 
 use crate::clients::past;
@@ -464,7 +464,7 @@ pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply:
 }
 
 fn command(session: u64, op: &Op<'_>) -> Vec<u8> {
-    let call = CallId {
+    let call = WriteId {
         session: SessionId(session.into()),
         birth_index: Index(1 << 50),
         seq: 1,

@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use clerk::{Query, Range, Request};
 use fastrand::Rng;
 use raft::Index;
-use wire::image::Dated;
+use wire::snapshot::Dated;
 use wire::{At, EventsRead, HistoryOp, LeaseId, LeaseOp, Op, RangeRead};
 
 /// The only key of the quiet prefix. No other key begins with its first letter.

@@ -491,7 +491,7 @@ impl RequestGenerator {
             }
             super::past::draw(
                 range(workload, rng),
-                wire::image::Dated { position: self.position, wall_ms: self.wall_ms },
+                wire::snapshot::Dated { position: self.position, wall_ms: self.wall_ms },
                 workload.write_us_max.is_none(),
                 rng,
             )

@@ -12,7 +12,7 @@ use crate::report::failure;
 pub struct ClerkId(pub(crate) u64);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct CallId(pub(crate) usize);
+pub struct ClerkRequestId(pub(crate) usize);
 
 /// How a call ended.
 pub type Outcome = Result<Answer, ClerkError>;
@@ -32,19 +32,19 @@ impl Cluster {
     }
 
     /// Begins a call.
-    pub fn ask(&mut self, clerk: ClerkId, request: Request, timeout_ms: u64) -> CallId {
-        CallId(said(failure::catch(|| {
+    pub fn ask(&mut self, clerk: ClerkId, request: Request, timeout_ms: u64) -> ClerkRequestId {
+        ClerkRequestId(said(failure::catch(|| {
             clerks::submit(&mut self.world, clerk.0, request, 1000 * timeout_ms)
         })))
     }
 
     /// `None`: the call is pending.
-    pub fn outcome(&self, call: CallId) -> Option<&Outcome> {
+    pub fn outcome(&self, call: ClerkRequestId) -> Option<&Outcome> {
         self.world.clerks.calls[call.0].outcome.as_ref()
     }
 
     /// When the call began, and when it ended.
-    pub fn call_ms(&self, call: CallId) -> (u64, Option<u64>) {
+    pub fn call_ms(&self, call: ClerkRequestId) -> (u64, Option<u64>) {
         let call = &self.world.clerks.calls[call.0];
         (call.called_us / 1000, call.returned_us.map(|us| us / 1000))
     }

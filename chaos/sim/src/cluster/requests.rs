@@ -1,7 +1,7 @@
 //! Requests to a chosen node, without a clerk: they are neither retried nor redirected.
 
 use raft::{EntryId, Index};
-use wire::{CallId, Op, Reply, Request, SessionId};
+use wire::{Op, Reply, Request, SessionId, WriteId};
 
 use super::{Cluster, NOBODY, said};
 use crate::machine::disk::Process;
@@ -35,7 +35,7 @@ impl Cluster {
         node: usize,
         op: &Op<'_>,
     ) -> (RequestId, Option<EntryId>) {
-        let call = CallId { session, birth_index: Index(1), seq: 1, first_unanswered: 1 };
+        let call = WriteId { session, birth_index: Index(1), seq: 1, first_unanswered: 1 };
         let mut command = Vec::new();
         wire::encode_write(&call, op, &mut command);
         self.pass(node, Request::Write { command: &command })

@@ -2,7 +2,7 @@
 
 use data::{Disk, DiskCall, FakeDisk, OpenError, Options, Store, StoreError};
 use node::names::Names;
-use node::{Event as NodeEvent, ImageError, Node, NodeConfig, NodeError, TooOld};
+use node::{Event as NodeEvent, Node, NodeConfig, NodeError, SnapshotContentError, TooOld};
 use raft::Incarnation;
 use wire::RefusedReason;
 
@@ -631,9 +631,8 @@ fn die_of(world: &mut World, node: usize, error: &NodeError) {
 /// The error that names the version that must be installed.
 pub(crate) fn too_old(error: &NodeError) -> Option<&TooOld> {
     match error {
-        NodeError::TooOld(error) | NodeError::Image { error: ImageError::TooOld(error), .. } => {
-            Some(error)
-        }
+        NodeError::TooOld(error)
+        | NodeError::Image { error: SnapshotContentError::TooOld(error), .. } => Some(error),
         _ => None,
     }
 }

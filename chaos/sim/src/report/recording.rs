@@ -23,7 +23,7 @@ pub(crate) const KEY: &[u8] = b"x";
 
 /// A run, as the player reads it.
 #[derive(Default, Serialize)]
-pub struct Recording {
+pub struct Playback {
     pub(crate) from_us: u64,
     to_us: u64,
     /// The number of events before `from_us` that did not fit.
@@ -220,10 +220,10 @@ pub(crate) fn reply(world: &mut World, node: usize, clerk: u64, reply: &Reply) {
 }
 
 /// Ends the recording. Of a long one only the end is kept, because that is where a run fails.
-pub(crate) fn finish(world: &mut World) -> Recording {
+pub(crate) fn finish(world: &mut World) -> Playback {
     look(world);
     let mut recording = *world.recording.take().unwrap_or_default();
-    let Recording { from_us, left_out, nodes, cuts, flights, .. } = &mut recording;
+    let Playback { from_us, left_out, nodes, cuts, flights, .. } = &mut recording;
     flights.sort_by_key(|flight| flight.us[0]);
     let mut times = Vec::from_iter(flights.iter().map(|flight| flight.us[0]));
     times.extend(nodes.iter().flatten().map(|(at_us, _)| at_us));
@@ -244,7 +244,7 @@ pub(crate) fn finish(world: &mut World) -> Recording {
         returned_us: call.returned_us,
         outcome: call.outcome.as_ref().map(labels::outcome),
     });
-    Recording { to_us: world.now_us, calls: calls.collect(), ..recording }
+    Playback { to_us: world.now_us, calls: calls.collect(), ..recording }
 }
 
 /// Drops what was outdated at this time.

@@ -66,7 +66,7 @@ impl fmt::Display for ShowRequest<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Request::Write { command } => match Command::decode(command) {
-                Ok(Command::Write { call, op }) => {
+                Ok(Command::Write { write_id: call, op }) => {
                     write!(f, "{}, {}", ShowOp(&op), Named((call.session, call.seq)))
                 }
                 Ok(

@@ -8,7 +8,7 @@ use raft::{Index, Raft, RoleName};
 use wire::Op;
 
 use crate::clients::clerks;
-use crate::cluster::{CallId, ClerkId, Cluster, Conditions, Limits};
+use crate::cluster::{ClerkId, ClerkRequestId, Cluster, Conditions, Limits};
 use crate::report::recording::{KEY, Step};
 use crate::world::event::Event;
 
@@ -176,12 +176,12 @@ impl Stage {
     }
 
     #[track_caller]
-    pub(super) fn until_done(&mut self, call: CallId) -> Result<(), Unmet> {
+    pub(super) fn until_done(&mut self, call: ClerkRequestId) -> Result<(), Unmet> {
         self.until(|s| matches!(s.outcome(call), Some(Ok(_))))
     }
 
     #[track_caller]
-    pub(super) fn until_read(&mut self, call: CallId, value: &str) -> Result<(), Unmet> {
+    pub(super) fn until_read(&mut self, call: ClerkRequestId, value: &str) -> Result<(), Unmet> {
         self.until_done(call)?;
         self.expect(matches!(self.outcome(call),
             Some(Ok(Answer::Records { records, .. })) if records[0].value == value.as_bytes()))

@@ -1,7 +1,7 @@
 //! Clients that make one call after the other until they are stopped, while faults are injected.
 
 use clerk::{Answer, ClerkError, Op, Query, Request};
-use sim::{CallId, ClerkId, Cluster, Conditions, Limits};
+use sim::{ClerkId, ClerkRequestId, Cluster, Conditions, Limits};
 
 /// The behaviour of a client.
 pub(crate) trait Behaviour {
@@ -31,7 +31,7 @@ pub(crate) struct Clients<B> {
 
 pub(crate) struct Member<B> {
     clerk: ClerkId,
-    call: Option<CallId>,
+    call: Option<ClerkRequestId>,
     pub(crate) behaviour: B,
 }
 

@@ -1,7 +1,7 @@
 //! M-R: a counter. Its value is the version of a key, and an increment is an append.
 
 use clerk::{Answer, ClerkError, Op, Request};
-use sim::{CallId, Cluster};
+use sim::{ClerkRequestId, Cluster};
 use wire::client::Reply;
 
 use crate::clients::{conditions, get, limits, token, written};
@@ -70,7 +70,7 @@ fn m_r1_ten_increments_return_one_to_ten_and_reach_every_node() {
 fn m_r2_fifty_increments_at_once_count_to_fifty() {
     under_seeds(10, |seed| {
         let mut cluster = cluster(seed, None);
-        let calls: Vec<CallId> = (0..50)
+        let calls: Vec<ClerkRequestId> = (0..50)
             .map(|number| {
                 let clerk = cluster.clerk();
                 cluster.ask(clerk, increment(number), 10_000)
@@ -176,7 +176,7 @@ fn m_r5_after_a_power_cut_of_all_nodes_every_increment_is_replayed_once() {
 fn burst_and_power_cut(cluster: &mut Cluster) {
     let burst = |number: usize| Op::append(b"burst", token(number, 0).as_bytes()).into();
     let began_ms = cluster.now_ms();
-    let calls: Vec<CallId> = (0..100)
+    let calls: Vec<ClerkRequestId> = (0..100)
         .map(|number| {
             let clerk = cluster.clerk();
             cluster.ask(clerk, burst(number), 10_000)

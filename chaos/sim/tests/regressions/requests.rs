@@ -1,7 +1,7 @@
 //! Requests that wait while others are handled, or while their leader is lost.
 
 use raft::Index;
-use wire::{CallId, Condition, Op, Reply, Request, SessionId, WriteOutcome};
+use wire::{Condition, Op, Reply, Request, SessionId, WriteId, WriteOutcome};
 
 use crate::{cluster, get, is_append, lose_nothing};
 
@@ -30,7 +30,8 @@ fn a_pending_write_that_is_repeated_is_appended_once() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.lose(|_, _, frame| is_append(frame));
-    let call = CallId { session: SessionId(9), birth_index: Index(1), seq: 1, first_unanswered: 1 };
+    let call =
+        WriteId { session: SessionId(9), birth_index: Index(1), seq: 1, first_unanswered: 1 };
     let mut command = Vec::new();
     wire::encode_write(&call, &Op::put(b"k", &[1; 100_000]), &mut command);
     let before = cluster.status(leader).last_log_index;

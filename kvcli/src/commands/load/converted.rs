@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
 use std::iter;
 
-use wire::image::Record;
+use wire::snapshot::Record;
 
 use super::redis::Strings;
 use crate::input::line_reader::UNTERMINATED;

@@ -3,7 +3,7 @@
 use percent_encoding::percent_decode_str;
 use raft::Index;
 use wire::{
-    At, CallId, Condition, EventsRead, LeaseId, NewLease, Op, Query, RangeRead, encode_write,
+    At, Condition, EventsRead, LeaseId, NewLease, Op, Query, RangeRead, WriteId, encode_write,
 };
 
 use super::Task;
@@ -159,7 +159,7 @@ fn of_key(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
 
 impl Write {
     /// The request to the node. A write is the only call of its session.
-    pub(super) fn with_value(self, value: &[u8], call: CallId) -> Task {
+    pub(super) fn with_value(self, value: &[u8], call: WriteId) -> Task {
         let write = match self.verb {
             Verb::Put(lease) => wire::Write::Put { lease, value },
             // It can only create the key, which watches see as a put.

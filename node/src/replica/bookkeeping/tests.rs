@@ -1,5 +1,5 @@
 use raft::{AppendOutcome, Index, Message, NodeId};
-use wire::{CallId, Op, SessionId};
+use wire::{Op, SessionId, WriteId};
 
 use crate::MaxLogBytes;
 use crate::fixture::{Auxiliary, Member};
@@ -34,9 +34,9 @@ impl Leader {
 
     fn put(&mut self, value_len: usize) {
         let session = SessionId(self.member.now_us.into());
-        let call = CallId { session, birth_index: Index(1), seq: 1, first_unanswered: 1 };
+        let write_id = WriteId { session, birth_index: Index(1), seq: 1, first_unanswered: 1 };
         let mut command = Vec::new();
-        wire::encode_write(&call, &Op::put(b"k", &vec![1; value_len]), &mut command);
+        wire::encode_write(&write_id, &Op::put(b"k", &vec![1; value_len]), &mut command);
         self.member.node.replica.append(&command).unwrap();
         self.turn();
     }

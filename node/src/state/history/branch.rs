@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use itertools::Itertools as _;
 use raft::Index;
-use wire::image::Dated;
+use wire::snapshot::Dated;
 
 use super::change::Change;
 use super::queue::Queue;

@@ -3,7 +3,7 @@
 use crc32c::crc32c;
 use raft::Index;
 use wire::ChangeKind;
-use wire::image::Dated;
+use wire::snapshot::Dated;
 
 use crate::state::hash::mix;
 use crate::state::map::key::Key;

@@ -4,14 +4,14 @@
 use raft::{EntryHeader, EntryKind, Term};
 use wire::limits::ENDED_PER_ENTRY_MAX;
 use wire::{
-    CallId, Command, Compare, EventsRead, HistoryOp, KeyRecord, LeaseId, LeaseOp, NewLease, Op,
-    Operand, OwnedOp, RangeRead, Relation, SessionId, Step, Txn, Write, WriteError, WriteOutcome,
+    Command, Compare, EventsRead, HistoryOp, KeyRecord, LeaseId, LeaseOp, NewLease, Op, Operand,
+    OwnedOp, RangeRead, Relation, SessionId, Step, Txn, Write, WriteError, WriteId, WriteOutcome,
     Written,
 };
 
 use super::*;
-use crate::state::image::{ImageEncoder, Loading, SliceStatus};
 use crate::state::keyspace::past::Allowance;
+use crate::state::snapshot::{Loading, SliceStatus, StateEncoder};
 use crate::{Bounds, State, WriteResult};
 
 const PLENTY: Allowance = Allowance { steps: usize::MAX, bytes: usize::MAX };
@@ -81,9 +81,9 @@ impl Log {
 
     fn write(&mut self, op: Op<'_>) -> Written {
         let seq = self.last().0 + 1;
-        let call =
-            CallId { session: SessionId(1), birth_index: Index(1), seq, first_unanswered: seq };
-        match self.apply(&Command::Write { call, op }) {
+        let write_id =
+            WriteId { session: SessionId(1), birth_index: Index(1), seq, first_unanswered: seq };
+        match self.apply(&Command::Write { write_id, op }) {
             crate::Change::Write(_, WriteResult::Executed(written)) => written,
             other => panic!("{other:?}"),
         }
@@ -131,7 +131,7 @@ impl Log {
         Ok((page.position, page.events.into_iter().map(Into::into).collect()))
     }
 
-    fn image(&mut self, begin: fn(&mut State) -> ImageEncoder) -> Vec<u8> {
+    fn image(&mut self, begin: fn(&mut State) -> StateEncoder) -> Vec<u8> {
         let mut encoder = begin(&mut self.state);
         let mut content = Vec::new();
         while encoder.slice(&mut self.state, 500, &mut content) == SliceStatus::More {}
@@ -192,7 +192,7 @@ fn compare_with_copies(bounds: Bounds) {
         let log = &mut logs[1];
         copies.push((log.last(), log.read(RangeRead::default(), log.last()).unwrap()));
         if round % 97 == 0 {
-            let content = log.image(ImageEncoder::begin);
+            let content = log.image(StateEncoder::begin);
             *log = log.loaded(&content);
         }
         let (position, copy) =
@@ -275,7 +275,7 @@ fn a_quiet_prefix_keeps_its_past_however_the_busy_keys_are_named() {
         let start = log.last();
         (0..15_000).for_each(|n| assert!(start < log.put(&name(n), [0; 100])));
         assert!(log.count("", start).is_err() && log.history().bytes() <= 4 << 20);
-        let content = log.image(ImageEncoder::begin);
+        let content = log.image(StateEncoder::begin);
         assert_eq!(log.loaded(&content).count("svc/config/", before), Ok(10), "{}", name(7));
     }
 }
@@ -431,7 +431,7 @@ fn a_large_lease_does_not_take_the_past_of_other_keys() {
         log.write(Op::put_leased(key, &[0; 60_000], lease.into()));
     }
     log.write(Op::Lease(LeaseOp::Revoke { lease }));
-    let content = log.image(ImageEncoder::begin);
+    let content = log.image(StateEncoder::begin);
     assert_eq!(log.loaded(&content).count("other", before), Ok(1));
 }
 
@@ -457,9 +457,9 @@ fn a_compacted_value_is_in_no_reply_and_no_snapshot_and_a_backup_never_has_old_v
     log.fill("k", 300);
     let leaked = log.put("key", "secret");
     let replaced = log.put("key", "new");
-    let backup = log.image(ImageEncoder::begin_backup);
+    let backup = log.image(StateEncoder::begin_backup);
     assert_eq!(log.loaded(&backup).state.history_bytes(), 0);
-    assert!(has_secret(log.image(ImageEncoder::begin)) && !has_secret(backup));
+    assert!(has_secret(log.image(StateEncoder::begin)) && !has_secret(backup));
     let mut compact = |position| {
         log.write(Op::History(HistoryOp::Compact { position, keep_changes: false })).outcome
     };
@@ -472,7 +472,7 @@ fn a_compacted_value_is_in_no_reply_and_no_snapshot_and_a_backup_never_has_old_v
         (log.count("key", leaked), log.changes(leaked, PLENTY)),
         (Err(Gone(replaced)), Err(Gone(replaced)))
     );
-    assert!(!has_secret(log.image(ImageEncoder::begin)));
+    assert!(!has_secret(log.image(StateEncoder::begin)));
 }
 
 #[test]
@@ -558,7 +558,7 @@ fn with_a_budget_of_0_watches_work_but_snapshots_and_digests_have_no_changes() {
     let budget = |bytes| Op::History(HistoryOp::SetBudget { bytes });
     let since = log.write(budget(0)).position;
     (0..100).for_each(|_| assert!(since < log.put("k", [0; 100])));
-    let content = log.image(ImageEncoder::begin);
+    let content = log.image(StateEncoder::begin);
     let mut restarted = log.loaded(&content);
     assert!(content.len() < 1_000 && restarted.changes(since, PLENTY).is_err());
     assert_eq!(log.changes(since, PLENTY).unwrap().1.len(), 100);
@@ -571,7 +571,7 @@ fn with_a_budget_of_0_watches_work_but_snapshots_and_digests_have_no_changes() {
         log.write(budget(4 << 20));
         log.put("k", "last");
     }
-    assert_eq!(log.image(ImageEncoder::begin), restarted.image(ImageEncoder::begin));
+    assert_eq!(log.image(StateEncoder::begin), restarted.image(StateEncoder::begin));
     assert_eq!(log.changes(since, PLENTY).unwrap().1.len(), 1);
 }
 
@@ -650,7 +650,7 @@ fn the_result_of_an_entry_does_not_depend_on_where_turns_end() {
             Step::Write { key: b"c", write: Write::put(b"") },
         ]));
         assert_eq!(log.state.keyspace.key_count(), 1);
-        (written, log.image(ImageEncoder::begin))
+        (written, log.image(StateEncoder::begin))
     });
     assert!(results.iter().all_equal());
 }

@@ -3,7 +3,7 @@
 
 use itertools::{Either, Itertools as _};
 use raft::Index;
-use wire::image::Dated;
+use wire::snapshot::Dated;
 use wire::{ChangeKind, EventsPage, EventsRead, KeyEvent, KeyRecord, RangePage, RangeRead};
 
 use super::Keyspace;

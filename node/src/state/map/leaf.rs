@@ -23,7 +23,7 @@ use byteorder::{ByteOrder, LE};
 use foldhash::fast::FixedState;
 use raft::Index;
 use wire::LeaseId;
-use wire::image::Generation;
+use wire::snapshot::Generation;
 
 use crate::state::map::slot::{NewValue, Slot};
 

@@ -1,7 +1,7 @@
 //! What the state holds for a key.
 
 use raft::Index;
-use wire::image::Generation;
+use wire::snapshot::Generation;
 use wire::{KeyRecord, LeaseId};
 
 use crate::state::hash::mix;

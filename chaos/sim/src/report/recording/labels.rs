@@ -37,7 +37,10 @@ pub(super) fn entry(index: Index, bytes: &[u8]) -> (String, (String, String)) {
             };
             (label, Vec::from_iter(all).join(", "))
         }
-        (_, Ok(Command::Write { call, op } | Command::WriteBy { call, op, .. })) => {
+        (
+            _,
+            Ok(Command::Write { write_id: call, op } | Command::WriteBy { write_id: call, op, .. }),
+        ) => {
             let text = format!("{}, {}", ShowOp(&op), Named((call.session, call.seq)));
             (assignment(&op).unwrap_or_else(|| verb(&text)), text)
         }

@@ -5,21 +5,21 @@
 //!
 //! | type | body                                | order              |
 //! |-----:|-------------------------------------|--------------------|
-//! |    1 | `IMAGE_VERSION` and the `ImageHead` | the first, and one |
-//! |    2 | a `SessionImage`                    | by id              |
-//! |    3 | a `KeyImage`                        | by key             |
-//! |    4 | a `LeaseImage`                      | by id              |
-//! |    5 | a lease (8 bytes) and a `KeyImage`  | as those of type 3 |
-//! |    6 | a `ClaimImage`                      | by name and token  |
+//! |    1 | `CONTENT_VERSION` and the `SnapshotHead` | the first, and one |
+//! |    2 | a `SavedSession`                    | by id              |
+//! |    3 | a `SavedKey`                        | by key             |
+//! |    4 | a `SavedLease`                      | by id              |
+//! |    5 | a lease (8 bytes) and a `SavedKey`  | as those of type 3 |
+//! |    6 | a `SavedClaim`                      | by name and token  |
 //! |    7 | a `User`                            | by name            |
-//! |    8 | a user (name) and a `SessionImage`  | as those of type 2 |
-//! |    9 | a `HorizonImage`                    | by name            |
-//! |   10 | an optional lease, a `Generation`, a `KeyImage` | as those of type 3 |
-//! |   11 | a `HistoryImage`                    | one                |
+//! |    8 | a user (name) and a `SavedSession`  | as those of type 2 |
+//! |    9 | a `SavedHorizon`                    | by name            |
+//! |   10 | an optional lease, a `Generation`, a `SavedKey` | as those of type 3 |
+//! |   11 | a `SavedHistory`                    | one                |
 //! |   12 | a position and more, in backups from before 0.3.0 | any  |
-//! |   13 | a `ChangeImage`                     | by branch and offset; then the recent ones |
-//! |   14 | a `KeptImage`                       | one, unless the budget is 0 |
-//! |   15 | a `BranchImage`                     | by prefix          |
+//! |   13 | a `SavedChange`                     | by branch and offset; then the recent ones |
+//! |   14 | a `SavedRetention`                       | one, unless the budget is 0 |
+//! |   15 | a `SavedBranch`                     | by prefix          |
 //!
 //! Users come first, then horizons, then sessions, then leases, then claims of locks, then keys,
 //! then the history. The head has the numbers of sessions and keys and the digest of the state, so
@@ -43,14 +43,14 @@ use crate::command::{Announce, ClusterLevel, Member, SessionId, validate_key};
 use crate::limits::{KEY_LEN_MAX, RECORD_LEN_MAX};
 
 /// Version of the format. A node does not load another one.
-pub const IMAGE_VERSION: u8 = 3;
+pub const CONTENT_VERSION: u8 = 3;
 
 const RECORD_HEADER_LEN: usize = 1 + size_of::<u32>();
 
 encoded! {
     /// The summary of an image, and the members.
     #[derive(Clone, PartialEq, Eq, Default, Debug)]
-    pub struct ImageHead {
+    pub struct SnapshotHead {
         /// `NodeStatus::state_digest` of the node that took the snapshot.
         pub digest: u64,
         /// An unknown session born at or below this index is refused.
@@ -68,12 +68,12 @@ encoded! {
         /// Every member with its announcement, in order of ids.
         pub members: Vec<(Member, Option<Announce>)> as Members,
         /// What is kept of removed members.
-        pub removed: RemovedImage as Trailing<RemovedImage>,
+        pub removed: SavedRemoval as Trailing<SavedRemoval>,
     }
 
     /// What is kept of removed members.
     #[derive(Clone, PartialEq, Eq, Default, Debug)]
-    pub struct RemovedImage {
+    pub struct SavedRemoval {
         /// The names of the last members that were removed and not added again, the latest last.
         pub names: Vec<String> as Vec<Name>,
         /// The [origin](crate::Origin) of the cluster, once the member that it was taken from is
@@ -83,7 +83,7 @@ encoded! {
 
     /// A lease.
     #[derive(Clone, PartialEq, Eq, Debug)]
-    pub struct LeaseImage {
+    pub struct SavedLease {
         /// Its id.
         pub id: LeaseId,
         /// How long it lasts without a renewal, in milliseconds.
@@ -100,7 +100,7 @@ encoded! {
 
     /// A claim of a lock.
     #[derive(Clone, PartialEq, Eq, Debug)]
-    pub struct ClaimImage<'a> {
+    pub struct SavedClaim<'a> {
         /// The log index of the claim.
         pub token: Index,
         /// Its lease.
@@ -117,7 +117,7 @@ encoded! {
 
     /// A session with its kept replies.
     #[derive(Clone, PartialEq, Eq, Debug)]
-    pub struct SessionImage {
+    pub struct SavedSession {
         /// Drawn by the client.
         pub id: SessionId,
         /// The log index of its last call.
@@ -132,7 +132,7 @@ encoded! {
 
     /// A user whose sessions were evicted to make room.
     #[derive(Clone, PartialEq, Eq, Debug)]
-    pub struct HorizonImage {
+    pub struct SavedHorizon {
         /// Its name.
         pub user: String as Name,
         /// An unknown session of it that was born at or below this index is refused.
@@ -150,7 +150,7 @@ encoded! {
 
     /// The summary of the history.
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-    pub struct HistoryImage {
+    pub struct SavedHistory {
         /// In bytes. `None`: the default.
         pub budget: Option<u64>,
         /// The log index of the last change of any key.
@@ -174,9 +174,9 @@ encoded! {
 
     /// The summary of the changes that the history has.
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-    pub struct KeptImage {
+    pub struct SavedRetention {
         /// What the members have room for.
-        pub room: crate::HistoryRoom,
+        pub room: crate::HistoryBudget,
         /// No key has a history up to here, because of a compaction or a restore.
         pub start: Dated,
         /// The wall time of the first entry that had one.
@@ -193,7 +193,7 @@ encoded! {
 
     /// A node in the tree of the older changes. Its changes or its children follow.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct BranchImage<'a> {
+    pub struct SavedBranch<'a> {
         /// The number of branches above it.
         pub depth: u16,
         /// Whether it stands only for the key that equals the prefix.
@@ -206,8 +206,8 @@ encoded! {
 
     /// A change in the history.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct ChangeImage<'a> {
-        /// `HistoryImage::added_bytes` after it was added.
+    pub struct SavedChange<'a> {
+        /// `SavedHistory::added_bytes` after it was added.
         pub offset: u64,
         /// Its log index and wall time.
         pub at: Dated,
@@ -220,12 +220,12 @@ encoded! {
         /// The key.
         pub key: &'a [u8] as Key,
         /// `None`: the key did not exist.
-        pub old: Option<OldImage<'a>>,
+        pub old: Option<SavedOldValue<'a>>,
     }
 
     /// The record that a change has replaced.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct OldImage<'a> {
+    pub struct SavedOldValue<'a> {
         /// Its version.
         pub version: u64,
         /// The log index of its last write.
@@ -242,8 +242,8 @@ encoded! {
 
     /// A key with its value.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct KeyImage<'a> {
-        /// Grows by one with every write; see `ImageHead::deleted_version_max`.
+    pub struct SavedKey<'a> {
+        /// Grows by one with every write; see `SnapshotHead::deleted_version_max`.
         pub version: u64,
         /// The log index of the last write.
         pub modified: Index,
@@ -260,29 +260,29 @@ encoded! {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Record<'a> {
     /// The first.
-    Head(ImageHead),
+    Head(SnapshotHead),
     /// A user.
     User(User),
     /// A session, with the name of its user. Empty: it has none.
-    Session(String, SessionImage),
+    Session(String, SavedSession),
     /// The horizon of a user's sessions.
-    Horizon(HorizonImage),
+    Horizon(SavedHorizon),
     /// A lease.
-    Lease(LeaseImage),
+    Lease(SavedLease),
     /// A claim of a lock.
-    Claim(ClaimImage<'a>),
+    Claim(SavedClaim<'a>),
     /// A key, with its lease if it has one.
-    Key(Option<LeaseId>, KeyImage<'a>),
+    Key(Option<LeaseId>, SavedKey<'a>),
     /// The summary of the history.
-    History(HistoryImage),
+    History(SavedHistory),
     /// In a backup from before 0.3.0: where a part of its empty history began.
     FormerPart(Index),
     /// The summary of its changes.
-    Kept(KeptImage),
+    Kept(SavedRetention),
     /// A prefix of its older changes.
-    Branch(BranchImage<'a>),
+    Branch(SavedBranch<'a>),
     /// A change in the history.
-    Change(ChangeImage<'a>),
+    Change(SavedChange<'a>),
 }
 
 fn encode_record(out: &mut Vec<u8>, code: u8, body: impl FnOnce(&mut Vec<u8>)) {
@@ -294,17 +294,17 @@ fn encode_record(out: &mut Vec<u8>, code: u8, body: impl FnOnce(&mut Vec<u8>)) {
     LE::write_u32(&mut out[len_at..], u32::try_from(len).expect("no record comes near 4 GiB"));
 }
 
-impl ImageHead {
+impl SnapshotHead {
     /// Appends the record.
     pub fn encode(&self, out: &mut Vec<u8>) {
         encode_record(out, 1, |out| {
-            out.push(IMAGE_VERSION);
-            ImageHead::write(self, out);
+            out.push(CONTENT_VERSION);
+            SnapshotHead::write(self, out);
         });
     }
 }
 
-impl SessionImage {
+impl SavedSession {
     /// The sequence number of a reply.
     pub fn seq(&self, ahead: u8) -> u64 {
         self.first_unanswered.saturating_add(ahead.into())
@@ -314,74 +314,74 @@ impl SessionImage {
     pub fn encode(&self, user: &str, out: &mut Vec<u8>) {
         encode_record(out, if user.is_empty() { 2 } else { 8 }, |out| {
             Trailing::<Name>::write(&user, out);
-            SessionImage::write(self, out);
+            SavedSession::write(self, out);
         });
     }
 }
 
-impl HorizonImage {
+impl SavedHorizon {
     /// Appends the record.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 9, |out| HorizonImage::write(self, out));
+        encode_record(out, 9, |out| SavedHorizon::write(self, out));
     }
 }
 
-impl KeyImage<'_> {
+impl SavedKey<'_> {
     /// Appends the record.
     pub fn encode(&self, lease: Option<LeaseId>, out: &mut Vec<u8>) {
         if let Some(generation) = &self.generation {
             return encode_record(out, 10, |out| {
                 Option::<LeaseId>::write(&lease, out);
                 Generation::write(generation, out);
-                KeyImage::write(self, out);
+                SavedKey::write(self, out);
             });
         }
         encode_record(out, if lease.is_some() { 5 } else { 3 }, |out| {
             lease.iter().for_each(|lease| LeaseId::write(lease, out));
-            KeyImage::write(self, out);
+            SavedKey::write(self, out);
         });
     }
 }
 
-impl HistoryImage {
+impl SavedHistory {
     /// Appends the record.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 11, |out| HistoryImage::write(self, out));
+        encode_record(out, 11, |out| SavedHistory::write(self, out));
     }
 }
 
-impl KeptImage {
+impl SavedRetention {
     /// Appends the record.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 14, |out| KeptImage::write(self, out));
+        encode_record(out, 14, |out| SavedRetention::write(self, out));
     }
 }
 
-impl BranchImage<'_> {
+impl SavedBranch<'_> {
     /// Appends the record.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 15, |out| BranchImage::write(self, out));
+        encode_record(out, 15, |out| SavedBranch::write(self, out));
     }
 }
 
-impl ChangeImage<'_> {
+impl SavedChange<'_> {
     /// Appends the record.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 13, |out| ChangeImage::write(self, out));
+        encode_record(out, 13, |out| SavedChange::write(self, out));
     }
 }
 
-impl LeaseImage {
+impl SavedLease {
     /// Appends the record.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 4, |out| LeaseImage::write(self, out));
+        encode_record(out, 4, |out| SavedLease::write(self, out));
     }
 }
 
-impl ClaimImage<'_> {
+impl SavedClaim<'_> {
     /// Appends the record.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 6, |out| ClaimImage::write(self, out));
+        encode_record(out, 6, |out| SavedClaim::write(self, out));
     }
 }
 
@@ -398,8 +398,8 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
     let Some((code, body)) = type_and_body(bytes)? else { return Ok(None) };
     let record = match code {
         1 => match body.split_first() {
-            Some((&IMAGE_VERSION, head)) => Record::Head(decode_start(head)?),
-            Some((&found, _)) => return Err(DecodeError::ImageVersion { found }),
+            Some((&CONTENT_VERSION, head)) => Record::Head(decode_start(head)?),
+            Some((&found, _)) => return Err(DecodeError::ContentVersion { found }),
             None => return Err(DecodeError::Truncated { what: "image version", offset: 0 }),
         },
         2 => Record::Session(String::new(), decode(body)?),
@@ -407,7 +407,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
             let mut reader = Reader::new(body);
             Record::Session(
                 Name::read(&mut reader, "user")?,
-                SessionImage::read(&mut reader, "session")?,
+                SavedSession::read(&mut reader, "session")?,
             )
         }
         9 => Record::Horizon(decode(body)?),
@@ -419,7 +419,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
             let mut reader = Reader::new(body);
             let lease = Option::<LeaseId>::read(&mut reader, "lease")?;
             let generation = Some(Generation::read(&mut reader, "generation")?);
-            Record::Key(lease, KeyImage { generation, ..KeyImage::read(&mut reader, "key")? })
+            Record::Key(lease, SavedKey { generation, ..SavedKey::read(&mut reader, "key")? })
         }
         11 => Record::History(decode(body)?),
         12 => Record::FormerPart(decode_start(body)?),
@@ -430,7 +430,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
             let mut reader = Reader::new(body);
             Record::Key(
                 Some(LeaseId::read(&mut reader, "lease")?),
-                KeyImage::read(&mut reader, "key")?,
+                SavedKey::read(&mut reader, "key")?,
             )
         }
     };
@@ -463,7 +463,7 @@ pub fn missing_len(bytes: &[u8]) -> usize {
 /// Returns `None` for any other bytes, including incomplete or invalid ones. Pass those to
 /// [`decode_record`].
 #[inline(always)]
-pub fn decode_unleased_key(bytes: &[u8]) -> Option<(KeyImage<'_>, usize)> {
+pub fn decode_unleased_key(bytes: &[u8]) -> Option<(SavedKey<'_>, usize)> {
     let Ok(Some((3, body))) = type_and_body(bytes) else { return None };
     Some((decode(body).ok()?, RECORD_HEADER_LEN + body.len()))
 }
@@ -568,7 +568,7 @@ impl Field<'_, Vec<(u8, Written)>> for Replies {
     }
 }
 
-/// The generation of a key: its record has it in front of the `KeyImage`.
+/// The generation of a key: its record has it in front of the `SavedKey`.
 struct InFront;
 
 impl Field<'_, Option<Generation>> for InFront {
@@ -609,7 +609,7 @@ mod tests {
     use crate::command::MemberRole;
     use crate::hex::hex;
 
-    fn head() -> ImageHead {
+    fn head() -> SnapshotHead {
         let member = |id: u64| Member {
             id: NodeId(id),
             name: format!("n{id}"),
@@ -630,7 +630,7 @@ mod tests {
             (member(2), Some(announce(2, "x:9"))),
             (member(3), None),
         ];
-        ImageHead {
+        SnapshotHead {
             digest: 7,
             horizon: Index(5),
             deleted_version_max: 6,
@@ -639,13 +639,13 @@ mod tests {
             level: ClusterLevel { level: 1, version: "0.2.0".into(), pinned: None },
             formed: true,
             members,
-            removed: RemovedImage::default(),
+            removed: SavedRemoval::default(),
         }
     }
 
-    fn session() -> SessionImage {
+    fn session() -> SavedSession {
         let written = Written { outcome: WriteOutcome::Swapped { version: 3 }, position: Index(9) };
-        SessionImage {
+        SavedSession {
             id: SessionId(1),
             last_active_index: Index(9),
             last_active_ms: 1000,
@@ -654,10 +654,10 @@ mod tests {
         }
     }
 
-    const KEY: KeyImage<'static> =
-        KeyImage { generation: None, key: b"k", value: b"val", version: 3, modified: Index(9) };
+    const KEY: SavedKey<'static> =
+        SavedKey { generation: None, key: b"k", value: b"val", version: 3, modified: Index(9) };
 
-    const LEASE: LeaseImage = LeaseImage {
+    const LEASE: SavedLease = SavedLease {
         id: LeaseId(std::num::NonZeroU64::new(8).unwrap()),
         ttl_ms: 5,
         end_ms: 6,
@@ -705,7 +705,7 @@ mod tests {
                  01")
         );
         k.clear();
-        ClaimImage {
+        SavedClaim {
             token: Index(7),
             lease: LEASE.id,
             shared: true,
@@ -777,7 +777,7 @@ mod tests {
             let len = bytes.len();
             bytes[len - 17] = 0xff; // the outcome, in front of version and position
             assert!(decode_record(&bytes).is_err());
-            let expected = SessionImage { replies: Vec::new(), ..session() };
+            let expected = SavedSession { replies: Vec::new(), ..session() };
             assert_eq!(
                 decode_backup_record(&bytes),
                 Ok(Some((Record::Session(user.into(), expected), len)))
@@ -797,7 +797,7 @@ mod tests {
         ));
         assert!(matches!(
             decode_record(&[1, 1, 0, 0, 0, 1]),
-            Err(DecodeError::ImageVersion { found: 1 })
+            Err(DecodeError::ContentVersion { found: 1 })
         ));
     }
 

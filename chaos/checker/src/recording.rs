@@ -296,15 +296,15 @@ pub enum OpError {
 
 /// Operations, in any order. The store was empty before the first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct History {
+pub struct Recording {
     ops: Vec<Op>,
 }
 
-impl History {
+impl Recording {
     /// An empty history.
     #[must_use]
-    pub fn new() -> History {
-        History::default()
+    pub fn new() -> Recording {
+        Recording::default()
     }
 
     /// Adds an operation. Verdicts refer to it by its index.
@@ -325,7 +325,7 @@ impl History {
 
     /// Removes all positions and versions.
     #[must_use]
-    pub fn without_positions(mut self) -> History {
+    pub fn without_positions(mut self) -> Recording {
         for op in &mut self.ops {
             op.position = None;
             op.version = None;

@@ -6,26 +6,28 @@
 
 use data::SnapshotMeta;
 use wire::LeaseId;
-use wire::image::{ImageHead, KeyImage, Record, decode_record, decode_unleased_key, missing_len};
+use wire::snapshot::{
+    Record, SavedKey, SnapshotHead, decode_record, decode_unleased_key, missing_len,
+};
 
 use super::State;
 use super::history::History;
-use super::history::image::HistoryEncoder;
+use super::history::snapshot::HistoryEncoder;
 use super::keyspace::Keyspace;
 use super::members::Members;
 use super::sessions::Sessions;
 use super::users::Users;
 use super::views::ViewId;
-use crate::error::{ImageError, TooOld};
+use crate::error::{SnapshotContentError, TooOld};
 
 /// An ordered map whose clones share their memory, so that a snapshot can freeze it at no cost. The
 /// keys need a denser map, which is frozen by [views](super::views) instead.
 pub(super) type Table<K, V> = imbl::GenericOrdMap<K, V, imbl::shared_ptr::RcK>;
 
 /// The state at one log position, being encoded.
-pub(crate) struct ImageEncoder {
+pub(crate) struct StateEncoder {
     /// Until it is written.
-    head: Option<ImageHead>,
+    head: Option<SnapshotHead>,
     /// The records of users, sessions, leases and claims that are not written yet.
     tables: Box<dyn Iterator<Item = Vec<u8>>>,
     keys: Option<ViewId>,
@@ -38,26 +40,26 @@ pub(crate) enum SliceStatus {
     End,
 }
 
-impl ImageEncoder {
+impl StateEncoder {
     /// Starts with the state as it is now.
-    pub(crate) fn begin(state: &mut State) -> ImageEncoder {
-        ImageEncoder::with_history(state, None)
+    pub(crate) fn begin(state: &mut State) -> StateEncoder {
+        StateEncoder::with_history(state, None)
     }
 
     /// Starts a backup. It leaves out the history, whose positions mean nothing in a restored
     /// cluster, and which may hold deleted secrets.
-    pub(crate) fn begin_backup(state: &mut State) -> ImageEncoder {
+    pub(crate) fn begin_backup(state: &mut State) -> StateEncoder {
         let empty = state.keyspace.history.restarted(state.position.last.index);
-        ImageEncoder::with_history(state, Some(&empty))
+        StateEncoder::with_history(state, Some(&empty))
     }
 
-    fn with_history(state: &mut State, other: Option<&History>) -> ImageEncoder {
+    fn with_history(state: &mut State, other: Option<&History>) -> StateEncoder {
         let history = other.unwrap_or(&state.keyspace.history);
         let digest = state.digest_with(history.digest());
         let position = state.position.last.index;
         let history = HistoryEncoder::begin(history);
         let State { keyspace, sessions, members, users, level, .. } = state;
-        let head = ImageHead {
+        let head = SnapshotHead {
             digest,
             horizon: sessions.horizon(),
             deleted_version_max: keyspace.deleted_version_max(),
@@ -76,7 +78,7 @@ impl ImageEncoder {
             .chain(sessions.records())
             .chain(keyspace.leases.records())
             .chain(keyspace.locks.records());
-        ImageEncoder {
+        StateEncoder {
             head: Some(head),
             tables: Box::new(tables),
             keys: Some(keyspace.open_whole(position)),
@@ -103,7 +105,7 @@ impl ImageEncoder {
         }
         if let Some(view) = self.keys {
             let slice = state.keyspace.read_view(view, out.len() < end, |key, slot, _| {
-                KeyImage {
+                SavedKey {
                     key,
                     value: slot.value,
                     version: slot.version,
@@ -155,7 +157,7 @@ pub(crate) struct Loading {
     level_max: u16,
     /// The beginning of an incomplete record.
     partial: Vec<u8>,
-    head: Option<ImageHead>,
+    head: Option<SnapshotHead>,
     users: Users,
     sessions: Sessions,
     keyspace: Keyspace,
@@ -169,7 +171,7 @@ impl Loading {
     }
 
     /// Adds the next piece of content. Only records that span pieces are copied.
-    pub(crate) fn push(&mut self, mut content: &[u8]) -> Result<(), ImageError> {
+    pub(crate) fn push(&mut self, mut content: &[u8]) -> Result<(), SnapshotContentError> {
         let mut partial = std::mem::take(&mut self.partial);
         while !partial.is_empty() && !content.is_empty() {
             let (now, later) = content.split_at(missing_len(&partial).min(content.len()));
@@ -183,7 +185,7 @@ impl Loading {
     }
 
     /// Adds the complete records at the start of `bytes`, and returns their length.
-    fn add_records(&mut self, bytes: &[u8]) -> Result<usize, ImageError> {
+    fn add_records(&mut self, bytes: &[u8]) -> Result<usize, SnapshotContentError> {
         let mut at = 0;
         loop {
             // This loop is much of the time of a start, so the functions that it calls are inlined.
@@ -198,7 +200,7 @@ impl Loading {
     }
 
     /// Adds the next record.
-    pub(crate) fn record(&mut self, record: Record<'_>) -> Result<(), ImageError> {
+    pub(crate) fn record(&mut self, record: Record<'_>) -> Result<(), SnapshotContentError> {
         let has_keys = self.keyspace.key_count() > 0;
         let Keyspace { leases, locks, history, .. } = &mut self.keyspace;
         match (record, &self.head) {
@@ -211,7 +213,7 @@ impl Loading {
             (Record::User(user), Some(_))
                 if self.sessions.count() == 0 && leases.count() == 0 && !has_keys =>
             {
-                if self.users.restore(user) { Ok(()) } else { Err(ImageError::Order) }
+                if self.users.restore(user) { Ok(()) } else { Err(SnapshotContentError::Order) }
             }
             (Record::Horizon(horizon), Some(_)) if self.sessions.count() == 0 => {
                 self.sessions.restore_horizon(horizon);
@@ -220,7 +222,7 @@ impl Loading {
             (Record::Session(user, session), Some(_)) if leases.count() == 0 && !has_keys => {
                 match self.sessions.restore(&user, session) {
                     true => Ok(()),
-                    false => Err(ImageError::Order),
+                    false => Err(SnapshotContentError::Order),
                 }
             }
             (Record::Lease(lease), Some(_))
@@ -246,26 +248,30 @@ impl Loading {
             (Record::Branch(branch), Some(_)) if history.restore_branch(&branch) => Ok(()),
             (Record::Change(change), _) if history.restore_change(&change) => Ok(()),
             (Record::Key(lease, image), _) => self.add_key(&image, lease),
-            _ => Err(ImageError::Order),
+            _ => Err(SnapshotContentError::Order),
         }
     }
 
     #[inline(always)]
-    fn add_key(&mut self, image: &KeyImage<'_>, lease: Option<LeaseId>) -> Result<(), ImageError> {
+    fn add_key(
+        &mut self,
+        image: &SavedKey<'_>,
+        lease: Option<LeaseId>,
+    ) -> Result<(), SnapshotContentError> {
         if self.head.is_some() && self.keyspace.restore(image, lease) {
             Ok(())
         } else {
-            Err(ImageError::Order)
+            Err(SnapshotContentError::Order)
         }
     }
 
     /// All content was added: returns the state at `position`.
-    pub(crate) fn finish(self, position: SnapshotMeta) -> Result<State, ImageError> {
+    pub(crate) fn finish(self, position: SnapshotMeta) -> Result<State, SnapshotContentError> {
         let Loading { level_max: _, partial, head, mut users, sessions, keyspace, former_parts } =
             self;
         users.update();
         let counts = (sessions.count(), keyspace.key_count());
-        let found = ImageError::Count { sessions: counts.0, keys: counts.1 };
+        let found = SnapshotContentError::Count { sessions: counts.0, keys: counts.1 };
         let Some(head) = head
             .filter(|head| partial.is_empty() && (head.session_count, head.key_count) == counts)
         else {
@@ -289,7 +295,7 @@ impl Loading {
             found = state.digest_with(state.keyspace.history.digest_with(former_parts.into_iter()));
         }
         if found != head.digest {
-            return Err(ImageError::Digest { found, expected: head.digest });
+            return Err(SnapshotContentError::Digest { found, expected: head.digest });
         }
         Ok(state)
     }
@@ -298,8 +304,8 @@ impl Loading {
 #[cfg(test)]
 mod tests {
     use raft::{DiskId, EntryHeader, EntryKind, Index, NodeId, Term};
-    use wire::command::{Announce, CallId, Member, Op, SessionId};
-    use wire::image::SessionImage;
+    use wire::command::{Announce, Member, Op, SessionId, WriteId};
+    use wire::snapshot::SavedSession;
 
     use super::*;
 
@@ -330,14 +336,14 @@ mod tests {
 
         fn write(&mut self, session: u128, seq: u64, op: &Op<'_>) {
             let index = self.position.last.index.next();
-            let call = CallId {
+            let write_id = WriteId {
                 session: SessionId(session),
                 birth_index: Index(9),
                 seq,
                 first_unanswered: seq,
             };
             let mut command = Vec::new();
-            wire::encode_write(&call, op, &mut command);
+            wire::encode_write(&write_id, op, &mut command);
             let header = EntryHeader {
                 term: Term(1),
                 time_ms: index.0,
@@ -358,7 +364,7 @@ mod tests {
         }
 
         fn take(&mut self, bytes_max: usize, mut between: impl FnMut(&mut State)) -> Vec<u8> {
-            let mut taking = ImageEncoder::begin(self);
+            let mut taking = StateEncoder::begin(self);
             let mut content = Vec::new();
             loop {
                 match taking.slice(self, bytes_max, &mut content) {
@@ -369,7 +375,7 @@ mod tests {
         }
     }
 
-    fn load(content: &[u8], piece_len: usize) -> Result<State, ImageError> {
+    fn load(content: &[u8], piece_len: usize) -> Result<State, SnapshotContentError> {
         let mut loading = Loading::new(wire::LEVEL_MAX);
         content.chunks(piece_len).try_for_each(|piece| loading.push(piece))?;
         loading.finish(SnapshotMeta::default())
@@ -481,15 +487,15 @@ mod tests {
         let image = load(&content, 100).unwrap();
         for session in 0..41 {
             for seq in 1..10 {
-                let call = CallId {
+                let write_id = WriteId {
                     session: SessionId(session),
                     birth_index: Index(9),
                     seq,
                     first_unanswered: 1,
                 };
                 assert_eq!(
-                    image.sessions.check("", &call),
-                    state.sessions.check("", &call),
+                    image.sessions.check("", &write_id),
+                    state.sessions.check("", &write_id),
                     "session {session} call {seq}"
                 );
             }
@@ -515,10 +521,10 @@ mod tests {
     fn a_key_before_the_head_or_after_a_greater_key_is_refused() {
         let content = state().take(1 << 20, |_| {});
         let mut key = Vec::new();
-        KeyImage { generation: None, key: b"a", value: b"v", version: 1, modified: Index(1) }
+        SavedKey { generation: None, key: b"a", value: b"v", version: 1, modified: Index(1) }
             .encode(None, &mut key);
-        assert_eq!(load(&key, 64).err(), Some(ImageError::Order));
-        assert_eq!(load(&[content, key].concat(), 64).err(), Some(ImageError::Order));
+        assert_eq!(load(&key, 64).err(), Some(SnapshotContentError::Order));
+        assert_eq!(load(&[content, key].concat(), 64).err(), Some(SnapshotContentError::Order));
     }
 
     #[test]
@@ -527,24 +533,24 @@ mod tests {
         let content = state.take(1 << 20, |_| {});
         for cut in [0, 1, 10, 200, content.len() / 2, content.len() - 1] {
             assert!(
-                matches!(load(&content[..cut], 64), Err(ImageError::Count { .. })),
+                matches!(load(&content[..cut], 64), Err(SnapshotContentError::Count { .. })),
                 "cut at {cut}"
             );
         }
         let twice = [&content[..], &content[..]].concat();
-        assert_eq!(load(&twice, 64).err(), Some(ImageError::Order));
+        assert_eq!(load(&twice, 64).err(), Some(SnapshotContentError::Order));
         let mut other = content.clone();
         other[content.windows(4).position(|value| value == b"vvvv").unwrap()] ^= 1;
-        assert!(matches!(load(&other, 64), Err(ImageError::Digest { .. })));
+        assert!(matches!(load(&other, 64), Err(SnapshotContentError::Digest { .. })));
         let mut unordered = Vec::new();
-        let session = |id| SessionImage {
+        let session = |id| SavedSession {
             id: SessionId(id),
             last_active_index: Index(5),
             last_active_ms: 0,
             first_unanswered: 1,
             replies: Vec::new(),
         };
-        let head = ImageHead {
+        let head = SnapshotHead {
             digest: 0,
             horizon: Index(0),
             deleted_version_max: 0,
@@ -560,7 +566,7 @@ mod tests {
         session(2).encode("", &mut unordered);
         assert_eq!(
             load(&unordered, 64).err(),
-            Some(ImageError::Order),
+            Some(SnapshotContentError::Order),
             "two sessions active at one index"
         );
     }
@@ -570,7 +576,7 @@ mod tests {
         let mut state = state();
         let mut content = Vec::new();
         (state.level.level, state.level.pinned) = (4, Some(4));
-        let mut image = ImageEncoder::begin(&mut state);
+        let mut image = StateEncoder::begin(&mut state);
         image.history = HistoryEncoder::default();
         image.head.as_mut().unwrap().digest = state.digest_with(0);
         assert_eq!(image.slice(&mut state, 1 << 20, &mut content), SliceStatus::End);
@@ -594,7 +600,7 @@ mod tests {
         content.extend_from_slice(&[4, 0, 0, 0, 0]); // a record of an unknown type
         let error = load(&content, 1 << 20).err().expect("this program is too old");
         assert!(
-            matches!(error, ImageError::TooOld(_)) && error.to_string().contains("9.8.7"),
+            matches!(error, SnapshotContentError::TooOld(_)) && error.to_string().contains("9.8.7"),
             "{error}"
         );
     }

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use wire::image::{BranchImage, ChangeImage, HistoryImage, KeptImage, OldImage};
+use wire::snapshot::{SavedBranch, SavedChange, SavedHistory, SavedOldValue, SavedRetention};
 
 use super::History;
 use super::branch::Branch;
@@ -14,8 +14,8 @@ use crate::state::map::slot::Slot;
 /// What is still to be encoded, in this order.
 #[derive(Default, Debug)]
 pub(crate) struct HistoryEncoder {
-    head: Option<HistoryImage>,
-    kept: Option<KeptImage>,
+    head: Option<SavedHistory>,
+    kept: Option<SavedRetention>,
     current: Queue,
     /// With their depths. The last is next.
     branches: Vec<(u16, Rc<Branch>)>,
@@ -59,7 +59,7 @@ impl HistoryEncoder {
             } else if let Some((depth, branch)) = self.branches.pop() {
                 let Branch { prefix, is_key, lost, changes, children, .. } =
                     Rc::unwrap_or_clone(branch);
-                BranchImage { depth, is_key, lost, prefix: &prefix }.encode(out);
+                SavedBranch { depth, is_key, lost, prefix: &prefix }.encode(out);
                 self.current = changes;
                 self.branches
                     .extend(children.into_iter().rev().map(|(_, child)| (depth + 1, child)));
@@ -72,26 +72,26 @@ impl HistoryEncoder {
     }
 }
 
-fn image_of(change: &Change) -> ChangeImage<'_> {
+fn image_of(change: &Change) -> SavedChange<'_> {
     let Change { offset, at, time_ms, kind, ref key, kept_len, .. } = *change;
     let old = change.old().map(|Slot { value, checksum, version, modified, generation, lease }| {
-        OldImage { value, checksum, version, modified, generation, lease }
+        SavedOldValue { value, checksum, version, modified, generation, lease }
     });
-    ChangeImage { offset, at, time_ms, kind, kept_len, key, old }
+    SavedChange { offset, at, time_ms, kind, kept_len, key, old }
 }
 
 /// Each method adds a record of a snapshot. False means that it is out of order or invalid.
 impl History {
-    pub(crate) fn restore(&mut self, head: HistoryImage) {
+    pub(crate) fn restore(&mut self, head: SavedHistory) {
         self.head = head;
     }
 
-    pub(crate) fn restore_kept(&mut self, kept: KeptImage) -> bool {
+    pub(crate) fn restore_kept(&mut self, kept: SavedRetention) -> bool {
         self.kept = kept;
         self.is_replicated() && self.bytes() == 0
     }
 
-    pub(crate) fn restore_branch(&mut self, image: &BranchImage<'_>) -> bool {
+    pub(crate) fn restore_branch(&mut self, image: &SavedBranch<'_>) -> bool {
         let branch = Branch::new(image.prefix, image.is_key, image.lost);
         if let Some(depth) = image.depth.checked_sub(1) {
             return self.older.restore(branch, depth);
@@ -101,11 +101,12 @@ impl History {
         is_root
     }
 
-    pub(crate) fn restore_change(&mut self, image: &ChangeImage<'_>) -> bool {
-        let ChangeImage { offset, at, time_ms, kind, kept_len, key, old } = *image;
-        let old = old.map(|OldImage { value, checksum, version, modified, generation, lease }| {
-            Slot { value: value.into(), checksum, version, modified, generation, lease }
-        });
+    pub(crate) fn restore_change(&mut self, image: &SavedChange<'_>) -> bool {
+        let SavedChange { offset, at, time_ms, kind, kept_len, key, old } = *image;
+        let old =
+            old.map(|SavedOldValue { value, checksum, version, modified, generation, lease }| {
+                Slot { value: value.into(), checksum, version, modified, generation, lease }
+            });
         let change = Rc::new(Change { offset, at, time_ms, kind, key: key.into(), kept_len, old });
         let is_valid = self.is_replicated() && change.is_intact();
         self.index.add(&change);
