@@ -1,5 +1,6 @@
-//! Tells `kvcli` its level of optimisation, and the commit that `kvcli -V` names. There is no
-//! commit in a tree without git, in a vendored copy, or where git is missing: that is no error.
+//! Passes the optimisation level and the git commit, which `kvcli -V` prints, to the compiler.
+//! There is no commit in a tree without git, in a vendored copy, or where git is missing: that is
+//! no error.
 
 use std::process::Command;
 
@@ -12,7 +13,7 @@ fn main() {
     if git(&["rev-parse", "--show-prefix"]).as_deref() != Some("kvcli/") {
         return;
     }
-    // Written with every commit and checkout, in a worktree too.
+    // Git appends to this file with every commit and checkout, in a worktree too.
     if let Some(log) = git(&["rev-parse", "--git-path", "logs/HEAD"])
         && std::path::Path::new(&log).exists()
     {
@@ -23,7 +24,7 @@ fn main() {
     }
 }
 
-/// The output of git, run in this crate's directory; `None` if it fails or prints nothing.
+/// Returns the output of git, run in this crate's directory; `None` if it fails or prints nothing.
 fn git(args: &[&str]) -> Option<String> {
     let output =
         Command::new("git").args(args).output().ok().filter(|output| output.status.success())?;

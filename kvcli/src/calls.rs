@@ -1,4 +1,5 @@
-//! Runs a call for a user: prints what it waits for, and lets Ctrl-C end it with a result.
+//! Runs a request interactively: tells the user what it is waiting for, and reports the request's
+//! outcome even after Ctrl-C.
 
 pub(crate) mod interrupts; // Ctrl-C and other signals
 pub(crate) mod shared_clerk; // one clerk for many commands
@@ -15,10 +16,10 @@ use crate::command_line::settings::{Settings, clerk, finish_line};
 use crate::failure::Failure;
 use crate::output::escape::escape;
 
-/// Time after which a waiting user gets a message.
+/// How long a request may take before a user on a terminal is told what it is waiting for.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// Runs a call that needs no command to settle it, such as a read.
+/// Runs a request that never needs `--resume`, such as a read. Fails like [`run_write`].
 pub(crate) fn run(
     clerk: &mut Driver,
     request: Request,
@@ -27,7 +28,13 @@ pub(crate) fn run(
     run_write(clerk, request, settings, |_| String::new())
 }
 
-/// Runs one call. `finish` returns the command that settles it, if its outcome is unknown.
+/// Runs one request until it finishes, times out or is interrupted. `finish` returns the command
+/// line that resumes the request if its outcome is unknown.
+///
+/// # Errors
+///
+/// `Failure::Interrupted` if a signal arrives before the reply, and `Failure::Clerk` if the request
+/// fails.
 pub(crate) fn run_write(
     clerk: &mut Driver,
     request: Request,
@@ -81,8 +88,12 @@ pub(crate) fn run_write(
     })
 }
 
-/// Makes one write. If it is interrupted or its outcome is unknown, the error has the command that
-/// settles it.
+/// Performs one write, or resumes it if `--resume` was given. `name` and `arguments` are the
+/// command as the user would type it again.
+///
+/// # Errors
+///
+/// `Failure::Usage` if the resume token belongs to another write. Otherwise like [`run_write`].
 pub(crate) fn settle(
     settings: &Settings,
     op: impl Into<Request>,
@@ -105,6 +116,7 @@ pub(crate) fn settle(
     }
 }
 
+/// Returns the message for a slow request, with the nodes that were tried so far.
 fn waiting(clerk: &Driver, call: CallNumber, settings: &Settings) -> String {
     let mut text =
         format!("waiting up to {} (Ctrl-C ends it)", humantime::format_duration(settings.timeout));
@@ -115,7 +127,7 @@ fn waiting(clerk: &Driver, call: CallNumber, settings: &Settings) -> String {
     text
 }
 
-/// Advice when no server answers: the user may have named only one node of the cluster.
+/// Returns the advice to list more endpoints, if only one was given and it cannot be reached.
 pub(crate) fn hint(error: &ClerkError, settings: &Settings) -> Option<String> {
     let [Tried { reason, .. }] = error.endpoints() else { return None };
     let is_up = !reason.is_before_greeting() || matches!(reason, clerk::Reason::Refused(..));
@@ -130,7 +142,7 @@ pub(crate) fn hint(error: &ClerkError, settings: &Settings) -> Option<String> {
     })
 }
 
-/// No server tells its status.
+/// Returns the error for a status request that no node has answered.
 pub(crate) fn unreachable(settings: &Settings, overview: &Overview) -> Failure {
     let endpoints = overview.tried();
     let error = match overview.refusal() {

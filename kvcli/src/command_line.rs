@@ -87,7 +87,7 @@ Examples:
   kvcli --endpoints db1,db2,db3 status
   kvcli help put";
 
-/// With the commit, if it was built from one.
+/// The version that `kvcli -V` prints, with the git commit if it is known.
 static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("KVRAFT_COMMIT") {
     Some(commit) => format!("{} ({commit})", env!("CARGO_PKG_VERSION")),
     None => env!("CARGO_PKG_VERSION").into(),
@@ -108,8 +108,8 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-/// A word that cannot occur as an argument, since arguments have no zero bytes. It is used to ask
-/// the parser what an ordinary word would be.
+/// A placeholder argument, used to ask the parser what an ordinary word would mean at some place.
+/// It cannot be confused with a real argument, because those have no zero bytes.
 pub(crate) const PLAIN: &str = "\0";
 
 #[derive(Args, Clone, Default, Debug)]
@@ -138,7 +138,7 @@ pub(crate) struct Global {
 }
 
 impl Global {
-    /// The names of the options that were given.
+    /// Returns the names of the options that were given.
     pub(crate) fn given(&self) -> impl Iterator<Item = &'static str> {
         let given = [
             ("endpoints", self.endpoints.is_some()),
@@ -154,7 +154,7 @@ impl Global {
     }
 }
 
-/// Whether a command uses this option of `Global`.
+/// Returns whether a command uses this option of `Global`.
 pub(crate) fn uses(command: &str, option: &str) -> bool {
     match option {
         "resume" => {
@@ -179,14 +179,15 @@ pub(crate) fn uses(command: &str, option: &str) -> bool {
     }
 }
 
-/// Adds to each command the global options that it uses. Its help shows no others.
+/// Returns the clap definition of the command line. Each command gets only the global options that
+/// it uses, so its help shows no others.
 pub(crate) fn definition() -> clap::Command {
     let all = Cli::command();
     let options: Vec<clap::Arg> = all.get_arguments().cloned().collect();
     all.mut_subcommands(|command| {
         let name = command.get_name().to_owned();
         let used = options.iter().filter(|option| uses(&name, option.get_id().as_str()));
-        // after its own options
+        // The high display order lists them after the command's own options.
         command.args(used.map(|option| option.clone().global(true).display_order(900)))
     })
 }
@@ -583,7 +584,7 @@ pub(crate) enum ClusterCommand {
     },
 }
 
-/// Where a level is pinned.
+/// The argument of `cluster pin-level`: a level, or `none`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pin {
     Nowhere,
@@ -624,7 +625,7 @@ pub(crate) struct DemoArgs {
     pub(crate) etcd: bool,
 }
 
-/// A write of a value.
+/// The arguments for the key and the value, shared by `put`, `append` and `cas`.
 #[derive(Args, Debug)]
 pub(crate) struct Write {
     /// Any bytes, at most 64 KiB.
@@ -668,7 +669,7 @@ pub(crate) struct DeleteArgs {
     pub(crate) must_exist: bool,
 }
 
-/// When a written key is deleted.
+/// The options that make a written key expire.
 #[derive(Args, Clone, Copy, Default, Debug)]
 #[group(multiple = false)]
 pub(crate) struct LeaseArgs {
@@ -685,7 +686,7 @@ impl LeaseArgs {
         self.ttl.map(NewLease::from).or(self.lease.map(NewLease::from))
     }
 
-    /// These options as they are typed, followed by a space.
+    /// Formats these options for a resume command, with a trailing space unless there are none.
     pub(crate) fn repeat(self) -> String {
         match self {
             LeaseArgs { ttl: Some(ttl), .. } => format!("--ttl={} ", one_word(ttl)),
@@ -695,7 +696,7 @@ impl LeaseArgs {
     }
 }
 
-/// A time without blanks, as `parse_timeout` reads it.
+/// Formats a duration without spaces, such as `1m30s`, so that it is a single argument.
 pub(crate) fn one_word(time: Duration) -> String {
     humantime::format_duration(time).to_string().replace(' ', "")
 }
@@ -715,7 +716,7 @@ pub(crate) struct Expected {
     pub(crate) absent: bool,
 }
 
-/// A range of keys.
+/// The arguments that select a range of keys, shared by `scan` and `watch`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RangeArgs {
     /// Only keys with this prefix.
@@ -800,7 +801,7 @@ pub(crate) enum Mode {
 }
 
 impl Command {
-    /// As on the command line.
+    /// Returns the name of the command as it is typed.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Command::Put { .. } => "put",
@@ -834,7 +835,7 @@ impl Command {
         }
     }
 
-    /// Whether the command supports this output mode. Checked before the command runs.
+    /// Returns whether the command supports this output mode. Checked before the command runs.
     pub(crate) fn takes(&self, mode: Mode) -> bool {
         match (self, mode) {
             (Command::Get { keys, .. }, Mode::Raw) => keys.len() == 1,
@@ -844,7 +845,7 @@ impl Command {
         }
     }
 
-    /// Whether it reads a value or lines from standard input.
+    /// Returns whether the command reads its value or its lines from standard input.
     pub(crate) fn reads_stdin(&self) -> bool {
         match self {
             Command::Load(args) => args.reads_stdin(),
@@ -853,7 +854,7 @@ impl Command {
         }
     }
 
-    /// The key and the value, if the command writes one.
+    /// Returns the key and the value, if the command writes one.
     pub(crate) fn write(&self) -> Option<&Write> {
         match self {
             Command::Put { write, .. } | Command::Append(write) | Command::Cas { write, .. } => {
@@ -864,7 +865,8 @@ impl Command {
     }
 }
 
-/// The time of a lease.
+/// Parses the TTL of a lease. Fails with a message if it is not a duration within the limits of a
+/// lease.
 pub(crate) fn parse_ttl(text: &str) -> Result<Duration, String> {
     let ttl = parse_timeout(text)?;
     match ttl.as_millis() {
@@ -878,7 +880,8 @@ pub(crate) fn parse_ttl(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// The command must end before the lock does, which takes some time.
+/// Parses the TTL of a lock. It must be at least a second, to leave time for stopping the command
+/// before the lock expires.
 fn parse_lock_ttl(text: &str) -> Result<Duration, String> {
     let ttl = parse_ttl(text)?;
     if ttl < Duration::from_secs(1) {
@@ -894,7 +897,8 @@ pub(crate) fn parse_lease(text: &str) -> Result<LeaseId, String> {
         .map_err(|_| "the ID of a lease is a number, as `kvcli lease grant` prints it".to_owned())
 }
 
-/// For example `300ms`, `5s`, `1m 30s`.
+/// Parses a duration such as `300ms`, `5s` or `1m 30s`. Fails with a message if it is malformed or
+/// zero.
 pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
     match humantime::parse_duration(text) {
         Ok(timeout) if timeout.is_zero() => {

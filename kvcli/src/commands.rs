@@ -40,9 +40,14 @@ use crate::output::escape::escape;
 use crate::output::terminal::Terminal;
 use crate::output::{self, say};
 
-/// Interval of status requests while the cluster is not ready.
+/// The interval at which `wait --all` polls the status of the cluster.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
+/// Runs a command against the cluster.
+///
+/// # Panics
+///
+/// If the command is `demo` or `shell`, which `main` runs itself.
 pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> {
     match command {
         Command::Put { lease, write } => {
@@ -89,7 +94,7 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
     }
 }
 
-/// A command with a key and a value, from which `with_value` makes the write.
+/// Runs `kvcli put` or `append`. `with_value` builds the write from the value.
 fn put(
     write: Write,
     lease: LeaseArgs,
@@ -210,7 +215,7 @@ fn get(keys: &[OsString], stale: bool, settings: &Settings) -> Result<(), Failur
     outcome
 }
 
-/// Fails with the names of the missing keys.
+/// Checks that all `keys` exist, and otherwise fails with the names of the missing ones.
 fn all_found(keys: &[OsString], exists: impl Fn(&[u8]) -> bool) -> Result<(), Failure> {
     let is_missing = |key: &&OsString| !exists(key.as_bytes());
     let missing: Vec<String> =
@@ -234,8 +239,8 @@ fn status(settings: &Settings) -> Result<(), Failure> {
     }
 }
 
-/// Uses a linearizable read, since only that proves that a leader serves. It reads no key, so it
-/// needs no role.
+/// Runs `kvcli wait`. It uses a linearizable read, since only that proves that a leader serves. The
+/// read names no key, so it needs no role.
 fn wait(all: bool, settings: &Settings) -> Result<(), Failure> {
     let began = Instant::now();
     let mut clerk = clerk(settings)?;
@@ -244,8 +249,8 @@ fn wait(all: bool, settings: &Settings) -> Result<(), Failure> {
     loop {
         let overview = clerk.health().map_err(plainly)?;
         overview.check_one_cluster().map_err(plainly)?;
-        // Not the verdict: members whose memory is full must be restarted one by one, to raise
-        // their limit.
+        // Do not require a healthy cluster: members whose memory is full must be restarted one by
+        // one, to raise their limit.
         let is_missing = |row: &Row| {
             row.member
                 .as_ref()
@@ -273,7 +278,7 @@ fn wait(all: bool, settings: &Settings) -> Result<(), Failure> {
     }
 }
 
-/// Prints the figures even if there were errors.
+/// Runs `kvcli bench`, and prints the results even if some requests failed.
 fn bench(args: &BenchArgs, settings: &Settings) -> Result<(), Failure> {
     let interrupts = Interrupts::catch()?;
     if io::stderr().is_terminal() {
@@ -323,7 +328,8 @@ fn operand(key: &OsStr) -> String {
     format!("{separator}{}", quote(key.as_bytes()))
 }
 
-/// The key with its namespace. An empty key is an error.
+/// Returns the key as the cluster stores it, with the namespace in front. Fails if the key is
+/// empty.
 fn stored_key(settings: &Settings, key: &OsStr) -> Result<Vec<u8>, Failure> {
     settings
         .namespace

@@ -32,8 +32,8 @@ use crate::command_line::{DemoArgs, Mode};
 use crate::{exit, output};
 
 const NODES: usize = 3;
-/// A small log, to spare the disk: segments have a quarter of this length, are filled with zeros in
-/// advance, and there are two per node.
+/// The options of the demo's nodes. They choose a small log to save disk space: each node
+/// preallocates two segments of a quarter of this size.
 const RUN_ARGS: [&str; 2] = ["--max-log-bytes", "16MiB"];
 
 /// Runs the demo. Returns the exit code: 0 only if every check has passed. On a terminal, `shell`

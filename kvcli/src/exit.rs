@@ -35,7 +35,7 @@ pub(crate) fn report(result: Result<u8, Failure>, json: bool) -> u8 {
     })
 }
 
-/// The only place that defines exit codes.
+/// Returns the exit code for a failure.
 fn exit_code(failure: &Failure) -> u8 {
     match failure {
         Failure::No(_) | Failure::NotHealthy(_) => 1,
@@ -74,7 +74,8 @@ fn print_error(failure: &Failure, code: u8, json: bool) {
     }
 }
 
-/// Help and version go to standard output with code 0, other texts to standard error with 2.
+/// Prints clap's message for a command line that runs no command, and returns the exit code. Help
+/// and version go to standard output with code 0, other texts to standard error with 2.
 pub(crate) fn not_a_command(error: &clap::Error, words: &[OsString], json: bool) -> u8 {
     let is_error = error.use_stderr();
     if is_error && wants_json(words).unwrap_or(json) {
@@ -90,13 +91,14 @@ pub(crate) fn not_a_command(error: &clap::Error, words: &[OsString], json: bool)
     }
 }
 
-/// Whether errors are printed as JSON.
+/// Returns whether errors are printed as JSON.
 pub(crate) fn is_json(output: Option<&str>) -> bool {
     let variable = std::env::var("KVCLI_OUTPUT").ok();
     output.or(variable.as_deref()).is_some_and(|mode| mode == "json" || mode == "jsonl")
 }
 
-/// The output mode on a command line that cannot be parsed.
+/// Returns whether an unparsable command line asks for JSON output, or `None` if it has no
+/// `--output`.
 fn wants_json(words: &[OsString]) -> Option<bool> {
     let args: Vec<String> = words
         .iter()

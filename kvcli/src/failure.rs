@@ -12,16 +12,18 @@ use crate::output::json;
 /// Why a command did not succeed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The answer is a definite "no".
+    /// The command has a definite negative result, such as a missing key or a failed
+    /// compare-and-swap.
     No(String),
     /// The cluster is not healthy. `status` has printed the reason to standard output.
     NotHealthy(String),
-    /// The command line is wrong.
+    /// The command line or the input is invalid.
     Usage(String),
-    /// A call has failed.
+    /// A request to the cluster has failed.
     Clerk {
         error: ClerkError,
-        /// The command that settles the write, if its outcome is unknown and can be settled.
+        /// The command line that safely finishes the write, if its outcome is unknown and it can be
+        /// resumed.
         finish: Option<String>,
         /// Advice for the user.
         hint: Option<String>,
@@ -29,25 +31,26 @@ pub(crate) enum Failure {
     /// Ctrl-C was pressed, or another signal came, before the reply.
     Interrupted {
         signal: Signal,
-        /// The state of the call at that time.
+        /// The outcome of the request when it was interrupted: not done, or unknown.
         error: ClerkError,
-        /// The command that settles the write, if its outcome is unknown.
+        /// The command line that safely finishes the write, if its outcome is unknown.
         finish: Option<String>,
     },
-    /// This signal has come, but the outcome of every write is known. Prints nothing.
+    /// A signal has stopped the command, and no write needs to be resumed. It has no message for
+    /// people.
     Stopped(Signal),
-    /// A load has ended early.
+    /// `kvcli load` has stopped before the end of its input.
     Lines {
-        /// All lines up to this one are done.
+        /// The line number up to which all lines are done.
         done: u64,
-        /// Writes that may still take effect, of this load or of one before it.
+        /// How to resume safely, if writes of this load or an earlier one may still take effect.
         unsettled: Option<Unsettled>,
         why: Box<Failure>,
     },
-    /// A revert has ended early.
+    /// `kvcli revert` has stopped before all its steps were known to be done.
     Unfinished {
         why: Box<Failure>,
-        /// How far it has come, and the command to run now.
+        /// A message with the progress so far, and the command to run next.
         next: String,
     },
     /// The input of a continued load differs from that of the first one, at this line.
@@ -55,7 +58,7 @@ pub(crate) enum Failure {
     /// A file or standard input could not be read, or another system call has failed.
     Local(anyhow::Error),
     Output(io::Error),
-    /// The user's command has ended with this code, and has said why.
+    /// The command that `kvcli lock` ran has exited with this code, which is passed on.
     Exited(u8),
 }
 
@@ -64,7 +67,7 @@ pub(crate) enum Failure {
 pub(crate) struct Unsettled {
     pub(crate) token: Box<ResumeToken>,
     pub(crate) line: String,
-    /// The command needs the same standard input again.
+    /// Whether the resumed load needs the same standard input again.
     pub(crate) reads_stdin: bool,
 }
 
@@ -75,8 +78,8 @@ impl From<io::Error> for Failure {
 }
 
 impl Failure {
-    /// The text for people: what happened, every server that was tried, and what to do. Empty if
-    /// nothing needs to be said.
+    /// Returns the error message for people: what happened, every node that was tried, and what to
+    /// do. Empty if nothing needs to be said.
     pub(crate) fn text(&self) -> String {
         if let Failure::Lines { done, unsettled, why } = self {
             let outcomes = match unsettled {
@@ -132,7 +135,7 @@ impl Failure {
         text
     }
 
-    /// The JSON document for programs.
+    /// Returns the error as a JSON document with the exit code `code`.
     pub(crate) fn json(&self, code: u8) -> json::Error {
         if let Failure::Lines { done, unsettled, why } = self {
             let error = why.json(code);
@@ -199,7 +202,7 @@ impl Failure {
         }
     }
 
-    /// The outcome of the request in one word.
+    /// Returns the field `outcome` of the JSON error, such as `not_done` or `unknown`.
     fn outcome(&self) -> Option<&'static str> {
         match self {
             Failure::No(_) | Failure::NotHealthy(_) => Some("no"),
@@ -257,6 +260,7 @@ fn what_became(error: &ClerkError) -> String {
     }
 }
 
+/// Wraps the error of a request, without advice or a resume command.
 pub(crate) fn plainly(error: ClerkError) -> Failure {
     Failure::Clerk { error, finish: None, hint: None }
 }

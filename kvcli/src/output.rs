@@ -26,12 +26,13 @@ const COLUMNS: [&str; 13] = [
     "NODE", "ADDRESS", "ROLE", "TERM", "COMMIT", "APPLIED", "LOG", "KEYS", "DATA", "SYNC P99",
     "UP", "VERSION", "PROBLEM",
 ];
-/// Columns that are left out on a narrow terminal, the least important first. Problems are also
-/// printed above the table.
+/// The columns of the status table that are dropped on a narrow terminal, the least important
+/// first. Problems are also printed above the table.
 const DISPENSABLE: [&str; 10] =
     ["PROBLEM", "VERSION", "COMMIT", "TERM", "SYNC P99", "LOG", "UP", "DATA", "KEYS", "APPLIED"];
 
-/// The result of a write. If it has changed nothing, the error says why.
+/// Prints the result of a write. A failed write prints only JSON here, because its error says the
+/// rest.
 pub(crate) fn written(out: &mut impl Write, mode: Mode, written: &Written) -> io::Result<()> {
     match (mode, written.outcome) {
         (Mode::Json | Mode::Jsonl, _) => document(out, &json::Written::new(written)),
@@ -47,7 +48,7 @@ pub(crate) fn written(out: &mut impl Write, mode: Mode, written: &Written) -> io
     }
 }
 
-/// The result of a get.
+/// Prints the value that a get has found, if any.
 pub(crate) fn reading(
     out: &mut impl Write,
     mode: Mode,
@@ -62,7 +63,7 @@ pub(crate) fn reading(
     }
 }
 
-/// How old a stale read may be; for standard error.
+/// Prints how old the data of a stale read may be.
 pub(crate) fn age(
     out: &mut impl Write,
     mode: Mode,
@@ -84,7 +85,7 @@ pub(crate) fn age(
     }
 }
 
-/// The end of a dump; for standard error.
+/// Prints the summary of a complete dump: its number of keys and its position.
 pub(crate) fn dumped(
     out: &mut impl Write,
     mode: Mode,
@@ -97,7 +98,7 @@ pub(crate) fn dumped(
     }
 }
 
-/// Prints the end of a watch to standard error.
+/// Prints to standard error the position from which a watch can be resumed.
 pub(crate) fn watched(mode: Mode, position: Index) {
     let Index(position) = position;
     let _ = at_once(|out| match mode {
@@ -106,7 +107,7 @@ pub(crate) fn watched(mode: Mode, position: Index) {
     }); // ignore errors of stderr
 }
 
-/// Prints something that does not end the command to standard error.
+/// Prints a warning to standard error.
 pub(crate) fn warn(mode: Mode, warning: &str) {
     let _ = at_once(|out| match mode {
         Mode::Json | Mode::Jsonl => document(out, &json::Warning { warning }),
@@ -128,7 +129,7 @@ pub(crate) fn at_once(write: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> io:
     io::stderr().write_all(&text)
 }
 
-/// The end of a load.
+/// Prints the result of a complete load, in the JSON modes only.
 pub(crate) fn loaded(
     out: &mut impl Write,
     mode: Mode,
@@ -141,7 +142,7 @@ pub(crate) fn loaded(
     }
 }
 
-/// A summary for people; for standard error. JSON output has it already.
+/// Prints a summary line for people, except in the JSON modes.
 pub(crate) fn summary(out: &mut impl Write, mode: Mode, text: &str) -> io::Result<()> {
     match mode {
         Mode::Json | Mode::Jsonl => Ok(()),
@@ -149,7 +150,7 @@ pub(crate) fn summary(out: &mut impl Write, mode: Mode, text: &str) -> io::Resul
     }
 }
 
-/// For example "1000 lines, 500 per second".
+/// Formats the progress of a load, such as "1000 lines in 2.0s, 500 per second".
 pub(crate) fn rate(lines: u64, time: Duration) -> String {
     let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1);
     format!(
@@ -160,7 +161,7 @@ pub(crate) fn rate(lines: u64, time: Duration) -> String {
     )
 }
 
-/// A list of members, users, leases or locks: `documents` in JSON, and `rows` otherwise.
+/// Prints a list of members, users, leases or locks: `documents` in JSON, and `rows` otherwise.
 pub(crate) fn list<const N: usize>(
     out: &mut impl Write,
     mode: Mode,
@@ -185,11 +186,11 @@ pub(crate) struct Items {
     keys_only: bool,
     key_width: usize,
     headed: bool,
-    /// A table cuts values so that its lines are no longer than this.
+    /// The line width to which a table truncates its values.
     line_width: usize,
 }
 
-/// A longer key does not widen the column.
+/// The maximum width of the key column in a table. Longer keys overflow it.
 const KEY_WIDTH_MAX: usize = 48;
 
 impl Items {
@@ -197,12 +198,12 @@ impl Items {
         Items { mode, keys_only, key_width: 3, headed: false, line_width: usize::MAX }
     }
 
-    /// Cuts long values in a table, if the output is a terminal.
+    /// Makes a table truncate long values to the width of the terminal, if there is one.
     pub(crate) fn fitted(self) -> Items {
         Items { line_width: line_width(), ..self }
     }
 
-    /// Like `write`. JSON has more fields.
+    /// Prints a page like `write`, but its JSON also has the fields `created` and `writes`.
     pub(crate) fn write_records(
         &mut self,
         out: &mut impl Write,
@@ -262,17 +263,18 @@ impl Items {
     }
 }
 
-/// The characters that fit into a line of standard output. Only a terminal has a limit.
+/// Returns the number of characters that fit into a line of standard output. Only a terminal has a
+/// limit.
 pub(crate) fn line_width() -> usize {
     if io::IsTerminal::is_terminal(&io::stdout()) { Terminal::now().width } else { usize::MAX }
 }
 
-/// For example "1 key".
+/// Formats a number of keys, such as "1 key" or "2 keys".
 pub(crate) fn key_count(count: u64) -> String {
     format!("{count} {}", if count == 1 { "key" } else { "keys" })
 }
 
-/// How far back the history reaches.
+/// Returns a line that says how far back the history reaches, and how much memory it uses.
 pub(crate) fn history(status: HistoryStatus) -> String {
     let HistoryStatus { oldest, age_ms, bytes, budget_bytes, limited_by, .. } = status;
     let wanted = humantime::format_duration(std::time::Duration::from_millis(status.wanted_age_ms));
@@ -286,7 +288,8 @@ pub(crate) fn history(status: HistoryStatus) -> String {
     format!("history: back to position {} ({age} ago), {used} of {budget}", oldest.0)
 }
 
-/// The escaped value, or its start and its length if it has more than `width` characters.
+/// Escapes a value. If it then has more than `width` characters, returns only its start and its
+/// length.
 pub(crate) fn cut(value: &[u8], width: usize) -> String {
     let text = escape(value);
     let end = format!("... ({} bytes)", value.len());
@@ -297,7 +300,7 @@ pub(crate) fn cut(value: &[u8], width: usize) -> String {
     }
 }
 
-/// The result of `wait`.
+/// Prints the result of `kvcli wait`.
 pub(crate) fn ready(out: &mut impl Write, mode: Mode, overview: &Overview) -> io::Result<()> {
     match mode {
         Mode::Table => writeln!(out, "{}", escape(overview.summary().as_bytes())),
@@ -315,7 +318,7 @@ pub(crate) fn ready(out: &mut impl Write, mode: Mode, overview: &Overview) -> io
     }
 }
 
-/// The results of a bench.
+/// Prints the results of a benchmark.
 pub(crate) fn bench(
     out: &mut impl Write,
     mode: Mode,
@@ -368,7 +371,7 @@ pub(crate) fn bench(
     }
 }
 
-/// The status of a cluster.
+/// Prints the status of a cluster: a summary, its problems, and a row for each member.
 pub(crate) fn overview(
     out: &mut impl Write,
     mode: Mode,
@@ -383,7 +386,7 @@ pub(crate) fn overview(
             let headline = Some(escape(overview.headline().as_bytes()));
             let timeouts = election_timeouts(overview).filter(|_| is_slow);
             let parts = [headline, overview.history().map(history), timeouts];
-            // The rows have no place for findings.
+            // The rows have no column for findings, so the important ones go into the first line.
             let is_cause = |Finding { rule, .. }: &&Finding| {
                 is_slow || rule.severity < Severity::Warning || **rule == OTHER_CLUSTER
             };
@@ -398,7 +401,7 @@ pub(crate) fn overview(
             )?;
             cells(overview).iter().try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
         }
-        // The error names all servers.
+        // No table is needed, because the error message lists all nodes.
         Mode::Table if overview.verdict == Verdict::Unreachable => {
             writeln!(out, "{}", escape(overview.headline().as_bytes()))
         }
@@ -432,7 +435,7 @@ pub(crate) fn overview(
     }
 }
 
-/// A line with the present election timeout of each member, if any has told it.
+/// Returns a line with the present election timeout of each member, if any has told it.
 pub(crate) fn election_timeouts(overview: &Overview) -> Option<String> {
     let timeout = |row: &Row| {
         Some(format!("{} {} ms", escape(row.name().as_bytes()), election_timeout_ms(row)?))
@@ -441,14 +444,14 @@ pub(crate) fn election_timeouts(overview: &Overview) -> Option<String> {
     (!timeouts.is_empty()).then(|| format!("election timeout: {}", timeouts.join(", ")))
 }
 
-/// A line with the members that have `--avoid-leading`, if there are any.
+/// Returns a line with the members that have `--avoid-leading`, if there are any.
 pub(crate) fn members_that_avoid_leading(overview: &Overview) -> Option<String> {
     let rows = overview.rows.iter().filter(|row| avoids_leading(row));
     let names = Vec::from_iter(rows.map(|row| escape(row.name().as_bytes())));
     (!names.is_empty()).then(|| format!("avoids leading: {}", names.join(", ")))
 }
 
-/// Whether a member has said that it runs with `--avoid-leading`.
+/// Returns whether a member has said that it runs with `--avoid-leading`.
 pub(crate) fn avoids_leading(row: &Row) -> bool {
     let details = row.status().and_then(|status| status.setup.details);
     details.is_some_and(|details| details.avoids_leading)
@@ -458,7 +461,7 @@ fn election_timeout_ms(row: &Row) -> Option<u64> {
     Some(row.status()?.setup.measured.election_us / 1000)
 }
 
-/// Prints as many columns as fit.
+/// Prints the status table, with as many columns as fit into `width_max`.
 fn table(
     out: &mut impl Write,
     width_max: usize,
@@ -471,6 +474,7 @@ fn table(
         (0..COLUMNS.len()).map(|column| (column, width(column))).collect();
     for (dropped, name) in DISPENSABLE.iter().enumerate() {
         let line_width: usize = shown.iter().map(|(_, width)| width + 2).sum::<usize>() - 2;
+        // PROBLEM is always dropped, because the problems are printed above the table.
         if dropped > 0 && line_width <= width_max {
             break;
         }
@@ -508,7 +512,7 @@ fn cells(overview: &Overview) -> Vec<[String; COLUMNS.len()]> {
     cells.collect()
 }
 
-/// The memory of keys and values, with its limit if more than half of it is used.
+/// Formats the memory that a node's keys and values use, with its limit if more than half is used.
 fn data(status: &NodeStatus) -> String {
     match status.max_data_bytes {
         Some(max) if max / 2 < status.data_bytes => {
@@ -518,11 +522,13 @@ fn data(status: &NodeStatus) -> String {
     }
 }
 
+/// Prints a value as one line of JSON.
 pub(crate) fn document(out: &mut impl Write, document: &impl Serialize) -> io::Result<()> {
     serde_json::to_writer(&mut *out, document)?;
     writeln!(out)
 }
 
+/// Formats a number of bytes, in a unit that keeps it to about four digits.
 pub(crate) fn size(bytes: u64) -> String {
     match bytes {
         0..=9_999 => format!("{bytes}B"),
@@ -536,6 +542,7 @@ fn milliseconds(us: u64) -> String {
     format!("{}.{}ms", us / 1000, us % 1000 / 100)
 }
 
+/// Formats a duration in a single unit, such as `90s`, `5m` or `3d`.
 pub(crate) fn rough_time(ms: u64) -> String {
     match ms / 1000 {
         seconds @ 0..=119 => format!("{seconds}s"),
@@ -545,7 +552,11 @@ pub(crate) fn rough_time(ms: u64) -> String {
     }
 }
 
-/// Writes a result to standard output at once.
+/// Collects what `write` produces, and prints it to standard output in one piece.
+///
+/// # Errors
+///
+/// `Failure::Output` if standard output cannot be written.
 pub(crate) fn say(write: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> Result<(), Failure> {
     let mut bytes = Vec::new();
     write(&mut bytes)?;

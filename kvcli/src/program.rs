@@ -19,7 +19,7 @@ pub fn main() -> ExitCode {
         return exit;
     }
     ExitCode::from(match parse::parse(&words) {
-        // the settings are for clients of other clusters
+        // The demo starts its own cluster, so it needs no settings.
         Ok(Cli { command: Command::Demo(args), .. }) => demo::run(&args, shell::run_in_demo),
         Ok(cli) => {
             let global = cli.global.clone();

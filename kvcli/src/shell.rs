@@ -33,13 +33,13 @@ const HELP: &str = "In this shell:
   exit, quit       leave it (also: Ctrl-D)";
 
 struct Shell<'a> {
-    /// The options of the shell, which commands without their own inherit.
+    /// The global options that the shell was started with, which are the defaults for its commands.
     global: &'a Global,
     shared_clerk: SharedClerk,
     is_script: bool,
 }
 
-/// A parsed line.
+/// A line of the shell's input, split into words and classified.
 #[derive(Debug)]
 enum Line {
     Nothing,
@@ -48,16 +48,17 @@ enum Line {
     Command(Vec<OsString>),
 }
 
-/// What to do for a line.
+/// The action that the shell takes for a line of input.
 enum Step {
-    /// The line is done, with this exit code.
+    /// The line has been handled already, with this exit code.
     Done(u8),
-    /// Run this command. The words are those of the line.
+    /// A command must be run. It is given both parsed and as the words of the line.
     Run(Box<Cli>, Vec<OsString>),
     End,
 }
 
-/// Runs lines until the input ends, and returns the exit code.
+/// Runs `kvcli shell` until its input ends, and returns the exit code. Fails if the input cannot be
+/// read.
 pub(crate) fn run(global: &Global, settings: &Settings) -> Result<u8, Failure> {
     let is_script = !(io::stdin().is_terminal() && io::stdout().is_terminal());
     let shell = Shell { global, shared_clerk: SharedClerk::default(), is_script };
@@ -79,7 +80,7 @@ pub(crate) fn run(global: &Global, settings: &Settings) -> Result<u8, Failure> {
         .map_err(Failure::Local)
 }
 
-/// The shell on the terminal of a demo.
+/// Runs the interactive shell of the demo, which also has commands for its nodes.
 pub(crate) fn run_in_demo(controls: &mut Controls<'_>) -> anyhow::Result<()> {
     let shell = Shell {
         global: &Global::default(),
@@ -164,7 +165,8 @@ impl Shell<'_> {
         }
     }
 
-    /// Parses a line. `more_help` is printed after the help of the shell.
+    /// Parses a line, prints help or a usage error if that is all it needs, and returns what to do
+    /// next. `more_help` is printed after the help of the shell.
     fn understand(&self, line: &[u8], more_help: &str) -> Step {
         let json = exit::is_json(self.global.output.as_deref());
         let refuse = |why: String| Step::Done(report(Err(Failure::Usage(why)), json));

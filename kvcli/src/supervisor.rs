@@ -1,4 +1,5 @@
-//! Runs the commands of `lock` and `watch --exec`, and ends all their processes when that is due.
+//! Runs the commands of `lock` and `watch --exec`, and terminates all their processes when they
+//! must stop.
 //!
 //! ```text
 //! kvcli  -- orders ->  supervisor  ->  command  ->  its descendants
@@ -28,39 +29,41 @@ pub(crate) use self::process::main;
 use crate::calls::interrupts::{Interrupts, ending_signals};
 use crate::failure::Failure;
 
-/// The program name under which this program is a supervisor.
+/// The `argv[0]` that makes this program run as a supervisor.
 pub(crate) const NAME: &str = "kv-supervisor";
 
-/// The signals that are passed on to a command, and SIGCHLD.
+/// Returns the signals that are passed on to a command, and SIGCHLD.
 pub(crate) fn caught_signals() -> Vec<Signal> {
     [ending_signals(), vec![Signal::SIGQUIT, Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGCHLD]]
         .concat()
 }
 
-/// Each is a line of JSON.
+/// An instruction from `kvcli` to the supervisor, sent as a line of JSON.
 #[derive(Clone, Copy, Serialize, Deserialize, Debug)]
 pub(crate) enum Order {
-    /// The time between the request to stop and SIGKILL.
+    /// Sets the time between the request to stop and SIGKILL.
     Grace(Duration),
-    /// The command runs under a lock, which none of its processes may outlive. The times are those
-    /// of `since_boot`.
+    /// Sets when to send SIGTERM and SIGKILL, so that no process outlives the command's lock. The
+    /// times are those of `since_boot`.
     Deadlines { stop: Duration, kill: Duration },
-    /// Passes a signal on. With `stops`, all processes get it, and the grace period begins.
+    /// Forwards a signal to the command. With `stops`, all processes get it, and the grace period
+    /// begins.
     Signal { number: i32, is_typed: bool, stops: bool },
 }
 
-/// How a command has ended.
+/// The supervisor's report on how its command has exited.
 #[derive(Default, Serialize, Deserialize, Debug)]
 pub(crate) struct Report {
-    /// As a shell reports it.
+    /// The command's exit code, or 128 plus the number of the signal that killed it.
     pub(crate) code: u8,
-    /// It was stopped at a deadline.
+    /// Whether the command was still running at the deadline of its lock, and had to be stopped.
     pub(crate) is_late: bool,
-    /// Why it could not be started.
+    /// The reason why the command could not be started.
     pub(crate) error: Option<String>,
 }
 
-/// A command that runs. Dropping it stops its processes, and waits for their end.
+/// A command that runs under a supervisor process. Dropping it stops its processes, and waits for
+/// their end.
 pub(crate) struct Supervised {
     supervisor: Child,
     orders: Option<PipeWriter>,
@@ -68,7 +71,13 @@ pub(crate) struct Supervised {
 }
 
 impl Supervised {
-    /// `prepare` sets the command's environment and input. The caller must catch `caught_signals`.
+    /// Starts the command `words` under a supervisor, which gets the orders `first` before all
+    /// others. `prepare` sets the command's environment and input. The caller must catch
+    /// `caught_signals`.
+    ///
+    /// # Errors
+    ///
+    /// `Failure::Local` if the supervisor cannot be started.
     pub(crate) fn start(
         words: &[impl AsRef<OsStr>],
         first: &[Order],
@@ -77,9 +86,10 @@ impl Supervised {
         let start = || -> io::Result<Supervised> {
             let ((inbox, orders), (report, outbox)) = (io::pipe()?, io::pipe()?);
             first.iter().try_for_each(|order| send(&orders, order))?;
+            // Clear close-on-exec, so that the supervisor inherits its ends of the pipes.
             fcntl(&inbox, FcntlArg::F_SETFD(FdFlag::empty()))?;
             fcntl(&outbox, FcntlArg::F_SETFD(FdFlag::empty()))?;
-            // the same version, even after an upgrade
+            // This path leads to the same version of the program, even after an upgrade.
             let mut command = Command::new("/proc/self/exe");
             command
                 .arg0(NAME)
@@ -97,7 +107,7 @@ impl Supervised {
         self.orders.iter().for_each(|orders| drop(send(orders, &order))); // it may have ended
     }
 
-    /// Passes on the signal that has just arrived.
+    /// Forwards the signal that has just arrived to the command.
     pub(crate) fn pass_on(&self, signals: &Interrupts, stops: bool) {
         self.order(Order::Signal {
             number: signals.last() as i32,
@@ -106,7 +116,11 @@ impl Supervised {
         });
     }
 
-    /// Returns the report once the command has ended, which SIGCHLD announces.
+    /// Returns the report if the command has exited, which SIGCHLD announces.
+    ///
+    /// # Errors
+    ///
+    /// `Failure::Local` if the supervisor has died without a report.
     pub(crate) fn ended(&mut self) -> Result<Option<Report>, Failure> {
         let Some(status) = self
             .supervisor
@@ -137,7 +151,7 @@ impl Drop for Supervised {
     }
 }
 
-/// One short write, so that the reader never sees half a line.
+/// Sends an order to the supervisor in one short write, so that it never reads half a line.
 fn send(mut pipe: &PipeWriter, order: &Order) -> io::Result<()> {
     pipe.write_all((serde_json::to_string(order)? + "\n").as_bytes())
 }

@@ -1,5 +1,5 @@
-//! `kvcli demo` as users run it: the real program, real nodes, with and without a terminal, and
-//! with every possible end.
+//! Tests of `kvcli demo` with real nodes, with and without a terminal, and for every way in which
+//! it can exit.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::ExitStatusExt;
@@ -13,13 +13,13 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 use tests::{programs, unique};
 
-/// The time limit of conditions that usually take a fraction of it.
+/// The timeout of every wait in these tests. Waits usually take a small fraction of it.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The directories of one test's demos, to find files and processes that they leave behind.
 struct Place {
     dir: TempDir,
-    /// The directory of the shell's history.
+    /// The demo's `XDG_STATE_HOME`, where its shell saves the typed lines.
     state: TempDir,
 }
 
@@ -53,7 +53,7 @@ impl Place {
         Running { child, stdout, said }
     }
 
-    /// The running nodes of these demos.
+    /// Returns the command lines of the `kvnode` processes that use this test's directory.
     fn nodes(&self) -> Vec<String> {
         let place = self.dir.path().to_str().unwrap();
         let processes = std::fs::read_dir("/proc").unwrap().flatten();
@@ -72,7 +72,7 @@ impl Place {
     }
 }
 
-/// A demo that has not ended yet.
+/// A running demo process, with its output so far.
 struct Running {
     child: Child,
     stdout: BufReader<std::process::ChildStdout>,
@@ -90,8 +90,8 @@ impl Running {
     }
 }
 
-/// In another process: children of other tests would inherit our open file, and a file that is open
-/// for writing cannot be run.
+/// Copies the `kvcli` program to `to`. It uses `cp`, because children of other tests would inherit
+/// our open file, and a file that is open for writing cannot be run.
 fn copy_kvcli(to: &Path) {
     assert!(Command::new("cp").arg(programs::kvcli()).arg(to).status().unwrap().success());
 }
@@ -100,12 +100,12 @@ fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + WAIT_MAX;
     while !holds() {
         assert!(Instant::now() < deadline, "waited in vain until {what}");
-        // sleeps because the condition is another process's, and is looked at again at once after
+        // sleeps because the state of another process can only be polled
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
-/// The numbers in a line, in order.
+/// Returns the numbers in a line, in order.
 fn numbers(line: &str) -> Vec<u64> {
     line.split(|c: char| !c.is_ascii_digit()).filter_map(|digits| digits.parse().ok()).collect()
 }

@@ -13,12 +13,12 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use crate::failure::Failure;
 
-/// A signal has ended a wait.
+/// The error of a wait that was interrupted by this signal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("interrupted by {0}")]
 pub(crate) struct Interrupted(pub(crate) Signal);
 
-/// Receives signals through a descriptor, instead of ending the process, until it is dropped.
+/// A guard that blocks some signals and receives them through a signalfd, until it is dropped.
 pub(crate) struct Interrupts {
     signals: SigSet,
     descriptor: SignalFd,
@@ -33,7 +33,11 @@ impl Interrupts {
         Interrupts::of(&ending_signals())
     }
 
-    /// Receives these signals in the same way.
+    /// Catches the given signals.
+    ///
+    /// # Errors
+    ///
+    /// `Failure::Local` if the signals cannot be blocked or the signalfd cannot be created.
     pub(crate) fn of(caught: &[Signal]) -> Result<Interrupts, Failure> {
         let signals: SigSet = caught.iter().copied().collect();
         signals.thread_block().context("cannot block a signal").map_err(Failure::Local)?;
@@ -52,8 +56,8 @@ impl Interrupts {
         }
     }
 
-    /// Runs `work` while Ctrl-C ends the process as usual, for work that cannot be interrupted
-    /// otherwise.
+    /// Runs `work` with the signals unblocked, so that Ctrl-C kills the process as usual. This is
+    /// for blocking work that cannot be interrupted otherwise.
     pub(crate) fn let_through<T>(&self, work: impl FnOnce() -> T) -> T {
         let _ = self.signals.thread_unblock(); // cannot fail, since it was blocked
         let done = work();
@@ -61,22 +65,23 @@ impl Interrupts {
         done
     }
 
+    /// Takes the next pending signal, and returns whether there was one.
     pub(crate) fn came(&self) -> bool {
         self.signal().is_some()
     }
 
-    /// The last signal that has arrived.
+    /// Returns the signal that was received last, or SIGINT if there was none.
     pub(crate) fn last(&self) -> Signal {
         self.last.get().unwrap_or(Signal::SIGINT)
     }
 
-    /// Whether the last signal came from a key of the terminal, so that the whole process group got
-    /// it.
+    /// Returns whether the last signal was typed on the terminal, like Ctrl-C. The whole process
+    /// group has then received it.
     pub(crate) fn was_typed(&self) -> bool {
         self.is_typed.get()
     }
 
-    /// The next signal that has arrived.
+    /// Takes the next pending signal, without waiting.
     pub(crate) fn signal(&self) -> Option<Signal> {
         let received = self.descriptor.read_signal().ok().flatten()?;
         let signal =
@@ -89,7 +94,7 @@ impl Interrupts {
         signal
     }
 
-    /// Fails once for each signal that has arrived.
+    /// Takes the next pending signal, if there is one, and returns it as an error.
     pub(crate) fn check(&self) -> Result<(), Interrupted> {
         self.signal().map_or(Ok(()), |signal| Err(Interrupted(signal)))
     }
@@ -110,7 +115,7 @@ impl Interrupts {
     }
 }
 
-/// The descriptor is readable after Ctrl-C.
+/// Exposes the signalfd, which is readable while a signal is pending.
 impl AsFd for Interrupts {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.descriptor.as_fd()
@@ -123,17 +128,19 @@ impl Drop for Interrupts {
     }
 }
 
-/// The signals that end a process. Under `nohup` SIGHUP is ignored, and must stay so.
+/// Returns the signals that ask this process to terminate. Under `nohup` SIGHUP is ignored, and
+/// must stay so.
 pub(crate) fn ending_signals() -> Vec<Signal> {
     let hangup = Some(Signal::SIGHUP).filter(|signal| !is_ignored(*signal));
     [Signal::SIGINT, Signal::SIGTERM].into_iter().chain(hangup).collect()
 }
 
-/// Whether this process ignores the signal, as inherited from its parent.
+/// Returns whether this process ignores the signal, as inherited from its parent.
 fn is_ignored(signal: Signal) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status
         .lines()
         .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    // Bit 0 of the mask stands for signal 1.
     mask.unwrap_or_default() >> (signal as u64 - 1) & 1 == 1
 }

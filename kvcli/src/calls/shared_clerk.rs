@@ -1,4 +1,5 @@
-//! One clerk for many commands, which keeps its connections and its session between them.
+//! Shares one clerk between the commands of a shell, so that they reuse its connections and
+//! session.
 
 use std::cell::RefCell;
 use std::ops::{Deref, DerefMut};
@@ -11,11 +12,11 @@ use crate::command_line::settings::Settings;
 use crate::command_line::tls_files::TlsFiles;
 use crate::failure::{Failure, plainly};
 
-/// The clerk while no command uses it. All clones share it.
+/// A slot that holds the clerk between commands. All clones refer to the same slot.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct SharedClerk(Rc<RefCell<Option<StoredClerk>>>);
 
-/// The clerk while a command uses it. Dropping this gives it back.
+/// A command's exclusive use of the clerk. Dropping the guard returns an idle clerk to its slot.
 #[derive(Debug)]
 pub(crate) struct ClerkGuard {
     kept: Option<StoredClerk>,
@@ -32,7 +33,12 @@ struct StoredClerk {
 }
 
 impl SharedClerk {
-    /// The clerk of the previous command if it has the same settings, else a new one.
+    /// Returns the clerk of the previous command if it has the same settings, and otherwise a new
+    /// one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a TLS or token file cannot be read, or if the clerk cannot be created.
     pub(crate) fn acquire(&self, settings: &Settings) -> Result<ClerkGuard, Failure> {
         let &Settings { ref endpoints, timeout, timeout_given, ref tls, .. } = settings;
         let fits = |kept: &StoredClerk| {
@@ -77,7 +83,7 @@ impl DerefMut for ClerkGuard {
 
 impl Drop for ClerkGuard {
     fn drop(&mut self) {
-        // A clerk with unfinished calls would return their results to the next command.
+        // A clerk with unfinished requests would return their results to the next command.
         *self.home.0.borrow_mut() = self.kept.take().filter(|kept| kept.clerk.is_idle());
     }
 }

@@ -1,4 +1,4 @@
-//! Hints for users of etcdctl, and for common slips.
+//! Suggests the right command to users who type one of etcdctl, or make a common mistake.
 
 use std::ffi::OsString;
 
@@ -6,7 +6,8 @@ use clap::error::{ContextKind, ErrorKind};
 
 use crate::command_line;
 
-/// A command of ours or none, a word that it does not know, and what to write instead.
+/// Common mistakes and their corrections. Each row has the kvcli command (empty at the top level),
+/// the word that it does not know, and what to type instead.
 const HABITS: &[(&str, &str, &str)] = &[
     ("get", "--prefix", "scan PREFIX"),
     ("get", "--from-key", "scan --from KEY"),
@@ -38,7 +39,7 @@ const HABITS: &[(&str, &str, &str)] = &[
 
 const NODE_COMMANDS: [&str; 6] = ["init", "found", "restore", "recover", "certs", "config"];
 
-/// A better message for a command line that was not understood.
+/// Returns a message that suggests the right command, if the parse error is a known mistake.
 pub(crate) fn hint(error: &clap::Error, words: &[OsString]) -> Option<String> {
     let unknown = match error.kind() {
         ErrorKind::InvalidSubcommand => error.get(ContextKind::InvalidSubcommand)?.to_string(),

@@ -14,7 +14,12 @@ use cli::words::quote;
 
 use crate::command_line::{self, Cli, PLAIN, habits};
 
-/// The first word is the name of the program.
+/// Parses a command line, whose first word is the name of the program.
+///
+/// # Errors
+///
+/// Returns clap's errors, which include requests for help. Also fails if the command does not use a
+/// given global option, if VALUE is missing, or if `--help` comes with an operand.
 pub(crate) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
     let parsed = read(words);
     if let Ok(cli) = &parsed
@@ -50,14 +55,14 @@ pub(crate) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
     }
 }
 
-/// Parses without these checks.
+/// Parses a command line with clap alone, without the additional checks of [`parse`].
 fn read(words: &[OsString]) -> Result<Cli, clap::Error> {
     let mut definition = command_line::definition();
     let mut matches = definition.try_get_matches_from_mut(words)?;
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition))
 }
 
-/// Whether this many words would be the command's value if they were not an option.
+/// Returns whether the `count` words from index `at` stand where the command expects its VALUE.
 fn could_be_value(words: &[OsString], at: usize, count: usize) -> bool {
     let mut words = words.to_vec();
     words.splice(at..at + count, [PLAIN.into()]);
@@ -65,7 +70,7 @@ fn could_be_value(words: &[OsString], at: usize, count: usize) -> bool {
     cli.command.write().is_some_and(|write| write.value.as_deref() == Some(OsStr::new(PLAIN)))
 }
 
-/// The command's name, if the line has a KEY, a PREFIX or a FILE together with `--help`.
+/// Returns the command's name, if the line has a KEY, a PREFIX or a FILE together with `--help`.
 fn command_with_operand(words: &[OsString]) -> Option<String> {
     let others = words.iter().filter(|word| *word != "-h" && *word != "--help");
     let matches =

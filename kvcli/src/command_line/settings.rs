@@ -1,4 +1,4 @@
-//! The settings of a run: from options, else environment variables, else defaults.
+//! The settings of a command. Options override environment variables, which override the defaults.
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -17,7 +17,7 @@ use crate::failure::Failure;
 const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7117";
 const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// All variables that `given` reads.
+/// The names of all environment variables that configure `kvcli`.
 pub(crate) const VARIABLES: [&str; 9] = [
     "KVCLI_ENDPOINTS",
     "KVCLI_TIMEOUT",
@@ -33,25 +33,30 @@ pub(crate) const VARIABLES: [&str; 9] = [
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) endpoints: Vec<String>,
-    /// No endpoints were given, so an error must say how to give them.
+    /// Whether no endpoints were given. An error then also explains how to start a node.
     pub(crate) endpoints_are_default: bool,
-    /// As given by option, to be repeated in a printed command.
+    /// The text of `--endpoints`, which suggested commands must repeat.
     pub(crate) endpoints_flag: Option<String>,
     pub(crate) namespace: Namespace,
-    /// Given by option or variable, perhaps empty. It must be repeated, too.
+    /// Whether an option or a variable has set the namespace, even to an empty one. Suggested
+    /// commands must then repeat it.
     pub(crate) namespace_given: bool,
     pub(crate) timeout: Duration,
-    /// Then it does not grow while the cluster is slow.
+    /// Whether the user has set the timeout. If so, it is not extended while the cluster is slow.
     pub(crate) timeout_given: bool,
     pub(crate) tls: TlsFiles,
     pub(crate) mode: Mode,
     pub(crate) resume: Option<ResumeToken>,
-    /// Provides the clerk, and takes it back afterwards.
+    /// The slot from which the command borrows its clerk.
     pub(crate) shared_clerk: SharedClerk,
 }
 
 impl Settings {
-    /// Checks the settings before anything is done.
+    /// Combines options, environment variables and defaults into the settings of `command`.
+    ///
+    /// # Errors
+    ///
+    /// `Failure::Usage` if a setting is invalid or does not suit the command.
     pub(crate) fn new(
         global: Global,
         command: &Command,
@@ -118,7 +123,8 @@ impl Settings {
     }
 }
 
-/// A token can only be used with the kind of command that printed it.
+/// Checks that a resume token is used with the kind of command that printed it: a load or a single
+/// write.
 fn check_resume(token: Option<&ResumeToken>, command: &Command) -> Result<(), Failure> {
     let is_load = matches!(command, Command::Load(_));
     let refuse = |why: String| Err(Failure::Usage(format!("--resume: {why}")));
@@ -134,7 +140,7 @@ fn check_resume(token: Option<&ResumeToken>, command: &Command) -> Result<(), Fa
     }
 }
 
-/// A setting and its origin, for error messages.
+/// The text of a setting, and the name of the option or variable that it came from.
 struct Setting {
     text: String,
     origin: &'static str,
@@ -146,6 +152,7 @@ impl Setting {
     }
 }
 
+/// Returns the value of an option, or else that of its environment variable.
 fn given(
     flag: &Option<String>,
     flag_name: &'static str,
@@ -178,17 +185,18 @@ fn default_mode(command: &Command, on_terminal: bool) -> Mode {
     }
 }
 
-/// The command that continues with this token, quoted for a shell.
+/// Returns the command line that resumes `command` with `token`, quoted for a shell.
 pub(crate) fn finish_line(settings: &Settings, token: &ResumeToken, command: &str) -> String {
     format!("kvcli --resume {token}{}{} {command}", same_key(settings), settings.tls.flags)
 }
 
-/// A command for the same cluster, user and namespace, quoted for a shell.
+/// Returns a command line that runs `command` with the same cluster, user and namespace.
 pub(crate) fn command_line(settings: &Settings, command: &str) -> String {
     format!("kvcli{}{} {command}", same_key(settings), settings.tls.flags)
 }
 
-/// `$XDG_STATE_HOME/kvcli`, which is created if it is missing.
+/// Returns the directory `$XDG_STATE_HOME/kvcli`, and creates it if necessary. Returns `None` if
+/// that is impossible.
 pub(crate) fn state_dir() -> Option<PathBuf> {
     let absolute =
         |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
@@ -197,7 +205,8 @@ pub(crate) fn state_dir() -> Option<PathBuf> {
     Some(state.join("kvcli")).filter(|dir| std::fs::create_dir_all(dir).is_ok())
 }
 
-/// The options that determine which key is meant.
+/// Returns the `--endpoints` and `--namespace` options that a suggested command needs to address
+/// the same keys.
 pub(crate) fn same_key(settings: &Settings) -> String {
     let endpoints = settings
         .endpoints_flag
@@ -211,6 +220,7 @@ pub(crate) fn same_key(settings: &Settings) -> String {
     format!("{}{}", endpoints.unwrap_or_default(), namespace.unwrap_or_default())
 }
 
+/// Borrows the clerk for a command. Fails like [`SharedClerk::acquire`].
 pub(crate) fn clerk(settings: &Settings) -> Result<ClerkGuard, Failure> {
     settings.shared_clerk.acquire(settings)
 }

@@ -32,7 +32,7 @@ pub(crate) struct TlsArgs {
 }
 
 impl TlsArgs {
-    /// The options that were given.
+    /// Returns the name and value of each option that was given.
     pub(crate) fn given(&self) -> impl Iterator<Item = (&'static str, &String)> {
         let tls = [
             ("tls", &self.tls),
@@ -45,9 +45,9 @@ impl TlsArgs {
             .filter_map(|(name, file)| Some((name, file.as_ref()?)))
     }
 
-    /// Options that are not set are taken from `other`.
+    /// Fills in the options that are not set from `other`.
     pub(crate) fn or(self, other: &TlsArgs) -> TlsArgs {
-        // The files for TLS belong together.
+        // The TLS files belong together, so if one is set, none is taken from `other`.
         let other = match [&self.tls, &self.tls_ca, &self.tls_cert, &self.tls_key]
             .iter()
             .any(|file| file.is_some())
@@ -66,21 +66,27 @@ impl TlsArgs {
     }
 }
 
-/// The files of a command. Without `ca` there is no TLS.
+/// The paths of the TLS files and the token file that a command connects with. Without `ca` there
+/// is no TLS.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct TlsFiles {
     ca: Option<PathBuf>,
     own: Option<(PathBuf, PathBuf)>,
     token: Option<PathBuf>,
-    /// As given by option, to be repeated in a printed command.
+    /// The TLS and token options as they were typed, which suggested commands must repeat.
     pub(crate) flags: String,
 }
 
-/// The value of an option or of its variable.
+/// The result of looking up an option or its environment variable.
 type Setting = Result<Option<String>, Failure>;
 
 impl TlsFiles {
-    /// `file` returns an option or its variable.
+    /// Determines the paths from `args`. `file` looks up an option, or else its environment
+    /// variable.
+    ///
+    /// # Errors
+    ///
+    /// `Failure::Usage` if the options conflict, or if a certificate, its key or the CA is missing.
     pub(crate) fn new(
         args: &TlsArgs,
         file: impl Fn(&Option<String>, &'static str, &'static str) -> Setting,
@@ -114,7 +120,7 @@ impl TlsFiles {
         Ok(TlsFiles { token: token.map(Into::into), flags, ..files })
     }
 
-    /// `ca` and `own`.
+    /// Determines the TLS paths from the separate options for the CA, the certificate and the key.
     fn in_three(
         args: &TlsArgs,
         file: impl Fn(&Option<String>, &'static str, &'static str) -> Setting,
@@ -146,9 +152,13 @@ impl TlsFiles {
         self.ca.is_some()
     }
 
-    /// Reads the files, for the options of a clerk.
+    /// Reads the files, and returns clerk options that use them.
+    ///
+    /// # Errors
+    ///
+    /// `Failure::Usage` if a file is unreadable or invalid.
     pub(crate) fn options(&self) -> Result<Options, Failure> {
-        // a pipe can be read only once
+        // The clerk may read this file again for a new token, but a pipe can be read only once.
         let token_file = self.token.clone().filter(|path| path.is_file());
         Ok(Options {
             tls: self.tls()?,
@@ -158,7 +168,7 @@ impl TlsFiles {
         })
     }
 
-    /// Which option has named this file.
+    /// Returns the name of the option with which `path` was given, for error messages.
     fn option(&self, path: &Path) -> &'static str {
         match &self.own {
             Some((cert, _)) if self.ca.as_ref() == Some(cert) => "--tls",

@@ -1,10 +1,12 @@
-//! A point in the past, as a person writes it.
+//! Parses a point in the past: a position, an age, or a date and time.
 
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 use wire::At;
 
+/// Parses the argument of an option such as `--at`. Fails with a message that lists the accepted
+/// forms.
 pub(crate) fn parse_at(text: &str) -> Result<At, &'static str> {
     let parse_time = |text: &str| match humantime::parse_duration(text) {
         Ok(age) => Some(age.into()),
@@ -17,8 +19,10 @@ pub(crate) fn parse_at(text: &str) -> Result<At, &'static str> {
     )
 }
 
-/// A time without an offset is local. One without a date is today's, or last night's if today's is
-/// more than twelve hours ahead. So a slip or a wrong zone does not take a revert back by a day.
+/// Parses a timestamp, a date or a time of day. Without an offset it is local.
+///
+/// A time without a date is today's, or yesterday's if today's is more than twelve hours ahead. So
+/// a typo or a wrong time zone does not take a revert back by a day.
 fn time(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     if let Ok(time) = text.parse() {
         return Some(time);
@@ -32,7 +36,7 @@ fn time(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     }
     let formats = ["%H:%M", "%H:%M:%S%.f"];
     let time = formats.into_iter().find_map(|format| Time::strptime(format, text).ok())?;
-    // An hour ahead, so that a slip across midnight is in the future, too.
+    // Look an hour ahead, so that a time just after the coming midnight counts as the future, too.
     let today = zone.to_datetime(now.timestamp().checked_add(SignedDuration::from_hours(1)).ok()?);
     let is_today = time.duration_since(today.time()) <= SignedDuration::from_hours(11);
     let date = if is_today { today.date() } else { today.date().yesterday().ok()? };

@@ -25,7 +25,7 @@ use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
 use crate::output::{at_once, document, say};
 
-/// The last millisecond of the year 9999.
+/// The latest Unix time that can be formatted: the last millisecond of the year 9999.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
 #[derive(Serialize)]
@@ -71,7 +71,11 @@ pub(crate) fn run(args: BackupArgs, settings: &Settings) -> Result<(), Failure> 
     if is_piped { Ok(at_once(print)?) } else { say(print) }
 }
 
-/// Opens a file to be read. `-` is standard input.
+/// Opens a file for reading, or standard input for `-`.
+///
+/// # Errors
+///
+/// `Failure::Local` if the file cannot be opened.
 pub(crate) fn open(path: &Path) -> Result<File, Failure> {
     let file = if path == "-" {
         io::stdin().as_fd().try_clone_to_owned().map(File::from)
@@ -95,6 +99,7 @@ fn verify(path: &Path) -> Result<Summary, Failure> {
     })
 }
 
+/// Writes a backup to standard output, unless that is a terminal.
 fn pipe(settings: &Settings) -> Result<Summary, Failure> {
     if io::stdout().is_terminal() {
         return Err(Failure::Usage(
@@ -106,10 +111,11 @@ fn pipe(settings: &Settings) -> Result<Summary, Failure> {
     fetch(settings, |bytes, interrupts| interrupts.let_through(|| say(|out| out.write_all(bytes))))
 }
 
-/// The most bytes of a backup that may be unsynced. If a node uses the same disk, its syncs have to
-/// wait for them.
+/// The number of bytes after which a backup file is synced while it is written. If a node uses the
+/// same disk, its syncs have to wait for them.
 const UNSYNCED_MAX: usize = 4 << 20;
 
+/// Writes a backup to a temporary file, and renames that to `path` when it is complete.
 fn save(path: &Path, force: bool, settings: &Settings) -> Result<Summary, Failure> {
     match path.symlink_metadata() {
         Ok(present) if !present.is_file() => {
@@ -161,7 +167,8 @@ fn fetch(
     summary
 }
 
-/// Encodes the first part and all others. `out` also gets the expected length of the file.
+/// Fetches the remaining parts of a backup after `first`, and passes all of them, encoded, to
+/// `out`. `out` also gets the expected length of the file.
 fn encode(
     clerk: &mut Driver,
     first: Answer,
@@ -202,7 +209,7 @@ fn encode(
     Ok(summary)
 }
 
-/// The records in an answer, and the call for the next ones.
+/// Returns the backup part in a reply, and the request for the next part.
 fn part_of(answer: Answer) -> (BackupPart, Option<Request>) {
     match answer {
         Answer::Backup { part, next } => (part, next),
@@ -210,7 +217,7 @@ fn part_of(answer: Answer) -> (BackupPart, Option<Request>) {
     }
 }
 
-/// A new file beside `path`, for this user only.
+/// Creates a temporary file in the directory of `path`, which only this user can read.
 fn create(path: &Path) -> io::Result<NamedTempFile> {
     let name = path.file_name().ok_or(io::ErrorKind::InvalidFilename)?;
     let mut prefix = name.to_owned();
@@ -218,7 +225,7 @@ fn create(path: &Path) -> io::Result<NamedTempFile> {
     tempfile::Builder::new().prefix(&prefix).suffix(".unfinished").tempfile_in(parent(path))
 }
 
-/// Gives the file its name, once its content is on disk.
+/// Syncs the temporary file, and renames it durably to `path`.
 fn keep(new: NamedTempFile, path: &Path, force: bool) -> io::Result<()> {
     new.as_file().sync_all()?;
     if force {

@@ -1,15 +1,15 @@
 //! `kvcli bench`: measures throughput and latency under load, and the gap that clients see during a
 //! failover.
 //!
-//! Every client has its own connection and session, and keeps a fixed number of calls in flight:
-//! the next one starts when one ends (a closed loop). All clients run on one thread with one
-//! `Transport`: `load` makes the calls, `meter` keeps the figures. They use the same client core as
-//! all other commands, with the same sessions, retries and outcomes. Its cost per call is about
-//! that of encoding the frames, much less than that of the system calls.
+//! Every client has its own connection and session, and keeps a fixed number of requests in flight:
+//! the next one starts when one finishes (a closed loop). All clients run on one thread with one
+//! `Transport`: `load` sends the requests, and `meter` keeps the statistics. They use the same
+//! client core as all other commands, with the same sessions, retries and outcomes. Its cost per
+//! request is about that of encoding the frames, much less than that of the system calls.
 
 mod args; // its arguments
-mod load; // the calls
-mod meter; // the figures
+mod load; // the requests
+mod meter; // the statistics
 
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(crate) use self::args::{BenchArgs, BenchOp};
 use self::load::Load;
 pub(crate) use self::meter::Report;
 
-/// Interval of checks that depend only on time: the phases, and calls to be repeated.
+/// The interval at which the benchmark checks for the end of a phase and retries failed requests.
 const TICK_US: u64 = 2_000;
 
 /// Why a bench has no results.
@@ -38,8 +38,12 @@ pub(crate) enum BenchError {
     Interrupted,
 }
 
-/// Runs a bench. Every call, with its retries, ends within `timeout`. The bench is interrupted when
-/// `interrupt` is readable.
+/// Runs a benchmark. `timeout` limits each request, including its retries.
+///
+/// # Errors
+///
+/// `BenchError::Interrupted` when `interrupt` becomes readable, and `BenchError::Prepare` if the
+/// keys cannot be written or a local system call fails.
 pub(crate) fn run(
     args: &BenchArgs,
     endpoints: &[String],
@@ -73,8 +77,8 @@ pub(crate) fn run(
     Ok(load.into_report()?)
 }
 
-/// Each client may have a connection to every node. If the limit cannot be raised, clients without
-/// a connection report errors.
+/// Raises the soft limit on open files to the hard limit. Each client may have a connection to
+/// every node. If the limit cannot be raised, clients without a connection report errors.
 fn raise_open_files_limit() {
     if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
         let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);

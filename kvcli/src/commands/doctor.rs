@@ -1,4 +1,4 @@
-//! `kvcli doctor`: what is wrong with a cluster, or soon will be, and what to do about it. The
+//! `kvcli doctor`: reports present and upcoming problems of a cluster, and how to fix them. The
 //! problems of members are those of `status`.
 
 use std::io::Write as _;
@@ -20,18 +20,19 @@ use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
 use crate::output::{document, election_timeouts, members_that_avoid_leading, say, size};
 
-/// Time over which clocks are compared.
+/// The time between the two readings from which the rate of a node's clock is computed.
 const CLOCKS_COMPARED_FOR: Duration = Duration::from_secs(2);
-/// A clock may differ by this part of the time. Good ones differ by less than a thousandth.
+/// The fraction by which a node's clock may run fast or slow without being reported. Good ones
+/// differ by less than a thousandth.
 const CLOCK_TOLERANCE: f64 = 0.01;
 
-/// Something that is wrong.
+/// A problem that `doctor` has found, with advice.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 struct Finding {
-    /// `None`: the whole cluster.
+    /// The name of the affected member, or `None` if the problem concerns the whole cluster.
     member: Option<String>,
     finding: String,
-    /// Steps, each with its command.
+    /// The steps that the user should take to fix the problem.
     next: Vec<String>,
 }
 
@@ -95,7 +96,8 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
     }
 }
 
-/// Gives the steps in terms of `systemctl` and the package's paths, if the package runs the member.
+/// Rewrites the advice of a finding to use `systemctl` and the package's paths, if the member runs
+/// as a systemd service.
 fn for_service(overview: &Overview, mut finding: Finding) -> Finding {
     if let Some(service) = service(overview, finding.member.as_deref().unwrap_or("NAME")) {
         finding.next.iter_mut().for_each(|step| *step = service.advice(step));
@@ -103,7 +105,8 @@ fn for_service(overview: &Overview, mut finding: Finding) -> Finding {
     finding
 }
 
-/// When a member has last checked its files, and how often it has repaired them.
+/// Returns a line that says when a member last scrubbed its files, and how often it has repaired
+/// them.
 fn scrubbed(row: &Row) -> Option<String> {
     let NodeSetup { scrub_age_ms, repairs, .. } = &row.status()?.setup;
     let scrub = scrub_age_ms.map_or("no scrub has finished yet".to_owned(), |age_ms| {
@@ -115,7 +118,7 @@ fn scrubbed(row: &Row) -> Option<String> {
     ))
 }
 
-/// The problems that `status` shows, and what to do.
+/// Returns a finding with advice for each problem that `status` shows.
 fn problems(overview: &Overview, has_tls: bool) -> Vec<Finding> {
     let mut findings: Vec<Finding> =
         overview.rows.iter().filter_map(|row| problem(overview, row, has_tls)).collect();
@@ -148,7 +151,7 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
     let problem = row.problem.as_ref()?;
     let name = row.name();
     let (voters, up) = overview.voters();
-    // A node that refills may be unable to vote.
+    // A node that is fetching lost log entries again may be unable to vote.
     let is_refilling =
         |row: &&Row| row.status().is_some_and(|node| node.voter && node.setup.refilling);
     let up = up.saturating_sub(overview.rows.iter().filter(is_refilling).count());
@@ -211,7 +214,7 @@ fn steps(row: &Row, rule: &Rule) -> Vec<String> {
     rule.steps(row.name(), peer_addr)
 }
 
-/// The other findings of members, and their differences.
+/// Returns the members' health warnings, and the settings in which they differ.
 fn warnings(overview: &Overview) -> Vec<Finding> {
     let nodes: Vec<&NodeStatus> =
         overview.rows.iter().filter(|row| row.member.is_some()).filter_map(Row::status).collect();
@@ -225,7 +228,8 @@ fn warnings(overview: &Overview) -> Vec<Finding> {
     found.chain(differences(&nodes)).collect()
 }
 
-/// Settings that differ between members but should not.
+/// Returns findings for settings that differ between members but should not, and for a level that
+/// is pinned too low.
 fn differences(nodes: &[&NodeStatus]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut add = |finding: &str, found: String, next: &str| {
@@ -264,7 +268,7 @@ fn differences(nodes: &[&NodeStatus]) -> Vec<Finding> {
     findings
 }
 
-/// The value of each member, unless all that have one have the same.
+/// Lists each member's `value` as text if the values differ, and otherwise returns `None`.
 fn differing(
     nodes: &[&NodeStatus],
     value: impl Fn(&NodeStatus) -> Option<String>,
@@ -277,7 +281,7 @@ fn differing(
     })
 }
 
-/// The uptime of a node, which it has read between two moments.
+/// A node's reported uptime, with the local times just before the request and after the reply.
 struct Reading {
     before: Instant,
     uptime_ms: u64,
@@ -328,8 +332,8 @@ fn clocks(clerk: &mut Driver, overview: &Overview) -> Result<Vec<Finding>, Failu
         .collect())
 }
 
-/// By how many percent a node's clock is certainly too fast, or, if negative, too slow. `None`: it
-/// may be right, or the node has started again.
+/// Returns by how many percent a node's clock is certainly too fast or, if negative, too slow.
+/// Returns `None` if the clock may be right, or if the node has restarted.
 fn deviation(first: &Reading, last: &Reading) -> Option<f64> {
     let passed = last.uptime_ms.checked_sub(first.uptime_ms)? as f64;
     let ms = |time: Duration| time.as_secs_f64() * 1000.0;
@@ -356,14 +360,14 @@ mod tests {
 
     type Change = fn(&mut NodeStatus);
 
-    /// A certificate that is valid for five days and an hour more, or not at all.
+    /// Gives the node a certificate that expires in five days and an hour, or one that has expired.
     fn certificate_until(node: &mut NodeStatus, is_valid: bool) {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
         let certificate_until_s = Some(if is_valid { now_s + (5 * 24 + 1) * 60 * 60 } else { 0 });
         node.setup.certificate_until_s = certificate_until_s;
     }
 
-    /// What is found if the status of n3 is changed like this.
+    /// Returns the findings for a healthy cluster after `change` is applied to the status of n3.
     fn found(change: Change) -> Vec<Finding> {
         let mut third = status(3, RoleName::Follower, Some(2));
         change(&mut third);

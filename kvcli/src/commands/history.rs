@@ -1,4 +1,5 @@
-//! The past of the keys: `compact` and `cluster history`, and what a delete says about undoing it.
+//! The commands for the history of keys. This file has `compact`, `cluster history`, and the advice
+//! on undoing a write.
 
 pub(crate) mod changes; // `kvcli history`
 pub(crate) mod diff; // `kvcli diff`
@@ -18,7 +19,8 @@ use crate::command_line::settings::{Settings, clerk, command_line};
 use crate::failure::{Failure, plainly};
 use crate::output::{self, document, json, say};
 
-/// `kvcli compact`.
+/// Runs `kvcli compact`, which drops the history before `at`. Fails if that position is in the
+/// future or no longer kept.
 pub(crate) fn compact(at: At, settings: &Settings) -> Result<(), Failure> {
     let oldest = match at {
         At::Position(position) => position,
@@ -34,7 +36,7 @@ pub(crate) fn compact(at: At, settings: &Settings) -> Result<(), Failure> {
         WriteOutcome::Failed { error: WriteError::NoSuchPosition, .. } => {
             Err(plainly(ClerkError::Rejected { reason: RejectedReason::NoSuchPosition }))
         }
-        // The same position again is no error.
+        // Compacting at the same position again is not an error.
         WriteOutcome::Failed { error: WriteError::PositionGone { oldest: kept }, .. }
             if oldest < kept.0 =>
         {
@@ -50,7 +52,9 @@ pub(crate) fn compact(at: At, settings: &Settings) -> Result<(), Failure> {
     }
 }
 
-/// If busy keys have lost later changes, the position of a time is not known.
+/// Adds advice to the error for a time whose position is no longer known. That happens when
+/// frequently written keys have lost later changes, although other keys may still have older
+/// values.
 fn not_compacted(mut failure: Failure) -> Failure {
     if let Failure::Clerk { error: ClerkError::PositionGone { oldest }, hint, .. } = &mut failure {
         *hint = Some(format!(
@@ -62,7 +66,7 @@ fn not_compacted(mut failure: Failure) -> Failure {
     failure
 }
 
-/// `kvcli cluster history`.
+/// Runs `kvcli cluster history`: sets the given limits of the history, and prints its status.
 pub(crate) fn limits(
     bytes: Option<u64>,
     age: Option<Duration>,
@@ -85,7 +89,8 @@ pub(crate) fn limits(
     })
 }
 
-/// Doing such a change twice does no harm, so the same `command` settles an unknown outcome.
+/// Compacts the history or changes one of its limits. These operations are idempotent, so after an
+/// unknown outcome the user is told to run `command` again.
 fn change(op: HistoryOp, command: &str, settings: &Settings) -> Result<Written, Failure> {
     let again = |_: &_| command_line(settings, command);
     match calls::run_write(&mut *clerk(settings)?, Op::History(op).into(), settings, again)? {
@@ -114,7 +119,8 @@ pub(crate) fn before_delete(prefix: &[u8], settings: &Settings) -> Result<(), Fa
     Ok(())
 }
 
-/// Reads no more values than the history could hold.
+/// Returns whether the history has enough memory to keep these keys if they are deleted. It reads
+/// no more values than the history could hold.
 fn fits(keys: RangeRead, settings: &Settings) -> Result<bool, Failure> {
     let spared_bytes = HistoryStatus::spared_bytes(status(settings)?.budget_bytes);
     let mut records = Records::open(keys, settings)?;
@@ -126,8 +132,8 @@ fn fits(keys: RangeRead, settings: &Settings) -> Result<bool, Failure> {
     Ok(false)
 }
 
-/// Whether the changes of this prefix from `position` on can be undone. `None`: the cluster does
-/// not tell.
+/// Returns whether the history can still undo the changes of this prefix from `position` on, or
+/// `None` if the request fails.
 pub(crate) fn can_undo(prefix: &[u8], position: Index, settings: &Settings) -> Option<bool> {
     let keys = RangeRead::prefix(settings.namespace.key(prefix)).at(position.prev());
     let read = RangeRead { limit: Some(0), ..keys };
@@ -138,8 +144,8 @@ pub(crate) fn can_undo(prefix: &[u8], position: Index, settings: &Settings) -> O
     }
 }
 
-/// Tells a person the command that takes these keys back to `position`. `keys` is a part of a
-/// command line.
+/// Prints the `revert` command that takes keys back to `position`, in table mode only. `keys` has
+/// the arguments that select them.
 pub(crate) fn offer_undo(keys: &str, position: Index, settings: &Settings) {
     if settings.mode == Mode::Table {
         let command = command_line(settings, &format!("revert --to {} {keys}", position.0));

@@ -1,4 +1,5 @@
-//! `lease`: grants, renews, ends and lists leases. Keys with a lease are deleted when it ends.
+//! `kvcli lease`: grants, renews, revokes and lists leases. The keys of a lease are deleted when it
+//! expires or is revoked.
 
 use std::io::Write;
 use std::time::Duration;
@@ -59,7 +60,7 @@ pub(crate) fn not_found(lease: LeaseId) -> Failure {
     Failure::No(format!("no such lease, or it has ended: {lease}"))
 }
 
-/// Renews the lease until Ctrl-C, or until it may have ended. A renewal that fails is repeated as
+/// Renews the lease until Ctrl-C, or until it may have expired. A renewal that fails is repeated as
 /// long as the lease is certainly alive.
 fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Failure> {
     if settings.resume.is_some() {

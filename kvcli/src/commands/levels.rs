@@ -14,10 +14,10 @@ use crate::output::{document, say};
 #[derive(Serialize)]
 struct Level {
     level: u16,
-    /// The version that introduced it.
+    /// The version of kvraft that introduced this level.
     since: String,
     pinned: Option<u16>,
-    /// The highest level that all members that answer support.
+    /// The highest level that every responding member supports.
     supported: u16,
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn run(command: &ClusterCommand, settings: &Settings) -> Result<(), F
     })
 }
 
-/// The level according to the node with the newest state.
+/// Returns the cluster's level as reported by the node with the highest applied index.
 fn level_of(overview: &Overview) -> Option<Level> {
     let statuses = || overview.rows.iter().filter_map(|row| row.status());
     let newest = statuses().max_by_key(|status| status.applied_index)?;

@@ -30,9 +30,15 @@ use crate::input::lines::Pair;
 use crate::output::escape::escape;
 use crate::output::{self, say};
 
-/// Lines in flight: the window of a session.
+/// The maximum number of lines in flight, which is as many writes as a session allows.
 const IN_FLIGHT_MAX: u64 = SESSION_WINDOW;
 
+/// Runs `kvcli load`.
+///
+/// # Errors
+///
+/// `Failure::Lines`, with the line to resume from, if the load stops early. `Failure::OtherInput`
+/// if the resume token does not match the first line.
 pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> {
     let mut progress = Progress::begin();
     let input = backups::open(args.path())?;
@@ -125,7 +131,8 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
     }
 }
 
-/// Also without a terminal, because nothing else tells the position before the first write.
+/// Prints the `revert` command that undoes a load. It does so even without a terminal, because
+/// nothing else tells the user the position before the first write.
 fn offer_undo(first: Index, prefix: &[u8], settings: &Settings) -> Result<(), Failure> {
     if matches!(settings.mode, Mode::Json | Mode::Jsonl) {
         return Ok(());
@@ -154,34 +161,36 @@ struct Load<'a> {
     clerk: &'a mut Driver,
     reader: LineReader,
     settings: &'a Settings,
-    /// Other keys are skipped.
+    /// The prefix of the keys to load. Lines with other keys are skipped.
     prefix: &'a [u8],
-    /// Keys that were sent with a lease.
+    /// The number of keys that were sent with a lease.
     expiring: u64,
-    /// Lines that were read and not sent.
+    /// The lines that were read but not sent yet.
     queue: VecDeque<Line>,
     outcomes: LineOutcomes,
-    /// The first write after an earlier load that has left lines with an unknown outcome.
+    /// The fence against delayed writes of the load that this one resumes, until the first line is
+    /// acknowledged.
     fence: Option<Fence>,
-    /// No more lines will be sent: the input has ended, or the next line is invalid.
+    /// The reason why no more lines will be read: `Ok` at the end of the input, or the error.
     end: Option<Result<(), Failure>>,
 }
 
-/// Writes of an earlier load may still be on their way, and could overwrite a later line with the
-/// same key. So the first line is sent with that load's token: once it has taken effect, the old
-/// writes are refused. (Those that took effect before do no harm: their lines were not
-/// acknowledged, so all of them are written again.) The other lines have a new session and wait for
-/// this one. So the same token can be used any number of times, since it only ever stands for this
-/// one write.
+/// The first write of a resumed load, which shuts out delayed writes of the earlier load.
+///
+/// Those may still be on their way, and could overwrite a later line with the same key. So the
+/// first line is sent with the earlier load's token: once it has taken effect, the old writes are
+/// refused. (Those that took effect before do no harm: their lines were not acknowledged, so all of
+/// them are written again.) The other lines have a new session and wait for this one. So the same
+/// token can be used any number of times, since it only ever stands for this one write.
 struct Fence {
     token: ResumeToken,
-    /// The first line, in flight.
+    /// The request number and content of the first line, while it is in flight.
     first: Option<(CallNumber, Pair)>,
 }
 
 impl Load<'_> {
-    /// Runs until every sent line is settled and no more are to be sent. Returns whether a signal
-    /// has ended it.
+    /// Sends lines until none is left to send and none is in flight. Returns whether a signal has
+    /// interrupted the load.
     fn run(&mut self, interrupts: &Interrupts, progress: &mut Progress) -> Result<bool, Failure> {
         let mut interrupted = false;
         loop {
@@ -262,8 +271,8 @@ impl Load<'_> {
         };
         match (&outcome, fence.first) {
             (Ok(_), _) => self.outcomes.settle(call, outcome),
-            // The cluster has forgotten that load's session, so none of its writes can take effect
-            // any more, this line included.
+            // The cluster has evicted the earlier load's session, so none of its writes can take
+            // effect any more. That includes this line, so send it again in the new session.
             (Err(ClerkError::Unknown { resume: None, .. }), Some((_, pair))) => {
                 let number = self.outcomes.first;
                 self.outcomes = LineOutcomes::new(number);
@@ -276,7 +285,7 @@ impl Load<'_> {
         }
     }
 
-    /// Takes lines from the reader. Returns whether there were any.
+    /// Handles the next message of the reader thread, and returns whether there was one.
     fn fetch(&mut self) -> bool {
         match self.reader.next() {
             None => return false,
@@ -309,22 +318,23 @@ impl Load<'_> {
 struct Sent {
     number: u64,
     key: Vec<u8>,
-    /// The checksum of the write.
+    /// The digest by which a resume token identifies this write.
     digest: u32,
 }
 
-/// The outcome of each line.
+/// Tracks which lines of a load are in flight, acknowledged or failed.
 #[derive(Debug)]
 struct LineOutcomes {
     first: u64,
-    /// The last line that was sent or skipped.
+    /// The number of the last line that was sent or skipped.
     last: u64,
     in_flight: BTreeMap<CallNumber, Sent>,
     /// The keys of lines in flight.
     busy: BTreeSet<Vec<u8>>,
     acknowledged: u64,
     position: Option<u64>,
-    /// The position of the first write, and the longest prefix of all written keys.
+    /// The position of the first write and the common prefix of all written keys, which an undo
+    /// needs.
     written: Option<(Index, Vec<u8>)>,
     failed: BTreeMap<u64, (Sent, ClerkError)>,
 }
@@ -369,12 +379,12 @@ impl LineOutcomes {
         }
     }
 
-    /// All lines up to this one are acknowledged or were skipped.
+    /// Returns the line number up to which all lines are acknowledged or were skipped.
     fn done(&self) -> u64 {
         self.next().map_or(self.last, |sent| sent.number - 1)
     }
 
-    /// The first line that was sent and is not acknowledged.
+    /// Returns the first line that was sent and is not acknowledged.
     fn next(&self) -> Option<&Sent> {
         self.in_flight
             .values()
@@ -386,8 +396,8 @@ impl LineOutcomes {
         self.next().map_or(0, |sent| sent.digest)
     }
 
-    /// The error of the load: that of a line with an unknown outcome if there is one, otherwise the
-    /// first.
+    /// Returns the error to report for the load: that of the first line with an unknown outcome, or
+    /// else that of the first failed line.
     fn failure(self, settings: &Settings, interrupted: Option<Signal>) -> Option<Failure> {
         let unknown = |error: &ClerkError| matches!(error, ClerkError::Unknown { .. });
         let count = self.failed.values().filter(|(_, error)| unknown(error)).count();

@@ -21,11 +21,18 @@ use crate::supervisor::{Order, Supervised, caught_signals};
 const COLUMNS: [&str; 9] =
     ["LOCK", "TOKEN", "STATE", "KIND", "LEFT", "LEASE", "USER", "HOST", "SINCE"];
 
-/// The fractions of a lock's TTL that are left when its command gets SIGTERM, and then SIGKILL,
-/// because the lock cannot be renewed.
+/// The fraction of a lock's TTL that is left when its command gets SIGTERM, because the lock cannot
+/// be renewed.
 const TERM_LEFT: f64 = 0.4;
+/// The fraction of a lock's TTL that is left when its command gets SIGKILL.
 const KILL_LEFT: f64 = 0.1;
 
+/// Runs `kvcli lock`.
+///
+/// # Errors
+///
+/// `Failure::No` if the lock is not free in time or is lost, and `Failure::Exited` if the command
+/// fails.
 pub(crate) fn run(args: &LockArgs, settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
     let name = args.name.as_deref().unwrap_or_default().as_bytes();
@@ -60,7 +67,8 @@ struct Holder<'a> {
     args: &'a LockArgs,
     settings: &'a Settings,
     signals: &'a Interrupts,
-    /// Without a command: the process for which the lock is held.
+    /// The parent process, if the lock is to be released when that exits. This applies only without
+    /// a command.
     parent: Option<Pid>,
 }
 
@@ -73,7 +81,7 @@ impl Holder<'_> {
             Ok(false) => {
                 return Err(match self.clerk.release(&self.lock) {
                     Ok(()) | Err(ClerkError::LockLost) => taken(self.clerk, name, self.args),
-                    // the claim expires
+                    // An unknown outcome does no harm here, because the claim expires anyway.
                     Err(ClerkError::Unknown { endpoints, .. }) => {
                         plainly(ClerkError::NotDone { endpoints })
                     }
@@ -86,7 +94,8 @@ impl Holder<'_> {
         held
     }
 
-    /// Returns whether the lock is held, with enough time left to start a command.
+    /// Waits until the lock is held with enough time left to start a command. Returns false if
+    /// `until` passes first.
     fn acquire(&mut self, until: Option<Instant>) -> Result<bool, Failure> {
         while !self.lock.is_held() || self.lock.remaining() < self.lock.ttl() / 2 {
             self.check()?;
@@ -107,7 +116,8 @@ impl Holder<'_> {
         Ok(true)
     }
 
-    /// Fails if the lock is no longer wanted.
+    /// Fails if the lock should be released, because a signal has arrived or the parent process has
+    /// exited.
     fn check(&self) -> Result<(), Failure> {
         if let Some(signal) = self.next_signal() {
             return Err(Failure::Stopped(signal));
@@ -125,7 +135,8 @@ impl Holder<'_> {
         std::iter::from_fn(|| self.signals.signal()).find(|signal| *signal != Signal::SIGCHLD)
     }
 
-    /// Prints the token, and holds the lock as long as it is wanted.
+    /// Prints the fencing token, and renews the lock until a signal arrives, the parent exits or
+    /// the lock is lost.
     fn hold(&mut self) -> Result<(), Failure> {
         let token = self.lock.token().0;
         say(|out| match self.settings.mode {
@@ -140,8 +151,8 @@ impl Holder<'_> {
         Err(lost(self.args))
     }
 
-    /// Reports only the first failure after each renewal. `warned` is the expiry at the time of the
-    /// last report.
+    /// Renews the lock when that is due, and warns of the first failure after each successful
+    /// renewal. `warned` is the expiry at the time of the last report.
     fn renew(&mut self, warned: &mut Option<Duration>) {
         if let Err(error) = self.clerk.keep_alive(&mut self.lock, Duration::MAX)
             && warned.replace(self.lock.expires()) != Some(self.lock.expires())
@@ -159,8 +170,8 @@ impl Holder<'_> {
         Order::Deadlines { stop, kill }
     }
 
-    /// Releases the lock only when all processes of the command are known to have ended. Otherwise
-    /// it expires.
+    /// Runs the user's command while renewing the lock. The lock is released only when all
+    /// processes of the command are known to have exited. Otherwise it expires.
     fn run_command(&mut self) -> Result<(), Failure> {
         let mut command = Supervised::start(
             &self.args.command,
@@ -200,7 +211,7 @@ impl Holder<'_> {
         };
         while self.next_signal().is_some() {} // they were meant for the command
         match report.code {
-            // it may not have finished its work
+            // Despite its exit code, the command may not have finished its work under the lock.
             0 if is_lost || report.is_late => return Err(lost(self.args)),
             0 => return Ok(()),
             _ if report.is_late => {
@@ -220,6 +231,7 @@ fn lost(args: &LockArgs) -> Failure {
     ))
 }
 
+/// Returns the error for a lock that others hold, with a list of its holders.
 fn taken(clerk: &mut Driver, name: &[u8], args: &LockArgs) -> Failure {
     let claims = clerk.locks(name).unwrap_or_default();
     let holders = claims.iter().filter(|claim| claim.held && claim.name == name);

@@ -20,10 +20,10 @@ use crate::output::{self, document, say};
 const COLUMNS: [&str; 6] =
     ["MEMBER", "ROLE", "PEER ADDRESS", "CLIENT ADDRESS", "NODE", "CONDITION"];
 
-/// The port for clients of the first node on a machine.
+/// The default client port, which is suggested for a new member.
 const CLIENT_PORT: u16 = 7117;
 
-/// The port for HTTP of the first node on a machine.
+/// The default HTTP port, which is suggested for a new member.
 const HTTP_PORT: u16 = 7317;
 
 pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Failure> {
@@ -125,7 +125,7 @@ struct Member {
     peer_addr: String,
     client_addr: String,
     node: u64,
-    /// `null`: ready.
+    /// The reason why the member is not ready, or `None` if it is.
     problem: Option<String>,
 }
 
@@ -173,8 +173,9 @@ fn list(settings: &Settings) -> Result<(), Failure> {
     say(|out| output::list(out, settings.mode, &members, COLUMNS, rows))
 }
 
-/// The command that makes a machine the new member, or one of the first, with the settings of
-/// another member. If none tells its settings, the file for TLS is named as `kvnode certs` does.
+/// Returns the shell command that initialises and starts the member `name`, with settings copied
+/// from another member. If no member reports its settings, the TLS file is named as `kvnode certs`
+/// names it.
 pub(crate) fn start_line(
     overview: &Overview,
     name: &str,
@@ -189,6 +190,7 @@ pub(crate) fn start_line(
         .filter(|row| row.member.is_some() && row.name() != name)
         .filter_map(Row::status)
         .collect();
+    // Put the leader first: the new member joins through it.
     nodes.sort_by_key(|node| Some(node.id) != overview.leader);
 
     let parse = |text: &str| text.parse::<Address>().ok();
@@ -211,7 +213,7 @@ pub(crate) fn start_line(
         settings.push(("listen-http", listen(&http, HTTP_PORT)));
     }
 
-    // The member that was given most is the least likely to lack something.
+    // Copy from the member with the most settings, which is the least likely to lack one.
     if let Some(model) = nodes.iter().rev().max_by_key(|node| node.settings().count()) {
         for (setting, value) in model.settings().filter(|(setting, _)| {
             !setting.starts_with("listen-") && !setting.starts_with("advertise-")
@@ -251,8 +253,8 @@ pub(crate) fn start_line(
     )
 }
 
-/// The service that runs a member. If the member does not answer, it is assumed to run as the
-/// others do.
+/// Returns the systemd service that runs a member, if there is one. If the member does not answer,
+/// it is assumed to run as the others do.
 pub(crate) fn service(overview: &Overview, name: &str) -> Option<Service> {
     let nodes = || overview.rows.iter().filter_map(Row::status);
     match nodes().find(|node| node.name == name) {
@@ -261,22 +263,23 @@ pub(crate) fn service(overview: &Overview, name: &str) -> Option<Service> {
     }
 }
 
-/// Writes the configuration file, unless the machine has kept one, and starts the service.
+/// Returns the shell command that writes a member's configuration file, unless it exists, and
+/// starts its service.
 fn service_start_line(service: &Service, settings: Vec<(&str, String)>) -> String {
     let line = |(key, value): (&str, String)| {
-        // A string of JSON is also one of TOML.
+        // A JSON string is also a valid TOML string.
         let value = if value.is_empty() { true.into() } else { serde_json::Value::from(value) };
         quote(format!("{key} = {value}").as_bytes())
     };
     let lines = settings.into_iter().map(line).collect::<Vec<_>>().join(" ");
     let file = service.config_file();
     let start = service.systemctl("enable --now");
-    // No backslash for `printf`: `doctor` would escape it.
+    // Use `echo`, because `printf` needs a backslash, which `doctor` would escape.
     format!("test -e {file} || for line in {lines}; do echo \"$line\"; done > {file}; {start}")
 }
 
-/// An address on the host of `peer` for what the other members serve at `others`. It has their
-/// port, or on a shared host the next free one.
+/// Chooses a listening address for a new member on the host of `peer`, and adds it to `taken`. The
+/// port is the one that `others` have in common, or on a shared host the next free one.
 fn free_address(
     peer: &Address,
     others: &[Address],
@@ -300,8 +303,8 @@ fn free_address(
     free.unwrap_or_else(|| peer.with_port(default))
 }
 
-/// The path of a member's file, for another member: the old name is replaced where it is a whole
-/// word.
+/// Adapts the path of a member's file to another member, by replacing the name `old` with `new`
+/// wherever it is a whole word.
 fn renamed(path: &str, old: &str, new: &str) -> String {
     let mut renamed = path.to_owned();
     for (at, _) in path.rmatch_indices(old) {

@@ -19,7 +19,7 @@ use crate::output::{document, key_count, say, warn};
 #[derive(Serialize)]
 struct Deleted {
     deleted: u64,
-    /// With `--dry-run`: how many would be deleted.
+    /// The number of matching keys, even with `--dry-run`.
     keys: u64,
     position: u64,
     /// Whether the history has the deleted keys. Missing if that is not known.
@@ -82,8 +82,11 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
     Ok(())
 }
 
-/// The option of `command` that names these keys. An empty prefix needs `--all`: it may come from
-/// an unset variable.
+/// Returns the `--prefix` or `--all` option that selects these keys.
+///
+/// # Errors
+///
+/// `Failure::Usage` for an empty prefix without `all`, because it may come from an unset variable.
 pub(crate) fn option(prefix: &[u8], all: bool, command: &str) -> Result<String, Failure> {
     match prefix {
         _ if all => Ok("--all".to_owned()),
@@ -95,7 +98,8 @@ pub(crate) fn option(prefix: &[u8], all: bool, command: &str) -> Result<String, 
     }
 }
 
-/// For a command that has found nothing to do for a key such as `app/` or `app/*`.
+/// Suggests `--prefix` if a key looks like a prefix, such as `app/` or `app/*`. It is for commands
+/// that have found nothing to do.
 pub(crate) fn suggest_prefix(key: &[u8], settings: &Settings) {
     if let [.., b'/' | b':' | b'*'] = key {
         let prefix = key.strip_suffix(b"*").unwrap_or(key);
@@ -105,7 +109,8 @@ pub(crate) fn suggest_prefix(key: &[u8], settings: &Settings) {
     }
 }
 
-/// Only a warning, because a key may contain any bytes.
+/// Warns if a prefix ends with `*`, which is not a wildcard. That is no error, because a key may
+/// contain any bytes.
 pub(crate) fn warn_of_wildcard(prefix: &[u8], settings: &Settings) {
     if let Some(start) = prefix.strip_suffix(b"*") {
         let meant = if start.is_empty() { "--all".to_owned() } else { quote(start) };

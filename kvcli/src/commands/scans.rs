@@ -42,7 +42,8 @@ pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {
     })
 }
 
-/// `kvcli dump`. The last line on standard error proves that it is complete.
+/// Runs `kvcli dump`, which prints all keys. A final line on standard error shows that the dump is
+/// complete.
 pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(), Failure> {
     let mut items = Items::new(settings.mode, false);
     let is_plain = matches!(settings.mode, Mode::Plain | Mode::Raw);
@@ -72,7 +73,7 @@ pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(
     Ok(output::dumped(&mut io::stderr(), settings.mode, dumped.position, dumped.count)?)
 }
 
-/// Combines all conditions of the arguments.
+/// Returns the range of keys that satisfies PREFIX, `--from` and `--to` together.
 pub(crate) fn range(args: RangeArgs) -> Range {
     let bytes = |given: Option<std::ffi::OsString>| given.map(OsStringExt::into_vec);
     let Range { from, to, .. } = Range::prefix(bytes(args.prefix).unwrap_or_default());
@@ -90,7 +91,11 @@ pub(crate) struct Streamed {
     pub(crate) count: u64,
 }
 
-/// Prints every page as soon as it arrives. Meanwhile the next one is requested.
+/// Runs a range query, and prints each page with `write` while the next one is fetched.
+///
+/// # Errors
+///
+/// If the scan fails midway, the error says how many keys were printed.
 pub(crate) fn stream(
     query: Query,
     settings: &Settings,
@@ -115,7 +120,7 @@ pub(crate) fn stream(
     Ok(Streamed { position, count: count? })
 }
 
-/// Returns the number of keys that the pages have counted.
+/// Prints all pages of a scan, and returns the number of keys that they cover.
 fn print(
     mut scan: Scan<'_>,
     settings: &Settings,
@@ -138,7 +143,8 @@ fn print(
     }
 }
 
-/// The printed part is correct but incomplete, which the exit code must tell.
+/// Returns the error for a scan that has failed after `count` keys. It says that the output is
+/// incomplete.
 fn cut_short(error: ClerkError, count: usize, last_key: &[u8]) -> Failure {
     if count == 0 {
         return reads::explain(plainly(error));

@@ -22,12 +22,13 @@ use crate::input::byte_order_mark;
 use crate::output::escape::escape;
 use crate::output::{self, json, say};
 
-/// JSON may write each byte of a transaction as `\u0000`.
+/// The maximum length of the input, in bytes. JSON may write each byte of a transaction as
+/// `\u0000`.
 const INPUT_LEN_MAX: u64 = 12 << 20;
-/// Bytes of a key in a message.
+/// The maximum number of bytes of a key that an error message shows.
 const KEY_SHOWN_MAX: usize = 80;
 
-/// A transaction, and how its checks and writes are named in messages.
+/// A parsed transaction, with a label for each check and write, for error messages.
 #[derive(Default, Debug)]
 struct Parsed {
     transaction: TxnBuilder,
@@ -35,6 +36,12 @@ struct Parsed {
     writes: Vec<String>,
 }
 
+/// Runs `kvcli txn`.
+///
+/// # Errors
+///
+/// `Failure::Usage` if the input is not a valid transaction, and `Failure::No` if a check or a
+/// write fails.
 pub(crate) fn run(file: Option<&Path>, settings: &Settings) -> Result<(), Failure> {
     let file = file.filter(|file| file.as_os_str() != "-");
     let input = read(file)?;
@@ -203,14 +210,15 @@ impl Parsed {
     }
 }
 
-/// A key in a message. It may be long, and a value may be secret.
+/// Escapes and truncates a key for an error message. Values are never shown, because they may be
+/// secret.
 fn shown(key: &[u8]) -> String {
     let cut = &key[..key.len().min(KEY_SHOWN_MAX)];
     let more = if cut.len() < key.len() { "..." } else { "" };
     format!("{}{more}", escape(cut))
 }
 
-/// The key with its namespace. An empty one is an error.
+/// Returns the key with the namespace in front. Fails if the key is empty.
 fn stored_key(namespace: &Namespace, key: &[u8]) -> Result<Vec<u8>, String> {
     namespace.stored_key(key).map_err(|reason| ClerkError::Rejected { reason }.to_string())
 }
@@ -233,21 +241,21 @@ struct Document {
     writes: Vec<WriteDocument>,
 }
 
-/// Exactly one condition is given.
+/// A check of a transaction in JSON: a key and exactly one condition.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct CheckDocument {
     key: Option<String>,
     key_b64: Option<String>,
-    /// Only `true` makes sense.
+    /// If `true`, the key must not exist. `false` is ignored.
     absent: Option<bool>,
-    /// Only `true` makes sense.
+    /// If `true`, the key must exist. `false` is ignored.
     exists: Option<bool>,
     version: Option<u64>,
     value: Option<String>,
     value_b64: Option<String>,
     unchanged_since: Option<u64>,
-    /// The key is the name of a lock, which the claim with this token holds.
+    /// The fencing token of the claim that must hold the lock which the key names.
     locked_by: Option<u64>,
 }
 

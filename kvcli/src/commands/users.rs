@@ -97,7 +97,8 @@ pub(crate) enum RoleName {
     Admin,
 }
 
-/// An empty one may be a variable that was never set.
+/// Parses the prefix of a role. An empty prefix is refused, because it may come from an unset
+/// variable.
 fn parse_prefix(prefix: OsString) -> Result<OsString, String> {
     if prefix.is_empty() {
         Err("an empty prefix means all keys: say --all instead".to_owned())
@@ -106,7 +107,8 @@ fn parse_prefix(prefix: OsString) -> Result<OsString, String> {
     }
 }
 
-/// Certificates of other tools may name a user by a DNS name, a mail address or a URI.
+/// Checks the length and characters of a user name. Certificates of other tools may name a user by
+/// a DNS name, a mail address or a URI.
 fn parse_name(name: &str) -> Result<String, String> {
     let is_valid = (1..=NAME_LEN_MAX).contains(&name.len())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@:/".contains(c));
@@ -175,7 +177,7 @@ fn new_token(
     })?;
     let token = HEXLOWER.encode(&random);
     let hash = AccessToken(token.clone()).hash();
-    // First the file: once the cluster has the new token, it must not be lost.
+    // Write the file first: once the cluster has the new token, it must not be lost.
     let write = |path: &Path| {
         write_beside(path, &token)
             .with_context(|| format!("cannot write {}; the token is unchanged", path.display()))
@@ -268,7 +270,8 @@ fn whoami(settings: &Settings) -> Result<(), Failure> {
     }
 }
 
-/// A file that can replace `path` atomically: another program may read it.
+/// Writes `secret` to a temporary file in the directory of `path`, so that it can replace `path`
+/// atomically.
 fn write_beside(path: &Path, secret: &str) -> std::io::Result<NamedTempFile> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut file = NamedTempFile::with_prefix_in("token.new.", dir)?; // only its owner can read it
@@ -302,8 +305,8 @@ fn change(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<(), Fail
     })
 }
 
-/// Changes a user, and returns the position. A change can be repeated, so one of unknown outcome
-/// needs no token to settle it.
+/// Applies a change to a user, and returns the position of the write. Such a change can safely be
+/// repeated, so an unknown outcome needs no resume token.
 fn make(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failure> {
     let name = op.name();
     let what = match op {
@@ -365,7 +368,7 @@ fn show(users: &[User], settings: &Settings) -> Result<(), Failure> {
     say(|out| output::list(out, settings.mode, &shown, COLUMNS, users.iter().map(row)))
 }
 
-/// As on the command line: `write app/`, `admin --all`.
+/// Formats a grant as it is typed, such as `write app/` or `admin --all`.
 fn described(grant: &Grant) -> String {
     let prefix = if grant.prefix.is_empty() { "--all".to_owned() } else { escape(&grant.prefix) };
     format!("{} {prefix}", grant.role.name())

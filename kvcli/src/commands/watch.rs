@@ -48,7 +48,8 @@ pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
     watched
 }
 
-/// Prints every event, or runs the command for it. In the end it says where to resume.
+/// Prints every event of a watch, or runs the `--exec` command for it. At the end it prints the
+/// position to resume from.
 fn report(
     clerk: &mut Driver,
     now: Index,
@@ -83,8 +84,10 @@ fn report(
     ended
 }
 
-/// `reached` is the position up to which all events were handled. `handle` counts those that it has
-/// handled, also if it fails.
+/// Passes the events of a watch to `handle`, until `--limit` is reached or an error occurs.
+///
+/// `reached` is set to the position up to which all events were handled. For that, `handle` counts
+/// the events that it has handled, even if it fails.
 fn handle_all(
     updates: &mut Updates<'_>,
     args: &WatchArgs,
@@ -106,8 +109,8 @@ fn handle_all(
                     state.clear();
                 }
                 state.extend(items);
-                // A node keeps the rest of a state for a limited time, and commands may need
-                // longer.
+                // Read all pages of existing keys first: a node keeps the rest for a limited time,
+                // and the commands may need longer.
                 if args.exec.is_some() && !last {
                     continue;
                 }
@@ -124,6 +127,7 @@ fn handle_all(
             }
             Update::Changes { position, changes } => {
                 let mut events = Vec::new();
+                // `--limit` never splits the changes of one transaction.
                 for transaction in changes.chunk_by(|one, next| one.position == next.position) {
                     if left == Some(0) {
                         break;
@@ -132,6 +136,7 @@ fn handle_all(
                         .extend(transaction.iter().map(|change| Event::change(change, keys_only)));
                     left = left.map(|left| left.saturating_sub(transaction.len() as u64));
                 }
+                // After a partial success, resume just before the first unhandled change.
                 let result = handle(&events, &mut handled);
                 *reached =
                     Some(changes.get(handled).map_or(position, |next| Index(next.position.0 - 1)));

@@ -16,8 +16,7 @@ use crate::output::terminal::Terminal;
 
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Runs until Ctrl-C. On a terminal each picture replaces the last; otherwise they follow each
-/// other.
+/// Prints the status every second until Ctrl-C. On a terminal each table replaces the previous one.
 pub(crate) fn run(clerk: &mut ClerkGuard, settings: &Settings) -> Result<(), Failure> {
     let interrupts = Interrupts::catch()?;
     let mut stdout = io::stdout().lock();
@@ -57,9 +56,9 @@ fn picture(overview: &Overview, mode: Mode, terminal: Terminal) -> io::Result<Ve
     Ok(picture)
 }
 
-/// Draws from the upper left corner. To avoid flicker, it clears each line just before writing it,
-/// and the rest of a longer picture afterwards. If the terminal's size has changed, its lines have
-/// moved, so it is cleared first.
+/// Returns the bytes that draw `picture` over the previous one on a terminal. To avoid flicker, it
+/// clears each line just before writing it, and the rest of a longer picture afterwards. If the
+/// terminal's size has changed, its lines have moved, so it is cleared first.
 fn over_the_last(picture: &[u8], terminal: Terminal, last: Option<Terminal>) -> Vec<u8> {
     let mut bytes = if last == Some(terminal) { Vec::new() } else { b"\x1b[2J".to_vec() };
     // A wrapped or surplus line would scroll the picture: the terminal cuts long lines, and the

@@ -1,4 +1,5 @@
-//! What the steps of the demo share: the nodes, their status, the terminal, and the signals.
+//! The state that the steps of the demo share: the nodes, their status, the terminal, and the
+//! signals.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -19,29 +20,29 @@ use crate::calls::interrupts::{Interrupted, Interrupts};
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Timeout for a status request.
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(500);
-/// How often the start is tried if other processes take the chosen ports.
+/// The maximum number of attempts to start the cluster, if other processes take the chosen ports.
 const STARTS_MAX: usize = 5;
 /// Interval of status requests. It is short because it limits the accuracy of the measured times.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-/// A check of the demo has failed.
+/// The error for a check of the demo that has failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct CheckFailed(pub(super) String);
 
-/// Standard output is closed.
+/// The error for a failed write to standard output.
 #[derive(Debug, thiserror::Error)]
 #[error("stdout: {0}")]
 pub(super) struct StdoutFailed(pub(super) io::Error);
 
-/// See the [module](self).
+/// The running cluster of the demo, with the means to query it and to wait for it.
 pub(super) struct DemoContext {
     pub(super) cluster: Cluster,
     pub(super) interrupts: &'static Interrupts,
     /// The path of this program.
     pub(super) kvcli: PathBuf,
     dir: PathBuf,
-    /// For status requests.
+    /// The client with which the nodes are asked for their status.
     clerk: Driver,
 }
 
@@ -71,7 +72,7 @@ impl DemoContext {
         Ok(DemoContext { cluster, interrupts, kvcli, dir: dir.into(), clerk })
     }
 
-    /// The command that starts a node, quoted for a shell.
+    /// Returns the command that starts a node, quoted for a shell.
     pub(super) fn run_line(&self, at: usize) -> String {
         let command = self.cluster.run_command(at);
         words::join(std::iter::once(command.get_program()).chain(command.get_args()))
@@ -123,7 +124,8 @@ impl DemoContext {
         }
     }
 
-    /// The index of the leader. If two nodes report that they lead, the one with the higher term.
+    /// Returns the index of the leader. If two nodes report that they lead, the one with the higher
+    /// term.
     pub(super) fn leader(&mut self) -> Option<usize> {
         let statuses = self.statuses();
         let leaders =
@@ -134,7 +136,7 @@ impl DemoContext {
         newest.map(|(at, _)| at)
     }
 
-    /// Whether enough nodes run to elect a leader.
+    /// Returns whether enough nodes run to elect a leader.
     pub(super) fn has_quorum(&self) -> bool {
         let running =
             self.cluster.nodes.iter().filter(|node| node.state() == ProcessState::Running).count();
@@ -190,7 +192,7 @@ impl DemoContext {
         }
     }
 
-    /// A table of the nodes.
+    /// Returns a table with the name, address, process id and role of each node.
     pub(super) fn table(&mut self) -> String {
         let statuses = self.statuses();
         let mut rows = vec![["node", "client address", "pid", "role"].map(str::to_owned)];
@@ -206,7 +208,7 @@ impl DemoContext {
         cli::table(&rows)
     }
 
-    /// The status of a node, if it answers.
+    /// Returns the status of a node, if it answers.
     fn status(&mut self, at: usize) -> Option<NodeStatus> {
         let node = &self.cluster.nodes[at];
         if node.state() == ProcessState::Running {
@@ -228,7 +230,7 @@ impl DemoContext {
             .join(", ")
     }
 
-    /// Runs `kvcli` on this cluster.
+    /// Returns a command that runs `kvcli` against the demo's cluster.
     pub(super) fn kvcli_command(&self) -> Command {
         let mut command = launcher::command(&self.kvcli);
         command.env("KVCLI_ENDPOINTS", self.cluster.endpoints());
@@ -259,7 +261,7 @@ impl DemoContext {
         }
     }
 
-    /// How the user can call this program: `kvcli` if that is this very program in `PATH`,
+    /// Returns what the user must type to run this program: `kvcli` if `PATH` leads to it, and
     /// otherwise its path.
     pub(super) fn kvcli_as_typed(&self) -> String {
         let found = launcher::find_in_path("kvcli").and_then(|path| path.canonicalize().ok());

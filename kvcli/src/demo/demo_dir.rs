@@ -5,9 +5,10 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Prefix of temporary directories.
+/// The prefix of the names of the demo's temporary directories.
 const PREFIX: &str = "kvraft-demo-";
-/// Prefix before the directory is locked. Other demos do not delete such a directory.
+/// The prefix of a temporary directory's name until it is locked. Other demos do not delete such a
+/// directory.
 const PREFIX_UNLOCKED: &str = ".kvraft-demo-new-";
 
 #[derive(Debug)]
@@ -18,7 +19,8 @@ pub(super) struct DemoDir {
     lock: Option<File>,
 }
 
-/// A directory to be kept must be empty, so that its files are not mixed with others.
+/// The error for a `--keep` directory that already has files, which must not be mixed with the
+/// demo's.
 #[derive(Debug, thiserror::Error)]
 #[error("{} is not empty: name a directory that is, or that does not exist yet", .0.display())]
 pub(super) struct NotEmpty(PathBuf);
@@ -45,7 +47,8 @@ impl DemoDir {
         Ok(DemoDir { path, lock: Some(lock) })
     }
 
-    /// The user's own directory. Creates it if necessary.
+    /// Uses the directory of `--keep`, and creates it if necessary. Fails with [`NotEmpty`] if it
+    /// has files.
     pub(super) fn kept(path: &Path) -> Result<DemoDir, anyhow::Error> {
         fs::create_dir_all(path)?;
         if fs::read_dir(path)?.next().is_some() {
@@ -62,7 +65,7 @@ impl DemoDir {
         self.lock.is_none()
     }
 
-    /// Deletes it, unless it is kept.
+    /// Deletes the directory, unless the user has asked to keep it.
     pub(super) fn leave(mut self) -> io::Result<()> {
         self.remove()
     }

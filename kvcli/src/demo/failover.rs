@@ -10,15 +10,16 @@ use clerk::{Clerk, ClerkError, Options};
 
 use super::context::{CheckFailed, DemoContext, say};
 
-/// Clients that append concurrently to the same key.
+/// The number of clients that append concurrently to the same key.
 const CLIENTS: usize = 4;
-/// Acknowledged appends of *each* client before the leader is killed, and again afterwards.
+/// The number of acknowledged appends that each client must make before the leader is killed, and
+/// again afterwards.
 const APPENDS_EACH_MIN: usize = 25;
-/// Minimal time of writing before the leader is killed.
+/// The minimum time for which clients write before the leader is killed.
 const WRITING_MIN: Duration = Duration::from_millis(250);
-/// Appends of a client at most: all together must fit into the longest value.
+/// The maximum number of appends per client. Those of all clients must fit into one value.
 const APPENDS_EACH_MAX: usize = 16_000;
-/// If clients make no more progress than this, the demo fails instead of waiting.
+/// How long the demo waits for its clients to make progress before it fails.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 const KEY: &str = "appends";
 
@@ -83,7 +84,8 @@ fn append(clerk: &Clerk, client: usize, value: String, start: Instant) -> Op {
     }
 }
 
-/// Returns a summary if the last read shows every acknowledged append once and in order.
+/// Checks that the final read shows every acknowledged append once and in order, and returns a
+/// summary.
 fn judge(appends: Vec<Op>, read: Op) -> anyhow::Result<String> {
     let count = |outcome| appends.iter().filter(|op| op.outcome == outcome).count();
     let done = count(Outcome::Ok(Answer::Done));
@@ -138,7 +140,8 @@ impl Writers {
         std::array::from_fn(|client| self.acknowledged[client].load(Ordering::Relaxed))
     }
 
-    /// Waits until each client has this many acknowledged appends, or cannot make more.
+    /// Waits until each client has reached its goal of acknowledged appends. Fails if a client is
+    /// stuck or has stopped.
     fn wait_for(&self, demo: &mut DemoContext, goals: &[usize; CLIENTS]) -> anyhow::Result<()> {
         let deadline = Instant::now() + STUCK_AFTER;
         while self.progress().iter().zip(goals).any(|(done, goal)| done < goal) {
@@ -155,7 +158,7 @@ impl Writers {
         Ok(())
     }
 
-    /// Returns the result of each append of each client.
+    /// Stops the clients, and returns all their appends with the results.
     fn stop(mut self) -> anyhow::Result<Vec<Op>> {
         self.stop.store(true, Ordering::Relaxed);
         let joined = self.threads.drain(..).map(JoinHandle::join).collect::<Result<Vec<_>, _>>();

@@ -1,4 +1,4 @@
-//! `--etcd`: a gateway for etcd's clients.
+//! `demo --etcd`: starts `kvetcd`, the gateway for etcd's clients.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::process::CommandExt as _;
@@ -9,14 +9,15 @@ use anyhow::{Context as _, ensure};
 
 use super::context::{DemoContext, say};
 
-/// Dropping it kills the process.
+/// A running `kvetcd` process, which is killed when this is dropped.
 pub(super) struct Gateway {
     process: Child,
     address: SocketAddr,
 }
 
 impl Gateway {
-    /// Returns when it listens.
+    /// Starts `kvetcd`, and waits until it accepts connections. Fails with its log if it exits
+    /// instead.
     pub(super) fn start(demo: &mut DemoContext) -> anyhow::Result<Gateway> {
         let address = launcher::free_addresses(Ipv4Addr::LOCALHOST.into(), 1)?[0];
         let log = demo.cluster.nodes[0].log_file.with_file_name("kvetcd.log");

@@ -1,18 +1,22 @@
-//! An address for the status page that outlives any node: it redirects to one that answers.
+//! A small HTTP server that redirects to the status page of a running node, so that one URL works
+//! whichever node is killed.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-/// A paused node accepts connections, so only a timeout tells it from a running one.
+/// How long a node may take to answer a liveness probe. A paused node accepts connections, so only
+/// a timeout tells it from a running one.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 const REQUEST_LEN_MAX: u64 = 64 << 10;
-/// Connections that are served at once, by a thread each. A browser opens up to six in advance.
+/// The number of connections that are served at once, each by its own thread. A browser opens up to
+/// six in advance.
 const CONNECTIONS_MAX: usize = 8;
-/// A silent connection is closed after this time, which frees its thread.
+/// The time after which a silent connection is closed, which frees its thread.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Serves until the process ends. `nodes` are the nodes' addresses for HTTP.
+/// Starts the redirecting server on background threads, and returns its address. `nodes` are the
+/// nodes' HTTP addresses.
 pub(super) fn serve(nodes: Vec<String>) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     for _ in 0..CONNECTIONS_MAX {

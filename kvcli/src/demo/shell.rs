@@ -11,10 +11,10 @@ use launcher::{ProcessState, spawn};
 use super::context::{DemoContext, StdoutFailed, say, show};
 use crate::calls::interrupts::Interrupted;
 
-/// Lets the user control the nodes.
+/// The handle through which the demo's shell kills, restarts and pauses nodes.
 pub(crate) struct Controls<'a>(pub(super) &'a mut DemoContext);
 
-/// A parsed command.
+/// A parsed backslash command, such as `\kill n1`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Control {
     Status,
@@ -38,12 +38,12 @@ impl Controls<'_> {
   \pause NAME      SIGSTOP: it keeps its connections, but does not answer
   \resume NAME     SIGCONT";
 
-    /// For completion.
+    /// Returns the names of the backslash commands, for tab completion.
     pub(crate) fn commands(&self) -> Vec<String> {
         [r"\status", r"\kill", r"\restart", r"\pause", r"\resume"].map(str::to_owned).into()
     }
 
-    /// The words that can name a node.
+    /// Returns the names of the nodes and the word `leader`, for tab completion.
     pub(crate) fn nodes(&self) -> Vec<String> {
         self.0
             .cluster
@@ -54,7 +54,7 @@ impl Controls<'_> {
             .collect()
     }
 
-    /// The addresses for clients.
+    /// Returns the client addresses of the nodes.
     pub(crate) fn endpoints(&self) -> Vec<String> {
         self.0.cluster.nodes.iter().map(|node| node.client_addr.clone()).collect()
     }
@@ -92,7 +92,8 @@ impl Controls<'_> {
         Ok(code)
     }
 
-    /// Prints an error and continues, unless it ends the demo.
+    /// Prints the error of a command, so that the shell can continue. Only an interrupt or a
+    /// failure of standard output is returned.
     fn go_on(&mut self, done: anyhow::Result<()>) -> anyhow::Result<()> {
         // Also report a node that has ended by itself.
         match done.and_then(|()| Ok(self.0.cluster.check_running()?)) {
@@ -154,7 +155,8 @@ fn act(demo: &mut DemoContext, verb: Verb, name: &str) -> anyhow::Result<()> {
     }
 }
 
-/// After a node was stopped: waits for a leader and reports the time.
+/// Reports that a node was killed or paused. If it was the leader, also waits for a new one and
+/// prints how long that took.
 fn without(
     demo: &mut DemoContext,
     what: &str,
@@ -178,7 +180,7 @@ fn without(
     ))?)
 }
 
-/// After a node was restarted: waits until it has caught up and reports the time.
+/// Reports that a node was restarted or resumed, and how long it took to catch up.
 fn back(
     demo: &mut DemoContext,
     what: &str,

@@ -8,7 +8,7 @@ use launcher::spawn;
 
 use super::context::{CheckFailed, DemoContext, say};
 
-/// Commands with their expected output.
+/// The commands that the demo shows, each with its expected output.
 const COMMANDS: [(&[&str], &str); 3] = [
     (&["put", "greeting", "hello"], "OK"),
     (&["append", "greeting", ", world"], "OK"),

@@ -1,9 +1,10 @@
-//! Byte order marks. Some programs, mostly on Windows, put one at the beginning of a text file.
+//! Detects and removes byte order marks. Some programs, mostly on Windows, put one at the beginning
+//! of a text file.
 
 const UTF_8: &[u8] = b"\xef\xbb\xbf";
 const UTF_16: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
 
-/// Bytes that `skip` needs.
+/// The length of the longest byte order mark, and so the number of bytes that `skip` needs.
 pub(crate) const MARK_LEN_MAX: usize = UTF_8.len();
 
 /// The message when a mark was skipped.
@@ -24,7 +25,7 @@ pub(crate) fn skip(text: &mut Vec<u8>) -> Result<bool, String> {
     Ok(is_marked)
 }
 
-/// Whether a text that begins with these bytes would seem to have a mark.
+/// Returns whether `bytes` begin with a byte order mark of UTF-8 or UTF-16.
 pub(crate) fn is_at_beginning(bytes: &[u8]) -> bool {
     bytes.starts_with(UTF_8) || UTF_16.iter().any(|mark| bytes.starts_with(mark))
 }

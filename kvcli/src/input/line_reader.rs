@@ -11,25 +11,25 @@ use crate::input::byte_order_mark::{self, MARK_LEN_MAX};
 use crate::input::lines::{self, LINE_LEN_MAX, Pair};
 
 const READ_LEN: usize = 256 << 10;
-/// Batches that are read ahead.
+/// The maximum number of batches of lines that the reader thread queues.
 const BATCHES_MAX: usize = 2;
 
-/// Why the last record of an input is refused.
+/// The error message for a last record that lacks its line feed.
 pub(crate) const UNTERMINATED: &str =
     "it ends without a line feed, so the input may be cut off. If it is complete, append one";
 
-/// A line, counted from 1: a pair, or the reason why it is not one.
+/// A parsed input line: its number, counted from 1, and its key/value pair or the parse error.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Line {
     pub(crate) number: u64,
     pub(crate) pair: Result<Pair, String>,
 }
 
-/// A message from the thread.
+/// A message from the reader thread to the event loop.
 #[derive(Debug)]
 pub(crate) enum ReaderMessage {
     Lines(Vec<Line>),
-    /// The input has something that will not be loaded.
+    /// A warning about the input, for example about data that will not be loaded.
     Warning(String),
     /// A byte order mark at the beginning was skipped.
     SkippedMark,
@@ -39,16 +39,16 @@ pub(crate) enum ReaderMessage {
     End(u64),
 }
 
-/// Receives the lines.
+/// A handle to the thread that reads and parses the input of `load`.
 pub(crate) struct LineReader {
     fed: Receiver<ReaderMessage>,
-    /// Readable when there may be more.
+    /// An eventfd that wakes the event loop when the reader thread has queued input.
     pub(crate) bell: Arc<EventFd>,
 }
 
 impl LineReader {
-    /// Starts to read. Lines before `from_line` are counted but skipped. `open` returns the lines,
-    /// and warnings about them; it may wait for input.
+    /// Starts the reader thread. Lines before `from_line` are counted but skipped. `open` returns
+    /// the lines, and warnings about them; it may wait for input.
     pub(crate) fn new<R: Read>(
         open: impl FnOnce() -> io::Result<(R, Vec<String>)> + Send + 'static,
         from_line: u64,
@@ -80,9 +80,10 @@ impl LineReader {
         self.fed.recv().unwrap_or_else(|_| ReaderMessage::Failed(ErrorKind::BrokenPipe.into()))
     }
 
-    /// The next message, without waiting. Wait for the event only after `None`.
+    /// Returns the next message without waiting. This resets the eventfd, so wait for that only
+    /// after `None`.
     pub(crate) fn next(&self) -> Option<ReaderMessage> {
-        let _ = self.bell.read(); // nothing has come
+        let _ = self.bell.read(); // resets the eventfd, and fails if it was not set
         match self.fed.try_recv() {
             Ok(fed) => Some(fed),
             Err(TryRecvError::Empty) => None,
@@ -94,7 +95,8 @@ impl LineReader {
     }
 }
 
-/// Passes on lines as soon as they are read: a person may type them one by one.
+/// Parses the input into lines, and passes them to `give` until that returns false. Lines are
+/// passed on as soon as they are read, because a person may type them one by one.
 fn read(mut input: impl Read, from_line: u64, mut give: impl FnMut(ReaderMessage) -> bool) {
     // No pair with its line feed is shorter than the mark, so this waits for nothing that a person
     // has yet to type.
@@ -170,7 +172,7 @@ fn read(mut input: impl Read, from_line: u64, mut give: impl FnMut(ReaderMessage
 mod tests {
     use super::*;
 
-    /// Returns a few bytes per read.
+    /// A reader that returns at most three bytes per read.
     struct SlowReader<'a>(&'a [u8]);
 
     impl Read for SlowReader<'_> {
@@ -182,7 +184,7 @@ mod tests {
         }
     }
 
-    /// Every line with its number, and the end.
+    /// Reads the whole input, and returns a short text for each line and each other message.
     fn all(input: impl Read, from_line: u64) -> Vec<String> {
         let mut all = Vec::new();
         read(input, from_line, |fed| {

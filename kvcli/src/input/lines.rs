@@ -16,8 +16,8 @@ use wire::{NewLease, Op};
 use crate::input::byte_order_mark;
 use crate::output::json;
 
-/// The longest possible line of a pair: JSON may write each byte as `\u0000`, plus names and
-/// brackets.
+/// The maximum length of a line, in bytes. JSON may write each byte of the key and value as
+/// `\u0000`, and adds names and brackets.
 pub(crate) const LINE_LEN_MAX: usize = 6 * (KEY_LEN_MAX + VALUE_LEN_MAX) + 1024;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,7 +29,8 @@ pub(crate) struct Pair {
 }
 
 impl Pair {
-    /// A pair that does not expire. Fails with the reason if it cannot be stored.
+    /// Creates a pair that does not expire. Fails with a message if the key is empty, or the key or
+    /// value is too long.
     pub(crate) fn new(key: Vec<u8>, value: Vec<u8>) -> Result<Pair, String> {
         match Op::put(&key, &value).validate() {
             Ok(()) => Ok(Pair { key, value, remaining_ms: None }),
@@ -41,7 +42,8 @@ impl Pair {
         }
     }
 
-    /// The write that stores its value under this key.
+    /// Returns the put that stores the pair's value under `key`, with a new lease if the pair
+    /// expires.
     pub(crate) fn put<'a>(&'a self, key: &'a [u8]) -> Op<'a> {
         let value = &self.value;
         match self.remaining_ms.map(|ms| ms.clamp(TTL_MS_MIN, TTL_MS_MAX)) {
@@ -84,7 +86,8 @@ pub(crate) fn write(
     out.write_all(b"\n")
 }
 
-/// Parses a line without its line feed.
+/// Parses a line, without its line feed, into a key/value pair. Fails with a message if it is
+/// malformed or exceeds a limit.
 pub(crate) fn parse(line: &[u8]) -> Result<Pair, String> {
     if line.starts_with(b"{") { parse_document(line) } else { parse_tabbed(line) }
 }
@@ -105,7 +108,8 @@ struct Document {
     value_b64: Option<String>,
     remaining_ms: Option<u64>,
     lease: Option<u64>,
-    /// As in a dump.
+    /// The version of the key in a dump. This field and the following ones are accepted but
+    /// ignored.
     #[serde(rename = "version")]
     _version: Option<u64>,
     #[serde(rename = "modified")]

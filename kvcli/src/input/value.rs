@@ -14,7 +14,7 @@ use crate::command_line::Write;
 use crate::failure::Failure;
 use crate::output::escape::escape;
 
-/// Longest value from a pipe that is repeated in a printed command.
+/// The maximum length of a value from standard input that a resume command spells out.
 const REPEATED_LEN_MAX: usize = 1 << 10;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,7 +33,11 @@ impl Source {
         }
     }
 
-    /// Returns the value. If it is too long, stops after one byte too many, to save memory.
+    /// Reads the value. To save memory, it stops one byte after the maximum length.
+    ///
+    /// # Errors
+    ///
+    /// `Failure::Local` if the file or standard input cannot be read.
     pub(crate) fn read(&self) -> Result<Vec<u8>, Failure> {
         match self {
             Source::Literal(bytes) => Ok(bytes.clone()),
@@ -51,7 +55,7 @@ impl Source {
         }
     }
 
-    /// The arguments for the same write, with the value that was read.
+    /// Returns the KEY and VALUE arguments with which a resume command repeats this write.
     pub(crate) fn repeat(&self, key: &OsStr, value: &[u8]) -> String {
         let key_text = quote(key.as_bytes());
         let dashes = |text: &[u8]| text.first() == Some(&b'-');

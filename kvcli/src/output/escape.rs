@@ -1,6 +1,7 @@
 //! Escapes bytes, so that a terminal does not interpret them.
 
-/// Control characters and invalid UTF-8 become `\n`, `\t`, `\\` or `\xNN`.
+/// Returns `bytes` as text that is safe to print. Backslashes, control characters and invalid UTF-8
+/// become `\\`, `\n`, `\t`, `\r` or `\xNN`.
 pub(crate) fn escape(bytes: &[u8]) -> String {
     let mut escaped = Vec::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {

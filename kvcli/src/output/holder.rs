@@ -1,4 +1,4 @@
-//! Who holds a lease or a claim, in lists.
+//! Formats the user and host that hold a lease or a lock.
 
 use std::time::{Duration, SystemTime};
 
@@ -10,7 +10,7 @@ use crate::output::escape::escape;
 pub(crate) struct Holder {
     user: Option<String>,
     host: Option<String>,
-    /// By the clock of this machine, in UTC.
+    /// The time since when the lease or claim has existed, in UTC by this machine's clock.
     since: Option<String>,
 }
 
@@ -27,7 +27,7 @@ impl Holder {
         }
     }
 
-    /// For the end of a sentence: `, by ann, from 10.0.0.7, since ...`.
+    /// Formats the holder for the end of a sentence: `, by ann, from 10.0.0.7, since ...`.
     pub(crate) fn in_words(&self) -> String {
         ["by", "from", "since"]
             .into_iter()
@@ -37,7 +37,7 @@ impl Holder {
             .collect()
     }
 
-    /// User, host and since when. `-`: there is none, or it is not known.
+    /// Returns the table cells for user, host and start time, with `-` for a missing one.
     pub(crate) fn cells(&self) -> [String; 3] {
         [&self.user, &self.host, &self.since]
             .map(|cell| escape(cell.as_deref().unwrap_or("-").as_bytes()))

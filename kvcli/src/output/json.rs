@@ -17,10 +17,10 @@ pub(crate) struct Written {
     swapped: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     committed: Option<bool>,
-    /// The check of a transaction that did not hold, counted from 0.
+    /// The index of the transaction's check that did not hold, counted from 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     failed_check: Option<u16>,
-    /// The write of a transaction that is impossible, counted from 0.
+    /// The index of the transaction's write that failed, counted from 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     failed_write: Option<u16>,
     /// The sum after an increment.
@@ -109,7 +109,7 @@ impl<'a> Found<'a> {
     }
 }
 
-/// A key of a scan.
+/// A key with its value and metadata, in the output of a scan.
 #[derive(Serialize)]
 pub(crate) struct Item<'a> {
     #[serde(flatten)]
@@ -127,7 +127,7 @@ impl<'a> Item<'a> {
     }
 }
 
-/// A key at any position.
+/// A key with its value and full metadata, as read from the history.
 #[derive(Serialize)]
 pub(crate) struct Record<'a> {
     #[serde(flatten)]
@@ -160,7 +160,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// How far back the history reaches.
+/// The status of the key history: how far back it reaches, its size and its limits.
 #[derive(Serialize)]
 pub(crate) struct History {
     oldest: u64,
@@ -186,8 +186,7 @@ pub(crate) struct Compacted {
     pub(crate) position: u64,
 }
 
-/// A key, and its value unless only keys are shown. A dump has nothing else, since the rest would
-/// differ in another cluster.
+/// A key and optionally its value, each as text or, if it is not UTF-8, in base 64.
 #[derive(Serialize)]
 pub(crate) struct Pair<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -208,7 +207,8 @@ impl<'a> Pair<'a> {
     }
 }
 
-/// An event of a watch. Without a key, the state begins or ends.
+/// An event of `watch` or `history`. Events without a key mark the start and end of the list of
+/// existing keys.
 #[derive(Default, Serialize)]
 pub(crate) struct Event<'a> {
     event: &'static str,
@@ -243,35 +243,35 @@ pub(crate) struct Watched {
     pub(crate) position: u64,
 }
 
-/// Something that does not end the command.
+/// A warning, after which the command continues.
 #[derive(Serialize)]
 pub(crate) struct Warning<'a> {
     pub(crate) warning: &'a str,
 }
 
-/// How old a stale read may be.
+/// The position of a stale read, and how old its data may be.
 #[derive(Serialize)]
 pub(crate) struct Age {
     pub(crate) position: u64,
     pub(crate) age_ms: Option<u64>,
 }
 
-/// A dump was completed.
+/// The summary of a complete dump, or the result of `scan --count`.
 #[derive(Serialize)]
 pub(crate) struct Dumped {
     pub(crate) position: u64,
     pub(crate) keys: u64,
 }
 
-/// A load was completed.
+/// The summary of a complete load.
 #[derive(Serialize)]
 pub(crate) struct Loaded {
     pub(crate) lines: u64,
-    /// Of the last write; null if there was none.
+    /// The position of the last write, or null if there was none.
     pub(crate) position: Option<u64>,
 }
 
-/// `wait` has succeeded.
+/// The result of a successful `kvcli wait`.
 #[derive(Serialize)]
 pub(crate) struct Ready<'a> {
     pub(crate) verdict: &'static str,
@@ -288,7 +288,7 @@ pub(crate) struct Error {
     pub(crate) endpoints: Vec<Endpoint>,
 }
 
-/// A server that did not help.
+/// A node that was tried, and the reason why the request failed there.
 #[derive(Serialize)]
 pub(crate) struct Endpoint {
     address: String,
@@ -311,7 +311,7 @@ pub(crate) struct Status<'a> {
     history: Option<History>,
 }
 
-/// The status of a member. If it does not answer, what the others know.
+/// The status of a member. If it does not answer, only the fields that other members know are set.
 #[derive(Serialize)]
 struct Node<'a> {
     name: Option<&'a str>,
@@ -334,7 +334,8 @@ struct Node<'a> {
     keys: Option<u64>,
     data_bytes: Option<u64>,
     sessions: Option<u64>,
-    /// A string, since a JSON number cannot represent all 64 bits.
+    /// The digest of the node's state in hexadecimal, since a JSON number cannot represent all 64
+    /// bits.
     state_digest: Option<String>,
     digest_index: Option<u64>,
     peer_messages_received: Option<u64>,
@@ -424,7 +425,12 @@ impl<'a> Node<'a> {
     }
 }
 
-/// The bytes of a field: it is text, or its name ends in `_b64`.
+/// Returns the bytes of the field `name`, which is given either as text or in base 64 as
+/// `name_b64`.
+///
+/// # Errors
+///
+/// Fails with a message if neither or both are given, or if the base 64 is invalid.
 pub(crate) fn bytes(
     name: &str,
     text: Option<String>,

@@ -6,19 +6,20 @@ use std::io::{self, IsTerminal as _};
 use clap::builder::styling::AnsiColor;
 use terminal_size::{Height, Width};
 
-/// The width if the terminal does not tell it, or if there is none.
+/// The width that is assumed if there is no terminal, or its size is unknown.
 const WIDTH: usize = 80;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Terminal {
     pub(crate) width: usize,
-    /// `None`: unlimited.
+    /// The number of rows, or `None` if it is unknown.
     pub(crate) height: Option<usize>,
     pub(crate) has_colours: bool,
 }
 
 impl Terminal {
-    /// Call it again for each output, since the size may change.
+    /// Returns the current size of the terminal, and whether to use colours. Call it again for each
+    /// output, since the size may change.
     pub(crate) fn now() -> Terminal {
         let stdout = io::stdout();
         let (width, height) = match terminal_size::terminal_size_of(&stdout) {
@@ -38,7 +39,8 @@ impl Terminal {
     }
 }
 
-/// See <https://no-color.org>: any text but the empty one disables colours.
+/// Returns whether the environment allows colours. `TERM=dumb` disables them, and so does a
+/// non-empty `NO_COLOR` (<https://no-color.org>).
 fn wants_colours(env: impl Fn(&str) -> Option<OsString>) -> bool {
     env("NO_COLOR").is_none_or(|value| value.is_empty())
         && env("TERM").is_none_or(|term| term != "dumb")

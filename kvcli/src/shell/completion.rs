@@ -13,20 +13,20 @@ use rustyline::{Context, Helper};
 
 use crate::command_line::{self, PLAIN};
 
-/// Keys offered at once.
+/// The maximum number of keys that are offered as completions.
 const KEYS_MAX: usize = 100;
-/// No keys are offered if the cluster does not answer within this time.
+/// How long completion waits for the cluster before it offers no keys.
 const KEYS_WAIT_MAX: Duration = Duration::from_millis(500);
-/// Arguments that are keys or prefixes of keys.
+/// The clap ids of the arguments that take keys or prefixes of keys.
 const KEYS: [&str; 5] = ["key", "keys", "prefix", "from", "to"];
-/// Commands that a shell does not run.
+/// The commands that cannot run inside a shell, and so are not offered.
 const ELSEWHERE: [&str; 2] = ["shell", "demo"];
 
 pub(super) struct Completion {
     pub(super) endpoints: Vec<String>,
     pub(super) namespace: Namespace,
     pub(super) options: Options,
-    /// Added by the demo: `\kill` and the like, and the names of its nodes.
+    /// The demo's backslash commands, such as `\kill`. It is empty outside the demo.
     pub(super) controls: Vec<String>,
     pub(super) nodes: Vec<String>,
 }
@@ -56,7 +56,7 @@ impl Completer for Completion {
 #[derive(PartialEq, Eq, Debug)]
 enum Expected {
     Word(Vec<String>),
-    /// A key, of the namespace and the cluster that the line names.
+    /// A key is expected. The fields have the line's own `--namespace` and `--endpoints`, if any.
     Key {
         namespace: Option<String>,
         endpoints: Option<String>,
@@ -64,7 +64,7 @@ enum Expected {
 }
 
 impl Completion {
-    /// The offset of the word at the cursor, and its completions.
+    /// Returns the offset of the word at the cursor, and its completions.
     fn candidates(&self, before: &str) -> (usize, Vec<Pair>) {
         let controls = before.trim_start();
         if controls.starts_with('\\') && !self.controls.is_empty() {
@@ -95,7 +95,7 @@ impl Completion {
     }
 }
 
-/// Keys with this prefix, read from any node.
+/// Returns the keys that begin with `prefix` as completions, from a stale read of any node.
 fn keys(
     endpoints: &[String],
     options: &Options,
@@ -132,7 +132,8 @@ fn keys(
     offered
 }
 
-/// The words that can follow these words and begin with `word`.
+/// Returns what kind of word can follow the words `earlier`. `word` is the part that is typed so
+/// far.
 fn expected(earlier: &[OsString], word: &str) -> Expected {
     let definition = command_line::definition();
     let commands = || definition.get_subcommands().map(|command| command.get_name().to_owned());
@@ -176,14 +177,15 @@ fn options(command: &clap::Command) -> Vec<String> {
     command.get_arguments().filter_map(|option| Some(format!("--{}", option.get_long()?))).collect()
 }
 
-/// Those that begin with `typed`.
+/// Returns the words of `known` that begin with `typed`, as sorted completions.
 fn only(mut known: Vec<String>, typed: &str) -> Vec<Pair> {
     known.retain(|candidate| candidate.starts_with(typed));
     known.sort();
     pairs(known)
 }
 
-/// The only completion gets a blank after it, so that the next word can follow.
+/// Turns words into completions. A single completion gets a trailing space, so that the next word
+/// can follow.
 fn pairs(known: Vec<String>) -> Vec<Pair> {
     let end = if known.len() == 1 { " " } else { "" };
     known

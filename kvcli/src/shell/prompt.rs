@@ -15,7 +15,7 @@ const PROMPT: &str = "kvcli> ";
 const HISTORY_LINES_MAX: usize = 1000;
 
 pub(super) struct Prompt {
-    /// `None` while the thread uses it.
+    /// The line editor, or `None` while the reading thread owns it.
     editor: Option<Editor<Completion, FileHistory>>,
     history: Option<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! The descendants of this process, in any process group or session.
+//! Finds and signals the descendants of this process, in any process group or session.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,8 @@ pub(super) fn signal(signal: Signal, except: Option<Pid>) -> bool {
     is_any_alive
 }
 
-/// See proc_pid_stat(5). The name in parentheses may have any bytes.
+/// Reads the parent, group and state of a process, as described in proc_pid_stat(5). The name in
+/// parentheses may have any bytes.
 fn read(id: i32) -> Option<Process> {
     let stat = std::fs::read(format!("/proc/{id}/stat")).ok()?;
     let stat = String::from_utf8_lossy(&stat);

@@ -1,4 +1,4 @@
-//! The supervisor's process.
+//! The main loop of the supervisor process, which runs a command and enforces its deadlines.
 
 use std::ffi::{CString, OsStr, OsString};
 use std::fs::File;
@@ -23,12 +23,15 @@ use super::{NAME, Order, Report, caught_signals, descendants};
 use crate::calls::interrupts::Interrupts;
 use crate::failure::Failure;
 
-/// The pause between rounds of SIGKILL: a process may have forked meanwhile.
+/// The shortest wait of the supervisor's loop. It separates rounds of SIGKILL, which are repeated
+/// because a process may have forked meanwhile.
 const WAIT_MIN: Duration = Duration::from_millis(5);
-/// A timeout does not advance while the machine is suspended.
+/// The longest wait of the supervisor's loop. It is short because a timeout does not advance while
+/// the machine is suspended.
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// The arguments are the descriptors for the orders and the report, and the command.
+/// Runs this process as a supervisor. The arguments are the descriptors for the orders and the
+/// report, and the command.
 pub(crate) fn main(arguments: &[OsString]) -> Result<u8, Failure> {
     let signals = Interrupts::of(&caught_signals())?;
     let ended = run(arguments, &signals).map(|()| 0).map_err(Failure::Local);
@@ -96,19 +99,20 @@ fn inherited(number: &OsStr, is_written: bool) -> anyhow::Result<File> {
 }
 
 struct Supervisor {
-    /// `None`: kvcli has ended.
+    /// The pipe with the orders from kvcli, or `None` once kvcli has closed it.
     orders: Option<File>,
     parent: Pid,
     /// The process group of kvcli.
     job: Pid,
-    /// The first process of the command, and its exit code.
+    /// The first process of the command.
     main: Pid,
+    /// The exit code of the command's first process, once it has exited.
     code: Option<u8>,
     grace: Duration,
-    /// When to send SIGTERM, and SIGKILL.
+    /// The times at which to send SIGTERM and SIGKILL, if the command runs under a lock.
     deadlines: Option<(Duration, Duration)>,
     stopping_since: Option<Duration>,
-    /// Many programs take a second SIGTERM as a request to abort.
+    /// Whether SIGTERM has been sent. Many programs take a second SIGTERM as a request to abort.
     has_sent_term: bool,
 }
 
@@ -153,7 +157,8 @@ impl Supervisor {
         Report { code: self.code.unwrap_or(u8::MAX), is_late, error: None }
     }
 
-    /// `kill $PPID` in the command means kvcli.
+    /// Forwards the signals that the supervisor receives to kvcli, so that `kill $PPID` in the
+    /// command reaches kvcli.
     fn relay(&self, signals: &Interrupts) {
         while let Some(signal) = signals.signal() {
             if signal != Signal::SIGCHLD && self.orders.is_some() && Pid::parent() == self.parent {
@@ -164,6 +169,7 @@ impl Supervisor {
 
     fn take_orders(&mut self) {
         let mut lines = Vec::new();
+        // Only `WouldBlock` means that the pipe is still open.
         self.orders.take_if(|pipe| {
             !pipe.read_to_end(&mut lines).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
         });
@@ -176,10 +182,11 @@ impl Supervisor {
                     let Ok(signal) = Signal::try_from(number) else { continue };
                     self.stopping_since = self.stopping_since.or(stops.then(since_boot));
                     if stops || matches!(signal, Signal::SIGINT | Signal::SIGTERM) {
-                        // the terminal has sent it to the job
+                        // The terminal has already sent a typed signal to kvcli's process group.
                         self.signal_all(signal, is_typed.then_some(self.job));
                     } else if !is_typed && self.code.is_none() {
-                        // a service reloads, but its workers would die
+                        // Signal only the first process: SIGHUP may make a service reload, but
+                        // would kill its workers.
                         let _ = kill(self.main, signal);
                     }
                 }

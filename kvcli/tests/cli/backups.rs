@@ -1,4 +1,4 @@
-//! `backup`: a file with all keys at one point in time, or no file.
+//! Tests that `kvcli backup` writes either a complete file or none.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +15,7 @@ fn node() -> Fake {
     node
 }
 
-/// The names in a directory.
+/// Returns the sorted names of the files in a directory.
 fn names(dir: &TempDir) -> Vec<String> {
     let mut names: Vec<String> = fs::read_dir(dir)
         .unwrap()

@@ -1,4 +1,4 @@
-//! What a cluster does under load.
+//! Tests of `kvcli bench`.
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -8,7 +8,7 @@ use wire::{BusyReason, Reply};
 use crate::fake::{Behaviour, Fake};
 use crate::program::{CommandOutput, command_at, run, run_at};
 
-/// As short as a bench can be.
+/// The arguments for the shortest possible benchmark.
 const SHORT: [&str; 9] =
     ["bench", "--seconds", "1", "--warmup", "0", "--keys", "20", "--clients", "3"];
 
@@ -20,7 +20,7 @@ fn number(figures: &Value, name: &str) -> u64 {
     figures[name].as_u64().unwrap_or_else(|| panic!("{name}: {figures}"))
 }
 
-/// The sessions that wrote to this node.
+/// Returns the sessions that wrote to this node.
 fn sessions(node: &Fake) -> std::collections::BTreeSet<String> {
     node.asked()
         .iter()

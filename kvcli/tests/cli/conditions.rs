@@ -1,4 +1,4 @@
-//! Conditional writes: they succeed, or report the reason and change nothing.
+//! Tests that `cas` and `incr` either succeed, or report the reason and change nothing.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

@@ -1,4 +1,4 @@
-//! `doctor`: every finding with what to do.
+//! Tests of the findings and advice of `kvcli doctor`.
 
 use crate::fake::{Behaviour, Fake};
 use crate::program::{run, run_at};

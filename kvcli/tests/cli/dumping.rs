@@ -1,4 +1,4 @@
-//! `dump`: all keys at one point in time, in the format of `load`.
+//! Tests that `kvcli dump` prints all keys of one point in time, in the format of `load`.
 
 use std::fs::OpenOptions;
 use std::process::Stdio;

@@ -1,4 +1,4 @@
-//! Every exit code with its message, in a situation that causes it.
+//! Tests each exit code and its message, in a situation that causes it.
 
 use std::fs::OpenOptions;
 use std::process::Stdio;
@@ -194,7 +194,7 @@ fn a_closed_pipe_is_silent() {
     }
 }
 
-/// Runs kvcli, and sends it the signal once the node, which does not answer, was asked.
+/// Runs kvcli, and sends it `signal` as soon as `node` has received a request.
 fn interrupted(node: &Fake, args: &[&str], signal: Signal) -> CommandOutput {
     let child = command_at(&[node])
         .args(args)

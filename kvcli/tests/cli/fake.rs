@@ -18,7 +18,7 @@ use wire::{
     Request, RoleName, SessionId, Welcome, WriteError, WriteId, WriteOutcome, Written,
 };
 
-/// The cluster of all fake nodes.
+/// The cluster id of all fake nodes.
 pub(crate) const CLUSTER: ClusterId = ClusterId(7);
 
 /// The behaviour of a fake node.
@@ -35,7 +35,8 @@ pub(crate) enum Behaviour {
     /// Completes the handshake, and holds back writes until `let_through`, like a slow network or a
     /// paused leader.
     HoldsBack,
-    /// Executes so many requests and closes the connection instead of answering; then serves.
+    /// Executes this many requests but closes the connection instead of replying, and then serves
+    /// normally.
     LosesAnswers(usize),
     /// Serves, but does not store writes.
     Forgets,
@@ -45,14 +46,14 @@ pub(crate) enum Behaviour {
     Answers(Reply),
     /// Refuses connections for this reason.
     Refuses(RefusedReason),
-    /// Answers in HTTP.
+    /// Replies with an HTTP error instead of the client protocol.
     Garbage,
 }
 
-/// A node that runs until the end of the test.
+/// A fake node, which listens on a local port until the test process exits.
 #[derive(Clone)]
 pub(crate) struct Fake {
-    /// Where it listens.
+    /// The address at which the node accepts clients.
     pub(crate) address: String,
     shared: Arc<Mutex<Shared>>,
 }
@@ -64,30 +65,31 @@ struct Shared {
     unformed: bool,
     applied_index: u64,
     state: BTreeMap<Vec<u8>, (Vec<u8>, u64, u64)>,
-    /// The reply to each call, for repeated ones.
+    /// The reply to each write by session and sequence number, which a retry gets again.
     replies: BTreeMap<(SessionId, u64), Reply>,
-    /// Calls with lower numbers are answered, and never run again.
+    /// The lowest unanswered sequence number of each session. Writes with lower numbers are
+    /// rejected.
     first_unanswered: BTreeMap<SessionId, u64>,
     forgotten: BTreeSet<SessionId>,
-    /// Commands that were held back.
+    /// The encoded writes that were received but are held back.
     held: Vec<Vec<u8>>,
-    /// The held-back commands run before this write, counted from the next.
+    /// The number of further writes after which the held-back ones are applied.
     let_through_at: Option<usize>,
-    /// Later writes than this number are held back.
+    /// The number of further writes to serve before the node starts to hold writes back.
     served_until: Option<usize>,
-    /// The results of held-back commands.
+    /// The replies to held-back writes that have since been applied.
     late: Vec<Reply>,
     asked: Vec<String>,
-    /// Since its start, by its own clock, which runs so many times as fast as that of the machine.
+    /// The time at which the node started, from which its uptime is computed.
     started: Instant,
     clock_rate: f64,
-    /// The age of its state.
+    /// The age that the node reports for stale reads.
     age_ms: Option<u64>,
-    /// By number, from 1.
+    /// The scans that clients have opened. Scan number 1 is at index 0.
     scans: Vec<OpenScan>,
-    /// The number of pages until all scans are lost.
+    /// The number of further pages to serve before replying `ScanLost`.
     pages_left: usize,
-    /// The number of writes until it is full.
+    /// The number of further writes to accept before replying that memory is full.
     room: usize,
 }
 
@@ -98,14 +100,14 @@ struct OpenScan {
 }
 
 impl Fake {
-    /// A cluster of one node.
+    /// Starts a fake cluster of one node.
     pub(crate) fn new(manner: Behaviour) -> Fake {
         let fake = Fake::listening("127.0.0.1:0".parse().expect("an address"), manner);
         fake.join(1, &[(1, fake.address.clone())]);
         fake
     }
 
-    /// Three nodes that know each other.
+    /// Starts a fake cluster of three nodes.
     pub(crate) fn cluster(manners: [Behaviour; 3]) -> [Fake; 3] {
         let fakes = manners
             .map(|manner| Fake::listening("127.0.0.1:0".parse().expect("an address"), manner));
@@ -117,41 +119,41 @@ impl Fake {
         fakes
     }
 
-    /// A cluster of one node at this address.
+    /// Starts a fake cluster of one node that listens at `address`.
     pub(crate) fn at(address: SocketAddr, manner: Behaviour) -> Fake {
         let fake = Fake::listening(address, manner);
         fake.join(1, &[(1, fake.address.clone())]);
         fake
     }
 
-    /// Changes the behaviour.
+    /// Sets how the node treats requests from now on.
     pub(crate) fn behave(&self, manner: Behaviour) {
         self.shared().manner = manner;
     }
 
-    /// From now on the cluster is still forming.
+    /// Makes the node report that its cluster is still forming.
     pub(crate) fn unform(&self) {
         self.shared().unformed = true;
     }
 
-    /// Runs the held-back commands after so many further writes; 0: now.
+    /// Applies the held-back writes after `writes` further ones, or at once for 0.
     pub(crate) fn let_through_after(&self, writes: usize) {
         let mut shared = self.shared();
         shared.let_through_at = Some(writes);
         shared.let_through();
     }
 
-    /// Serves so many further writes, and holds back the later ones.
+    /// Makes the node serve `writes` further writes, and hold back the later ones.
     pub(crate) fn hold_back_after(&self, writes: usize) {
         self.shared().served_until = Some(writes);
     }
 
-    /// The results of the held-back commands.
+    /// Returns the replies to held-back writes that have since been applied.
     pub(crate) fn late(&self) -> Vec<Reply> {
         self.shared().late.clone()
     }
 
-    /// Every session so far is evicted.
+    /// Evicts the sessions of all held-back writes.
     pub(crate) fn forget_sessions(&self) {
         let mut shared = self.shared();
         let sessions: Vec<SessionId> =
@@ -164,27 +166,27 @@ impl Fake {
         self.shared().applied_index = index;
     }
 
-    /// Sets the age of its state.
+    /// Sets the age that the node reports for stale reads.
     pub(crate) fn age(&self, ms: u64) {
         self.shared().age_ms = Some(ms);
     }
 
-    /// Loses all scans after so many further pages.
+    /// Makes the node reply `ScanLost` after `pages` further pages.
     pub(crate) fn lose_scans_after(&self, pages: usize) {
         self.shared().pages_left = pages;
     }
 
-    /// Its clock runs so many times as fast as that of the machine.
+    /// Makes the node's clock run `rate` times as fast as the machine's.
     pub(crate) fn run_clock_at(&self, rate: f64) {
         self.shared().clock_rate = rate;
     }
 
-    /// Is full after so many further writes.
+    /// Makes the node reply that its memory is full after `writes` further writes.
     pub(crate) fn room_for(&self, writes: usize) {
         self.shared().room = writes;
     }
 
-    /// Stores these items.
+    /// Stores key/value pairs directly, without requests.
     pub(crate) fn hold(&self, pairs: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) {
         let mut shared = self.shared();
         for (key, value) in pairs {
@@ -194,17 +196,17 @@ impl Fake {
         }
     }
 
-    /// All received requests as text.
+    /// Returns a short description of each request that the node has received.
     pub(crate) fn asked(&self) -> Vec<String> {
         self.shared().asked.clone()
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     pub(crate) fn value(&self, key: &[u8]) -> Option<Vec<u8>> {
         self.shared().state.get(key).map(|(value, ..)| value.clone())
     }
 
-    /// All keys.
+    /// Returns all stored keys in order.
     pub(crate) fn keys(&self) -> Vec<Vec<u8>> {
         self.shared().state.keys().cloned().collect()
     }
@@ -332,7 +334,7 @@ impl Fake {
         }
     }
 
-    /// `None` ends the connection.
+    /// Returns the reply to a request, or `None` to close the connection.
     fn answer(&self, request: &Request<'_>, manner: &Behaviour) -> Option<Reply> {
         let mut shared = self.shared();
         shared.asked.push(name_of(request));
@@ -442,7 +444,7 @@ impl Shared {
         }
     }
 
-    /// The head comes first, and then one key in each part.
+    /// Returns a part of a backup. Part 0 has the head, and each later part one key.
     fn backup_part(&mut self, part: u64) -> Reply {
         let Some(pages_left) = self.pages_left.checked_sub(1) else { return Reply::ScanLost };
         self.pages_left = pages_left;
@@ -512,7 +514,8 @@ impl Shared {
         })
     }
 
-    /// A page of two items, or *scan lost* after the number of pages that the test has set.
+    /// Returns the next two records of a scan, or `ScanLost` after the number of pages that the
+    /// test has set.
     fn page(&mut self, number: u64) -> Reply {
         let Some(scan) = usize::try_from(number)
             .ok()

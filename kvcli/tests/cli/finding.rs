@@ -1,4 +1,4 @@
-//! Lists of endpoints of which only one serves.
+//! Tests that `kvcli` finds the leader from its list of endpoints.
 
 use std::net::TcpListener;
 use std::thread;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::fake::{Behaviour, Fake};
 use crate::program::{command, run, run_at};
 
-/// An address on which no process listens.
+/// Returns an address on which no process listens.
 fn free_address() -> std::net::SocketAddr {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
 }
@@ -65,7 +65,7 @@ fn one_put_is_one_request() {
 
 #[test]
 fn ipv6_endpoints_work() {
-    // no IPv6 here
+    // This machine may have no IPv6.
     let Ok(address) = TcpListener::bind("[::1]:0").and_then(|listener| listener.local_addr())
     else {
         return;

@@ -1,4 +1,4 @@
-//! `load`, and the exact number of written lines that it reports.
+//! Tests of `kvcli load`, and of the exact number of written lines that it reports.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -18,7 +18,7 @@ fn lines(count: usize) -> Vec<u8> {
         .into_bytes()
 }
 
-/// The number of writes that the node has received.
+/// Returns the number of writes that the node has received.
 fn writes(node: &Fake) -> usize {
     node.asked().iter().filter(|asked| asked.starts_with("write")).count()
 }

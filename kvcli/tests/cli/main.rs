@@ -1,4 +1,4 @@
-//! The real `kvcli` with fake nodes.
+//! Tests that run the real `kvcli` against fake nodes.
 
 mod backups; // `kvcli backup`
 mod bench; // `kvcli bench`

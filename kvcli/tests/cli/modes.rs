@@ -1,5 +1,5 @@
-//! Every command in every output mode, on a terminal and in a pipe: it works, or it exits 2 before
-//! it sends a request.
+//! Tests every command in every output mode, on a terminal and in a pipe. It must work, or exit
+//! with 2 before it sends a request.
 
 use std::fs::File;
 use std::io::Read;
@@ -10,7 +10,8 @@ use nix::pty::{OpenptyResult, openpty};
 use crate::fake::{Behaviour, Fake};
 use crate::program::{command_at, run_at};
 
-/// What `kvcli` writes to a terminal, carriage returns taken out, and how it ends.
+/// Runs `kvcli` on a pseudo-terminal, and returns its exit code and its output without carriage
+/// returns.
 fn on_terminal(node: &Fake, args: &[&str]) -> (Option<i32>, String) {
     let OpenptyResult { master, slave } = openpty(None, None).expect("a terminal");
     let mut child = command_at(&[node])
@@ -138,7 +139,7 @@ fn terminals_get_tables_and_pipes_get_raw_bytes() {
     let cases: [(&[&str], &str, &str); 5] = [
         (&["put", "k", "a\x1b\n"], "OK\n", ""),
         (&["append", "k", "b"], "OK\n", ""),
-        // the append ran twice: once here, once there
+        // The append has run twice: on the terminal and in the pipe.
         (&["get", "k"], "a\\x1b\\nbb\n", "a\x1b\nbb"),
         (&["wait"], "healthy: 1/1 voters, leader n1, term 3, can lose 0\n", ""),
         (&["delete", "k"], "OK\n", ""),

@@ -1,4 +1,5 @@
-//! `--namespace`: every command reads and writes its own keys, and prints them without the name.
+//! Tests that with `--namespace` every command uses only that namespace's keys, and prints them
+//! without its name.
 
 use crate::fake::{Behaviour, Fake};
 use crate::program::{run_at, run_reading, settle};
@@ -16,7 +17,7 @@ fn t73_a_key_in_two_namespaces_stays_two_keys() {
     assert_eq!(node.keys(), [b"default/k".to_vec(), b"k".to_vec()]);
 }
 
-/// Names that begin alike.
+/// Scans and dumps stay within their namespace, even if the names of other namespaces begin alike.
 #[test]
 fn a_scan_shows_no_keys_of_other_namespaces() {
     let node = Fake::new(Behaviour::Serves);

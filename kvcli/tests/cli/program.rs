@@ -1,4 +1,4 @@
-//! Runs `kvcli`.
+//! Functions that run `kvcli` and capture its output.
 
 use std::ffi::OsStr;
 use std::io::Write;
@@ -7,34 +7,35 @@ use std::thread;
 
 use crate::fake::Fake;
 
-/// Exit code and output of a run.
+/// The exit code and output of a run of `kvcli`.
 #[derive(Debug)]
 pub(crate) struct CommandOutput {
-    /// `None`: a signal ended it.
+    /// The exit code, or `None` if a signal killed the process.
     pub(crate) code: Option<i32>,
     pub(crate) stdout: Vec<u8>,
     pub(crate) stderr: String,
 }
 
 impl CommandOutput {
-    /// Panics unless it ended with this code.
+    /// Asserts that the process has exited with `code`.
     #[track_caller]
     pub(crate) fn expect(self, code: i32) -> CommandOutput {
         assert_eq!(self.code, Some(code), "{self:?}");
         self
     }
 
-    /// Standard output as text.
+    /// Returns standard output as text.
     pub(crate) fn text(&self) -> String {
         String::from_utf8_lossy(&self.stdout).into_owned()
     }
 
-    /// The one JSON document on standard error.
+    /// Parses standard error as one JSON document, and panics if it is anything else.
     pub(crate) fn error(&self) -> serde_json::Value {
         serde_json::from_str(&self.stderr).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// The printed command that settles the write, without its first word.
+    /// Returns the arguments of the resume command that `kvcli` has printed, and panics if there is
+    /// none.
     pub(crate) fn finish(&self) -> String {
         let line =
             self.stderr.lines().find_map(|line| line.strip_prefix("finish safely with: kvcli "));
@@ -52,7 +53,7 @@ impl From<Output> for CommandOutput {
     }
 }
 
-/// A command for `kvcli` without its environment variables.
+/// Returns a command that runs `kvcli` without the settings from the test's environment.
 pub(crate) fn command() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_kvcli"));
     for variable in ["KVCLI_ENDPOINTS", "KVCLI_TIMEOUT", "KVCLI_OUTPUT", "KVCLI_NAMESPACE"] {
@@ -62,12 +63,12 @@ pub(crate) fn command() -> Command {
     command
 }
 
-/// With these arguments only.
+/// Runs `kvcli` with these arguments, and no preset endpoints.
 pub(crate) fn run<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> CommandOutput {
     command().args(args).output().expect("kvcli runs").into()
 }
 
-/// Against these nodes, in this order.
+/// Runs `kvcli` with `nodes` as its endpoints.
 pub(crate) fn run_at<A: AsRef<OsStr>>(
     nodes: &[&Fake],
     args: impl IntoIterator<Item = A>,
@@ -75,7 +76,7 @@ pub(crate) fn run_at<A: AsRef<OsStr>>(
     command_at(nodes).args(args).output().expect("kvcli runs").into()
 }
 
-/// A command against these nodes that is not started yet.
+/// Returns a command that runs `kvcli` with `nodes` as its endpoints.
 pub(crate) fn command_at(nodes: &[&Fake]) -> Command {
     let mut command = command();
     let addresses: Vec<&str> = nodes.iter().map(|node| node.address.as_str()).collect();
@@ -83,7 +84,7 @@ pub(crate) fn command_at(nodes: &[&Fake]) -> Command {
     command
 }
 
-/// With these bytes on standard input.
+/// Runs `kvcli` against `nodes`, with `stdin` as its standard input.
 pub(crate) fn run_reading<A: AsRef<OsStr>>(
     nodes: &[&Fake],
     stdin: &[u8],
@@ -111,12 +112,12 @@ pub(crate) fn feed(mut command: Command, stdin: &[u8]) -> CommandOutput {
     output.into()
 }
 
-/// Runs the printed command in a shell, as a user would.
+/// Runs the printed resume command `finish` in a shell, as a user would.
 pub(crate) fn settle(node: &Fake, finish: &str) -> CommandOutput {
     settle_reading(node, finish, b"")
 }
 
-/// As `settle`, with these bytes on standard input.
+/// Runs the printed resume command `finish` in a shell, with `stdin` as its standard input.
 pub(crate) fn settle_reading(node: &Fake, finish: &str, stdin: &[u8]) -> CommandOutput {
     let mut shell = Command::new("bash");
     shell.args(["-c", &format!("{} {finish}", env!("CARGO_BIN_EXE_kvcli"))]);

@@ -1,4 +1,4 @@
-//! Scans and stale reads.
+//! Tests of scans and stale reads.
 
 use std::ffi::OsStr;
 use std::io::Read;
@@ -150,8 +150,8 @@ fn a_scan_without_its_next_page_ends_at_the_timeout_or_on_ctrl_c() {
         .unwrap();
     let mut printed = [0; 8];
     child.stdout.as_mut().unwrap().read_exact(&mut printed).unwrap();
-    // While it prints, a signal ends it as any program; then it waits, and has blocked the signal
-    // to read it.
+    // While kvcli prints, SIGINT would simply kill it. So wait until it has blocked the signal
+    // again.
     let waits = || {
         let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
         let blocked = status.lines().find_map(|line| line.strip_prefix("SigBlk:")).unwrap().trim();

@@ -1,5 +1,5 @@
-//! A load that ended with lines of unknown outcome is resumed while its earlier writes may still
-//! arrive: the keys must end as in the file.
+//! Tests of a load that is resumed while its earlier writes, of unknown outcome, may still arrive.
+//! The keys must end up with the values in the file.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -13,7 +13,8 @@ use wire::{RefusedReason, RejectedReason, Reply};
 use crate::fake::{Behaviour, Fake};
 use crate::program::{CommandOutput, command_at, run_at, run_reading, settle, settle_reading};
 
-/// Keys repeat, and each key's last line is its last value.
+/// The input of the loads. Some keys occur twice, so that a delayed write could overwrite a later
+/// value.
 const INPUT: &[u8] = b"a\t1\nb\t1\nc\t1\na\t2\nb\t2\nd\t1\n";
 const LOADED: &[u8] = b"a\t2\nb\t2\nc\t1\nd\t1\n";
 
@@ -25,7 +26,8 @@ fn loaded() -> String {
     String::from_utf8_lossy(LOADED).into_owned()
 }
 
-/// The lines of `a`, `b` and `c` are sent and get no reply; later ones wait.
+/// Runs a load that times out because the node holds back its first three writes. Returns the node,
+/// which now serves, and the load's output.
 fn held_back() -> (Fake, CommandOutput) {
     let node = Fake::new(Behaviour::HoldsBack);
     let ran = run_reading(&[&node], INPUT, ["--timeout", "300ms", "load"]).expect(4);

@@ -1,4 +1,5 @@
-//! A write whose reply was lost is settled by another process, and takes effect at most once.
+//! Tests that `--resume` finishes a write whose reply was lost, and that the write takes effect at
+//! most once.
 
 use wire::{RefusedReason, Reply};
 

@@ -1,4 +1,4 @@
-//! `kvcli shell`.
+//! Tests of `kvcli shell`.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -145,7 +145,7 @@ fn on_a_terminal_there_are_completion_exit_codes_and_a_history() {
     shell.arg("shell").env("XDG_STATE_HOME", home.path()).env("TERM", "xterm");
     shell.stdin(slave.try_clone().unwrap()).stdout(slave.try_clone().unwrap()).stderr(slave);
     let mut child = shell.spawn().expect("kvcli runs");
-    drop(shell); // and with it its names for the terminal
+    drop(shell); // closes its descriptors of the terminal
     let mut terminal = File::from(master);
     let mut unseen = String::new();
     let mut until = |said: &str| {

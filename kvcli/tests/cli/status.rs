@@ -1,4 +1,4 @@
-//! `status` and `wait`.
+//! Tests of `kvcli status` and `kvcli wait`.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
@@ -14,7 +14,7 @@ fn follows(leader: &Fake) -> Behaviour {
     Behaviour::Follows(Some(leader.address.clone()))
 }
 
-/// n1 leads.
+/// Starts three fake nodes with n1 as their leader.
 fn cluster() -> [Fake; 3] {
     let [n1, n2, n3] = Fake::cluster([Behaviour::Serves, Behaviour::Silent, Behaviour::Silent]);
     n2.behave(follows(&n1));
@@ -70,7 +70,7 @@ fn without_a_majority_that_follows_one_leader_there_is_no_quorum() {
     let [n1, n2, n3] = cluster();
     n2.behave(Behaviour::Silent);
     n3.behave(Behaviour::Silent);
-    // it can confirm no read
+    // Without followers, n1 cannot confirm a read.
     n1.behave(Behaviour::Answers(wire::Reply::NotLeader {
         leader: None,
         client_addr: String::new(),

@@ -1,4 +1,4 @@
-//! Values of any bytes, from every source, are read back unchanged.
+//! Tests that values of any bytes, from every source, are read back unchanged.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -57,7 +57,7 @@ fn a_value_that_looks_like_an_option_is_stored_or_refused() {
                         code == Some(2) && holds == b"old" && !ran.stderr.is_empty(),
                         "{line:?} {value}: {ran:?}"
                     );
-                    // As the message says.
+                    // Follow the advice of the error message.
                     if line[0] == "put" && !value.starts_with("--resume") {
                         assert!(
                             ran.stderr.contains(" -- ") || ran.stderr.contains("`--`"),
@@ -130,7 +130,7 @@ fn limits_are_exact_to_the_byte() {
 
 #[test]
 fn an_endless_value_is_refused_in_bounded_memory() {
-    // 200 MB of address space: the gigabyte that is offered would not fit.
+    // With 200 MB of address space, reading all of the endless input would fail.
     let script = format!(
         "ulimit -v 200000; exec {} --endpoints 127.0.0.1:1 put k - < /dev/zero",
         env!("CARGO_BIN_EXE_kvcli")

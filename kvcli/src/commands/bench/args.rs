@@ -60,7 +60,7 @@ pub(crate) struct BenchArgs {
     pub json: bool,
 }
 
-/// The operation of a client.
+/// The operation that the clients of a benchmark run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum BenchOp {
     /// Write.
@@ -76,7 +76,7 @@ pub(crate) enum BenchOp {
 }
 
 impl BenchOp {
-    /// As on the command line.
+    /// Returns the name of the operation as it is typed.
     pub(crate) fn name(self) -> &'static str {
         match self {
             BenchOp::Put => "put",

@@ -1,5 +1,5 @@
-//! The calls of a bench. First it writes every key that will be read, then each client keeps its
-//! calls in flight.
+//! Generates the requests of a benchmark. It first writes every key that will be read, and then
+//! keeps a fixed number of requests in flight for each client.
 
 use std::time::Duration;
 
@@ -14,16 +14,17 @@ use wire::{Condition, Op, Query, TxnBuilder, Write, WriteOutcome, Written};
 use super::meter::{Meter, Report};
 use super::{BenchArgs, BenchOp};
 
-/// The prefix of all keys.
+/// The prefix of all keys that a benchmark uses.
 const KEYS: &str = "bench/";
-/// Calls in flight of all clients while keys are prepared: enough for full batches, without a high
-/// load.
+/// The total number of requests in flight while the keys are prepared. It is enough for full
+/// batches, without a high load.
 const PREPARING_IN_FLIGHT_MAX: usize = 1024;
 const PREPARING_IN_FLIGHT_PER_CLIENT: usize = 32;
-/// Extra random bytes: values start at different offsets.
+/// The number of bytes by which the random buffer is longer than a value, so that values can start
+/// at different offsets.
 const RANDOM_BYTES_EXTRA: usize = 4096;
 
-/// See the [module](self).
+/// The load generator of a benchmark: its clients, its current phase and its statistics.
 pub(super) struct Load {
     op: BenchOp,
     namespace: Namespace,
@@ -47,24 +48,25 @@ pub(super) struct Load {
 
 #[derive(Default)]
 struct BenchClient {
-    /// Calls in flight.
+    /// The requests that this client has in flight.
     pending: Vec<(CallNumber, Call)>,
-    /// The next key to prepare.
+    /// The number of the next key that this client writes before the measurement.
     next_key: u64,
-    /// Failed calls that are not replaced yet. The next ones wait for a tick, to spare a cluster in
-    /// trouble.
+    /// The number of new requests to start in the next tick. A failed request is only replaced
+    /// then, to spare a cluster in trouble.
     replacements_due: usize,
-    /// Calls to settle or repeat in the next tick.
+    /// The requests to retry in the next tick, each with its resume token if its outcome is
+    /// unknown.
     again: Vec<(Call, Option<Box<ResumeToken>>)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
-    /// Keys are written; `keys` of them are done.
+    /// The first `keys` keys are being written, before the warm-up.
     Preparing { keys: u64 },
     /// The measurement lasts from `from_us` to `until_us`.
     Running { from_us: u64, until_us: u64 },
-    /// No new calls; waits for those in flight.
+    /// The measurement is over, and the benchmark waits for the requests in flight.
     Draining,
 }
 
@@ -72,7 +74,7 @@ enum Phase {
 struct Call {
     kind: Kind,
     key: u64,
-    /// Offset of its value in the random bytes.
+    /// The offset of the request's value in `Load::random_bytes`.
     value_at: usize,
     began_us: u64,
 }
@@ -136,7 +138,7 @@ impl Load {
         }
     }
 
-    /// Changes the phase when its time is over.
+    /// Moves on to the next phase if the current one is over.
     fn time_passed(&mut self, now_us: u64) {
         match self.phase {
             Phase::Preparing { .. } if self.pending_count == 0 => {
@@ -157,7 +159,7 @@ impl Load {
         }
     }
 
-    /// Starts the due calls of every client.
+    /// Starts the retries and new requests that are due, and advances the phase.
     pub(super) fn tick(&mut self, transport: &mut Transport, now_us: u64) {
         for at in 0..self.clients.len() {
             let BenchClient { again, replacements_due, .. } = &mut self.clients[at];
@@ -173,7 +175,7 @@ impl Load {
         self.time_passed(now_us);
     }
 
-    /// A call has finished.
+    /// Records the result of a request of client `at`, and starts or schedules its next one.
     pub(super) fn finished(
         &mut self,
         at: usize,
@@ -186,8 +188,8 @@ impl Load {
         let (_, call) = pending.swap_remove(found);
         self.pending_count -= 1;
         let is_write = call.kind != Kind::Get;
-        // Only during the measurement: before it the cluster may be down, and afterwards it may
-        // stay down.
+        // Retry only while the benchmark runs: before that the cluster may be down, and afterwards
+        // it may stay down.
         let may_try_again = self.failover && matches!(self.phase, Phase::Running { .. });
         match outcome {
             Ok(Answer::Records { records, .. }) if records.is_empty() => {
@@ -200,7 +202,7 @@ impl Load {
                 if let Phase::Running { from_us, until_us } = self.phase
                     && (from_us..until_us).contains(&now_us)
                 {
-                    // Phases change with ticks, so a call may be the first to notice that the
+                    // Phases change with ticks, so a request may be the first to notice that the
                     // measurement has begun.
                     self.meter.begin(from_us);
                     self.meter.done(
@@ -232,7 +234,7 @@ impl Load {
         self.clients[at].again.push((call, token));
     }
 
-    /// Starts the next call of a client, unless the bench is ending.
+    /// Starts the next request of a client, unless the bench is ending.
     fn next(&mut self, at: usize, core: &mut Core, now_us: u64) {
         let (kind, key) = match self.phase {
             Phase::Preparing { keys } => {
@@ -241,6 +243,7 @@ impl Load {
                 if *next_key >= keys {
                     return;
                 }
+                // The clients take turns: of n clients, each prepares every nth key.
                 let key = *next_key;
                 *next_key += clients;
                 (if self.op == BenchOp::Append { Kind::Empty } else { Kind::Put }, key)
@@ -303,7 +306,7 @@ impl Load {
     }
 }
 
-/// The name of a key.
+/// Returns the key with this number, such as `bench/0000000042`.
 fn name(key: u64) -> String {
     format!("{KEYS}{key:010}")
 }

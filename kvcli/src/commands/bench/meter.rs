@@ -4,28 +4,28 @@ use hdrhistogram::Histogram;
 use nix::sys::resource::{UsageWho, getrusage};
 use serde::Serialize;
 
-/// Longer latencies are counted as this. No call takes nearly as long.
+/// The upper bound of the latency histogram, one hour. Longer latencies are recorded as this value.
 const LATENCY_MAX_US: u64 = 3_600_000_000;
 
 /// The results of a bench. The JSON output has the fields in this order.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub(crate) struct Report {
-    /// Successful calls per second.
+    /// Successful requests per second.
     pub ops_per_s: u64,
     /// The median latency.
     pub p50_us: u64,
-    /// The 90th percentile.
+    /// The 90th percentile of the latency.
     pub p90_us: u64,
-    /// The 99th percentile.
+    /// The 99th percentile of the latency.
     pub p99_us: u64,
-    /// The 99.9th percentile.
+    /// The 99.9th percentile of the latency.
     pub p999_us: u64,
     pub max_us: u64,
     /// The longest time without a successful write, rounded up. If there are only reads: without a
     /// successful read.
     pub longest_gap_ms: u64,
-    /// Failed calls, and reads that found nothing, including those before and after the
-    /// measurement.
+    /// The number of failed requests and of reads that found nothing, including those before and
+    /// after the measurement.
     pub errors: u64,
     #[serde(skip)]
     pub first_error: Option<String>,
@@ -63,7 +63,7 @@ impl Meter {
         }
     }
 
-    /// The measurement has begun. Only the first call counts.
+    /// Starts the measurement at `from_us`, unless it has started already.
     pub(super) fn begin(&mut self, from_us: u64) {
         if self.began.is_none() {
             self.began = Some(Start { cpu: cpu_used() });
@@ -71,7 +71,7 @@ impl Meter {
         }
     }
 
-    /// A call has succeeded during the measurement.
+    /// Records the latency of a successful request.
     pub(super) fn done(&mut self, now_us: u64, latency_us: u64, ends_gap: bool) {
         self.latencies_us.saturating_record(latency_us.max(1));
         if ends_gap {
@@ -79,13 +79,13 @@ impl Meter {
         }
     }
 
-    /// A call has failed.
+    /// Counts a failed request, and keeps the reason of the first one.
     pub(super) fn missed(&mut self, why: &str) {
         self.errors += 1;
         self.first_error.get_or_insert_with(|| why.into());
     }
 
-    /// The measurement is over.
+    /// Ends the measurement at `until_us`.
     pub(super) fn end(&mut self, until_us: u64) {
         self.gap_until(until_us);
         self.cpu = cpu_used()
@@ -117,7 +117,7 @@ impl Meter {
     }
 }
 
-/// Processor time of this process.
+/// Returns the processor time that this process has used so far.
 fn cpu_used() -> Duration {
     let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) else { return Duration::ZERO };
     let micros = |time: nix::sys::time::TimeVal| {

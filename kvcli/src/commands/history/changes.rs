@@ -20,7 +20,8 @@ use crate::failure::Failure;
 use crate::output::escape::escape;
 use crate::output::{self, document, json};
 
-/// A longer table is printed in parts, since all its rows must be known to align it.
+/// The maximum number of rows that are buffered for a table. A longer table is printed in parts,
+/// since all its rows must be known to align it.
 const TABLE_ROWS_MAX: usize = 10_000;
 
 #[derive(Args, Debug)]
@@ -76,7 +77,8 @@ fn print(
         let page = match ask(Request::Read(Query::Events(read.clone())), settings) {
             Ok(Answer::Events(page)) => page,
             Ok(_) => unreachable!("the core answers what was asked"),
-            // Busy keys lose their oldest changes while these are read.
+            // Frequently written keys can lose their oldest changes during the read. Continue with
+            // the oldest change that is left.
             Err(Failure::Clerk { error: ClerkError::PositionGone { .. }, .. })
                 if read.since.is_some() =>
             {
@@ -88,6 +90,7 @@ fn print(
         if read.since.is_none() {
             oldest = page.oldest;
         }
+        // Stop at the revision of the first page, or constant writes would keep this going.
         let end = *end.get_or_insert(page.revision);
         read = read.after(&page);
         for mut event in page.events {
@@ -138,7 +141,8 @@ impl Row {
         Row { position, wall_ms, age_ms, event: kind.name(), key, version, value }
     }
 
-    /// In a form that `--at` takes: local for people, and in UTC for scripts.
+    /// Formats the time of the change so that `--at` accepts it: local in a table, and otherwise in
+    /// UTC.
     fn time(&self, mode: Mode) -> Option<String> {
         let time = Timestamp::from_millisecond(self.wall_ms?.try_into().ok()?).ok()?;
         Some(match mode {

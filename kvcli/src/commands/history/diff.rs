@@ -51,7 +51,7 @@ pub(crate) fn run(args: DiffArgs, settings: &Settings) -> Result<(), Failure> {
     Ok(output::summary(&mut io::stderr(), settings.mode, &summary)?)
 }
 
-/// A key whose value or lease differs. At least one record is present.
+/// A key whose value or lease differs between two states. At least one record is present.
 pub(crate) struct Difference {
     pub(crate) before: Option<KeyRecord>,
     pub(crate) after: Option<KeyRecord>,
@@ -79,7 +79,7 @@ impl Difference {
     }
 }
 
-/// The differences between two states, in the order of the keys.
+/// A cursor over the keys that differ between two positions, in key order.
 pub(super) struct Differences<'a> {
     before: Records<'a>,
     after: Records<'a>,
@@ -101,6 +101,7 @@ impl<'a> Differences<'a> {
 
     pub(super) fn next(&mut self) -> Result<Option<Difference>, Failure> {
         loop {
+            // Merge the two sorted lists: take the smaller key, or both if they are equal.
             let order = match (self.before.fill()?.first(), self.after.fill()?.first()) {
                 (None, None) => return Ok(None),
                 (Some(_), None) => Ordering::Less,
@@ -162,7 +163,7 @@ impl Printer {
         Printer { mode, terminal: Terminal { width: output::line_width(), ..Terminal::now() } }
     }
 
-    /// For people. It cuts long values even without a terminal.
+    /// Creates a printer for a preview, which truncates long values even without a terminal.
     pub(super) fn brief() -> Printer {
         Printer { mode: Mode::Table, terminal: Terminal::now() }
     }

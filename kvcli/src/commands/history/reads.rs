@@ -1,4 +1,5 @@
-//! Reads at any position. Any node can serve the next page, so they survive the loss of one.
+//! Reads keys as of any position in the history. Any node can serve the next page, so such a read
+//! survives the loss of a node.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
@@ -14,12 +15,13 @@ use crate::commands::{all_found, stored_key};
 use crate::failure::Failure;
 use crate::output::{self, Items, document, json, say};
 
-/// Makes a call that no resume token settles.
+/// Runs a request that never needs `--resume`. Its error is adjusted by [`explain`].
 pub(crate) fn ask(request: Request, settings: &Settings) -> Result<Answer, Failure> {
     calls::run(&mut *clerk(settings)?, request, settings).map_err(explain)
 }
 
-/// Adds the advice for a position that is gone, and removes that for resuming.
+/// Adjusts an error for a read of the history: removes the resume command, and adds advice if the
+/// position is no longer kept.
 pub(crate) fn explain(mut failure: Failure) -> Failure {
     if let Failure::Clerk { finish, .. } | Failure::Interrupted { finish, .. } = &mut failure {
         *finish = None;
@@ -34,7 +36,7 @@ pub(crate) fn explain(mut failure: Failure) -> Failure {
     failure
 }
 
-/// The first page. Its keys are without the namespace.
+/// Reads the first page of a range, and strips the namespace from its keys.
 pub(super) fn page(
     read: RangeRead,
     stale: bool,
@@ -48,7 +50,7 @@ pub(super) fn page(
     Ok(page)
 }
 
-/// The position at which a read would take place.
+/// Asks the cluster at which position it would serve `read`, for example to resolve an age.
 pub(super) fn position_of(
     read: RangeRead,
     stale: bool,
@@ -57,7 +59,7 @@ pub(super) fn position_of(
     Ok(page(RangeRead { limit: Some(0), ..read }, stale, settings)?.position)
 }
 
-/// The records of a range at one position, with one page in memory.
+/// A cursor over the records of a range at one position, with one page in memory.
 pub(super) struct Records<'a> {
     pub(super) position: Index,
     page: std::vec::IntoIter<KeyRecord>,
@@ -72,7 +74,8 @@ impl<'a> Records<'a> {
         Ok(Records { position, page: records.into_iter(), rest, settings })
     }
 
-    /// What is left of the present page, or else the next one. Empty only at the end.
+    /// Returns the unread records of the current page, and first fetches the next page if there are
+    /// none. The result is empty only at the end of the range.
     pub(super) fn fill(&mut self) -> Result<&[KeyRecord], Failure> {
         while let Some(read) = self.rest.take_if(|_| self.page.as_slice().is_empty()) {
             *self = Records::open(read, self.settings)?;
@@ -86,7 +89,8 @@ impl<'a> Records<'a> {
     }
 }
 
-/// `get --at`.
+/// Runs `kvcli get --at`, which prints keys as they were in the past. Fails if a key did not exist
+/// then, or if the position is no longer kept.
 pub(crate) fn get(
     keys: &[OsString],
     at: At,

@@ -32,7 +32,7 @@ use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
 use crate::output::{self, document, key_count, say};
 
-/// Keys that are shown before a revert. `--dry-run` prints all.
+/// The maximum number of keys in the preview of a revert. `--dry-run` prints all.
 const SHOWN_MAX: usize = 10;
 
 #[derive(Args, Debug)]
@@ -66,6 +66,12 @@ pub(crate) struct RevertArgs {
     plan: Option<PathBuf>,
 }
 
+/// Runs `kvcli revert`.
+///
+/// # Errors
+///
+/// `Failure::No` if the user declines or a key has changed meanwhile, and `Failure::Unfinished` if
+/// the revert stops midway.
 pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure> {
     if let Some(path) = &args.plan {
         return resume(path, settings);
@@ -125,7 +131,7 @@ pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure>
     Ok(())
 }
 
-/// The keys to revert, and the arguments that name them.
+/// Returns the range of keys to revert, and the command-line arguments that select it.
 fn keys(args: &RevertArgs, settings: &Settings) -> Result<(RangeRead, String), Failure> {
     if let Some(key) = &args.key {
         return Ok((RangeRead::key(stored_key(settings, key)?), operand(key)));
@@ -135,8 +141,8 @@ fn keys(args: &RevertArgs, settings: &Settings) -> Result<(RangeRead, String), F
     Ok((RangeRead::prefix(settings.namespace.key(prefix)), option))
 }
 
-/// Reads and shows the steps. Also returns the number of keys that are left out because their lease
-/// has ended.
+/// Computes the steps of a revert, and prints a preview. Also returns the number of keys that are
+/// left out because their lease has expired or was revoked.
 fn make_plan(
     mut differences: Differences<'_>,
     args: &RevertArgs,
@@ -157,6 +163,7 @@ fn make_plan(
         let has_ended = drop_ended_lease(&mut difference, &mut leases, settings)?;
         let [present, earlier] = difference.values();
         let is_leased = difference.before.as_ref().is_some_and(|record| record.lease.is_some());
+        // The key already has the old value under a newer lease, so there is nothing to restore.
         if has_ended && present == earlier && is_leased {
             continue;
         }
@@ -198,8 +205,8 @@ fn make_plan(
     Ok((steps, expired.len()))
 }
 
-/// Returns whether the record to write had a lease that is no longer there. The list of `leases` is
-/// read when it is first needed.
+/// Removes the lease from the record to be written if that lease no longer exists, and returns
+/// whether it did so. The list of `leases` is read when it is first needed.
 fn drop_ended_lease(
     difference: &mut Difference,
     leases: &mut Option<BTreeSet<LeaseId>>,
@@ -218,7 +225,8 @@ fn drop_ended_lease(
     Ok(record.lease.take_if(|lease| !leases.contains(lease)).is_some())
 }
 
-/// Asks on the terminal. Ctrl-C ends only this command, not a shell that runs it.
+/// Asks the user to confirm the revert of `count` keys, and fails unless the answer is yes. Ctrl-C
+/// ends only this command, not a shell that runs it.
 fn confirm(count: usize) -> Result<(), Failure> {
     let interrupts = Interrupts::catch()?;
     let stdin = io::stdin();

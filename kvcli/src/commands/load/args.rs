@@ -60,7 +60,8 @@ impl LoadArgs {
         self.prefix.as_deref().unwrap_or_default().as_bytes()
     }
 
-    /// FILE and the options that say what it is, quoted for a shell, each followed by a space.
+    /// Formats FILE and the options that describe the input for a resume command. Each word is
+    /// quoted for a shell and followed by a space.
     pub(crate) fn repeat_input(&self) -> String {
         let mut words = String::new();
         if let Some((key, value)) = &self.csv {

@@ -1,5 +1,5 @@
-//! Other formats, converted to the lines that `load` reads. So errors, progress and resuming are
-//! the same for all.
+//! Converts other input formats to the lines that `load` reads, so that errors, progress and
+//! resuming work alike for all of them.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
@@ -11,12 +11,12 @@ use super::redis::Strings;
 use crate::input::line_reader::UNTERMINATED;
 use crate::input::lines::{self, Pair};
 
-/// Reads as one line per record. An error of the kind `InvalidData` means that the input does not
-/// have the format.
+/// A reader that presents the records of another format as lines, one per record. An error of the
+/// kind `InvalidData` means that the input does not have the format.
 pub(super) struct Converted {
     pairs: Box<dyn Iterator<Item = io::Result<Pair>>>,
     line: Vec<u8>,
-    /// The number of bytes of the line that were read.
+    /// The number of bytes of `line` that have been returned already.
     read: usize,
 }
 
@@ -25,7 +25,8 @@ impl Converted {
         Converted { pairs: Box::new(pairs), line: Vec::new(), read: 0 }
     }
 
-    /// CSV with a header, in which these columns have the keys and the values.
+    /// Converts CSV with a header, in which the columns named `key` and `value` have the keys and
+    /// values. Fails if the header cannot be read or lacks one of them.
     pub(super) fn csv(input: impl Read + 'static, key: &str, value: &str) -> io::Result<Converted> {
         let mut reader = csv::Reader::from_reader(Checked {
             input,
@@ -73,7 +74,7 @@ impl Converted {
         })))
     }
 
-    /// What `redis-cli --csv` prints: a key, its value, the next key, and so on.
+    /// Converts the output of `redis-cli --csv`: a key, its value, the next key, and so on.
     pub(super) fn redis(input: impl Read + 'static) -> Converted {
         let mut strings = Strings::new(io::BufReader::new(input));
         let value = |value: Option<io::Result<_>>| {
@@ -87,7 +88,8 @@ impl Converted {
         }))
     }
 
-    /// The keys with this prefix in a backup that was made at this cluster time.
+    /// Converts the keys with `prefix` in a backup. `time_ms` is the backup's cluster time, from
+    /// which the remaining time of leases is computed.
     pub(super) fn backup(
         mut reader: backup::Reader<impl Read + 'static>,
         prefix: Vec<u8>,
@@ -123,7 +125,8 @@ impl Converted {
     }
 }
 
-/// Notices the two faults that the CSV parser forgives, and by which records are lost.
+/// A reader that detects truncated input and text after a closing quote. The CSV parser accepts
+/// both, and would silently lose data.
 struct Checked<R> {
     input: R,
     has_ended: bool,

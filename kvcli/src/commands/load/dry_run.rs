@@ -45,7 +45,7 @@ pub(super) fn run(
     Ok(output::summary(&mut io::stderr(), settings.mode, &summary)?)
 }
 
-/// Prints and counts the pairs that differ from the cluster.
+/// Prints and counts the pairs whose key is missing or has another value in the cluster.
 fn compare(pairs: &[Pair], counts: &mut Counts, settings: &Settings) -> Result<(), Failure> {
     let keys = pairs.iter().map(|pair| settings.namespace.key(&pair.key));
     let mut items = match ask(Request::Read(Query::get_many(keys, false)), settings) {

@@ -1,5 +1,5 @@
-//! The JSON documents that etcd and Consul export. Each is read and checked as a whole, before the
-//! first write.
+//! Parses the JSON documents that etcd and Consul export. Each is read and checked as a whole,
+//! before the first write.
 
 use std::io::{self, BufReader, Read};
 
@@ -13,12 +13,13 @@ use crate::input::lines::Pair;
 use crate::output::escape::escape;
 use crate::output::json;
 
-/// A key of either store. The names with capitals are those of Consul's HTTP API.
+/// A key with its value and attributes, in an export of etcd or Consul. The names with capitals are
+/// those of Consul's HTTP API.
 #[derive(Deserialize)]
 struct Entry {
     #[serde(alias = "Key")]
     key: String,
-    /// In base 64. An empty one may be left out.
+    /// The value in base 64. An export may omit an empty value.
     #[serde(alias = "Value")]
     value: Option<String>,
     #[serde(default, alias = "Session")]
@@ -31,7 +32,11 @@ struct Entry {
     partition: Option<String>,
 }
 
-/// The pairs of `etcdctl get -w json`.
+/// Parses the output of `etcdctl get -w json` into key/value pairs.
+///
+/// # Errors
+///
+/// `InvalidData` if the export is malformed or partial, or has no values.
 pub(super) fn etcd(
     input: impl Read,
     args: &LoadArgs,
@@ -45,7 +50,7 @@ pub(super) fn etcd(
         kvs: Vec<Entry>,
         #[serde(default)]
         more: bool,
-        /// etcd's HTTP gateway writes numbers as strings.
+        /// The number of keys in the requested range. etcd's HTTP gateway writes it as a string.
         #[serde(default)]
         count: Value,
     }
@@ -71,7 +76,11 @@ pub(super) fn etcd(
     Ok(pairs)
 }
 
-/// The pairs of `consul kv export`.
+/// Parses the output of `consul kv export` into key/value pairs.
+///
+/// # Errors
+///
+/// `InvalidData` if the input is not such an export.
 pub(super) fn consul(
     input: impl Read,
     args: &LoadArgs,

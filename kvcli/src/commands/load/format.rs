@@ -10,10 +10,12 @@ use crate::commands::backups::shown;
 use crate::input::{byte_order_mark, lines};
 use crate::output::escape::escape;
 
-/// The most bytes that are looked at. A line with the longest key has its tab within them.
+/// The maximum number of bytes that are read to recognise the format. A line with the longest key
+/// has its tab within them.
 const SAMPLE_LEN: u64 = 128 << 10;
 
-/// Files that are loaded by mistake: an offset, the bytes there, and what to say.
+/// The signatures of file types that users may load by mistake. Each row has an offset, the bytes
+/// at that offset, and the error message.
 const FOREIGN: [(usize, &[u8], &str); 9] = [
     (0, b"\x1f\x8b", "it is compressed: gzip -dc FILE | kvcli load"),
     (0, b"\x28\xb5\x2f\xfd", "it is compressed: zstd -dc FILE | kvcli load"),
@@ -39,12 +41,12 @@ enum Format {
     Backup,
     Etcd,
     Consul,
-    /// Lines, or what the options say.
+    /// Lines of keys and values, or the format that `--csv` or `--redis` selects.
     Text,
 }
 
-/// Returns the input as lines, and warnings about what they omit. An error of the kind
-/// `InvalidData` means that the input is refused.
+/// Recognises the format of `file`, and returns its content as lines, with warnings about data that
+/// is not loaded. An error of the kind `InvalidData` means that the input is refused.
 pub(super) fn open(mut file: File, args: &LoadArgs) -> io::Result<(Box<dyn Read>, Vec<String>)> {
     let refuse = |why: String| invalid(format!("{} cannot be loaded: {why}", shown(args.path())));
     let start = file.stream_position().ok();
@@ -92,7 +94,7 @@ pub(super) fn open(mut file: File, args: &LoadArgs) -> io::Result<(Box<dyn Read>
             Converted::new(exports::consul(input, args, &mut warnings)?.into_iter().map(Ok))
         }
         (Format::Backup, _) => {
-            // It is read twice, which a pipe does not allow.
+            // A backup is read twice, to verify and to load it, which a pipe does not allow.
             if start.is_none() {
                 let copy = tempfile::tempfile()
                     .and_then(|mut copy| io::copy(&mut input, &mut copy).map(|_| copy));
@@ -162,7 +164,8 @@ fn unmarked(text: &[u8]) -> &[u8] {
     text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
 }
 
-/// Whether the first key would be anything but text.
+/// Returns whether the sample has control characters or invalid UTF-8 before its first tab or line
+/// break.
 fn is_binary(sample: &[u8]) -> bool {
     let key = sample.split(|byte| matches!(byte, b'\t' | b'\r' | b'\n')).next().unwrap_or_default();
     key.iter().any(u8::is_ascii_control)

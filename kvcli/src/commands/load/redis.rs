@@ -1,15 +1,15 @@
-//! The output of `redis-cli --csv`: strings in quotes, separated by commas. Bytes that are not
-//! printable have escapes as in C.
+//! Parses the output of `redis-cli --csv`: strings in quotes, separated by commas. Bytes that are
+//! not printable have escapes as in C.
 
 use std::io::{self, BufRead, Bytes, ErrorKind};
 
 use crate::input::line_reader::UNTERMINATED;
 
-/// The strings of a list, one after the other. An error of the kind `InvalidData` means that the
-/// input is not such a list.
+/// An iterator over the list of strings that `redis-cli --csv` has printed. An error of the kind
+/// `InvalidData` means that the input is not such a list.
 pub(super) struct Strings<R> {
     input: Bytes<R>,
-    /// Counts them, to name the one with an error.
+    /// The number of the current string, for error messages.
     count: u64,
 }
 
@@ -25,12 +25,12 @@ impl<R: BufRead> Strings<R> {
         ))
     }
 
-    /// The next byte, which must exist.
+    /// Reads the next byte of a string, and fails at the end of the input.
     fn byte(&mut self) -> io::Result<u8> {
         self.input.next().unwrap_or_else(|| self.invalid("does not end"))
     }
 
-    /// The rest of a string, after its first quote.
+    /// Reads and unescapes a string whose opening quote has been read.
     fn rest(&mut self) -> io::Result<Vec<u8>> {
         let mut string = Vec::new();
         loop {

@@ -1,5 +1,4 @@
-//! The pages of a scan, with waits that a signal can end. The next page is requested before the
-//! last one is used.
+//! Fetches the pages of a scan, one page ahead of the caller. A signal can interrupt each wait.
 
 use std::time::Duration;
 
@@ -8,14 +7,14 @@ use clerk::{Answer, CallNumber, ClerkError, Driver, KeyRecord, RangePage, Reques
 #[derive(Debug)]
 pub(crate) struct Scan<'a> {
     clerk: &'a mut Driver,
-    /// The keys that the pages so far have counted.
+    /// The number of keys that the pages received so far cover.
     pub(crate) count: u64,
     items: Vec<KeyRecord>,
     next: Option<CallNumber>,
 }
 
 impl<'a> Scan<'a> {
-    /// Continues after a first page with the request for the next.
+    /// Creates a scan from its first page, and sends `next`, the request for the second one.
     pub(crate) fn new(
         clerk: &'a mut Driver,
         first: RangePage,
@@ -26,8 +25,9 @@ impl<'a> Scan<'a> {
         Ok(scan)
     }
 
-    /// The next page; empty at the end. Calls `stop` after every event, also of descriptors that
-    /// the clerk [watches](Driver::watch_descriptor). `None`: `stop` has ended the scan.
+    /// Returns the records of the next page, which are empty at the end, or `None` if `stop`
+    /// returns true. `stop` is called after every event, including those of descriptors that the
+    /// clerk [watches](Driver::watch_descriptor).
     pub(crate) fn next_items_unless(
         &mut self,
         mut stop: impl FnMut() -> bool,
@@ -48,7 +48,8 @@ impl<'a> Scan<'a> {
         Ok(Some(std::mem::take(&mut self.items)))
     }
 
-    /// The call has no deadline. Its timeout starts when the caller waits for it.
+    /// Sends the request for the next page. Its timeout only starts when the caller waits for the
+    /// page.
     fn prefetch(&mut self, next: Option<Request>) -> Result<(), ClerkError> {
         if let Some(request) = next {
             self.next = Some(self.clerk.submit(request, Duration::MAX));

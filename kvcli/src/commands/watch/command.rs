@@ -1,4 +1,4 @@
-//! The command of `--exec`, which runs in a shell.
+//! Runs the command of `watch --exec` in a shell.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -51,7 +51,8 @@ pub(super) fn run(
     Ok(report.code == 0)
 }
 
-/// Sets the variables and the input of the shell.
+/// Passes an event to the shell: its details in `KV_` environment variables, and its value on
+/// standard input.
 fn describe(event: &Event<'_>, shell: &mut Command) -> io::Result<()> {
     for name in ["KV_KEY", "KV_KEY_B64", "KV_VERSION"] {
         shell.env_remove(name);

@@ -5,26 +5,29 @@ use raft::Index;
 
 pub(super) struct Event<'a> {
     pub(super) name: &'static str,
-    /// Of the write that made the key or the change; without a key, that of the state.
+    /// The position of the key's write. For an event without a key, it is the position at which the
+    /// existing keys were read.
     pub(super) position: Index,
-    /// `None`: the state begins or ends.
+    /// The affected key, or `None` for the events before and after the list of existing keys.
     pub(super) key: Option<Key<'a>>,
 }
 
 pub(super) struct Key<'a> {
     pub(super) name: &'a [u8],
     pub(super) version: u64,
-    /// `None`: the key is gone, or only keys are reported.
+    /// The new value or the appended bytes. It is `None` after a delete or expiry, and with
+    /// `--keys-only`.
     pub(super) value: Option<&'a [u8]>,
 }
 
 impl<'a> Event<'a> {
-    /// The keys that exist follow. They replace everything that was reported earlier.
+    /// Returns the event that starts a list of all existing keys. That list replaces everything
+    /// that was reported earlier.
     pub(super) fn state(position: Index) -> Event<'a> {
         Event { name: "state", position, key: None }
     }
 
-    /// All keys that exist were reported. From here on there are changes.
+    /// Returns the event that ends the list of existing keys. Changes follow it.
     pub(super) fn complete(position: Index) -> Event<'a> {
         Event { name: "complete", position, key: None }
     }

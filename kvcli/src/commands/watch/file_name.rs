@@ -1,13 +1,13 @@
-//! Which keys can be names of files.
+//! Decides which keys `watch --into` can use as paths of files.
 
-/// Names with this prefix are reserved for files of this program.
+/// The prefix of the file names that `watch --into` reserves for its own use.
 const RESERVED: &[u8] = b".kvcli-watch";
-/// The longest name that Linux takes.
+/// The maximum length of a file name on Linux, in bytes.
 const NAME_LEN_MAX: usize = 255;
-/// A longer path cannot be opened, even without the path of the directory itself.
+/// The maximum length of a relative path, in bytes. It is a little below Linux's limit of 4096.
 const PATH_LEN_MAX: usize = 4000;
 
-/// Why this path cannot be a file, if it cannot.
+/// Returns the reason why `path` cannot name a file in the directory, or `None` if it can.
 pub(super) fn unfit(path: &[u8]) -> Option<&'static str> {
     let parts = || path.split(|byte| *byte == b'/');
     if path.is_empty() {

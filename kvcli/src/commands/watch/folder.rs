@@ -1,5 +1,5 @@
-//! The directory of `--into`. No symbolic link in it is followed, so nothing outside it is read or
-//! written.
+//! File operations within the directory of `watch --into`. No symbolic link in it is followed, so
+//! nothing outside it is read or written.
 
 use std::collections::BTreeSet;
 use std::fs::{File, Permissions};
@@ -12,11 +12,11 @@ use nix::fcntl::{AtFlags, OFlag, openat, renameat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstatat, mkdirat};
 use nix::unistd::{UnlinkatFlags, fsync, unlinkat};
 
-/// A new file is complete and on disk before it is renamed from this to its name.
+/// The name under which a file is written and synced, before it is renamed into place.
 pub(super) const TEMPORARY: &[u8] = b".kvcli-watch.new";
 
-/// A folder has the name of the file, or a file that of a folder, or the file system does not
-/// accept the name.
+/// The errors which mean that a path cannot be used for a file. Either a file and a folder would
+/// have the same name, or the file system does not accept the name.
 const NAME_REFUSED: [Errno; 8] = [
     Errno::EISDIR,
     Errno::ENOTEMPTY,
@@ -28,16 +28,17 @@ const NAME_REFUSED: [Errno; 8] = [
     Errno::EILSEQ,
 ];
 
-/// All paths are relative to the directory, and have no part that is empty, `.` or `..`.
+/// The open and locked directory of `watch --into`. All paths are relative to the directory, and
+/// have no part that is empty, `.` or `..`.
 pub(super) struct Folder {
     root: File,
-    /// Folders with changed names, which `sync` makes durable.
+    /// The folders whose entries have changed since the last `sync`.
     changed: BTreeSet<Vec<u8>>,
 }
 
 impl Folder {
-    /// Creates it if necessary, and locks it. An error of the kind `WouldBlock` means that another
-    /// process has locked it.
+    /// Opens and locks the directory, and creates it if necessary. An error of the kind
+    /// `WouldBlock` means that another process has locked it.
     pub(super) fn open(path: &Path) -> io::Result<Folder> {
         std::fs::create_dir_all(path)?;
         let root = File::open(path)?;
@@ -45,7 +46,7 @@ impl Folder {
         Ok(Folder { root, changed: BTreeSet::new() })
     }
 
-    /// The content of a file. `None`: there is no regular file.
+    /// Returns the content of the file at `path`, or `None` if there is no regular file.
     pub(super) fn read(&self, path: &[u8]) -> io::Result<Option<Vec<u8>>> {
         // Opening a pipe would wait for its writer.
         let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
@@ -65,7 +66,7 @@ impl Folder {
         Ok(Some(content))
     }
 
-    /// Whether anything has this name.
+    /// Returns whether a file, folder or link exists at `path`.
     pub(super) fn holds(&self, path: &[u8]) -> io::Result<bool> {
         match self
             .parent(path, false)
@@ -139,7 +140,7 @@ impl Folder {
         Ok(removed.split_off(removed.len().min(1))) // without the file
     }
 
-    /// Makes all changes of names durable.
+    /// Syncs all folders whose entries have changed.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         for path in std::mem::take(&mut self.changed) {
             match self.folder(&path, false) {
@@ -159,15 +160,15 @@ impl Folder {
         }
     }
 
-    /// The folder of a file, and the file's name in it.
+    /// Opens the parent folder of `path`, and returns it with the last component of the path.
     fn parent<'a>(&self, path: &'a [u8], is_made: bool) -> Result<(File, &'a [u8]), Errno> {
         let parent = parent_of(path);
         let name = if parent.is_empty() { path } else { &path[parent.len() + 1..] };
         Ok((self.folder(parent, is_made)?, name))
     }
 
-    /// Opens one part after the other, because the system would follow symbolic links within a
-    /// path.
+    /// Opens a folder one path component at a time, because the kernel would follow symbolic links
+    /// within a path.
     fn folder(&self, path: &[u8], is_made: bool) -> Result<File, Errno> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
         let mut folder = File::from(openat(&self.root, ".", flags, Mode::empty())?);
@@ -186,14 +187,14 @@ impl Folder {
 
 /// Gives a new file the mode of the old one, and its owner and group if this process may.
 fn copy_access(old: &FileStat, file: &File) -> io::Result<()> {
-    // another group gets no rights
+    // If the group cannot be kept, the new group gets no permissions.
     let kept = if fchown(file, None, Some(old.st_gid)).is_ok() { 0o777 } else { 0o707 };
     file.set_permissions(Permissions::from_mode(old.st_mode & kept))?;
     let _ = fchown(file, Some(old.st_uid), None); // only root may
     Ok(())
 }
 
-/// The path without its last part; empty for a file in the directory itself.
+/// Returns the path without its last part; empty for a file in the directory itself.
 fn parent_of(path: &[u8]) -> &[u8] {
     path.iter().rposition(|byte| *byte == b'/').map_or(b"", |slash| &path[..slash])
 }

@@ -1,4 +1,4 @@
-//! `--into`: follows the changes of all keys with a prefix in a directory.
+//! `watch --into`: feeds the changes of all keys with a prefix into a directory.
 
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
@@ -17,10 +17,15 @@ use crate::failure::Failure;
 use crate::output;
 use crate::output::escape::escape;
 
-/// Skipped keys that are named at once.
+/// The maximum number of skipped keys that get their own warning after one update.
 const NAMED_MAX: usize = 100;
 
 /// Opens the directory of `--into`.
+///
+/// # Errors
+///
+/// `Failure::Usage` if it has foreign files or mirrors another prefix, and `Failure::Local` if it
+/// is in use or inaccessible.
 pub(super) fn open(dir: &Path, args: &WatchArgs, settings: &Settings) -> Result<Mirror, Failure> {
     let name = escape(dir.as_os_str().as_bytes());
     Mirror::open(dir, stored_prefix(args, settings)).map_err(|error| match error {
@@ -33,8 +38,8 @@ pub(super) fn open(dir: &Path, args: &WatchArgs, settings: &Settings) -> Result<
     })
 }
 
-/// Keeps a directory equal to the keys. The command runs when all changes that came together are
-/// there.
+/// Keeps a directory equal to the watched keys. The `--exec` command runs after each batch of
+/// changes has been written.
 pub(super) fn keep(
     clerk: &mut Driver,
     mut mirror: Mirror,

@@ -16,13 +16,13 @@ const FORMAT: &[u8] = b"kvcli watch --into 1";
 
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct List {
-    /// As stored in the cluster.
+    /// The prefix of the mirrored keys, including their namespace.
     pub(super) prefix: Vec<u8>,
     pub(super) files: BTreeSet<Vec<u8>>,
 }
 
 impl List {
-    /// `None`: there is none, or it is not one of this program.
+    /// Reads the list from the directory. Returns `None` if it is missing or has another format.
     pub(super) fn read(folder: &Folder) -> io::Result<Option<List>> {
         Ok(folder.read(LIST)?.and_then(|content| List::decode(&content)))
     }

@@ -16,27 +16,30 @@ use super::folder::{Folder, TEMPORARY};
 use super::list::List;
 use crate::output::escape::escape;
 
-/// Reasons to skip a key that has a valid file name.
+/// The reason for skipping the key `a` while a key such as `a/b` exists.
 const IS_FOLDER: &str = "other keys are below it, so it is a folder";
+/// The reason for skipping a key whose path is taken by a file or folder of another program.
 const IN_THE_WAY: &str = "the directory has something else there";
 
-/// The keys that it takes are without the prefix: they are the paths of the files.
+/// A directory with one file for each key under a prefix. Its methods take keys without the prefix,
+/// which are the paths of the files.
 pub(super) struct Mirror {
     folder: Folder,
     list: List,
     is_list_changed: bool,
     /// The checksum of each file's content, to notice when another program has changed it.
     checksums: BTreeMap<Vec<u8>, u32>,
-    /// While the state is read: the files that belong to its keys.
+    /// The keys seen so far while all keys are being listed. The files of other keys are removed
+    /// afterwards.
     found: BTreeSet<Vec<u8>>,
-    /// Skipped keys, and the reasons.
+    /// The keys that have no file, each with the reason.
     skipped: BTreeMap<Vec<u8>, &'static str>,
-    /// Those that were not reported yet.
+    /// The skipped keys that the user has not been warned of yet.
     unreported: BTreeSet<Vec<u8>>,
-    /// The changes do not suffice any more: the directory is only correct after the next state.
+    /// Whether all keys must be read again, because changes alone cannot correct the directory.
     needs_state: bool,
-    /// A file was written or removed. True at the start: the last run may have ended before its
-    /// command.
+    /// Whether a file was written or removed since the last `take_changed`. True at the start: the
+    /// last run may have ended before its command.
     has_changed: bool,
 }
 
@@ -54,7 +57,11 @@ pub(super) enum OpenError {
 }
 
 impl Mirror {
-    /// The prefix is that of the stored keys, with their namespace.
+    /// Opens the directory at `path` as the mirror of `prefix`, which includes the namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory is in use, mirrors another prefix, or is neither empty nor a mirror.
     pub(super) fn open(path: &Path, prefix: Vec<u8>) -> Result<Mirror, OpenError> {
         let mut folder = Folder::open(path).map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => OpenError::InUse,
@@ -85,7 +92,8 @@ impl Mirror {
         })
     }
 
-    /// Takes a page of all keys. After the last one the directory is equal to them.
+    /// Applies one page of the list of all keys. After the last page it removes the files of keys
+    /// that no longer exist.
     pub(super) fn take_state(
         &mut self,
         items: Vec<KeyRecord>,
@@ -139,17 +147,18 @@ impl Mirror {
         self.apply(batch)
     }
 
-    /// Whether a file has changed since the last call.
+    /// Returns whether a file has changed since the last call.
     pub(super) fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.has_changed)
     }
 
-    /// Whether the state must be read again.
+    /// Returns whether all keys must be read again to correct the directory.
     pub(super) fn needs_state(&self) -> bool {
         self.needs_state
     }
 
-    /// The skipped keys, without the prefix, and the reasons. Each is returned once.
+    /// Returns the keys that were skipped since the last call, without the prefix, each with the
+    /// reason.
     pub(super) fn newly_skipped(&mut self) -> Vec<(Vec<u8>, &'static str)> {
         let unreported = std::mem::take(&mut self.unreported).into_iter();
         unreported
@@ -199,8 +208,8 @@ impl Mirror {
         Ok(())
     }
 
-    /// Lists a new key as a file, or skips it. If keys are `a` and `a/b`, then `a` is the one that
-    /// is skipped, whichever came first.
+    /// Adds a new key to the list of files, or marks it as skipped. If keys are `a` and `a/b`, then
+    /// `a` is the one that is skipped, whichever came first.
     fn add(&mut self, path: &[u8]) -> io::Result<()> {
         let below = [path, b"/"].concat();
         let is_folder = self
@@ -214,6 +223,7 @@ impl Mirror {
         } else if self.folder.holds(path)? {
             self.skip(path, IN_THE_WAY);
         } else {
+            // A file whose path is a parent of the new one must give way to a folder.
             for slash in (0..path.len()).filter(|at| path[*at] == b'/') {
                 if self.list.files.remove(&path[..slash]) {
                     self.folder.remove(&path[..slash])?;
@@ -241,10 +251,11 @@ impl Mirror {
     }
 }
 
-/// The new values of files; `None`: the key is gone.
+/// The new content of files by path, or `None` for a file to remove.
 type Batch = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-/// An unfinished file does not count: it is left if the first start was killed.
+/// Returns whether a directory is empty, apart from the temporary file that a killed first run may
+/// have left.
 fn is_empty(path: &Path) -> io::Result<bool> {
     for entry in std::fs::read_dir(path)? {
         if entry?.file_name().as_bytes() != TEMPORARY {
@@ -300,7 +311,8 @@ mod tests {
         mirror
     }
 
-    /// All files and empty folders, with their contents, without the list.
+    /// Describes the files and empty folders under `dir` as text such as `a=1 b/`, ignoring
+    /// `.kvcli-watch`.
     fn files(dir: &Path) -> String {
         let mut found = Vec::new();
         let mut unread = vec![dir.to_owned()];
@@ -378,7 +390,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(".kvcli-watch.new"), "the first list was not finished").unwrap();
         drop(filled(&dir, &[("a/b", "1")]));
-        // Listed, but not made: with and without its folder. Removed, but not its folder.
+        // Simulate crashes that leave listed files missing, with and without their folder, and an
+        // empty folder after a removed file.
         let mut mirror = open(&dir);
         mirror.list.files.extend(["x/y".into(), "z".into()]);
         mirror.list.write(&mut mirror.folder).unwrap();

@@ -1,4 +1,4 @@
-//! Prints events, each as soon as it comes.
+//! Prints the events of a watch as soon as they arrive.
 
 use std::io::{self, Write as _};
 
@@ -13,9 +13,9 @@ use crate::output;
 use crate::output::escape::escape;
 use crate::output::json;
 
-/// A pipe that is writable takes this many bytes without blocking.
+/// The number of bytes that a writable pipe accepts atomically and without blocking (`PIPE_BUF`).
 const CHUNK_LEN: usize = 4096;
-/// A longer key does not widen the column.
+/// The maximum width of the key column in a table. Longer keys overflow it.
 const KEY_WIDTH_MAX: usize = 48;
 
 pub(super) struct Printer {
@@ -28,8 +28,8 @@ impl Printer {
         Printer { mode, key_width: 0 }
     }
 
-    /// Waits for the reader of the output, unless a signal ends that. `printed` counts the events
-    /// whose lines are written.
+    /// Prints a line for each event, and waits for a slow reader unless a signal arrives. `printed`
+    /// counts the events whose lines are written.
     pub(super) fn print(
         &mut self,
         events: &[Event<'_>],
@@ -87,7 +87,8 @@ impl Printer {
     }
 }
 
-/// Whole lines of up to `CHUNK_LEN` bytes are written at once or not at all.
+/// Writes bytes to standard output, and checks for signals between chunks. Up to `CHUNK_LEN` bytes
+/// reach a pipe completely or not at all.
 fn write_all(mut left: &[u8], signals: &Signals) -> Result<(), Failure> {
     while !left.is_empty() {
         signals.wait_writable()?;

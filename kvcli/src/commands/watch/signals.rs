@@ -1,5 +1,5 @@
-//! The events that end a watch: signals, and a closed output pipe. Every wait of a watch ends then,
-//! so that it can say where to resume.
+//! Detects signals and a closed output pipe. They interrupt every wait of a watch, so that it can
+//! print where to resume.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
@@ -17,11 +17,12 @@ use crate::supervisor::{Order, Report, Supervised, caught_signals};
 
 pub(super) struct Signals {
     interrupts: Interrupts,
-    /// Standard output is a pipe, so its reader can end.
+    /// Whether events are printed to a pipe, whose reader may close it.
     has_reader: bool,
 }
 
 impl Signals {
+    /// Starts to catch signals and, if the watch `prints` its events, to look for a closed pipe.
     /// Call it before starting a thread: other threads must not receive these signals.
     pub(super) fn catch(prints: bool) -> Result<Signals, Failure> {
         let interrupts = Interrupts::of(&caught_signals())?;
@@ -33,7 +34,7 @@ impl Signals {
         Ok(Signals { interrupts, has_reader: prints && is_pipe() })
     }
 
-    /// Lets waits of the clerk end, too.
+    /// Makes the clerk's waits return when a signal arrives or the pipe is closed.
     pub(super) fn attach(&self, clerk: &mut Driver) -> Result<(), ClerkError> {
         clerk.watch_descriptor(&self.interrupts)?;
         if self.has_reader { clerk.watch_descriptor(&io::stdout()) } else { Ok(()) }
@@ -44,7 +45,7 @@ impl Signals {
         if self.has_reader { clerk.unwatch_descriptor(&io::stdout()) } else { Ok(()) }
     }
 
-    /// Fails if the watch must end.
+    /// Fails if a terminating signal has arrived, or if the output pipe is closed.
     pub(super) fn check(&self) -> Result<(), Failure> {
         while let Some(signal) = self.interrupts.signal() {
             if ends_watch(signal) {
@@ -73,6 +74,7 @@ impl Signals {
             }
             match self.interrupts.sleep(Duration::MAX).err().map(|interrupted| interrupted.0) {
                 None | Some(Signal::SIGCHLD) => {}
+                // A second Ctrl-C kills the command at once.
                 Some(Signal::SIGINT) if stopped.is_some() => {
                     command.order(Order::Grace(Duration::ZERO))
                 }
@@ -84,7 +86,7 @@ impl Signals {
         }
     }
 
-    /// Waits until standard output takes bytes. Fails like `check`.
+    /// Waits until standard output is writable. Fails like `check`.
     pub(super) fn wait_writable(&self) -> Result<(), Failure> {
         let stdout = io::stdout();
         let output = PollFd::new(stdout.as_fd(), PollFlags::POLLOUT);

@@ -1,4 +1,4 @@
-//! The updates of a watch, from any node, until a signal ends it.
+//! Receives the updates of a watch from any node, until a signal arrives.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::failure::{Failure, plainly};
 use crate::output;
 use crate::output::escape::escape;
 
-/// A watch that has worked repeats a denied call so often, with this pause: the new token may not
-/// be in its file yet.
+/// How often an established watch retries a denied request, because a new token may not be in its
+/// file yet.
 const DENIALS_MAX: u32 = 10;
 const DENIED_PAUSE: Duration = Duration::from_millis(300);
 
@@ -100,12 +100,13 @@ impl<'a> Updates<'a> {
         }
     }
 
-    /// Begins again with the state.
+    /// Restarts the watch, so that the next updates list all existing keys again.
     pub(super) fn restart(&mut self) {
         self.follow.restart();
     }
 
-    /// All changes up to here were returned. `None`: not all of the state was.
+    /// Returns the position up to which all changes were returned, or `None` while the existing
+    /// keys are still being listed.
     pub(super) fn position(&self) -> Option<Index> {
         self.follow.position()
     }

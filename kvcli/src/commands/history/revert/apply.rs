@@ -15,19 +15,19 @@ use crate::failure::Failure;
 use crate::output;
 use crate::output::escape::escape;
 
-/// What has become of the keys.
+/// The result of a revert: how many keys were reverted, and how many were skipped.
 #[derive(Default, Serialize)]
 pub(super) struct Outcome {
     pub(super) reverted: usize,
-    /// Left as they are, because they have changed since the plan was made.
+    /// The number of keys that were skipped because they have changed since the plan was made.
     pub(super) conflicts: usize,
-    /// Left as they are, because their lease has ended.
+    /// The number of keys that were skipped because their lease no longer exists.
     pub(super) expired: usize,
-    /// Of the last write; null if there was none.
+    /// The position of the last write, if there was one.
     pub(super) position: Option<u64>,
 }
 
-/// Why a write has changed nothing.
+/// The reason why a transaction of a revert was not committed, with the step that failed.
 enum Obstacle<'a> {
     Changed(&'a Step),
     LeaseEnded(&'a Step),
@@ -45,7 +45,12 @@ impl Obstacle<'_> {
     }
 }
 
-/// Takes all steps or none.
+/// Applies all steps in one transaction.
+///
+/// # Errors
+///
+/// `Failure::No`, with nothing changed, if a key has changed since the plan was made or its lease
+/// no longer exists.
 pub(super) fn at_once(
     steps: &[Step],
     outcome: &mut Outcome,
@@ -60,7 +65,13 @@ pub(super) fn at_once(
     }
 }
 
-/// Takes all steps that are still possible, and names the others.
+/// Applies the steps in several transactions, and skips with a warning those that are no longer
+/// possible.
+///
+/// # Errors
+///
+/// `Failure::Unfinished`, with the command that continues the revert, if a request fails or the
+/// plan file cannot be written.
 pub(super) fn in_batches(
     steps: &[Step],
     mut file: PlanFile,
@@ -88,6 +99,8 @@ pub(super) fn in_batches(
     Ok(())
 }
 
+/// Writes the steps atomically, and counts them in `outcome`. Returns the obstacle if nothing was
+/// written.
 fn write<'a>(
     steps: &[&'a Step],
     outcome: &mut Outcome,
@@ -124,7 +137,8 @@ fn write<'a>(
     })
 }
 
-/// Removes the step that has failed, and all others that would. A transaction names only the first.
+/// Removes the failed step from `steps`, and all others that would fail or are done already. It has
+/// to read the keys, because a transaction reports only its first failure.
 fn keep_possible(
     steps: &mut Vec<&Step>,
     obstacle: &Obstacle<'_>,
@@ -142,7 +156,7 @@ fn keep_possible(
         let has_changed = step.seen != item.map(|item| item.version)
             || matches!(obstacle, Obstacle::Changed(failed) if failed.key == step.key);
         match obstacle {
-            _ if step.is_done(item) => outcome.reverted += 1, // as by an interrupted run
+            _ if step.is_done(item) => outcome.reverted += 1, // perhaps by an earlier run
             _ if has_changed => skip(Obstacle::Changed(step), &mut outcome.conflicts),
             Obstacle::LeaseEnded(failed) if failed.lease() == step.lease() => {
                 skip(Obstacle::LeaseEnded(step), &mut outcome.expired)
@@ -154,7 +168,8 @@ fn keep_possible(
     Ok(())
 }
 
-/// The keys of these steps that exist.
+/// Reads the current records of the steps' keys, in several requests if one reply would be too
+/// large.
 fn read(steps: &[&Step], settings: &Settings) -> Result<Vec<KeyRecord>, Failure> {
     let keys = steps.iter().map(|step| step.key.clone());
     match ask(Request::Read(Query::get_many(keys, false)), settings) {

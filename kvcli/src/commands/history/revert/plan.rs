@@ -20,22 +20,22 @@ use wire::limits::{KEYS_MAX, TRANSACTION_LEN_MAX};
 use crate::command_line::settings::{Settings, command_line, state_dir};
 use crate::commands::history::diff::Difference;
 
-/// The first line, up to the id of the cluster.
+/// The start of a plan file's first line, which the cluster id follows.
 const HEADER: &str = "kvcli revert, format 1, cluster ";
-/// An upper bound of an encoded check and write, besides the keys and the value, in bytes.
+/// An upper bound on the bytes that a step adds to a transaction, not counting its key and value.
 const STEP_OVERHEAD: usize = 40;
 
-/// The write of one key.
+/// One step of a revert: a conditional put or delete of one key.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Step {
-    /// With its namespace.
+    /// The key, including its namespace.
     #[serde(with = "base64")]
     pub(super) key: Vec<u8>,
     /// The version that the key must still have. `None`: it must not exist.
     pub(super) seen: Option<u64>,
-    /// The position at which it was seen.
+    /// The position at which the plan read the key's current state.
     seen_at: u64,
-    /// `None`: the key is deleted.
+    /// The value to restore, or `None` to delete the key.
     put: Option<Put>,
 }
 
@@ -44,7 +44,7 @@ struct Put {
     #[serde(with = "base64")]
     value: Vec<u8>,
     lease: Option<NonZeroU64>,
-    /// For a new lease.
+    /// The TTL of a new lease, if the key's old lease no longer exists.
     ttl: Option<Duration>,
 }
 
@@ -67,7 +67,8 @@ impl Step {
         }
     }
 
-    /// Unlike `expect`, it notices a key that was created and deleted again.
+    /// Returns the condition that the key has not changed since the plan read it. For a missing
+    /// key, `Absent` would not do: it also holds if the key was created and deleted again.
     pub(super) fn condition(&self) -> wire::Condition<'static> {
         self.seen.map_or(
             wire::Condition::AbsentSince(clerk::Index(self.seen_at)),
@@ -75,7 +76,7 @@ impl Step {
         )
     }
 
-    /// The existing lease that the key gets.
+    /// Returns the existing lease that the restored key is attached to, if any.
     pub(super) fn lease(&self) -> Option<LeaseId> {
         self.put.as_ref()?.lease.map(LeaseId)
     }
@@ -86,7 +87,7 @@ impl Step {
         wire::Write::Put { lease, value }
     }
 
-    /// Whether the key is as this step would leave it.
+    /// Returns whether the key is as this step would leave it.
     pub(super) fn is_done(&self, present: Option<&KeyRecord>) -> bool {
         match (&self.put, present) {
             (Some(put), Some(item)) => {
@@ -103,7 +104,8 @@ impl Step {
     }
 }
 
-/// Divides the steps into transactions. A step that fits into none is alone.
+/// Divides the steps into batches that each fit into a transaction. A step that is too large for
+/// any transaction gets its own batch.
 pub(super) fn batches(mut steps: &[Step]) -> impl Iterator<Item = &[Step]> {
     std::iter::from_fn(move || {
         let mut len = 0;
@@ -115,11 +117,12 @@ pub(super) fn batches(mut steps: &[Step]) -> impl Iterator<Item = &[Step]> {
     })
 }
 
-/// It is locked while a revert uses it. Only its owner can read it.
+/// The file with the remaining steps of a revert, for `revert --continue`. It is locked while a
+/// revert uses it. Only its owner can read it.
 pub(super) struct PlanFile {
     path: PathBuf,
     file: File,
-    /// The offset after each line.
+    /// The byte offset of the end of each line in the file.
     ends: Vec<u64>,
 }
 
@@ -148,14 +151,18 @@ impl PlanFile {
         }
         let written = out.into_inner()?;
         written.as_file().lock()?;
-        // It may soon have the only copy of the old values.
+        // Sync the file, because it may soon have the only copy of the old values.
         written.as_file().sync_all()?;
         File::open(dir)?.sync_all()?;
         let (file, path) = written.keep()?;
         Ok(PlanFile { path, file, ends })
     }
 
-    /// Also returns the id of the cluster, and the steps.
+    /// Opens and locks a plan file, and reads its cluster id and its remaining steps.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is unreadable, damaged, not a plan, or in use by another revert.
     pub(super) fn open(path: &Path) -> Result<(PlanFile, String, Vec<Step>)> {
         PlanFile::read(path).with_context(|| format!("cannot continue with {}", path.display()))
     }
@@ -180,7 +187,8 @@ impl PlanFile {
         Ok((PlanFile { path: path.into(), file, ends }, cluster.into(), steps))
     }
 
-    /// Drops the next `count` steps.
+    /// Marks the next `count` steps as done, by truncating the file. Fails if it cannot be
+    /// truncated or synced.
     pub(super) fn advance(&mut self, count: usize) -> Result<()> {
         self.ends.truncate(self.ends.len() - count);
         let shortened =
@@ -192,7 +200,7 @@ impl PlanFile {
         let _ = std::fs::remove_file(self.path); // it has no more steps, so it can do no harm
     }
 
-    /// The command that takes the remaining steps.
+    /// Returns the command line that continues the revert from this file.
     pub(super) fn command(&self, settings: &Settings) -> String {
         command_line(
             settings,
