@@ -1,4 +1,4 @@
-//! Builds a node and the crate `bench`, which is not in the workspace.
+//! Builds and lints the benchmark crate `bench`, which is not in the workspace.
 
 use std::env;
 use std::process::Command;
@@ -7,7 +7,8 @@ use anyhow::Result;
 
 use crate::{cargo, shell, target_dir, workspace};
 
-/// Builds what the arguments need, and returns the command that measures.
+/// Builds the benchmark and the programs that `args` need, and returns the command that runs it.
+/// Fails if a build does.
 pub(crate) fn build(args: &[String]) -> Result<Command> {
     let has = |option| args.iter().any(|arg| arg.split('=').next() == Some(option));
     shell::run(bench_cargo("build").arg("--release"))?;
@@ -23,12 +24,12 @@ pub(crate) fn build(args: &[String]) -> Result<Command> {
     }
     path.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
     bench.args(args).env("PATH", env::join_paths(path)?);
-    // a backtrace for each failed call would slow down the generator
+    // a backtrace for each failed request would slow down the generator
     bench.env("RUST_LIB_BACKTRACE", "0");
     Ok(bench)
 }
 
-/// The package that `--guard` needs, unless it is installed.
+/// Returns the Debian package that `bench --guard` needs, unless it is installed.
 pub(crate) fn missing_package() -> Option<&'static str> {
     shell::output("valgrind", &["--version"]).is_none().then_some("valgrind")
 }

@@ -31,16 +31,17 @@ pub(crate) struct Options {
     judges: Vec<String>,
 }
 
+/// A program or test suite for etcd that is run against the gateway.
 struct Judge {
     name: &'static str,
-    /// For the table.
+    /// The description of the judge in the table of results.
     title: &'static str,
-    /// The checks that must pass. With a count, none can be skipped unnoticed.
+    /// The exact number of checks that must pass, so that none can be skipped unnoticed.
     checks: usize,
     is_quick: bool,
-    /// Debian's packages.
+    /// The Debian packages that the judge needs.
     packages: &'static [&'static str],
-    /// What `install.sh` installs for it.
+    /// The name of the download that `install.sh` must fetch for the judge, if any.
     download: Option<&'static str>,
 }
 
@@ -154,13 +155,13 @@ const JUDGES: [Judge; 13] = [
     },
 ];
 
-/// What a judge has printed.
+/// The results of a judge, parsed from its output.
 #[derive(Default)]
 struct Verdict {
     version: String,
     passed: usize,
     failed: usize,
-    /// The names of tests, by reason.
+    /// The names of the excluded tests, grouped by the reason for their exclusion.
     excluded: BTreeMap<String, Vec<String>>,
 }
 
@@ -203,7 +204,7 @@ pub(crate) fn run(options: Options) -> Result<()> {
     println!("\n{table}");
     ensure!(failed.is_empty(), "failed, see above: cargo xtask compat {}", failed.join(" "));
     if judges.len() == JUDGES.len() {
-        // It names the commit, also for programs from elsewhere.
+        // `kvcli -V` names the commit, even for programs that were built elsewhere.
         let built = shell::output(&programs.join("kvcli").to_string_lossy(), &["-V"]);
         write_page(&format!(
             "`cargo xtask compat` wrote these tables for the programs of {}.\n\n{table}\n\
@@ -218,7 +219,7 @@ pub(crate) fn run(options: Options) -> Result<()> {
 fn install_packages(judges: &[&Judge], options: &Options) -> Result<()> {
     let is_installed = |package| {
         let status = shell::output("dpkg-query", &["--show", "-f=${db:Status-Status}", package]);
-        // Node from elsewhere has its own npm, and conflicts with Debian's.
+        // Node.js from another source has its own npm, and conflicts with Debian's.
         status.is_some_and(|status| status == "installed")
             || package == "npm" && shell::output("npm", &["--version"]).is_some()
     };

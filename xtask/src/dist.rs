@@ -12,9 +12,11 @@ use crate::install::{PROGRAMS, copy_programs};
 use crate::{cargo, read, root, shell, target_dir};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The permissions of packed files must not depend on the umask of the user who packs them.
+/// The permissions of packed files, in the notation of `chmod`. They must not depend on the umask
+/// of the user who packs them.
 const MODES: &str = "u=rwX,go=rX";
-/// Options of `rustc`, which runs in the root of the workspace. The C file says why it is needed.
+/// The options of `rustc` for static linking, with a path from the root of the workspace. The C
+/// file says why it is needed.
 const STATIC: &str = "-Ctarget-feature=+crt-static -Clink-arg=packaging/static-lookups.c";
 
 pub(crate) fn run(programs: Option<PathBuf>, quick: bool, to: Option<PathBuf>) -> Result<()> {
@@ -39,8 +41,8 @@ pub(crate) fn run(programs: Option<PathBuf>, quick: bool, to: Option<PathBuf>) -
     Ok(())
 }
 
-/// Static programs run on every Linux of this architecture, whatever its C library. Returns their
-/// directory.
+/// Builds statically linked programs, and returns their directory. They run on every Linux of this
+/// architecture, whatever its C library.
 fn build() -> Result<PathBuf> {
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let mut build = cargo();
@@ -49,7 +51,7 @@ fn build() -> Result<PathBuf> {
     Ok(target_dir().join(target).join("dist"))
 }
 
-/// Puts everything where it belongs below `/usr`, or below `/usr/local`.
+/// Copies the programs, systemd units and documentation into `usr`, laid out as they are installed.
 fn collect(programs: &Path, usr: &Path) -> Result<()> {
     let copy = |from: &Path, to: &str, mode: u32| {
         let bytes =
@@ -87,7 +89,7 @@ fn collect(programs: &Path, usr: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns the name of the file.
+/// Packs `files` into a tarball in the directory `to`, and returns its file name.
 fn pack_tarball(files: &Path, to: &Path) -> Result<String> {
     let name = format!("kvraft-{VERSION}-{}-linux", std::env::consts::ARCH);
     let tarball = format!("{name}.tar.gz");
@@ -98,7 +100,8 @@ fn pack_tarball(files: &Path, to: &Path) -> Result<String> {
     Ok(tarball)
 }
 
-/// Returns the name of the file, if this machine can make it.
+/// Packs `files` into a Debian package in the directory `to`. Returns its file name, or `None` if
+/// dpkg is missing.
 fn pack_deb(files: &Path, to: &Path, compression: &str) -> Result<Option<String>> {
     let Some(architecture) = shell::output("dpkg", &["--print-architecture"]) else {
         println!("the .deb is left out: it needs dpkg, which Debian and its relatives have");
@@ -143,7 +146,8 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<()> {
     write().with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Static programs contain crates, Rust's standard library and the C library.
+/// Writes to `doc` the licences of everything that is linked statically: crates, Rust's standard
+/// library and the C library.
 fn collect_licences(doc: &Path) -> Result<()> {
     let rust = shell::output("rustc", &["--print=sysroot"]).context("cannot run rustc")?;
     let rust = format!("{}/share/doc/rust/COPYRIGHT-library.html", rust.trim());
@@ -159,8 +163,8 @@ fn collect_licences(doc: &Path) -> Result<()> {
     write(&doc.join("LICENSES-LIBRARIES"), licences_of_crates()?.as_bytes(), 0o644)
 }
 
-/// A list of the crates in the programs, with licence and repository. Then each text of a licence
-/// once, with the names of the crates that it is for.
+/// Returns a list of the crates in the programs, with licence and repository. Then each text of a
+/// licence once, with the names of the crates that it is for.
 ///
 /// Not cargo-about: every machine and image that packs would first have to build that program, and
 /// its configuration and template would replace this one function.

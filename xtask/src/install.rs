@@ -1,4 +1,5 @@
-//! Builds the programs and copies them to their places.
+//! `cargo xtask install`: builds the programs, and installs them with their manual pages and
+//! completions.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,8 +12,8 @@ pub(crate) const PROGRAMS: [&str; 4] = ["kvnode", "kvcli", "kvetcd", "chaos"];
 
 pub(crate) fn run(prefix: Option<PathBuf>) -> Result<()> {
     let prefix = prefix.map_or_else(default_prefix, Ok)?;
-    // As in packages: these take a few minutes longer to build than `--release`, and write about a
-    // tenth more per second.
+    // Use the profile of the packages. It takes a few minutes longer to build than `--release`, and
+    // serves about a tenth more writes per second.
     copy_programs(&workspace::build("dist", &PROGRAMS)?, &prefix)?;
     let bin = prefix.join("bin");
     let share = prefix.join("share");
@@ -52,7 +53,7 @@ pub(crate) fn copy_programs(built: &Path, prefix: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The system's directory if it is writable, otherwise the user's own.
+/// Returns the default installation prefix: `/usr/local` for root, and otherwise `~/.local`.
 fn default_prefix() -> Result<PathBuf> {
     if shell::output("id", &["-u"]).is_some_and(|uid| uid.trim() == "0") {
         return Ok("/usr/local".into());

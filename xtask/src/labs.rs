@@ -1,5 +1,5 @@
-//! The teaching labs' cases (`tests/lab-cases.tsv`): checks that each is covered, and runs those
-//! for real nodes.
+//! Checks that each test case of the Raft teaching labs (`tests/lab-cases.tsv`) is covered, and
+//! runs the cases that need real nodes.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -11,7 +11,8 @@ use crate::{read, shell, target_dir, tidy, workspace};
 const TABLE: &str = "tests/lab-cases.tsv";
 const KINDS: [&str; 3] = ["unit", "simulation", "real"];
 
-/// The records stay only after a failure.
+/// Runs the named lab cases on real nodes, or all of them. Their output directory is kept only
+/// after a failure.
 pub(crate) fn run(seed: u64, names: &[String]) -> Result<()> {
     let built = workspace::build("release", &["kvnode", "chaos"])?;
     let out = target_dir().join(format!("labs-{seed}"));
@@ -38,6 +39,7 @@ pub(crate) fn check() -> Result<()> {
     Ok(())
 }
 
+/// Returns a message for each mistake in the table of lab cases.
 fn findings(table: &str, known_tests: &BTreeSet<String>) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut missing = BTreeSet::from_iter(all_ids());
@@ -73,7 +75,7 @@ fn findings(table: &str, known_tests: &BTreeSet<String>) -> Vec<String> {
     wrong
 }
 
-/// Every function marked `#[test]` in the workspace's sources.
+/// Returns the names of all functions marked `#[test]` in the workspace.
 fn test_names() -> Result<BTreeSet<String>> {
     let mut names = BTreeSet::new();
     for (_, text) in tidy::sources()? {
@@ -105,7 +107,7 @@ fn ids(
     numbers.map(move |number| format!("{family}{number}"))
 }
 
-/// All cases of the labs.
+/// Returns the ids of all test cases of the teaching labs.
 fn all_ids() -> impl Iterator<Item = String> {
     let families = [
         ("R-A", 3),
@@ -126,20 +128,20 @@ fn all_ids() -> impl Iterator<Item = String> {
     families.into_iter().flat_map(|(family, count)| ids(family, 1..=count))
 }
 
-/// The cases that must be tested in virtual time with the labs' own values, in addition to other
-/// tests.
+/// Returns the ids of the lab cases that must run in the simulator with the labs' own parameters,
+/// in addition to other tests.
 fn simulated_ids() -> impl Iterator<Item = String> {
     let raft = [("R-A", 3), ("R-B", 10), ("R-C", 8), ("R-D", 7)];
     let clients = [("K-A", 14), ("K-B", 9), ("M-R", 8), ("M-K", 22), ("T-B", 11), ("T-C", 6)];
     raft.into_iter().chain(clients).flat_map(|(family, count)| ids(family, 1..=count))
 }
 
-/// The cases that do not apply to kvraft.
+/// Returns the ids of the lab cases that do not apply to kvraft.
 fn left_out_ids() -> impl Iterator<Item = String> {
     ids("K-X", 1..=2).chain(ids("T-", 66..=66)).chain(ids("T-N", 26..=32))
 }
 
-/// The cases that `chaos lab` must run on real nodes.
+/// Returns the cases that `chaos lab` must run on real nodes.
 fn real_ids() -> impl Iterator<Item = String> {
     [("K-A", 14), ("K-B", 9), ("M-R", 8), ("M-K", 22), ("M-L", 4)]
         .into_iter()

@@ -6,11 +6,13 @@ use std::path::Path;
 
 use crate::shell;
 
-/// The state that must be unchanged afterwards, one line per item.
+/// A list of the processes, network namespaces, firewall rules and files that exist at one moment,
+/// to be compared before and after the tests.
 pub(crate) struct Leftovers(BTreeSet<String>);
 
 impl Leftovers {
-    /// `marker` is in the environment of every process of this run, so that orphans are found too.
+    /// Lists the processes, network namespaces, firewall rules and files that exist now. `marker`
+    /// is in the environment of every process of this run, so that orphans are found too.
     pub(crate) fn take(root: &Path, target: &Path, temp: &Path, marker: &str) -> Leftovers {
         let mut all = BTreeSet::new();
         all.extend(
@@ -36,7 +38,7 @@ impl Leftovers {
         Leftovers(all)
     }
 
-    /// The items that did not exist before.
+    /// Returns the items that are in this list but not in `before`.
     pub(crate) fn new_since(&self, before: &Leftovers) -> Vec<String> {
         self.0.difference(&before.0).cloned().collect()
     }
@@ -80,7 +82,8 @@ fn processes(target: &Path, marker: &str) -> Vec<String> {
     found
 }
 
-/// Our files in the host's temporary directory. Tests must use the directory of their run.
+/// Returns the files in `/tmp` that are named after our programs. Tests must use the directory of
+/// their run.
 fn temp_files() -> Vec<String> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir("/tmp").into_iter().flatten().flatten() {

@@ -45,7 +45,7 @@ impl Page {
     }
 }
 
-/// The path from the root, and the anchor, of a link in the page `from`.
+/// Resolves a link in the page `from` to a path from the root, and an anchor.
 fn resolve<'a>(from: &str, link: &'a str) -> (String, &'a str) {
     let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
     let mut parts: Vec<&str> = from.split('/').collect();
@@ -71,7 +71,7 @@ fn is_path_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || "/._-@".contains(c)
 }
 
-/// The pages under `docs/` that a text names, after any prefix such as `../`.
+/// Returns the pages under `docs/` that a text names, after any prefix such as `../`.
 fn mentioned_pages(text: &str) -> impl Iterator<Item = &str> {
     text.match_indices("docs/")
         .filter_map(|(start, _)| text[start..].split(|c| !is_path_char(c)).next())
@@ -106,6 +106,7 @@ fn findings(files: &Files) -> Vec<String> {
             }
         }
     }
+    // Remove every page that the index leads to. The rest are orphans.
     let mut reached = vec![INDEX.to_owned()];
     while let Some(path) = reached.pop() {
         if let Some(page) = pages.remove(&path) {

@@ -1,4 +1,4 @@
-//! The checks that run no tests, the cheapest first; stops at the first error.
+//! `cargo xtask lint`: runs the static checks, the cheapest first, and stops at the first error.
 
 use anyhow::{Context, Result, bail, ensure};
 

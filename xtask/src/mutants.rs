@@ -24,24 +24,27 @@ use test_support::{effort, host};
 
 use crate::workspace::temp_dir;
 
-/// Mutants face the full tier of tests, because some show only in one of many seeds.
+/// The Cargo option for the profile of the full tier. Mutants need that tier, because some show
+/// only in one of many seeds.
 const PROFILE: &str = "--profile=full";
 const KINDS: [&str; 6] = ["script", "unit", "property", "exhaustive", "simulation", "real"];
-/// The kinds whose tests use random seeds.
+/// The kinds of tests that use random seeds.
 const DRAWN: [&str; 3] = ["property", "simulation", "real"];
 /// The number of runs with new seeds before a mutant counts as a survivor: one seed in 35 detects
 /// the rarest, and a run has 150.
 const DRAWS_MAX: u64 = 3;
-/// More seeds than any test uses.
+/// The distance between the first seeds of two attempts. It is more than any test uses, so their
+/// seeds do not overlap.
 const SEEDS_BETWEEN_DRAWS: u64 = 100_000;
-/// The time limit of a build, seconds. The first one builds everything.
+/// The time limit of a build, in seconds. The first one builds everything.
 const BUILD_S_MAX: u32 = 900;
-/// The time limit for the tests of one mutant, seconds. A mutant names the cheapest
-/// ones that detect the mutant, so they are quick.
+/// The time limit for the tests of one mutant, in seconds. A mutant names the cheapest tests that
+/// detect it, so they are quick.
 const TEST_S_MAX: u32 = 600;
-/// The time limit for all needed tests of one program without a mutant, seconds.
+/// The time limit for running all needed tests of one test program without a mutant, in seconds.
 const BASELINE_S_MAX: u32 = 1800;
-/// Fewer mutants do not pay for the first build of a second copy.
+/// The number of mutants from which two copies of the sources work in parallel. Fewer mutants do
+/// not pay for the first build of a second copy.
 const MUTANTS_FOR_TWO_COPIES: usize = 40;
 
 #[derive(Deserialize)]
@@ -61,7 +64,7 @@ struct Mutant {
     edits: Vec<Edit>,
 }
 
-/// Replaces a text that occurs exactly once in a file.
+/// A replacement of a text that occurs exactly once in a source file.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Edit {
@@ -77,17 +80,17 @@ struct Catcher {
     kind: String,
     /// The arguments of `cargo` before the names of tests; they select one test program.
     program: Vec<String>,
-    /// A part of the names of its tests.
+    /// The substring that selects the tests by name.
     filter: String,
 }
 
-/// The result of a mutant.
+/// The result of running a test against a mutant.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Verdict {
     CaughtBy(String),
-    /// The test was skipped; names the facility that this host lacks.
+    /// The test was skipped, because this host lacks the named facility.
     NotHere(String),
-    /// The reason why it counts as a failure of this job.
+    /// The mutant was not caught, for this reason.
     Wrong(String),
 }
 
@@ -96,7 +99,7 @@ pub(crate) fn run(seed: u64, count: Option<u64>, names: &[String]) -> Result<()>
     let mut mutants = chosen(all()?, names)?;
     if let Some(count) = count {
         ensure!(count > 0, "--count 0 would try nothing");
-        // Neighbours mostly need the same test programs, so few are built.
+        // Take consecutive mutants: they mostly need the same test programs, so few are built.
         let first = usize::try_from(seed)? % mutants.len();
         mutants.rotate_left(first);
         mutants.truncate(usize::try_from(count)?);
@@ -143,7 +146,8 @@ pub(crate) fn run(seed: u64, count: Option<u64>, names: &[String]) -> Result<()>
     Ok(())
 }
 
-/// Applies mutants to the sources themselves, and leaves them there.
+/// Applies the named mutants to the working tree, and leaves them there. Fails if a name is unknown
+/// or an edit no longer applies.
 pub(crate) fn apply(names: &[String]) -> Result<()> {
     chosen(all()?, names)?.iter().try_for_each(|mutant| mutant.apply(&crate::root()))
 }
@@ -162,12 +166,12 @@ pub(crate) fn check() -> Result<()> {
 struct Tally {
     failed: Vec<String>,
     caught: usize,
-    /// Mutants whose tests do not run on this host.
+    /// The number of mutants whose tests cannot run on this host.
     not_here: usize,
 }
 
 impl Tally {
-    /// Prints a line for each test that had to detect it.
+    /// Adds the results of a mutant to the tally, and prints a line for each of its tests.
     fn count(&mut self, seed: u64, mutant: &Mutant, verdicts: Vec<(Verdict, u64, f64)>) {
         let mut wrongs = Vec::new();
         let mut caught = 0;
@@ -210,7 +214,7 @@ impl Tally {
     }
 }
 
-/// All mutants, in the order of their numbers.
+/// Reads all mutants from `tests/mutants`, in the order of their numbers.
 fn all() -> Result<Vec<Mutant>> {
     let dir = crate::root().join("tests/mutants");
     let mut mutants = Vec::new();
@@ -227,7 +231,7 @@ fn all() -> Result<Vec<Mutant>> {
     Ok(mutants)
 }
 
-/// The mutants whose names contain one of `names`; all, if there are no names.
+/// Returns the mutants whose names contain one of `names`; all, if there are no names.
 fn chosen(mutants: Vec<Mutant>, names: &[String]) -> Result<Vec<Mutant>> {
     for name in names {
         ensure!(
@@ -270,7 +274,7 @@ impl Mutant {
         Ok(())
     }
 
-    /// The files under `root` that it changes, with their new contents.
+    /// Returns the files under `root` that the mutant changes, with their new contents.
     fn edited_files(&self, root: &Path) -> Result<BTreeMap<PathBuf, String>> {
         let mut files = BTreeMap::new();
         for edit in &self.edits {
@@ -308,10 +312,10 @@ impl TryFrom<String> for Catcher {
     }
 }
 
-/// The directory of all copies.
+/// The locked directory `target/mutants`, which holds the copies of the sources.
 struct MutantsDir {
     dir: PathBuf,
-    /// Prevents a second run, which would change the same copies.
+    /// A file lock that keeps a second run from changing the same copies.
     _lock: File,
 }
 
@@ -331,16 +335,16 @@ struct Sandbox {
     dir: PathBuf,
     seed: u64,
     tmp: PathBuf,
-    /// By program, the names of all tests that the mutants need.
+    /// The name filters of all tests that the mutants need, by test program.
     filters: BTreeMap<Vec<String>, Vec<String>>,
-    /// The results of programs that were run without a mutant.
+    /// The output of each test program that has been run without a mutant.
     baselines: BTreeMap<Vec<String>, Result<CommandOutput, String>>,
 }
 
-/// The result of a command.
+/// The exit code and output of a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct CommandOutput {
-    /// `None`: a signal ended it.
+    /// The exit code, or `None` if a signal killed the command.
     code: Option<i32>,
     stdout: String,
     stderr: String,
@@ -388,7 +392,7 @@ impl Sandbox {
         self.dir.join("tree")
     }
 
-    /// The verdict of each of its tests, with the seed and the duration in seconds.
+    /// Runs each test of a mutant with the mutant applied, and returns their results.
     fn judge(&mut self, mutant: &Mutant) -> Vec<(Verdict, u64, f64)> {
         let baseline_error: Vec<Option<String>> =
             mutant.catchers.iter().map(|catcher| self.baseline_error(catcher).err()).collect();
@@ -457,14 +461,16 @@ impl Sandbox {
             originals.push((std::fs::read(&path)?, path));
         }
         let done = mutant.apply(&self.tree()).map(|()| act(self));
-        // With the present time, so that cargo does not reuse the build of the mutant.
+        // Writing gives the files a new modification time, so cargo does not reuse the mutant's
+        // build.
         for (original, path) in originals {
             std::fs::write(path, original)?;
         }
         done
     }
 
-    /// Builds, which must succeed, and runs the tests of these names.
+    /// Builds a test program, and runs its tests that match `filters`. Fails if it does not
+    /// compile.
     fn test<'a>(
         &self,
         program: &[String],
@@ -530,7 +536,7 @@ impl Sandbox {
         for name in ["KVRAFT_SEED", "PROPTEST_RNG_SEED"] {
             command.env(name, seed.to_string());
         }
-        // Tests of real processes build those of the copy.
+        // Tests of real processes must build their programs from the copy.
         command.env_remove("KVRAFT_BIN_DIR");
         let output = command.output().context("cannot run timeout")?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -543,7 +549,8 @@ impl Sandbox {
 }
 
 impl Drop for Sandbox {
-    /// The build directory is kept: it saves most of the time of the next run.
+    /// Removes the copied sources and the temporary files. The build directory is kept: it saves
+    /// most of the time of the next run.
     fn drop(&mut self) {
         for dir in [&self.tree(), &self.tmp] {
             let _ = std::fs::remove_dir_all(dir);
@@ -551,7 +558,7 @@ impl Drop for Sandbox {
     }
 }
 
-/// The tests that have passed, and those that have failed.
+/// Returns the names of the passed and of the failed tests in the output of `cargo test`.
 fn results(stdout: &str) -> (Vec<String>, Vec<String>) {
     let of = |line: &str, ending: &str| {
         Some(line.strip_prefix("test ")?.strip_suffix(ending)?.to_owned())
@@ -560,7 +567,7 @@ fn results(stdout: &str) -> (Vec<String>, Vec<String>) {
     (passed, stdout.lines().filter_map(|line| of(line, " ... FAILED")).collect())
 }
 
-/// The reason if the tests have no result.
+/// Returns the reason if the tests timed out or were killed.
 fn unfinished(ran: &CommandOutput) -> Option<String> {
     match ran.code {
         Some(124 | 137) => {
@@ -571,12 +578,12 @@ fn unfinished(ran: &CommandOutput) -> Option<String> {
     }
 }
 
-/// The missing facility, if a test was skipped because of it.
+/// Returns the message of the first test that was skipped because this host lacks a facility.
 fn missing_facility(stdout: &str) -> Option<String> {
     stdout.lines().find_map(|line| Some(line.split_once(host::SKIPPED)?.1.to_owned()))
 }
 
-/// With a mutant the command must fail, and the reason must be a test.
+/// Decides whether a test run has caught its mutant. Only the failure of a named test counts.
 fn judge(ran: &CommandOutput) -> Verdict {
     let (passed, failed) = results(&ran.stdout);
     if let Some(why) = unfinished(ran) {
@@ -599,7 +606,7 @@ fn judge(ran: &CommandOutput) -> Verdict {
     }
 }
 
-/// Without a mutant every test with this name must pass, and there must be at least one.
+/// Checks a run without a mutant: at least one test must match `filter`, and all that do must pass.
 fn judge_without(ran: &CommandOutput, filter: &str) -> Result<()> {
     let (mut passed, mut failed) = results(&ran.stdout);
     if let Some(why) = unfinished(ran) {

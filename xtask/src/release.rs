@@ -1,4 +1,4 @@
-//! Builds the programs of the last release from the history of this repository.
+//! Builds the programs of the last release from its commit in this repository.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -25,7 +25,8 @@ fn line(command: &Command) -> String {
     words.join(" ")
 }
 
-/// Runs a command with the same output as this program; any failure is an error.
+/// Prints and runs a command, which inherits standard output and error. Fails unless it exits with
+/// 0.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     echo(command);
     let status = command.status().with_context(|| format!("cannot run {}", line(command)))?;
@@ -59,7 +60,7 @@ pub(crate) fn run_reading(
     Ok(child.wait()?.success())
 }
 
-/// Installs Debian packages, if any are given.
+/// Installs Debian packages, if any are given. Fails without root or apt-get.
 pub(crate) fn install(packages: impl IntoIterator<Item = &'static str>) -> Result<()> {
     let packages = Vec::from_iter(packages).join(" ");
     if packages.is_empty() {
@@ -70,7 +71,7 @@ pub(crate) fn install(packages: impl IntoIterator<Item = &'static str>) -> Resul
         .context("--install needs root and apt-get")
 }
 
-/// The output of a command; `None` if it fails. Prints nothing.
+/// Runs a command silently, and returns its standard output, or `None` if it fails.
 pub(crate) fn output(program: &str, args: &[&str]) -> Option<String> {
     let output = Command::new(program)
         .args(args)
@@ -81,7 +82,7 @@ pub(crate) fn output(program: &str, args: &[&str]) -> Option<String> {
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Returns a sentence that says so if `program` is not installed.
+/// Returns an error message if `program` is not installed.
 pub(crate) fn missing_program(program: &str) -> Option<String> {
     output(program, &["--version"]).is_none().then(|| format!("{program} is not installed"))
 }

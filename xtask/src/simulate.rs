@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 
 use crate::{shell, workspace};
 
-/// The default length.
+/// The default duration of `cargo xtask simulate`, in seconds.
 pub(crate) const SECONDS: u64 = 600;
-/// Number of nodes, profile, and share of the time in twelfths.
+/// The cluster configurations that are simulated, one after the other.
 const PARTS: [(u32, &str, u32); 11] = [
     (3, "default", 2),
     (5, "default", 1),
@@ -39,9 +39,10 @@ pub(crate) fn run(profile: &str, seed: u64, seconds: u64) -> Result<()> {
     Ok(())
 }
 
-/// The arguments of `chaos` for each part.
+/// Returns the arguments of `chaos` for each part.
 fn commands(seed: u64, seconds: u64) -> Vec<Vec<String>> {
     let part = |(number, (nodes, profile, twelfths)): (u64, (u32, &str, u32))| {
+        // Multiply by a large prime, so that neighbouring seeds give distant ranges.
         let first = seed.wrapping_mul(1_000_003) % SEEDS_APART + number * SEEDS_APART;
         let seconds = seconds * u64::from(twelfths) / 12;
         let text = format!(

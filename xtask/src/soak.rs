@@ -1,4 +1,5 @@
-//! Everything that takes too long for CI. A failure does not stop the later parts.
+//! `cargo xtask soak`: runs the tests that take too long for CI. A failure does not stop the later
+//! parts.
 
 use std::process::Command;
 use std::time::Instant;
@@ -9,7 +10,7 @@ use test_support::host;
 
 use crate::{bench, cargo, labs, mutants, release, root, shell, simulate, target_dir};
 
-/// The parts that have no length.
+/// The parts of a soak run that take no `=N` for their length.
 const JOBS: [&str; 6] = ["upgrade", "simulate", "explore", "labs", "guard", "mutants"];
 /// The parts of the program `soak`, which puts real nodes under load on a real disk.
 const LOADS: [&str; 10] = [
@@ -50,7 +51,7 @@ pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// The named parts, or all if none is named.
+/// Returns the named parts of a soak run, or all if none is named. Fails if a name is unknown.
 fn chosen(names: Vec<&str>) -> Result<Vec<&str>> {
     let is_load = |part: &str| LOADS.contains(&part.split_once('=').map_or(part, |(name, _)| name));
     if let Some(unknown) = names.iter().find(|part| !JOBS.contains(part) && !is_load(part)) {

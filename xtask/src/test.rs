@@ -58,8 +58,8 @@ pub(crate) fn run(
         "cargo test failed, see above; the files of failed tests are kept in {}",
         temp.display()
     );
-    // Some processes look now and then whether their test still runs, and there is no notification
-    // of their end.
+    // Give processes time to exit: some only poll whether their test still runs, and nothing
+    // notifies us of their exit.
     let start = Instant::now();
     while !leftovers().new_since(&before).is_empty() && start.elapsed() < Duration::from_secs(30) {
         std::thread::sleep(Duration::from_millis(100));
@@ -92,7 +92,8 @@ fn cargo_test(full: bool, args: &[String]) -> Command {
     command
 }
 
-/// The last line of a run in which no test has failed.
+/// Returns the summary line of a run in which no test has failed. With `install`, a skipped test is
+/// an error.
 fn verdict(notes: &str, install: bool) -> Result<String> {
     let skipped = notes.lines().filter(|line| line.starts_with(host::SKIPPED)).count();
     ensure!(!install || skipped == 0, "{skipped} skipped, and with --install a skip is a failure");

@@ -2,18 +2,19 @@
 
 use anyhow::{Result, bail};
 
-/// rustfmt does not wrap comments, nor the code in most macros.
+/// The maximum length of a line, in characters. rustfmt does not wrap comments, nor the code in
+/// most macros.
 const COLUMNS_MAX: usize = 100;
-/// A string literal of more bytes may overflow its line.
+/// The length in bytes above which a string literal may overflow its line.
 const SHORT_LITERAL_LEN_MAX: usize = 70;
-/// Marks a test that the quick tier leaves out, and `cargo xtask test --full` runs.
+/// The attribute for a test that the quick tier leaves out, and `cargo xtask test --full` runs.
 const FULL_TIER_ONLY: &str = r#"#[ignore = "full tier"]"#;
 
 pub(crate) fn run() -> Result<()> {
     let mut findings = Vec::new();
     let sources = sources()?;
     for (path, text) in &sources {
-        // This file contains the forbidden words.
+        // This file contains the patterns that it looks for.
         if path != "xtask/src/tidy.rs" {
             check_file(path, text, &mut findings);
         }
@@ -25,7 +26,7 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-/// Every Rust source file of the workspace: its path from the root, and its text.
+/// Returns every Rust source file of the workspace: its path from the root, and its text.
 pub(crate) fn sources() -> Result<Vec<(String, String)>> {
     let paths = crate::workspace::files()?.into_iter().filter(|path| path.ends_with(".rs"));
     paths.map(|path| crate::read(&path).map(|text| (path, text))).collect()
@@ -56,7 +57,7 @@ fn check_file(path: &str, text: &str, findings: &mut Vec<String>) {
     }
 }
 
-/// The numbers, from 0, of the lines with a part of a long string literal.
+/// Returns the numbers, from 0, of the lines with a part of a long string literal.
 fn lines_of_long_literals(text: &str) -> Vec<usize> {
     // Without escaped quotes, the next quote ends a literal.
     let text = text.replace(r"\\", "__").replace("\\\"", "__").replace("'\"'", "'_'");

@@ -1,4 +1,4 @@
-//! The workspace of this program: its root, its files and its cargo.
+//! Locates the workspace and its files, and runs Cargo in it.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -6,7 +6,8 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use test_support::host;
 
-/// The cargo that has started this program, with the workspace's root as directory.
+/// Returns a command that runs Cargo in the root of the workspace. It is the same Cargo that has
+/// started this program.
 pub(crate) fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root());
@@ -23,14 +24,14 @@ pub(crate) fn cargo() -> Command {
     command
 }
 
-/// The workspace's root.
+/// Returns the root directory of the workspace.
 pub(crate) fn root() -> PathBuf {
     let xtask = std::env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
     xtask.parent().expect("xtask lies in the workspace").to_owned()
 }
 
-/// Where cargo builds.
+/// Returns Cargo's target directory.
 pub(crate) fn target_dir() -> PathBuf {
     match std::env::var_os("CARGO_TARGET_DIR") {
         Some(dir) => root().join(dir),
@@ -64,13 +65,13 @@ pub(crate) fn temp_dir(name: &str) -> Result<PathBuf> {
     Ok(dir)
 }
 
-/// A file of the workspace, as text.
+/// Reads a text file, given its path from the root. Fails if it is unreadable or not UTF-8.
 pub(crate) fn read(path: &str) -> Result<String> {
     std::fs::read_to_string(root().join(path)).with_context(|| format!("cannot read {path}"))
 }
 
-/// The paths of all files of the workspace from its root, sorted, without those that builds and
-/// runs make.
+/// Returns the sorted paths of all files in the workspace, from its root. It skips `target`, `runs`
+/// and `.git`.
 pub(crate) fn files() -> Result<Vec<String>> {
     let mut files = Vec::new();
     let mut folders = vec![String::new()];

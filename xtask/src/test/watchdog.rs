@@ -58,7 +58,8 @@ pub(super) fn run(command: &mut Command, marker: &str, timeout: Duration) -> Res
     Ok(Outcome { has_passed, hung, left_out: progress.left_out })
 }
 
-/// Delivers bytes as they come, because the name of a running test may not end with a line feed.
+/// Reads a pipe on a new thread, and sends on its bytes as they arrive. It does not wait for whole
+/// lines, because the name of a running test may not end with a line feed.
 fn read_in_background(mut pipe: impl Read + Send + 'static) -> Receiver<Vec<u8>> {
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
@@ -72,17 +73,17 @@ fn read_in_background(mut pipe: impl Read + Send + 'static) -> Receiver<Vec<u8>>
     receiver
 }
 
-/// What the output has told about the tests so far.
+/// The progress of the tests, as parsed from the output of `cargo test`.
 ///
 /// With several threads, the harness prints `test NAME ... ` when a test ends, and names each test
 /// that has run for a minute. With one thread, it only prints `test NAME ... ` when a test begins.
 #[derive(Default)]
 struct Progress {
-    /// The output since the last line feed or name.
+    /// The output since the last line feed or `test NAME ... `.
     line: String,
     /// When a test last began or ended; `None` while Cargo builds.
     last_at: Option<Instant>,
-    /// The name of that test.
+    /// The name of the test that last began or ended.
     last_name: String,
     /// The tests that have run for a minute, and have not ended.
     slow: BTreeSet<String>,
@@ -118,8 +119,8 @@ impl Progress {
         }
     }
 
-    /// Returns the tests that still run, provided that none has ended for a minute, and begins a
-    /// new wait.
+    /// Returns the names of the tests that are still running, and restarts the timeout. The names
+    /// are right only if no test has finished for a minute.
     fn take_running(&mut self) -> Vec<String> {
         self.last_at = Some(Instant::now());
         if self.slow.is_empty() {
