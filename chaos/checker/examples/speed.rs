@@ -10,8 +10,8 @@ use fastrand::Rng;
 
 const CLIENTS: u64 = 64;
 
-/// Histories of a single copy with 64 concurrent clients: each operation takes effect at a moment
-/// within its interval.
+/// A single copy of the store that records its operations as if 64 concurrent clients had sent
+/// them. Each operation takes effect at a moment within its interval.
 struct Copy {
     rng: Rng,
     values: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -67,7 +67,7 @@ impl Copy {
         self.moment += 1000;
         let [before, after] = [self.rng.u64(..CLIENTS * 1000), self.rng.u64(..CLIENTS * 1000)];
         let op = Op::new(self.rng.u64(..CLIENTS), call, self.moment - before);
-        // One call in a thousand gets no reply; half of those with a position did happen.
+        // One operation in a thousand gets no reply, and half of those still get a position.
         let op = match self.rng.u16(..2000) {
             0 => op,
             1 => op.at(self.position),
@@ -95,7 +95,7 @@ fn mixed(ops: usize) -> Recording {
     copy.recording
 }
 
-/// Appends on 100 keys, and a read for every five of them.
+/// Generates a recording of appends to 100 keys, with one get after every fifth append.
 fn appends(appends: usize) -> Recording {
     let mut copy = Copy::new();
     for number in 0..appends {
@@ -110,7 +110,7 @@ fn appends(appends: usize) -> Recording {
     copy.recording
 }
 
-/// Everything but scans on so many keys.
+/// Generates a recording of `ops` gets, puts, deletes and compare-and-swaps on `keys` keys.
 fn without_scans(ops: usize, keys: u64) -> Recording {
     let mut copy = Copy::new();
     for number in 0..ops {
@@ -127,7 +127,7 @@ fn without_scans(ops: usize, keys: u64) -> Recording {
     copy.recording
 }
 
-/// Puts of unique values, and gets.
+/// Generates a recording of gets and of puts with unique values, on 100 keys.
 fn registers(ops: usize) -> Recording {
     let mut copy = Copy::new();
     for number in 0..ops {
@@ -157,7 +157,8 @@ fn judge(what: &str, recording: &Recording) {
     }
 }
 
-/// Times a history with one read in the middle that shows the previous value.
+/// Makes one read in the middle of `recording` stale, and prints how long the checker takes to find
+/// it.
 fn judge_bad(recording: &Recording) {
     let ops = recording.ops();
     let read_of = |op: &Op, key: &[u8]| {

@@ -12,7 +12,8 @@ use crate::tiers::{append, mixed, register, torn, versions};
 use crate::verdict::{Anomaly, GaveUp, Verdict, Violation};
 use crate::{Judged, Limits, Refused};
 
-/// Judges a history.
+/// Decides whether `recording` is linearizable. The verdict is [`Verdict::Unknown`] if a search
+/// exceeds `limits` and no violation is found.
 #[must_use]
 pub fn check(recording: &Recording, limits: &Limits) -> Verdict {
     let prepared = Prepared::new(recording);
@@ -23,8 +24,8 @@ pub fn check(recording: &Recording, limits: &Limits) -> Verdict {
     if let Some(violation) = torn::read(&prepared) {
         return Verdict::Violation(violation);
     }
-    // Either there are no positions, or they contradict the history. If no operation has several
-    // keys, a history is linearizable if the part of every key is (Herlihy and Wing 1990,
+    // Either there are no positions, or they contradict the recording. If no operation has several
+    // keys, a recording is linearizable if the part of every key is (Herlihy and Wing 1990,
     // locality); otherwise the part of every key must still be linearizable.
     let by_key = prepared.by_key();
     let refused = refused(&prepared);
@@ -36,6 +37,7 @@ pub fn check(recording: &Recording, limits: &Limits) -> Verdict {
     let mut misversioned = None;
     let ceiling = versions::Ceiling::new(&prepared);
     let mut left = limits.clone();
+    // Begin with the key whose replay failed, because it most likely has the violation.
     for key in suspect.into_iter().chain((0..by_key.len()).filter(|key| Some(*key) != suspect)) {
         let events = prepared.of_key(key, &by_key[key]);
         misversioned =
@@ -51,6 +53,7 @@ pub fn check(recording: &Recording, limits: &Limits) -> Verdict {
             }
         }
     }
+    // Each key is linearizable alone. Keys that share an operation must also agree on one order.
     if gave_up.is_none() {
         for (keys, events) in connected(&prepared) {
             match searched(&prepared, None, keys, &events, limits) {
@@ -84,6 +87,8 @@ pub fn check(recording: &Recording, limits: &Limits) -> Verdict {
     }
 }
 
+/// Adjusts a violation for the case that the results are linearizable, and only the reported
+/// positions are wrong.
 fn misplaced(mut violation: Box<Violation>, by_time: bool) -> Box<Violation> {
     // A cas or a delete that contradicts the order of the log keeps its own anomaly.
     if !by_time
@@ -98,7 +103,7 @@ fn misplaced(mut violation: Box<Violation>, by_time: bool) -> Box<Violation> {
     violation
 }
 
-/// Refused writes by key: no read may show them.
+/// Returns the refused writes of each key. No read may show their values.
 fn refused<'h>(prepared: &Prepared<'h>) -> Vec<Vec<Refused<'h>>> {
     let mut refused = vec![Vec::new(); prepared.keys.len()];
     for (id, op) in prepared.recording.ops().iter().enumerate() {
@@ -111,6 +116,7 @@ fn refused<'h>(prepared: &Prepared<'h>) -> Vec<Vec<Refused<'h>>> {
     refused
 }
 
+/// Checks the events of one key with the first tier that can decide, and otherwise searches.
 fn of_key(
     prepared: &Prepared<'_>,
     key: Key,
@@ -128,10 +134,10 @@ fn of_key(
     searched(prepared, Some(key), key..key + 1, events, limits)
 }
 
-/// The groups of keys that operations on several keys connect: a range with all keys of the group,
-/// and the events on these.
+/// Groups the keys that are connected by scans or other multi-key operations. Returns, for each
+/// group, a range that covers its keys, and the events on these keys.
 fn connected<'h>(prepared: &Prepared<'h>) -> Vec<(Range<Key>, Vec<Event<'h>>)> {
-    // For each key another one of its group, down to the one that stands for the group.
+    // A union-find forest: each key links to a lower key of its group, and a root to itself.
     let mut links: Vec<Key> = (0..prepared.keys.len()).collect();
     let mut join = |a: Key, b: Key| {
         let a = first(&links, a);
@@ -184,7 +190,7 @@ fn connected<'h>(prepared: &Prepared<'h>) -> Vec<(Range<Key>, Vec<Event<'h>>)> {
     groups.into_iter().map(|(group, (end, events))| (group..end, events)).collect()
 }
 
-/// The first key of a group.
+/// Returns the lowest key in the group of `key`, which is its root in the union-find forest.
 fn first(links: &[Key], mut key: Key) -> Key {
     while links[key] != key {
         key = links[key];
@@ -192,6 +198,8 @@ fn first(links: &[Key], mut key: Key) -> Key {
     key
 }
 
+/// Searches for a valid order of `events`, and turns the result into a verdict. `key` is `None` for
+/// a group of keys.
 fn searched(
     prepared: &Prepared<'_>,
     key: Option<Key>,

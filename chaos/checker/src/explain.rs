@@ -10,10 +10,13 @@ use crate::tiers::mixed::Mixed;
 use crate::tiers::search::{Search, search};
 use crate::verdict::{Anomaly, Explanation, OPS_MAX, Violation, show, show_value};
 
-/// The limits of the searches for an explanation, which are few and small.
+/// The limits of each search that tries to shrink a counterexample.
 const LIMITS: Limits = Limits { steps_max: 50_000, states_max: 50_000 };
+/// The maximum number of searches for shrinking a counterexample, which bounds the time that an
+/// explanation takes.
 const TRIES_MAX: usize = 400;
 
+/// Builds the violation for `events`, for which a search has found no valid order.
 pub(crate) fn explain(
     prepared: &Prepared<'_>,
     key: Option<Key>,
@@ -79,7 +82,8 @@ pub(crate) fn explain(
     name(prepared, key, mixed.as_ref(), &all, &core, culprit)
 }
 
-/// The events as known at a moment.
+/// Returns the events as they were known at `moment`: later ones are left out, and those still
+/// pending have an unknown outcome.
 fn until<'h>(events: &[Event<'h>], moment: u64) -> Vec<Event<'h>> {
     events
         .iter()
@@ -88,7 +92,8 @@ fn until<'h>(events: &[Event<'h>], moment: u64) -> Vec<Event<'h>> {
         .collect()
 }
 
-/// An event that has not returned: reads do not count, and writes may have happened.
+/// Returns `event` as if it had never been answered: a write then may or may not have happened.
+/// Returns `None` for a read, which proves nothing without its answer.
 fn maybe<'h>(event: &Event<'h>) -> Option<Event<'h>> {
     let does = match event.does.clone() {
         does if does.only_reads()
@@ -103,6 +108,8 @@ fn maybe<'h>(event: &Event<'h>) -> Option<Event<'h>> {
     Some(Event { end: u64::MAX, maybe: true, does, ..event.clone() })
 }
 
+/// Returns `events` without the answers of those in `which`, except that of `culprit`. Returns
+/// `None` if that changes nothing.
 fn relaxed<'h>(
     events: &[Event<'h>],
     which: Range<usize>,
@@ -123,7 +130,7 @@ fn relaxed<'h>(
     changed.then_some(relaxed)
 }
 
-/// The value that an operation found when it took effect, according to its answer.
+/// Returns the value that an operation found when it took effect, according to its answer.
 fn saw<'h>(does: &Action<'h>) -> Option<Option<&'h [u8]>> {
     match does {
         Action::Read { found, .. } => Some(*found),
@@ -132,7 +139,7 @@ fn saw<'h>(does: &Action<'h>) -> Option<Option<&'h [u8]>> {
     }
 }
 
-/// Whether the key can have this value after the operation.
+/// Returns whether the key can have this value after the operation.
 fn leaves(does: &Action<'_>, value: Option<&[u8]>) -> bool {
     match (does, value) {
         (Action::Put { value: left, .. } | Action::Cas { value: left, .. }, Some(value)) => {
@@ -144,8 +151,8 @@ fn leaves(does: &Action<'_>, value: Option<&[u8]>) -> bool {
     }
 }
 
-/// Names the anomaly. `all`: the events known when the contradicting answer came; `core`: those
-/// that cannot be ignored.
+/// Classifies the anomaly that the answer of `culprit` shows, and builds its proof. `all` has the
+/// events known when that answer came, and `core` the shrunk counterexample.
 fn name(
     prepared: &Prepared<'_>,
     key: Option<Key>,
@@ -303,7 +310,7 @@ fn name(
     Violation::new(prepared.recording, anomaly, key.map(|key| prepared.keys[key]), &ops, &why)
 }
 
-/// All events on a key.
+/// Returns the single-key events on `key`, and a read for each scan that covers it.
 fn own<'h>(prepared: &Prepared<'h>, key: Key) -> Vec<Event<'h>> {
     let own: Vec<usize> = (0..prepared.events.len())
         .filter(|index| prepared.events[*index].does.key() == Some(key))
@@ -322,7 +329,7 @@ fn writes(does: &Action<'_>, (key, value): &(Key, &[u8])) -> bool {
     does.on(*key).any(|part| leaves(part, Some(value)))
 }
 
-/// Whether two events have a key in common.
+/// Returns whether two events may have a key in common. That is assumed of every multi-key event.
 fn touches(a: &Event<'_>, b: &Event<'_>) -> bool {
     match (a.does.key(), b.does.key()) {
         (Some(a), Some(b)) => a == b,
@@ -330,7 +337,7 @@ fn touches(a: &Event<'_>, b: &Event<'_>) -> bool {
     }
 }
 
-/// Whether any operation of the whole history found the value that this one wrote.
+/// Returns whether any operation of the whole recording found the value that `write` wrote.
 fn is_seen(prepared: &Prepared<'_>, write: &Event<'_>) -> bool {
     prepared.events.iter().any(|event| {
         event.id != write.id

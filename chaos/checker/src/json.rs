@@ -1,4 +1,4 @@
-//! A history as text: one JSON object per line.
+//! The text format of a recording: one JSON object per line.
 //!
 //! | field | of | meaning |
 //! |---|---|---|
@@ -29,53 +29,53 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::recording::{Answer, Call, Name, Op, OpError, Outcome, Recording};
 
-/// A longer line is refused before it is held: a value has at most 1 MiB, and a scan at most some
-/// tens of them.
+/// The maximum length of an input line in bytes, which bounds the memory for reading it. It is
+/// enough for a scan that returns some tens of values of 1 MiB.
 pub const LINE_LEN_MAX: usize = 64 << 20;
 
-/// Some programs begin a text file with this.
+/// The UTF-8 byte order mark, with which some programs begin a text file.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Why a file is not a history.
+/// An error from reading a recording, with the line in which it occurred.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// It could not be read.
+    /// Reading from the input failed.
     #[error("line {line}: {source}")]
     Io {
-        /// Counted from 1.
+        /// The line number, counted from 1.
         line: u64,
-        /// What the system says.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A line is no operation.
+    /// A line does not describe a valid operation.
     #[error("line {line}: {reason}")]
     Line {
-        /// Counted from 1.
+        /// The line number, counted from 1.
         line: u64,
-        /// What is wrong with it.
+        /// The reason why the line is invalid.
         reason: LineError,
     },
 }
 
-/// Why a line is no operation.
+/// The reason why a line does not describe a valid operation.
 #[derive(Debug, thiserror::Error)]
 pub enum LineError {
-    /// See [`LINE_LEN_MAX`].
+    /// The line is longer than [`LINE_LEN_MAX`].
     #[error("longer than {LINE_LEN_MAX} bytes")]
     TooLong,
-    /// By its byte order mark.
+    /// The input begins with the byte order mark of UTF-16.
     #[error("this text is UTF-16, not UTF-8; convert it: iconv -f UTF-16 -t UTF-8 FILE")]
     Utf16,
-    /// Not JSON, or a field of the wrong kind.
+    /// The line is not valid JSON, or a field has the wrong type.
     #[error("{0}")]
     Json(#[from] serde_json::Error),
-    /// A field that such an operation must have.
+    /// A field that this kind of operation requires is missing.
     #[error("a {op} must have `{field}`")]
     Missing { op: &'static str, field: &'static str },
-    /// Bytes in two notations at once.
+    /// The named field is given both as text and in base 64.
     #[error("both `{0}` and `{0}_b64`")]
     Twice(&'static str),
-    /// A field ending in `_b64`.
+    /// The `_b64` form of the named field is not valid base 64.
     #[error("`{0}_b64` is not base 64")]
     Base64(&'static str),
     /// The fields contradict each other.
@@ -83,11 +83,11 @@ pub enum LineError {
     Op(#[from] OpError),
 }
 
-/// Reads all lines; empty ones are skipped.
+/// Reads a recording with one JSON object per line. Blank lines are skipped.
 ///
 /// # Errors
 ///
-/// The first line that is no operation: its number and the reason.
+/// Fails if `input` cannot be read, or at the first line that is not a valid operation.
 pub fn read(mut input: impl BufRead) -> Result<Recording, ReadError> {
     let mut recording = Recording::new();
     let mut text = Vec::new();
@@ -119,19 +119,20 @@ pub fn read(mut input: impl BufRead) -> Result<Recording, ReadError> {
     Ok(recording)
 }
 
-/// One operation from one line.
+/// Parses one line of JSON as an operation. [`Recording::push`] checks the result further.
 ///
 /// # Errors
-/// The line is not a valid operation.
+///
+/// Fails if the line is not JSON, or if a field is missing, given in two forms or invalid.
 pub fn parse(line: &[u8]) -> Result<Op, LineError> {
     serde_json::from_slice::<Line<'_>>(line)?.into_op()
 }
 
-/// One operation and a line feed.
+/// Writes `op` as one line of JSON, including the line feed.
 ///
 /// # Errors
 ///
-/// Those of `out`.
+/// Fails if writing to `out` fails.
 pub fn write(op: &Op, out: &mut impl Write) -> io::Result<()> {
     serde_json::to_writer(&mut *out, &Line::from_op(op))?;
     out.write_all(b"\n")
@@ -139,11 +140,13 @@ pub fn write(op: &Op, out: &mut impl Write) -> io::Result<()> {
 
 type Text<'a> = Option<Cow<'a, str>>;
 
-/// `#[serde(default, deserialize_with = "present")]`: absent is `None`, null is `Some(None)`.
+/// Deserializes a field so that null differs from absence. Together with `#[serde(default)]`, an
+/// absent field is `None`, and a present one is `Some`, even if it is null.
 fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
     T::deserialize(from).map(Some)
 }
 
+/// The JSON object of one operation. The table at the top of this module explains the fields.
 #[derive(Serialize, Deserialize)]
 struct Line<'a> {
     client: Id<'a>,
@@ -262,7 +265,7 @@ enum Found<'a> {
     List(Vec<Item<'a>>),
 }
 
-/// A key; or one with its value, or with a write.
+/// An element of a JSON list: a key, with an optional value and, for a write, its kind.
 #[derive(Serialize, Deserialize)]
 struct Item<'a> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -277,7 +280,7 @@ struct Item<'a> {
     value_b64: Text<'a>,
 }
 
-/// The bytes of a field, from whichever notation is there.
+/// Decodes a field that is given either as text or in base 64. Fails if both forms are present.
 fn bytes(field: &'static str, text: Text<'_>, b64: Text<'_>) -> Result<Option<Vec<u8>>, LineError> {
     match (text, b64) {
         (Some(_), Some(_)) => Err(LineError::Twice(field)),
@@ -289,7 +292,8 @@ fn bytes(field: &'static str, text: Text<'_>, b64: Text<'_>) -> Result<Option<Ve
     }
 }
 
-/// Text if it is, else base 64.
+/// Encodes bytes for JSON. Returns text in first place if they are UTF-8, and otherwise base 64 in
+/// second place.
 fn notation(bytes: &[u8]) -> (Text<'_>, Text<'static>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Some(Cow::Borrowed(text)), None),

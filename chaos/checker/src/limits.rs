@@ -1,13 +1,14 @@
-//! How far a search may go.
+//! The limits on the time and memory of a search.
 
-/// How far a search may go, for each key. They are counts, not times, so that a verdict never
-/// depends on the machine.
+/// The limits of one search for a valid order, on a key or a group of keys. They are counts, not
+/// times, so that a verdict never depends on the machine.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Operations tried, or looked at to find those that can be. A million take some tenths of a
-    /// second.
+    /// The maximum number of steps, each of which tries or examines one operation. A million take
+    /// some tenths of a second.
     pub steps_max: u64,
-    /// States remembered, some 40 bytes each; and operations held that are yet to be tried.
+    /// The maximum number of visited states that the search remembers, at about 40 bytes each. It
+    /// also limits the candidate operations on the search's stack.
     pub states_max: usize,
 }
 

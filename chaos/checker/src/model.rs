@@ -7,7 +7,7 @@ use std::ops::Range;
 use crate::recording::{Answer, Call, Outcome, Recording};
 use crate::verdict::{Anomaly, common};
 
-/// The index of a key among all keys of the history, in byte order.
+/// The index of a key among all keys of the recording, in byte order.
 pub(crate) type Key = usize;
 
 /// The effect of an operation, including its answer.
@@ -17,7 +17,7 @@ pub(crate) enum Action<'h> {
         key: Key,
         found: Option<&'h [u8]>,
     },
-    /// All items from `from` to before `to`.
+    /// A scan that found exactly `items` among the keys `from..to`.
     Scan {
         from: Key,
         to: Key,
@@ -31,7 +31,7 @@ pub(crate) enum Action<'h> {
         key: Key,
         value: &'h [u8],
     },
-    /// `None`: the answer did not say.
+    /// A delete. `existed` is `None` if the answer did not say whether the key existed.
     Delete {
         key: Key,
         existed: Option<bool>,
@@ -42,18 +42,18 @@ pub(crate) enum Action<'h> {
         value: &'h [u8],
         swapped: Option<bool>,
     },
-    /// Several at one moment, each on one key: first what reads, then what writes. A check that did
-    /// not hold is a cas that did not swap.
+    /// Several single-key actions that happen atomically: first the reads, then the writes. A check
+    /// that did not hold is a cas that did not swap.
     Many(Vec<Action<'h>>),
 }
 
 impl<'h> Action<'h> {
-    /// Itself, or what it consists of.
+    /// Returns the parts of a `Many`, or else this action as the only part.
     pub(crate) fn parts(&self) -> &[Action<'h>] {
         if let Action::Many(parts) = self { parts } else { std::slice::from_ref(self) }
     }
 
-    /// The parts on a key. A scan has none.
+    /// Returns the parts of this action that concern `key`. A scan has none.
     pub(crate) fn on(&self, key: Key) -> impl Iterator<Item = &Action<'h>> {
         self.parts().iter().filter(move |part| part.key() == Some(key))
     }
@@ -69,7 +69,8 @@ impl<'h> Action<'h> {
         }
     }
 
-    /// The anomaly if the answer of this conditional write is impossible.
+    /// Returns the anomaly to report if this conditional write's answer is impossible, or `None` if
+    /// the action has no answered condition.
     pub(crate) fn wrong_condition(&self) -> Option<Anomaly> {
         match *self {
             Action::Cas { swapped: Some(swapped), .. } => Some(Anomaly::WrongCas { swapped }),
@@ -85,7 +86,7 @@ impl<'h> Action<'h> {
         }
     }
 
-    /// Whether an operation with this answer changes nothing.
+    /// Returns whether an operation with this answer changes nothing.
     pub(crate) fn only_reads(&self) -> bool {
         match self {
             Action::Many(parts) => parts.iter().all(Action::only_reads),
@@ -101,12 +102,14 @@ impl<'h> Action<'h> {
 /// An operation that happened, or may have.
 #[derive(Clone, Debug)]
 pub(crate) struct Event<'h> {
-    /// Its index in the history.
+    /// The index of the operation in the recording.
     pub(crate) id: usize,
+    /// The time at which the operation was invoked, in nanoseconds.
     pub(crate) call: u64,
-    /// `u64::MAX`: it may happen at any time after its call.
+    /// The time at which the operation returned, or `u64::MAX` if its outcome is unknown, so that
+    /// it may take effect at any time after its call.
     pub(crate) end: u64,
-    /// Whether it may not have happened.
+    /// Whether it is uncertain that the operation took effect at all.
     pub(crate) maybe: bool,
     pub(crate) position: Option<u64>,
     pub(crate) version: Option<u64>,
@@ -114,26 +117,26 @@ pub(crate) struct Event<'h> {
 }
 
 impl Event<'_> {
-    /// Whether this event had returned before `other` was called. Intervals are closed: with equal
-    /// times either may have come first.
+    /// Returns whether this event had returned before `other` was called. Intervals are closed:
+    /// with equal times either may have come first.
     pub(crate) fn precedes(&self, other: &Event<'_>) -> bool {
         over_before(self.end, other.call)
     }
 }
 
-/// Whether an event that returned at `end` comes before one that was called at `call`.
+/// Returns whether an event that returned at `end` comes before one that was called at `call`.
 pub(crate) fn over_before(end: u64, call: u64) -> bool {
     end < call
 }
 
-/// A history, prepared for the tiers.
+/// A recording in the form that the checks use, with numbered keys and sorted events.
 pub(crate) struct Prepared<'h> {
     pub(crate) recording: &'h Recording,
     /// All keys, in byte order.
     pub(crate) keys: Vec<&'h [u8]>,
     /// All events that happened or may have happened, in order of their calls.
     pub(crate) events: Vec<Event<'h>>,
-    /// The indexes of the scans.
+    /// The indexes in `events` of all scans.
     pub(crate) scans: Vec<usize>,
 }
 
@@ -161,8 +164,8 @@ impl<'h> Prepared<'h> {
         Prepared { recording, keys, events, scans }
     }
 
-    /// The write whose value has the longest common prefix with `found`: if `found` was never
-    /// written, it may be that value, damaged.
+    /// Returns the id of the write to `key` whose value has the longest common prefix with `found`:
+    /// if `found` was never written, it may be that value, damaged.
     pub(crate) fn most_like(&self, key: Key, found: &[u8]) -> Option<usize> {
         let same = |does: &Action<'_>| match does {
             Action::Put { value, .. }
@@ -175,10 +178,11 @@ impl<'h> Prepared<'h> {
             .iter()
             .flat_map(|event| event.does.on(key).map(|part| (same(part), event.id)));
         let (same, id) = writes.max()?;
+        // A short common prefix is probably chance, and would mislead the reader of the proof.
         (same > found.len() / 4).then_some(id)
     }
 
-    /// The events of every key; scans are not included.
+    /// Returns, for each key, the indexes of its events. Scans are not included.
     pub(crate) fn by_key(&self) -> Vec<Vec<usize>> {
         let mut by_key = vec![Vec::new(); self.keys.len()];
         for (index, event) in self.events.iter().enumerate() {
@@ -191,10 +195,10 @@ impl<'h> Prepared<'h> {
         by_key
     }
 
-    /// All events on a key, in order of the calls; a scan is a read of each key in its range.
-    /// Computed for one key at a time, because all keys times all scans may not fit into memory.
-    /// Two kinds of checks are left out: those that did not hold, and those of transactions without
-    /// an answer.
+    /// Returns all events on a key, in order of the calls; a scan is a read of each key in its
+    /// range. Computed for one key at a time, because all keys times all scans may not fit into
+    /// memory. Two kinds of checks are left out: those that did not hold, and those of transactions
+    /// without an answer.
     pub(crate) fn of_key(&self, key: Key, own: &[usize]) -> Vec<Event<'h>> {
         let scans = self.scans.iter().copied().filter(|index| match &self.events[*index].does {
             Action::Scan { from, to, .. } => (*from..*to).contains(&key),
@@ -217,7 +221,8 @@ impl<'h> Prepared<'h> {
 }
 
 impl<'h> Event<'h> {
-    /// What it does on one key: a scan reads it.
+    /// Returns the parts of this event on `key`, each as an event. A scan becomes a read of the
+    /// key.
     pub(crate) fn at_key(&self, key: Key) -> impl Iterator<Item = Event<'h>> {
         let read = match &self.does {
             Action::Scan { items, .. } => {
@@ -232,12 +237,14 @@ impl<'h> Event<'h> {
         read.into_iter().chain(self.does.on(key).cloned()).map(|does| self.part(does))
     }
 
-    /// This event, reduced to one of its actions.
+    /// Returns a copy of this event that has only the given action.
     pub(crate) fn part(&self, does: Action<'h>) -> Event<'h> {
         Event { does, ..*self }
     }
 }
 
+/// Converts operation `id` to an event. Returns `None` for a refused operation or an unanswered
+/// read, because neither restricts the order.
 fn event<'h>(
     recording: &'h Recording,
     keys: &[&[u8]],
@@ -331,7 +338,7 @@ fn event<'h>(
     })
 }
 
-/// The data to undo a step.
+/// The information that [`Model::undo`] needs to revert one action.
 pub(crate) struct Undo {
     key: Key,
     hash: u128,
@@ -342,7 +349,8 @@ enum Previous {
     Same,
     Value(Option<Vec<u8>>),
     Shorter(usize),
-    /// Several steps.
+    /// The undo records of the parts of a multi-key action, in the order in which they were
+    /// applied.
     Each(Vec<Undo>),
 }
 
@@ -354,7 +362,7 @@ impl Undo {
 
 /// The current state of the store.
 pub(crate) struct Model {
-    /// The first key that it holds.
+    /// The lowest key of the model, which has index 0 in `values` and `hashes`.
     base: Key,
     values: Vec<Option<Vec<u8>>>,
     /// The keys that have a value, for scans.
@@ -370,7 +378,7 @@ fn hash_bytes(hash: u128, bytes: &[u8]) -> u128 {
     bytes.iter().fold(hash, |hash, byte| (hash ^ u128::from(*byte)).wrapping_mul(FNV_PRIME))
 }
 
-/// A hash of a number, equal in every run.
+/// Returns a deterministic hash of `number`, built from the mixing function of SplitMix64.
 pub(crate) fn spread(number: u128) -> u128 {
     let lane = |bits: u128, salt: u64| {
         let mut z = u64::try_from(bits & u128::from(u64::MAX)).expect("masked").wrapping_add(salt);
@@ -385,7 +393,7 @@ pub(crate) fn spread(number: u128) -> u128 {
 }
 
 impl Model {
-    /// An empty store for these keys.
+    /// Creates an empty store that can hold the keys in `keys`.
     pub(crate) fn new(keys: Range<Key>) -> Model {
         let base = keys.start;
         let count = keys.len();
@@ -402,7 +410,8 @@ impl Model {
         self.values[key - self.base].as_deref()
     }
 
-    /// The hash of the state. Different states have the same hash with a probability of 2^-128.
+    /// Returns the hash of the state. Different states have the same hash with a probability of
+    /// 2^-128.
     pub(crate) fn hash(&self) -> u128 {
         self.hash
     }
@@ -450,7 +459,7 @@ impl Model {
         }
     }
 
-    /// The first key whose value differs from the result of a scan.
+    /// Returns the first key whose value differs from the result of a scan.
     pub(crate) fn scan_differs(
         &self,
         from: Key,
@@ -518,6 +527,7 @@ impl Model {
 
     fn set_hash(&mut self, key: Key, hash: u128) {
         let mixed = |hash: u128| if hash == 0 { 0 } else { spread(hash ^ spread(key as u128 + 1)) };
+        // The hash of the state is the XOR over all keys, so one key's share can be swapped out.
         self.hash ^= mixed(self.hashes[key - self.base]) ^ mixed(hash);
         self.hashes[key - self.base] = hash;
     }

@@ -1,10 +1,10 @@
-//! The history: the calls of the clients, with their times and results.
+//! The recording: the calls of the clients, with their times and results.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-/// A client, session or node, as its own system calls it.
+/// The name or number of a client, session or node in the system under test.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Name {
     Number(u64),
@@ -32,17 +32,17 @@ impl From<&str> for Name {
     }
 }
 
-/// What a client asks for. Keys and values are any bytes.
+/// The operation that a client invokes, with its arguments. Keys and values are any bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
-    /// The value of a key.
+    /// Reads the value of a key.
     Get { key: Vec<u8> },
-    /// Writes a value.
+    /// Sets the value of a key.
     Put { key: Vec<u8>, value: Vec<u8> },
-    /// Writes behind what is there; a missing key is made.
+    /// Appends to the value of a key, and creates the key if it is missing.
     Append {
         key: Vec<u8>,
-        /// What is added.
+        /// The bytes to append.
         value: Vec<u8>,
     },
     /// Removes a key.
@@ -50,34 +50,35 @@ pub enum Call {
     /// Writes `value` if the key now has `expect`; `None` expects no such key.
     Cas {
         key: Vec<u8>,
-        /// What must be there.
+        /// The value that the key must have, or `None` if the key must not exist.
         expect: Option<Vec<u8>>,
-        /// What is written if it is.
+        /// The new value, which is written if the comparison succeeds.
         value: Vec<u8>,
     },
-    /// The values of several keys at one moment.
+    /// Reads several keys atomically.
     GetMany { keys: Vec<Vec<u8>> },
     /// Does all writes at one moment if all checks hold, and otherwise none.
     Transaction {
-        /// Keys, with what must be there; `None`: no such key.
+        /// The conditions: each is a key and its expected value, or `None` if the key must not
+        /// exist.
         checks: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-        /// Puts, appends and deletes, each of another key.
+        /// The puts, appends and deletes to apply. Each must have a different key.
         writes: Vec<Call>,
     },
-    /// All keys from `from` (included) to `to` (not included), in byte order, at most `limit` of
-    /// them.
+    /// Reads the keys from `from` (included) to `to` (not included), in byte order, at most `limit`
+    /// of them.
     Scan {
-        /// The first key that counts; `None`: the first there is.
+        /// The inclusive lower bound, or `None` to begin at the first key.
         from: Option<Vec<u8>>,
-        /// The first that no longer counts; `None`: there is no end.
+        /// The exclusive upper bound, or `None` to continue to the last key.
         to: Option<Vec<u8>>,
-        /// No more than this.
+        /// The maximum number of keys to return.
         limit: Option<u64>,
     },
 }
 
 impl Call {
-    /// Whether the call only reads.
+    /// Returns whether the call only reads.
     #[must_use]
     pub fn is_read(&self) -> bool {
         match self {
@@ -87,7 +88,7 @@ impl Call {
         }
     }
 
-    /// Its key, if it is a call for one key.
+    /// Returns the key of a single-key operation, and `None` for all others.
     #[must_use]
     pub fn key(&self) -> Option<&[u8]> {
         match self {
@@ -100,7 +101,7 @@ impl Call {
         }
     }
 
-    /// All keys that it names; a scan names none.
+    /// Returns all keys that the operation names. A scan names none.
     #[must_use]
     pub fn keys(&self) -> Vec<&[u8]> {
         match self {
@@ -118,29 +119,28 @@ impl Call {
 /// The result of a completed call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Done, and nothing else: put, append, and a delete that does not tell whether the key
-    /// existed.
+    /// Success without a result: the answer of a put, an append, a committed transaction, or a
+    /// delete that does not tell whether the key existed.
     Done,
-    /// Of a get: the value, or `None` if there is no such key.
+    /// The value that a get found, or `None` if there is no such key.
     Value(Option<Vec<u8>>),
-    /// Of a delete, whether the key existed; of a cas, whether it swapped.
+    /// Whether a delete found its key, or whether a compare-and-swap swapped.
     Flag(bool),
-    /// Of a scan: keys and values, in byte order of the keys. Of a read of several keys: those that
-    /// exist.
+    /// The keys and values that a scan or a multi-key get found. Those of a scan are in byte order.
     List(Vec<(Vec<u8>, Vec<u8>)>),
-    /// Of a transaction that had no effect: its first check that did not hold, counted from 0. One
-    /// that had its effect is `Done`.
+    /// The index of the first check of a transaction that did not hold, so that nothing was
+    /// written.
     CheckFailed(usize),
 }
 
-/// How a call ended.
+/// Whether an operation took effect, as far as its client knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It took effect, between call and return.
+    /// The operation took effect between call and return.
     Ok(Answer),
-    /// It had no effect, and never will.
+    /// The operation had no effect, and never will.
     Fail,
-    /// It may have happened at any time after its call, may still happen, or never.
+    /// The operation may take effect at any time after its call, or never.
     Unknown,
 }
 
@@ -149,27 +149,28 @@ pub enum Outcome {
 pub struct Op {
     pub client: Name,
     pub call: Call,
-    /// The time of the call. All times of a history are from one clock.
+    /// The time of the call. All times of a recording are from one clock.
     pub call_ns: u64,
     /// The time of the reply. `None`: there was none.
     pub return_ns: Option<u64>,
     pub outcome: Outcome,
-    /// The position in the log at which it took effect; for a read, the last position that it saw.
-    /// An unknown write with a position did happen, and an unknown transaction was committed.
+    /// The position in the log at which the operation took effect; for a read, the last position
+    /// that it saw. An unknown write with a position did happen, and an unknown transaction was
+    /// committed.
     pub position: Option<u64>,
-    /// The version of the key after it: one more with every write, and above all earlier ones if
-    /// the key is created again. 0: there is no such key.
+    /// The version of the key after the operation. It grows by one with every write, and is above
+    /// all earlier ones if the key is created again. 0: there is no such key.
     pub version: Option<u64>,
     /// The client's session, for information only.
     pub session: Option<Name>,
-    /// The number of the call in its session.
+    /// The sequence number of the write in its session.
     pub seq: Option<u64>,
     /// The node that answered, for information only.
     pub node: Option<Name>,
 }
 
 impl Op {
-    /// A call whose outcome is not known yet.
+    /// Creates an operation that was invoked at `call_ns`, and whose outcome is still unknown.
     #[must_use]
     pub fn new(client: impl Into<Name>, call: Call, call_ns: u64) -> Op {
         Op {
@@ -209,7 +210,8 @@ impl Op {
         self
     }
 
-    /// The writes on single keys that it would have made, if it had no effect.
+    /// Returns the single-key writes that this operation asked for but certainly did not make,
+    /// because it was refused or failed a check.
     pub(crate) fn refused_writes(&self) -> &[Call] {
         match (&self.outcome, &self.call) {
             (
@@ -272,10 +274,10 @@ impl Op {
     }
 }
 
-/// 292 years; larger values stand for "never".
+/// The latest valid time, about 292 years. Larger values are reserved to mean "never".
 const TIME_NS_MAX: u64 = 1 << 63;
 
-/// Why an operation cannot be part of a history.
+/// The reason why an operation cannot be part of a recording.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OpError {
     #[error("return_ns is less than call_ns")]
@@ -294,14 +296,15 @@ pub enum OpError {
     WrongWrites,
 }
 
-/// Operations, in any order. The store was empty before the first.
+/// The operations that the clients of one run invoked, with their results, in any order. The store
+/// is assumed to be empty before the first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recording {
     ops: Vec<Op>,
 }
 
 impl Recording {
-    /// An empty history.
+    /// Creates an empty recording.
     #[must_use]
     pub fn new() -> Recording {
         Recording::default()
@@ -311,7 +314,8 @@ impl Recording {
     ///
     /// # Errors
     ///
-    /// The operation contradicts itself.
+    /// Fails if the operation contradicts itself, for example if it returns before its call or has
+    /// an answer of the wrong kind. [`OpError`] lists all cases.
     pub fn push(&mut self, op: Op) -> Result<(), OpError> {
         op.check()?;
         self.ops.push(op);

@@ -1,4 +1,4 @@
-//! The ways to judge a history; `check` tries them in order.
+//! The ways to judge a recording; `check` tries them in order.
 
 pub(crate) mod append; // keys that are only appended to
 pub(crate) mod mixed; // keys that are put and appended to

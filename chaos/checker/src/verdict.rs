@@ -5,37 +5,37 @@ use std::fmt;
 
 use crate::recording::{Answer, Call, Op, Outcome, Recording};
 
-/// The verdict on a history.
+/// The checker's decision on whether a recording is linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// There is an order of the operations, each at a moment between its call and its return, that
     /// gives all the answers.
     Linearizable,
-    /// There is no such order.
+    /// No order of the operations explains all answers, so the recording is not linearizable.
     Violation(Box<Violation>),
-    /// The checker gave up.
+    /// The checker could not decide, because a search exceeded its limits.
     Unknown(GaveUp),
 }
 
-/// The limit that was exceeded.
+/// The limit that a search exceeded before it could decide.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GaveUp {
     #[error("{ops} operations {on} need more than {steps_max} steps to search", on = on(key))]
     Steps {
-        /// The key; `None`: several, connected by operations.
+        /// The key that was searched, or `None` for a group of keys that share operations.
         key: Option<Vec<u8>>,
-        /// The number of operations on it.
+        /// The number of operations in the search.
         ops: usize,
-        /// See [`crate::Limits`].
+        /// The limit that was exceeded, [`crate::Limits::steps_max`].
         steps_max: u64,
     },
     #[error("{ops} operations {on} need more than {states_max} states to search", on = on(key))]
     States {
-        /// The key; `None`: several, connected by operations.
+        /// The key that was searched, or `None` for a group of keys that share operations.
         key: Option<Vec<u8>>,
-        /// The number of operations on it.
+        /// The number of operations in the search.
         ops: usize,
-        /// See [`crate::Limits`].
+        /// The limit that was exceeded, [`crate::Limits::states_max`].
         states_max: usize,
     },
 }
@@ -53,13 +53,13 @@ pub enum Anomaly {
     StaleRead,
     /// No read ever shows a completed write.
     LostWrite,
-    /// One write that took effect twice.
+    /// One write took effect twice.
     Duplicate,
     /// Two reads of one key each show a write that the other misses.
     Fork,
     /// A read misses a write that an earlier read has shown.
     NonMonotonicRead,
-    /// A value that was never written, or not yet.
+    /// A read shows a value that was never written, or not yet.
     PhantomValue,
     /// Two consecutive writes took effect in the opposite order.
     ReorderedWrites,
@@ -68,25 +68,25 @@ pub enum Anomaly {
     /// A cas swapped although the key had another value, or did not although the key had the
     /// expected one.
     WrongCas {
-        /// Its answer.
+        /// Whether the compare-and-swap reported that it swapped.
         swapped: bool,
     },
     /// A read of several keys shows a part of a transaction.
     TornRead,
     /// A transaction had an effect although a check did not hold, or had none although all held.
     WrongCheck {
-        /// Its answer.
+        /// Whether the transaction reported that all its checks held.
         held: bool,
     },
     /// A delete reported a key that did not exist, or missed one that did.
     WrongDelete {
-        /// Its answer.
+        /// Whether the delete reported that the key existed.
         existed: bool,
     },
 }
 
 impl Anomaly {
-    /// A description of the anomaly.
+    /// Returns a description of the anomaly.
     #[must_use]
     pub fn meaning(self) -> &'static str {
         match self {
@@ -138,28 +138,29 @@ impl fmt::Display for Anomaly {
     }
 }
 
-/// The proof that a history is not linearizable.
+/// The proof that a recording is not linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     pub anomaly: Anomaly,
-    /// `None`: more than one key is involved.
+    /// The key of the violation, or `None` if several keys are involved.
     pub key: Option<Vec<u8>>,
-    /// The indexes of the operations that prove it, in order of their calls, at most [`OPS_MAX`].
+    /// The indexes of the operations that prove the violation, in order of their calls, at most
+    /// [`OPS_MAX`].
     pub ops: Vec<usize>,
-    /// The one of `ops` whose answer contradicts the others.
+    /// The operation in `ops` whose answer contradicts the others.
     pub culprit: usize,
     /// The call and the answer of each of `ops`, as short text.
     pub summaries: Vec<String>,
     /// The proof as text: the operations, then the reasons why they contradict each other.
     pub sentences: Vec<String>,
-    /// The intervals of the operations, one line each.
+    /// A text diagram of the operations' time intervals, with one line for each.
     pub drawing: String,
 }
 
 /// The maximum number of operations in a proof: more are hard to understand.
 pub const OPS_MAX: usize = 6;
 
-/// The items of longer lists are only counted.
+/// The maximum number of list items that a proof prints in full. Longer lists are summarised.
 const LISTED_MAX: usize = 4;
 
 impl fmt::Display for Violation {
@@ -177,18 +178,19 @@ impl fmt::Display for Violation {
     }
 }
 
-/// A part of the proof.
+/// One sentence in the proof of a violation.
 pub(crate) enum Explanation {
-    /// The first had returned before the second was called.
+    /// States that the first operation had returned before the second was called.
     Before(usize, usize),
-    /// The first is an operation, the rest is said of it: "A saw ...".
+    /// A statement about one operation, which is printed after its label: "A saw ...".
     Of(usize, String),
-    /// Not about a certain operation.
+    /// A statement that is printed as it is, without the label of an operation.
     Text(String),
 }
 
 impl Violation {
-    /// `ops`: the operations that prove it, the one with the wrong answer first.
+    /// Builds a violation with its sentences and its drawing. `ops` has the operations that prove
+    /// it, beginning with the one whose answer is wrong.
     pub(crate) fn new(
         recording: &Recording,
         anomaly: Anomaly,
@@ -240,11 +242,11 @@ impl Violation {
     }
 }
 
-/// The length of the shown part at each end of a long value; twice that around a difference to
-/// another value.
+/// The number of bytes printed from each end of a long value, or on each side of the place where it
+/// differs from another value.
 const PART: usize = 24;
 
-/// Bytes as text: escaped, in quotes, without the middle of long values.
+/// Formats bytes for a proof: escaped, in quotes, without the middle of long values.
 pub(crate) fn show(bytes: &[u8]) -> String {
     if bytes.len() <= 2 * PART + 3 {
         return format!("\"{}\"", bytes.escape_ascii());
@@ -257,7 +259,8 @@ pub(crate) fn show(bytes: &[u8]) -> String {
     )
 }
 
-/// Bytes as text. Of a long value it shows the part that differs from `other`.
+/// Formats bytes for a comparison with `other`. Of a long value it shows the part that differs from
+/// `other`.
 pub(crate) fn show_against(bytes: &[u8], other: &[u8]) -> String {
     let same = common(bytes, other);
     let from = same.saturating_sub(PART);
@@ -273,7 +276,7 @@ pub(crate) fn show_against(bytes: &[u8], other: &[u8]) -> String {
     )
 }
 
-/// The length of the common prefix.
+/// Returns the length of the common prefix.
 pub(crate) fn common(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
@@ -301,7 +304,7 @@ impl Subject<'_> {
     }
 }
 
-/// The values that an operation wrote, expected or found under a key.
+/// Returns the values that an operation wrote, expected or found under a key.
 fn values<'h>(op: &'h Op, about: Option<&[u8]>) -> Vec<&'h [u8]> {
     let written = |call: &'h Call| match call {
         Call::Put { value, .. } | Call::Append { value, .. } => Some(&value[..]),
@@ -337,7 +340,8 @@ pub(crate) fn show_value(value: Option<&[u8]>) -> String {
     value.map_or("no such key".into(), show)
 }
 
-/// The texts of all items; of many only those on the key in question, and the number of the others.
+/// Formats each of `items` with `text`. Of a long list, it formats only the items on the
+/// violation's key, and counts the others.
 fn list<T>(
     items: &[T],
     key: impl Fn(&T) -> &[u8],
@@ -352,7 +356,7 @@ fn list<T>(
     texts
 }
 
-/// A short text for a call.
+/// Returns a short text for a call.
 fn asks(call: &Call, about: &Subject<'_>) -> String {
     match call {
         Call::Get { key } => format!("get {}", show(key)),
@@ -404,7 +408,7 @@ fn asks(call: &Call, about: &Subject<'_>) -> String {
     }
 }
 
-/// A short text for a call and its answer; for a scan only the items that concern `about`.
+/// Returns a short text for a call and its answer; for a scan only the items that concern `about`.
 fn summary(op: &Op, about: &Subject<'_>) -> String {
     let answer = match &op.outcome {
         Outcome::Fail => " -> refused".into(),
@@ -437,7 +441,7 @@ fn summary(op: &Op, about: &Subject<'_>) -> String {
     asks(&op.call, about) + &answer
 }
 
-/// The call and its answer: `get "x" -> "old"`. Long values are shortened.
+/// Formats the call and its answer: `get "x" -> "old"`. Long values are shortened.
 impl fmt::Display for Op {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&summary(self, &Subject { key: None, values: &[] }))

@@ -1,5 +1,5 @@
-//! Changes one answer of a good history to cause each anomaly: the checker must find it and name it
-//! correctly.
+//! Changes one answer of a good recording to cause each anomaly: the checker must find it and name
+//! it correctly.
 
 use fastrand::Rng;
 use test_support::effort;
@@ -12,8 +12,8 @@ use crate::tiers::witness::{Witness, witness};
 use crate::verdict::Anomaly::{self, *};
 use crate::{Limits, OPS_MAX, Verdict, check};
 
-/// Changes an execution on a key of its choice; returns the anomalies that are correct names for
-/// it. `None`: the execution has no suitable place.
+/// A function that plants one anomaly in a correct execution. It returns the anomalies that the
+/// checker may report for it, or `None` if the execution has no suitable place.
 type Mutation = fn(&mut Rng, &mut Execution) -> Option<&'static [Anomaly]>;
 
 const APPENDS: [(&str, Mutation); 9] = [
@@ -28,7 +28,7 @@ const APPENDS: [(&str, Mutation); 9] = [
     ("reordered", reordered),
 ];
 
-/// Mutations of keys with puts and appends.
+/// The mutations for executions whose keys get both puts and appends.
 const WORDS: [(&str, Mutation); 8] = [
     ("stale", stale_append),
     ("went back", went_back_append),
@@ -73,7 +73,7 @@ fn written(op: &Op) -> &[u8] {
     }
 }
 
-/// `.1.22` as `.1`, `.22`.
+/// Splits a value into the words that were written: `.1.22` becomes `.1` and `.22`.
 fn words(value: &[u8]) -> Vec<Vec<u8>> {
     value.split(|byte| *byte == b'.').skip(1).map(|word| [b".", word].concat()).collect()
 }
@@ -83,7 +83,7 @@ fn set(op: &mut Op, value: &[u8]) {
     op.version = None;
 }
 
-/// All choices, in random order.
+/// Returns all choices, in random order.
 fn shuffled(rng: &mut Rng, choices: impl Iterator<Item = usize>) -> Vec<usize> {
     let mut choices: Vec<usize> = choices.collect();
     rng.shuffle(&mut choices);
@@ -97,13 +97,14 @@ impl Execution {
         })
     }
 
-    /// The write of a value on the same key.
+    /// Returns the index of the operation that wrote `value` to `key`.
     fn writer(&self, key: Option<&[u8]>, value: &[u8]) -> Option<usize> {
         (0..self.ops.len())
             .find(|op| self.ops[*op].call.key() == key && written(&self.ops[*op]) == value)
     }
 
-    /// A read, the last word that it shows, and the append of that.
+    /// Returns the reads in random order, each with the last word of its value and the write of
+    /// that word.
     fn last_words(&self, rng: &mut Rng) -> Vec<(usize, Vec<u8>, usize)> {
         let reads = shuffled(rng, self.reads());
         let last = |read: usize| found(&self.ops[read]).and_then(|value| words(value).pop());
@@ -123,7 +124,7 @@ impl Execution {
                 .is_some_and(|value| words(value).iter().any(|other| other == word))
     }
 
-    /// Whether a read must show this append.
+    /// Returns whether a read must show this append.
     fn had_to_show(&self, read: usize, append: usize) -> bool {
         let ops = &self.ops;
         let key = self.ops[read].call.key();
@@ -220,7 +221,8 @@ fn fork(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> 
     Some(&[Fork])
 }
 
-/// An append that a read shows before its put is also out of order.
+/// Swaps two words in one read, like [`fork`]. If that moves an append before its put, the checker
+/// may also report reordered writes.
 fn fork_or_reordered(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
     fork(rng, execution).map(|_| &[Fork, ReorderedWrites][..])
 }
@@ -249,8 +251,8 @@ fn reordered(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anoma
     Some(&[ReorderedWrites])
 }
 
-/// A read, the put that it shows, and the put before, which had returned when the later one was
-/// called.
+/// Picks a read, the put that it shows, and the previous put, which had returned when the later one
+/// was called.
 fn overwritten(
     rng: &mut Rng,
     execution: &Execution,
@@ -332,7 +334,7 @@ fn refused(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly
     (!over(&execution.ops[read], &execution.ops[write])).then_some(&[PhantomValue])
 }
 
-/// A read shows a value that is written only after it returned.
+/// Makes a read show a value that is written only after the read returned.
 fn future(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
     let ops = &execution.ops;
     let (read, value) = shuffled(rng, execution.reads()).into_iter().find_map(|read| {
@@ -415,7 +417,8 @@ fn delete_forgotten(_: &mut Rng, execution: &mut Execution) -> Option<&'static [
     Some(&[NonMonotonicRead])
 }
 
-/// For each key alone every scan is correct; together they show the two writes in both orders.
+/// Adds two scans that show two concurrent writes in opposite orders, although each key alone is
+/// linearizable.
 fn torn_scan(_: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
     let scan = |items: &[(&[u8], &str)]| {
         let items =
@@ -436,12 +439,12 @@ fn torn_scan(_: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly
     Some(&[Fork, WrongPosition])
 }
 
-/// The result of a mutation.
+/// A recording with a planted anomaly, and the names that the checker may give to it.
 struct Bad {
     what: String,
     recording: Recording,
     names: &'static [Anomaly],
-    /// Whether each key alone shows it.
+    /// Whether checking each key separately is enough to find the anomaly.
     by_key: bool,
 }
 
@@ -479,7 +482,7 @@ fn bad(seeds: std::ops::Range<u64>) -> Vec<Bad> {
     all
 }
 
-/// Bad histories that are not found, or named wrongly, or not explained.
+/// Returns a message for each planted anomaly that the checker misses, misnames or explains badly.
 fn not_caught(seeds: std::ops::Range<u64>) -> Vec<String> {
     let mut wrong = Vec::new();
     for Bad { what, recording, names, .. } in bad(seeds) {
@@ -554,8 +557,8 @@ fn a_value_that_a_read_shows_twice_is_a_duplicate_also_after_a_put() {
     );
 }
 
-/// The history reduced to these operations: other reads are left out, and other writes may have
-/// happened at any time or never.
+/// Returns the recording reduced to these operations: other reads are left out, and other writes
+/// may have happened at any time or never.
 pub(super) fn only(recording: &Recording, ops: &[usize]) -> Recording {
     let mut named = Recording::new();
     for (id, op) in recording.ops().iter().enumerate() {
@@ -585,7 +588,8 @@ fn the_reported_operations_alone_prove_the_violation() {
     }
 }
 
-/// With positions and nothing unknown there is one order, and one answer to everything.
+/// Changes one result in a recording in which every operation has a position. Only one order is
+/// possible then, so the checker must report a violation.
 #[test]
 fn with_positions_every_changed_result_is_a_violation() {
     let mut changed = 0;

@@ -1,4 +1,4 @@
-//! Compares the verdicts on short histories with random answers with a search through all orders.
+//! Compares the verdicts on short recordings with random answers with a search through all orders.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::tiers::search::{Search, search};
 use crate::tiers::witness::{Witness, witness};
 use crate::{Limits, Verdict, check};
 
-/// Values and versions.
+/// The reference store of the brute-force search, with a value and a version for each key.
 #[derive(Clone, Default)]
 struct Store {
     keys: BTreeMap<Vec<u8>, (Vec<u8>, u64)>,
@@ -28,8 +28,8 @@ impl Store {
     }
 }
 
-/// Whether an order of the remaining operations, beginning with `store`, gives all answers and
-/// versions; `by_position`: and all positions.
+/// Returns whether an order of the remaining operations, beginning with `store`, gives all answers
+/// and versions; `by_position`: and all positions.
 fn some_order(ops: &[&Op], done: u32, store: &Store, by_position: bool) -> bool {
     let is_left = |index: &usize| done & 1 << index == 0;
     // An operation with a position did happen.
@@ -126,7 +126,8 @@ fn run(store: &mut Store, call: &Call) -> Answer {
     Answer::Done
 }
 
-/// Random calls at random times with answers that are often possible.
+/// Generates a short recording of random operations at random times, with answers that are often
+/// possible.
 fn random(rng: &mut Rng, workload: Workload) -> Recording {
     let mut recording = Recording::new();
     let count = rng.usize(1..8);
@@ -210,7 +211,7 @@ fn truth(recording: &Recording) -> bool {
     some_order(&happened(recording), 0, &Store::default(), false)
 }
 
-/// All operations except refused calls and reads without an answer.
+/// Returns all operations except refused calls and reads without an answer.
 fn happened(recording: &Recording) -> Vec<&Op> {
     let counts = |op: &&Op| {
         op.outcome != Outcome::Fail && !(op.outcome == Outcome::Unknown && op.call.is_read())
@@ -222,7 +223,8 @@ fn workload(seed: u64) -> Workload {
     WORKLOADS.get(usize::try_from(seed % 6).unwrap()).copied().unwrap_or(Workload::Words)
 }
 
-/// The number of histories with a wrong verdict, and the number of linearizable ones.
+/// Checks one random recording per seed. Returns a message for each verdict that differs from brute
+/// force, and the number of linearizable recordings.
 fn disagreements(seeds: std::ops::Range<u64>) -> (Vec<String>, usize) {
     let mut disagreements = Vec::new();
     let mut linearizable = 0;
@@ -276,7 +278,8 @@ fn a_brute_force_search_confirms_the_reported_operations() {
     assert!(violations > share(5000), "{violations} violations: hardly anything is tested");
 }
 
-/// For unique values the search must have the same result as the tiers that do not search.
+/// Runs the search alone on each key, even where a cheaper tier could decide, and compares its
+/// result with brute force.
 #[test]
 fn the_search_agrees_with_the_checks_that_need_no_search() {
     for seed in (100_000..).take(share(20_000)) {
@@ -298,7 +301,7 @@ fn the_search_agrees_with_the_checks_that_need_no_search() {
     }
 }
 
-/// A history that is accepted is linearizable, even with invented positions.
+/// A recording that is accepted is linearizable, even with invented positions.
 #[test]
 fn invented_positions_do_not_make_a_bad_history_linearizable() {
     let mut passed = 0;
@@ -320,8 +323,8 @@ fn invented_positions_do_not_make_a_bad_history_linearizable() {
     assert!(passed > share(3000), "{passed} pass: hardly anything is tested");
 }
 
-/// With positions the verdict must match all orders that agree with them, with writes of unknown
-/// outcome at every possible place.
+/// Compares the replay of positions with a brute-force search through all orders that agree with
+/// the positions, with writes of unknown outcome at every possible place.
 #[test]
 fn histories_with_positions_get_the_verdict_of_a_brute_force_search() {
     let [mut fits, mut open] = [0; 2];
@@ -354,8 +357,8 @@ fn histories_with_positions_get_the_verdict_of_a_brute_force_search() {
     );
 }
 
-/// Random versions, with and without positions: a history that some order explains must not be
-/// rejected.
+/// Gives operations random versions, with and without positions. A recording that some order
+/// explains must not be rejected.
 #[test]
 fn versions_that_are_possible_are_not_rejected() {
     let [mut fits, mut wrong] = [0; 2];

@@ -1,4 +1,4 @@
-//! The text format of histories.
+//! The text format of recordings.
 
 use super::good::executions;
 use crate::json::{LINE_LEN_MAX, parse, read, write};

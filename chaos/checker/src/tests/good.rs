@@ -1,4 +1,4 @@
-//! Histories of a single copy must be accepted by every tier, within the limits.
+//! Recordings of a single copy must be accepted by every tier, within the limits.
 
 use fastrand::Rng;
 use test_support::effort;
@@ -14,7 +14,7 @@ fn shapes(rng: &mut Rng) -> Vec<Shape> {
     let mut shapes = Vec::new();
     for workload in WORKLOADS {
         for unknown in [0, 12] {
-            // Histories that need a search are kept short, because concurrent operations are tried
+            // Recordings that need a search are kept short, because concurrent operations are tried
             // in every order.
             let ops =
                 if matches!(workload, Workload::Scans | Workload::Mixed | Workload::Transactions) {
@@ -46,7 +46,7 @@ pub(super) fn executions(
     })
 }
 
-/// Good histories that are not accepted.
+/// Returns a message for each linearizable recording that the checker does not accept.
 fn rejected(seeds: std::ops::Range<u64>) -> Vec<String> {
     let mut rejected = Vec::new();
     for (seed, shape, execution) in executions(seeds) {
@@ -82,7 +82,7 @@ fn histories_of_a_single_copy_are_linearizable() {
     );
 }
 
-/// The positions alone suffice, so that a million operations never need a search.
+/// Replaying a correct recording in the order of its log positions accepts it without a search.
 #[test]
 fn positions_alone_prove_a_history_linearizable() {
     for (seed, shape, execution) in executions(1000..1000 + effort::share(300)) {
@@ -100,9 +100,9 @@ fn positions_alone_prove_a_history_linearizable() {
     }
 }
 
-/// Hundreds of writes of unknown outcome on one key: too many for a search. With positions for
-/// those that happened there is only one order to replay; the others never happened, and have no
-/// positions.
+/// Checks a recording with hundreds of writes of unknown outcome on one key, which are too many for
+/// a search. With positions for those that happened there is only one order to replay; the others
+/// never happened, and have no positions.
 #[test]
 fn unknown_writes_with_positions_need_no_search() {
     let shape =
@@ -123,7 +123,8 @@ fn unknown_writes_with_positions_need_no_search() {
     assert!(matches!(witness(&Prepared::new(&recording), &limits), Witness::Fits));
 }
 
-/// The search needs neither positions nor unique values.
+/// The search alone accepts each key of a correct recording, without relying on positions or unique
+/// values.
 #[test]
 fn the_search_agrees_on_appends_and_registers() {
     for (seed, shape, execution) in executions(2000..2100) {

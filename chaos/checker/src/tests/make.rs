@@ -1,4 +1,4 @@
-//! Random executions of a single copy, and the histories of their clients.
+//! Random executions of a single copy, and the recordings of their clients.
 
 use std::collections::BTreeMap;
 
@@ -6,16 +6,16 @@ use fastrand::Rng;
 
 use crate::recording::{Answer, Call, Op, Outcome, Recording};
 
-/// What clients do.
+/// The mix of operations in a generated execution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Workload {
     /// Appends of unique values, and gets.
     Append,
     /// Puts of unique values, and gets.
     Register,
-    /// Everything but scans, with few values.
+    /// Gets, puts, appends, deletes and compare-and-swaps, with few distinct values.
     Mixed,
-    /// Everything.
+    /// All operations of `Mixed`, and scans.
     Scans,
     /// Transactions and reads of several keys, among other operations.
     Transactions,
@@ -34,8 +34,8 @@ pub(super) const WORKLOADS: [Workload; 5] = [
 /// An execution: operations in the order in which one copy did them.
 pub(super) struct Execution {
     pub(super) ops: Vec<Op>,
-    /// Unknown writes that happened, with their positions; only half of them have the position in
-    /// the history.
+    /// The index and log position of each write that took effect although its outcome is unknown.
+    /// Only about half of them have that position in `ops`.
     pub(super) happened: Vec<(usize, u64)>,
 }
 
@@ -54,14 +54,15 @@ pub(super) struct Shape {
     pub(super) workload: Workload,
     pub(super) ops: usize,
     pub(super) keys: u64,
-    /// How long an operation may take, before and after it takes effect; three take effect every
-    /// ten.
+    /// The maximum time from a call to its effect, and from the effect to the return. Three
+    /// operations take effect every 10 ns, so a larger value means more concurrency.
     pub(super) spread: u64,
-    /// One in so many is unknown, and as many are refused; 0: none.
+    /// The rarity of faults: one operation in this many takes effect without an answer, and as many
+    /// have no effect. 0 turns faults off.
     pub(super) unknown: u64,
 }
 
-/// The copy, with its own implementation of all operations.
+/// A single copy of the store, which shares no code with the checker's model.
 #[derive(Default)]
 struct Copy {
     values: BTreeMap<Vec<u8>, (Vec<u8>, u64)>,
@@ -71,7 +72,7 @@ struct Copy {
 }
 
 impl Copy {
-    /// Answer, position, version.
+    /// Executes `call`, and returns its answer, its position and the key's version.
     fn run(&mut self, call: &Call) -> (Answer, u64, Option<u64>) {
         if !call.is_read() {
             self.position += 1;
@@ -155,7 +156,7 @@ pub(super) fn key(number: u64) -> Vec<u8> {
     format!("k{number}").into_bytes()
 }
 
-/// A transaction, or a read, of some keys.
+/// Draws a random transaction or multi-key get on the first `keys` keys.
 pub(super) fn several(rng: &mut Rng, keys: u64) -> Call {
     let value = |rng: &mut Rng| vec![b'a' + rng.u8(..3)];
     let mut some =
@@ -241,7 +242,7 @@ pub(super) fn make(rng: &mut Rng, shape: Shape) -> Execution {
     Execution { ops, happened }
 }
 
-/// The bytes that a get found.
+/// Returns the bytes that a get found.
 pub(super) fn found(op: &Op) -> Option<&[u8]> {
     match &op.outcome {
         Outcome::Ok(Answer::Value(Some(value))) => Some(value),

@@ -1,9 +1,9 @@
-//! Histories with a known verdict.
+//! Tests that give the checker recordings whose correct verdict is known.
 
-mod bad; // good histories with one wrong result, for every kind of violation
-mod brute; // compares short histories with a search through all orders
-mod format; // histories as text
-mod good; // histories of a single copy are never rejected
-mod make; // random histories of a single copy
-mod positions_and_versions; // histories in which only some operations have them
+mod bad; // good recordings with one wrong result, for every kind of violation
+mod brute; // compares short recordings with a search through all orders
+mod format; // recordings as text
+mod good; // recordings of a single copy are never rejected
+mod make; // random recordings of a single copy
+mod positions_and_versions; // recordings in which only some operations have them
 mod several; // operations on several keys

@@ -1,4 +1,4 @@
-//! Contradictory positions and versions in histories where only some operations have them.
+//! Contradictory positions and versions in recordings where only some operations have them.
 
 use fastrand::Rng;
 use test_support::effort;
@@ -23,7 +23,7 @@ fn found(value: &str) -> Answer {
     Answer::Value(Some(value.into()))
 }
 
-/// One operation after the other.
+/// Builds a recording in which the operations run one after the other.
 fn in_turn(ops: impl IntoIterator<Item = Op>) -> Recording {
     let mut recording = Recording::new();
     for (number, mut op) in ops.into_iter().enumerate() {
@@ -78,7 +78,7 @@ fn a_key_with_all_positions_is_replayed_even_if_another_key_lacks_some() {
     assert_eq!(named(&recording), WrongPosition);
 }
 
-/// A good history stays good if positions or versions are left out.
+/// A linearizable recording is still accepted if positions or versions are left out.
 #[test]
 fn a_good_history_is_linearizable_with_any_part_of_its_positions_and_versions() {
     let mut untold = 0;
@@ -123,8 +123,8 @@ fn absent() -> Op {
     Op::new(2, get(), 10).ok(20, Answer::Value(None))
 }
 
-/// After one put, a put of unknown outcome, and perhaps another call of unknown outcome: a read
-/// that says this version.
+/// Returns the verdict on this sequence: a put, a put of unknown outcome, the optional operation
+/// `unknown`, another put, and a read that reports `version`.
 fn after_unknown(unknown: Option<Call>, version: u64) -> Verdict {
     let mut ops = vec![versioned(done(put("a")).at(1), 1), Op::new(7, put("b"), 10)];
     ops.extend(unknown.map(|call| Op::new(8, call, 10)));

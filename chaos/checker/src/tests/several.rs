@@ -8,7 +8,7 @@ fn pairs(values: &[(&str, &str)]) -> Vec<(Vec<u8>, Vec<u8>)> {
     values.iter().map(|(key, value)| (key.as_bytes().to_vec(), value.as_bytes().to_vec())).collect()
 }
 
-/// Moves money from a state of two accounts to another.
+/// Returns a transaction that checks the balances `from` and writes the balances `to`.
 fn transfer(from: &[(&str, &str)], to: &[(&str, &str)]) -> Call {
     let checks = pairs(from).into_iter().map(|(key, value)| (key, Some(value))).collect();
     Call::Transaction {
@@ -24,7 +24,7 @@ fn read(found: &[(&str, &str)]) -> (Call, Answer) {
 const BEGIN: [(&str, &str); 2] = [("a", "10 x"), ("b", "0 x")];
 const MOVED: [(&str, &str); 2] = [("a", "7 y"), ("b", "3 y")];
 
-/// Operations with the moments of their calls and returns, and their positions.
+/// Builds a recording that opens both accounts and then has `ops`, each from its own client.
 fn recording(ops: &[(Call, Answer, [u64; 3])]) -> Recording {
     let open = Op::new(0, transfer(&[], &BEGIN), 1).ok(2, Answer::Done).at(1);
     let mut recording = Recording::new();
@@ -45,7 +45,7 @@ fn of((call, answer): (Call, Answer), times: [u64; 3]) -> (Call, Answer, [u64; 3
     (call, answer, times)
 }
 
-/// The violations with and without positions.
+/// Returns the violation that the checker finds with the positions, and the one without them.
 fn violations(recording: &Recording) -> [Box<Violation>; 2] {
     [recording.clone(), recording.clone().without_positions()].map(|recording| {
         match check(&recording, &Limits::default()) {

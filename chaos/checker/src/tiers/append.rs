@@ -1,5 +1,5 @@
-//! Keys that are only appended to, with unique values: a read shows the whole order, so no search
-//! is necessary.
+//! Checks keys that are only appended to, with unique values: a read shows the whole order, so no
+//! search is necessary.
 //!
 //! The longest read gives the order of the appends that it shows; every other read must show a
 //! prefix of it. This gives every operation a position, and only the positions and the clock remain
@@ -11,25 +11,27 @@ use crate::tiers::order;
 use crate::verdict::{Anomaly, Explanation, Violation, show, show_value};
 use crate::{Judged, Refused};
 
-/// The append of a value.
+/// The operation that wrote a value, or tried to.
 #[derive(Clone, Copy)]
 pub(crate) enum Writer {
-    /// An event's index.
+    /// The index of an event that happened or may have happened.
     Event(usize),
-    /// An operation that was refused.
+    /// The index in the recording of an operation that was refused.
     Refused(usize),
 }
 
-/// The appended values, if every value of the key can be split into them in only one way.
+/// A dictionary of the values (words) written to one key, which splits the result of a read into
+/// the writes that made it.
 pub(crate) struct Words {
-    /// In order.
+    /// The words with their writers, sorted by bytes. Each word is reversed if `backwards` is set.
     words: Vec<(Vec<u8>, Writer)>,
-    /// Values are split from the end, because some words are prefixes of others, and none is a
-    /// suffix.
+    /// Whether values are split from the end, because some words are prefixes of others, and none
+    /// is a suffix.
     backwards: bool,
 }
 
 impl Words {
+    /// Builds the dictionary. Returns `None` if splitting could be ambiguous from both ends.
     pub(crate) fn new(mut words: Vec<(Vec<u8>, Writer)>) -> Option<Words> {
         for backwards in [false, true] {
             if backwards {
@@ -44,7 +46,8 @@ impl Words {
         None
     }
 
-    /// Splits `value` into words, each with its length.
+    /// Splits `value` into words, and returns the writer and length of each. Returns `None` if it
+    /// contains bytes that are no known word.
     pub(crate) fn cut(&self, value: &[u8]) -> Option<Vec<(Writer, usize)>> {
         let mut value = value.to_vec();
         if self.backwards {
@@ -73,6 +76,7 @@ struct Case<'a, 'h> {
     events: &'a [Event<'h>],
 }
 
+/// Decides a key that has only reads and appends of distinguishable values.
 pub(crate) fn judge(
     prepared: &Prepared<'_>,
     key: Key,
@@ -135,6 +139,7 @@ impl Case<'_, '_> {
             *end += len;
             Some(*end)
         }));
+        // Appends get odd ranks, and each read the even rank after the last append that it shows.
         let mut ranked = Vec::with_capacity(self.events.len());
         let mut shown = vec![false; self.events.len()];
         for (place, (index, _)) in order.iter().enumerate() {
@@ -165,7 +170,8 @@ impl Case<'_, '_> {
         Some(self.late(&order, &shown, behind, ahead))
     }
 
-    /// The appends that a read shows, with their lengths; each must exist and occur only once.
+    /// Returns the appends that a read shows, with their lengths; each must exist and occur only
+    /// once.
     fn cut(&self, words: &Words, read: usize) -> Result<Vec<(usize, usize)>, Box<Violation>> {
         let id = self.events[read].id;
         let Some(cut) = words.cut(found(&self.events[read])) else {
@@ -206,7 +212,7 @@ impl Case<'_, '_> {
         }
     }
 
-    /// Two reads, neither of which is a prefix of the other.
+    /// Builds the violation for two reads, neither of which is a prefix of the other.
     fn fork(&self, words: &Words, one: usize, other: usize) -> Box<Violation> {
         let orders = match (self.cut(words, one), self.cut(words, other)) {
             (Ok(one), Ok(other)) => [one, other],
@@ -239,8 +245,8 @@ impl Case<'_, '_> {
         )
     }
 
-    /// `behind` comes after `ahead` in the order that the reads show, but had returned before
-    /// `ahead` was called.
+    /// Builds the violation in which `behind` comes after `ahead` in the order that the reads show,
+    /// but had returned before `ahead` was called.
     fn late(
         &self,
         order: &[(usize, usize)],
@@ -301,7 +307,7 @@ impl Case<'_, '_> {
         self.violation(anomaly, &ops, &why)
     }
 
-    /// The number of appends that a read shows.
+    /// Returns the number of appends that a read shows.
     fn count(&self, order: &[(usize, usize)], read: &Event<'_>) -> usize {
         let mut left = len(read);
         order

@@ -1,5 +1,5 @@
-//! Keys that are put and appended to, with unique values. A read is split into words, each from one
-//! write, so that a violation can be named exactly.
+//! Checks keys that are both put and appended to, with unique values. A read is split into words,
+//! each from one write, so that a violation can be named exactly.
 //!
 //! A put replaces the whole value. The reads that begin with it show the appends up to the next
 //! put, and each of them must be a prefix of the longest. Violations that are not found here are
@@ -33,7 +33,8 @@ pub(crate) fn judge(
 }
 
 impl<'a, 'h> Mixed<'a, 'h> {
-    /// `None`: the key is not of this kind.
+    /// Prepares the check of one key. Returns `None` unless the key has only reads, and puts and
+    /// appends of distinguishable values.
     pub(crate) fn new(
         prepared: &'a Prepared<'h>,
         key: Key,
@@ -88,7 +89,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
             .filter(|index| matches!(self.events[*index].does, Action::Read { .. }))
     }
 
-    /// The writes that a read shows, if they are unambiguous.
+    /// Returns the writes that a read shows, if they are unambiguous.
     fn shown(&self, read: usize) -> Option<Vec<usize>> {
         let by_event = |(by, _)| match by {
             Writer::Event(index) => Some(index),
@@ -97,11 +98,13 @@ impl<'a, 'h> Mixed<'a, 'h> {
         self.words.cut(self.found(read))?.into_iter().map(by_event).collect()
     }
 
-    /// The put at the beginning of a value; `None`: there was no put before it.
+    /// Returns the put with which the writes in `shown` begin, or `None` if they begin otherwise.
     fn base(&self, shown: &[usize]) -> Option<usize> {
         shown.first().copied().filter(|first| self.is_put(*first))
     }
 
+    /// Returns a violation that the values of the reads prove. `None` does not mean that the key is
+    /// linearizable.
     fn broken(&self) -> Option<Box<Violation>> {
         let mut seen = vec![usize::MAX; self.events.len()];
         let mut longest: HashMap<Option<usize>, usize> = HashMap::new();
@@ -149,8 +152,8 @@ impl<'a, 'h> Mixed<'a, 'h> {
         Some(self.violation(Anomaly::Fork, &ops, &why))
     }
 
-    /// The writes that a read shows: each must have been called before the read returned, occur
-    /// only once, and not come after a write that was called only after it had returned.
+    /// Returns the writes that a read shows: each must have been called before the read returned,
+    /// occur only once, and not come after a write that was called only after it had returned.
     fn cut(&self, read: usize, seen: &mut [usize]) -> Result<Vec<usize>, Box<Violation>> {
         let id = self.events[read].id;
         let Some(cut) = self.words.cut(self.found(read)) else {
@@ -208,8 +211,8 @@ impl<'a, 'h> Mixed<'a, 'h> {
         Ok(shown)
     }
 
-    /// Two reads that begin with the same put, or with none, and neither of which is a prefix of
-    /// the other.
+    /// Builds the violation for two reads that begin with the same put, or with none, and neither
+    /// of which is a prefix of the other.
     fn fork(&self, one: usize, other: usize) -> Box<Violation> {
         let orders = [one, other].map(|read| self.shown(read).unwrap_or_default());
         let common = orders[0].iter().zip(&orders[1]).take_while(|(a, b)| a == b).count();
@@ -240,7 +243,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
         )
     }
 
-    /// The operations that a read shows.
+    /// Returns the ids of the writes whose values the read with the id `read` shows.
     pub(crate) fn ops_shown(&self, read: usize) -> Vec<usize> {
         self.index(read)
             .and_then(|read| self.shown(read))
@@ -254,7 +257,8 @@ impl<'a, 'h> Mixed<'a, 'h> {
         self.reads().find(|read| self.events[*read].id == op)
     }
 
-    /// A write that a read misses: the anomaly, the operations that prove it, and the reasons.
+    /// Looks for a write that the read `op` should show but does not. Returns the anomaly, the
+    /// operations that prove it, and the reasons.
     pub(crate) fn missing(&self, op: usize) -> Option<(Anomaly, Vec<usize>, Vec<Explanation>)> {
         let read = self.index(op)?;
         let shown = self.shown(read)?;

@@ -1,4 +1,4 @@
-//! Compares a given order with the clock.
+//! Checks that a proposed order of events respects real time.
 
 use crate::model::{Event, over_before};
 use crate::verdict::Anomaly;
@@ -33,7 +33,8 @@ pub(crate) fn contradiction<R: Ord + Copy>(
     None
 }
 
-/// The anomaly if `behind` had returned before `ahead` was called, but comes after it in the order.
+/// Returns the anomaly if `behind` had returned before `ahead` was called, but comes after it in
+/// the order.
 pub(crate) fn name(behind: &Event<'_>, ahead: &Event<'_>) -> Anomaly {
     match (behind.does.only_reads(), ahead.does.only_reads()) {
         (false, true) => Anomaly::StaleRead,

@@ -13,31 +13,34 @@ use crate::tiers::search::twins;
 
 pub(crate) enum Placed {
     Fits,
-    /// The furthest event that was reached and whose answer is impossible, counted from 0, and the
-    /// value of the key there.
+    /// No placement explains all answers. This holds the index of the furthest event whose answer
+    /// was impossible, and the value of the key there.
     Stuck(usize, Option<Vec<u8>>),
     GaveUp,
 }
 
-/// An event of the order.
+/// An event whose place in the order is fixed, with the limits on inserting a write before it.
 pub(crate) struct Next<'h> {
     pub(crate) event: Event<'h>,
     /// The earliest end of this event and all later ones, on any key: all events before it must
     /// have been called by then.
     pub(crate) over: u64,
-    /// It happened together with the event before it: no write comes between them.
+    /// Whether this event and the previous one are parts of one atomic operation, so that no write
+    /// comes between them.
     pub(crate) is_joined: bool,
 }
 
 struct Frame {
     /// The number of events of the order that are done.
     at: usize,
-    /// 0: the next event; from 1: a write that may have happened.
+    /// The next alternative to try: 0 is the next event of the order, and `n` is uncertain write `n
+    /// - 1`.
     choice: usize,
     done: Option<(Option<usize>, Undo)>,
 }
 
-/// Searches for positions of `maybes` in `order`; all events are on one key.
+/// Searches for places in `order` at which the uncertain writes `maybes` explain all answers. All
+/// events are on `key`.
 pub(crate) fn place(key: Key, order: &[Next<'_>], maybes: &[&Event<'_>], steps_max: u64) -> Placed {
     let mut model = Model::new(key..key + 1);
     let mut used = vec![false; maybes.len()];
@@ -126,18 +129,19 @@ pub(crate) fn place(key: Key, order: &[Next<'_>], maybes: &[&Event<'_>], steps_m
     Placed::Stuck(stuck.0, stuck.1)
 }
 
-/// The event that will show whether the next appends are correct.
+/// What is known about the next event that observes the result of a run of appends.
 #[derive(Clone, Copy)]
 enum Lookahead<'h> {
-    /// No event shows them: the value is replaced before, or the order ends.
+    /// No event observes the appends: the value is replaced before, or the order ends.
     Nobody,
     /// The event with this index found this value.
     Found(usize, &'h [u8]),
-    /// Not known in advance.
+    /// An event observes the key, but its answer gives no value to compare with.
     Something,
 }
 
-/// For every event: the later event that shows its effect, if there are only appends in between.
+/// Returns, for every event, the later event that shows its effect, if there are only appends in
+/// between.
 fn look_ahead<'h>(order: &[Next<'h>]) -> Vec<Lookahead<'h>> {
     let mut ahead = vec![Lookahead::Nobody; order.len()];
     for at in (1..order.len()).rev() {
@@ -156,8 +160,8 @@ fn look_ahead<'h>(order: &[Next<'h>]) -> Vec<Lookahead<'h>> {
     ahead
 }
 
-/// Whether an additional write before this event can help. If the event is possible without it, or
-/// replaces the value, the write may as well come later or never.
+/// Returns whether an additional write before this event can help. If the event is possible without
+/// it, or replaces the value, the write may as well come later or never.
 fn helps(model: &Model, does: &Action<'_>, ahead: Lookahead<'_>) -> bool {
     match does {
         Action::Read { key, found } => model.value(*key) != *found,
@@ -173,7 +177,7 @@ fn helps(model: &Model, does: &Action<'_>, ahead: Lookahead<'_>) -> bool {
     }
 }
 
-/// Whether appends can still turn the value into the one that the event found.
+/// Returns whether appends can still turn the value into the one that the event found.
 fn leads_to(model: &Model, key: Key, does: &Action<'_>, ahead: Lookahead<'_>) -> bool {
     let needs = match (does, ahead) {
         (Action::Read { found, .. }, _) => found,

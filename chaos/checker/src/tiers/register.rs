@@ -1,8 +1,8 @@
-//! Keys that are only put, with unique values: every read identifies its write, so no search is
-//! necessary (Gibbons and Korach, "Testing Shared Memories", 1997).
+//! Checks keys that are only put, with unique values: every read identifies its write, so no search
+//! is necessary (Gibbons and Korach, "Testing Shared Memories", 1997).
 //!
 //! In any valid order a write and its reads are adjacent. So one value must come before another if
-//! one operation on the first had returned before one on the second was called. The history is
+//! one operation on the first had returned before one on the second was called. The recording is
 //! linearizable unless two values must each come before the other.
 
 use std::collections::HashMap;
@@ -12,13 +12,13 @@ use crate::recording::Call;
 use crate::verdict::{Anomaly, Explanation, Violation, show_value};
 use crate::{Judged, Refused};
 
-/// A value, with the indexes of its write and its reads.
+/// The span of time that the put of one value and all reads of that value cover.
 struct Zone {
     write: usize,
     is_read: bool,
-    /// The operation that returned first.
+    /// The index of the operation on this value that returned first.
     first_over: usize,
-    /// The operation that was called last.
+    /// The index of the operation on this value that was called last.
     last_called: usize,
 }
 
@@ -28,6 +28,7 @@ struct Case<'a, 'h> {
     events: &'a [Event<'h>],
 }
 
+/// Decides a key that has only reads and puts of unique values.
 pub(crate) fn judge(
     prepared: &Prepared<'_>,
     key: Key,
@@ -141,8 +142,8 @@ impl<'h> Case<'_, 'h> {
         Some(self.late(zones, new, old.last_called, Some(old)))
     }
 
-    /// `read` found `old` (`None`: no such key), although an operation on `new` had returned before
-    /// it was called, and `old` came first.
+    /// Builds the violation in which `read` found `old` (`None`: no such key), although an
+    /// operation on `new` had returned before it was called, and `old` came first.
     fn late(&self, zones: &[Zone], new: &Zone, read: usize, old: Option<&Zone>) -> Box<Violation> {
         let id = |index: usize| self.events[index].id;
         let mut ops = vec![id(read), id(new.first_over), id(new.write)];
@@ -174,7 +175,7 @@ impl<'h> Case<'_, 'h> {
         self.violation(anomaly, &ops, &why)
     }
 
-    /// Whether a value was read that may have replaced the one of `zone`.
+    /// Returns whether a value was read that may have replaced the one of `zone`.
     fn is_overwritten(&self, zones: &[Zone], zone: &Zone) -> bool {
         zones.iter().any(|other| {
             other.is_read

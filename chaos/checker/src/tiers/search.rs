@@ -1,4 +1,4 @@
-//! The search for an order, for any history of one key or of keys that are connected by scans.
+//! The search for an order, for any recording of one key or of keys that are connected by scans.
 //!
 //! The algorithm is that of Wing and Gong ("Testing and Verifying Concurrent Objects", 1993): an
 //! operation may come next if it was called before any remaining one had returned. Try one,
@@ -20,7 +20,7 @@ pub(crate) enum Search {
     TooManyStates,
 }
 
-/// The keys are hashes already.
+/// A hasher that only folds its input to 64 bits, for keys that are hashes already.
 #[derive(Default)]
 struct IdentityHasher(u64);
 
@@ -36,34 +36,39 @@ impl Hasher for IdentityHasher {
     }
 }
 
+/// One level of the depth-first search: the operations that may come next, and how far they have
+/// been tried.
 struct Frame {
-    /// The certain operations that may come next, ordered by their returns.
+    /// The operations that certainly happened and may come next, ordered by their returns.
     candidates: Vec<usize>,
     next: usize,
-    /// Then the uncertain ones, in order of the calls: the last one that was tried, or the head of
-    /// their ring. `None`: no more.
+    /// The cursor in the ring of uncertain writes, which are tried after `candidates`. It is the
+    /// last one tried, at first the head of the ring, and `None` when all were tried.
     maybe: Option<usize>,
-    /// The next operation must have been called by then.
+    /// The earliest return of a remaining operation. The next operation must have been called by
+    /// then.
     first_end: u64,
     /// The operation that led to the next frame, and how to undo it.
     done: Option<(usize, Undo)>,
 }
 
+/// The events that the search has not yet put into its order.
 struct Remaining<'e, 'h> {
     events: &'e [Event<'h>],
-    /// Two rings of the remaining events in order of their calls: one of the certain and one of the
-    /// uncertain ones. The last two elements are their heads.
+    /// The forward links of two circular lists of the remaining events in order of their calls: one
+    /// of the certain and one of the uncertain ones. The last two elements are their heads.
     next: Vec<usize>,
     prev: Vec<usize>,
     is_left: Vec<bool>,
-    /// For an uncertain write: the last earlier one with the same effect. It need not be tried
-    /// before that one.
+    /// The previous identical write of each uncertain write. The two are interchangeable, so the
+    /// later one is tried only after the earlier one.
     twin: Vec<Option<usize>>,
-    /// The number of remaining certain events.
+    /// The number of remaining events that certainly happened. The search succeeds when it is 0.
     must: usize,
-    /// The hash of the events that are done.
+    /// A hash of the set of events that are already in the order.
     hash: u128,
-    /// For a single key: the next read from every index on.
+    /// The index of the first read at or after each index, or `None` if the search covers several
+    /// keys.
     next_read: Option<Vec<usize>>,
     /// The number of remaining events that can shorten or replace a value.
     resets: usize,
@@ -129,8 +134,8 @@ impl<'e, 'h> Remaining<'e, 'h> {
         }
     }
 
-    /// Whether the next remaining read has become impossible: only appends are left, and the
-    /// present value is not a prefix of its result.
+    /// Returns whether the next remaining read has become impossible: only appends are left, and
+    /// the present value is not a prefix of its result.
     fn is_past(&self, model: &Model) -> bool {
         let Some(next_read) = self.next_read.as_ref().filter(|_| self.resets == 0) else {
             return false;
@@ -148,8 +153,8 @@ impl<'e, 'h> Remaining<'e, 'h> {
         }
     }
 
-    /// The events that may come next, and the number of examined ones. If an event only reads and
-    /// is possible now, it is the only choice.
+    /// Returns a frame with the events that may come next, and the number of events examined. If an
+    /// event only reads and is possible now, it is the only choice.
     fn frame(&self, model: &mut Model) -> (Frame, u64) {
         let head = self.events.len();
         let mut frame = Frame {
@@ -182,8 +187,8 @@ impl<'e, 'h> Remaining<'e, 'h> {
         (frame, looked_at)
     }
 
-    /// The next event that a frame has to try. Uncertain events are not stored but searched again,
-    /// because many may remain at every step.
+    /// Returns the next event that a frame has to try. Uncertain events are not stored but searched
+    /// again, because many may remain at every step.
     fn following(&self, frame: &mut Frame) -> Option<usize> {
         if let Some(index) = frame.candidates.get(frame.next) {
             frame.next += 1;
@@ -197,14 +202,14 @@ impl<'e, 'h> Remaining<'e, 'h> {
     }
 }
 
-/// Whether the new value may not begin with the old one.
+/// Returns whether an action can replace or delete a value, as opposed to only extending it.
 fn resets(does: &Action<'_>) -> bool {
     does.parts()
         .iter()
         .any(|part| matches!(part, Action::Put { .. } | Action::Delete { .. } | Action::Cas { .. }))
 }
 
-/// For each write, the last earlier one with the same effect.
+/// Returns, for each write, the index of the last earlier one with the same effect.
 pub(crate) fn twins<'e, 'h: 'e>(writes: impl Iterator<Item = &'e Event<'h>>) -> Vec<Option<usize>> {
     let mut last = HashMap::new();
     let does = |does: &Action<'h>| match *does {
@@ -323,7 +328,7 @@ mod tests {
         ));
     }
 
-    /// Compared each with each, this would take hours.
+    /// Finds the only duplicate among a million writes. Comparing all pairs would take hours.
     #[test]
     #[ignore = "full tier"]
     fn identical_writes_among_a_million_are_found_quickly() {

@@ -9,11 +9,11 @@ use std::collections::HashMap;
 use crate::model::{Action, Event, Key, Prepared};
 use crate::verdict::{Anomaly, Explanation, Violation, show, show_value};
 
-/// What the writes of a history can leave under its keys.
+/// An index of all writes, which tells who can have written a given value to a given key.
 struct Writes<'e, 'h> {
-    /// The write of each value. `None`: there are several.
+    /// The event that wrote each pair of key and value, or `None` if several did.
     of_value: HashMap<(Key, &'h [u8]), Option<&'e Event<'h>>>,
-    /// Keys that were appended to: other values than the written ones are possible.
+    /// Whether each key was appended to, so that it can hold values that no single write contains.
     is_appended: Vec<bool>,
     is_deleted: Vec<bool>,
 }
@@ -43,17 +43,18 @@ impl<'e, 'h> Writes<'e, 'h> {
         writes
     }
 
-    /// The only write that can have left this value.
+    /// Returns the only write that can have left this value.
     fn of(&self, key: Key, value: &'h [u8]) -> Option<&'e Event<'h>> {
         self.of_value.get(&(key, value)).copied().flatten().filter(|_| !self.is_appended[key])
     }
 
-    /// Whether a key cannot have this value again after it had another one.
+    /// Returns whether a key cannot have this value again after it had another one.
     fn is_never_again(&self, key: Key, value: Option<&'h [u8]>) -> bool {
         value.map_or(!self.is_deleted[key], |value| self.of(key, value).is_some())
     }
 }
 
+/// Returns a violation if a multi-key read shows one write of a transaction but misses another.
 pub(crate) fn read(prepared: &Prepared<'_>) -> Option<Box<Violation>> {
     let reads = || {
         prepared.events.iter().filter(|event| event.does.key().is_none() && event.does.only_reads())
@@ -101,12 +102,12 @@ pub(crate) fn read(prepared: &Prepared<'_>) -> Option<Box<Violation>> {
     })
 }
 
-/// The key and the value that a part has found.
+/// Returns the key and the result of `part`, if it is a read.
 fn found<'h>(part: &Action<'h>) -> Option<(Key, Option<&'h [u8]>)> {
     if let Action::Read { key, found } = *part { Some((key, found)) } else { None }
 }
 
-/// The keys that a read found, with their values.
+/// Returns the keys that a read found, with their values.
 fn items<'h>(does: &Action<'h>) -> Vec<(Key, &'h [u8])> {
     match does {
         Action::Scan { items, .. } => items.clone(),
@@ -119,7 +120,7 @@ fn items<'h>(does: &Action<'h>) -> Vec<(Key, &'h [u8])> {
     }
 }
 
-/// What a read found under a key; `None`: it did not read it.
+/// Returns the result of a multi-key read for `key`, or `None` if the read does not cover that key.
 fn shown<'h>(does: &Action<'h>, key: Key) -> Option<Option<&'h [u8]>> {
     match does {
         Action::Scan { from, to, items } => (*from..*to).contains(&key).then(|| {

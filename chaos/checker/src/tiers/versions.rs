@@ -1,7 +1,7 @@
-//! Checks versions. The version of a key grows by one with every write and never repeats. A deleted
-//! key that is created again continues above all its earlier versions; how far above depends on the
-//! store, which may have one counter for all deleted keys. Before the first delete, a version is
-//! the number of writes.
+//! Checks the key versions that the store reported. The version of a key grows by one with every
+//! write and never repeats. A deleted key that is created again continues above all its earlier
+//! versions; how far above depends on the store, which may have one counter for all deleted keys.
+//! Before the first delete, a version is the number of writes.
 //!
 //! A given order limits the possible versions from both sides, up to the writes of unknown outcome.
 //! Without an order the clock does that, and a version is a position among the writes of its key.
@@ -16,13 +16,13 @@ use crate::verdict::{Anomaly, Explanation, OPS_MAX, Violation};
 /// The effect of an event on the version of its key.
 #[derive(Default)]
 struct Effect {
-    /// The key did not exist before it.
+    /// Whether the key certainly did not exist before the event.
     from_nothing: bool,
     writes: bool,
     may_write: bool,
-    /// The key does not exist after it.
+    /// Whether the key certainly does not exist after the event.
     to_nothing: bool,
-    /// The key exists after it.
+    /// Whether the key certainly exists after the event.
     exists: bool,
 }
 
@@ -45,7 +45,7 @@ fn effect(does: &Action<'_>) -> Effect {
     }
 }
 
-/// The version in an answer; a delete has none.
+/// Returns the version in an answer; a delete has none.
 fn claimed(event: &Event<'_>) -> Option<u64> {
     event.version.filter(|_| {
         event.end != u64::MAX && !matches!(event.does, Action::Delete { .. } | Action::Scan { .. })
@@ -60,9 +60,10 @@ fn can_write(does: &Action<'_>) -> bool {
     !does.only_reads() && !matches!(does, Action::Delete { .. })
 }
 
-/// The upper limit of versions on any key.
+/// An upper bound, over time, on the version that any key can have.
 pub(crate) struct Ceiling {
-    /// The call of the first delete that may have removed a key: before it, new keys begin at 1.
+    /// The call time of the first delete that may have removed a key: before it, new keys begin at
+    /// 1.
     first_delete: u64,
     /// The call times of all writes, in order: each write raises the highest version by at most
     /// one.
@@ -85,15 +86,16 @@ impl Ceiling {
         }
     }
 
-    /// The limit for events that took effect by `over`. `None`: no key can have been deleted by
-    /// then.
+    /// Returns the highest possible version for events that took effect by `over`. `None`: no key
+    /// can have been deleted by then.
     fn at(&self, over: u64) -> Option<u64> {
         let can_be_deleted = !over_before(over, self.first_delete);
         can_be_deleted.then(|| self.writes.partition_point(|call| !over_before(over, *call)) as u64)
     }
 }
 
-/// Writes of unknown outcome without a position in the order, as far as they can have taken effect.
+/// A summary of the writes that have neither an answer nor a position, and that may have taken
+/// effect before some event.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Unplaced {
     writes: u64,
@@ -106,8 +108,9 @@ pub(crate) struct Known {
     least: u64,
     /// The highest version without uncertain writes.
     most: u64,
+    /// The number of compare-and-swaps so far of which it is unknown whether they swapped.
     may: u64,
-    /// The key certainly exists.
+    /// Whether the key certainly exists.
     exists: bool,
 }
 
@@ -144,8 +147,8 @@ impl Known {
     }
 }
 
-/// The first event of an order, all on one key, whose version is impossible, and the possible
-/// versions.
+/// Returns the first event of an order, all on one key, whose version is impossible, and the
+/// possible versions.
 pub(crate) fn misfit(
     order: &[Next<'_>],
     maybes: &[&Event<'_>],

@@ -2,8 +2,8 @@
 //!
 //! A write is at its position; a read comes after the writes up to its own. A write of unknown
 //! outcome without a position is inserted where an answer needs it ([`crate::tiers::place`]). If
-//! the replay succeeds, the history is linearizable, even if the positions were invented: they are
-//! only a hint at the order. If it fails, the other tiers find out what was violated.
+//! the replay succeeds, the recording is linearizable, even if the positions were invented: they
+//! are only a hint at the order. If it fails, the other tiers find out what was violated.
 
 use std::ops::RangeInclusive;
 
@@ -14,9 +14,11 @@ use crate::tiers::place::{Next, Placed, place};
 use crate::tiers::versions::{self, Ceiling, Known, Unplaced};
 use crate::verdict::{Anomaly, Explanation, Violation, show_against, show_value};
 
+/// The result of replaying a recording in the order of its reported log positions.
 pub(crate) enum Witness {
     Fits,
-    /// No contradiction, but some answers have no position.
+    /// The replay found no contradiction, but proves nothing, because some answers have no
+    /// position.
     Untold,
     Broken {
         violation: Box<Violation>,
@@ -48,7 +50,7 @@ pub(crate) fn witness(prepared: &Prepared<'_>, limits: &Limits) -> Witness {
     }
 }
 
-/// The keys of events, in order.
+/// Returns the distinct keys of `events`, sorted.
 fn key_set<'e, 'h: 'e>(events: impl Iterator<Item = &'e Event<'h>>) -> Vec<Key> {
     let mut keys: Vec<Key> =
         events.flat_map(|event| event.does.parts().iter().filter_map(Action::key)).collect();
@@ -59,9 +61,9 @@ fn key_set<'e, 'h: 'e>(events: impl Iterator<Item = &'e Event<'h>>) -> Vec<Key> 
 
 struct Replay<'a, 'h> {
     prepared: &'a Prepared<'h>,
-    /// Position, whether the event only reads, and its index.
+    /// The rank and index of each event that has a position, sorted by rank.
     order: &'a [((u64, bool), usize)],
-    /// Keys with certain writes without a position: their events cannot be replayed.
+    /// The keys that cannot be replayed, because an acknowledged write to them has no position.
     untold: Vec<Key>,
 }
 
@@ -70,6 +72,7 @@ impl<'h> Replay<'_, 'h> {
         &self.prepared.events[self.order[place].1]
     }
 
+    /// Returns a violation, with its key, if two writes report the same position.
     fn shared_position(&self) -> Option<(Box<Violation>, Option<Key>)> {
         let shares = |place: &usize| {
             self.order[*place].0 == self.order[place - 1].0 && !self.order[*place].0.1
@@ -86,6 +89,7 @@ impl<'h> Replay<'_, 'h> {
         ))
     }
 
+    /// Returns a violation, with its key, if the order of the positions contradicts real time.
     fn against_the_clock(&self) -> Option<(Box<Violation>, Option<Key>)> {
         let (behind, ahead) = order::contradiction(&self.prepared.events, self.order.to_vec())?;
         let [behind, ahead] = [behind, ahead].map(|index| &self.prepared.events[index]);
@@ -111,6 +115,7 @@ impl<'h> Replay<'_, 'h> {
         let keys = self.prepared.keys.len();
         // Keys with writes without a position are skipped.
         let is_untold = |key: Key| self.untold.binary_search(&key).is_ok();
+        // Keys with uncertain writes are deferred, because those writes must be placed first.
         let mut aside = key_set(events.iter().filter(|event| event.maybe));
         aside.retain(|key| !is_untold(*key));
         let skip = |key: Key| is_untold(key) || aside.binary_search(&key).is_ok();
@@ -167,6 +172,8 @@ impl<'h> Replay<'_, 'h> {
         self.place_asides(&aside, &put_aside, &ceiling, limits)
     }
 
+    /// Replays the keys that have uncertain writes, inserting those writes where the answers need
+    /// them.
     fn place_asides(
         &self,
         aside: &[Key],
@@ -253,7 +260,8 @@ impl<'h> Replay<'_, 'h> {
         Witness::Broken { violation, key: Some(key), certain: true, by_time: false }
     }
 
-    /// The answer of this event is impossible; `event`: its part on this key.
+    /// Builds the violation for an event whose answer is impossible while `key` holds `value`. Of a
+    /// multi-key operation, `event` is only the part on this key.
     fn impossible(
         &self,
         key: Key,
@@ -313,7 +321,7 @@ impl<'h> Replay<'_, 'h> {
         self.violation(anomaly, Some(key), &ops, &why)
     }
 
-    /// `can`: the possible versions of the key.
+    /// Builds the violation for an event that reports a version outside the possible range `can`.
     fn wrong_version(
         &self,
         key: Key,
