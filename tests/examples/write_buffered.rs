@@ -1,6 +1,7 @@
 //! `write_buffered ENDPOINTS PREFIX TTL_MS`: for each line of its input, adds one to the numbers
 //! under `a` and `b` in one buffered transaction, and prints `done`, or `lost` if earlier ones were
-//! lost. After a line `stop` it stands still before it prints, with the transaction in its buffer.
+//! lost. After a line `stop` it stops itself with SIGSTOP before it prints, with the transaction in
+//! its buffer.
 
 use std::time::Duration;
 

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use crate::wait::WAIT_MAX;
 use crate::{process, programs, wait_for};
 
-/// Runs a headless Chromium in `dir`, where it keeps its files. A shell reads `args`.
+/// Returns a command that runs a headless Chromium in `dir`, where it keeps its files. A shell
+/// reads `args`.
 pub fn chromium(dir: &Path, args: &str) -> Command {
     let flags = "--headless --no-sandbox --disable-gpu --disable-dev-shm-usage";
     let mut shell = programs::command("sh");
@@ -27,7 +28,11 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// It keeps its profile in `dir`.
+    /// Starts Chromium with its profile in `dir`, and opens `url`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if Chromium cannot be started, or does not answer.
     pub fn open(url: &str, dir: &Path) -> Browser {
         let mut shell = chromium(dir, "--remote-debugging-pipe 3<&0 4>&1 > /dev/null 2>&1");
         shell.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -50,11 +55,21 @@ impl Browser {
         messages.find(|message| message["id"] == 1).expect("a reply")["result"].take()
     }
 
+    /// Evaluates JavaScript in the page, and returns its value.
+    ///
+    /// # Panics
+    ///
+    /// Panics if Chromium has exited.
     pub fn evaluate(&mut self, script: &str) -> Value {
         self.call("Runtime.evaluate", json!({ "expression": script }))["result"]["value"].take()
     }
 
-    /// Waits until the page shows all of these, and returns its text.
+    /// Waits until the page shows all of `parts`, and returns its text.
+    ///
+    /// # Panics
+    ///
+    /// Panics after [`WAIT_MAX`], or if the page reports an error or has injected `img` or `script`
+    /// elements.
     pub fn shows(&mut self, parts: &[&str]) -> String {
         let page = wait_for(&format!("the page shows {parts:?}"), WAIT_MAX, || {
             let page =
@@ -67,6 +82,10 @@ impl Browser {
     }
 
     /// Clicks the link or button with this text, as soon as there is one.
+    ///
+    /// # Panics
+    ///
+    /// Panics if no such element is visible within [`WAIT_MAX`].
     pub fn click(&mut self, label: &str) -> &mut Browser {
         let script = format!(
             "[...document.querySelectorAll('a, button')].find(it => it.checkVisibility() && it.textContent === {}).click(); true",
@@ -79,11 +98,20 @@ impl Browser {
     }
 
     /// Presses a key, such as `ArrowLeft`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if Chromium has exited.
     pub fn press(&mut self, key: &str) -> &mut Browser {
         self.call("Input.dispatchKeyEvent", json!({ "type": "keyDown", "key": key }));
         self
     }
 
+    /// Sets the text of the input field whose element id is `id`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if Chromium has exited.
     pub fn enter(&mut self, id: &str, text: &str) -> &mut Browser {
         self.evaluate(&format!("document.getElementById('{id}').value = {}", json!(text)));
         self

@@ -17,12 +17,16 @@ pub struct CommandOutput {
     pub code: i32,
     pub stdout: Vec<u8>,
     pub stderr: String,
-    /// Real time from start to end.
+    /// The wall-clock time that the command took.
     pub took: Duration,
 }
 
 impl CommandOutput {
     /// Runs a command to its end, with these bytes on stdin.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the program cannot be started. A failing exit code is only recorded.
     pub fn run(command: Command, stdin: &[u8]) -> CommandOutput {
         let mut command = command;
         let line = format!("{command:?}");
@@ -53,22 +57,33 @@ impl CommandOutput {
         CommandOutput { line, code, stdout: output.stdout, stderr, took: start.elapsed() }
     }
 
-    /// `kvnode` with these arguments.
+    /// Runs `kvnode` with `args`, and waits for it to exit.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the program cannot be started. A failing exit code is only recorded.
     pub fn kvnode<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> CommandOutput {
         let mut command = programs::command(programs::kvnode());
         command.args(args);
         CommandOutput::run(command, b"")
     }
 
-    /// `kvcli` with these arguments.
+    /// Runs `kvcli` with `args`, and waits for it to exit.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the program cannot be started. A failing exit code is only recorded.
     pub fn kvcli<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> CommandOutput {
         CommandOutput::run(kvcli_command(args), b"")
     }
 
-    /// Repeats a command until it ends with this code and prints all of these words. For commands
-    /// with a short timeout that must expire: on a machine that stalls it may expire too early. The
-    /// command then ends with one of the codes in `early`, and is repeated. Any other code is a
-    /// failure.
+    /// Repeats a command until it exits with `code` and prints all of `words` on stderr. Use it for
+    /// commands with a short timeout, which on a stalled machine may expire too early and give one
+    /// of the codes in `early`.
+    ///
+    /// # Panics
+    ///
+    /// Panics on any other exit code, and after [`crate::wait::WAIT_MAX`].
     #[track_caller]
     pub fn until(
         code: i32,
@@ -94,20 +109,32 @@ impl CommandOutput {
         self.stderr.to_lowercase().contains(&word.to_lowercase())
     }
 
-    /// Panics unless it ended with this code.
+    /// Asserts that the command exited with `code`.
+    ///
+    /// # Panics
+    ///
+    /// Panics on any other exit code, and shows the output.
     #[track_caller]
     pub fn expect_code(self, code: i32) -> CommandOutput {
         self.expect_one_of(&[code])
     }
 
-    /// Panics unless it ended with one of these codes.
+    /// Asserts that the command exited with one of `codes`.
+    ///
+    /// # Panics
+    ///
+    /// Panics on any other exit code, and shows the output.
     #[track_caller]
     pub fn expect_one_of(self, codes: &[i32]) -> CommandOutput {
         assert!(codes.contains(&self.code), "expected exit code {codes:?}\n{self}");
         self
     }
 
-    /// Panics unless stderr holds all of these words, in any order, whatever their case.
+    /// Asserts that stderr contains all of `words`, in any order and ignoring case.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a word is missing, and shows the output.
     #[track_caller]
     pub fn expect_output(self, words: &[&str]) -> CommandOutput {
         for word in words {
@@ -137,11 +164,11 @@ impl fmt::Debug for CommandOutput {
     }
 }
 
-/// `KVCLI_TIMEOUT` for tests that are not about time: on a busy machine an election may take longer
-/// than the default.
+/// The value of `KVCLI_TIMEOUT` for tests that are not about time: on a busy machine an election
+/// may take longer than the default.
 pub const LONG_TIMEOUT: &str = "60s";
 
-/// A command for `kvcli` with these arguments and, by default, a long timeout.
+/// Returns a command for `kvcli` with these arguments and, by default, a long timeout.
 pub fn kvcli_command<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Command {
     let mut command = programs::command(programs::kvcli());
     command.args(args).env("KVCLI_TIMEOUT", LONG_TIMEOUT);

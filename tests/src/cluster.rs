@@ -23,16 +23,21 @@ use crate::{connections, programs, unique};
 pub struct Cluster {
     dir: Option<TempDir>,
     launcher: launcher::Cluster,
-    /// More arguments for every `kvcli`.
+    /// Extra arguments for every `kvcli` command that is run against this cluster.
     pub kvcli_args: Vec<String>,
 }
 
-/// Election ticks of a calm cluster, 20 to 40 s: longer than a machine stalls, and short enough for
-/// a test to wait if the successor of a killed leader is not elected at once.
+/// The election timeout, in ticks, for tests that need a stable leader. It gives 20 to 40 s: longer
+/// than a machine stalls, and short enough for a test to wait if the successor of a killed leader
+/// is not elected at once.
 pub const CALM_TICKS: u32 = 2000;
 
 impl Cluster {
-    /// A cluster of this size, formed, with every member up.
+    /// Starts a cluster of `size` nodes, and waits until it is healthy.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a node cannot be started, or the cluster is not healthy within [`WAIT_MAX`].
     pub fn start(size: usize) -> Cluster {
         let mut cluster = Cluster::prepare(size);
         cluster.start_all();
@@ -40,15 +45,23 @@ impl Cluster {
         cluster
     }
 
-    /// A formed cluster without elections and disconnected links, however busy the machine is: see
-    /// [`Cluster::start_all_calm`].
+    /// Starts a cluster whose timeouts are so long that a busy machine causes no elections or
+    /// closed links. See [`Cluster::start_all_calm`].
+    ///
+    /// # Panics
+    ///
+    /// Panics with fewer than three nodes, or if the cluster does not become healthy.
     pub fn start_calm(size: usize) -> Cluster {
         let mut cluster = Cluster::prepare(size);
         cluster.start_all_calm(CALM_TICKS);
         cluster
     }
 
-    /// A formed cluster with this limit of the log.
+    /// Starts a cluster with `bytes_max` as its `--max-log-bytes`, and waits until it is healthy.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a node cannot be started, or the cluster is not healthy within [`WAIT_MAX`].
     pub fn start_with_log(size: usize, bytes_max: u64) -> Cluster {
         let mut cluster = Cluster::prepare(size);
         cluster.run_args = vec!["--max-log-bytes".into(), bytes_max.to_string()];
@@ -57,7 +70,11 @@ impl Cluster {
         cluster
     }
 
-    /// Initialised directories; no node runs yet.
+    /// Initialises the data directories of `size` nodes, without starting them.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there are no free addresses, or if `kvnode init` fails.
     pub fn prepare(size: usize) -> Cluster {
         Cluster::prepare_at((0..size).map(|_| {
             let address = unique::loopback();
@@ -65,7 +82,11 @@ impl Cluster {
         }))
     }
 
-    /// Initialised directories for nodes with IPv6 addresses.
+    /// Initialises the data directories of `size` nodes with IPv6 addresses, without starting them.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there are no free addresses, or if `kvnode init` fails.
     pub fn prepare_on_ipv6(size: usize) -> Cluster {
         let addresses =
             free_addresses(Ipv6Addr::LOCALHOST.into(), 2 * size).expect("free ports of [::1]");
@@ -74,7 +95,7 @@ impl Cluster {
         )
     }
 
-    /// Nodes with these client and peer addresses.
+    /// Initialises a node for each pair of a client address and a peer address.
     fn prepare_at(addresses: impl Iterator<Item = [String; 2]>) -> Cluster {
         // All tests of a process share its open files, and the usual soft limit is only 1,024.
         connections::allow_connections(0);
@@ -91,7 +112,7 @@ impl Cluster {
         CommandOutput::run(self.nodes[number].init_command(&self.members), b"")
     }
 
-    /// The directory of the cluster's files.
+    /// Returns the directory of the cluster's files.
     pub fn path(&self) -> &Path {
         self.dir.as_ref().expect("a directory until drop").path()
     }
@@ -104,29 +125,45 @@ impl Cluster {
         }
     }
 
-    /// Where a node serves HTTP.
+    /// Returns the address at which node `number` serves HTTP.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node's client address is not `IP:PORT`.
     pub fn http_addr(&self, number: usize) -> String {
         let client: SocketAddr = self.nodes[number].client_addr.parse().expect("IP:PORT");
         SocketAddr::new(client.ip(), unique::HTTP_PORT).to_string()
     }
 
     /// Starts a node. It appends to its log file.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node is already running, or cannot be started.
     pub fn start_node(&mut self, number: usize) {
         assert!(self.nodes[number].pid().is_none(), "it runs already");
         self.launcher.restart(number).expect("kvnode starts");
     }
 
     /// Starts every node that does not run.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a process cannot be started.
     pub fn start_all(&mut self) {
         self.launcher.start_all().expect("kvnode starts");
     }
 
-    /// Starts all nodes with an election timeout of so many ticks of 10 ms, or up to twice that,
-    /// and returns when they are healthy. A leader that gets no replies then leads on for that
-    /// time.
+    /// Starts all nodes with an election timeout of `election_ticks` ticks of 10 ms, or up to twice
+    /// that, and returns when they are healthy. A leader that gets no replies then leads on for
+    /// that time.
     ///
     /// The first election does not take that long: the last node starts with the usual timeout,
     /// becomes leader and is killed. The others notice its end at once, and elect a leader.
+    ///
+    /// # Panics
+    ///
+    /// Panics with fewer than three nodes, or if the cluster does not become healthy.
     pub fn start_all_calm(&mut self, election_ticks: u32) {
         assert!(self.nodes.len() >= 3, "without the last node there is a majority");
         let calm = ["--election-ticks".to_owned(), election_ticks.to_string()];
@@ -147,30 +184,51 @@ impl Cluster {
         self.wait_healthy();
     }
 
-    /// SIGKILL: unsynced writes stay in the page cache, unsent messages are lost.
+    /// Kills a node with SIGKILL. Its unsynced writes stay in the page cache, and unsent messages
+    /// are lost.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node is down.
     pub fn kill(&mut self, number: usize) {
         self.live(number).kill().expect("SIGKILL is delivered");
     }
 
-    /// Sends SIGKILL to every running node before it waits for the first.
+    /// Kills all running nodes at once: each gets SIGKILL before the first is waited for.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a signal cannot be sent.
     pub fn kill_all(&mut self) {
         self.launcher.kill_all().expect("SIGKILL is delivered");
     }
 
-    /// Sends SIGTERM and waits for the end.
+    /// Sends SIGTERM to a node, and waits for it to exit.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node is already down, or does not exit within [`WAIT_MAX`].
     pub fn terminate(&mut self, number: usize) -> ExitStatus {
         self.signal(number, Signal::SIGTERM);
         self.wait_end(number)
     }
 
-    /// SIGSTOP: the node keeps its sockets and its state.
+    /// Pauses a node with SIGSTOP. It keeps its sockets and its state.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node is down.
     pub fn pause(&mut self, number: usize) {
         self.live(number).pause().expect("SIGSTOP is delivered");
     }
 
-    /// SIGSTOP, and waits until all other running nodes have closed their connections to it.
+    /// Pauses a node, and waits until all other running nodes have closed their connections to it.
     /// Messages that they send before that wait in its sockets, and it would read all of them when
     /// it is resumed, as if it had not been paused.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node is down, or the others do not notice its pause within [`WAIT_MAX`].
     pub fn cut_off(&mut self, number: usize) {
         let Node { name, peer_addr, .. } = &self.nodes[number];
         let lost = format!("{name} ({peer_addr}) is lost");
@@ -193,28 +251,45 @@ impl Cluster {
         });
     }
 
-    /// SIGCONT.
+    /// Resumes a paused node with SIGCONT.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node is down.
     pub fn resume(&mut self, number: usize) {
         self.live(number).resume().expect("SIGCONT is delivered");
     }
 
-    /// A running node.
+    /// Returns node `number`, and panics if it is down.
     fn live(&mut self, number: usize) -> &mut Node {
         assert!(self.nodes[number].pid().is_some(), "it runs");
         &mut self.nodes[number]
     }
 
+    /// Sends `signal` to the process of node `number`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node is down.
     pub fn signal(&self, number: usize, signal: Signal) {
         assert!(self.nodes[number].pid().is_some(), "it runs");
         self.nodes[number].signal(signal).expect("the signal is delivered");
     }
 
-    /// The process id of a running node.
+    /// Returns the process id of a running node.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node is down.
     pub fn pid(&self, number: usize) -> u32 {
         self.nodes[number].pid().expect("it runs")
     }
 
-    /// Waits until a node ends by itself.
+    /// Waits until a node exits by itself.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node is already down, or does not exit within [`WAIT_MAX`].
     pub fn wait_end(&mut self, number: usize) -> ExitStatus {
         let node = self.live(number);
         wait_for(&format!("{} ends", node.name), WAIT_MAX, || {
@@ -222,7 +297,7 @@ impl Cluster {
         })
     }
 
-    /// The whole log of a node.
+    /// Returns the text of a node's log file, which is empty if there is none.
     pub fn log(&self, number: usize) -> String {
         std::fs::read_to_string(&self.nodes[number].log_file).unwrap_or_default()
     }
@@ -260,25 +335,41 @@ impl Cluster {
         command
     }
 
-    /// Keeps the history out of snapshots, for tests of their size.
+    /// Keeps the key history out of snapshots, for tests of their size.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the cluster does not accept the setting.
     pub fn save_no_history(&self) {
         self.kvcli(["cluster", "history", "0"]).expect_code(0);
     }
 
-    /// A client that is patient with a busy machine.
+    /// Returns a client of all nodes, with a timeout that is long enough for a busy machine.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the cluster has no valid endpoints.
     pub fn clerk(&self) -> Clerk {
         Clerk::new(self.endpoints().split(','), Options { timeout: WAIT_MAX, ..Options::default() })
             .expect("valid endpoints")
     }
 
-    /// The status of all nodes; an error if none answers.
+    /// Runs `kvcli status` once, and returns the status of all nodes.
+    ///
+    /// # Errors
+    ///
+    /// Returns the command's output if it is not JSON, as when no node answers.
     pub fn try_status(&self) -> Result<Status, String> {
         let ran = self.kvcli(["--timeout", "2s", "-o", "json", "status"]);
         serde_json::from_slice(&ran.stdout).map(Status).map_err(|error| format!("{error}\n{ran}"))
     }
 
-    /// The status of all nodes. Repeated until all running nodes answer, because a slow disk may
-    /// delay one.
+    /// Returns the status of all nodes. It asks again until all running nodes answer, because a
+    /// slow disk may delay one.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a running node does not answer within [`WAIT_MAX`].
     pub fn status(&self) -> Status {
         wait_for("every node says how it is", WAIT_MAX, || {
             let status = self.try_status()?;
@@ -290,6 +381,10 @@ impl Cluster {
     }
 
     /// Waits until every member is up, follows one leader, and answers reads.
+    ///
+    /// # Panics
+    ///
+    /// Panics after [`WAIT_MAX`], and shows the last status.
     pub fn wait_healthy(&self) -> Status {
         let what = "the cluster is healthy";
         wait_for(what, WAIT_MAX, || {
@@ -299,6 +394,10 @@ impl Cluster {
     }
 
     /// Waits for a leader that a majority follows; returns its number.
+    ///
+    /// # Panics
+    ///
+    /// Panics after [`WAIT_MAX`], and shows the last status.
     pub fn leader(&self) -> usize {
         wait_for("a majority follows one leader", WAIT_MAX, || {
             let status = self.try_status()?;
@@ -316,13 +415,21 @@ impl Cluster {
         })
     }
 
-    /// The number of a running node that is not the leader.
+    /// Returns the number of a running node that is not the leader.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there is no leader within [`WAIT_MAX`], or if no other node is running.
     pub fn follower(&self) -> usize {
         self.leader_and_follower().1
     }
 
-    /// Both from one status: with two requests they may be the same node, if there is an election
-    /// in between.
+    /// Returns the numbers of the leader and of a running follower. Asking for them separately
+    /// could give the same node twice, if there is an election in between.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there is no leader within [`WAIT_MAX`], or if no other node is running.
     pub fn leader_and_follower(&self) -> (usize, usize) {
         let leader = self.leader();
         let follower = (0..self.nodes.len())
@@ -331,6 +438,10 @@ impl Cluster {
     }
 
     /// Waits until every running node has applied the same state: same index, same digest.
+    ///
+    /// # Panics
+    ///
+    /// Panics after [`WAIT_MAX`], and shows the last status.
     pub fn wait_equal(&self) {
         wait_for("all nodes hold the same state", WAIT_MAX, || {
             let status = self.try_status()?;

@@ -1,4 +1,4 @@
-//! Many connections to one node.
+//! Opens thousands of connections to one node, which stay idle or come in a burst.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -13,14 +13,18 @@ use crate::raw::Raw;
 /// Idle clients, connected to one node.
 pub struct IdleClients {
     clients: Vec<Raw>,
-    /// The node's resident memory before they connected.
+    /// The node's resident memory before the clients connected.
     pub resident_before_kib: u64,
-    /// Its growth after they had connected.
+    /// The growth of the node's resident memory while the clients connected.
     pub grown_kib: u64,
 }
 
 impl IdleClients {
-    /// Connects so many clients to this node.
+    /// Connects `count` clients to `node`, and measures the memory that they cost it.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the limit of open files is too low, or a connection fails.
     pub fn at(cluster: &Cluster, node: usize, count: usize) -> IdleClients {
         allow_connections(count);
         cluster.kvcli(["put", "crowd", "v"]).expect_code(0);
@@ -34,7 +38,11 @@ impl IdleClients {
         }
     }
 
-    /// All clients send a read at the same time, and each must get a reply.
+    /// Sends a read on every connection at once, and then checks the replies.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a reply is missing or wrong.
     pub fn expect_answers(&mut self) {
         for (id, raw) in (0..).zip(&mut self.clients) {
             raw.request(id, &Request::Read(Query::get(b"crowd")));
@@ -50,8 +58,12 @@ impl IdleClients {
     }
 }
 
-/// Opens so many connections with several threads, sends a hello on each, and closes them all at
+/// Opens `count` connections with several threads, sends a hello on each, and closes them all at
 /// once.
+///
+/// # Panics
+///
+/// Panics if the limit of open files is too low, or a connection fails.
 pub fn burst(address: &str, count: usize) {
     const THREADS: usize = 8;
     allow_connections(count);
@@ -60,7 +72,7 @@ pub fn burst(address: &str, count: usize) {
     let open = || -> Vec<TcpStream> {
         let connect = |_| {
             let mut stream = TcpStream::connect(address).expect("the kernel takes it");
-            // The node may have closed it already, to make room.
+            // The node may have closed it already, to accept a newer one.
             let _ = stream.write_all(&hello);
             stream
         };
@@ -73,7 +85,11 @@ pub fn burst(address: &str, count: usize) {
     });
 }
 
-/// Raises the limit of open files, which must leave room for so many connections.
+/// Raises the soft limit of open files to the hard limit.
+///
+/// # Panics
+///
+/// Panics if the hard limit is too low for `count` connections.
 pub fn allow_connections(count: usize) {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
     assert!(

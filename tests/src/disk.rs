@@ -6,16 +6,20 @@ use std::process::{Child, Command, Stdio};
 use crate::process;
 use crate::wait::{WAIT_MAX, wait_until};
 
-/// A file system in memory, visible only in its own mount namespace. It ends with this value and
-/// the programs in that namespace.
+/// A file system in memory, visible only in its own mount namespace. It is freed once this value is
+/// dropped and all programs in that namespace have exited.
 pub struct SmallDisk {
-    /// Keeps the namespace and the disk while no node runs.
+    /// A sleeping process that keeps the namespace and the disk alive while no node runs.
     holder: Child,
     mounted_at: PathBuf,
 }
 
 impl SmallDisk {
     /// Mounts a disk of this size at `path`, and copies the existing files to it.
+    ///
+    /// # Panics
+    ///
+    /// Panics if mounting or copying fails, for example without root.
     pub fn mount(path: &Path, bytes: usize) -> SmallDisk {
         let mut command = Command::new("unshare");
         let script = "mount -t tmpfs -o size=$1 kvraft-test \"$0\" && exec sleep infinity";
@@ -41,20 +45,28 @@ impl SmallDisk {
         disk
     }
 
-    /// The prefix of a command that runs in the namespace.
+    /// Returns the prefix of a command that runs in the namespace.
     pub fn wrapper(&self) -> Vec<String> {
         ["nsenter", "--target", &self.holder.id().to_string(), "--mount", "--"]
             .map(String::from)
             .into()
     }
 
-    /// The path of one of its files, for programs outside the namespace.
+    /// Returns the path of a file on this disk, for programs outside the namespace.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the disk was mounted at a relative path.
     pub fn path(&self, name: &str) -> PathBuf {
         let inside = self.mounted_at.strip_prefix("/").expect("an absolute path");
         Path::new(&format!("/proc/{}/root", self.holder.id())).join(inside).join(name)
     }
 
     /// Fills the disk with a file, except for this many bytes.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the file cannot be written for another reason than a full disk.
     pub fn fill_except(&self, bytes: u64) {
         let stat = nix::sys::statvfs::statvfs(&self.path("")).expect("a file system");
         let free = stat.blocks_available() * stat.fragment_size();
@@ -66,7 +78,11 @@ impl SmallDisk {
         }
     }
 
-    /// Removes that file.
+    /// Frees the disk space that [`SmallDisk::fill_except`] has taken.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the disk was not filled.
     pub fn free(&self) {
         std::fs::remove_file(self.path("somebody else's")).expect("it was filled");
     }

@@ -1,4 +1,4 @@
-//! Dumps during writes: each must show one point in time.
+//! Checks that each dump taken during writes shows one point in time.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -7,19 +7,24 @@ use clerk::{Clerk, Op, Options};
 use crate::Cluster;
 use crate::wait::WAIT_MAX;
 
-/// A set of keys. A writer always writes the same number to the first key and then to the last.
+/// A set of keys that reveals whether a dump is consistent. A writer always writes the same number
+/// to the first key and then to the last.
 pub struct Dumps {
     keys: usize,
 }
 
 impl Dumps {
-    /// Writes the keys.
+    /// Writes `keys` keys to the cluster. The first and the last get the number 0.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a put fails.
     pub fn of(cluster: &Cluster, keys: usize) -> Dumps {
         let dumps = Dumps { keys };
         let clerk = clerk(cluster);
         let value =
             |number| if number == 0 || number == keys - 1 { b"0".to_vec() } else { vec![b'v'; 80] };
-        // A session has at most 64 pending calls; more would only wait inside the clerk.
+        // A session has at most 64 pending writes; more would only wait inside the clerk.
         let numbers: Vec<usize> = (0..keys).collect();
         for some in numbers.chunks(1000) {
             let put = |number: &usize| Op::put(&dumps.key(*number), &value(*number)).into();
@@ -30,8 +35,12 @@ impl Dumps {
         dumps
     }
 
-    /// Makes dumps while the writer writes: at least so many, and more while `more` returns true.
-    /// Panics if one does not show one point in time. Returns their number.
+    /// Takes and checks `at_least` dumps beside a writer, and further ones while `more` returns
+    /// true. Returns the number of dumps.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a request fails, if a dump is inconsistent, or if the writer made no progress.
     pub fn check_while(
         &self,
         cluster: &Cluster,
@@ -69,7 +78,11 @@ impl Dumps {
         seen.len()
     }
 
-    /// The number in the first key of a correct dump. Panics if it does not show one point in time.
+    /// Checks that `dump` shows one point in time, and returns the number in its first key.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a key is missing, or if the first and the last key are from different times.
     pub fn first_of(&self, dump: &[u8]) -> u64 {
         // Other clients may write other keys at the same time, with any bytes.
         let lines = dump.split(|byte| *byte == b'\n').filter(|line| line.starts_with(b"key "));
@@ -91,7 +104,7 @@ impl Dumps {
     }
 }
 
-/// Sets it when dropped.
+/// A guard that sets a stop flag when it is dropped.
 struct Stop<'a>(&'a AtomicBool);
 
 impl Drop for Stop<'_> {

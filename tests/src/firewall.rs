@@ -11,6 +11,10 @@ pub struct BlackHole {
 
 impl BlackHole {
     /// Drops all TCP packets to this `IP:PORT`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the address is invalid or `iptables` fails, for example without root.
     pub fn at(address: &str) -> BlackHole {
         let address: SocketAddr = address.parse().expect("an IP address and a port");
         let host = address.ip().to_string();
@@ -22,7 +26,11 @@ impl BlackHole {
         BlackHole { rule }
     }
 
-    /// The number of dropped packets.
+    /// Returns the number of dropped packets.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `iptables` does not list the rule.
     pub fn dropped_packets(&self) -> u64 {
         let host = &self.rule[4];
         let port = &self.rule[6];

@@ -1,6 +1,6 @@
 //! The tools of the whole-system tests: real `kvnode` processes that are started, killed, paused
 //! and queried; the real `kvcli`; and clients that write under load and record the result of every
-//! call.
+//! request.
 //!
 //! It never uses the internals of a node, only the output of commands, sockets, log files and
 //! `/proc`. It waits for conditions, not for time to pass.

@@ -1,4 +1,4 @@
-//! Clients that append, and the result of every append.
+//! A background load of appending clients, whose results are recorded and checked.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -15,17 +15,20 @@ use crate::client::{Client, Failed};
 /// core, also while its test only waits.
 const QUICK_PAUSE: Duration = Duration::from_millis(10);
 
-/// The appends of a load, by client.
+/// The recorded appends of a [`Load`], with one list for each client.
 pub struct AppendHistory(Vec<Vec<Op>>);
 
 impl AppendHistory {
-    /// The number of acknowledged appends.
+    /// Returns the number of acknowledged appends.
     pub fn done(&self) -> usize {
         self.0.iter().flatten().filter(|op| matches!(op.outcome, Outcome::Ok(_))).count()
     }
 
-    /// Reads every client's key through these endpoints. Panics unless the history is linearizable:
-    /// no append is lost, doubled or out of order.
+    /// Reads every client's key through `endpoints`, and checks that the recording is linearizable.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a read fails, or if an append is lost, duplicated or out of order.
     #[track_caller]
     pub fn check_all(&self, endpoints: &str) {
         self.check_all_with(Client::new(endpoints, crate::wait::WAIT_MAX));
@@ -46,7 +49,11 @@ impl AppendHistory {
     }
 }
 
-/// Panics unless these operations are a linearizable recording.
+/// Asserts that `ops` form a linearizable recording.
+///
+/// # Panics
+///
+/// Panics on an invalid operation or a violation, and if the checker cannot decide.
 #[track_caller]
 pub fn assert_linearizable(ops: impl IntoIterator<Item = Op>) {
     let mut history = Recording::new();
@@ -60,7 +67,8 @@ pub fn assert_linearizable(ops: impl IntoIterator<Item = Op>) {
     }
 }
 
-/// The clock of all recorded operations: nanoseconds since its first use in this process.
+/// Returns the timestamp for a recorded operation: nanoseconds since this function's first use in
+/// this process.
 pub fn now_ns() -> u64 {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     START.elapsed().as_nanos().try_into().expect("less than 500 years")
@@ -79,7 +87,8 @@ impl Load {
         Load::spawn(endpoints, clients, None, Duration::ZERO)
     }
 
-    /// For tests that mostly wait, and need no write in flight at a certain moment.
+    /// Starts a load that, in the quick tier, pauses between appends to save processor time. It is
+    /// for tests that mostly wait, and need no write in flight at a certain moment.
     pub fn start_light(endpoints: &str, clients: usize, tls: Option<clerk::Tls>) -> Load {
         Load::spawn(
             endpoints,
@@ -102,17 +111,21 @@ impl Load {
         Load { clients: clients.collect(), stop, done, options }
     }
 
-    /// The key that a client appends to.
+    /// Returns the key that a client appends to.
     pub fn key(client: usize) -> String {
         format!("load-{client}")
     }
 
-    /// The number of acknowledged appends so far.
+    /// Returns the number of acknowledged appends so far.
     pub fn done(&self) -> usize {
         self.done.load(Ordering::Relaxed)
     }
 
-    /// Waits for so many further acknowledged appends, as proof that the cluster serves.
+    /// Waits for `more` further acknowledged appends, as proof that the cluster serves.
+    ///
+    /// # Panics
+    ///
+    /// Panics after [`crate::wait::WAIT_MAX`].
     pub fn wait_progress(&self, more: usize) {
         let goal = self.done() + more;
         crate::wait_until(
@@ -122,8 +135,12 @@ impl Load {
         );
     }
 
-    /// Stops the clients. Panics unless the cluster still serves, no client has seen an error, and
-    /// every append is in its key once.
+    /// Stops the clients, and checks that all their appends succeeded.
+    ///
+    /// # Panics
+    ///
+    /// Panics unless the cluster still serves, no client has seen an error, and every append is in
+    /// its key once.
     #[track_caller]
     pub fn finish_without_errors(self, endpoints: &str) {
         self.wait_progress(2 * self.clients.len());
@@ -134,6 +151,10 @@ impl Load {
     }
 
     /// Stops the clients after their pending appends.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the thread of a client has panicked.
     pub fn stop(self) -> AppendHistory {
         self.stop.store(true, Ordering::Relaxed);
         AppendHistory(

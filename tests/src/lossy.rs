@@ -16,7 +16,7 @@ use crate::{Cluster, CommandOutput, raw, unique};
 /// One proxy for every node of a cluster. The nodes announce the proxies' addresses as their own,
 /// so clients never learn the real ones.
 pub struct Proxies {
-    /// `--endpoints` for all proxies.
+    /// The addresses of all proxies, as a value for `--endpoints`.
     pub endpoints: String,
     traffic: Arc<Traffic>,
 }
@@ -35,6 +35,10 @@ struct Traffic {
 impl Proxies {
     /// Creates the proxies for a cluster whose nodes have not been started yet. They end with the
     /// test program.
+    ///
+    /// # Panics
+    ///
+    /// Panics if no free address is found.
     pub fn to(cluster: &mut Cluster) -> Proxies {
         let traffic = Arc::new(Traffic::default());
         let proxies = cluster.nodes.iter_mut().map(|node| {
@@ -57,8 +61,12 @@ impl Proxies {
         self.traffic.loses.store(lose, Ordering::SeqCst);
     }
 
-    /// Runs a write whose reply is lost, so that it ends unknown. If a stalled machine did not even
-    /// send it in time, it was not done, and is repeated.
+    /// Runs a write whose reply is lost, so that its outcome is unknown. If a stalled machine did
+    /// not even send it in time, it was not done, and is repeated.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the command exits with another code than 3 or 4, or never with 4.
     pub fn with_lost_reply(&self, write: impl Fn() -> CommandOutput) -> CommandOutput {
         self.lose_replies(true);
         let ran = CommandOutput::until(4, &[], &[3], write);
@@ -66,13 +74,17 @@ impl Proxies {
         ran
     }
 
-    /// The number of lost replies.
+    /// Returns the number of lost replies.
     pub fn lost(&self) -> u64 {
         self.traffic.lost.load(Ordering::SeqCst)
     }
 
     /// Begins or ends the delay of requests. Requests that were delayed earlier and not delivered
     /// are lost.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a proxy's thread has panicked while it stored a request.
     pub fn hold_requests(&self, hold: bool) {
         if hold {
             self.traffic.held.lock().expect("nobody panics with it").clear();
@@ -82,6 +94,10 @@ impl Proxies {
 
     /// Delivers the delayed requests, even if their clients have gone. Returns their number, when
     /// the nodes have answered as many requests.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a node has closed the connection, or does not reply within [`WAIT_MAX`].
     pub fn let_requests_arrive(&self) -> usize {
         let before = self.traffic.replies.load(Ordering::SeqCst);
         let held = std::mem::take(&mut *self.traffic.held.lock().expect("nobody panics with it"));
@@ -99,7 +115,7 @@ fn open(listener: TcpListener, node: String, traffic: &Arc<Traffic>) {
     let traffic = Arc::clone(traffic);
     std::thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {
-            // a closed connection, where the node's host would refuse one
+            // If the node is down, the client sees a closed connection instead of a refused one.
             let Ok(server) = TcpStream::connect(&node) else { continue };
             let from_client = client.try_clone().expect("a socket");
             let to_server = server.try_clone().expect("a socket");
@@ -148,7 +164,8 @@ fn pass_on_what_is_not_lost(mut from: TcpStream, mut to: TcpStream, traffic: &Tr
             if is_reply && traffic.loses.load(Ordering::SeqCst) && is_answer() {
                 traffic.lost.fetch_add(1, Ordering::SeqCst);
             } else {
-                // nobody there: what comes is still counted
+                // Go on if the client has disconnected, because later replies must still be
+                // counted.
                 let _ = to.write_all(&raw::frame(frame.kind, frame.body));
             }
         }

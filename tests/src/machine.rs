@@ -9,17 +9,18 @@ use crate::cli::LONG_TIMEOUT;
 use crate::wait::{WAIT_MAX, wait_for, wait_until};
 use crate::{CommandOutput, process, programs};
 
-/// Namespaces in which systemd is the first process. Installed files are visible only inside, and
-/// are removed with this value.
+/// A simulated machine, made of namespaces in which systemd is the first process. Installed files
+/// are visible only inside, and are removed with this value.
 pub struct Machine {
     unshare: Child,
-    /// The control groups of its processes. systemd creates more below them, which remain after its
-    /// end.
+    /// The control groups of the machine's processes. systemd creates more below them, which remain
+    /// after its end.
     control_groups: Vec<PathBuf>,
 }
 
-/// Joins the control groups first, because the machine sees its own group as the root. Groups of
-/// cpuset cannot be joined before they have a processor, and systemd does not use them.
+/// The shell script that creates the namespaces and boots the machine. It joins the control groups
+/// first, because the machine sees its own group as the root. Groups of cpuset cannot be joined
+/// before they have a processor, and systemd does not use them.
 const JOIN: &str = r#"boot=$1; shift; while [ "$1" != -- ]; do echo 0 >"$1/cgroup.procs" 2>/dev/null || true; shift; done; shift
 exec unshare --mount --pid --fork --uts --ipc --net --cgroup --kill-child sh -ec "$boot" sh "$@""#;
 
@@ -58,8 +59,13 @@ impl Machine {
         machine
     }
 
-    /// A machine with the healthy services kvnode@n1 to kvnode@n3, installed by the commands of
-    /// docs/operate/install.md.
+    /// Starts a machine with the healthy services kvnode@n1 to kvnode@n3, installed by the commands
+    /// of docs/operate/install.md.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the machine does not boot, a command fails, or the cluster does not become
+    /// healthy.
     pub fn with_services() -> Machine {
         let machine = Machine::start();
         // As on the page, but in less time than `apt install` takes.
@@ -82,6 +88,10 @@ impl Machine {
     }
 
     /// Waits until all services are healthy.
+    ///
+    /// # Panics
+    ///
+    /// Panics after [`WAIT_MAX`], and shows the last status.
     pub fn wait_healthy(&self) {
         wait_for("all services are well", WAIT_MAX, || {
             let ran = self.try_run("kvcli --endpoints 10.0.0.1,10.0.0.2,10.0.0.3 status")?;
@@ -93,7 +103,11 @@ impl Machine {
         });
     }
 
-    /// Runs a script there as root, in the directory of the sources; it must succeed.
+    /// Runs a script on the machine as root, in the repository's directory, and returns its output.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the script fails, or prints invalid UTF-8.
     #[track_caller]
     pub fn run(&self, script: &str) -> String {
         let ran =
@@ -101,7 +115,11 @@ impl Machine {
         String::from_utf8(ran.stdout).expect("text").trim_end().to_owned()
     }
 
-    /// Runs a script there as root. It may end with any exit code.
+    /// Runs a script on the machine as root, and accepts any exit code.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the machine's systemd is not running.
     pub fn try_run(&self, script: &str) -> Result<CommandOutput, String> {
         let pid = self.first_process()?.to_string();
         let mut command = programs::command("nsenter");
@@ -109,7 +127,7 @@ impl Machine {
             "--target", &pid, "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--root",
         ]);
         command.arg(format!("--wdns={}", root().display()));
-        // That of this run does not exist there if it is below `/tmp`.
+        // The test's own `TMPDIR` does not exist on the machine if it is below `/tmp`.
         command.args(["sh", "-euc", script]).envs([
             ("KVCLI_TIMEOUT", LONG_TIMEOUT),
             ("KVCLI_TLS", "/srv/certs/client-admin.pem"),
@@ -118,18 +136,26 @@ impl Machine {
         Ok(CommandOutput::run(command, b""))
     }
 
-    /// A numeric property of a systemd unit.
+    /// Returns a numeric property of a systemd unit.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `systemctl` fails, or the property is not a number.
     pub fn number(&self, unit: &str, name: &str) -> u64 {
         let text = self.property(unit, name);
         text.parse().unwrap_or_else(|_| panic!("{name} of {unit} is {text:?}"))
     }
 
-    /// A property of a systemd unit.
+    /// Returns a property of a systemd unit.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `systemctl` fails.
     pub fn property(&self, unit: &str, name: &str) -> String {
         self.run(&format!("systemctl show --property={name} --value {unit}"))
     }
 
-    /// The process id of systemd, once it runs.
+    /// Returns the process id of systemd, once it runs.
     fn first_process(&self) -> Result<u32, String> {
         let of = self.unshare.id();
         let children = std::fs::read_to_string(format!("/proc/{of}/task/{of}/children"))
@@ -157,7 +183,8 @@ impl Drop for Machine {
     }
 }
 
-/// The blocks of commands for operators, in order. The second is for each of the three machines.
+/// Returns the shell code blocks of the pages for operators in docs/operate, in order. The second
+/// is for each of the three machines.
 pub fn operate_md() -> Vec<&'static str> {
     let pages = [
         include_str!("../../docs/operate/install.md"),
@@ -170,12 +197,12 @@ pub fn operate_md() -> Vec<&'static str> {
     pages.into_iter().flat_map(shell_blocks).collect()
 }
 
-/// The blocks of commands in a part of a page.
+/// Returns the contents of the `sh` code blocks in Markdown text.
 pub fn shell_blocks(text: &str) -> impl Iterator<Item = &str> {
     text.split("```sh\n").skip(1).map(|rest| rest.split("```").next().expect("a text"))
 }
 
-/// The sources.
+/// Returns the root directory of the repository.
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a workspace")
 }
@@ -183,7 +210,7 @@ fn root() -> &'static Path {
 /// The prefix of the control groups' names; the id of the process that created them follows.
 const NAME: &str = "kvraft-machine-";
 
-/// The control groups of this process, one for each hierarchy.
+/// Returns the control groups of this process, one for each hierarchy.
 fn own_groups() -> Vec<PathBuf> {
     let text = std::fs::read_to_string("/proc/self/cgroup").expect("our control groups");
     let place = |line: &str| {

@@ -6,12 +6,20 @@ pub use launcher::spawn;
 use nix::sys::signal::Signal;
 
 /// Sends a signal to a child that has not been waited for yet.
+///
+/// # Panics
+///
+/// Panics if the signal cannot be sent.
 pub fn signal(child: &Child, signal: Signal) {
     launcher::signal(child, signal)
         .unwrap_or_else(|error| panic!("cannot send {signal} to {}: {error}", child.id()));
 }
 
-/// A line of `/proc/PID/status` in KiB: `VmRSS:`, `VmHWM:`.
+/// Returns a memory field of `/proc/PID/status` in KiB, such as `VmRSS:` or `VmHWM:`.
+///
+/// # Panics
+///
+/// Panics if the process or the field does not exist.
 pub fn memory_kib(pid: u32, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("a process");
     let line = status.lines().find_map(|line| line.strip_prefix(field)).expect("the field");

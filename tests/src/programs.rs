@@ -10,28 +10,48 @@ pub use launcher::command;
 static NODE_AND_CLIENT: LazyLock<PathBuf> =
     LazyLock::new(|| given_or_built(&["--bin=kvnode", "--bin=kvcli"]));
 
-/// The `kvnode` under test.
+/// Returns the path of the `kvnode` under test.
+///
+/// # Panics
+///
+/// Panics if the build fails.
 pub fn kvnode() -> PathBuf {
     NODE_AND_CLIENT.join("kvnode")
 }
 
-/// The `kvcli` under test, with `kvnode` beside it.
+/// Returns the path of the `kvcli` under test, with `kvnode` beside it.
+///
+/// # Panics
+///
+/// Panics if the build fails.
 pub fn kvcli() -> PathBuf {
     NODE_AND_CLIENT.join("kvcli")
 }
 
-/// The `chaos` under test, with the other programs beside it.
+/// Returns the path of the `chaos` under test, with the other programs beside it.
+///
+/// # Panics
+///
+/// Panics if the build fails.
 pub fn chaos() -> PathBuf {
     all().join("chaos")
 }
 
-/// An example of the crate `clerk`, or a helper of the tests.
+/// Builds the Cargo example `name` of any crate in the workspace, and returns its path.
+///
+/// # Panics
+///
+/// Panics if the build fails.
 pub fn example(name: &str) -> PathBuf {
     build(&["--example", name]).join("examples").join(name)
 }
 
-/// A `kvnode` that supports one more level, as the next version will. It needs another build of
-/// most of our crates, so only the full tier may ask for it.
+/// Returns the path of a `kvnode` that supports one more level, as the next version will. It needs
+/// another build of most of our crates, so only the full tier may ask for it.
+///
+/// # Panics
+///
+/// Panics if the build fails.
 pub fn kvnode_next() -> PathBuf {
     // It runs for seconds, so optimising it would not pay.
     let [kvnode, node, wire] = ["kvnode", "kvraft-node", "kvraft-wire"]
@@ -40,7 +60,11 @@ pub fn kvnode_next() -> PathBuf {
         .join("examples/kvnode-next")
 }
 
-/// The directory with all programs under test.
+/// Returns the directory with all programs under test.
+///
+/// # Panics
+///
+/// Panics if the build fails.
 pub fn all() -> PathBuf {
     static DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| given_or_built(&["--bins"]));
     DIRECTORY.clone()
@@ -51,7 +75,7 @@ fn given_or_built(args: &[&str]) -> PathBuf {
     std::env::var_os("KVRAFT_BIN_DIR").map_or_else(|| build(args), PathBuf::from)
 }
 
-/// Builds programs with the profile of this one, and returns their directory.
+/// Builds programs with the Cargo profile of the running test, and returns their directory.
 fn build(args: &[&str]) -> PathBuf {
     // A test program lies in TARGET/PROFILE/deps, an example in TARGET/PROFILE/examples.
     let us = std::env::current_exe().expect("our own path");

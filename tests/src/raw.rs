@@ -22,6 +22,10 @@ pub struct Raw {
 
 impl Raw {
     /// Connects, and retries until the process listens: it may have been started just before.
+    ///
+    /// # Panics
+    ///
+    /// Panics if nothing listens at `address` within [`WAIT_MAX`].
     pub fn connect(address: &str) -> Raw {
         let stream = wait_for(&format!("somebody listens at {address}"), WAIT_MAX, || {
             TcpStream::connect(address)
@@ -32,6 +36,10 @@ impl Raw {
     }
 
     /// Connects and completes the handshake of a client.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node does not answer, or refuses the client.
     pub fn client(address: &str) -> (Raw, Welcome) {
         let mut raw = Raw::connect(address);
         let mut bytes = Vec::new();
@@ -44,6 +52,10 @@ impl Raw {
     }
 
     /// Sends bytes as they are; ignores the error if the node has closed the connection.
+    ///
+    /// # Panics
+    ///
+    /// Panics if writing fails for another reason than a closed connection.
     pub fn send(&mut self, bytes: &[u8]) {
         match self.stream.write_all(bytes) {
             Err(error)
@@ -56,6 +68,10 @@ impl Raw {
     }
 
     /// Sends a request and does not wait.
+    ///
+    /// # Panics
+    ///
+    /// Panics if writing fails for another reason than a closed connection.
     pub fn request(&mut self, id: u64, request: &Request<'_>) {
         let mut bytes = Vec::new();
         wire::encode_request(id, request, &mut bytes);
@@ -63,12 +79,20 @@ impl Raw {
     }
 
     /// Waits for the next reply.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the connection is closed, or no valid reply arrives within [`WAIT_MAX`].
     pub fn reply(&mut self) -> (u64, Reply) {
         let (kind, body) = self.frame();
         wire::decode_reply(Frame { kind, body: &body }).expect("a reply")
     }
 
-    /// Waits for a reply until the limit.
+    /// Returns the next reply with its request id, or `None` if there is none within `limit`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the next frame is not a valid reply.
     pub fn reply_within(&mut self, limit: Duration) -> Option<(u64, Reply)> {
         let start = Instant::now();
         while start.elapsed() < limit {
@@ -80,7 +104,8 @@ impl Raw {
         None
     }
 
-    /// Reads what there is, for at most 100 ms. `false`: the connection has ended.
+    /// Reads once into the buffer, waiting at most 100 ms. Returns whether the connection is still
+    /// open.
     fn fill(&mut self) -> bool {
         match self.stream.read(self.buffer.space()) {
             Ok(0) => return false,
@@ -95,12 +120,20 @@ impl Raw {
         true
     }
 
-    /// Waits for the next frame; panics if the connection ends instead.
+    /// Waits for the next frame, and returns its kind and body.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the connection is closed, or no valid frame arrives within [`WAIT_MAX`].
     pub fn frame(&mut self) -> (Kind, Vec<u8>) {
         self.frame_or_end(WAIT_MAX).expect("a frame, not the end of the connection")
     }
 
-    /// Waits for the next frame, or `None` at the connection's end.
+    /// Waits for the next frame. Returns `None` if the node closes the connection instead.
+    ///
+    /// # Panics
+    ///
+    /// Panics on an invalid frame, or if neither happens within `limit`.
     pub fn frame_or_end(&mut self, limit: Duration) -> Option<(Kind, Vec<u8>)> {
         let start = Instant::now();
         loop {
@@ -118,19 +151,27 @@ impl Raw {
     }
 
     /// Waits until the node closes the connection, and ignores all frames before that.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the connection stays open and silent for [`WAIT_MAX`].
     pub fn wait_closed(mut self) {
         while self.frame_or_end(WAIT_MAX).is_some() {}
     }
 }
 
-/// What the data directory of a node says about it.
+/// Reads a node's identity from its data directory.
+///
+/// # Panics
+///
+/// Panics if the directory cannot be read, or was never initialised.
 pub fn identity(node: &Node) -> Identity {
     let mut disk = data::RealDisk::open_read_only(&node.data_dir).expect("a directory");
     data::read_identity(&mut disk).expect("it can be read").expect("there is one")
 }
 
-/// The greeting of a member for the node `to`, from a process that is not the member. Without TLS a
-/// node accepts it if the disk id is right.
+/// Encodes a greeting to the node `to` that pretends to come from `member`. Without TLS a node
+/// accepts it if the disk id is right.
 pub fn forged_greeting(member: &Node, identity: &Identity, to: NodeId) -> Vec<u8> {
     let peer = PeerHello {
         name: identity.name.clone(),
@@ -142,9 +183,9 @@ pub fn forged_greeting(member: &Node, identity: &Identity, to: NodeId) -> Vec<u8
         peer_addr: member.peer_addr.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         level: wire::LEVEL_MAX,
-        // later than all that a node knows
+        // This start must be later than any that the node has heard of.
         starts: vec![Start { number: 99, incarnation: Incarnation(4711) }],
-        // nothing that the member has acknowledged is missing
+        // Claim a long log, so that no entry that the member has acknowledged seems lost.
         term: Term(1 << 10),
         last_entry: EntryId { index: Index(1 << 10), term: Term(1 << 10) },
         http_addr: String::new(),
@@ -161,7 +202,11 @@ pub fn forged_greeting(member: &Node, identity: &Identity, to: NodeId) -> Vec<u8
     hello
 }
 
-/// A frame with this body and the correct checksum.
+/// Encodes a frame with any body and the correct checksum.
+///
+/// # Panics
+///
+/// Panics if the body's length does not fit into 32 bits.
 pub fn frame(kind: Kind, body: &[u8]) -> Vec<u8> {
     let mut checked = vec![kind as u8];
     checked.extend_from_slice(body);

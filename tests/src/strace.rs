@@ -1,4 +1,4 @@
-//! System calls of a running node, and delays in them.
+//! Traces the system calls of a running node, and injects delays or errors into them.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -15,8 +15,12 @@ pub struct Strace {
 }
 
 impl Strace {
-    /// Attaches with these arguments, and returns when that is done. The trace is written to
-    /// `output`.
+    /// Attaches `strace` with `args` to the process `pid`, and returns when that is done. The trace
+    /// is written to `output`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `strace` cannot be started, or does not attach within [`WAIT_MAX`].
     pub fn attach(pid: u32, output: &Path, args: &[&str]) -> Strace {
         let said = output.with_extension("stderr");
         let mut command = Command::new("strace");
@@ -33,13 +37,21 @@ impl Strace {
     }
 
     /// Detaches, and returns the lines of the trace.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the trace file cannot be read.
     pub fn detach(self) -> Vec<String> {
         let output = self.output.clone();
         drop(self);
         lines_of(&output)
     }
 
-    /// The lines of the trace so far; the last may be incomplete.
+    /// Returns the lines of the trace so far; the last may be incomplete.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the trace file cannot be read.
     pub fn lines(&self) -> Vec<String> {
         lines_of(&self.output)
     }

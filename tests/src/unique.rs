@@ -6,17 +6,22 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use tempfile::TempDir;
 use test_support::host;
 
-/// The ports of a node are fixed, since every node has an address of its own.
+/// The port at which a test node listens for clients. Ports are fixed, since every node has an
+/// address of its own.
 pub const CLIENT_PORT: u16 = 7117;
-/// See [`CLIENT_PORT`].
+/// The port at which a test node listens for other nodes.
 pub const PEER_PORT: u16 = 7217;
-/// The port of `--listen-http`, at the same address.
+/// The port at which a test node serves HTTP.
 pub const HTTP_PORT: u16 = 7317;
 
-/// A loopback address that no other test uses, with all ports free.
+/// Returns a loopback address that no other test uses, with all ports free.
 ///
 /// All of 127.0.0.0/8 is this machine. A free *port* of 127.0.0.1 would not be reliable: before the
 /// node opens it, or during a restart of the node, any outgoing connection may get the same port.
+///
+/// # Panics
+///
+/// Panics if none of 10,000 candidates is free.
 pub fn loopback() -> Ipv4Addr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     for _ in 0..10_000 {
@@ -34,7 +39,11 @@ pub fn loopback() -> Ipv4Addr {
     panic!("no free loopback address in 127.128.0.0/9")
 }
 
-/// A directory for one test, in memory if possible.
+/// Creates a temporary directory for one test, in memory if possible.
+///
+/// # Panics
+///
+/// Panics if the directory cannot be created.
 pub fn directory() -> TempDir {
     TempDir::with_prefix_in("kvraft-", host::temp_dir()).expect("a temporary directory")
 }

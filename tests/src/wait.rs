@@ -5,21 +5,30 @@ use std::time::{Duration, Instant};
 
 use test_support::host;
 
-/// Long enough for anything that needs an election, a restart or a reconnection, on a machine that
-/// is busy compiling and whose disk takes many seconds for one sync.
+/// The usual timeout of a wait in a test. It is long enough for anything that needs an election, a
+/// restart or a reconnection, on a machine that is busy compiling and whose disk takes many seconds
+/// for one sync.
 pub const WAIT_MAX: Duration = Duration::from_secs(100);
 
-/// The pause between two attempts grows with the wait, because many attempts start a process.
+/// The shortest pause between two attempts. The pause grows with the wait, because many attempts
+/// start a process.
 const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_millis(100);
 
-/// Waits until the condition holds; panics with `what` at the limit.
+/// Polls `condition` until it holds.
+///
+/// # Panics
+///
+/// Panics after `limit`, with `what` in the message.
 pub fn wait_until(what: &str, limit: Duration, mut condition: impl FnMut() -> bool) {
     wait_for(what, limit, || condition().then_some(()).ok_or("it does not hold"));
 }
 
-/// Waits until `attempt` returns a value. At the limit it panics with the last error, which says
-/// what is missing.
+/// Repeats `attempt` until it succeeds, and returns its value.
+///
+/// # Panics
+///
+/// Panics after `limit`, with `what` and the last error in the message.
 pub fn wait_for<T, E: std::fmt::Display>(
     what: &str,
     limit: Duration,
@@ -40,14 +49,18 @@ pub fn wait_for<T, E: std::fmt::Display>(
 
 /// Repeats a run that a stalled machine can spoil, until it returns a value. Each repetition
 /// appears in the summary of the tests.
+///
+/// # Panics
+///
+/// Panics if the run still fails after [`WAIT_MAX`].
 pub fn repeat<T, E: std::fmt::Display>(what: &str, mut run: impl FnMut() -> Result<T, E>) -> T {
     wait_for(what, WAIT_MAX, || {
         run().inspect_err(|reason| host::repeated(format!("until {what}: {reason}")))
     })
 }
 
-/// Lets real time pass, for the few tests that are about it: a pause of a process, the length of a
-/// load.
+/// Sleeps for `time`. Use it only where the duration is part of the scenario, such as the length of
+/// a pause or of a load.
 pub fn let_pass(time: Duration) {
     // sleeps because the passing of time is the input
     std::thread::sleep(time);

@@ -1,10 +1,11 @@
-//! Addresses with the name of an interface, addresses that are configured only after the start of
-//! the node, and addresses that have all changed.
+//! Tests nodes with unusual addresses: addresses with the name of an interface, addresses that are
+//! configured only after the start of the node, and addresses that have all changed.
 
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, CommandOutput, host, programs, unique};
 
-/// Runs in its own network namespace, which ends with the shell.
+/// A script that starts a node on a link-local address, adds that address afterwards, and uses the
+/// node. It runs in its own network namespace.
 const SCRIPT: &str = r#"
     ip link set lo up
     "$0" dev --data-dir "$2/data" --listen-client '[fe80::1%lo]:7117' 2> "$2/log" &

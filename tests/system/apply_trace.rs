@@ -13,7 +13,7 @@ use tests::{Cluster, CommandOutput, host, wait_until};
 
 use crate::resumed::{finish_line, run_in_shell};
 
-/// Nodes with a trace outside their data directories, and frequent snapshots.
+/// Prepares nodes with an apply trace outside their data directories, and frequent snapshots.
 fn prepare(size: usize) -> Cluster {
     let mut cluster = Cluster::prepare(size);
     cluster.run_args = ["--max-log-bytes", "64KiB"].map(String::from).into();
@@ -28,7 +28,7 @@ fn path(cluster: &Cluster, number: usize) -> PathBuf {
     cluster.path().join(format!("{}.applied.jsonl", cluster.nodes[number].name))
 }
 
-/// The whole lines of a trace, in order of their indexes, each once.
+/// Parses a node's apply trace, and asserts that its indexes strictly increase.
 fn lines(cluster: &Cluster, number: usize) -> Vec<Value> {
     let text = fs::read_to_string(path(cluster, number)).expect("a trace");
     let lines: Vec<Value> = text
@@ -41,7 +41,8 @@ fn lines(cluster: &Cluster, number: usize) -> Vec<Value> {
     lines
 }
 
-/// The lines of writes that ran. On a busy machine a client may have sent a write twice.
+/// Returns the lines of a node's apply trace, without those of deduplicated retries. On a busy
+/// machine a client may have sent a write twice.
 fn ran(cluster: &Cluster, number: usize) -> Vec<Value> {
     let mut lines = lines(cluster, number);
     lines.retain(|line| line["outcome"] != "repeated");
@@ -86,7 +87,7 @@ fn a_killed_node_continues_its_trace_without_repeated_lines() {
         }
     };
     put(0..100);
-    cluster.wait_equal(); // or nobody would know what the victim has told
+    cluster.wait_equal(); // so that the victim's trace has all 100 writes
     let victim = cluster.follower();
     cluster.kill(victim);
     put(100..300);

@@ -28,19 +28,19 @@ struct Attack {
 
 #[derive(Clone, Copy)]
 enum Target {
-    /// The node does what it is asked.
+    /// The attack succeeds if the node accepts the request.
     Answer,
-    /// The leader steps down, for this term or a higher one.
+    /// The attack succeeds if the cluster's term rises at least to this one.
     Term(Term),
-    /// The node ends, or its memory grows.
+    /// The attack tries to crash the node or to exhaust its memory.
     Harm,
 }
 
-/// More than elections add during a test.
+/// The distance of a forged term from the real one, which is more than elections add during a test.
 const TERMS_AHEAD: u64 = 1000;
 
-/// All attacks, on the present leader. Those on the port of the nodes are made in the name of the
-/// member with this number.
+/// Returns all attacks, on the present leader. Those on the port of the nodes are made in the name
+/// of the member with this number.
 fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20] {
     let leader = cluster.leader();
     let node = &cluster.nodes[leader];
@@ -154,7 +154,7 @@ fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20
     ]
 }
 
-/// Makes an attack on so many connections at once, each in the next of these ways: without TLS, or
+/// Makes an attack on several connections at once, which take turns through `ways`: without TLS, or
 /// with a certificate. Returns whether it has succeeded.
 fn succeeds(
     cluster: &Cluster,
@@ -205,7 +205,7 @@ fn wait_for_outcome(cluster: &Cluster, attack: &Attack, socket: &mut Socket<TcpS
     panic!("{}: the connection stays open", attack.name);
 }
 
-/// Whether the node has done what it was asked. `None`: it has not said so yet.
+/// Returns whether the node has done what it was asked. `None`: it has not said so yet.
 fn is_accepted(answer: &[u8]) -> Option<bool> {
     if let Some(status) = answer.strip_prefix(b"HTTP/1.1 ") {
         return status.first().map(|digit| *digit == b'2');
@@ -229,7 +229,7 @@ fn is_accepted(answer: &[u8]) -> Option<bool> {
     None
 }
 
-/// The first bytes of a client with this certificate.
+/// Captures the TLS ClientHello that `client` sends.
 fn record_client_hello(client: &tls::Client) -> Vec<u8> {
     let listener = TcpListener::bind((unique::loopback(), 0)).expect("a free port");
     let stream =
@@ -240,7 +240,8 @@ fn record_client_hello(client: &tls::Client) -> Vec<u8> {
     bytes
 }
 
-/// The attacks in the page, and whether it says that they succeed without TLS.
+/// Returns the attacks listed in docs/operate/security.md, and whether the page says that they
+/// succeed without TLS.
 fn page() -> Vec<(&'static str, bool)> {
     let rows = include_str!("../../docs/operate/security.md")
         .lines()
@@ -305,7 +306,7 @@ fn with_tls_no_attack_of_an_outsider_succeeds() {
     for attack in attacks(cluster, member, &client_hello) {
         let is_for_peers = attack.address == cluster.nodes[cluster.leader()].peer_addr;
         let ways = if is_for_peers { &ways[..] } else { &ways[..3] };
-        // the port for nodes accepts 128
+        // To do harm, exceed the 128 connections that the peer port accepts.
         let connections = if let Target::Harm = attack.aim { 150 } else { 12 };
         assert!(!succeeds(cluster, &attack, ways, connections), "{} succeeds", attack.name);
         assert_eq!(state(), state_before, "{} has changed something", attack.name);

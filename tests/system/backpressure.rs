@@ -11,7 +11,7 @@ use wire::{Kind, Query, RangeRead, RejectedReason, Reply, Request};
 
 const MIB: usize = 1 << 20;
 
-/// The peak memory of the node's process.
+/// Returns the peak memory of the node's process.
 fn peak_mib(cluster: &Cluster) -> u64 {
     memory_kib(cluster.pid(0), "VmHWM:") / 1024
 }
@@ -20,7 +20,7 @@ fn resident_mib(cluster: &Cluster) -> u64 {
     memory_kib(cluster.pid(0), "VmRSS:") / 1024
 }
 
-/// A node with a value of 1 MiB in the key `large` and a small one in `small`.
+/// Starts a node with a value of 1 MiB in the key `large` and a small one in `small`.
 fn node_with_values() -> Cluster {
     let cluster = Cluster::start(1);
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
@@ -29,7 +29,7 @@ fn node_with_values() -> Cluster {
     cluster
 }
 
-/// So many clients, each of which requests 64 large values and reads no reply.
+/// Connects `count` clients, each of which sends `request` 64 times and reads no reply.
 fn askers(cluster: &Cluster, count: usize, request: &Request<'_>) -> Vec<Raw> {
     (0..count)
         .map(|_| {

@@ -14,7 +14,8 @@ fn restore(file: &Path, dir: &Path, member: &str) -> CommandOutput {
     restore_with(file, dir, member, &[])
 }
 
-/// For a backup in the repository, which this machine's clock may date in the future.
+/// Restores a backup from the repository. It sets the position explicitly, because by this
+/// machine's clock the backup may be from the future.
 pub(crate) fn restore_recorded(file: &Path, dir: &Path, member: &str) -> CommandOutput {
     restore_with(file, dir, member, &["--position=1000000000"])
 }
@@ -31,7 +32,7 @@ fn backup(cluster: &Cluster, name: &str) -> PathBuf {
     file
 }
 
-/// A new cluster of one member, with the keys of the backup.
+/// Starts a new cluster of one member, with the keys of the backup.
 fn restored(file: &Path) -> Cluster {
     let mut cluster = Cluster::prepare(1);
     let node = &cluster.nodes[0];
@@ -42,7 +43,7 @@ fn restored(file: &Path) -> Cluster {
     cluster
 }
 
-/// Every key with its value and lease.
+/// Returns every key with its value and lease.
 fn keys(cluster: &Cluster) -> Vec<serde_json::Value> {
     let dump = cluster.kvcli(["dump", "-o", "jsonl"]).expect_code(0).stdout;
     let documents = dump.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
@@ -76,7 +77,7 @@ fn a_restored_cluster_has_all_keys_and_leases_but_no_sessions_and_grows() {
     old.kvcli(["put", "--ttl", "1h", "leased", "stays"]).expect_code(0);
     (0..5).for_each(|_| drop(old.kvcli(["put", "deleted", "v"]).expect_code(0)));
     old.kvcli(["delete", "deleted"]).expect_code(0);
-    // A client of the old cluster whose call may still be on its way.
+    // A client of the old cluster whose write may still be on its way.
     let (_, welcome) = Raw::client(&old.nodes[0].client_addr);
     let mut command = Vec::new();
     let call = WriteId {
@@ -110,7 +111,7 @@ fn a_restored_cluster_has_all_keys_and_leases_but_no_sessions_and_grows() {
     new.kvcli_reading(format!("check a unchanged-since {last}\nput a 4\n").as_bytes(), ["txn"])
         .expect_code(1);
 
-    // This client would have connected to the new cluster without noticing. Its old call does not
+    // This client would have connected to the new cluster without noticing. Its old write does not
     // run.
     client.request(1, &Request::Write { command: &command });
     assert_eq!(client.reply(), (1, Reply::SessionExpired));

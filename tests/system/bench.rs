@@ -1,4 +1,5 @@
-//! `kvcli bench` on real nodes: its calls succeed, and a killed leader causes a gap and no error.
+//! `kvcli bench` on real nodes: its requests succeed, and a killed leader causes a gap and no
+//! error.
 
 use std::process::Stdio;
 

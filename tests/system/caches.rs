@@ -92,12 +92,12 @@ fn a_client_that_is_gone_delays_writes_of_its_keys_until_its_claim_ends() {
     assert!(began.elapsed() >= ttl, "the client might still read from memory");
 }
 
-/// The number under a key.
+/// Parses a value as a decimal number. A missing key counts as 0.
 fn number(value: Option<Vec<u8>>) -> u64 {
     value.map_or(0, |value| String::from_utf8(value).expect("a number").parse().expect("a number"))
 }
 
-/// The numbers under two keys at one position.
+/// Reads the counters `app/a` and `app/b` atomically.
 fn both(clerk: &Clerk) -> [u64; 2] {
     let call = clerk.submit(Request::Read(Query::get_many(["app/a", "app/b"], false)), WAIT_MAX);
     let Answer::Records { records, .. } = call.wait().expect("it serves") else {
@@ -171,7 +171,7 @@ fn a_cache_that_was_dropped_delays_nobody() {
     assert!(ended > 0, "a majority is up");
 }
 
-/// A process that uses a cache: it answers each line.
+/// A child process that uses a cache, and prints one line for each line of input.
 struct CacheProcess {
     process: Child,
     requests: ChildStdin,
@@ -201,7 +201,7 @@ impl CacheProcess {
         line.trim_end().to_owned()
     }
 
-    /// Returns when all its threads stand still.
+    /// Waits until SIGSTOP has stopped the process.
     fn wait_until_stopped(&self) {
         let pid = Pid::from_raw(self.process.id().try_into().expect("a pid"));
         assert_eq!(
@@ -285,7 +285,8 @@ fn the_buffered_writes_of_a_killed_client_are_all_applied_or_all_lost() {
     }
 }
 
-/// Ends threads, also when the test fails: their scope waits for them.
+/// A guard that sets a stop flag when it is dropped, so that scoped threads also exit after a
+/// panic.
 struct Running<'a>(&'a AtomicBool);
 
 impl Drop for Running<'_> {
@@ -369,7 +370,8 @@ fn a_cache_whose_prefix_has_no_end_scans_from_memory() {
     });
 }
 
-/// Only a write that checks a claim can pass it. Any other waits for its end.
+/// Flushing buffered writes leaves the cache's claim on its prefix intact. That shows that the
+/// flush checks the claim, because any other write would wait until the claim is gone.
 #[test]
 fn a_flush_checks_its_claim_and_so_keeps_it() {
     let cluster = Cluster::start(1);

@@ -1,4 +1,4 @@
-//! Certificates of other tools, and who may use the port for nodes.
+//! Tests certificates made by OpenSSL, and which certificates the peer port accepts.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -11,7 +11,8 @@ use wire::Kind;
 
 use crate::tls::Secure;
 
-/// `issue FILE SUBJECT CA EXTENSION...` makes FILE.crt, FILE.key and FILE.pem.
+/// Shell code that defines `issue FILE SUBJECT CA EXTENSION...`, which makes FILE.crt, FILE.key and
+/// FILE.pem.
 const FUNCTIONS: &str = r#"umask 077
 issue() {
     openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:${CURVE:-P-256} -nodes -multivalue-rdn -subj "$2" -keyout $1.key |
@@ -41,7 +42,7 @@ impl Secure {
         client.connect(stream, "n1").expect("a name")
     }
 
-    /// Whether n1 accepts this certificate as that of a member which it does not know yet.
+    /// Returns whether n1 accepts this certificate as that of a member which it does not know yet.
     fn accepts_as_peer(&self, file: &str, name: &str, id: u64) -> bool {
         let node = &self.cluster.nodes[0];
         let mut socket = self.dial(Some(file), &node.peer_addr);

@@ -1,5 +1,5 @@
-//! The commands, variables, mounts and probes of the files for containers, in namespaces: see
-//! `containers.sh`.
+//! Tests the container files in packaging/ by running their commands, variables, mounts and probes
+//! in namespaces. See `containers.sh`.
 
 use tests::cli::LONG_TIMEOUT;
 use tests::{CommandOutput, host, programs, unique};

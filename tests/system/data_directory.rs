@@ -1,4 +1,4 @@
-//! The identity of a data directory, and its lock.
+//! Tests the identity of a data directory, and its lock.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -16,7 +16,7 @@ fn run(data_dir: &Path, args: &[&str]) -> CommandOutput {
     CommandOutput::run(command, b"")
 }
 
-/// Every file below a directory, with its bytes.
+/// Returns every file below a directory, with its bytes.
 pub(crate) fn contents(dir: &Path) -> Vec<(String, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).expect("a directory") {
@@ -146,7 +146,7 @@ fn a_peer_of_another_cluster_is_refused_on_both_sides() {
     cluster.kvcli_at([0, 1], ["put", "k", "v"]).expect_code(0);
 }
 
-/// The cluster ids in a line: words of 32 hexadecimal digits.
+/// Returns the cluster ids in a line: words of 32 hexadecimal digits.
 fn cluster_ids(line: &str) -> Vec<String> {
     let words = line.split(|c: char| !c.is_ascii_hexdigit());
     words.filter(|word| word.len() == 32).map(String::from).collect()

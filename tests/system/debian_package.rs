@@ -1,5 +1,5 @@
-//! The package and its services, installed as in docs/operate/install.md, on a simulated machine
-//! with its own systemd.
+//! Tests the Debian package and its services, installed as in docs/operate/install.md, on a
+//! simulated machine with its own systemd.
 
 use tests::host;
 use tests::machine::{Machine, operate_md, shell_blocks};
@@ -151,7 +151,8 @@ fn checks_and_advice_use_the_files_and_the_user_of_the_service() {
     machine.wait_healthy();
 }
 
-/// After this signal systemd must start the node again, and then all are well.
+/// Sends `signal` to a service, and waits until systemd has restarted it and the cluster is
+/// healthy.
 fn systemd_restarts(machine: &Machine, name: &str, signal: &str) {
     let unit = format!("kvnode@{name}");
     let before = machine.number(&unit, "MainPID");

@@ -9,10 +9,10 @@ use tests::strace::Strace;
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, host, wait_until};
 
-/// The traced system calls, with enough of their bytes to recognize a value.
+/// The strace filter for the system calls that receive, sync and send data.
 const CALLS: &str = "trace=fdatasync,fsync,read,readv,recvfrom,recvmsg,write,writev,sendto,sendmsg";
 
-/// The file descriptor in a line of strace.
+/// Returns the file descriptor in a line of strace.
 fn descriptor(line: &str) -> Option<&str> {
     let (_, rest) = line.split_once('(')?;
     rest.split([',', ')']).next()
@@ -124,7 +124,7 @@ fn a_snapshot_is_synced_before_its_rename_and_its_directory_before_the_log_is_co
     assert!(gone < forgotten);
 }
 
-/// Whether a line is the sync of this directory.
+/// Returns whether a line is the sync of this directory.
 fn is_sync_of(line: &str, dir: &Path) -> bool {
     line.contains(" fsync(") && line.contains(&format!("<{}>", dir.display()))
 }

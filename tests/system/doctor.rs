@@ -1,5 +1,5 @@
-//! `kvcli doctor` with real nodes. It may also find that this machine is slow, or its disk nearly
-//! full.
+//! Tests `kvcli doctor` with real nodes. It may also find that this machine is slow, or its disk
+//! nearly full.
 
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, wait_for};

@@ -1,4 +1,5 @@
-//! The data of a build before 0.3.0: see `tests/earlier-build/README.md`.
+//! Tests how this version handles the data of a build before 0.3.0: see
+//! `tests/earlier-build/README.md`.
 
 use tests::{Cluster, CommandOutput};
 

@@ -18,7 +18,7 @@ use tests::lossy::Proxies;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, Status, process, programs, unique, wait_until};
 
-/// Where standard output goes.
+/// A way in which writing to standard output fails.
 enum Stdout {
     Full,
     NobodyReads,
@@ -317,7 +317,7 @@ fn kvnode_exits_0_64_65_74_and_78() {
 fn kvnode_does_not_exit_when_it_can_repair_damage() {
     let mut cluster = Cluster::prepare(3);
     cluster.run_args = ["--max-log-bytes=-1"].map(String::from).into();
-    cluster.start_all_calm(CALM_TICKS); // or another might lead, whose disk is well
+    cluster.start_all_calm(CALM_TICKS); // or another might lead, whose disk is intact
     let (leader, behind) = cluster.leader_and_follower();
     cluster.kill(behind);
     // More than a node keeps in memory for followers, so the first entries are only on the disk.

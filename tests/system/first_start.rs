@@ -1,4 +1,5 @@
-//! One start command, whatever has happened to the cluster; and clients that outlive their cluster.
+//! Tests that the same start command is safe for a new, wiped or recovered node, and that clients
+//! notice when their cluster was replaced.
 
 use clerk::{ClerkError, Driver, Op, Options, Purpose, ResumeToken};
 use tests::raw::Raw;

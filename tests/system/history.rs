@@ -1,4 +1,4 @@
-//! Reads of the past, and `kvcli revert`.
+//! Tests reads of the key history, and `kvcli revert`.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
@@ -194,7 +194,8 @@ fn a_delete_says_whether_it_can_be_undone() {
     run(&cluster, 0, "delete --prefix k/").expect_output(&["too large to be undone"]);
 }
 
-/// Reverts all keys on a terminal, and runs other commands while it asks. It must exit with 1.
+/// Reverts all keys on a terminal, and runs other commands while the confirmation prompt waits. The
+/// revert must exit with 1.
 fn revert_during(cluster: &Cluster, to: u64, lines: &[&str], answer: &str) -> String {
     let line = format!(
         "'{}' --endpoints {} revert --all --to {to}",
@@ -342,7 +343,7 @@ fn memory_and_disk_stay_bounded_under_overwrites_and_appends() {
     assert!(document(&cluster, "cluster history")["bytes"].as_u64().expect("a size") <= 4 << 20);
 }
 
-/// A watch of the key `n` that begins at this node.
+/// Starts a watch of the prefix `n` after position `since`, with `node` as its only endpoint.
 fn watch_at(cluster: &Cluster, node: usize, since: Index) -> Watch {
     let options = Options { timeout: WAIT_MAX, ..Options::default() };
     let clerk = Clerk::new([cluster.endpoints_of([node])], options).expect("an endpoint");

@@ -1,4 +1,4 @@
-//! HTTP, with the real `curl`.
+//! Tests the HTTP API, the metrics and the status page, mostly with the real `curl`.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
@@ -7,7 +7,7 @@ use tests::cluster::CALM_TICKS;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, host, process, programs, unique, wait_for};
 
-/// A cluster of this size that serves HTTP.
+/// Starts a cluster of `size` nodes that serves HTTP.
 pub(crate) fn start(size: usize) -> Cluster {
     let mut cluster = Cluster::prepare(size);
     cluster.serve_http();
@@ -16,7 +16,7 @@ pub(crate) fn start(size: usize) -> Cluster {
     cluster
 }
 
-/// Three nodes that serve HTTP, of which one leads until it is killed.
+/// Starts three nodes that serve HTTP, of which one leads until it is killed.
 fn start_calm() -> Cluster {
     let mut cluster = Cluster::prepare(3);
     cluster.serve_http();
@@ -136,7 +136,7 @@ fn metrics_show_what_the_cluster_does() {
     );
 }
 
-/// Positions depend on when the cluster has logged what. They stand at the end of their lines.
+/// Cuts the log positions from the ends of the lines of `text`, because they differ between runs.
 fn without_positions(text: &str) -> String {
     let line = |line: &str| {
         let line = line.trim_end_matches('\r');

@@ -32,7 +32,7 @@ fn expect_closed(cluster: &Cluster, peer: bool, bytes: &[u8]) {
     assert!(new.len() <= 1, "one line per connection, not {}:\n{}", new.len(), new.join("\n"));
 }
 
-/// Expects a new log line of n1.
+/// Waits until the log file of n1 has more than `lines_before` lines.
 #[track_caller]
 fn expect_logged(cluster: &Cluster, lines_before: usize) {
     wait_until("n1 says so in its log", WAIT_MAX, || cluster.log(0).lines().count() > lines_before);
@@ -145,7 +145,8 @@ fn greet_as_n3(cluster: &Cluster, disk_id: DiskId) -> (Raw, Kind, Vec<u8>) {
     (raw, kind, body)
 }
 
-/// A disk id works like a password between members.
+/// Checks that no output reveals a complete disk id, because it works like a password between
+/// members.
 #[test]
 fn no_disk_id_appears_in_refusals_logs_dumps_or_status() {
     let mut cluster = Cluster::start(3);

@@ -1,4 +1,4 @@
-//! A cluster with only IPv6 addresses: for peers, for clients, and in the output of `status`.
+//! Tests a cluster with only IPv6 addresses: for peers, for clients, and in the output of `status`.
 
 use tests::cluster::CALM_TICKS;
 use tests::{Cluster, CommandOutput, host};

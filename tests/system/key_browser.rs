@@ -1,4 +1,4 @@
-//! The key browser of the status page, in a real browser.
+//! Tests the key browser of the status page, in a real browser.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Keys with a lease live as long as somebody keeps it, whatever happens to the nodes, and are
+//! Keys with a lease live as long as a client renews it, whatever happens to the nodes, and are
 //! deleted afterwards.
 
 use std::process::Stdio;

@@ -140,7 +140,7 @@ fn a_node_with_a_full_disk_refuses_writes_serves_reads_and_recovers() {
         return;
     }
     let mut cluster = Cluster::prepare(1);
-    // Without snapshots no room is kept for them, so the log takes the last byte.
+    // Without snapshots no disk space is reserved for them, so the log takes the last byte.
     cluster.run_args = vec!["--max-log-bytes=-1".into()];
     let disk = SmallDisk::mount(&cluster.nodes[0].data_dir, 24 << 20);
     cluster.nodes[0].wrapper = disk.wrapper();
@@ -330,8 +330,8 @@ fn a_leader_with_a_full_disk_is_replaced_by_a_node_with_free_space() {
     expect_all(&mut client, "k", 100, 64 << 10);
 }
 
-/// A cluster whose leader leads on for 100 seconds without replies: on a busy machine it may take
-/// long to send 160 MiB, and to sync 64 of them.
+/// Starts a cluster whose leader stays in office for 100 seconds without replies, and also returns
+/// that leader. On a busy machine it may take long to send 160 MiB, and to sync 64 of them.
 fn cluster_with_long_timeouts() -> (Cluster, usize) {
     let mut cluster = Cluster::prepare(3);
     // A log that is never compacted has no limit of its own.
@@ -349,7 +349,7 @@ fn resume_all_but(cluster: &mut Cluster, leader: usize) {
     (0..3).filter(|number| *number != leader).for_each(|number| cluster.resume(number));
 }
 
-/// A put as the first call of a new session.
+/// Encodes a put as the first write of a new session.
 fn put_command(session: u128, birth_index: Index, key: &[u8], value: &[u8]) -> Vec<u8> {
     let call = WriteId { session: SessionId(session), birth_index, seq: 1, first_unanswered: 1 };
     let mut command = Vec::new();
@@ -522,7 +522,7 @@ fn while_256_scans_are_open_others_get_busy_and_are_served_when_one_ends() {
     assert!(cluster.kvcli(["dump"]).expect_code(0).stdout.len() > 800_000);
 }
 
-/// The processor time so far, in hundredths of a second.
+/// Returns the processor time that a process has used, in hundredths of a second.
 fn cpu_ticks(pid: u32) -> u64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("a process");
     let behind_name = stat.rsplit_once(')').expect("a name in brackets").1;
@@ -534,7 +534,7 @@ fn cpu_ticks(pid: u32) -> u64 {
         .sum()
 }
 
-/// Many connections that say nothing, in turn from so many addresses of this machine.
+/// Opens `count` connections that send nothing, spread over `sources` local IP addresses.
 fn connect_many(address: &str, sources: usize, count: usize) -> Vec<TcpStream> {
     let address = address.parse::<SocketAddrV4>().expect("an address");
     let connect = |number: usize| {
@@ -603,7 +603,7 @@ fn with_few_descriptors_new_connections_replace_only_idle_clients() {
     let (mut first, welcome) = Raw::client(&cluster.nodes[leader].client_addr);
     pause_all_but(&mut cluster, leader);
     first.request(100, &Request::Read(Query::get(b"k")));
-    const SOURCES: usize = 8; // more than have room
+    const SOURCES: usize = 8; // together they exceed the connection limit
     let said = |cluster: &Cluster, what: &str| cluster.log(leader).matches(what).count();
     let addresses = [&cluster.nodes[leader].peer_addr, &cluster.nodes[leader].client_addr];
     let mut floods = addresses.map(|address| connect_many(address, SOURCES, 4 * DESCRIPTORS));

@@ -15,7 +15,8 @@ use crate::resumed::{finish_line, run_in_shell};
 const KEYS: usize = 500;
 const LINES: usize = 20_000;
 
-/// A file with every key forty times, and the expected dump after loading it.
+/// Writes a file that sets every key forty times. Returns its path, and the expected dump after
+/// loading it.
 fn file(cluster: &Cluster) -> (PathBuf, Vec<u8>) {
     let mut lines = String::new();
     let mut last = BTreeMap::new();
@@ -30,8 +31,8 @@ fn file(cluster: &Cluster) -> (PathBuf, Vec<u8>) {
     (path, last.iter().flat_map(|(key, value)| format!("{key}\t{value}\n").into_bytes()).collect())
 }
 
-/// A load that was interrupted by `stop` and left lines unknown. If it was too fast for that,
-/// `stop` undoes its work, and another load begins.
+/// Runs `kvcli load` and disrupts it with `stop`, so that it exits with lines of unknown outcome.
+/// If no line was in flight, the disruption is undone and the load is run again.
 fn unfinished(
     cluster: &mut Cluster,
     endpoints: &str,
@@ -98,7 +99,7 @@ fn delayed_packets_change_nothing_after_a_load_was_resumed() {
     cluster.wait_equal();
 }
 
-/// When the leader that was paused during a load is resumed.
+/// The moment at which the leader that was paused during a load is resumed.
 #[derive(Clone, Copy, PartialEq)]
 enum ResumeTime {
     BeforeTheNextLoad,

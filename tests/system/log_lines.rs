@@ -10,8 +10,8 @@ fn lines(cluster: &Cluster, number: usize) -> Vec<String> {
     cluster.log(number).lines().map(String::from).collect()
 }
 
-/// A cluster whose nodes have written all log lines of their start. (They are healthy a moment
-/// earlier.)
+/// Starts a cluster, and waits until its nodes have written all log lines of their start. (They are
+/// healthy a moment earlier.)
 fn started() -> Cluster {
     let mut cluster = Cluster::prepare(3);
     // 3 to 6 s, because with the default timeout there is an election whenever a sync takes a third

@@ -178,7 +178,7 @@ fn locks_leases_caches_and_watches_outlive_all_members_and_credentials() -> Resu
     lock.release().and(lease.release())
 }
 
-/// Passes each connection to the next node. Returns its address.
+/// Starts a round-robin TCP load balancer in front of the nodes, and returns its address.
 fn balancer(cluster: &Cluster) -> String {
     let listener = TcpListener::bind((unique::loopback(), 0)).expect("a port");
     let address = listener.local_addr().expect("an address");

@@ -65,7 +65,8 @@ mod watch_command; // `kvcli watch`
 mod watch_into; // `kvcli watch --into`
 mod watches; // clients are told every change once, in order
 
-/// It returns freed memory to the system. A program that starts thousands of others must be small,
-/// because each `fork` copies its page tables.
+/// The allocator of the test program, chosen because it returns freed memory to the system. A
+/// program that starts thousands of others must be small, because each `fork` copies its page
+/// tables.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -11,9 +11,9 @@ use tests::{Cluster, host, wait_for};
 use wire::limits::SESSIONS_MAX;
 use wire::{Op, Reply, Request, SessionId, WriteId, WriteOutcome};
 
-/// Sessions that write once each.
+/// The number of sessions that write once each, which is more than a cluster keeps.
 const SESSIONS: usize = 70_000;
-/// Pending requests on the single connection that stands for all clients.
+/// The number of pending requests on the single connection that stands for all clients.
 const IN_FLIGHT: usize = 2_000;
 
 /// Sends a put whose value is the id of the request.
@@ -23,8 +23,8 @@ fn put(raw: &mut Raw, id: u64, call: &WriteId) {
     raw.request(id, &Request::Write { command: &command });
 }
 
-/// One write in each of so many new sessions, with the newest known index as birth index. Returns
-/// the calls and their positions.
+/// Makes one write in each of `SESSIONS` new sessions, with the newest known index as birth index.
+/// Returns the id and the position of each write.
 fn put_all(raw: &mut Raw, known: Index, mut random: fastrand::Rng) -> Vec<(WriteId, Index)> {
     let mut calls = Vec::new();
     let mut answered = 0;

@@ -17,7 +17,7 @@ fn clerk(cluster: &Cluster) -> Clerk {
         .expect("a clerk")
 }
 
-/// Writes all items, with as many pending calls as a session may have.
+/// Writes all items, with as many pending writes as a session may have.
 fn put_all(cluster: &Cluster, pairs: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) {
     let clerk = clerk(cluster);
     let calls: Vec<_> = pairs
@@ -33,8 +33,8 @@ fn dump(cluster: &Cluster) -> Vec<u8> {
     cluster.kvcli(["dump"]).expect_code(0).stdout
 }
 
-/// The checksums of a Debian system's files, as lines of path and sum in byte order. On other
-/// systems, as many similar lines.
+/// Returns the checksums of a Debian system's files, as lines of path and sum in byte order. On
+/// other systems, as many similar lines.
 fn md5sums() -> String {
     let mut sums = BTreeMap::new();
     let files = std::fs::read_dir("/var/lib/dpkg/info")
@@ -217,7 +217,7 @@ fn a_file_of_json_lines_survives_load_and_dump_in_either_form() {
     }
 }
 
-/// One increment with `cas` by separate processes, repeated until it succeeds.
+/// Increments the key `counter` with `kvcli get` and `kvcli cas`, and retries until that succeeds.
 fn increment(cluster: &str) {
     let kvcli = |args: &[&str]| {
         CommandOutput::kvcli([&["--endpoints", cluster, "--timeout", "10s"], args].concat())

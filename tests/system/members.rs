@@ -54,7 +54,7 @@ pub(crate) fn wait_for_voters(cluster: &Cluster, names: &[&str]) {
     });
 }
 
-/// Clients that write until `finish_without_errors`.
+/// Starts clients that write until `finish_without_errors`.
 pub(crate) fn start_load(cluster: &Cluster, tls: Option<tls::Client>) -> Load {
     let load = Load::start_light(&cluster.endpoints(), effort::share(16).max(3), tls);
     load.wait_progress(20);

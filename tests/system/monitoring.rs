@@ -1,4 +1,4 @@
-//! A real Prometheus with the rules that are shipped.
+//! Tests the shipped alert rules and dashboard against a real Prometheus.
 
 use std::fs;
 use std::process::Stdio;
@@ -117,7 +117,7 @@ fn the_right_alerts_fire_in_each_incident() {
     CommandOutput::run(promtool, b"").expect_code(0);
 }
 
-/// All queries of a dashboard, as Grafana sends them.
+/// Returns all queries of a dashboard, as Grafana sends them.
 fn queries(part: &Value) -> Vec<String> {
     let of_parts = |parts: &mut dyn Iterator<Item = &Value>| parts.flat_map(queries).collect();
     match part {

@@ -1,4 +1,4 @@
-//! Offline commands that root runs for a node of another user.
+//! Tests offline commands that root runs for a node of another user.
 
 use tests::{Cluster, CommandOutput, host, programs};
 

@@ -1,4 +1,4 @@
-//! The pages, as `man` and the shells read them.
+//! Tests the generated manual pages and shell completions.
 
 use std::path::Path;
 use std::process::Command;

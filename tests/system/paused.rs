@@ -58,7 +58,7 @@ fn a_deposed_leader_that_is_resumed_alone_answers_no_read() {
     let others: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
     let (mut by_hand, _) = Raw::client(&cluster.nodes[leader].client_addr);
     cluster.pause(leader);
-    // the others have given up its connections: nothing of theirs waits in its sockets
+    // Let the others close their connections to it, so that no new messages wait in its sockets.
     let_pass(Duration::from_secs(2));
     cluster.kvcli_at(others.clone(), ["put", "register", "new"]).expect_code(0);
     // No node can tell it that it was deposed, so only the missing majority can prevent an answer.

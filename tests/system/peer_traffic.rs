@@ -1,9 +1,10 @@
-//! The bytes that nodes send to each other.
+//! Tests how many bytes nodes send to each other to replicate a write.
 
 use tests::cluster::CALM_TICKS;
 use tests::{Cluster, Status, host};
 
-/// The bytes between the nodes so far. Each is counted by its sender and by its receiver.
+/// Returns the number of bytes sent between the nodes so far. Each is counted by its sender and by
+/// its receiver.
 fn crossed(cluster: &Cluster, status: &Status) -> u64 {
     let of_node = |name: &str| status.number(name, "peer_bytes").expect("a counter");
     cluster.nodes.iter().map(|node| of_node(&node.name)).sum::<u64>() / 2

@@ -1,5 +1,5 @@
-//! Python's `requests` and Node's `fetch`, through nginx and HAProxy with no more settings than
-//! they need.
+//! Tests the HTTP API with Python's `requests` and Node's `fetch`, through nginx and HAProxy with
+//! no more settings than they need.
 
 use std::net::TcpStream;
 

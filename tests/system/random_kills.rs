@@ -14,7 +14,7 @@ use tests::{Cluster, ProcessState, host, wait_until};
 const LENGTH_S: u64 = 12;
 /// The minimum number of faults for a valid run.
 const FAULTS_MIN: usize = 10;
-/// The minimum number of appends, of writes and of reads.
+/// The minimum number of appends, of register writes and of reads for a valid run.
 const CALLS_MIN: u64 = 100;
 const CLIENTS: usize = 3;
 const READERS: usize = 2;
@@ -66,7 +66,8 @@ impl Register {
     }
 }
 
-/// Injects the faults; returns their number.
+/// Kills, pauses and restarts random nodes, and finally brings all back. Returns the number of
+/// faults.
 fn inject_faults(cluster: &mut Cluster, random: &mut fastrand::Rng) -> usize {
     let start = Instant::now();
     let size = cluster.nodes.len();
@@ -113,7 +114,7 @@ fn kill_at_random(size: usize) {
             scope.spawn(move || register.read(&endpoints));
         }
         let faults = inject_faults(&mut cluster, &mut random);
-        load.wait_progress(30); // it gets well again
+        load.wait_progress(30); // the cluster recovers
         wait_until("enough has happened, on a slow machine too", 4 * WAIT_MAX, || {
             [&register.done, &register.reads]
                 .iter()

@@ -1,4 +1,4 @@
-//! The examples of the README: the demo, a single node, the unit file.
+//! Tests the examples of the README: the demo, a single node, the unit file.
 
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 use tests::cli::{CommandOutput, LONG_TIMEOUT, kvcli_command};
 use tests::{Cluster, host, process, programs, unique, wait_for};
 
-/// Everything below a directory.
+/// Returns the paths of the entries of a directory.
 fn files_below(dir: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(dir)
         .expect("a directory")
@@ -51,7 +51,7 @@ fn the_nodes_of_a_killed_demo_end_too() {
     });
 }
 
-/// Whether a `kvnode` with this directory runs.
+/// Returns whether a `kvnode` with this directory runs.
 fn running_with(dir: &Path) -> bool {
     let dir = dir.to_str().expect("text");
     std::fs::read_dir("/proc").expect("proc").flatten().any(|entry| {
@@ -93,7 +93,8 @@ fn status_of_a_healthy_cluster_ends_with_0_and_of_a_degraded_one_with_1() {
     assert_eq!(status["verdict"], "degraded", "{status:#}");
 }
 
-/// The path of a socket has at most 107 bytes, so the directory of a test may be too deep for it.
+/// Binds a socket for systemd notifications in `/tmp`. The path of a socket has at most 107 bytes,
+/// so the directory of a test may be too deep for it.
 fn notify_socket() -> (UnixDatagram, tempfile::TempPath) {
     let bound = tempfile::Builder::new().make_in("/tmp", |path| UnixDatagram::bind(path));
     let (socket, path) = bound.expect("a socket").into_parts();
@@ -186,8 +187,8 @@ fn run_commands(commands: &str) -> CommandOutput {
     ran
 }
 
-/// Building the image needs a container runtime. So this runs the commands of the Dockerfile, in
-/// the environment that it sets.
+/// Runs the commands of the Dockerfile in the environment that it sets. Building the image itself
+/// would need a container runtime.
 #[test]
 fn the_commands_of_the_dockerfile_start_a_node_and_find_it_healthy() {
     let dockerfile = include_str!("../../packaging/Dockerfile");

@@ -1,10 +1,10 @@
-//! The scripts of docs/guide/recipes.md.
+//! Runs the scripts of docs/guide/recipes.md.
 
 use tests::cli::{CommandOutput, LONG_TIMEOUT};
 use tests::{Cluster, programs, unique};
 
-/// Runs the script under this heading, and then some commands that wait for its effect; returns
-/// what it has written, which they find in `output`.
+/// Runs the recipe under `heading`, followed by the commands `then`, and returns their output.
+/// Those commands can read the output so far from the file `output`.
 fn run(heading: &str, then: &str) -> String {
     let page = include_str!("../../docs/guide/recipes.md");
     let section =

@@ -1,5 +1,5 @@
-//! A node, its dumps, its backup and a resume token that earlier versions have written: see
-//! `tests/compat/README.md`.
+//! Tests that this version reads the data directory, dumps, backup and resume token that earlier
+//! versions have written: see `tests/compat/README.md`.
 
 use std::path::Path;
 
@@ -18,11 +18,11 @@ use crate::members::{join, wait_for_voters};
 const VERSIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/compat");
 const README: &str = "tests/compat/README.md";
 
-/// Where the header of a segment has its length. A recorded segment ends with the last byte that is
-/// not zero.
+/// The byte range of the size field in a segment's header. A recorded segment ends with the last
+/// byte that is not zero.
 const SEGMENT_SIZE_AT: std::ops::Range<usize> = 36..44;
 
-/// Copies a data directory, and each file as `change` returns it.
+/// Copies a data directory, passing the content of each file through `change`.
 fn copy(from: &Path, to: &Path, change: &impl Fn(&Path, Vec<u8>) -> Vec<u8>) {
     std::fs::create_dir_all(to).expect("a directory");
     for entry in std::fs::read_dir(from).expect("a directory") {
@@ -160,7 +160,7 @@ fn record(dir: &Path) {
     std::fs::remove_file(dir.join("n1/lock")).expect("it can be removed");
 }
 
-/// A node with a copy of the recorded directory. It does not run yet.
+/// Prepares a node with a copy of the recorded directory. It does not run yet.
 fn recorded_node(version: &Path) -> Cluster {
     let mut cluster = Cluster::prepare(1);
     let node = &mut cluster.nodes[0];
@@ -209,7 +209,7 @@ fn data_of_every_version_is_read() {
         start_and_compare(&mut cluster, &version, &dump);
         assert_eq!(run(&cluster, "lock --list").lines().count(), 2);
         assert!(run(&cluster, "history snapshot/b").contains("replaced"));
-        // The node still knows that this call has run.
+        // The node still knows that this write has run.
         let token = std::fs::read_to_string(version.join("token")).expect("a token");
         assert_eq!(run(&cluster, &format!("--resume {token} incr visits 3")), "3\n");
 

@@ -19,7 +19,7 @@ fn recover(dirs: &[&Path], more: &[&str]) -> CommandOutput {
     )
 }
 
-/// Sends the same `incr` each time, as a client that repeats a call.
+/// Sends the same `incr` each time, as a client that retries a write.
 fn incr(client_addr: &str, birth_index: Index) -> Reply {
     let (mut raw, _) = Raw::client(client_addr);
     let mut command = Vec::new();

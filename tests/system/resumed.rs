@@ -6,7 +6,7 @@ use tests::lossy::Proxies;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, programs, wait_until};
 
-/// The command after "finish safely with: ".
+/// Returns the resume command that `kvcli` printed after "finish safely with: ".
 pub(crate) fn finish_line(ran: &CommandOutput) -> String {
     let line = ran.stderr.lines().find_map(|line| line.strip_prefix("finish safely with: "));
     let line = line.unwrap_or_else(|| panic!("no way to settle it\n{ran}"));
@@ -14,7 +14,7 @@ pub(crate) fn finish_line(ran: &CommandOutput) -> String {
     line.to_owned()
 }
 
-/// Runs the printed line in a shell.
+/// Runs a command line in a shell that has the `kvcli` under test in its `PATH`.
 pub(crate) fn run_in_shell(line: &str) -> CommandOutput {
     let kvcli = programs::kvcli();
     let path = format!(
@@ -27,7 +27,7 @@ pub(crate) fn run_in_shell(line: &str) -> CommandOutput {
     CommandOutput::run(command, b"")
 }
 
-/// The event between the first attempt and its settling.
+/// What happens to the cluster between a write of unknown outcome and its resume command.
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Interruption {
     Nothing,
@@ -35,7 +35,7 @@ enum Interruption {
     RestartOfAll,
 }
 
-/// Runs the line twice, and checks the value each time.
+/// Runs the resume command `line` twice, and checks each time that the append has happened once.
 fn settle_twice(line: &str, value: impl Fn() -> Vec<u8>) {
     for _ in 0..2 {
         run_in_shell(line).expect_code(0);
@@ -47,7 +47,7 @@ fn value(cluster: &Cluster) -> Vec<u8> {
     cluster.kvcli(["get", "k"]).expect_code(0).stdout
 }
 
-/// An append that the leader has accepted and cannot commit, because both other nodes are paused;
+/// Sends an append that the leader accepts but cannot commit, because both other nodes are paused;
 /// they still are when this returns. Returns the line that settles the append, and the leader.
 fn append_with_two_of_three_stopped(cluster: &mut Cluster) -> (String, usize) {
     for _ in 0..20 {
@@ -88,7 +88,7 @@ fn stopped_then_settled(meanwhile: Interruption) {
     settle_twice(&line, || value(&cluster));
     if meanwhile == Interruption::LeaderChange {
         assert_ne!(cluster.leader(), leader);
-        // with the append in its log, perhaps at a place that is another's now
+        // The old leader still has the append in its log, perhaps at an index that was reused.
         cluster.start_node(leader);
     }
     cluster.wait_healthy();
@@ -111,7 +111,8 @@ fn an_append_sent_while_two_of_three_nodes_are_paused_is_settled_after_a_restart
     stopped_then_settled(Interruption::RestartOfAll);
 }
 
-/// The nodes execute the write, but their replies are lost.
+/// Loses the reply to a committed append, causes `meanwhile`, and checks that resuming the append
+/// does not repeat it.
 fn done_unheard_then_settled(meanwhile: Interruption) {
     let mut cluster = Cluster::prepare(3);
     let proxies = Proxies::to(&mut cluster);

@@ -1,4 +1,4 @@
-//! The library as applications use it.
+//! Tests the `clerk` library and its examples against real clusters.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -17,7 +17,7 @@ const MOMENT: Duration = Duration::from_millis(50);
 
 type Done = Result<(), ClerkError>;
 
-/// Spawns the test, so that its futures must be `Send`.
+/// Runs an async test as a tokio task, which also proves that its futures are `Send`.
 fn on_tokio<F: Future<Output = Done> + Send + 'static>(
     cluster: &Cluster,
     test: impl FnOnce(AsyncClerk) -> F,

@@ -15,7 +15,7 @@ const MIB: usize = 1 << 20;
 /// The length of a value. With the number of keys it gives a state, and so a snapshot, of 6 MiB.
 const LEN: usize = 64 * KIB;
 const KEYS: usize = 96;
-/// `--max-log-bytes`: above it a snapshot is due.
+/// The nodes' `--max-log-bytes`, above which a snapshot is due.
 const MAX_LOG: usize = MIB;
 
 const DISK_FULL: &str = "disk full, cannot write a snapshot";
@@ -63,8 +63,9 @@ impl Acknowledged {
     }
 }
 
-/// One put. It is repeated if a stalled machine has left the last attempt without a reply: replies
-/// come in the order of the requests.
+/// Puts value `number`, and returns the message if that is refused. The put is repeated if a
+/// stalled machine has left the last attempt without a reply: replies come in the order of the
+/// requests.
 #[track_caller]
 fn put(client: &mut Client, number: usize) -> Result<(), String> {
     wait_for("a reply", WAIT_MAX, || match client.put(&key(number), value(number, LEN)) {

@@ -14,7 +14,7 @@ use wire::{Query, RangeRead, Reply, Request};
 
 const KIB: usize = 1024;
 
-/// A cluster with a short log.
+/// Starts a cluster of `size` nodes with the given `--max-log-bytes`.
 fn cluster(size: usize, max_log_bytes: &str) -> Cluster {
     let mut cluster = Cluster::prepare(size);
     cluster.run_args = ["--max-log-bytes", max_log_bytes].map(String::from).into();
@@ -262,7 +262,8 @@ fn acknowledged_appends_survive_sigkill_while_snapshots_are_taken() {
     assert!(snapshot_index(&cluster, 0) > 100);
 }
 
-/// The complete snapshot of a running node. Older ones are removed gradually.
+/// Waits until a running node has removed its older snapshots, and returns the path of the
+/// remaining one.
 fn snapshot_file(cluster: &Cluster, number: usize) -> PathBuf {
     let dir = cluster.nodes[number].data_dir.join("snapshot");
     wait_for("one snapshot is left", WAIT_MAX, || {
@@ -353,7 +354,7 @@ fn the_snapshot_of_a_small_state_is_written_at_once() {
 fn a_damaged_snapshot_on_the_disk_of_the_leader_is_refused_and_taken_again() {
     let mut cluster = Cluster::prepare(3);
     cluster.run_args = ["--max-log-bytes", "16KiB"].map(String::from).into();
-    cluster.start_all_calm(CALM_TICKS); // or another would lead, whose snapshot is well
+    cluster.start_all_calm(CALM_TICKS); // or another would lead, whose snapshot is intact
     put_all(&cluster, 0..50, "first");
     let (leader, victim) = cluster.leader_and_follower();
     cluster.kill(victim);

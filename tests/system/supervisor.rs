@@ -3,8 +3,8 @@
 use tests::cli::{CommandOutput, LONG_TIMEOUT};
 use tests::{Cluster, host, programs};
 
-/// `service.sh` needs time to stop, and `stubborn.sh` never does. `set -m` gives them a process
-/// group of their own.
+/// The shell code that runs before each test's script, and creates its helpers. `service.sh` needs
+/// time to stop, and `stubborn.sh` never does. `set -m` gives them a process group of their own.
 const PRELUDE: &str = r#"set -eux
 trap 'kill $(jobs -p) 2> /dev/null || true' EXIT
 soon() { until eval "$1"; do test $SECONDS -lt 100; sleep 0.05; done; }

@@ -1,5 +1,5 @@
-//! Clusters with TLS: who gets in, and what the others are told. Wrong certificates of every kind
-//! are tested in the crate `tls`.
+//! Tests which clients and nodes a cluster with TLS accepts, and the errors that the others get.
+//! Wrong certificates of every kind are tested in the crate `tls`.
 
 use std::ffi::OsStr;
 use std::io::Write as _;
@@ -21,7 +21,8 @@ pub(crate) struct Secure {
 }
 
 impl Secure {
-    /// No node runs yet.
+    /// Prepares a cluster with a CA and with certificates for its nodes and the client `alice`,
+    /// without starting it.
     pub(crate) fn prepare(size: usize) -> Secure {
         let cluster = Cluster::prepare(size);
         let certs = cluster.path().join("certs");
@@ -50,7 +51,7 @@ impl Secure {
         CommandOutput::run(command, b"").expect_code(0)
     }
 
-    /// The options for a certificate, which are the same for nodes and clients.
+    /// Returns the options for a certificate, which are the same for nodes and clients.
     pub(crate) fn files(&self, name: &str) -> [String; 3] {
         let certs = self.certs.display();
         [
@@ -60,13 +61,14 @@ impl Secure {
         ]
     }
 
-    /// The option for the file that has everything.
+    /// Returns the `--tls` option for the PEM file that has the certificate and key of `name`, and
+    /// the CA.
     pub(crate) fn all_in_one(&self, name: &str) -> String {
         format!("--tls={}/{name}.pem", self.certs.display())
     }
 
-    /// Restarts one node after the other with its certificate and these options. `client`: those of
-    /// a client that is served all the time.
+    /// Restarts one node after the other with its certificate and these options. `client` has the
+    /// options of a `kvcli` that is accepted both before and after.
     fn restart_each_with(&mut self, options: &[&str], client: &[String]) {
         for number in 0..self.cluster.nodes.len() {
             assert!(self.cluster.terminate(number).success());
@@ -85,8 +87,9 @@ impl Secure {
         }
     }
 
-    /// Makes all certificates in `dir` again, with these CAs, and gives the nodes their files,
-    /// which are in `used`: their change number `count`.
+    /// Reissues the certificates of `alice` and all nodes in `dir`, with `cas` as the trusted CAs.
+    /// Moves the nodes' files to `used`, and waits until each node has reloaded its certificate
+    /// `count` times in all.
     pub(crate) fn renew_all(&mut self, dir: &Path, cas: &str, used: &Path, count: usize) {
         std::fs::write(dir.join("ca.crt"), cas).expect("a file");
         dir.clone_into(&mut self.certs);
@@ -121,7 +124,7 @@ impl Secure {
     }
 }
 
-/// The settings of a client, from a file that has everything.
+/// Loads a client's TLS settings from one PEM file with its certificate, key and CA.
 fn client(file: &Path) -> tls::Client {
     tls::Client::load(file, Some((file, file))).expect("a certificate")
 }

@@ -16,7 +16,7 @@ fn kvcli_as(cluster: &Cluster, token: &Path, args: &[&str]) -> CommandOutput {
     cluster.kvcli(std::iter::once(token.as_str()).chain(args.iter().copied()))
 }
 
-/// Gives a user a token, in a file of this name.
+/// Creates a token for the user `name`, and returns the path of its file.
 fn token(cluster: &Cluster, admin: Option<&Path>, name: &str) -> PathBuf {
     let file = cluster.path().join(format!("{name}.token"));
     let args = ["user", "token", name, file.to_str().expect("text")];
@@ -333,7 +333,7 @@ fn a_wrong_role_or_user_changes_nothing_and_is_named() {
     assert_eq!(cluster.kvcli(["user", "list"]).expect_code(0).stdout, b"app\tno\t\n");
 }
 
-/// Three nodes, and the token of their admin `ann`.
+/// Starts three nodes with the admin `ann`. Returns the cluster and the path of her token file.
 fn with_admin() -> (Cluster, PathBuf) {
     let cluster = Cluster::start_calm(3);
     cluster.kvcli(["user", "add", "ann"]).expect_code(0);

@@ -9,7 +9,7 @@ use tests::cli::CommandOutput;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, process, wait_until};
 
-/// A `kvcli watch` that runs.
+/// A running `kvcli watch`, with a pipe from its standard output.
 struct WatchProcess {
     child: Child,
     output: BufReader<ChildStdout>,
@@ -46,7 +46,7 @@ fn text(ran: CommandOutput) -> String {
     String::from_utf8(ran.stdout).expect("text")
 }
 
-/// The position from which to resume, as printed at the end.
+/// Returns the position from which to resume, as printed at the end.
 fn resume(errors: &str) -> String {
     let (_, position) = errors
         .trim_end()

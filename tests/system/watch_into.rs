@@ -13,7 +13,8 @@ use nix::sys::signal::Signal;
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, process, unique, wait_for};
 
-/// The files below a directory, with their contents, without the list of kvcli.
+/// Returns the files below a directory, with their contents, except for `kvcli`'s own
+/// `.kvcli-watch`.
 fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     let mut found = BTreeMap::new();
     let mut unread = vec![dir.to_owned()];

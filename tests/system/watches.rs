@@ -25,7 +25,7 @@ fn watched(since: Option<u64>, with_state: bool) -> WatchOptions {
     WatchOptions { range: Range::prefix("watched/"), since: since.map(Index), with_state }
 }
 
-/// Writes watched and other keys.
+/// Makes `writes` mixed writes to watched and other keys, and then puts the marker `watched/end`.
 fn write(endpoints: &str, writes: usize) {
     let clerk = clerk(endpoints);
     for write in 0..writes {

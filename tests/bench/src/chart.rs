@@ -1,5 +1,5 @@
-//! Curves as SVG, on logarithmic axes. The picture has no background, and its colours are readable
-//! on light and dark pages.
+//! Draws the throughput curves as SVG, on logarithmic axes. The picture has no background, and its
+//! colours are readable on light and dark pages.
 
 use std::path::Path;
 
@@ -19,7 +19,8 @@ const COLOURS: [(Store, RGBColor); 4] = [
     (Store::Redis, RGBColor(205, 70, 110)),
 ];
 
-/// Draws the rows that have a place: puts on the left, gets on the right.
+/// Writes the SVG chart of all rows that belong to a curve, with puts on the left and gets on the
+/// right.
 pub(crate) fn draw(rows: &[Row], path: &Path) -> Result<()> {
     let picture = SVGBackend::new(path, (880, 1000)).into_drawing_area();
     let (legend, panels) = picture.split_vertically(40);

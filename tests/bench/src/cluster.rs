@@ -17,7 +17,7 @@ use crate::point::Point;
 use crate::process::{WAIT_MAX, output, proc_mib, wait_for, wait_in_steps};
 use crate::{etcd, kvraft, redis};
 
-/// The resolution of the times of restarts and failovers.
+/// The interval between probes after a restart or failover, which is the resolution of those times.
 const ATTEMPT_EVERY: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -98,12 +98,13 @@ impl Cluster {
         }
     }
 
-    /// Where the clients of a node connect.
+    /// Returns the address at which clients reach node `number`: its own, or that of the gateway.
     fn address(&self, number: usize) -> &str {
         &self.gateway.as_ref().unwrap_or(&self.nodes[number]).client_addr
     }
 
-    /// Waits for a leader, and for all other nodes, because it would be faster without one of them.
+    /// Returns the index of the leader, once all nodes are ready. A missing follower would make the
+    /// leader look faster.
     pub(crate) async fn leader(&self) -> Result<usize> {
         wait_for(async || {
             let mut leader = None;
@@ -148,8 +149,8 @@ impl Cluster {
         Ok(started.elapsed())
     }
 
-    /// Returns the time from `signal` to the leader until a put succeeds, and restarts that node.
-    /// No put waits for an earlier one, because then we would measure our own timeout.
+    /// Sends `signal` to the leader, measures the time until a put succeeds, and restarts that
+    /// node. No put waits for an earlier one, because then we would measure our own timeout.
     pub(crate) async fn fail_over(&mut self, signal: Signal) -> Result<Duration> {
         let leader = self.leader().await?;
         let address = self.address((leader + 1) % self.nodes.len());
@@ -180,7 +181,8 @@ impl Cluster {
         Ok(gap)
     }
 
-    /// A field of `/proc/PID/status`: the largest of any node, plus that of the gateway.
+    /// Returns a memory field of `/proc/PID/status` in MiB: the largest of any node, plus that of
+    /// the gateway.
     pub(crate) fn memory_mib(&self, field: &str) -> Result<f64> {
         let of = |node: &Node| proc_mib(&format!("{}/status", pid(node)?), field);
         Ok(self.largest(of)? + self.gateway.as_ref().map_or(Ok(0.0), of)?)
@@ -205,7 +207,8 @@ impl Cluster {
 }
 
 impl Drop for Cluster {
-    /// Each node has a process group, which includes strace and the children that Redis forks.
+    /// Kills the process group of each node, which includes strace and the children that Redis
+    /// forks.
     fn drop(&mut self) {
         for group in self.nodes.iter().flat_map(pid) {
             let _ = killpg(group, Signal::SIGKILL);
@@ -217,7 +220,8 @@ fn pid(node: &Node) -> Result<Pid> {
     Ok(Pid::from_raw(node.pid().context("a node is down")?.try_into()?))
 }
 
-/// The command of a node whose program is not `kvnode`: all its arguments are in `run_args`.
+/// Returns the command of a node whose program is not `kvnode`: all its arguments are in
+/// `run_args`.
 fn plain_command(node: &Node) -> Command {
     let mut command = launcher::command("env");
     command.args(&node.wrapper).arg(&node.kvnode).args(&node.run_args);

@@ -15,11 +15,12 @@ use crate::point::{Operation, Point};
 
 pub(crate) const HOW_TO_INSTALL: &str = "put etcd 3.5 or newer into PATH, or on Debian run \
     `tests/judges/install.sh target/compat etcd`";
-/// A byte that says "not compressed", and the length of the message.
+/// The length of the prefix of a gRPC message: a compression flag and a 32-bit length.
 const GRPC_HEADER_LEN: usize = 5;
-/// Large enough that flow control never delays a reply.
+/// The size of the HTTP/2 windows, large enough that flow control never delays a reply.
 const WINDOW_BYTES: u32 = 16 << 20;
-/// etcd keeps every old value, and its default quota would stop a run with large ones.
+/// The storage quota for etcd, which keeps every old value. Its default quota would stop a run with
+/// large ones.
 const QUOTA_BYTES: u64 = 8 << 30;
 
 type Channel = h2::client::SendRequest<Bytes>;
@@ -134,7 +135,7 @@ async fn request<R: Message + Default>(
     Ok(R::decode(bytes.get(GRPC_HEADER_LEN..).context("no message")?)?)
 }
 
-/// A `result` of `Compare`. A key exists if its version is greater than 0.
+/// The code for "greater than" in `Compare::result`. A key exists if its version is greater than 0.
 const GREATER: i32 = 1;
 
 macro_rules! messages {

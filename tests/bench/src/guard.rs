@@ -1,8 +1,8 @@
-//! Instructions of a node per put and per get, counted by callgrind. Unlike times, they do not
-//! depend on the load of the machine.
+//! Counts a node's instructions per put and per get with callgrind. Unlike times, these counts do
+//! not depend on the load of the machine.
 //!
 //! One client sends the same batches to a cluster of one node, each after the last is answered.
-//! Ticks are long and snapshots are off. A run without these calls is subtracted. Replication,
+//! Ticks are long and snapshots are off. A run without these requests is subtracted. Replication,
 //! snapshots and the kernel's work are not counted.
 
 use std::time::Instant;
@@ -16,10 +16,12 @@ use crate::point::{Operation, Point};
 use crate::process::{WAIT_MAX, version};
 use crate::report::in_repository;
 
-/// A line with compiler and architecture, then `put N` and `get N`.
+/// The file with the expected counts: a line with compiler and architecture, then `put N` and `get
+/// N`.
 const RECORD: &str = "tests/bench/instructions.txt";
 const CALLS: u32 = 64_000;
-/// Also downwards: an improvement that is not recorded could be lost unnoticed.
+/// The largest accepted change from the recorded counts. It also applies downwards, because an
+/// improvement that is not recorded could be lost unnoticed.
 const CHANGE_PERCENT_MAX: f64 = 5.0;
 
 pub(crate) async fn run(options: &Options) -> Result<()> {
@@ -58,7 +60,8 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// All instructions of a node that starts, gets its keys, answers `calls`, and stops.
+/// Counts all instructions of a node that starts, is loaded with keys, answers `calls` requests,
+/// and stops.
 async fn instructions(options: &Options, operation: Operation, calls: u32) -> Result<f64> {
     let profile = tempfile::NamedTempFile::new()?;
     let out = format!("--callgrind-out-file={}", profile.path().display());

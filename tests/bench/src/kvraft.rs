@@ -1,5 +1,5 @@
-//! The protocol of kvraft. This uses `wire`, not `clerk`: the generator shares the processor with
-//! the nodes, so it must be cheap.
+//! The benchmark's client for kvraft. This uses `wire`, not `clerk`: the generator shares the
+//! processor with the nodes, so it must be cheap.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -43,7 +43,8 @@ pub(crate) fn get(address: &str) -> Result<()> {
     }
 }
 
-/// Begins a session. Every run uses the same ids, so that `--guard` counts the same instructions.
+/// Returns the id of the first write of a new session. Every run uses the same ids, so that
+/// `--guard` counts the same instructions.
 fn first_call(status: &NodeStatus) -> WriteId {
     static SESSIONS: AtomicU64 = AtomicU64::new(1);
     let id = fastrand::Rng::with_seed(SESSIONS.fetch_add(1, Ordering::Relaxed)).u128(..);
@@ -67,7 +68,7 @@ fn connect(address: &str) -> Result<Connection> {
     }
 }
 
-/// One request on a connection of its own.
+/// Sends one request on a new connection, and waits for the reply.
 fn call(address: &str, request: &Request<'_>) -> Result<Reply> {
     let mut connection = connect(address)?;
     wire::encode_request(1, request, &mut connection.output);
@@ -88,7 +89,7 @@ fn status(address: &str) -> Result<NodeStatus> {
 
 struct Session {
     first_call: WriteId,
-    /// Memory for encoding a write.
+    /// A buffer that is reused for encoding each write.
     command: Vec<u8>,
 }
 

@@ -1,5 +1,5 @@
-//! The calls of one measurement, and their figures. The loop is closed: a client makes its next
-//! call when one is answered.
+//! Generates the requests of one measurement, and records their rate and latency. The loop is
+//! closed: a client sends its next request when one is answered.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -12,15 +12,15 @@ use tokio::task::JoinSet;
 
 use crate::point::Point;
 
-/// A run ends if no call is answered for this long.
+/// The time without any reply after which a run is aborted.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// Values are slices of the same random bytes, at this many different offsets.
+/// The number of distinct values. Each is a slice of the same random bytes, at its own offset.
 const VALUE_OFFSETS: usize = 4096;
 
 pub(crate) enum Plan {
-    /// Random keys for this long, after a warm-up.
+    /// Sends requests for random keys for this many seconds, after a warm-up.
     Seconds(f64),
-    /// One call for each number, with the keys in order.
+    /// Sends one request for each number in the range, going through the keys in order.
     Calls(Range<u32>),
 }
 
@@ -31,7 +31,8 @@ pub(crate) struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// Its first key (0), or the second of a transaction (1). `format!` would allocate.
+    /// Returns the request's key if `which` is 0, or a transaction's second key if it is 1. The
+    /// digits are written by hand, because `format!` would allocate.
     pub(crate) fn key(&self, which: u32) -> [u8; 12] {
         let mut key = *b"key/00000000";
         let mut number = (self.number + which) % self.keys;
@@ -55,12 +56,13 @@ impl Figures {
     }
 }
 
-/// What the clients of a run share.
+/// The plan and the counters that all clients of a run share.
 pub(crate) struct Load {
     pub(crate) point: Point,
     plan: RefCell<Plan>,
     random_bytes: Vec<u8>,
-    /// When answers count. Empty for `Plan::Calls`.
+    /// The period after the warm-up in which replies count towards the rate. It is empty for
+    /// `Plan::Calls`.
     window: Range<Instant>,
     latency_us: RefCell<Histogram<u64>>,
     last_answer: Cell<Instant>,
@@ -121,12 +123,12 @@ impl Load {
         })
     }
 
-    /// Whether the plan is a number of calls.
+    /// Returns whether the run sends a fixed number of requests, instead of lasting a fixed time.
     pub(crate) fn is_counted(&self) -> bool {
         matches!(*self.plan.borrow(), Plan::Calls(_))
     }
 
-    /// `None`: the run is over.
+    /// Returns the arguments of the next request, or `None` if the run is over.
     pub(crate) fn next_call(&self, now: Instant) -> Option<Call<'_>> {
         let number = match &mut *self.plan.borrow_mut() {
             Plan::Seconds(_) => {

@@ -7,13 +7,13 @@
 mod chart; // curves as SVG
 mod cluster; // a running store of any kind
 mod etcd; // its settings and its protocol
-mod guard; // instructions per call
+mod guard; // instructions per request
 mod kvraft; // its protocol
-mod load; // the calls of one measurement, and their figures
+mod load; // the requests of one measurement, and their figures
 mod options; // the command line
 mod parts; // what a run measures
-mod pipeline; // calls in flight on many connections
-mod point; // an operation, its size, and the calls in flight
+mod pipeline; // requests in flight on many connections
+mod point; // an operation, its size, and the requests in flight
 mod probe; // the machine, and the speed of its disk and loopback
 mod process; // asking other programs, and waiting for them
 mod redis; // its settings and its protocol

@@ -1,4 +1,4 @@
-//! The command line.
+//! The options of `cargo xtask bench`.
 
 use std::path::PathBuf;
 
@@ -50,6 +50,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    /// Returns the path of the server program of `store`, or an error that says how to get it.
     /// Without `--programs`, xtask has put its own build first in `PATH`.
     pub(crate) fn program(&self, store: Store) -> Result<PathBuf> {
         let (name, advice) = match store {

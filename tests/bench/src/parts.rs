@@ -1,4 +1,5 @@
-//! What a run measures. Each trial has a new cluster, and no other store runs beside it.
+//! The measurements that make up the benchmark. Each trial has a new cluster, and no other store
+//! runs beside it.
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
@@ -14,12 +15,14 @@ use crate::probe;
 use crate::report::Report;
 use crate::table::{Curve, Row, Section, Unit, bytes, whole};
 
-/// The data of a measurement with large values. It keeps the time for loading them short.
+/// The maximum total size of the values in a throughput measurement, so that large values load
+/// quickly.
 const LARGE_VALUES_BYTES: u32 = 32 << 20;
-/// Bytes in flight on each connection while data is loaded.
+/// The maximum number of bytes in flight on each connection while data is loaded.
 const FILL_BYTES_MAX: usize = 64 << 10;
-/// Data is loaded in steps, so that an election costs only the repetition of one, and so that the
-/// replicas of Redis can catch up. Their backlog would count as memory of the primary.
+/// The number of bytes loaded in one step. Data is loaded in steps so that an election costs only
+/// the repetition of one, and so that the replicas of Redis can catch up. Their backlog would count
+/// as memory of the primary.
 const FILL_STEP_BYTES: usize = 8 << 20;
 const FILL_RETRIES: usize = 5;
 
@@ -222,9 +225,10 @@ fn rate(section: Section, name: String) -> Row {
     Row::new(section, name, Unit::PerSecond)
 }
 
-/// With `--seccomp-bpf`, strace slows down no other system call. But it stops a new thread at every
-/// call until the first traced one, so we also trace those with which Go and libc begin a thread.
-/// With `-D` the node stays our child.
+/// Runs `node` under strace, which delays each sync by `delay_ms`. With `--seccomp-bpf`, strace
+/// slows down no other system call. But it stops a new thread at every call until the first traced
+/// one, so we also trace those with which Go and libc begin a thread. With `-D` the node stays our
+/// child.
 fn delay_syncs(node: &mut Node, delay_ms: u32) {
     const SYNCS: &str = "fsync,fdatasync,sync_file_range,msync";
     let strace = format!(
@@ -234,7 +238,7 @@ fn delay_syncs(node: &mut Node, delay_ms: u32) {
     node.wrapper = strace.split(' ').map(String::from).collect();
 }
 
-/// Measurements of one cluster.
+/// One running cluster, and the report that receives its measurements.
 struct Trial<'a, 'b> {
     cluster: Cluster,
     seconds: f64,

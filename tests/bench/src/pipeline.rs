@@ -1,8 +1,8 @@
-//! Calls in flight on many connections, in one loop. All due requests of a connection share one
-//! write, and all replies of a read share one look at the clock.
+//! Keeps requests in flight on many connections, with one event loop. All due requests of a
+//! connection share one write, and all replies of a read share one look at the clock.
 //!
 //! The generator shares the processor with the store, so it must be cheap. A task for each
-//! connection would cost a microsecond more per call.
+//! connection would cost a microsecond more per request.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -23,7 +23,7 @@ use crate::process::WAIT_MAX;
 /// answer.
 const YIELD_EVERY: Duration = Duration::from_millis(100);
 
-/// The calls of a connection have ids from 1.
+/// The encoding of a store's requests and replies. Each connection numbers its requests from 1.
 pub(crate) trait Protocol {
     fn encode(
         &mut self,
@@ -33,11 +33,11 @@ pub(crate) trait Protocol {
         first_unanswered: u64,
         out: &mut Vec<u8>,
     );
-    /// Consumes the next reply, if it is complete. Returns the id and the outcome of its call.
+    /// Consumes the next reply, if it is complete. Returns the id and the outcome of its request.
     fn decode(&mut self, input: &mut FrameBuffer) -> Result<Option<(u64, Result<()>)>>;
 }
 
-/// It blocks, until `run` takes it.
+/// A TCP connection with its buffers. The socket blocks until [`run`] takes it over.
 pub(crate) struct Connection {
     stream: TcpStream,
     pub(crate) input: FrameBuffer,
@@ -107,7 +107,7 @@ async fn run_clients(clients: Vec<Client<impl Protocol>>, load: Rc<Load>) -> Res
     for (number, Client { connection: Connection { stream, .. }, .. }) in clients.iter().enumerate()
     {
         stream.set_nonblocking(true)?;
-        // Each is writable at once, and then makes its first calls.
+        // Each is writable at once, and then makes its first requests.
         poll.registry().register(
             &mut SourceFd(&stream.as_raw_fd()),
             Token(number),
@@ -141,7 +141,7 @@ struct Client<P> {
     connection: Connection,
     protocol: P,
     first_unanswered: u64,
-    /// When each call from `first_unanswered` on was sent. `None`: it is answered.
+    /// The send time of each request from `first_unanswered` on, or `None` once it is answered.
     calls: VecDeque<Option<Instant>>,
 }
 
@@ -164,7 +164,8 @@ impl<P: Protocol> Client<P> {
             }
         };
         self.connection.input.return_memory(memory);
-        // Counted calls go in whole batches, so that the server's work does not depend on timing.
+        // Counted requests go in whole batches, so that the server's work does not depend on
+        // timing.
         if self.calls.is_empty() || !load.is_counted() {
             while self.calls.len() < load.point.depth
                 && let Some(call) = load.next_call(now)

@@ -1,4 +1,4 @@
-//! What is measured: an operation, its size, and the calls in flight.
+//! The parameters of one measurement: an operation, its size, and the requests in flight.
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Operation {
@@ -12,7 +12,7 @@ pub(crate) enum Operation {
 pub(crate) struct Point {
     pub(crate) operation: Operation,
     pub(crate) connections: usize,
-    /// Calls in flight on each connection.
+    /// The number of requests in flight on each connection.
     pub(crate) depth: usize,
     pub(crate) value_len: usize,
     pub(crate) keys: u32,

@@ -1,4 +1,4 @@
-//! The machine, and the speed of its disk and loopback without any store.
+//! Describes the machine, and measures the speed of its disk and loopback without any store.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! Asking other programs, and waiting for them.
+//! Helpers that run other programs, read `/proc`, and retry until a server is ready.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,23 +7,25 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Long enough for a node under valgrind, or for a restart with much data, on a busy machine.
+/// The timeout of every wait. It is long enough for a node under valgrind, or for a restart with
+/// much data, on a busy machine.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// What a command prints, even if it fails: `du` does when a node deletes a file meanwhile.
+/// Runs `command` and returns its standard output. The exit code is ignored, because `du` fails
+/// when a node deletes a file meanwhile.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("cannot run {command:?}"))?;
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-/// The first number with dots in the output of `program --version`.
+/// Returns the first number with dots in the output of `program --version`.
 pub(crate) fn version(program: &Path) -> Result<String> {
     let text = output(Command::new(program).arg("--version"))?;
     let word = text.split([' ', '=', '\n']).find(|word| word.contains('.'));
     Ok(word.context("no version")?.to_owned())
 }
 
-/// The value in a line `name: value` of a file in `/proc`.
+/// Returns the value in a line `name: value` of a file in `/proc`.
 pub(crate) fn proc_field(file: &str, name: &str) -> Result<String> {
     let text = std::fs::read_to_string(format!("/proc/{file}"))?;
     let field = text.lines().find_map(|line| line.strip_prefix(name)?.split_once(':'));

@@ -11,7 +11,8 @@ use crate::load::{Call, Figures, Plan};
 use crate::pipeline::{self, Connection, Protocol};
 use crate::point::{Operation, Point};
 
-/// Only a script can check and write several keys in one round trip.
+/// The Lua script for the benchmark's transaction. Only a script can check and write several keys
+/// in one round trip.
 const TRANSACTION: &[u8] = b"if redis.call('EXISTS', KEYS[1], KEYS[2]) == 2 then \
     return redis.call('MSET', KEYS[1], ARGV[1], KEYS[2], ARGV[1]) end";
 
@@ -34,8 +35,9 @@ pub(crate) fn configure(nodes: &mut [Node]) -> Result<()> {
     Ok(())
 }
 
-/// Fails while a replica copies the data of the primary, or a node rewrites its log. A primary
-/// waits here until its replicas have all writes.
+/// Returns whether the node at `address` is the primary. Fails while a replica copies the data of
+/// the primary, or a node rewrites its log. A primary waits here until its replicas have all
+/// writes.
 pub(crate) fn leads(address: &str) -> Result<bool> {
     let mut connection = Connection::open(address)?;
     let info = call(&mut connection, &[b"INFO"])?;
@@ -52,12 +54,13 @@ pub(crate) fn leads(address: &str) -> Result<bool> {
     Ok(is_primary)
 }
 
-/// Needs a key that was loaded, because a replica answers even if it has no data.
+/// Checks that the node serves reads. It reads a key that was loaded, because a replica answers
+/// even if it has no data.
 pub(crate) fn get(address: &str) -> Result<()> {
     call(&mut Connection::open(address)?, &[b"GET", b"key/00000000"]).map(drop)
 }
 
-/// Returns the encoded reply.
+/// Sends one Redis command, and returns the reply as raw protocol text.
 fn call(connection: &mut Connection, words: &[&[u8]]) -> Result<String> {
     encode_command(words, &mut connection.output);
     loop {
@@ -77,7 +80,8 @@ pub(crate) async fn run(address: &str, point: Point, plan: Plan) -> Result<Figur
     pipeline::run(point, plan, connections).await
 }
 
-/// Replies have no ids; they come in the order of the requests.
+/// The Redis protocol (RESP). It counts replies, because they have no ids and come in the order of
+/// the requests.
 struct Resp {
     replies: u64,
 }

@@ -21,18 +21,19 @@ const CHART_LINK: &str =
 
 pub(crate) struct Report<'a> {
     options: &'a Options,
-    /// Command, commit, date, versions and machine.
+    /// A description of the run: its command, commit, date, versions and machine.
     origin: String,
     began: Instant,
     rows: Vec<Row>,
-    /// A list in Markdown.
+    /// Remarks about the run, such as failed trials, as a Markdown list.
     notes: String,
     failures: usize,
     has_ended: bool,
 }
 
 impl Report<'_> {
-    /// Fails now if a program or a marker is missing, and not in the middle of the run.
+    /// Starts an empty report. Fails now if a program or a marker is missing, and not in the middle
+    /// of the run.
     pub(crate) fn begin(options: &Options) -> Result<Report<'_>> {
         let args: String = std::env::args().skip(1).map(|arg| format!(" {arg}")).collect();
         let origin = format!(
@@ -63,7 +64,7 @@ impl Report<'_> {
         }
     }
 
-    /// Something that a reader of the figures must know.
+    /// Adds a remark about `store` to the report, and prints it.
     pub(crate) fn note(&mut self, store: Store, text: &str) {
         self.progress(store, text);
         self.notes += &format!("- {}: {text}.\n", store.name());
@@ -90,7 +91,8 @@ impl Report<'_> {
         Ok(())
     }
 
-    /// Replaces every section, also with nothing, so that figures of two runs are never mixed.
+    /// Writes the results to the documentation, if `--write` is given. Sections without results are
+    /// emptied, so that figures of two runs are never mixed.
     pub(crate) fn save(&self) -> Result<()> {
         if !self.options.write {
             return Ok(());
@@ -129,7 +131,8 @@ fn marker(section: Section) -> String {
     section.to_possible_value().expect("none is skipped").get_name().to_owned()
 }
 
-/// Changes to the documentation do not count: they change no figure, and each run makes some.
+/// Returns the current commit, with a remark if the measured code may differ from it. Changes to
+/// the documentation do not count: they change no figure, and each run makes some.
 fn commit(options: &Options) -> Result<String> {
     let git = |args: &str| {
         let mut git = Command::new("git");
@@ -177,7 +180,7 @@ fn replace(file: &str, name: &str, new: &str) -> Result<()> {
     Ok(std::fs::rename(draft, path)?)
 }
 
-/// A path in the checkout from which this program was built.
+/// Returns a path in the checkout from which this program was built.
 pub(crate) fn in_repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
 }

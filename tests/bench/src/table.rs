@@ -6,7 +6,8 @@ use crate::cluster::Store;
 use crate::load::median;
 use crate::point::Operation;
 
-/// Two runs of the same store often differ by this factor, so a smaller one is not a loss.
+/// The smallest factor that counts as being worse than another store. Two runs of the same store
+/// often differ by this much.
 const LOSS_FACTOR_MIN: f64 = 1.1;
 
 /// A table of docs/performance.md.
@@ -22,7 +23,7 @@ pub(crate) enum Section {
 }
 
 impl Section {
-    /// Why a store is not measured.
+    /// Returns the reason why this table has no figures for `store`, or `None` if it is measured.
     pub(crate) fn excludes(self, store: Store) -> Option<&'static str> {
         match (self, store) {
             (Section::Failover, Store::Redis) => Some("needs Sentinel"),
@@ -76,11 +77,12 @@ impl Unit {
 
 pub(crate) struct Row {
     pub(crate) section: Section,
-    /// It must make sense without its section: the README and the list of losses mix them.
+    /// The label of the row. It must make sense without its section: the README and the list of
+    /// losses mix them.
     pub(crate) name: String,
     pub(crate) unit: Unit,
     pub(crate) in_readme: bool,
-    /// Where it is in the chart.
+    /// The row's place in the chart, if it is drawn there.
     pub(crate) place: Option<(Curve, Operation, u32)>,
     pub(crate) samples: Vec<(Store, f64)>,
 }
@@ -116,7 +118,8 @@ impl Row {
         }
     }
 
-    /// The factor by which `ours` is worse. To have no result is a loss, too.
+    /// Returns the factor by which `ours` is worse than `theirs`, as text, or `None` if it is not
+    /// clearly worse. A missing result is a loss with an empty factor.
     fn loss(&self, ours: Store, theirs: Store) -> Option<String> {
         let factor = match (self.median(ours), self.median(theirs)?, self.unit) {
             (None, ..) => return self.section.excludes(ours).is_none().then(String::new),
@@ -138,7 +141,7 @@ pub(crate) fn table<'a>(
     if lines.is_empty() { lines } else { head(&names) + &lines }
 }
 
-/// Every row in which `ours` is worse than `theirs`.
+/// Returns a Markdown table of the rows in which `ours` is worse than `theirs`.
 pub(crate) fn losses(rows: &[Row], ours: Store, theirs: Store) -> String {
     let lines = Vec::from_iter(rows.iter().filter_map(|row| {
         Some(line(&row.name, [row.cell(ours), row.cell(theirs), row.loss(ours, theirs)?]))
@@ -165,7 +168,7 @@ fn line(name: &str, cells: impl IntoIterator<Item = String>) -> String {
     format!("| {name} | {} |\n", Vec::from_iter(cells).join(" | "))
 }
 
-/// `0.25`, `2.5`, `25`, `2,500`.
+/// Formats a number with fewer decimals the larger it is: `0.25`, `2.5`, `25`, `2,500`.
 pub(crate) fn number(value: f64) -> String {
     match value {
         ..1.0 => format!("{value:.2}"),

@@ -13,7 +13,7 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    /// Starts it with these arguments, which are separated by spaces.
+    /// Starts `kvcli bench` with these arguments, which are separated by spaces.
     pub(crate) fn start(cluster: &Cluster, args: &str) -> Bench {
         let term = cluster.status().term();
         let mut command = cluster.kvcli_command(&cluster.endpoints(), ["bench", "--json"]);
@@ -26,7 +26,8 @@ impl Bench {
         self.process.try_wait().expect("a child").is_none()
     }
 
-    /// Waits for its end, and returns whether every call succeeded without an election.
+    /// Waits for the benchmark to exit, and returns whether every request succeeded without an
+    /// election.
     pub(crate) fn finish(self, cluster: &Cluster) -> bool {
         let output = self.process.wait_with_output().expect("it ends");
         let figures: serde_json::Value =

@@ -2,10 +2,10 @@
 
 use tests::connections;
 
-/// More than a node accepts at a time.
+/// The number of connections in a burst, which is more than a node accepts at a time.
 const CONNECTIONS: usize = 17_000;
 
-/// Sends so many bursts to the leader; returns whether it stayed the leader.
+/// Sends `rounds` bursts of connections to the leader; returns whether it stayed the leader.
 pub(crate) fn run(rounds: u64) -> bool {
     let cluster = crate::cluster();
     let before = cluster.status().term();

@@ -1,5 +1,6 @@
-//! One writer always writes the same number to the first and then to the last of 100,000 keys.
-//! Every dump must show one point in time, and no request of the other writers may fail.
+//! Checks that dumps are consistent under load. One writer always writes the same number to the
+//! first and then to the last of 100,000 keys. Every dump must show one point in time, and no
+//! request of the other writers may fail.
 
 use tests::dumps::Dumps;
 
@@ -7,7 +8,7 @@ use crate::bench::Bench;
 
 const KEYS: usize = 100_000;
 
-/// Runs for so many seconds; returns whether it passed.
+/// Takes dumps under load for `seconds`, and returns whether the test passed.
 pub(crate) fn run(seconds: u64) -> bool {
     let cluster = crate::cluster();
     let dumps = Dumps::of(&cluster, KEYS);

@@ -1,5 +1,5 @@
-//! What clients of a cluster with TLS lose while somebody sends the beginning of a recorded
-//! handshake to the leader, 2,000 times per second.
+//! Measures how much throughput a cluster with TLS loses while an attacker sends the beginning of a
+//! recorded handshake to the leader, 2,000 times per second.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -12,7 +12,8 @@ use tests::{Cluster, CommandOutput, process, programs, unique};
 
 const PER_SECOND: u32 = 2_000;
 
-/// Whether the leader stayed for so many rounds. Panics if a put fails.
+/// Compares the throughput with and without a flood, `rounds` times. Returns whether there was no
+/// election, and panics if a put fails.
 pub(crate) fn run(rounds: u64) -> bool {
     let mut cluster = Cluster::prepare(3);
     let certs = cluster.path().join("certs");
@@ -63,7 +64,7 @@ pub(crate) fn run(rounds: u64) -> bool {
     crate::same_term(&cluster, term)
 }
 
-/// The first bytes that a client with TLS sends.
+/// Returns the first bytes that a client with TLS sends.
 fn record_hello(cluster: &Cluster) -> Vec<u8> {
     let listener = TcpListener::bind((unique::loopback(), 0)).expect("a free port");
     let address = listener.local_addr().expect("an address").to_string();
@@ -77,7 +78,8 @@ fn record_hello(cluster: &Cluster) -> Vec<u8> {
     bytes
 }
 
-/// Returns how many there were per second.
+/// Opens connections that send only `hello`, until `ends` is set. Returns the achieved rate per
+/// second.
 fn flood(address: &str, hello: &[u8], ends: &AtomicBool) -> f64 {
     let began = Instant::now();
     let mut sent = 0;

@@ -1,5 +1,5 @@
-//! Small writes from many clients, or large ones: the term must not change, and small reads of
-//! another client must succeed.
+//! Puts a cluster under a heavy load of small or large writes: the term must not change, and small
+//! reads of another client must succeed.
 
 use std::time::{Duration, Instant};
 

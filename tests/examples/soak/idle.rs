@@ -7,7 +7,7 @@ use tests::wait::let_pass;
 
 const CONNECTIONS: usize = 4_000;
 
-/// Returns whether all are answered after so many seconds.
+/// Leaves the connections idle for `seconds`, and panics unless each then gets a reply.
 pub(crate) fn run(seconds: u64) -> bool {
     let cluster = crate::cluster();
     let leader = cluster.leader();

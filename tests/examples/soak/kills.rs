@@ -1,5 +1,5 @@
-//! SIGKILL at random moments under load, with a snapshot about every second: no acknowledged write
-//! may be lost or duplicated.
+//! Kills nodes at random moments under load, with a snapshot about every second: no acknowledged
+//! write may be lost or duplicated.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use tests::load::Load;
 use tests::wait::let_pass;
 use tests::{Cluster, host};
 
-/// Runs so many rounds; panics on a failure.
+/// Kills and restarts one node or all of them, `rounds` times. Panics on a failure.
 pub(crate) fn run(rounds: u64) -> bool {
     let seed = host::seed();
     let mut random = fastrand::Rng::with_seed(seed);

@@ -77,7 +77,7 @@ fn main() -> ExitCode {
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Three nodes with their default settings.
+/// Starts three nodes with their default settings.
 fn cluster() -> Cluster {
     let mut cluster = Cluster::prepare(3);
     cluster.run_args.clear();
@@ -86,8 +86,8 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// Whether the cluster is healthy and still has this term. Prints the term, and the logs of the
-/// nodes if it has changed.
+/// Returns whether the cluster is healthy and still has this term. Prints the term, and the logs of
+/// the nodes if it has changed.
 fn same_term(cluster: &Cluster, before: u64) -> bool {
     let after = cluster.wait_healthy().term();
     println!("  term before {before}, after {after}");

@@ -1,5 +1,5 @@
 //! On cloud volumes, a follower is down for long and then catches up, while clients keep writing.
-//! No request may fail, no renewed lease may end, and there may be no election.
+//! No request may fail, no renewed lease may expire, and there may be no election.
 
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
@@ -9,15 +9,17 @@ use tests::{Cluster, programs};
 
 use crate::bench::Bench;
 
-/// The writes go on for so many seconds after the return, and the follower must catch up in them.
+/// The seconds for which writes continue after the follower restarts. It must catch up in this
+/// time.
 const CATCH_UP_S: u64 = 90;
 
-/// About 100 MB of data, so that a transfer takes a while.
+/// The arguments of `kvcli bench`. They give about 100 MB of data, so that a transfer takes a
+/// while.
 const LOAD: &str = "--op=mixed --clients=16 --keys=100000 --value-size=1000 --timeout=2s";
 
 const LEASE_COUNT: usize = 5;
 
-/// Keeps the follower down for so many seconds; returns whether the test passed.
+/// Keeps the follower down for `seconds`; returns whether the test passed.
 pub(crate) fn run(seconds: u64) -> bool {
     let mut cluster = cluster_on_cloud_volumes();
     let (leader, absent) = cluster.leader_and_follower();
@@ -43,7 +45,7 @@ pub(crate) fn run(seconds: u64) -> bool {
     has_passed
 }
 
-/// Three nodes with their default settings, on the disks of `chaos run --disk cloud`.
+/// Starts three nodes with their default settings, on the disks of `chaos run --disk cloud`.
 fn cluster_on_cloud_volumes() -> Cluster {
     let chaos = programs::chaos().display().to_string();
     let mut cluster = Cluster::prepare(3);
@@ -56,7 +58,7 @@ fn cluster_on_cloud_volumes() -> Cluster {
     cluster
 }
 
-/// Starts a process that renews a short lease, and exits as soon as that may have ended.
+/// Starts a process that renews a short lease, and exits as soon as the lease may have expired.
 fn keep_a_lease(cluster: &Cluster) -> Child {
     let granted = cluster.kvcli(["lease", "grant", "3s"]).expect_code(0);
     let id = String::from_utf8(granted.stdout).expect("a number");
@@ -66,7 +68,7 @@ fn keep_a_lease(cluster: &Cluster) -> Child {
     launcher::spawn(keep).expect("kvcli starts")
 }
 
-/// Whether the follower is less than a second behind the leader.
+/// Returns whether the follower is less than a second behind the leader.
 fn keeps_up(cluster: &Cluster, follower: usize, leader: usize) -> bool {
     let applied = |node: usize| cluster.status().number(&cluster.nodes[node].name, "applied_index");
     let goal = applied(leader).expect("the leader answers");

@@ -12,8 +12,8 @@ use version::{Kvcli, Version};
 use workload::Workload;
 
 const NODES: usize = 3;
-/// The smallest history that a cluster accepts. Once it is full, both versions must drop the same
-/// changes, or their digests differ.
+/// The size limit of the key history, which is the smallest that a cluster accepts. Once the
+/// history is full, both versions must drop the same changes, or their digests differ.
 const HISTORY_BYTES: u64 = 4 << 20;
 
 /// Runs the test with the release whose programs are in `release_dir`; panics on a failure.

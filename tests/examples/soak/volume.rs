@@ -14,7 +14,8 @@ use tests::{Cluster, CommandOutput};
 const VALUE_LEN: usize = 2048;
 const WRITERS: usize = 4;
 
-/// Stores so many GiB of values on so many nodes; panics on a failure.
+/// Stores `gib` GiB of values on `nodes` nodes, and checks them after restarts and a restore.
+/// Panics on a failure.
 pub(crate) fn run(nodes: usize, gib: u64) -> bool {
     let keys = usize::try_from(gib << 30).expect("a 64-bit machine") / VALUE_LEN;
     let cluster = &mut Cluster::prepare(nodes);
@@ -114,7 +115,7 @@ fn check(cluster: &Cluster, keys: usize, round: usize) {
     assert_eq!(found, keys);
 }
 
-/// A key, and its value after a round of writes.
+/// Returns a key, and its value after a round of writes.
 fn record(number: usize, round: usize) -> (String, String) {
     (format!("key/{number:012}"), format!("{number:012}-{round:03}").repeat(VALUE_LEN / 16))
 }

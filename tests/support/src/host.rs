@@ -12,19 +12,27 @@ use std::sync::LazyLock;
 
 pub use facilities::{missing_packages, unmet_need};
 
-/// The variable that names the file from which `cargo xtask test` makes its summary.
+/// The environment variable that names the file from which `cargo xtask test` makes its summary.
 pub const NOTES: &str = "KVRAFT_NOTES";
-/// The beginning of the note of a skipped test.
+/// The prefix of the line that reports a skipped test.
 pub const SKIPPED: &str = "skipped: ";
 
-/// Whether the test `name` must be skipped because `facility` does not work here. If so, it prints
-/// the name and the need.
+/// Returns whether the test `name` must be skipped because `facility` does not work here. If so, it
+/// prints the name and the need.
+///
+/// # Panics
+///
+/// Panics if `facility` is not a known name, or if the file that [`NOTES`] names cannot be written.
 #[must_use]
 pub fn lacks(facility: &str, name: &str) -> bool {
     unmet_need(facility).inspect(|need| note(&format!("{SKIPPED}{name}: needs {need}"))).is_some()
 }
 
 /// Reports that the test of this thread repeats a run, with the first line of the reason.
+///
+/// # Panics
+///
+/// Panics if the file that [`NOTES`] names cannot be written.
 pub fn repeated(reason: impl Display) {
     let thread = std::thread::current();
     let reason = reason.to_string();
@@ -51,8 +59,8 @@ pub fn report(line: impl Display) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
-/// The seed of all random choices in a test. Printed with its name, so that a failure can be
-/// repeated.
+/// Returns the seed of all random choices in a test. It comes from `KVRAFT_SEED` or is random, and
+/// is printed so that a failure can be repeated.
 pub fn seed() -> u64 {
     let seed = std::env::var("KVRAFT_SEED")
         .ok()
@@ -66,12 +74,13 @@ pub fn fresh_seed() -> u64 {
     RandomState::new().hash_one(()) % 1_000_000_000
 }
 
-/// Where real nodes keep their data in tests: in `TMPDIR` if it is set, else in memory if possible.
+/// Returns the directory for the data of test nodes: `TMPDIR` if it is set, and otherwise one in
+/// memory if possible.
 pub fn temp_dir() -> PathBuf {
     memory_dir().filter(|_| std::env::var_os("TMPDIR").is_none()).unwrap_or_else(std::env::temp_dir)
 }
 
-/// A file system in memory, if there is one that has 2 GiB free and can run programs.
+/// Returns a file system in memory, if there is one that has 2 GiB free and can run programs.
 ///
 /// On a busy disk a sync can take longer than an election timeout, and then a correct cluster is
 /// unavailable. A disk would prove no more: a killed process leaves the page cache, so tests check

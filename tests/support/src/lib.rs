@@ -1,4 +1,5 @@
-//! What the tests of all crates share. It has no dependencies, because `xtask` uses it, too.
+//! Helpers for the tests of all crates. This crate has no dependencies, because `xtask` uses it,
+//! too.
 
 pub mod effort; // how many seeds and rounds a test runs
 pub mod host; // what tests need from the machine

@@ -9,7 +9,7 @@ use tests::{Cluster, CommandOutput, programs};
 /// A directory with `kvnode` and `kvcli`.
 pub(super) struct Version {
     dir: PathBuf,
-    /// For example `0.3.0`.
+    /// The version number, for example `0.3.0`.
     pub(super) number: String,
 }
 

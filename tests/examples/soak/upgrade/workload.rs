@@ -13,17 +13,19 @@ use tests::{CommandOutput, process, wait_until};
 
 use super::version::Kvcli;
 
-/// Half of them have each version.
+/// The number of clients. Half of them use the old `kvcli`, and half the new one.
 const CLIENTS: usize = 4;
 /// The key that all clients append to.
 const LIST: &str = "app/list";
 /// The longest value that a round writes to fill the history and the log.
 const FILLER_LEN_MAX: usize = 100_000;
-/// Adds one to a counter, which loses updates unless the lock has one holder at a time.
+/// A shell script that increments a counter. It loses updates unless the lock has one holder at a
+/// time.
 const UNDER_LOCK: &str = r#"count=$("$KVCLI" get app/count)
     printf '%s\n' "check-lock app/lock $KV_LOCK_TOKEN" "put app/count $((count + 1))" | "$KVCLI" txn"#;
 
-/// The running clients.
+/// The clients that keep a cluster busy during an upgrade, and the lock and lease that must survive
+/// it.
 pub(super) struct Workload {
     shared: Arc<Shared>,
     clients: Vec<JoinHandle<Vec<Op>>>,
@@ -38,7 +40,8 @@ struct Shared {
     must_stop: AtomicBool,
     /// The number of rounds that each client has finished.
     rounds: [AtomicUsize; CLIENTS],
-    /// A client holds this for reading during a round.
+    /// The lock that pauses all clients while it is held for writing. Each client holds it for
+    /// reading during a round.
     pause: RwLock<()>,
 }
 
@@ -104,10 +107,10 @@ impl Workload {
 struct Client {
     number: usize,
     admin: Kvcli,
-    /// May use only the keys below `app/`.
+    /// A `kvcli` of the user `app`, who may use only the keys below `app/`.
     app: Kvcli,
     random: fastrand::Rng,
-    /// Its appends and reads, for the checker.
+    /// The client's recorded appends and reads, for the checker.
     ops: Vec<Op>,
 }
 

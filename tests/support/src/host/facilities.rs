@@ -31,7 +31,7 @@ const PACKAGES: [(&str, &str); 20] = [
     ("yq", "yq"),
 ];
 
-/// The packages that tests need and that are not installed.
+/// Returns the packages that tests need and that are not installed.
 pub fn missing_packages() -> BTreeSet<&'static str> {
     let programs = PACKAGES
         .into_iter()
@@ -40,7 +40,12 @@ pub fn missing_packages() -> BTreeSet<&'static str> {
     programs.chain((!succeeds(REQUESTS)).then_some("python3-requests")).collect()
 }
 
-/// What `facility` needs, if it does not work here. A process tries each facility once.
+/// Returns a description of what `facility` needs, or `None` if it works on this machine. Each
+/// facility is probed once per process.
+///
+/// # Panics
+///
+/// Panics if `facility` is not a known name.
 pub fn unmet_need(facility: &str) -> Option<&'static str> {
     static KNOWN: Mutex<BTreeMap<String, Option<&str>>> = Mutex::new(BTreeMap::new());
     *KNOWN
@@ -102,26 +107,28 @@ fn probe(facility: &str) -> Option<&'static str> {
     (!works).then_some(need)
 }
 
-/// `closefrom` is new in glibc 2.34.
+/// A script that probes for user namespaces and static linking. It uses `closefrom`, which is new
+/// in glibc 2.34.
 const STATIC: &str = "unshare --map-root-user --mount true
     echo 'int main() { closefrom(3); }' | cc -static -include unistd.h -x c -o /dev/null -";
 
 const REQUESTS: &str = "/usr/bin/python3 -c 'import requests'";
 
-/// What stands in for a container engine.
+/// A script that probes for the tools and namespaces with which tests imitate a container engine.
 const CONTAINERS: &str = "curl --version; openssl version; echo 'a: 1' | yq --arg b c .a
     unshare --net --pid --fork --mount-proc sh -ec 'ip link add type bridge; ip link add type veth'";
 
-/// With seccomp, a strict container or Yama, strace fails only when it attaches to a process that
-/// is not its child.
+/// A script that probes whether strace may attach to a process. With seccomp, a strict container or
+/// Yama, strace fails only when it attaches to a process that is not its child.
 const PTRACE: &str = "strace -o /dev/null -p $$ &
     until grep -q '^TracerPid:.[1-9]' /proc/$$/status; do kill -0 $!; sleep 0.05; done";
 
-/// Creates namespaces as an ordinary user who is root inside.
+/// A script that probes whether an ordinary user can create namespaces and be root inside.
 const USERNS: &str = "setpriv --reuid=65534 --regid=65534 --clear-groups unshare --user \
                       --map-root-user --net --mount --pid --fork ip link set lo up";
 
-/// A separate systemd needs an overlay over this machine's files, and writable control groups.
+/// A script that probes for what a separate systemd needs: an overlay over this machine's files,
+/// and writable control groups.
 const SYSTEMD: &str = "systemctl --version; dpkg-deb --version
     unshare --mount --pid --fork --uts --ipc --net --cgroup sh -ec '
         ip link set lo up
