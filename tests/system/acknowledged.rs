@@ -74,7 +74,7 @@ fn a_majority_of_restarted_nodes_keeps_writes_that_the_third_has_missed() {
 }
 
 #[test]
-fn sigterm_ends_a_node_with_0_and_a_restart_keeps_its_data() {
+fn sigterm_makes_a_node_exit_0_and_a_restart_keeps_its_data() {
     let mut cluster = Cluster::start(3);
     cluster.kvcli(["put", "city", "Turin"]).expect_code(0);
     for number in 0..3 {

@@ -17,8 +17,8 @@ const SCRIPT: &str = r#"
 "#;
 
 #[test]
-fn a_node_waits_for_its_address_which_may_contain_an_interface() {
-    if host::lacks("userns", "a_node_waits_for_its_address_which_may_contain_an_interface") {
+fn a_node_waits_until_its_link_local_address_is_configured() {
+    if host::lacks("userns", "a_node_waits_until_its_link_local_address_is_configured") {
         return;
     }
     let dir = unique::directory();
@@ -42,7 +42,7 @@ fn a_node_waits_for_its_address_which_may_contain_an_interface() {
 }
 
 #[test]
-fn members_that_have_all_moved_find_each_other_with_one_address() {
+fn members_that_have_all_moved_reconnect_through_one_bootstrap_address() {
     let mut cluster = Cluster::start(3);
     let other = Cluster::start(1);
     cluster.kvcli(["put", "city", "Turin"]).expect_code(0);

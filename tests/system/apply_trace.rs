@@ -159,8 +159,8 @@ fn a_write_without_a_reply_is_found_by_its_token_and_does_not_run_again() {
 }
 
 #[test]
-fn a_trace_that_cannot_be_written_ends_and_its_node_continues() {
-    if host::lacks("mount", "a_trace_that_cannot_be_written_ends_and_its_node_continues") {
+fn a_full_disk_stops_the_apply_trace_but_not_the_node() {
+    if host::lacks("mount", "a_full_disk_stops_the_apply_trace_but_not_the_node") {
         return;
     }
     let mut cluster = Cluster::prepare(1);

@@ -330,7 +330,7 @@ fn with_tls_no_attack_of_an_outsider_succeeds() {
 }
 
 #[test]
-fn without_tls_those_attacks_succeed_that_the_page_names() {
+fn without_tls_exactly_the_documented_attacks_succeed() {
     let mut secure = Secure::prepare(3);
     let client_hello = record_client_hello(
         &tls::Client::load(&secure.certs.join("ca.crt"), None).expect("a good file"),

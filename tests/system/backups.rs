@@ -56,7 +56,7 @@ fn keys(cluster: &Cluster) -> Vec<serde_json::Value> {
 }
 
 #[test]
-fn a_backup_beside_a_writer_shows_one_point_in_time() {
+fn a_backup_during_writes_shows_one_point_in_time() {
     let cluster = Cluster::start(3);
     let dumps = Dumps::of(&cluster, 20_000);
     let mut file = None;
@@ -134,7 +134,7 @@ fn a_restored_cluster_has_all_keys_and_leases_but_no_sessions_and_grows() {
 }
 
 #[test]
-fn a_wrong_file_or_directory_is_refused_and_nothing_is_changed() {
+fn restore_refuses_a_damaged_backup_or_a_used_directory_and_changes_nothing() {
     let cluster = Cluster::start(1);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     let file = backup(&cluster, "all");
@@ -183,7 +183,7 @@ fn a_wrong_file_or_directory_is_refused_and_nothing_is_changed() {
 }
 
 #[test]
-fn positions_and_versions_rise_through_restores_and_recoveries_and_locks_end() {
+fn positions_and_versions_rise_and_locks_are_dropped_on_restore_and_recover() {
     let mut cluster = Cluster::start(1);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     let file = cluster.path().join("locked");
@@ -269,7 +269,7 @@ fn bash(dir: &Path, script: &str) -> CommandOutput {
 }
 
 #[test]
-fn the_timer_deletes_old_backups_only_after_a_new_one() {
+fn the_backup_script_deletes_old_backups_only_after_a_new_one_succeeds() {
     let mut cluster = Cluster::start(1);
     let dir = unique::directory();
     let script = format!(
@@ -289,7 +289,7 @@ fn the_timer_deletes_old_backups_only_after_a_new_one() {
 }
 
 #[test]
-fn the_drill_works_as_it_is_printed() {
+fn the_documented_disaster_recovery_drill_succeeds() {
     let blocks = include_str!("../../docs/operate/drill.md").split("```sh\n").skip(1);
     let script: String = blocks.filter_map(|rest| rest.split("```").next()).collect();
     let ran = bash(

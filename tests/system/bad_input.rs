@@ -67,7 +67,7 @@ fn an_invalid_line_ends_a_load_that_can_be_resumed_after_a_correction() {
 }
 
 #[test]
-fn a_dump_to_a_full_disk_ends_with_74_and_never_looks_complete() {
+fn a_dump_to_a_full_disk_exits_74_and_never_looks_complete() {
     let cluster = Cluster::start(1);
     cluster.kvcli_reading(&lines(0..1000), ["load"]).expect_code(0);
     for args in [&["dump"][..], &["dump", "-o", "jsonl"], &["scan"], &["get", "key 00001"]] {
@@ -90,7 +90,7 @@ fn a_dump_to_a_full_disk_ends_with_74_and_never_looks_complete() {
 }
 
 #[test]
-fn a_file_may_have_any_name() {
+fn load_and_put_accept_any_file_name_and_escape_it_in_errors() {
     let cluster = Cluster::start(1);
     for name in [&b"caf\xe9 \xff"[..], b"-o", b"two\nlines\x1b[31m", "\u{fe0f}".as_bytes()] {
         let path = cluster.path().join(OsStr::from_bytes(name));
@@ -149,7 +149,7 @@ fn the_resume_command_works_for_a_file_with_an_unusual_name() {
 }
 
 #[test]
-fn a_token_settles_only_its_own_command_at_its_own_cluster() {
+fn a_resume_token_is_valid_only_for_its_own_command_and_cluster() {
     let mut cluster = Cluster::prepare(1);
     let proxies = Proxies::to(&mut cluster);
     cluster.start_all();

@@ -75,7 +75,7 @@ fn a_cached_read_sees_every_write_that_finished_before_it() {
 }
 
 #[test]
-fn a_client_that_is_gone_delays_writes_of_its_keys_until_its_claim_ends() {
+fn an_unresponsive_cache_delays_writes_to_its_prefix_until_its_claim_expires() {
     let cluster = Cluster::start(3);
     let gone = cluster.clerk();
     let writer = cluster.clerk();
@@ -111,7 +111,7 @@ fn both(clerk: &Clerk) -> [u64; 2] {
 }
 
 #[test]
-fn buffered_transactions_of_several_clients_lose_nothing_and_nobody_sees_half_of_one() {
+fn concurrent_buffered_transactions_are_atomic_and_lose_no_update() {
     let (buffered, plain): (u64, u64) = (effort::share(500), effort::share(100));
     let cluster = Cluster::start(3);
     let options = CacheOptions { ttl: Duration::from_secs(12), ..CacheOptions::default() };
@@ -150,7 +150,7 @@ fn buffered_transactions_of_several_clients_lose_nothing_and_nobody_sees_half_of
 }
 
 #[test]
-fn a_cache_that_was_dropped_delays_nobody() {
+fn dropping_a_cache_releases_its_claim() {
     let cluster = Cluster::start(3);
     let other = cluster.clerk();
     let mut ended = 0;
@@ -212,7 +212,7 @@ impl CacheProcess {
 }
 
 #[test]
-fn a_client_that_was_paused_for_longer_than_its_claim_reads_nothing_old() {
+fn a_cache_paused_past_its_ttl_returns_no_stale_value() {
     let cluster = Cluster::start(3);
     let ttl = Duration::from_secs(1);
     let writer = cluster.clerk();
@@ -358,7 +358,7 @@ fn buffered_transactions_are_written_whole_and_once_though_leaders_are_killed() 
 }
 
 #[test]
-fn a_cache_whose_prefix_has_no_end_scans_from_memory() {
+fn a_cache_whose_prefix_has_no_upper_bound_scans_from_memory() {
     let cluster = Cluster::start(1);
     cluster.clerk().put([255, 1], "v").expect("it serves");
     let cached =
@@ -373,7 +373,7 @@ fn a_cache_whose_prefix_has_no_end_scans_from_memory() {
 /// Flushing buffered writes leaves the cache's claim on its prefix intact. That shows that the
 /// flush checks the claim, because any other write would wait until the claim is gone.
 #[test]
-fn a_flush_checks_its_claim_and_so_keeps_it() {
+fn flushing_buffered_writes_keeps_the_claim_of_the_cache() {
     let cluster = Cluster::start(1);
     let other = cluster.clerk();
     let options = CacheOptions { ttl: Duration::from_secs(30), ..CacheOptions::default() };

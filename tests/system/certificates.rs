@@ -63,8 +63,8 @@ impl Secure {
 }
 
 #[test]
-fn only_the_certificate_of_a_node_opens_the_port_for_nodes() {
-    if host::lacks("openssl", "only_the_certificate_of_a_node_opens_the_port_for_nodes") {
+fn the_peer_port_accepts_only_node_certificates() {
+    if host::lacks("openssl", "the_peer_port_accepts_only_node_certificates") {
         return;
     }
     let mut secure = Secure::prepare(1);
@@ -148,9 +148,8 @@ fn chains_subjects_and_revocation_lists_of_openssl_work() {
 }
 
 #[test]
-fn a_certificate_that_cannot_be_used_is_explained_before_it_does_harm() {
-    if host::lacks("openssl", "a_certificate_that_cannot_be_used_is_explained_before_it_does_harm")
-    {
+fn config_check_and_doctor_explain_an_unusable_certificate() {
+    if host::lacks("openssl", "config_check_and_doctor_explain_an_unusable_certificate") {
         return;
     }
     let mut secure = Secure::prepare(1);

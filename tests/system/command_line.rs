@@ -5,14 +5,14 @@ use tests::cli::CommandOutput;
 use tests::{Cluster, unique};
 
 #[test]
-fn kvnode_names_an_unknown_flag_and_ends_with_64() {
+fn kvnode_names_an_unknown_flag_and_exits_64() {
     CommandOutput::kvnode(["run", "--data-dir", "d", "--no-such-flag"])
         .expect_code(64)
         .expect_output(&["--no-such-flag"]);
 }
 
 #[test]
-fn kvnode_names_an_unparsable_address_and_ends_with_64() {
+fn kvnode_names_an_unparsable_address_and_exits_64() {
     CommandOutput::kvnode(["run", "--data-dir", "d", "--listen-client", "nowhere"])
         .expect_code(64)
         .expect_output(&["nowhere", "--listen-client"]);
@@ -56,7 +56,7 @@ fn kvnode_init_refuses_a_name_that_is_not_a_member() {
 }
 
 #[test]
-fn kvnode_without_arguments_prints_a_hint_and_ends_with_64() {
+fn kvnode_without_arguments_prints_a_hint_and_exits_64() {
     let ran = CommandOutput::kvnode::<&str>([]).expect_code(64).expect_output(&[
         "kvnode dev",
         "kvnode init",
@@ -67,7 +67,7 @@ fn kvnode_without_arguments_prints_a_hint_and_ends_with_64() {
 }
 
 #[test]
-fn kvcli_names_an_unknown_flag_command_or_address_and_ends_with_2() {
+fn kvcli_names_an_unknown_flag_command_or_address_and_exits_2() {
     CommandOutput::kvcli(["put", "k", "v", "--no-such-flag"])
         .expect_code(2)
         .expect_output(&["--no-such-flag"]);

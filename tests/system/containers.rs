@@ -21,8 +21,8 @@ fn run_scenario(scenario: &str, test: &str) {
 }
 
 #[test]
-fn one_container_is_a_node_to_try() {
-    run_scenario("try", "one_container_is_a_node_to_try");
+fn a_single_container_runs_a_working_trial_node() {
+    run_scenario("try", "a_single_container_runs_a_working_trial_node");
 }
 
 #[test]

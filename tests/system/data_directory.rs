@@ -35,7 +35,7 @@ pub(crate) fn contents(dir: &Path) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn run_on_an_uninitialised_directory_names_init_and_ends_with_78() {
+fn run_on_an_uninitialised_directory_names_init_and_exits_78() {
     let dir = unique::directory();
     run(dir.path(), &[])
         .expect_code(78)
@@ -70,7 +70,7 @@ fn run_on_a_directory_locked_by_another_process_names_that_process() {
 }
 
 #[test]
-fn init_twice_with_the_same_arguments_changes_nothing_and_ends_with_0() {
+fn init_twice_with_the_same_arguments_changes_nothing_and_exits_0() {
     let cluster = Cluster::prepare(3);
     let before = contents(&cluster.nodes[0].data_dir);
     let ran = cluster.init(0).expect_code(0);
@@ -101,7 +101,7 @@ fn init_twice_with_other_arguments_names_each_difference_and_changes_nothing() {
 }
 
 #[test]
-fn a_port_in_use_is_named() {
+fn run_exits_75_and_names_a_port_that_is_in_use() {
     let cluster = Cluster::start(1);
     let other = Cluster::prepare(1);
     let taken = [&cluster.nodes[0].client_addr, &cluster.nodes[0].peer_addr];
@@ -175,7 +175,7 @@ fn a_node_at_another_nodes_address_is_refused() {
 }
 
 #[test]
-fn a_sole_voter_that_has_lost_entries_ends_with_65_and_says_which() {
+fn a_sole_voter_that_has_lost_entries_exits_65_and_says_which() {
     let mut cluster = Cluster::start(1);
     for count in 0..20 {
         cluster.kvcli(["put", "k", &format!("value-{count}")]).expect_code(0);
@@ -209,7 +209,7 @@ fn a_sole_voter_that_has_lost_entries_ends_with_65_and_says_which() {
 }
 
 #[test]
-fn dump_shows_a_node_that_has_stopped() {
+fn kvnode_dump_prints_the_entries_of_a_stopped_node() {
     let mut cluster = Cluster::start(1);
     cluster.kvcli(["put", "city", "Turin"]).expect_code(0);
     assert_eq!(cluster.terminate(0).code(), Some(0));

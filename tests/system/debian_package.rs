@@ -10,10 +10,10 @@ const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const KVCLI: &str = "kvcli --endpoints 10.0.0.1,10.0.0.2,10.0.0.3";
 
 #[test]
-fn three_services_serve_while_one_is_killed_one_hangs_and_one_reloads_and_stop_with_0() {
+fn systemd_restarts_killed_and_hung_nodes_and_reloads_them_without_client_errors() {
     if host::lacks(
         "systemd",
-        "three_services_serve_while_one_is_killed_one_hangs_and_one_reloads_and_stop_with_0",
+        "systemd_restarts_killed_and_hung_nodes_and_reloads_them_without_client_errors",
     ) {
         return;
     }
@@ -131,8 +131,11 @@ fn the_documented_commands_restore_a_cluster_with_its_gateway() {
 }
 
 #[test]
-fn checks_and_advice_use_the_files_and_the_user_of_the_service() {
-    if host::lacks("systemd", "checks_and_advice_use_the_files_and_the_user_of_the_service") {
+fn config_check_and_doctor_use_the_files_and_user_of_the_systemd_service() {
+    if host::lacks(
+        "systemd",
+        "config_check_and_doctor_use_the_files_and_user_of_the_systemd_service",
+    ) {
         return;
     }
     let machine = Machine::with_services();

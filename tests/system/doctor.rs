@@ -15,7 +15,7 @@ fn wait_for_finding(text: &str, is_expected: bool, doctor: impl Fn() -> CommandO
 }
 
 #[test]
-fn a_file_that_would_stop_the_next_start_is_a_finding_until_it_is_corrected() {
+fn doctor_reports_a_broken_config_or_key_file_until_it_is_corrected() {
     let mut secure = Secure::prepare(1);
     let config = secure.cluster.path().join("n1.toml");
     std::fs::write(&config, "").expect("a file");
@@ -35,7 +35,7 @@ fn a_file_that_would_stop_the_next_start_is_a_finding_until_it_is_corrected() {
 }
 
 #[test]
-fn a_port_of_another_program_and_a_bad_first_admin_would_stop_the_start() {
+fn config_check_rejects_a_port_in_use_and_a_damaged_first_admin_file() {
     let cluster = Cluster::prepare(1);
     let other = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let dir = &cluster.nodes[0].data_dir;
@@ -57,7 +57,7 @@ fn a_port_of_another_program_and_a_bad_first_admin_would_stop_the_start() {
 }
 
 #[test]
-fn optional_tls_and_users_without_an_admin_are_findings() {
+fn doctor_reports_optional_tls_and_users_without_an_admin() {
     let mut secure = Secure::prepare(1);
     secure.cluster.nodes[0].run_args.push("--insecure".to_owned());
     secure.cluster.start_all();
@@ -72,7 +72,7 @@ fn optional_tls_and_users_without_an_admin_are_findings() {
 }
 
 #[test]
-fn another_election_timeout_and_a_lost_member_are_found() {
+fn doctor_reports_a_dead_member_and_differing_election_timeouts() {
     let mut cluster = Cluster::start(3);
     let wait_until_found = |cluster: &Cluster, parts: [&str; 2]| {
         wait_for(&format!("{parts:?} is found"), WAIT_MAX, || {

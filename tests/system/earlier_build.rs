@@ -11,7 +11,7 @@ fn fixture(name: &str) -> String {
 }
 
 #[test]
-fn its_directory_is_refused_by_every_command_and_stays_untouched() {
+fn a_data_directory_from_before_0_3_is_refused_by_every_command_and_left_unchanged() {
     let backup = fixture("backup");
     let member = "n1=127.0.0.1:7217";
     // A start would repair or finish all but the first two.
@@ -53,7 +53,7 @@ fn its_directory_is_refused_by_every_command_and_stays_untouched() {
 }
 
 #[test]
-fn its_backup_is_restored_with_users_and_leases() {
+fn a_backup_from_before_0_3_is_restored_with_users_and_leases() {
     let mut cluster = Cluster::prepare(1);
     let node = &cluster.nodes[0];
     std::fs::remove_dir_all(&node.data_dir).expect("its directory");
@@ -81,7 +81,7 @@ fn its_backup_is_restored_with_users_and_leases() {
 }
 
 #[test]
-fn its_dumps_and_its_backup_are_loaded() {
+fn dumps_and_backups_from_before_0_3_can_be_loaded() {
     let dump = std::fs::read(fixture("dump")).expect("it exists");
     for (file, has_leases) in [("dump", false), ("dump.jsonl", true), ("backup", true)] {
         let cluster = Cluster::start(1);

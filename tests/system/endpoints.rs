@@ -22,7 +22,7 @@ fn expect_fallback(cluster: &Cluster, first: &str, good: usize) {
 }
 
 #[test]
-fn the_first_endpoint_may_be_a_stopped_process() {
+fn a_client_falls_back_if_its_first_endpoint_is_a_paused_follower() {
     let mut cluster = Cluster::start(3);
     let (leader, follower) = cluster.leader_and_follower();
     cluster.pause(follower);
@@ -32,7 +32,7 @@ fn the_first_endpoint_may_be_a_stopped_process() {
 }
 
 #[test]
-fn the_first_endpoint_may_be_a_stopped_leader() {
+fn a_client_falls_back_if_its_first_endpoint_is_a_paused_leader() {
     let mut cluster = Cluster::start(3);
     let (leader, follower) = cluster.leader_and_follower();
     cluster.pause(leader);
@@ -42,8 +42,11 @@ fn the_first_endpoint_may_be_a_stopped_leader() {
 }
 
 #[test]
-fn packets_to_the_first_endpoint_may_be_dropped_by_a_firewall() {
-    if host::lacks("iptables", "packets_to_the_first_endpoint_may_be_dropped_by_a_firewall") {
+fn a_client_falls_back_if_a_firewall_drops_packets_to_its_first_endpoint() {
+    if host::lacks(
+        "iptables",
+        "a_client_falls_back_if_a_firewall_drops_packets_to_its_first_endpoint",
+    ) {
         return;
     }
     let cluster = Cluster::start(3);
@@ -66,7 +69,7 @@ fn packets_to_the_first_endpoint_may_be_dropped_by_a_firewall() {
 }
 
 #[test]
-fn the_first_endpoint_may_refuse_be_unroutable_or_fail_to_resolve() {
+fn a_client_falls_back_if_its_first_endpoint_refuses_or_cannot_be_routed_or_resolved() {
     let cluster = Cluster::start(3);
     let refusing = format!("{}:{}", unique::loopback(), unique::CLIENT_PORT);
     // The second address is reserved for documentation: no host has it, and there may be no reply
@@ -114,7 +117,7 @@ fn every_unreachable_endpoint_is_named_with_a_reason() {
 }
 
 #[test]
-fn wait_ends_when_the_cluster_serves_and_reports_a_timeout() {
+fn kvcli_wait_times_out_without_nodes_and_succeeds_once_they_serve() {
     let mut cluster = Cluster::prepare(3);
     cluster.kvcli(["--timeout", "1s", "wait"]).expect_code(3);
     let waiting = tests::process::spawn(cluster.kvcli_command(&cluster.endpoints(), ["wait"]));

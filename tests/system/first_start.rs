@@ -28,7 +28,7 @@ fn found(cluster: &Cluster, number: usize) -> CommandOutput {
 }
 
 #[test]
-fn one_start_command_serves_on_the_first_day_and_after_the_loss_of_a_majority() {
+fn the_same_start_command_works_for_bootstrap_and_after_losing_a_majority() {
     let mut cluster = Cluster::prepare(3);
     for number in 0..3 {
         wipe(&cluster, number);
@@ -76,7 +76,7 @@ fn one_start_command_serves_on_the_first_day_and_after_the_loss_of_a_majority() 
 }
 
 #[test]
-fn a_wiped_founder_waits_for_members_that_it_does_not_list() {
+fn a_wiped_founder_waits_instead_of_bootstrapping_a_second_cluster() {
     let mut cluster = Cluster::start(1);
     let first_day = vec!["--name=n1".to_owned(), format!("--cluster={}", cluster.members)];
     join(&mut cluster, &["add"], "n2");
@@ -93,7 +93,7 @@ fn a_wiped_founder_waits_for_members_that_it_does_not_list() {
 }
 
 #[test]
-fn a_cluster_that_is_founded_again_harms_nobody_and_is_reported_by_all() {
+fn a_reinitialised_founder_is_reported_as_a_second_cluster_and_no_data_is_lost() {
     let mut cluster = Cluster::start(1);
     join(&mut cluster, &["add"], "n2");
     join(&mut cluster, &["add"], "n3");
@@ -129,7 +129,7 @@ fn a_cluster_that_is_founded_again_harms_nobody_and_is_reported_by_all() {
 }
 
 #[test]
-fn a_copy_from_the_time_when_its_member_was_alone_stops_serving() {
+fn a_node_rolled_back_to_its_single_member_state_stops_serving() {
     let mut cluster = Cluster::start(1);
     cluster.kvcli(["put", "k", "old"]).expect_code(0);
     let dir = cluster.nodes[0].data_dir.clone();
@@ -152,7 +152,7 @@ fn a_copy_from_the_time_when_its_member_was_alone_stops_serving() {
 }
 
 #[test]
-fn machines_that_are_initialised_as_on_the_first_day_join_a_recovered_cluster() {
+fn a_node_initialised_with_the_original_members_can_join_a_recovered_cluster() {
     let mut cluster = Cluster::start(2);
     cluster.kill_all();
     CommandOutput::run(cluster.nodes[0].recover_command(), b"").expect_code(0);
@@ -212,7 +212,7 @@ fn clients_and_tokens_are_refused_by_a_cluster_that_was_created_again() {
 }
 
 #[test]
-fn a_successor_gets_the_settings_and_keeps_the_origin() {
+fn a_new_member_inherits_the_settings_and_the_origin_of_the_cluster() {
     let mut cluster = Cluster::prepare(1);
     cluster.serve_http();
     cluster.nodes[0].run_args.extend(

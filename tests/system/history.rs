@@ -79,7 +79,7 @@ fn a_large_delete_is_reverted_after_all_nodes_were_killed() {
 }
 
 #[test]
-fn the_past_is_read_in_every_mode_and_namespace() {
+fn get_scan_diff_and_revert_work_at_a_past_position_in_a_namespace() {
     let cluster = Cluster::start(1);
     let then = after(&cluster, &["put n/a 0", "put n/a 1", "put n/b 2", "put n/same 3", "put o 4"]);
     after(&cluster, &["append n/a +", "delete n/b", "put n/c \t", "put n/same 3", "put o 5"]);
@@ -115,7 +115,7 @@ fn the_past_is_read_in_every_mode_and_namespace() {
 }
 
 #[test]
-fn a_position_that_is_gone_or_in_the_future_is_refused() {
+fn a_compacted_or_future_position_is_refused() {
     let cluster = Cluster::start(1);
     let oldest = after(&cluster, &["put k secret", "put k public"]);
     after(&cluster, &[&*format!("compact {oldest}"); 2]);
@@ -133,7 +133,7 @@ fn a_position_that_is_gone_or_in_the_future_is_refused() {
 }
 
 #[test]
-fn the_times_that_the_history_of_a_prefix_shows_lead_to_its_changes() {
+fn timestamps_printed_by_history_can_be_used_to_read_the_past() {
     let mut cluster = Cluster::start(1);
     after(&cluster, &["put n/app/a 1", "put n/other 1"]);
     cluster.kill_all();
@@ -151,7 +151,7 @@ fn the_times_that_the_history_of_a_prefix_shows_lead_to_its_changes() {
 
 #[test]
 #[ignore = "full tier"]
-fn memory_comes_back_when_the_history_shrinks() {
+fn lowering_the_history_limit_releases_memory() {
     let cluster = Cluster::start_with_log(1, 1 << 30);
     for _ in 0..100 {
         fill(&cluster, "k/", 1000, 1500);
@@ -164,7 +164,7 @@ fn memory_comes_back_when_the_history_shrinks() {
 }
 
 #[test]
-fn doctor_says_when_the_history_is_shorter_than_its_age() {
+fn doctor_warns_when_the_history_covers_less_than_its_configured_age() {
     let cluster = Cluster::start(1);
     let is_short = || cluster.kvcli_reading(b"", ["doctor"]).to_string().contains("busiest keys");
     assert_eq!(document(&cluster, "cluster history 4MiB --age 1h")["wanted_age_ms"], 3_600_000);
@@ -217,8 +217,8 @@ fn revert_during(cluster: &Cluster, to: u64, lines: &[&str], answer: &str) -> St
 }
 
 #[test]
-fn a_revert_overwrites_no_change_since_it_looked() {
-    if host::lacks("terminal", "a_revert_overwrites_no_change_since_it_looked") {
+fn a_revert_does_not_overwrite_keys_changed_during_its_prompt() {
+    if host::lacks("terminal", "a_revert_does_not_overwrite_keys_changed_during_its_prompt") {
         return;
     }
     let cluster = Cluster::start(1);
@@ -244,7 +244,7 @@ fn a_revert_overwrites_no_change_since_it_looked() {
 }
 
 #[test]
-fn a_revert_that_has_ended_early_is_continued_without_the_history() {
+fn an_interrupted_revert_can_be_continued_after_compaction() {
     let mut cluster = Cluster::start(1);
     fill(&cluster, "a/", 1024, 0);
     let then = fill(&cluster, "b/", 10, 0);
@@ -288,7 +288,7 @@ fn the_longest_key_with_the_longest_value_is_reverted() {
 }
 
 #[test]
-fn the_roles_of_today_apply_to_old_values() {
+fn current_roles_control_access_to_past_values() {
     let mut cluster = Cluster::start(1);
     let app = add_users(&mut cluster);
     let then = after(&cluster, &["user grant app write lost", "put lost old", "put won old"]);
@@ -397,7 +397,7 @@ fn a_watch_resumes_at_a_node_that_has_the_changes_only_from_a_snapshot() {
 }
 
 #[test]
-fn a_watch_over_http_gets_a_position_that_fills_many_replies_with_one_id() {
+fn an_http_watch_sends_the_event_id_only_after_all_changes_of_a_large_delete() {
     let cluster = crate::http::start(1);
     let since = fill(&cluster, &"k".repeat(1000), 3000, 0);
     let deleted = document(&cluster, "delete --all")["position"].as_u64().expect("a position");
@@ -415,7 +415,7 @@ fn a_watch_over_http_gets_a_position_that_fills_many_replies_with_one_id() {
 }
 
 #[test]
-fn the_examples_of_the_guide_work() {
+fn the_examples_of_the_history_guide_print_the_documented_output() {
     let cluster = Cluster::start(1);
     // A script, and the block after it with its output.
     let blocks: Vec<&str> =
@@ -436,7 +436,7 @@ fn the_examples_of_the_guide_work() {
 }
 
 #[test]
-fn a_command_that_cannot_do_what_was_meant_says_so() {
+fn likely_mistakes_in_a_command_get_a_hint() {
     let cluster = Cluster::start(1);
     let position = after(&cluster, &["put app/a 1", "put dir/ 1", "user add app"]);
     for (line, hint) in [

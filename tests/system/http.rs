@@ -42,8 +42,8 @@ fn get(cluster: &Cluster, number: usize, path: &str) -> (String, String) {
 }
 
 #[test]
-fn a_node_without_a_majority_wants_no_clients_and_no_restart() {
-    if host::lacks("curl", "a_node_without_a_majority_wants_no_clients_and_no_restart") {
+fn a_node_without_a_majority_fails_readyz_but_passes_livez() {
+    if host::lacks("curl", "a_node_without_a_majority_fails_readyz_but_passes_livez") {
         return;
     }
     let mut cluster = start(3);
@@ -68,8 +68,8 @@ fn a_node_without_a_majority_wants_no_clients_and_no_restart() {
 }
 
 #[test]
-fn a_past_that_is_gone_gets_410_and_the_oldest_position() {
-    if host::lacks("curl", "a_past_that_is_gone_gets_410_and_the_oldest_position") {
+fn an_http_read_of_compacted_history_gets_410_and_the_oldest_position() {
+    if host::lacks("curl", "an_http_read_of_compacted_history_gets_410_and_the_oldest_position") {
         return;
     }
     let cluster = start(1);
@@ -81,8 +81,8 @@ fn a_past_that_is_gone_gets_410_and_the_oldest_position() {
 }
 
 #[test]
-fn metrics_show_what_the_cluster_does() {
-    if host::lacks("curl", "metrics_show_what_the_cluster_does") {
+fn metrics_report_roles_writes_syncs_elections_and_follower_lag() {
+    if host::lacks("curl", "metrics_report_roles_writes_syncs_elections_and_follower_lag") {
         return;
     }
     let mut cluster = start_calm();
@@ -197,8 +197,8 @@ fn the_examples_of_the_page_about_http_work() {
 }
 
 #[test]
-fn lines_are_those_of_kvcli() {
-    if host::lacks("curl", "lines_are_those_of_kvcli") {
+fn http_scans_and_watches_return_the_same_json_lines_as_kvcli() {
+    if host::lacks("curl", "http_scans_and_watches_return_the_same_json_lines_as_kvcli") {
         return;
     }
     let cluster = start(1);
@@ -231,8 +231,8 @@ fn lines_are_those_of_kvcli() {
 }
 
 #[test]
-fn any_node_leads_to_the_leader_and_an_unknown_write_is_called_that() {
-    if host::lacks("curl", "any_node_leads_to_the_leader_and_an_unknown_write_is_called_that") {
+fn a_follower_forwards_http_writes_and_an_unknown_outcome_gets_504() {
+    if host::lacks("curl", "a_follower_forwards_http_writes_and_an_unknown_outcome_gets_504") {
         return;
     }
     let mut cluster = start_calm();
@@ -348,10 +348,10 @@ fn the_status_page_follows_the_cluster_while_its_leader_is_killed() {
 }
 
 #[test]
-fn increments_at_a_follower_count_once_while_the_leader_is_killed_and_its_watch_ends_without_one() {
+fn http_increments_apply_once_across_failover_and_a_watch_closes_without_a_leader() {
     if host::lacks(
         "curl",
-        "increments_at_a_follower_count_once_while_the_leader_is_killed_and_its_watch_ends_without_one",
+        "http_increments_apply_once_across_failover_and_a_watch_closes_without_a_leader",
     ) {
         return;
     }

@@ -13,8 +13,9 @@ use crate::history::{add_users, after, fill, text};
 const MARKUP: &str = "\"'><img src=x onerror=alert(1)><script>alert(2)";
 
 #[test]
-fn hostile_keys_and_values_are_shown_as_text_and_within_the_roles() {
-    if host::lacks("browser", "hostile_keys_and_values_are_shown_as_text_and_within_the_roles") {
+fn the_key_browser_escapes_hostile_keys_and_values_and_enforces_roles() {
+    if host::lacks("browser", "the_key_browser_escapes_hostile_keys_and_values_and_enforces_roles")
+    {
         return;
     }
     let mut cluster = crate::http::start(1);

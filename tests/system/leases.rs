@@ -21,7 +21,7 @@ fn json(cluster: &Cluster, args: &[&str]) -> Value {
 }
 
 #[test]
-fn a_kept_lease_outlives_its_leaders_and_ends_when_nobody_keeps_it() {
+fn a_renewed_lease_survives_leader_changes_and_expires_without_renewal() {
     let mut cluster = Cluster::start(3);
     let ttl = Duration::from_secs(8);
     let lease = cluster.clerk().grant_lease(ttl).expect("it serves");
@@ -62,7 +62,7 @@ fn a_kept_lease_outlives_its_leaders_and_ends_when_nobody_keeps_it() {
 }
 
 #[test]
-fn keeping_a_lease_fails_before_it_expires_if_no_node_answers() {
+fn lease_keep_exits_with_an_error_if_no_node_answers() {
     let mut cluster = Cluster::start(1);
     let lease = cluster.clerk().grant_lease(Duration::from_secs(4)).expect("it serves").to_string();
     let mut command =

@@ -560,9 +560,12 @@ fn with_descriptors(nodes: usize, descriptors: usize) -> Cluster {
 }
 
 #[test]
-fn one_address_has_a_quarter_of_the_connections_until_it_greets() {
+fn one_address_gets_at_most_a_quarter_of_the_connections_before_the_handshake() {
     const DESCRIPTORS: usize = 512; // half for clients, a quarter for nodes
-    if host::lacks("files", "one_address_has_a_quarter_of_the_connections_until_it_greets") {
+    if host::lacks(
+        "files",
+        "one_address_gets_at_most_a_quarter_of_the_connections_before_the_handshake",
+    ) {
         return;
     }
     let mut cluster = with_descriptors(1, DESCRIPTORS);

@@ -67,7 +67,7 @@ fn a_command_runs_with_the_lock_and_its_exit_code_is_returned() {
 }
 
 #[test]
-fn clients_that_wait_for_each_other_are_told_who_holds_what() {
+fn a_lock_wait_that_times_out_names_the_holder() {
     let cluster = Cluster::start(1);
     let holders = ["a", "b"].map(|name| start(&cluster, &[name]));
     for (name, (_, token)) in ["a", "b"].into_iter().zip(&holders) {
@@ -83,7 +83,7 @@ fn clients_that_wait_for_each_other_are_told_who_holds_what() {
 }
 
 #[test]
-fn a_claim_that_has_ended_cannot_release_the_lock_of_the_next_client() {
+fn releasing_a_revoked_lock_does_not_affect_the_next_holder() {
     let cluster = Cluster::start(1);
     let clerk = cluster.clerk();
     let other = cluster.clerk();
@@ -119,7 +119,7 @@ fn a_paused_holder_loses_the_lock_and_can_write_nothing_under_it() {
 }
 
 #[test]
-fn the_command_ends_before_a_lock_that_cannot_be_renewed() {
+fn a_command_gets_sigterm_when_its_lock_cannot_be_renewed() {
     let mut cluster = Cluster::start(1);
     let (holder, _) = start(
         &cluster,
@@ -138,7 +138,7 @@ fn the_command_ends_before_a_lock_that_cannot_be_renewed() {
 }
 
 #[test]
-fn a_command_that_was_stopped_is_no_success_even_if_it_exits_with_0() {
+fn kvcli_lock_exits_1_after_stopping_its_command_even_if_that_exits_0() {
     let mut cluster = Cluster::start(1);
     let (holder, _) = start(
         &cluster,
@@ -157,7 +157,7 @@ fn a_command_that_was_stopped_is_no_success_even_if_it_exits_with_0() {
 }
 
 #[test]
-fn a_command_that_has_lost_its_lock_is_no_success() {
+fn kvcli_lock_exits_1_if_the_lock_was_revoked_while_its_command_ran() {
     let cluster = Cluster::start(1);
     let (holder, token) = start(
         &cluster,
@@ -176,7 +176,7 @@ fn a_command_that_has_lost_its_lock_is_no_success() {
 }
 
 #[test]
-fn a_wait_that_ends_without_an_answer_does_not_blame_the_holder() {
+fn a_lock_wait_exits_3_instead_of_1_if_the_cluster_is_down() {
     let mut cluster = Cluster::start(1);
     let clerk = cluster.clerk();
     let _held = clerk.lock("l").ttl(Duration::from_secs(60)).acquire(WAIT_MAX).expect("it is free");
@@ -192,7 +192,7 @@ fn a_wait_that_ends_without_an_answer_does_not_blame_the_holder() {
 }
 
 #[test]
-fn clients_get_a_lock_in_order_though_its_leaders_are_killed() {
+fn a_lock_stays_mutually_exclusive_while_leaders_are_killed() {
     const ROUNDS: usize = 20;
     let mut cluster = Cluster::start(3);
     let clerks: Vec<Clerk> = (0..4).map(|_| cluster.clerk()).collect();

@@ -41,7 +41,7 @@ fn add_member(secure: &mut Secure, name: &str) {
 
 #[test]
 #[ignore = "full tier"]
-fn locks_leases_caches_and_watches_outlive_all_members_and_credentials() -> Result<(), ClerkError> {
+fn clients_keep_working_while_all_members_and_credentials_are_replaced() -> Result<(), ClerkError> {
     let mut secure = Secure::prepare(3);
     let used = secure.certs.clone();
     let dir = secure.cluster.path().to_owned();
@@ -217,7 +217,7 @@ fn writes_and_status_work_where_the_announced_addresses_are_unreachable() {
 }
 
 #[test]
-fn missing_credentials_and_wrong_addresses_are_named_once_and_not_called_safe_to_retry() {
+fn missing_credentials_and_wrong_addresses_give_one_error_that_suggests_no_retry() {
     let mut secure = Secure::prepare(3);
     secure.cluster.start_all();
     secure.cluster.kvcli([&secure.all_in_one("client-alice"), "wait", "--all"]).expect_code(0);

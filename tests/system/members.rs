@@ -96,7 +96,7 @@ fn a_member_with_a_wiped_disk_joins_after_member_replace() {
 }
 
 #[test]
-fn a_member_on_a_copy_that_was_made_while_it_ran_is_refused_and_status_says_what_to_do() {
+fn a_member_restarted_from_an_old_disk_copy_is_refused_and_status_advises_replacement() {
     let mut cluster = Cluster::start(3);
     let copied = cluster.follower();
     let dir = cluster.nodes[copied].data_dir.clone();

@@ -7,7 +7,7 @@ use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, CommandOutput, wait_until};
 
 #[test]
-fn with_two_of_three_down_writes_end_in_time_and_never_with_0() {
+fn with_two_of_three_nodes_down_writes_time_out_and_are_never_acknowledged() {
     let mut cluster = Cluster::start(3);
     cluster.kvcli(["put", "before", "1"]).expect_code(0);
     let survivor = cluster.leader();

@@ -31,7 +31,7 @@ fn a_demo_without_a_terminal_checks_its_result_and_leaves_nothing() {
 }
 
 #[test]
-fn the_nodes_of_a_killed_demo_end_too() {
+fn killing_the_demo_also_stops_its_nodes() {
     let dir = unique::directory();
     let mut command = kvcli_command(["demo", "--keep"]);
     command
@@ -81,7 +81,7 @@ fn kvnode_dev_starts_one_node_that_serves_at_once_and_stops_with_0() {
 }
 
 #[test]
-fn status_of_a_healthy_cluster_ends_with_0_and_of_a_degraded_one_with_1() {
+fn status_of_a_healthy_cluster_exits_0_and_of_a_degraded_one_exits_1() {
     let mut cluster = Cluster::start_calm(3);
     let status = cluster.wait_healthy();
     assert_eq!(status.leaders().len(), 1);

@@ -34,12 +34,12 @@ fn run(heading: &str, then: &str) -> String {
 }
 
 #[test]
-fn numbers_that_nobody_else_gets() {
+fn the_unique_numbers_recipe_counts_up_from_1() {
     assert_eq!(run("Unique numbers", "kvcli incr invoices"), "invoice 1\n2\n");
 }
 
 #[test]
-fn data_from_elsewhere() {
+fn the_import_recipe_loads_external_data_as_keys() {
     assert_eq!(
         run("Data from elsewhere", "true"),
         "mail/1\talice@example.org\nmail/2\tbob@example.org\n"
@@ -47,7 +47,7 @@ fn data_from_elsewhere() {
 }
 
 #[test]
-fn a_queue_with_several_consumers() {
+fn the_queue_recipe_gives_each_job_to_exactly_one_consumer() {
     let text = run(
         "A queue with several consumers",
         "until [ -z \"$(kvcli scan queue/)\" ]; do sleep 0.01; done",
@@ -59,7 +59,7 @@ fn a_queue_with_several_consumers() {
 }
 
 #[test]
-fn which_services_are_alive() {
+fn the_service_discovery_recipe_drops_an_unhealthy_service() {
     let then = "until [ $(kvcli scan web/ | wc -l) = 2 ]; do sleep 0.01; done
         rm bob.healthy
         until grep -q '^expire.web/bob' output && [ \"$(kvcli scan web/)\" = \"$(printf \
@@ -68,7 +68,7 @@ fn which_services_are_alive() {
 }
 
 #[test]
-fn one_leader_at_a_time() {
+fn the_election_recipe_has_one_leader_at_a_time() {
     let then = "until [ $(wc -l < output) -ge 9 ]; do sleep 0.01; done";
     let text = run("One leader at a time", then);
     let steps: Vec<(&str, &str)> =
@@ -79,7 +79,7 @@ fn one_leader_at_a_time() {
 }
 
 #[test]
-fn configuration_files_that_follow_the_cluster() {
+fn the_configuration_recipe_mirrors_keys_into_files() {
     let text = run(
         "Configuration files that follow the cluster",
         "until grep -q 'port 8080' output; do sleep 0.01; done; cat config/hosts",
@@ -88,7 +88,7 @@ fn configuration_files_that_follow_the_cluster() {
 }
 
 #[test]
-fn a_lock_for_a_program() {
+fn the_lock_recipe_passes_a_fencing_token_and_releases_the_lock() {
     assert!(
         run("A lock for a program", "kvcli lock job --wait 0s -- true")
             .starts_with("working with token ")
@@ -96,7 +96,7 @@ fn a_lock_for_a_program() {
 }
 
 #[test]
-fn a_cron_job_on_only_one_host() {
+fn the_cron_recipe_runs_the_job_on_only_one_host() {
     let text = run("A cron job on only one host", "true");
     assert_eq!(text, "writing the report\nskipped with code 1\n");
 }

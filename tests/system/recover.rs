@@ -108,7 +108,7 @@ fn a_lone_survivor_keeps_all_acknowledged_writes_and_grows_to_three_members_agai
 }
 
 #[test]
-fn the_copy_with_the_newest_last_entry_is_recommended() {
+fn recover_recommends_the_directory_with_the_newest_last_entry() {
     let mut cluster = Cluster::start(3);
     let (leader, follower) = cluster.leader_and_follower();
     cluster.kill(follower);
@@ -127,7 +127,7 @@ fn the_copy_with_the_newest_last_entry_is_recommended() {
 }
 
 #[test]
-fn a_running_node_and_a_missing_or_damaged_directory_are_refused_with_the_reason() {
+fn recover_refuses_a_running_node_and_a_missing_or_damaged_directory() {
     let mut cluster = Cluster::start(1);
     for count in 0..20 {
         cluster.kvcli(["put", "k", &format!("value-{count}")]).expect_code(0);

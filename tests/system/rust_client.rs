@@ -32,7 +32,7 @@ fn on_tokio<F: Future<Output = Done> + Send + 'static>(
 }
 
 #[test]
-fn a_write_that_did_nothing_is_an_error() -> Done {
+fn a_write_that_has_no_effect_returns_a_specific_error() -> Done {
     let cluster = Cluster::start(1);
     let clerk = cluster.clerk();
     let lease = clerk.lease(HOUR)?;
@@ -80,7 +80,7 @@ fn a_transaction_that_requires_a_lost_lock_writes_nothing() -> Done {
 }
 
 #[test]
-fn guards_renew_themselves_beside_many_watches_and_report_their_loss() -> Done {
+fn lock_and_lease_guards_renew_despite_many_watches_and_report_expiry() -> Done {
     let mut cluster = Cluster::start(1);
     let clerk = cluster.clerk();
     let ttl = Duration::from_secs(2);
@@ -119,7 +119,7 @@ fn a_write_of_unknown_outcome_is_settled_once() -> Done {
 }
 
 #[test]
-fn a_scan_of_many_pages_shows_none_of_the_writes_of_its_loop() -> Done {
+fn a_paged_scan_does_not_see_writes_made_while_iterating() -> Done {
     let cluster = Cluster::start(1);
     let clerk = cluster.clerk();
     let _lease = clerk.lease(HOUR)?; // so that the scan is not on the first connection
@@ -132,7 +132,7 @@ fn a_scan_of_many_pages_shows_none_of_the_writes_of_its_loop() -> Done {
 }
 
 #[test]
-fn the_calls_of_many_tasks_take_effect_once_though_the_leader_is_killed() -> Done {
+fn writes_of_many_async_tasks_apply_once_although_the_leader_is_killed() -> Done {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let process = nix::unistd::Pid::from_raw(cluster.pid(leader).cast_signed());
@@ -156,7 +156,7 @@ fn the_calls_of_many_tasks_take_effect_once_though_the_leader_is_killed() -> Don
 }
 
 #[test]
-fn a_dropped_future_loses_no_update_and_leaves_no_claim() -> Done {
+fn cancelling_a_future_loses_no_watch_update_and_leaks_no_lock() -> Done {
     let cluster = Cluster::start(1);
     on_tokio(&cluster, |clerk| async move {
         let mut watch = clerk.watch(WatchOptions::prefix("k"));
@@ -181,7 +181,7 @@ fn a_dropped_future_loses_no_update_and_leaves_no_claim() -> Done {
 }
 
 #[test]
-fn the_examples_run() {
+fn the_example_programs_of_the_client_print_the_expected_output() {
     let run = |name: &str| -> Vec<String> {
         let program = programs::example(name);
         let ran = CommandOutput::until(0, &[], &[1], || {

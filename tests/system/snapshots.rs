@@ -294,7 +294,7 @@ fn start_with(change: impl Fn(&mut Vec<u8>)) -> (i32, String) {
 }
 
 #[test]
-fn a_damaged_snapshot_ends_with_65_and_names_file_offset_and_what_to_do() {
+fn a_damaged_snapshot_exits_65_and_names_file_offset_and_what_to_do() {
     for what in
         ["a bit in the middle", "a bit in the header", "its end is missing", "bytes behind its end"]
     {

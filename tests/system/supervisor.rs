@@ -31,7 +31,7 @@ fn all_descendants_get_time_to_stop_before_the_lock_is_released() {
 }
 
 #[test]
-fn processes_that_a_command_leaves_end_before_its_lock_but_survive_a_watch() {
+fn background_processes_are_killed_by_lock_but_not_by_watch_exec() {
     run(r#"leave='set -m; sh stubborn.sh &> /dev/null & until test -s pid; do sleep 0.05; done'
         kvcli lock l --ttl 1h --grace 100ms -- bash -c "$leave"
         if kill -9 $(cat pid); then exit 1; fi
@@ -39,7 +39,7 @@ fn processes_that_a_command_leaves_end_before_its_lock_but_survive_a_watch() {
 }
 
 #[test]
-fn the_command_of_a_killed_or_paused_kvcli_ends() {
+fn the_command_under_a_lock_is_stopped_if_kvcli_is_killed_or_paused() {
     run("kvcli lock a --ttl 1h --grace 100ms -- bash start.sh stubborn.sh &
         soon 'test -s pid'; kill -9 $!; soon '! kill -0 $(cat pid)'; rm pid
         kvcli lock b --ttl 8s --grace 1h -- bash start.sh stubborn.sh &
@@ -48,7 +48,7 @@ fn the_command_of_a_killed_or_paused_kvcli_ends() {
 }
 
 #[test]
-fn signals_for_a_service_reach_its_first_process_and_end_nothing() {
+fn sigusr1_and_sigusr2_are_forwarded_to_the_command_but_not_its_children() {
     run(
         r#"echo 'trap "touch USR1" USR1; trap "touch USR2" USR2; sleep 1000 & echo $! > pid; while :; do sleep 0.05; done' > reload.sh
         for command in 'lock l --ttl 1h -- sh -c' 'watch --into files --exec'; do
@@ -61,15 +61,17 @@ fn signals_for_a_service_reach_its_first_process_and_end_nothing() {
 }
 
 #[test]
-fn a_lock_without_a_command_ends_with_its_parent() {
+fn a_lock_without_a_command_is_released_when_the_parent_process_dies() {
     run(r#"env --default-signal=HUP sh -c 'kvcli lock l --ttl 1h > token & wait' &
         soon 'test -s token'; kill -9 $!; kvcli lock l --wait 100s -- true"#);
 }
 
 #[test]
-fn a_command_with_other_input_can_use_the_terminal_and_survive_ctrl_c() {
-    if host::lacks("terminal", "a_command_with_other_input_can_use_the_terminal_and_survive_ctrl_c")
-    {
+fn a_command_with_redirected_stdin_can_use_the_terminal_and_survive_ctrl_c() {
+    if host::lacks(
+        "terminal",
+        "a_command_with_redirected_stdin_can_use_the_terminal_and_survive_ctrl_c",
+    ) {
         return;
     }
     run(

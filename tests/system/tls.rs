@@ -271,7 +271,7 @@ fn the_ca_is_exchanged_while_clients_write() {
 }
 
 #[test]
-fn an_address_from_which_many_greetings_fail_is_blocked_for_a_moment_only() {
+fn an_address_with_many_failed_handshakes_is_blocked_temporarily() {
     let mut secure = Secure::prepare(1);
     secure.cluster.start_all();
     secure.kvcli(&["put", "k", "v", "--timeout", "100s"]).expect_code(0);
@@ -294,8 +294,8 @@ fn an_address_from_which_many_greetings_fail_is_blocked_for_a_moment_only() {
 }
 
 #[test]
-fn http_wants_a_certificate_and_writes_at_any_node_with_tls() {
-    if host::lacks("curl", "http_wants_a_certificate_and_writes_at_any_node_with_tls") {
+fn https_requires_a_client_certificate_and_accepts_writes_at_any_node() {
+    if host::lacks("curl", "https_requires_a_client_certificate_and_accepts_writes_at_any_node") {
         return;
     }
     let mut secure = Secure::prepare(3);

@@ -49,7 +49,7 @@ fn transfer_money(endpoints: &str, number: usize) -> usize {
 }
 
 #[test]
-fn the_sum_of_all_accounts_never_changes() {
+fn concurrent_transfers_preserve_the_total_balance_across_a_leader_crash() {
     let mut cluster = Cluster::start(3);
     let endpoints = cluster.endpoints();
     let clerk = clerk(&endpoints);
@@ -86,7 +86,7 @@ fn the_sum_of_all_accounts_never_changes() {
 }
 
 #[test]
-fn a_transaction_of_the_command_line_is_done_or_says_which_check_failed() {
+fn kvcli_txn_commits_or_names_the_check_that_failed() {
     let cluster = Cluster::start(1);
     let txn = |lines: &str| cluster.kvcli_reading(lines.as_bytes(), ["txn"]);
     txn("check alice absent\nput alice 10\nput 'bob s' '1 2'\n").expect_code(0);

@@ -141,7 +141,7 @@ fn a_running_cluster_gets_users_and_they_do_only_what_their_roles_allow() {
 }
 
 #[test]
-fn with_an_admin_from_the_beginning_nobody_else_is_let_in() {
+fn a_cluster_initialised_with_an_admin_token_denies_anonymous_clients() {
     let mut cluster = Cluster::prepare(3);
     let admin = cluster.path().join("admin.token");
     for node in &cluster.nodes {
@@ -254,7 +254,7 @@ fn the_audit_log_says_who_has_changed_what() {
 }
 
 #[test]
-fn wrong_tokens_are_refused_logged_once_and_lock_out_no_neighbour() {
+fn wrong_tokens_are_refused_and_logged_once_without_blocking_valid_users() {
     let cluster = Cluster::start(1);
     let file = cluster.path().join("token");
     std::fs::write(&file, "of-nobody").expect("a file");
@@ -310,7 +310,7 @@ fn a_token_is_not_sent_to_another_machine_without_tls() {
 }
 
 #[test]
-fn a_wrong_role_or_user_changes_nothing_and_is_named() {
+fn user_commands_reject_an_invalid_role_or_user_and_change_nothing() {
     let cluster = Cluster::start(1);
     cluster.kvcli(["user", "add", "app"]).expect_code(0);
     for (args, code, words) in [
@@ -368,7 +368,7 @@ fn a_new_token_is_kept_if_the_outcome_is_unknown() {
 }
 
 #[test]
-fn lists_name_the_holder_and_an_admin_can_end_the_leases_of_a_removed_user() {
+fn lease_list_names_the_owner_and_an_admin_can_revoke_the_leases_of_a_removed_user() {
     let (cluster, ann) = with_admin();
     let admin = |args: &[&str]| {
         String::from_utf8(kvcli_as(&cluster, &ann, args).expect_code(0).stdout).expect("text")

@@ -10,7 +10,7 @@ use tests::{Cluster, process};
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
 
 #[test]
-fn values_of_any_bytes_survive_from_stdin() {
+fn binary_values_from_stdin_are_read_back_unchanged() {
     let cluster = Cluster::start(1);
     let every_byte: Vec<u8> = (0..=255).chain([b'\n', 0, 0, b'\n']).collect();
     for value in [&every_byte[..], b"\n", b"-", b"a\r\n", &[0xff; 70_000]] {
@@ -20,7 +20,7 @@ fn values_of_any_bytes_survive_from_stdin() {
 }
 
 #[test]
-fn keys_of_any_bytes_survive() {
+fn binary_keys_can_be_written_and_read() {
     let cluster = Cluster::start(1);
     // All but 0, which no argument can hold.
     let key: Vec<u8> = (1..=255).collect();

@@ -56,7 +56,7 @@ fn resume(errors: &str) -> String {
 }
 
 #[test]
-fn changes_are_printed_at_once_and_the_next_watch_resumes_behind_them() {
+fn watch_prints_changes_at_once_and_resumes_from_its_last_position() {
     let cluster = Cluster::start(1);
     cluster.kvcli(["put", "k/a", "old"]).expect_code(0);
     let mut watching = WatchProcess::start(&cluster, &["k/", "--with-state"]);
@@ -103,7 +103,7 @@ fn changes_are_printed_at_once_and_the_next_watch_resumes_behind_them() {
 }
 
 #[test]
-fn a_reader_that_does_not_read_stops_nobody_and_misses_nothing() {
+fn a_watch_with_blocked_output_stops_on_sigterm_and_resumes_without_gaps() {
     let cluster = Cluster::start(1);
     for (prefix, count, value_len) in [("long", 100, 10_000), ("short", 10_000, 100)] {
         let mut watching = WatchProcess::start(&cluster, &[prefix, "--with-state"]);
@@ -138,7 +138,7 @@ fn a_reader_that_does_not_read_stops_nobody_and_misses_nothing() {
 }
 
 #[test]
-fn a_watch_ends_when_its_reader_has_ended() {
+fn a_watch_exits_141_when_its_output_pipe_is_closed() {
     let cluster = Cluster::start(1);
     let mut watching = WatchProcess::start(&cluster, &["--with-state"]);
     assert_eq!(watching.lines(2), ["state", "complete"]);
@@ -149,7 +149,7 @@ fn a_watch_ends_when_its_reader_has_ended() {
 }
 
 #[test]
-fn a_position_that_does_not_exist_or_is_no_longer_kept_has_its_own_code() {
+fn a_watch_exits_6_for_a_future_position_and_7_for_a_compacted_one() {
     let mut cluster = Cluster::start_with_log(1, 1000);
     cluster
         .kvcli(["watch", "--since", "1000000"])

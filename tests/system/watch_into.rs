@@ -34,7 +34,7 @@ fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
 }
 
 #[test]
-fn a_directory_is_correct_after_a_kill_at_any_moment() {
+fn watch_into_converges_to_the_keys_after_repeated_sigkill() {
     let cluster = Cluster::start(1);
     let parent = unique::directory();
     let dir = parent.path().join("dir");
@@ -93,7 +93,7 @@ fn a_directory_is_correct_after_a_kill_at_any_moment() {
 }
 
 #[test]
-fn a_command_runs_after_the_start_and_after_changes() {
+fn watch_into_runs_its_command_at_the_start_and_after_changes() {
     let cluster = Cluster::start(1);
     let dir = unique::directory();
     let config = dir.path().join("config");
@@ -125,7 +125,7 @@ fn a_command_runs_after_the_start_and_after_changes() {
 }
 
 #[test]
-fn keys_that_cannot_be_files_are_named_and_a_directory_of_others_is_refused() {
+fn watch_into_skips_invalid_file_names_and_refuses_a_foreign_directory() {
     let cluster = Cluster::start(1);
     let dir = unique::directory();
     let documents = br#"{"key": "a\u0000b", "value": "1"}

@@ -115,7 +115,7 @@ impl View {
 }
 
 #[test]
-fn every_change_is_seen_once_though_the_nodes_that_tell_it_are_killed() {
+fn every_change_is_seen_once_although_the_watched_node_is_killed() {
     let mut cluster = Cluster::start(3);
     let (leader, follower) = cluster.leader_and_follower();
     let other = 3 - leader - follower;
@@ -152,7 +152,7 @@ fn every_change_is_seen_once_though_the_nodes_that_tell_it_are_killed() {
 }
 
 #[test]
-fn a_position_that_no_node_can_continue_from_is_an_error_or_begins_with_the_state() {
+fn a_watch_from_a_compacted_position_fails_or_restarts_with_the_full_state() {
     let mut cluster = Cluster::start_with_log(3, 1000);
     write(&cluster.endpoints(), 50);
     wait_until("all nodes have taken a snapshot", WAIT_MAX, || {
@@ -190,7 +190,7 @@ fn a_position_that_no_node_can_continue_from_is_an_error_or_begins_with_the_stat
 }
 
 #[test]
-fn a_watch_from_now_on_begins_with_its_position() {
+fn a_watch_without_a_start_position_first_reports_the_current_position() {
     let cluster = Cluster::start(1);
     let writer = clerk(&cluster.endpoints());
     let before = writer.put("watched/1", "before").expect("a put").position;

@@ -509,13 +509,13 @@ fn not_caught(seeds: std::ops::Range<u64>) -> Vec<String> {
 }
 
 #[test]
-fn every_kind_of_bad_history_is_rejected_by_name() {
+fn every_kind_of_planted_anomaly_is_detected_and_named() {
     let wrong = not_caught(0..effort::share(150));
     assert!(wrong.is_empty(), "{} not caught, the first: {}", wrong.len(), wrong[0]);
 }
 
 #[test]
-fn a_value_that_a_read_shows_twice_is_a_duplicate_also_after_a_put() {
+fn anomalies_on_a_key_with_puts_and_appends_are_named_and_explained() {
     let says = |shown: &str| {
         let mut recording = Recording::new();
         let append = Call::Append { key: key(0), value: b"a;".into() };
@@ -628,7 +628,7 @@ fn with_positions_every_changed_result_is_a_violation() {
 }
 
 #[test]
-fn every_mutation_is_applied_often() {
+fn every_anomaly_can_be_planted_in_at_least_a_tenth_of_the_executions() {
     let all = bad(0..150);
     for (workload, mutations) in KINDS {
         for (name, _) in mutations {
@@ -671,7 +671,7 @@ fn the_search_alone_finds_every_kind_of_violation() {
 }
 
 #[test]
-fn the_text_of_a_violation() {
+fn a_stale_read_is_printed_with_its_operations_reasons_and_timeline() {
     let mut recording = Recording::new();
     let append = |value: &str| Call::Append { key: key(1), value: value.into() };
     let get = || Call::Get { key: key(1) };

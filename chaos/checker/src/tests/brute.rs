@@ -246,7 +246,7 @@ fn disagreements(seeds: std::ops::Range<u64>) -> (Vec<String>, usize) {
 }
 
 #[test]
-fn short_histories_get_the_verdict_of_a_brute_force_search() {
+fn short_recordings_get_the_verdict_of_a_brute_force_search() {
     let (disagreements, linearizable) = disagreements(0..share(40_000));
     assert!(
         disagreements.is_empty(),
@@ -281,7 +281,7 @@ fn a_brute_force_search_confirms_the_reported_operations() {
 /// Runs the search alone on each key, even where a cheaper tier could decide, and compares its
 /// result with brute force.
 #[test]
-fn the_search_agrees_with_the_checks_that_need_no_search() {
+fn the_per_key_search_agrees_with_brute_force() {
     for seed in (100_000..).take(share(20_000)) {
         let mut rng = Rng::with_seed(seed);
         let recording = random(&mut rng, WORKLOADS[usize::try_from(seed % 3).unwrap()]);
@@ -303,7 +303,7 @@ fn the_search_agrees_with_the_checks_that_need_no_search() {
 
 /// A recording that is accepted is linearizable, even with invented positions.
 #[test]
-fn invented_positions_do_not_make_a_bad_history_linearizable() {
+fn invented_positions_do_not_make_a_bad_recording_linearizable() {
     let mut passed = 0;
     for seed in (200_000..).take(share(60_000)) {
         let mut rng = Rng::with_seed(seed);
@@ -326,7 +326,7 @@ fn invented_positions_do_not_make_a_bad_history_linearizable() {
 /// Compares the replay of positions with a brute-force search through all orders that agree with
 /// the positions, with writes of unknown outcome at every possible place.
 #[test]
-fn histories_with_positions_get_the_verdict_of_a_brute_force_search() {
+fn recordings_with_positions_get_the_verdict_of_a_brute_force_search() {
     let [mut fits, mut open] = [0; 2];
     for seed in (300_000..).take(share(60_000)) {
         let mut rng = Rng::with_seed(seed);

@@ -13,7 +13,7 @@ fn text(recording: &Recording) -> Vec<u8> {
 }
 
 #[test]
-fn a_written_history_is_read_back() {
+fn a_recording_survives_a_round_trip_through_json() {
     for (_, _, execution) in executions(0..20) {
         let recording = execution.recording();
         assert_eq!(read(&text(&recording)[..]).unwrap(), recording);
@@ -21,7 +21,7 @@ fn a_written_history_is_read_back() {
 }
 
 #[test]
-fn the_format_of_every_operation_is_fixed() {
+fn the_json_of_every_operation_matches_its_literal_line() {
     let mut recording = Recording::new();
     let mut put = Op::new(1, Call::Put { key: b"k".into(), value: b"\xfe".into() }, 5)
         .ok(7, Answer::Done)

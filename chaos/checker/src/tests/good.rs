@@ -72,7 +72,7 @@ fn rejected(seeds: std::ops::Range<u64>) -> Vec<String> {
 }
 
 #[test]
-fn histories_of_a_single_copy_are_linearizable() {
+fn recordings_of_a_single_copy_are_linearizable() {
     let rejected = rejected(0..effort::share(300));
     assert!(
         rejected.is_empty(),
@@ -84,7 +84,7 @@ fn histories_of_a_single_copy_are_linearizable() {
 
 /// Replaying a correct recording in the order of its log positions accepts it without a search.
 #[test]
-fn positions_alone_prove_a_history_linearizable() {
+fn positions_alone_prove_a_recording_linearizable() {
     for (seed, shape, execution) in executions(1000..1000 + effort::share(300)) {
         let recording = execution.recording();
         match witness(&Prepared::new(&recording), &Limits::default()) {
@@ -126,7 +126,7 @@ fn unknown_writes_with_positions_need_no_search() {
 /// The search alone accepts each key of a correct recording, without relying on positions or unique
 /// values.
 #[test]
-fn the_search_agrees_on_appends_and_registers() {
+fn the_search_alone_accepts_every_key_of_a_linearizable_recording() {
     for (seed, shape, execution) in executions(2000..2100) {
         let recording = execution.recording();
         let prepared = Prepared::new(&recording);
@@ -138,7 +138,7 @@ fn the_search_agrees_on_appends_and_registers() {
 }
 
 #[test]
-fn the_same_history_gets_the_same_verdict() {
+fn the_same_recording_gets_the_same_verdict() {
     for (_, _, execution) in executions(3000..3020) {
         let mut recording = execution.recording().without_positions();
         for _ in 0..2 {

@@ -80,7 +80,7 @@ fn a_key_with_all_positions_is_replayed_even_if_another_key_lacks_some() {
 
 /// A linearizable recording is still accepted if positions or versions are left out.
 #[test]
-fn a_good_history_is_linearizable_with_any_part_of_its_positions_and_versions() {
+fn a_linearizable_recording_is_accepted_with_any_subset_of_positions_and_versions() {
     let mut untold = 0;
     for (seed, shape, execution) in executions(5000..5000 + effort::share(200)) {
         for keep_positions in [0, 1, 2] {
@@ -160,7 +160,7 @@ fn an_unknown_write_explains_at_most_one_version() {
 }
 
 #[test]
-fn an_unknown_write_that_was_counted_stays_counted() {
+fn an_unknown_write_that_a_version_revealed_counts_once_in_later_versions() {
     // Version 3 after two known puts shows that the unknown one was among them; a third known put
     // then makes version 4.
     let recording = |last| {

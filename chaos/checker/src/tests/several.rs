@@ -82,7 +82,7 @@ fn a_transfer_is_seen_as_a_whole_or_not_at_all() {
 }
 
 #[test]
-fn a_check_that_does_not_hold_prevents_every_write() {
+fn a_transaction_that_writes_despite_a_false_check_is_a_violation() {
     let moved = || of((transfer(&BEGIN, &MOVED), Answer::Done), [10, 20, 2]);
     let late = |answer| of((transfer(&BEGIN, &[("a", "0 z"), ("b", "10 z")]), answer), [30, 40, 3]);
     let seen = || of(read(&[("a", "0 z"), ("b", "10 z")]), [50, 60, 3]);
@@ -102,7 +102,7 @@ fn a_check_that_does_not_hold_prevents_every_write() {
 }
 
 #[test]
-fn a_check_that_holds_does_not_fail() {
+fn a_transaction_that_fails_a_true_check_is_a_violation() {
     let refused = |check| {
         recording(&[of((transfer(&BEGIN, &MOVED), Answer::CheckFailed(check)), [10, 20, 2])])
     };
@@ -134,7 +134,7 @@ fn a_transfer_that_happens_twice_is_found() {
 }
 
 #[test]
-fn no_effect_precedes_its_call() {
+fn reading_a_transfer_before_it_is_invoked_is_a_phantom_value() {
     let early = recording(&[
         of(read(&MOVED), [10, 20, 2]),
         of((transfer(&BEGIN, &MOVED), Answer::Done), [30, 40, 2]),
@@ -163,7 +163,7 @@ fn a_transfer_of_unknown_outcome_happens_at_any_time_or_never() {
 }
 
 #[test]
-fn the_text_of_a_torn_read() {
+fn a_torn_read_is_printed_with_its_operations_reasons_and_timeline() {
     let moved = of((transfer(&BEGIN, &MOVED), Answer::Done), [1_000_000, 5_000_000, 2]);
     let torn = recording(&[moved, of(read(&[BEGIN[0], MOVED[1]]), [2_000_000, 3_000_000, 2])]);
     assert_eq!(

@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_writes_are_not_stored_for_every_step() {
+    fn a_search_frame_tries_unknown_writes_without_storing_them() {
         let values: Vec<[u8; 2]> = (0..1000_u16).map(u16::to_be_bytes).collect();
         let mut events: Vec<Event<'_>> =
             values.iter().map(|value| put(1, u64::MAX, value)).collect();
