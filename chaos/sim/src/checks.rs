@@ -26,16 +26,17 @@ use crate::machine::disk::{Process, WatchedDisk};
 use crate::report::failure::must;
 use crate::report::reached::Reached;
 
-/// What has been seen so far, on all nodes, across restarts.
+/// The checker of cluster-wide invariants, with all that it has observed on any node, across
+/// restarts.
 #[derive(Default)]
 pub(crate) struct Checker {
     leaders: BTreeMap<Term, NodeId>,
     votes: BTreeMap<(NodeId, Term), NodeId>,
     logs: Logs,
-    /// By index: the term of the entry, and the digest of the state after it, as first seen on any
-    /// node.
+    /// For each log index, the term of the entry and the digest of the state after it, as first
+    /// seen on any node.
     states: Vec<Option<(Term, u64)>>,
-    /// The last look at each running node, by its id.
+    /// The state of each running node at its last check, by node id.
     seen: Vec<Option<Seen>>,
     /// The newest committed membership, and its index.
     members: (Index, Membership),
@@ -48,7 +49,7 @@ pub(crate) struct Checker {
     paths: Vec<&'static str>,
 }
 
-/// A running node when it was last looked at.
+/// The state of a running node at its last check.
 struct Seen {
     facts: Facts,
     last: EntryId,
@@ -57,8 +58,8 @@ struct Seen {
 }
 
 impl Checker {
-    /// Whether a node without input and without work is unchanged since the last look, except for
-    /// its timers.
+    /// Returns whether a node's Raft state is unchanged since its last check, except for its
+    /// timers.
     pub(crate) fn is_as_it_was(&self, node: &Process) -> bool {
         let seen = self.seen.get(place(node.raft().id())).and_then(Option::as_ref);
         seen.is_some_and(|seen| seen.facts == node.raft().facts())
@@ -117,13 +118,12 @@ impl Checker {
         }
     }
 
-    /// The newest committed membership.
+    /// Returns the newest committed membership.
     pub(crate) fn members(&self) -> &Membership {
         &self.members.1
     }
 
-    /// The first look at a node after its start. Its vote may be one that it saved before the
-    /// restart and never sent.
+    /// Counts the rare path in which a node restarts with a vote that it had saved but never sent.
     fn begins(&mut self, id: NodeId, HardState { term, voted_for }: HardState) {
         if voted_for.is_some_and(|candidate| candidate != id)
             && !self.votes.contains_key(&(id, term))
@@ -132,7 +132,8 @@ impl Checker {
         }
     }
 
-    /// A node leads, or claims to; returns whether this term had no known leader yet.
+    /// Records that a node leads `term`, and checks that no other node does. Returns whether the
+    /// term had no known leader yet.
     fn leads(&mut self, id: NodeId, term: Term) -> bool {
         let known = self.leaders.get(&term).copied();
         let leader = known.unwrap_or(id);
@@ -148,6 +149,7 @@ impl Checker {
         known.is_none()
     }
 
+    /// Checks that a node's state at an entry has the same digest as on all other nodes.
     fn reaches(&mut self, id: NodeId, at: EntryId, digest: u64) {
         let position = place_of(at.index);
         if self.states.len() <= position {
@@ -159,7 +161,7 @@ impl Checker {
         must!(is_same, rule, "{id} has digest {digest:x} at {at}, others {known:x} in {term}");
     }
 
-    /// A node has restarted: the state that it had applied in memory is gone, its promises still
+    /// Forgets the in-memory state and the pending reads of a restarted node. Its promises still
     /// hold.
     pub(crate) fn restarted(&mut self, id: NodeId) {
         if let Some(seen) = self.seen.get_mut(place(id)) {
@@ -168,13 +170,14 @@ impl Checker {
         self.reads.retain(|(node, ..), _| *node != id);
     }
 
-    /// The disk of a node was wiped: its next votes are not bound by the lost ones, but a leader
-    /// elected with them is still checked.
+    /// Forgets the votes of a node whose disk was wiped. A leader that is elected with its new
+    /// votes is still checked.
     pub(crate) fn wiped(&mut self, id: NodeId) {
         self.votes.retain(|(voter, _), _| *voter != id);
     }
 
-    /// Checks a new cluster, which begins with the entries up to `last` of this one.
+    /// Returns the checker for a recovered cluster, which begins with this cluster's entries up to
+    /// `last`.
     pub(crate) fn of_new_cluster(&mut self, last: EntryId) -> Checker {
         Checker {
             logs: self.logs.up_to(last),
@@ -186,7 +189,7 @@ impl Checker {
         }
     }
 
-    /// The highest index that any node has applied.
+    /// Returns the highest index that any node has applied.
     pub(crate) fn applied_index(&self) -> Index {
         Index(self.states.len().saturating_sub(1) as u64)
     }

@@ -1,4 +1,4 @@
-//! All who send requests: clerks, a hostile user and an operator.
+//! The simulated senders of requests: clerks, a hostile user and an operator.
 
 pub(crate) mod bank; // accounts, and transfers between them
 pub(crate) mod caches; // clients that read from memory

@@ -49,10 +49,10 @@ use crate::world::event::{Death, Event};
 
 /// The client id of requests by a script, which has no connection.
 pub(crate) const NOBODY: ClientId = ClientId(u64::MAX >> 1);
-/// Far in the future.
+/// A virtual time that no run reaches.
 const NEVER_US: u64 = u64::MAX >> 1;
 
-/// The log size above which a node takes a snapshot; `None`: never.
+/// The log sizes above which a node takes a snapshot. `None` means no limit.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Limits {
     pub max_log_bytes: Option<u64>,
@@ -62,38 +62,51 @@ pub struct Limits {
 /// A command that a leader has appended to its log. It may still be lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Proposal {
-    /// Counts all proposals.
+    /// The sequence number of the proposal within its script.
     pub number: u32,
     pub request: RequestId,
-    /// Its position in the log, if it is committed.
+    /// The index and term at which the leader appended the command.
     pub at: EntryId,
 }
 
-/// A cluster that a script controls. Nodes are numbered from 0. All checks of a random run are made
-/// at every step; a violation panics.
+/// A cluster that a script controls. Nodes are numbered from 0.
+///
+/// # Panics
+///
+/// All checks of a random run are made at every step, so any method that lets time pass or gives a
+/// node input panics if a rule is violated. Methods also panic on the number of a node that does
+/// not exist.
 pub struct Cluster {
     pub(crate) world: World,
     applied: Applied,
     connected: Vec<bool>,
-    /// By node, its side of the partition.
+    /// For each node, its side of the partition.
     side: Vec<usize>,
     /// Links that are cut in one direction.
     one_way: BTreeSet<(usize, usize)>,
-    /// The node that got the last proposal first.
+    /// The node that `propose_anywhere` tried first the last time.
     asked_first: usize,
-    /// Counts all requests of the script.
+    /// The number of requests that the script has sent without a clerk.
     request_count: u64,
     log_bytes_max: Vec<u64>,
 }
 
 impl Cluster {
     /// Starts a cluster, and returns when it is formed.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the cluster does not form within a virtual minute.
     pub fn new(seed: u64, node_count: usize, conditions: Conditions, limits: Limits) -> Cluster {
         Cluster::stopped(seed, node_count, conditions, limits).formed()
     }
 
-    /// Like `new`, but closer to production than to the labs: the disks are cloud volumes,
+    /// Starts and forms a cluster that resembles production: the disks are cloud volumes,
     /// connections behave like TCP, and nodes have these bounds and otherwise their defaults.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the cluster does not form within a virtual minute.
     pub fn in_cloud(seed: u64, node_count: usize, bounds: Bounds) -> Cluster {
         let mut plan = Cluster::scripted_plan(seed, node_count);
         plan.workload.bounds = bounds;
@@ -118,7 +131,7 @@ impl Cluster {
         self
     }
 
-    /// A cluster whose nodes have never been started.
+    /// Creates a cluster whose nodes have never been started.
     pub fn stopped(
         seed: u64,
         node_count: usize,
@@ -153,12 +166,12 @@ impl Cluster {
         Cluster::of_plan(plan, Some(conditions))
     }
 
-    /// A plan in which nothing happens by itself.
+    /// Returns a plan without faults or clients, whose nodes never start by themselves.
     fn scripted_plan(seed: u64, node_count: usize) -> Plan {
         let mut plan = Plan::calm(seed, node_count);
         plan.starts_us.fill(NEVER_US);
         plan.workload.clerk_count = 0;
-        // Scripts check how long calls take, so their clerks have the real timeouts.
+        // Scripts check how long requests take, so their clerks have the real timeouts.
         plan.workload.timeouts = Timeouts::default();
         plan
     }
@@ -186,7 +199,7 @@ impl Cluster {
 
     // Time.
 
-    /// Virtual time since the beginning.
+    /// Returns the virtual time since the beginning of the run.
     pub fn now_ms(&self) -> u64 {
         self.world.now_us / 1000
     }
@@ -195,7 +208,7 @@ impl Cluster {
         self.run_for_us(1000 * ms);
     }
 
-    /// Runs until `done` returns true; `false`: it has not within the limit. Checks every
+    /// Runs until `done` holds, and returns whether it did so within `limit_ms`. Checks every
     /// millisecond.
     pub fn run_until(&mut self, limit_ms: u64, mut done: impl FnMut(&mut Cluster) -> bool) -> bool {
         let end_ms = self.now_ms() + limit_ms;
@@ -222,18 +235,22 @@ impl Cluster {
         applied.read(&world.clerks.ledger);
     }
 
-    /// A number below `end`, from the seed.
+    /// Draws a random number below `end`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `end` is 0.
     pub fn draw(&mut self, end: u64) -> u64 {
         self.world.rng.u64(0..end)
     }
 
-    /// A node, from the seed.
+    /// Draws a random node.
     pub fn draw_node(&mut self) -> usize {
         let size = self.size();
         self.world.rng.usize(0..size)
     }
 
-    /// So many bytes, from the seed.
+    /// Draws `len` random bytes.
     pub fn draw_bytes(&mut self, len: usize) -> Vec<u8> {
         (0..len).map(|_| self.world.rng.u8(..)).collect()
     }
@@ -245,8 +262,8 @@ impl Cluster {
         self.world.conditions = Some(conditions);
     }
 
-    /// Round trips from this node to all others take so long from now on. Its messages, unlike its
-    /// pings, have the delays of the conditions on top of that.
+    /// Sets the round-trip time between this node and all others. Its messages, unlike its pings,
+    /// have the delays of the conditions on top of that.
     pub fn set_round_trip_ms(&mut self, node: usize, ms: u64) {
         let quality = Some((0, LinkQuality { base_us: 500 * ms, ..LinkQuality::GOOD }));
         for peer in 0..self.size() {
@@ -255,7 +272,7 @@ impl Cluster {
         }
     }
 
-    /// Limits what each connection to this node carries, in a cluster from `in_cloud`.
+    /// Limits the bandwidth of each connection to this node, in a cluster from `in_cloud`.
     pub fn set_bytes_per_ms(&mut self, node: usize, bytes_per_ms: u64) {
         let quality = LinkQuality { bytes_per_ms: Some(bytes_per_ms), ..LinkQuality::GOOD };
         for peer in 0..self.size() {
@@ -274,7 +291,7 @@ impl Cluster {
         self.cut();
     }
 
-    /// Connects it again.
+    /// Reconnects a node that [`Cluster::disconnect`] has cut off.
     pub fn connect(&mut self, node: usize) {
         self.connected[node] = true;
         self.cut();
@@ -329,19 +346,23 @@ impl Cluster {
         self.world.loses = Box::new(loses);
     }
 
-    /// Whether `from` has a connection to `to`, as far as it knows.
+    /// Returns whether `from` has a connection to `to`, as far as it knows.
     pub fn has_connection(&mut self, from: usize, to: usize) -> bool {
         self.world.network.connection(from, to, wire::Purpose::Control).up.is_some()
     }
 
-    /// The messages between nodes since the beginning.
+    /// Returns the counters of the messages between nodes since the beginning.
     pub fn traffic(&self) -> Traffic {
         self.world.traffic
     }
 
     // Processes.
 
-    /// Cuts the power: any data that was not synced may be lost.
+    /// Cuts the power of a node, which may lose any data that was not synced.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node is down.
     pub fn crash(&mut self, node: usize) {
         assert!(self.is_up(node), "n{} is down", node + 1);
         process::kill(&mut self.world, node, Death::Power, None);
@@ -349,12 +370,16 @@ impl Cluster {
         connections::reset_connections_of(&mut self.world, node);
     }
 
-    /// Kills the process. Its machine runs on, so peers notice at once.
+    /// Kills the process of a node. Its machine runs on, so peers notice at once.
     pub fn kill(&mut self, node: usize) {
         process::kill(&mut self.world, node, Death::Process, None);
     }
 
     /// Starts the process of a node that is down.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node is up.
     pub fn start(&mut self, node: usize) {
         assert!(!self.is_up(node), "n{} is up", node + 1);
         let incarnation = self.world.hosts[node].incarnation;
@@ -366,18 +391,19 @@ impl Cluster {
         self.world.hosts[node].process.is_some()
     }
 
-    /// Whether the process is paused or waits for its disk. A real one would read no request now.
+    /// Returns whether the process is paused or waits for its disk. A real one would read no
+    /// request now.
     pub fn is_blocked(&self, node: usize) -> bool {
         process::is_paused(&self.world, node)
     }
 
-    /// Pauses the process; messages to it wait.
+    /// Pauses a node's process for `ms`. Messages to it wait.
     pub fn pause(&mut self, node: usize, ms: u64) {
         let now_us = self.world.now_us;
         process::pause(&mut self.world, node, now_us + 1000 * ms);
     }
 
-    /// Sets the wall clock of a machine so far ahead of the virtual time.
+    /// Sets the wall clock of a machine `offset_ms` ahead of the virtual time.
     pub fn set_wall_offset_ms(&mut self, node: usize, offset_ms: u64) {
         self.world.hosts[node].clock.wall_offset_us = 1000 * offset_ms;
     }
@@ -400,7 +426,7 @@ impl Cluster {
         operator::remove_member(&mut self.world, node, 1000 * away_ms);
     }
 
-    /// Whether the new member does not vote yet.
+    /// Returns whether a membership change is under way. It lasts until the new member votes.
     pub fn is_changing_members(&self) -> bool {
         self.world.member_change.is_some()
     }
@@ -411,57 +437,66 @@ impl Cluster {
         self.world.hosts[node].process.as_ref()
     }
 
-    /// `None`: it is down.
+    /// Returns the current term of a node, or `None` if it is down.
     pub fn term(&self, node: usize) -> Option<Term> {
         self.node(node).map(|node| node.raft().term())
     }
 
-    /// Whether it is up and believes that it is the leader.
+    /// Returns whether a node is up and believes that it is the leader.
     pub fn leads(&self, node: usize) -> bool {
         self.node(node).is_some_and(|node| node.raft().is_leader())
     }
 
-    /// The leader; of several, the one with the highest term.
+    /// Returns the node that leads in the highest term, if any.
     pub fn leader(&self) -> Option<usize> {
         inject::leader(&self.world)
     }
 
-    /// The status of a running node.
+    /// Returns the status of a node.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node is down.
     #[track_caller]
     pub fn status(&self, node: usize) -> NodeStatus {
         self.node(node).expect("it is up").status()
     }
 
-    /// The largest log of any node at any step so far.
+    /// Returns the largest size in bytes that any node's log has had so far.
     pub fn log_bytes_max(&self) -> u64 {
         self.log_bytes_max.iter().copied().max().unwrap_or_default()
     }
 
-    /// The number of applied entries that its log still holds.
+    /// Returns the number of applied entries that a node's log still holds.
     pub fn log_entries(&self, node: usize) -> u64 {
         let status = self.node(node).map(Process::status);
         status.map_or(0, |status| status.applied_index.0 + 1 - status.first_log_index.0)
     }
 
-    /// Its value of a key.
+    /// Returns a key's record directly from a node's state, or `None` if the key is absent or the
+    /// node is down.
     pub fn peek(&self, node: usize, key: &[u8]) -> Option<KeyRecord> {
         self.node(node)?.state().get(key)
     }
 
-    /// The counters of the run so far.
+    /// Returns the counters of the run so far.
     pub fn report(&self) -> &Report {
         &self.world.report
     }
 
-    /// The state of all nodes, for messages.
+    /// Describes the state of all nodes, for failure messages.
     pub fn describe(&self) -> String {
         end::describe(&self.world)
     }
 
     // The labs' helpers.
 
-    /// ONE-LEADER: up to ten rounds of 450 to 549 ms. The leader with the highest term among the
-    /// connected.
+    /// Waits for a leader among the connected nodes, and returns the one with the highest term.
+    /// This is the labs' ONE-LEADER.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a term has two leaders, or if there is none after ten rounds of 450 to 549 ms.
     #[track_caller]
     pub fn one_leader(&mut self) -> usize {
         for _ in 0..10 {
@@ -480,15 +515,19 @@ impl Cluster {
         panic!("no leader within ten rounds of half a second:\n{}", end::describe(&self.world));
     }
 
-    /// NO-LEADER among the connected.
+    /// Asserts that no connected node is a leader. This is the labs' NO-LEADER.
+    ///
+    /// # Panics
+    ///
+    /// Panics if one is.
     #[track_caller]
     pub fn no_leader(&self) {
         let leader = (0..self.size()).find(|node| self.connected[*node] && self.leads(*node));
         assert_eq!(leader, None, "a leader without a majority");
     }
 
-    /// Passes a command to this node only, and does not wait. `None`: it is not the leader, or
-    /// accepts no writes now.
+    /// Passes a command to this node only, and does not wait. Returns `None` if the node is not the
+    /// leader, or accepts no writes now.
     pub fn propose_no_wait(&mut self, node: usize, value: &[u8]) -> Option<Proposal> {
         // A follower would forward it.
         if process::is_paused(&self.world, node)
@@ -513,17 +552,22 @@ impl Cluster {
         open.into_iter().find_map(|node| self.propose_no_wait(node, value))
     }
 
-    /// The number of commands that this node has applied; 0 while it is down.
+    /// Returns the number of commands that this node has applied; 0 while it is down.
     pub fn applied_count(&self, node: usize) -> usize {
         self.node(node).map_or(0, |node| self.applied.count(node.state().last_applied().index))
     }
 
-    /// The position of a command among all applied commands, from 1.
+    /// Returns the rank of a proposal among all applied commands, from 1, or `None` if it is not
+    /// applied.
     pub fn ordinal(&self, proposal: Proposal) -> Option<usize> {
         self.applied.ordinal(proposal.number)
     }
 
-    /// The number of running nodes that have applied so many commands.
+    /// Returns the number of running nodes that have applied at least `ordinal` commands.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the state of such a node lacks the value of that command.
     pub fn nodes_applied(&self, ordinal: usize) -> usize {
         let Some((key, value)) = self.applied.left_by(ordinal) else { return 0 };
         let has_applied = |node: &usize| self.applied_count(*node) >= ordinal;
@@ -541,8 +585,8 @@ impl Cluster {
             .count()
     }
 
-    /// The number of running nodes that have applied the entry at this index, by itself or as part
-    /// of a snapshot.
+    /// Returns the number of running nodes that have applied the entry at this index, by itself or
+    /// as part of a snapshot.
     pub fn nodes_past(&self, index: Index) -> usize {
         (0..self.size())
             .filter(|node| {
@@ -551,8 +595,11 @@ impl Cluster {
             .count()
     }
 
-    /// WAIT: until so many nodes have applied so many commands, looking at 10 ms, twice that, ...
-    /// 1.28 s, thirty times in all.
+    /// Waits until `nodes` nodes have applied `ordinal` commands. This is the labs' WAIT.
+    ///
+    /// # Panics
+    ///
+    /// Panics after thirty checks, whose intervals double from 10 ms to 1.28 s.
     #[track_caller]
     pub fn wait_applied(&mut self, ordinal: usize, nodes: usize) {
         let mut pause_ms = 10;
@@ -571,7 +618,7 @@ impl Cluster {
     }
 }
 
-/// A violated rule panics, as an assertion does.
+/// Unwraps `result`, and turns a violated rule into an ordinary panic.
 #[track_caller]
 fn said<T>(result: Result<T, Broken>) -> T {
     result.unwrap_or_else(|Broken { rule, detail, .. }| panic!("{rule}: {detail}"))

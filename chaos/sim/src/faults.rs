@@ -16,7 +16,7 @@ use kind::FaultKind;
 
 use crate::plan::network::LinkQuality;
 
-/// A fault and its time, microseconds of virtual time.
+/// A fault and the virtual time at which it begins.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Planned {
     pub at_us: u64,
@@ -26,29 +26,30 @@ pub struct Planned {
 /// The nodes that a fault affects. Roles are looked up when the fault begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Target {
-    /// A position, from 0.
+    /// The node with this index, counted from 0.
     Node(usize),
-    /// The leader; node 0 if there is none.
+    /// The current leader, or node 0 if there is none.
     Leader,
-    /// So many positions after the leader.
+    /// The node whose index is this much above the leader's, wrapping around.
     BehindLeader(usize),
     All,
 }
 
-/// When exactly a process ends. If the condition is not met within a second, the process ends then.
+/// The exact point at which a fault ends a process. If the condition is not met within a second,
+/// the process ends then.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Moment {
-    /// Between two inputs.
+    /// The process ends at once, between two inputs.
     Now,
-    /// After so many further disk operations.
+    /// The process ends after this many further disk operations.
     AtStep(u64),
-    /// During a sync, after so many thousandths of its duration. Several nodes end at one instant,
-    /// when most of them are in a sync.
+    /// The process ends during a sync, after this many thousandths of its duration. Several nodes
+    /// end at one instant, when most of them are in a sync.
     InSync(u64),
 }
 
-/// What happens, with all its parameters. `for_us` is the duration of a fault, `down_us` the time
-/// until a node is restarted.
+/// A fault, with all its parameters. `for_us` is the duration of a fault, `down_us` the time until
+/// a node is restarted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Fault {
     /// A process is killed. Its operating system keeps all written data and closes the connections,
@@ -62,23 +63,23 @@ pub enum Fault {
     PowerCut {
         target: Target,
         moment: Moment,
-        /// By position of the node.
+        /// The downtime of each node, by its index.
         down_us: Vec<u64>,
     },
     /// The next node that receives a snapshot loses power at the end of it.
     PowerCutInInstall {
-        /// Disk operations after the file has got its name.
+        /// The number of disk operations between the rename of the snapshot file and the power cut.
         steps: u64,
         down_us: u64,
     },
-    /// The next node that removes conflicting entries from its log loses power during the sync of
-    /// that.
+    /// The next node that removes conflicting entries from its log loses power while it syncs that
+    /// truncation.
     PowerCutInTruncation { down_us: u64 },
     /// A power cut, and further ones during the restarts that follow: recovery itself is
     /// interrupted.
     CrashLoop {
         target: Target,
-        /// Disk operations between each start and the next power cut.
+        /// The number of disk operations between each start and the next power cut.
         steps: Vec<u64>,
         down_us: u64,
     },
@@ -92,7 +93,7 @@ pub enum Fault {
     Reset { from: Target, to: Target },
     /// A node refuses new connections.
     RefuseDials { target: Target, for_us: u64 },
-    /// A directed link has another quality for a while.
+    /// A directed link has different delays, losses and bandwidth for a while.
     DegradedLink { from: Target, to: Target, quality: LinkQuality, for_us: u64 },
     /// Messages that were sent seconds ago are delivered again.
     Replay {
@@ -107,16 +108,16 @@ pub enum Fault {
     /// A sync fails, and its data is lost at the next power cut at the latest. The node must stop.
     SyncError {
         target: Target,
-        /// Successful syncs before that.
+        /// The number of syncs that succeed before the failure.
         after_syncs: u64,
         down_us: u64,
         /// Time from the beginning of the fault to a power cut, if there is one.
         power_cut_us: Option<u64>,
     },
-    /// A write fails after a part of it. The node must stop.
+    /// A disk write fails after writing only part of its data. The node must stop.
     WriteError {
         target: Target,
-        /// Successful writes before that.
+        /// The number of disk writes that succeed before the failure.
         after_writes: u64,
         down_us: u64,
     },
@@ -128,9 +129,10 @@ pub enum Fault {
     /// A data directory is deleted and created again. Skipped if the unwiped disks would be no
     /// majority any more.
     Wipe { node: usize, down_us: u64 },
-    /// An operator asks for a transfer of leadership. `None`: the leader chooses the next one.
+    /// An operator asks for a transfer of leadership. If `to` is `None`, the leader chooses its
+    /// successor.
     TransferLeader { to: Option<Target> },
-    /// SIGTERM: a leader hands over before it ends.
+    /// A process gets SIGTERM. A leader hands over before it exits.
     Stop { target: Target, down_us: u64 },
     /// A machine is lost with its disk. After `down_us` an operator gives its place to a new one.
     /// Skipped if a change of the members is under way, or if the remaining disks would be no
@@ -139,16 +141,17 @@ pub enum Fault {
     /// An operator removes a member, and adds a new one in its place. The removed node runs on for
     /// `away_us`. Skipped like the loss of a machine.
     RemoveMember { node: usize, away_us: u64 },
-    /// n1 loses its disk, and founds a cluster of one with the same id, as if the cluster had grown
-    /// from it. After `for_us` the operator replaces it. Skipped like the loss of a machine.
+    /// Node n1 loses its disk, and is initialised by mistake as a new single-node cluster with the
+    /// same cluster id. After `for_us` the operator replaces it. Skipped like the loss of a
+    /// machine.
     FoundAgain { for_us: u64 },
     /// The first machines of `order`, a majority, are lost for good. After `down_us` the operator
     /// makes a new cluster of the best disk that is left. `come_back`: then the lost machines come
     /// back with their disks. Skipped like the loss of one machine.
     LoseMajority { order: Vec<usize>, down_us: u64, come_back: bool },
-    /// An operator installs a program that supports levels up to this one, node by node.
+    /// An operator installs a server version that supports levels up to `level`, node by node.
     Install {
-        /// Positions of the nodes.
+        /// The indexes of the nodes, in the order of installation.
         order: Vec<usize>,
         level: u16,
         every_us: u64,
@@ -161,38 +164,38 @@ pub enum Fault {
     Move {
         nodes: Vec<usize>,
         exchange: bool,
-        /// By position of the node.
+        /// The downtime of each node, by its index.
         down_us: Vec<u64>,
     },
 }
 
-/// Which links are cut. `order` holds all positions, shuffled.
+/// The shape of a network partition. `order` holds the indexes of all nodes, shuffled.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Cut {
-    /// All links of one node, in both directions.
+    /// Cuts all links of one node, in both directions.
     Isolate(Target),
-    /// The links from a node to the others.
+    /// Cuts the links from a node to the others.
     Outbound(Target),
-    /// The links from the others to a node.
+    /// Cuts the links from the others to a node.
     Inbound(Target),
-    /// The link between two nodes.
+    /// Cuts the link between two nodes.
     Pair { from: Target, to: Target, both_ways: bool },
     /// The first nodes of `order` are separated from the others.
     Halves {
         order: Vec<usize>,
         /// The number of nodes on the first side.
         first: usize,
-        /// The leader is moved to the front of `order`.
+        /// Whether the leader is moved to the front of `order`.
         leader_first: bool,
     },
-    /// Two sides. Only the first node of `order` is connected to both.
+    /// Splits the cluster into two sides. Only the first node of `order` is connected to both.
     Bridge { order: Vec<usize> },
     /// Every node is connected to a majority, and no two nodes to the same one.
     MajoritiesRing { order: Vec<usize> },
 }
 
 impl Fault {
-    /// How long it is planned to last, in microseconds; 0: it happens at one instant.
+    /// Returns the planned duration of the fault in microseconds, or 0 if it is instantaneous.
     pub fn duration_us(&self) -> u64 {
         match self {
             Fault::Kill { down_us: us, .. }
@@ -258,7 +261,12 @@ impl Fault {
 }
 
 impl Cut {
-    /// The directed links, as (from, to), that are cut in a cluster of this size with this leader.
+    /// Returns the directed links, as (from, to), that are cut in a cluster of this size with this
+    /// leader.
+    ///
+    /// # Panics
+    ///
+    /// May panic if `order` does not hold every node, or if `first` exceeds their number.
     pub fn links(&self, node_count: usize, leader: Option<usize>) -> Vec<(usize, usize)> {
         let one = |target: Target| target.positions(node_count, leader)[0];
         let all = (0..node_count)
@@ -322,7 +330,7 @@ impl Cut {
 }
 
 impl Target {
-    /// The positions of the nodes in a cluster of this size with this leader.
+    /// Returns the indexes of the targeted nodes in a cluster of this size with this leader.
     pub fn positions(self, node_count: usize, leader: Option<usize>) -> Vec<usize> {
         match self {
             Target::Node(node) => vec![node % node_count],
@@ -337,6 +345,7 @@ impl Target {
 mod tests {
     use super::*;
 
+    /// Returns for each node the nodes that it can still hear, including itself.
     fn heard(cut: &Cut, node_count: usize, leader: Option<usize>) -> Vec<Vec<usize>> {
         let cut = cut.links(node_count, leader);
         let hears = |to: usize| {

@@ -1,5 +1,5 @@
-//! A whole cluster in one thread, from a seed: real `Node`s under the real `drive`, on a virtual
-//! clock, network and disk.
+//! Simulates a whole cluster in one thread, from a seed: real `Node`s run under the real `drive`,
+//! on a virtual clock, network and disk.
 //!
 //! Only the environment is simulated. Time advances to the next event. Messages are encoded as they
 //! would be on a socket, and may be late, lost or reordered. Links are cut and healed; processes

@@ -30,81 +30,82 @@ pub(crate) struct Host {
     /// acknowledged while such a disk held them were acknowledged correctly.
     pub(crate) former_disks: Vec<(NodeId, WatchedDisk)>,
     pub(crate) disk_plan: DiskPlan,
-    /// Random numbers of the disk.
+    /// The random number generator for the disk's sync times and crashes.
     pub(crate) disk_rng: Rng,
-    /// Random numbers of the processes: the seeds of their timeouts, and which inputs are handled
-    /// in one turn.
+    /// The random number generator for the processes: it seeds their timeouts, and decides which
+    /// inputs share a turn.
     pub(crate) rng: Rng,
-    /// Counts the processes on this machine, from 1.
+    /// The number of process starts on this machine so far.
     pub(crate) incarnation: u64,
     pub(crate) process: Option<Process>,
     /// The highest level that the installed program supports.
     pub(crate) program: u16,
     pub(crate) address: Address,
-    /// What its process knows of the names of its peers.
+    /// The process's state of name lookups for its peers.
     pub(crate) names: Names<Address>,
-    /// Lookups of its own name hang, even while its node is up.
+    /// Whether lookups of this machine's name hang, even while its node is up.
     pub(crate) is_nameless: bool,
-    /// The option `--peer`: the address of another node.
+    /// The bootstrap address (`--peer`) with which the node is started.
     pub(crate) seed: Option<Address>,
-    /// The machine has no power: it does not even refuse connections.
+    /// Whether the machine is powered off, so that it does not even refuse connections.
     pub(crate) has_no_power: bool,
     pub(crate) clock: Clock,
-    /// The process is paused, or waits for a sync, until then.
+    /// The time until which the process is paused, busy, or waiting for a sync.
     pub(crate) paused_until_us: u64,
-    /// Events that arrived during the pause.
+    /// The events that arrived while the process was paused.
     pub(crate) inbox: Vec<Event>,
-    /// The process has read the events of peers, and reads those of clients after its sync.
+    /// Whether the process has read the events of peers, and reads those of clients after its sync.
     pub(crate) clients_are_next: bool,
-    /// A tick was due during the pause.
+    /// Whether a tick was due while the process was paused.
     pub(crate) tick_postponed: bool,
     /// The time of the next `Event::TurnDue`.
     pub(crate) turn_at_us: Option<u64>,
-    /// Ticks are late: until when, and by how much at most.
+    /// The current fault that delays the node's ticks.
     pub(crate) late: (u64, u64),
-    /// New connections from peers are refused until then.
+    /// The time until which the node refuses new connections from peers.
     pub(crate) refuses_until_us: u64,
     /// How the process ends when its disk stops, and the downtime after that.
     pub(crate) planned_death: Option<(Death, u64)>,
     /// The downtime after a disk error.
     pub(crate) error_down_us: u64,
-    /// Disk operations until each of the next power cuts, and the downtime after each.
+    /// The remaining power cuts of a crash loop.
     pub(crate) crash_loop: (VecDeque<u64>, u64),
-    /// Another program has filled the disk, so recovery may fail for that reason.
+    /// Whether another program has filled the disk, so recovery may fail for that reason.
     pub(crate) is_full: bool,
     /// The number of slow syncs that are left, and the duration of each.
     pub(crate) slow_syncs: (u32, u64),
-    /// The number of the latest sync that ends by an event.
+    /// The sequence number of the latest timed sync, by which an outdated `Event::SyncDone` is
+    /// ignored.
     pub(crate) sync_number: u64,
-    /// A sync is in progress; an event will finish it.
+    /// Whether a sync is in progress, which an `Event::SyncDone` will finish.
     pub(crate) syncing: bool,
-    /// The process waits for a sync and handles no input: these messages are sent when the sync has
-    /// returned.
+    /// The messages to send when the current sync returns. `Some` while the process blocks on that
+    /// sync.
     pub(crate) after_sync: Option<Sent>,
-    /// The log was truncated during the sync.
+    /// Whether the log was truncated during the current sync.
     pub(crate) overtaken: bool,
-    /// The disk was wiped: the cluster may have to work without this node.
+    /// Whether the disk was wiped, so that the cluster may have to work without this node.
     pub(crate) wiped: bool,
-    /// Its disk is damaged, or the node is still repairing that.
+    /// The damage on the disk, until the node has finished repairing it.
     pub(crate) damage: Option<Damage>,
-    /// The machine was lost with its disk, and no new one has joined yet.
+    /// Whether the machine was lost with its disk, and no new one has joined yet.
     pub(crate) is_lost: bool,
-    /// It belongs to the cluster that was lost, or to one that was founded by mistake.
+    /// Whether the node belongs to a cluster that was lost, or that was founded by mistake.
     pub(crate) is_former: bool,
     /// The first incarnation that used the present disk.
     pub(crate) first_incarnation_on_disk: u64,
-    /// A node of the formed cluster has refused it.
+    /// Whether a member of the formed cluster has refused this node's greeting.
     pub(crate) refused: bool,
-    /// Inputs since the last call of `drive`.
+    /// The number of inputs since the last call of `drive`.
     pub(crate) inputs: u64,
     /// The disk as it was at the last start; see `Plan::sabotage`.
     pub(crate) backup: Option<FakeDisk>,
-    /// The newest snapshot that has been counted.
+    /// The newest snapshot of this node that was counted in the report.
     pub(crate) newest_snapshot: Option<EntryId>,
 }
 
 impl Host {
-    /// A machine with a new data directory.
+    /// Creates a machine with a new data directory.
     pub(crate) fn new(plan: &Plan, members: &[InitialMember], node: usize) -> Host {
         let named: Vec<(&str, &str)> = members
             .iter()
@@ -168,7 +169,7 @@ impl Host {
         }
     }
 
-    /// Replaces the disk.
+    /// Replaces the machine's disk and identity, and keeps the old disk in `former_disks`.
     pub(crate) fn set_disk(&mut self, identity: Identity, disk: WatchedDisk) {
         let node = std::mem::replace(&mut self.identity, identity).node;
         self.former_disks.push((node, std::mem::replace(&mut self.disk, disk)));
@@ -178,7 +179,7 @@ impl Host {
         self.first_incarnation_on_disk = self.incarnation + 1;
     }
 
-    /// Whether the disk of this member holds the entry, or a former disk of it did.
+    /// Returns whether the disk of this member holds the entry, or a former disk of it did.
     pub(crate) fn held(&self, member: NodeId, entry: EntryId) -> bool {
         let former = self.former_disks.iter().map(|(node, disk)| (*node, disk));
         former
@@ -186,7 +187,7 @@ impl Host {
             .any(|(node, disk)| node == member && disk.holds(entry))
     }
 
-    /// Another program fills the disk except for `free` bytes.
+    /// Fills the disk except for `free` bytes, as another program might.
     pub(crate) fn fill_disk(&mut self, free: u64) {
         self.disk.set_space(Some(self.disk.used() + free));
         self.is_full = true;

@@ -35,12 +35,12 @@ pub(crate) struct Packet {
     /// The incarnation of the sender.
     pub(crate) from_incarnation: u64,
     pub(crate) to: usize,
-    /// The incarnation that it was sent to.
+    /// The incarnation of the receiver to which the message was sent.
     pub(crate) to_incarnation: u64,
     pub(crate) purpose: Purpose,
-    /// The connection that it was sent on.
+    /// The number of the connection on which the message was sent.
     pub(crate) number: u64,
-    /// A copy of a message that has arrived before.
+    /// Whether this is a replayed copy of an earlier message.
     pub(crate) is_old: bool,
     pub(crate) sent_us: u64,
     pub(crate) frame: Rc<[u8]>,
@@ -52,39 +52,40 @@ pub(crate) struct Dial {
     pub(crate) from: usize,
     /// The incarnation of `from`.
     pub(crate) incarnation: u64,
-    /// The machine of the member that it wants to reach.
+    /// The machine of the member that the dialling node wants to reach.
     pub(crate) to: usize,
-    /// Where it expects that member.
+    /// The address at which the dialling node expects that member.
     pub(crate) address: Address,
     pub(crate) purpose: Purpose,
     pub(crate) number: u64,
 }
 
-/// One connection, as both ends see it.
+/// The state of one connection between two nodes, at both ends.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Connection {
-    /// The incarnation of the peer, while the node that dialled may send.
+    /// The incarnation of the peer, or `None` if the dialling node regards the connection as
+    /// closed.
     pub(crate) up: Option<u64>,
-    /// The ping that the node that dialled has no reply to yet.
+    /// The dialling node's unanswered ping, if any.
     pub(crate) ping: Option<Ping>,
-    /// The peer sends no receipt for a part of a frame before this time.
+    /// The earliest time at which the peer sends another receipt for a part of a frame.
     pub(crate) next_receipt_us: u64,
-    /// Counts connections and failed attempts.
+    /// The sequence number of the current connection or attempt, which rises with each close.
     pub(crate) number: u64,
-    /// The connection that the peer reads from, if any.
+    /// The number of the connection that the peer reads from, if any.
     pub(crate) accepted: Option<u64>,
     /// When the link has transmitted all queued bytes.
     free_at_us: u64,
     last_arrival_us: u64,
     queued_bytes: u64,
-    /// Messages that wait for the end of a cut; only in order.
+    /// The messages that wait for a cut to heal. Only in-order networks keep them.
     stalled: VecDeque<Packet>,
 }
 
 /// A ping and its reply. They cause no events: both ends look at them when they tick or wake up.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ping {
-    /// When the peer can read it, or has read it.
+    /// The time at which the peer can read the ping, or has read it.
     pub(crate) read_us: u64,
     /// The delay of the reply.
     pub(crate) back_us: u64,
@@ -93,7 +94,7 @@ pub(crate) struct Ping {
 }
 
 impl Connection {
-    /// Called after the handshake: the connection is empty.
+    /// Marks the connection as open and empty, after the handshake.
     pub(crate) fn open(&mut self, to_incarnation: u64) {
         let number = self.number;
         *self = Connection {
@@ -104,61 +105,61 @@ impl Connection {
         };
     }
 
-    /// The node that dialled closes the connection, or learns that it has ended. Data in transit
-    /// may still be read. Returns whether the handshake had been completed.
+    /// Closes the dialling node's end of the connection. Data in transit may still be read. Returns
+    /// whether the handshake had been completed.
     pub(crate) fn close(&mut self) -> bool {
         self.number += 1;
         self.up.take().is_some()
     }
 
-    /// The peer no longer reads from it.
+    /// Closes the peer's end of the connection, and drops the messages that wait for a cut to heal.
     pub(crate) fn stop_reading(&mut self) {
         self.accepted = None;
         self.stalled.clear();
     }
 
-    /// A queued message was lost by a script's network conditions, or is a copy that is dropped: it
-    /// frees its space in the queue.
+    /// Frees the queue capacity of a message of `len` bytes that was dropped on its way.
     pub(crate) fn never_arrives(&mut self, len: u64) {
         self.queued_bytes = self.queued_bytes.saturating_sub(len);
     }
 }
 
-/// The delays of a message: it may arrive once, twice or never.
+/// The delivery delays of a message, which may arrive once, twice or never.
 pub(crate) type Delays = [Option<u64>; 2];
 
 /// The result of sending a message.
 pub(crate) enum Posted {
-    /// The delays, and whether the network has lost the message, so that the connection had to send
-    /// it again.
+    /// The message was sent. If the network has lost it, it arrives only on an in-order connection,
+    /// after a retransmission.
     InTransit(Delays, bool),
     NotConnected,
-    /// The queue is full.
+    /// The message was dropped because the connection's queue is full.
     QueueFull,
 }
 
-/// Old messages that are kept for replays, per directed link.
+/// The maximum number of old messages that are kept for replays, per directed link.
 const OLD_MAX: usize = 48;
 /// The delay of a retransmission.
 const REPEAT_US: u64 = 200_000;
 
-/// All links between nodes, by position.
+/// The simulated network: all directed links between nodes, and their connections.
 pub(crate) struct Network {
     plan: NetworkPlan,
     node_count: usize,
     /// The number of current cuts of each link.
     cuts: Vec<u32>,
     temporary_quality: Vec<Option<(u64, LinkQuality)>>,
-    /// Three for each link.
+    /// The connections of all links, three for each.
     connections: Vec<Connection>,
-    /// The server's own logic for them: when to dial, to send a ping, or to disconnect.
+    /// For each link, the server's own logic that decides when to dial, to ping, or to disconnect.
     peer_links: Vec<PeerLinks>,
     /// Random numbers for the pauses between dials.
     jitter: Rng,
     old: Vec<VecDeque<Packet>>,
     keeps_old: bool,
     rngs: Vec<Rng>,
-    /// By node: its faults are over. Links between two such nodes are good, whatever the plan says.
+    /// For each node, whether its faults are over. Links between two such nodes are good, whatever
+    /// the plan says.
     pub(crate) is_calm: Vec<bool>,
 }
 
@@ -199,7 +200,7 @@ impl Network {
         &mut self.peer_links[link]
     }
 
-    /// The next action of a connection's `Link`.
+    /// Returns the next action that the server's `Link` wants for a connection.
     pub(crate) fn poll(
         &mut self,
         from: usize,
@@ -230,7 +231,7 @@ impl Network {
         self.is_open(a, b) && self.is_open(b, a)
     }
 
-    /// The links that are cut, each from one node to another.
+    /// Returns the directed links that are cut, as (from, to).
     pub(crate) fn cut_links(&self) -> impl Iterator<Item = (usize, usize)> {
         let cut = (0..self.cuts.len()).filter(|link| self.cuts[*link] > 0);
         cut.map(|link| (link / self.node_count, link % self.node_count))
@@ -291,13 +292,13 @@ impl Network {
         }
     }
 
-    /// Whether a link has been good since the end of its faults.
+    /// Returns whether the faults of both nodes are over.
     pub(crate) fn is_calm_between(&self, a: usize, b: usize) -> bool {
         self.is_calm[a] && self.is_calm[b]
     }
 
-    /// Messages on links without faults arrive by `at_us`, even if the link was slow when they were
-    /// sent.
+    /// Stops the connections between nodes without faults from holding pings and later messages
+    /// back beyond `at_us`.
     pub(crate) fn hasten(&mut self, at_us: u64) {
         for link in 0..self.cuts.len() {
             if !self.is_calm_between(link / self.node_count, link % self.node_count) {
@@ -314,14 +315,16 @@ impl Network {
 
     // Messages.
 
-    /// The delay of events that are no messages: a connection attempt, or the end of a connection.
+    /// Draws the one-way delay of something other than a message, such as a connection attempt or a
+    /// close.
     pub(crate) fn delay_us(&mut self, from: usize, to: usize) -> u64 {
         let quality = self.quality(from, to);
         let link = self.link(from, to);
         quality.base_us + self.rngs[link].u64(0..=quality.jitter_us)
     }
 
-    /// A ping arrives after the messages in transit on its connection. Pings are never lost.
+    /// Sends a ping, which arrives after the messages in transit on its connection. Pings are never
+    /// lost.
     pub(crate) fn ping(&mut self, now_us: u64, from: usize, to: usize, purpose: Purpose) {
         let there_us = self.delay_us(from, to);
         let back_us = self.delay_us(to, from);
@@ -394,8 +397,8 @@ impl Network {
         Posted::InTransit(delays, false)
     }
 
-    /// A message arrives: whether the peer reads it. If the link is cut, messages in order are kept
-    /// until the end of the cut.
+    /// Decides whether the receiver reads an arriving message. If the link is cut, an in-order
+    /// connection keeps the message until the cut heals.
     pub(crate) fn arrived(&mut self, packet: &Packet, incarnation: u64) -> Arrived {
         let Packet { from, to, to_incarnation, purpose, number, is_old, .. } = *packet;
         let is_open = self.is_open(from, to);
@@ -427,7 +430,8 @@ impl Network {
         }
     }
 
-    /// The delay until the messages that waited for the end of a cut arrive, if there are any.
+    /// Returns the delay until the messages that waited for the end of a cut arrive, if there are
+    /// any.
     pub(crate) fn resumes_in_us(&mut self, from: usize, to: usize) -> Option<u64> {
         let waits = Purpose::ALL
             .into_iter()
@@ -437,7 +441,7 @@ impl Network {
             .then(|| self.quality(from, to).base_us + self.rngs[link].u64(0..REPEAT_US))
     }
 
-    /// The messages that waited for the end of a cut, in order.
+    /// Removes and returns the messages that waited for the end of a cut, in order.
     pub(crate) fn take_stalled(&mut self, from: usize, to: usize) -> Vec<Packet> {
         if !self.is_open(from, to) {
             return Vec::new(); // cut again
@@ -465,7 +469,7 @@ impl Network {
         }
     }
 
-    /// Some old messages of a link.
+    /// Returns up to `count` old messages of a link for a replay, chosen with the seed `pick`.
     pub(crate) fn pick_old(&self, from: usize, to: usize, pick: u64, count: u32) -> Vec<Packet> {
         let old = &self.old[self.link(from, to)];
         let mut rng = Rng::with_seed(pick);
@@ -474,7 +478,7 @@ impl Network {
     }
 }
 
-/// The links that are cut.
+/// Lists the links that are cut.
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (number, (from, to)) in self.cut_links().enumerate() {
@@ -487,18 +491,18 @@ impl fmt::Display for Network {
 /// The result of the arrival of a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Arrived {
-    /// The peer reads it.
+    /// The receiver reads the message.
     Read,
     /// The link is cut: the message is lost, or kept until the end of the cut.
     Cut,
-    /// The connection is closed.
+    /// The message is dropped, because its connection was closed before it arrived.
     TooLate,
 }
 
-/// Totals of all nodes.
+/// Counters of the messages between all nodes.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Traffic {
-    /// Messages that are not replies.
+    /// The number of messages that are not replies.
     pub requests: u64,
     /// The bytes of all messages.
     pub bytes: u64,

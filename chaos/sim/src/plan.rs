@@ -35,14 +35,14 @@ pub struct Plan {
     pub seed: u64,
     pub profile: Profile,
     pub node_count: usize,
-    /// The calls of the clients, and the faults of the clients.
+    /// The requests that the clients send, and the faults that they suffer.
     pub workload: Workload,
-    /// The duration of the faults. Then they end for a majority, which must serve, and at last for
-    /// all nodes.
+    /// The duration of the phase in which faults are injected. Then they end for a majority, which
+    /// must serve, and at last for all nodes.
     pub faulty_us: u64,
     /// The kinds of faults that this run has.
     pub kinds: BTreeSet<FaultKind>,
-    /// Ordered by time.
+    /// The scheduled faults, ordered by time.
     pub faults: Vec<Planned>,
     pub clocks: Vec<ClockPlan>,
     /// The time of the first start of each node.
@@ -52,63 +52,64 @@ pub struct Plan {
     pub network: NetworkPlan,
     /// For each machine, whether lookups of its name hang while its node is down.
     pub loses_name: Vec<bool>,
-    /// The log size for which segments are chosen: a segment is a quarter of this.
+    /// The log size in bytes from which the segment size is derived: a segment is a quarter of
+    /// this.
     pub segments_for: u64,
     /// The log size in bytes above which a snapshot is taken. Tiny, so that snapshots are frequent.
     pub max_log_bytes: MaxLogBytes,
     /// The number of entries above which a snapshot is taken.
     pub max_log_entries: Option<u64>,
-    /// `--avoid-leading` of each node.
+    /// Whether each node runs with `--avoid-leading`.
     pub avoids_leading: Vec<bool>,
-    /// `--max-data-bytes` of each node.
+    /// The value of `--max-data-bytes` of each node.
     pub max_data_bytes: Vec<Option<u64>>,
-    /// The memory of each machine, which limits only the history.
+    /// The memory size of each machine, which limits only the key history.
     pub memory_bytes: Vec<Option<u64>>,
     /// The size of each node's disk until the faults end; `None`: unlimited.
     pub disk_bytes: Vec<Option<u64>>,
-    /// The order in which nodes are chosen for the majority that must serve while the others are in
-    /// the state of `rest`.
+    /// The order in which nodes are chosen for the majority whose faults end first.
     pub core_order: Vec<usize>,
-    /// The state of each node that is not chosen.
+    /// For each node, the state that it is put in if it is outside the majority whose faults end
+    /// first.
     pub rest: Vec<MinorityState>,
-    /// At each start the first node gets the disk of its previous start: a promise is broken on
-    /// purpose, to show a failure.
+    /// Whether each start rolls the first node's disk back to its previous start. This loses synced
+    /// data on purpose, to demonstrate a failure.
     pub sabotage: bool,
 }
 
-/// The clock of a node.
+/// The drift and the tick delays of a node's clock.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClockPlan {
-    /// The microseconds that it counts in 1000 true ones.
+    /// The rate of the clock: the microseconds that it counts in 1000 true ones.
     pub rate_permille: u64,
-    /// The longest delay of ticks.
+    /// The longest random delay of a tick.
     pub late_us: u64,
 }
 
 /// The timer settings of all nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Ticks {
-    /// Length of a tick on a true clock.
+    /// The length of a tick on a true clock.
     pub tick_us: u64,
-    /// Ticks between heartbeats.
+    /// The number of ticks between heartbeats.
     pub heartbeat_ticks: u32,
-    /// Ticks of the shortest election timeout.
+    /// The shortest election timeout, in ticks.
     pub election_ticks: u32,
 }
 
 /// The speed of a disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DiskPlan {
-    /// The node goes on during a save, as a real one does while a save waits for disk space.
-    /// Otherwise the node waits for them, as the real loop does, and handles no event.
+    /// Whether the node keeps handling events during a sync, as a real one does while a save waits
+    /// for disk space. Otherwise the node blocks until the sync returns, as the real loop does.
     pub background_sync: bool,
-    /// The shortest sync.
+    /// The shortest duration of a sync.
     pub sync_us_min: u64,
-    /// The longest usual sync.
+    /// The longest duration of a sync, apart from latency spikes.
     pub sync_us_max: u64,
-    /// One sync in so many is much longer; 0: none.
+    /// The mean number of syncs per latency spike, or 0 for no spikes.
     pub spike_in: u32,
-    /// The longest of those.
+    /// The longest duration of a sync during a latency spike.
     pub spike_us_max: u64,
     /// How long reads and writes take.
     pub speed: DiskSpeed,
@@ -119,13 +120,13 @@ pub struct DiskPlan {
 pub enum MinorityState {
     Down,
     Paused,
-    /// All its links are cut.
+    /// All links of the node are cut.
     CutOff,
-    /// Messages to it are lost, messages from it arrive.
+    /// Messages to the node are lost, but its own arrive.
     InboundCut,
-    /// Messages from it are lost, messages to it arrive.
+    /// Messages from the node are lost, but it still receives.
     OutboundCut,
-    /// It is killed and restarted again and again, and its links lose every second message.
+    /// The node is killed and restarted again and again, and its links lose half of the messages.
     Restless,
 }
 
@@ -154,12 +155,16 @@ impl fmt::Display for MinorityState {
     }
 }
 
-/// Nodes start within this time of each other. If they all started at once, their ticks would
-/// coincide, which real machines' ticks do not.
+/// The time within which all nodes start, unless the run has late starts. If they all started at
+/// once, their ticks would coincide, which real machines' ticks do not.
 const EARLY_US: u64 = 20_000;
 
 impl Plan {
     /// Draws the plan of a seed.
+    ///
+    /// # Panics
+    ///
+    /// May panic if `node_count` is below 2, because some faults need a second node.
     pub fn draw(seed: u64, node_count: usize, profile: Profile) -> Plan {
         let mut rng = stream(seed, "kinds");
         let kinds: BTreeSet<FaultKind> = FaultKind::ALL
@@ -350,7 +355,8 @@ impl Plan {
         plan
     }
 
-    /// The default limit of the log, scaled down together with the slices of snapshots.
+    /// Uses the default snapshot policy, with its log limits and snapshot slices scaled down to the
+    /// size of a run.
     fn scale_defaults(&mut self, rng: &mut Rng) {
         (self.max_log_bytes, self.max_log_entries) = (MaxLogBytes::Default, None);
         self.workload.bounds = Bounds {
@@ -362,7 +368,8 @@ impl Plan {
         };
     }
 
-    /// Lets age and memory limit the history, too. One run in four has room for a quiet prefix.
+    /// Draws limits of age and memory for the key history. One run in four gets a budget that is
+    /// large enough to keep the history of a rarely written prefix.
     fn scale_history(&mut self, rng: &mut Rng) {
         let bounds = &mut self.workload.bounds;
         if rng.u32(..4) == 0 {
@@ -376,7 +383,7 @@ impl Plan {
         self.memory_bytes.fill_with(|| (rng.u32(..8) == 0).then(|| rng.u64(100_000..600_000)));
     }
 
-    /// See `Profile::Large`.
+    /// Adapts the plan to [`Profile::Large`]: steady overwrites of a large state.
     fn make_large(&mut self, rng: &mut Rng) {
         self.workload = Workload { cache_count: 0, ..self.workload.clone().large(rng) };
         self.scale_defaults(rng);
@@ -396,7 +403,8 @@ impl Plan {
         }
     }
 
-    /// This plan without one kind of fault. All others happen at the same times as before.
+    /// Returns a copy of this plan without one kind of fault. All others happen at the same times
+    /// as before.
     pub fn without(&self, kind: FaultKind) -> Plan {
         let mut plan = self.clone();
         plan.kinds.remove(&kind);
@@ -430,7 +438,7 @@ impl Plan {
         plan
     }
 
-    /// A plan without faults.
+    /// Draws a plan without faults.
     pub fn calm(seed: u64, node_count: usize) -> Plan {
         Plan::draw(seed, node_count, Profile::Calm)
     }
@@ -464,12 +472,12 @@ impl Default for Ticks {
 }
 
 impl Ticks {
-    /// The shortest election timeout on a true clock.
+    /// Returns the shortest election timeout on a true clock.
     pub fn election_us(&self) -> u64 {
         self.tick_us * u64::from(self.election_ticks)
     }
 
-    /// The timeouts of connections between nodes.
+    /// Returns the timeouts of connections between nodes.
     pub(crate) fn pace(&self) -> LinkTimeouts {
         LinkTimeouts {
             heartbeat: Duration::from_micros(self.heartbeat_us()),
@@ -477,14 +485,14 @@ impl Ticks {
         }
     }
 
-    /// The time between two heartbeats on a true clock.
+    /// Returns the time between two heartbeats on a true clock.
     pub fn heartbeat_us(&self) -> u64 {
         self.tick_us * u64::from(self.heartbeat_ticks)
     }
 }
 
 impl DiskPlan {
-    /// A fast disk.
+    /// Returns a fast disk, whose syncs take at most a millisecond.
     pub fn good(background_sync: bool) -> DiskPlan {
         DiskPlan {
             background_sync,
@@ -496,12 +504,12 @@ impl DiskPlan {
         }
     }
 
-    /// A common cloud volume.
+    /// Returns a disk with the speed of a common cloud volume.
     pub fn cloud() -> DiskPlan {
         DiskPlan { sync_us_min: 500, speed: DiskSpeed::CLOUD, ..DiskPlan::good(false) }
     }
 
-    /// Syncs take no time at all.
+    /// Returns a disk whose syncs take no time.
     pub fn instant() -> DiskPlan {
         DiskPlan { sync_us_min: 0, sync_us_max: 0, ..DiskPlan::good(false) }
     }
@@ -523,7 +531,7 @@ impl DiskPlan {
         }
     }
 
-    /// Whether a power cut can happen during a sync.
+    /// Returns whether a power cut can happen during a sync.
     pub(crate) fn takes_time(&self) -> bool {
         self.sync_us_max > 0
     }
@@ -535,7 +543,8 @@ impl DiskPlan {
     }
 }
 
-/// The random numbers of this seed for one purpose.
+/// Returns the random number generator of this seed for one purpose, independent of those for other
+/// purposes.
 pub(crate) fn stream(seed: u64, purpose: &str) -> Rng {
     let spread = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
     Rng::with_seed(purpose.bytes().fold(seed ^ 0xcbf2_9ce4_8422_2325, spread))

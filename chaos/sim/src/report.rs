@@ -13,103 +13,106 @@ use crate::faults::effects::Effects;
 /// Counters of a run. They show whether the run has tested anything.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Report {
-    /// Requests of the hostile user that were done, denied, and refused as busy.
+    /// The number of requests of the hostile user that were done, denied, and refused as busy.
     pub hostile: [u64; 3],
-    /// Virtual time, microseconds.
+    /// The duration of the run in microseconds of virtual time.
     pub simulated_us: u64,
-    /// Calls that have ended, with any outcome.
+    /// The number of calls that have ended, with any outcome.
     pub calls: u64,
-    /// Acknowledged writes: each was decided at the position in its reply.
+    /// The number of acknowledged writes.
     pub acknowledged: u64,
-    /// Transactions that have taken effect.
+    /// The number of transactions that have taken effect.
     pub committed: u64,
-    /// Transactions that had no effect because a check did not hold.
+    /// The number of transactions that had no effect because a check did not hold.
     pub checks_failed: u64,
-    /// Last writes that ended as unknown during a change of members, and were made again.
+    /// The number of final writes that ended as unknown during a membership change, and were
+    /// retried.
     pub last_writes_lost: u64,
-    /// Answered reads of a key.
+    /// The number of answered gets.
     pub reads: u64,
-    /// Answered scans.
+    /// The number of answered range reads.
     pub scans: u64,
-    /// The pages of these scans.
+    /// The number of pages that range reads have returned.
     pub pages: u64,
-    /// Changes that watches have returned.
+    /// The number of changes that watches have returned.
     pub changes: u64,
-    /// Answers that have brought news to followers.
+    /// The number of replies that brought an update to a watching clerk.
     pub followed: u64,
-    /// Reads that clerks have answered from their memory.
+    /// The number of reads that clerks have answered from their caches.
     pub cached_reads: u64,
-    /// Writes that clerks have made in their memory at first.
+    /// The number of writes that clerks have buffered in their caches.
     pub buffered_writes: u64,
-    /// Watches of changes that no node had any more.
+    /// The number of watches and reads of the past that failed because the history no longer
+    /// reached back far enough.
     pub positions_gone: u64,
     /// Whether the history has dropped changes for its limits, beyond any compaction.
     pub has_trimmed: bool,
-    /// Ranges without a view that were compared with the model.
+    /// The number of range reads that were served without a view, and compared with the model.
     pub old_reads: u64,
-    /// Lists of leases or locks, and backups, that were compared with it.
+    /// The number of backups and lists of leases or locks that were compared with the model.
     pub lists: u64,
-    /// Transactions whose reads were compared with it.
+    /// The number of transactions with reads that were compared with the model.
     pub full_transactions: u64,
-    /// Length of the longest key that was written, bytes.
+    /// The length in bytes of the longest key that was written.
     pub longest_key: usize,
-    /// Length of the longest value that was read, bytes.
+    /// The length in bytes of the longest value that was read or written.
     pub longest_value: usize,
-    /// Writes that were sent to nodes again.
+    /// The number of writes that were sent to nodes again.
     pub retries: u64,
-    /// Calls with an unknown outcome.
+    /// The number of calls with an unknown outcome.
     pub unknown: u64,
-    /// Calls that certainly had no effect.
+    /// The number of calls that certainly had no effect.
     pub not_done: u64,
-    /// Appends that were refused because the value would have exceeded its limit.
+    /// The number of appends that were refused because the value would have exceeded its limit.
     pub too_long: u64,
-    /// Calls of unknown outcome that were resumed.
+    /// The number of calls of unknown outcome that were resumed.
     pub resumes: u64,
-    /// Of these, calls whose outcome is known now.
+    /// The number of resumed calls whose outcome became known.
     pub settled: u64,
-    /// Of these, calls that can never be settled, because their session has been evicted.
+    /// The number of resumed calls whose outcome stays unknown, because their session was evicted.
     pub expired: u64,
-    /// Loads that were resumed, with a fence after the earlier writes.
+    /// The number of bulk loads that were resumed, with a fence after their earlier writes.
     pub fences: u64,
-    /// Keys whose history was proved linearizable without positions.
+    /// The number of keys whose calls were proved linearizable without the help of log positions.
     pub keys_alone: u64,
-    /// Keys for which that search reached its limit.
+    /// The number of keys for which the linearizability search without log positions reached its
+    /// limit.
     pub keys_given_up: u64,
-    /// Clerks that were lost during their calls, and replaced.
+    /// The number of clerks that were killed and replaced.
     pub clerks_lost: u64,
-    /// Times that a clerk was cut off from some nodes.
+    /// The number of times that a clerk was cut off from some nodes.
     pub clerk_cuts: u64,
-    /// Processes killed.
+    /// The number of processes that were ended by a kill, a stop or a power cut.
     pub kills: u64,
-    /// Terms that had a leader.
+    /// The number of terms that had a leader.
     pub leader_changes: u64,
-    /// Snapshots that nodes have taken or received.
+    /// The number of snapshots that nodes have taken or received.
     pub snapshots: u64,
-    /// Snapshots that a node has received and installed.
+    /// The number of snapshots that a node has received and installed.
     pub installs: u64,
-    /// Disks wiped before any node knew that the cluster was formed.
+    /// The number of disks wiped before any node knew that the cluster was formed.
     pub early_wipes: u64,
-    /// Disks wiped later.
+    /// The number of disks wiped after the cluster was formed.
     pub late_wipes: u64,
-    /// Disks that were full for a while.
+    /// The number of disks that were full for a while.
     pub full_disks: u64,
-    /// Syncs that took longer than an election timeout.
+    /// The number of syncs that took longer than an election timeout.
     pub slow_syncs: u64,
-    /// Receipts for parts of long frames.
+    /// The number of receipts for parts of long frames.
     pub receipts: u64,
-    /// Connections between nodes that have ended.
+    /// The number of connections between nodes that have ended.
     pub breaks: u64,
-    /// Turns that handled more than one message or request.
+    /// The number of turns that handled more than one message or request.
     pub batches: u64,
-    /// Log truncations because of conflicting entries.
+    /// The number of log truncations because of conflicting entries.
     pub truncations: u64,
-    /// Saves that finished only after a truncation.
+    /// The number of saves during whose sync the log was truncated.
     pub overtaken_saves: u64,
-    /// Rare paths that nodes have taken.
+    /// How often nodes have taken each rare code path.
     pub reached: Reached,
-    /// The effects of the faults.
+    /// How often each effect of a fault has happened.
     pub effects: Effects,
-    /// Time from the end of the faults for a majority until it served, microseconds.
+    /// The time that a majority needed to serve again after the end of its faults.
     pub core_us: u64,
     /// A digest of all events in order: equal for equal seeds.
     pub trace_digest: u64,

@@ -20,7 +20,7 @@ pub struct Run {
 
 #[derive(Clone, Copy)]
 enum Phase {
-    /// Faults happen.
+    /// The planned faults are being injected.
     Faults,
     /// The faults are over for a majority, which must serve before the deadline.
     Core { deadline_us: u64 },
@@ -28,16 +28,20 @@ enum Phase {
     Recovery { deadline_us: u64 },
 }
 
-/// The number of events that a failure shows.
+/// The number of trace events that a failure report shows.
 const LAST_EVENTS: usize = 200;
 
-/// Runs a plan to its end. If it fails, it is repeated to record the last events.
+/// Runs a plan to its end.
+///
+/// # Errors
+///
+/// Returns the first violated rule. The run is repeated to record the events that led to it.
 pub fn run(plan: &Plan) -> Result<Report, Failure> {
     Run::new(plan).finish().map_err(|failure| explain(plan, failure))
 }
 
-/// Adds the last events to a failure by repeating the run. If the run does not fail in the same
-/// way, that is the failure.
+/// Adds the last events to a failure by repeating the run. If the second run does not fail in the
+/// same way, returns a violation of determinism instead.
 pub fn explain(plan: &Plan, failure: Failure) -> Failure {
     let mut again = Run::new(plan);
     again.keep_events(Keep::Last(LAST_EVENTS));
@@ -58,14 +62,22 @@ pub fn explain(plan: &Plan, failure: Failure) -> Failure {
     }
 }
 
-/// Runs a plan twice. Returns the report if both runs are equal.
+/// Runs a plan twice, and returns the report.
+///
+/// # Errors
+///
+/// Fails if a rule is violated, or if the two runs differ.
 pub fn run_twice(plan: &Plan) -> Result<Report, Failure> {
     let report = run(plan)?;
     repeat(plan, &report)?;
     Ok(report)
 }
 
-/// Repeats a run; it must give the same report.
+/// Runs a plan again, to check that it gives the same `report`.
+///
+/// # Errors
+///
+/// Reports a violation of determinism if this run fails or gives another report.
 pub fn repeat(plan: &Plan, report: &Report) -> Result<(), Failure> {
     let then = match Run::new(plan).finish() {
         Ok(again) if again == *report => return Ok(()),
@@ -87,12 +99,16 @@ pub fn repeat(plan: &Plan, report: &Report) -> Result<(), Failure> {
 const SAME_SEED_SAME_RUN: &str = "the same seed must give the same run";
 
 impl Run {
-    /// A run at virtual time 0.
+    /// Creates a run at virtual time 0.
     pub fn new(plan: &Plan) -> Run {
         Run { world: World::new(plan.clone()), phase: Phase::Faults }
     }
 
-    /// Runs to the end.
+    /// Runs the rest of the plan, and returns the report.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first violated rule or failed assertion of a node.
     pub fn finish(mut self) -> Result<Report, Failure> {
         loop {
             if let Some(report) = self.advance(u64::MAX)? {
@@ -103,6 +119,10 @@ impl Run {
 
     /// Runs for at most `for_us` microseconds of virtual time. Returns the report if the run has
     /// ended.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first violated rule or failed assertion of a node. The run cannot continue then.
     pub fn advance(&mut self, for_us: u64) -> Result<Option<Report>, Failure> {
         let until_us = self.world.now_us.saturating_add(for_us);
         let advanced = failure::catch(|| {
@@ -120,7 +140,7 @@ impl Run {
         })
     }
 
-    /// Records events from now on, until they are taken. This does not affect the run.
+    /// Keeps trace events from now on, for [`Run::take_events`]. This does not affect the run.
     pub fn keep_events(&mut self, keep: Keep) {
         self.world.trace.keep(keep);
     }
@@ -130,7 +150,7 @@ impl Run {
         self.world.recording = Some(Box::default());
     }
 
-    /// Ends the recording, and returns it.
+    /// Stops recording for the player, and returns the playback.
     pub fn take_recording(&mut self) -> Playback {
         recording::finish(&mut self.world)
     }
@@ -140,12 +160,17 @@ impl Run {
         self.world.trace.take()
     }
 
-    /// The state of all nodes; `None`: down.
+    /// Returns the state of each node, or `None` for a node that is down.
     pub fn nodes(&self) -> Vec<Option<NodeView>> {
         self.world.hosts.iter().map(|host| host.process.as_ref().map(NodeView::of)).collect()
     }
 
-    /// The data directory of a node: path and content of every file, as a process would read them.
+    /// Returns the path and content of every file in a node's data directory, as a process would
+    /// read them.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the cluster has no such node.
     pub fn files(&self, node: usize) -> Vec<(String, Vec<u8>)> {
         let disk = &self.world.hosts[node].disk;
         disk.files()
@@ -154,19 +179,19 @@ impl Run {
             .collect()
     }
 
-    /// The node that leads in the highest term, counted from 0, and that term.
+    /// Returns the node that leads in the highest term, counted from 0, and that term.
     pub fn leader(&self) -> Option<(usize, u64)> {
         let node = crate::faults::inject::leader(&self.world)?;
         Some((node, self.world.hosts[node].process.as_ref()?.raft().term().0))
     }
 
-    /// The calls of the clients so far, as the checker gets them.
+    /// Returns the recording of the clients' calls so far, as the linearizability checker gets it.
     pub fn history(&self) -> checker::Recording {
         let clerks = &self.world.clerks;
         crate::checks::history::history(&clerks.calls, Some(&clerks.ledger))
     }
 
-    /// The counters so far.
+    /// Returns the counters so far.
     pub fn report(&self) -> Report {
         Report { trace_digest: self.world.trace.digest, ..self.world.report.clone() }
     }
@@ -175,7 +200,8 @@ impl Run {
         self.world.now_us
     }
 
-    /// Runs within the present phase.
+    /// Runs until `until_us` or the end of the current phase. Returns the report if the run has
+    /// ended.
     fn on(&mut self, until_us: u64) -> Option<Report> {
         match self.phase {
             Phase::Faults => {

@@ -12,7 +12,8 @@ use self::stage::{Stage, Unmet};
 use crate::report::failure::{self, Broken};
 use crate::report::recording::{self, Playback};
 
-/// Timeouts are random, and a script may need some luck with them, such as who is elected.
+/// The number of seeds that are tried for a story. Timeouts are random, and a script may need some
+/// luck with them, such as who is elected.
 const SEEDS_MAX: u64 = 100;
 
 pub const STORIES: [Story; 9] = [
@@ -30,15 +31,15 @@ pub const STORIES: [Story; 9] = [
 pub struct Story {
     pub name: &'static str,
     pub title: &'static str,
-    /// The section of the Raft paper.
+    /// The section of the Raft paper that the story illustrates.
     pub section: &'static str,
-    /// How the story can break an assumption of Raft.
+    /// The assumption of Raft that the story can break on request, in words.
     pub flaw: Option<&'static str>,
     node_count: usize,
     script: fn(&mut Stage) -> Result<(), Unmet>,
 }
 
-/// A story that has reached its end.
+/// The result of playing a story to its end.
 pub struct Played {
     pub recording: Playback,
     /// The simulator's rules that the flaw has violated.
@@ -46,8 +47,12 @@ pub struct Played {
 }
 
 impl Story {
-    /// Plays the story with the first seed that suits its script, and with its flaw if
-    /// `is_broken`. Fails if no seed does, or if any violates a rule although nothing is broken.
+    /// Plays the story with the first seed that suits its script, and with its flaw if `is_broken`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no seed suits the script, if a node panics, or if a rule is violated without the
+    /// flaw.
     pub fn play(&self, is_broken: bool) -> Result<Played, String> {
         let mut furthest = (0, String::new());
         // With even seeds syncs take no time, so a log in the picture is also on its disk.

@@ -34,7 +34,8 @@ use crate::report::Report;
 use crate::report::recording::{self, Playback};
 use crate::report::trace::Trace;
 
-/// Whether a script loses this frame from one node to another.
+/// A script's filter, which is given sender, receiver and frame, and returns whether to drop the
+/// frame.
 type Loses = Box<dyn FnMut(usize, usize, &PeerFrame<'_>) -> bool>;
 
 pub(crate) struct World {
@@ -48,37 +49,40 @@ pub(crate) struct World {
     /// The network conditions that a script has set; otherwise those of the plan apply.
     pub(crate) conditions: Option<Conditions>,
     pub(crate) loses: Loses,
-    /// Decodes received frames, for all nodes: only one node is handled at a time.
+    /// The buffer in which received frames are decoded. All nodes share it, because only one runs
+    /// at a time.
     pub(crate) received: FrameBuffer,
-    /// The frame that is being encoded, for all nodes.
+    /// The buffer in which outgoing frames are encoded, shared by all nodes.
     pub(crate) sent: Vec<u8>,
-    /// The messages between nodes so far.
+    /// Counters of the messages between nodes.
     pub(crate) traffic: Traffic,
     pub(crate) clerks: Clerks,
     pub(crate) hostile: Option<Hostile>,
     pub(crate) checker: Checker,
     pub(crate) trace: Trace,
-    /// Only if somebody wants to watch the run.
+    /// The data collected for the player, if the run is being recorded.
     pub(crate) recording: Option<Box<Playback>>,
     pub(crate) report: Report,
     pub(crate) triggers: Triggers,
-    /// No new faults begin.
+    /// Whether the fault phase is over, so that no new faults begin.
     pub(crate) calm: bool,
-    /// This node reads the events that arrived during its pause: it is driven only after all of
-    /// them.
+    /// The node that is reading the events that arrived during its pause. It is driven only after
+    /// it has read them all.
     pub(crate) waking: Option<usize>,
-    /// The majority that must serve while the other nodes cannot; before and after that phase all
-    /// nodes.
+    /// The majority that must serve while the other nodes still have faults. Outside that phase,
+    /// this holds all nodes.
     pub(crate) core: Vec<usize>,
-    /// The write that must be done when the faults are over for a majority.
+    /// The index in `clerks.calls` of the write that must succeed once the faults are over for a
+    /// majority.
     pub(crate) last_write: Option<usize>,
-    /// A node has reported that the cluster is formed.
+    /// Whether a node has reported that the cluster is formed.
     pub(crate) formed: bool,
     /// The change of the members that the operator is making.
     pub(crate) member_change: Option<PendingChange>,
-    /// Places for which a new machine has still to join the new cluster.
+    /// The machines that have yet to be replaced and join a recovered cluster.
     pub(crate) joins_due: Vec<usize>,
-    /// The cluster before the last one that was recovered.
+    /// The checks of a second cluster: the one lost before the last recovery, or one founded by
+    /// mistake.
     pub(crate) former: Option<Box<LostCluster>>,
 }
 
@@ -132,12 +136,13 @@ impl World {
 
     // Time.
 
+    /// Schedules an event `delay_us` from now.
     pub(crate) fn after(&mut self, delay_us: u64, event: Event) {
         self.events.push(self.now_us + delay_us, event);
     }
 
-    /// Messages between nodes without faults arrive by `at_us`, even if their links were slow when
-    /// they were sent.
+    /// Makes the messages between nodes without faults arrive by `at_us`, even if their links were
+    /// slow when they were sent.
     pub(crate) fn hasten_messages(&mut self, at_us: u64) {
         self.network.hasten(at_us);
         self.events.hasten(at_us, |event| match event {
@@ -148,7 +153,7 @@ impl World {
         });
     }
 
-    /// Handles events until virtual time `end_us`, or until `done`.
+    /// Handles events until virtual time `end_us`, or until `done` holds. Returns whether it holds.
     pub(crate) fn until(&mut self, end_us: u64, mut done: impl FnMut(&World) -> bool) -> bool {
         recording::look(self);
         let gauge = progress::Gauge::new(self.plan.seed, self.now_us);

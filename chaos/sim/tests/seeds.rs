@@ -10,7 +10,7 @@ use test_support::effort::share;
 use wire::LEVEL_MAX;
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
 
-/// As in `chaos`: a simulated second makes thousands of allocations.
+/// The allocator that `chaos` uses too, because a simulated second makes thousands of allocations.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -18,7 +18,7 @@ fn run(plan: &Plan) -> Report {
     sim::run(plan).unwrap_or_else(|failure| panic!("{failure}"))
 }
 
-/// Set by `cargo xtask test --seed N`; otherwise random.
+/// Returns the first seed to run: the one from `cargo xtask test --seed N`, or else a random one.
 fn first_seed() -> u64 {
     let now = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
@@ -50,7 +50,7 @@ const OFTEN_REACHED: [&str; 19] = [
     "unsent votes or acknowledgements are dropped by a newer term",
 ];
 
-/// The events that a range of this length may miss by chance. All others happen many times.
+/// The counters that may stay 0 by chance over a range of seeds. All others must rise.
 const RARE: [&str; 3] = ["early_wipes", "late_wipes", "overtaken_saves"];
 
 type Count = fn(&Report) -> u64;
@@ -157,7 +157,8 @@ fn five_nodes_are_linearizable_under_random_faults() {
     run_range(5, share(100));
 }
 
-/// The default profile rarely draws such a seed.
+/// Runs seeds until keys and values have reached their size limits, which the default profile
+/// rarely does.
 #[test]
 #[ignore = "full tier"]
 fn keys_and_values_of_every_size_are_read_as_written() {
@@ -208,8 +209,8 @@ fn a_damaged_minority_heals_and_breaks_no_promise() {
     );
 }
 
-/// Every read of all accounts shows the same total, and the history of all transfers is judged as a
-/// whole.
+/// Every read of all accounts shows the same total, and the recording of all transfers is judged as
+/// a whole.
 #[test]
 #[ignore = "full tier"]
 fn transfers_between_accounts_lose_nothing_under_random_faults() {
@@ -219,7 +220,7 @@ fn transfers_between_accounts_lose_nothing_under_random_faults() {
     );
 }
 
-/// A follower's view is compared with the state at every position that it reaches.
+/// A watcher's copy of the keys must match the state at every position that it reaches.
 #[test]
 #[ignore = "full tier"]
 fn followers_of_keys_with_leases_see_every_change_under_random_faults() {
@@ -259,7 +260,7 @@ fn a_quiet_prefix_is_never_gone_while_busy_keys_lose_their_past() {
     assert!((1..=4).map(|seed| report(seed).old_reads).sum::<u64>() > 10, "inconclusive");
 }
 
-/// After every entry of the log, what each client has in its memory is compared with the state.
+/// Every client's cache must match the state after every entry of the log.
 #[test]
 #[ignore = "full tier"]
 fn reads_from_memory_are_never_out_of_date_under_random_faults() {
@@ -277,7 +278,8 @@ fn overwrites_of_a_large_state_are_done_in_time_while_a_majority_is_healthy() {
     }
 }
 
-/// The profile's own check fails a run in which writes stop for too long.
+/// Runs fresh seeds of a profile with slow or overloaded nodes, and returns their reports. The
+/// profile's own check fails a run in which writes stop for too long.
 fn run_strained(profile: Profile) -> Vec<Report> {
     let first = first_seed();
     println!("seeds from {first} on (again with: KVRAFT_SEED={first})");
@@ -297,7 +299,8 @@ fn writes_go_on_beside_a_slow_member_on_cloud_volumes() {
     run_strained(Profile::Cloud);
 }
 
-/// The four fast voters began new elections while the fifth was still saving its vote.
+/// A cluster with one slow member forms: the four fast voters must not keep starting elections
+/// while the fifth is saving its vote.
 #[test]
 #[ignore = "full tier"]
 fn a_cluster_forms_although_one_of_five_members_is_slow() {
@@ -352,7 +355,8 @@ fn a_leader_at_its_limit_of_memory_hands_over_to_a_majority_with_higher_limits()
     assert!((0..3).any(hands_over));
 }
 
-/// The only assumption about clocks: that of a client is at most 5 % slower than that of any node.
+/// A cache becomes stale, and the checks notice, if its clock is too slow. Caches assume that a
+/// client's clock is at most 5 % slower than any node's.
 #[test]
 #[ignore = "full tier"]
 fn a_client_with_too_slow_a_clock_reads_old_values_from_memory() {
@@ -362,12 +366,12 @@ fn a_client_with_too_slow_a_clock_reads_old_values_from_memory() {
         plan.workload.fault_every_us = Some(200_000); // clients are cut off, and their claims end
         sim::run(&plan).err().map(|failure| failure.to_string())
     };
-    // 15 was the first seed that showed it
+    // The search begins at a seed that is known to fail, to save time.
     let failure = (15..200).find_map(is_old).expect("it is noticed");
     assert!(failure.contains("a cache must never be stale"), "{failure}");
 }
 
-/// Runs a plan with only these faults.
+/// Returns a plan for three nodes with only these faults, at these times.
 fn story(seed: u64, faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
     let planned =
         faults.into_iter().map(|(at_us, fault)| Planned { at_us, fault }).collect::<Vec<Planned>>();
@@ -375,9 +379,8 @@ fn story(seed: u64, faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
     Plan { kinds, faults: planned, ..Plan::calm(seed, 3) }
 }
 
-/// Found by seed 743918408 of an earlier plan, which reported an error of the node: all nodes were
-/// to be killed at one of their next disk operations. One reached it during a sync, and was then
-/// paused until the end of the faults.
+/// A node reaches its planned kill during a sync, and is then paused until the faults end. Its exit
+/// must count as that kill, not as an error of the node.
 #[test]
 #[ignore = "full tier"]
 fn a_planned_kill_happens_even_if_its_sync_returns_after_the_end_of_the_faults() {
@@ -393,9 +396,8 @@ fn a_planned_kill_happens_even_if_its_sync_returns_after_the_end_of_the_faults()
     assert!(killed > share(50), "{killed} were killed");
 }
 
-/// Found by seeds 1000584 and 1001809 of an earlier plan: a node outside the majority was to be
-/// paused, but its disk had just interrupted its start. It started again and became the leader, and
-/// no client reached it.
+/// A node outside the final majority is paused even if a crash loop delays its start. Otherwise it
+/// could become a leader that no client reaches.
 #[test]
 fn a_node_outside_the_final_majority_stays_paused_even_if_it_starts_late() {
     for seed in 1..=share(20) {
@@ -407,8 +409,8 @@ fn a_node_outside_the_final_majority_stays_paused_even_if_it_starts_late() {
     }
 }
 
-/// Found by seed 1691194066 of an earlier plan (five nodes): all disks were full at the end of the
-/// faults. The leader correctly refused the last writes, and they were not repeated.
+/// The cluster serves again although both followers' disks were full until the faults ended. The
+/// leader may still refuse the final write at first, so that must be retried.
 #[test]
 #[ignore = "full tier"]
 fn disks_that_were_full_until_the_end_of_the_faults_accept_writes_again() {
@@ -431,9 +433,8 @@ fn disks_that_were_full_until_the_end_of_the_faults_accept_writes_again() {
     assert!(refused > share(50), "{refused} calls met a full disk");
 }
 
-/// Found by seed 2095235642 of an earlier plan (five nodes): a long value was in transit on a link
-/// with 20 KB a second at the end of the faults. It blocked the link for 45 s more, although the
-/// link was good by then.
+/// A long value that is in transit at 20 KB a second when the faults end must not keep blocking its
+/// link.
 #[test]
 fn long_values_in_transit_on_slow_links_block_nothing_after_the_end_of_the_faults() {
     for seed in 1..=share(5) {
@@ -462,8 +463,8 @@ fn machines_that_have_all_moved_find_each_other_if_one_address_is_known() {
     }
 }
 
-/// Found by seed 179785161320 (seven nodes): the operator asked again and again for a member at an
-/// address that the log gives to another one, which is refused because its disk was wiped.
+/// The operator adds a member at an address that the log still gives to a wiped, refused member. It
+/// must switch to another address instead of retrying for ever.
 #[test]
 fn a_new_member_gets_another_address_if_the_log_gives_its_own_to_a_refused_one() {
     for seed in 1..=share(10) {
@@ -532,7 +533,8 @@ fn a_founder_that_founds_the_cluster_again_expels_nobody() {
     }
 }
 
-/// Found by seed 938528837: the second new cluster of a run had the id of the first one.
+/// A run recovers twice from the loss of a majority, and the two new clusters must have different
+/// ids.
 #[test]
 #[ignore = "full tier"]
 fn a_second_new_cluster_refuses_the_members_of_the_first() {
@@ -601,8 +603,8 @@ fn a_last_write_that_is_lost_with_a_removed_node_is_made_again() {
     println!("seed {seed}");
 }
 
-/// Found by seed 174748761: the memory of views was so small that the end of one lease ended a scan
-/// of a quiet cluster.
+/// The final scan of a run is retried if it is lost, because the expiry of a single lease exceeds
+/// the tiny memory limit of views.
 #[test]
 #[ignore = "full tier"]
 fn a_last_scan_that_the_end_of_a_lease_has_ended_is_made_again() {

@@ -1,4 +1,4 @@
-//! The recorded events of a run.
+//! Tests of the event trace of a run.
 
 use sim::{Keep, Plan, Profile, Report, Run};
 

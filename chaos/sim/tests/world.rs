@@ -1,10 +1,10 @@
-//! The simulator follows its plan: every kind of fault has its effect, and without faults there is
-//! none.
+//! Tests that the simulator follows its plan: every kind of fault has its effect, and without
+//! faults there is none.
 
 use sim::{Effect, Effects, Fault, FaultKind, Plan, Profile, Reached, run};
 use test_support::effort;
 
-/// As in `chaos`: a simulated second makes thousands of allocations.
+/// The allocator that `chaos` uses too, because a simulated second makes thousands of allocations.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -42,8 +42,8 @@ fn every_fault_has_its_effect() {
     );
 }
 
-/// The rare paths in a run of the profile `storm`, either without kills and power cuts, or only
-/// with those that a certain event triggers.
+/// Returns the rare paths in a run of the profile `storm`, either without kills and power cuts, or
+/// only with those that a certain event triggers.
 fn reached_by_waiting(seed: u64, waiting: bool) -> Reached {
     let mut plan = Plan::draw(seed, 5, Profile::Storm);
     for planned in &mut plan.faults {
@@ -67,7 +67,8 @@ fn reached_by_waiting(seed: u64, waiting: bool) -> Reached {
     run(&plan).unwrap_or_else(|failure| panic!("{failure}")).reached
 }
 
-/// Always uses the same seeds, because others may miss a path by chance.
+/// Triggered crashes reach rare paths that the same runs miss without them. The seeds are fixed,
+/// because others may miss a path by chance.
 #[test]
 #[ignore = "full tier"]
 fn faults_that_wait_for_a_condition_reach_it() {
@@ -91,7 +92,7 @@ fn faults_that_wait_for_a_condition_reach_it() {
     }
 }
 
-/// Heartbeats wait behind appends that take seconds.
+/// The leader keeps leading although its heartbeats wait behind appends that take seconds.
 #[test]
 fn slow_links_depose_no_leader() {
     for seed in 1..=effort::share(10) {

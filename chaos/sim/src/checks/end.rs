@@ -1,5 +1,5 @@
-//! The checks at the end of a run, when no call is pending: the state of the nodes must match the
-//! acknowledged writes.
+//! The checks at the end of a run, when no request is pending: the state of the nodes must match
+//! the acknowledged writes.
 
 use std::collections::BTreeSet;
 
@@ -19,15 +19,18 @@ use crate::report::failure::{FailureKind, broken, must};
 use crate::report::words::{Named, ended, instead, shown, tried};
 use crate::world::World;
 
-/// The time limit for a write, and for a scan of all keys.
+/// The time limit for each of the final requests: a write, and a scan of all keys.
 const LAST_CALLS_US: u64 = 10_000_000;
 
-/// For one seed in so many the history is also checked without positions.
+/// The interval of the seeds whose recording is also checked without the help of log positions.
 const ANSWERS_ALONE_EVERY: u64 = 16;
 
-/// The limits of such a search: some milliseconds per key.
+/// The limits of a linearizability search without log positions, which allow some milliseconds per
+/// key.
 const ANSWERS_ALONE: Limits = Limits { steps_max: 20_000, states_max: 20_000 };
 
+/// Returns whether all members have applied the whole log, and no request, repair or change is
+/// pending.
 pub(crate) fn has_converged(world: &World) -> bool {
     let everywhere = |host: &Host| {
         // A leader may begin to trim the history although no client writes.
@@ -41,7 +44,7 @@ pub(crate) fn has_converged(world: &World) -> bool {
         && members(world).all(everywhere)
 }
 
-/// All nodes except those that were refused because their disks were wiped.
+/// Returns all nodes except those that were refused because their disks were wiped.
 pub(crate) fn members(world: &World) -> impl Iterator<Item = &Host> {
     world.hosts.iter().filter(|host| !host.refused)
 }
@@ -69,6 +72,7 @@ pub(crate) fn describe(world: &World) -> String {
     world.hosts.iter().map(node).chain([world.clerks.describe()]).collect()
 }
 
+/// Makes the final requests and runs all checks of the end of a run.
 pub(crate) fn judge(world: &mut World) {
     last_calls(world);
     world.report.simulated_us = world.now_us;
@@ -121,7 +125,7 @@ fn last_calls(world: &mut World) {
             recovery::liveness_report(world),
         );
     }
-    // Resent requests open scans that nobody reads. They can keep a follower from opening its own
+    // Resent requests open scans that nobody reads. They can keep a watcher from opening its own
     // until they time out.
     let may_refuse_scans = world
         .hosts
@@ -139,7 +143,7 @@ fn last_calls(world: &mut World) {
     scan_at(world, nodes);
 }
 
-/// Scans all keys on these nodes. A scan may be lost if its limits are small and a lease ends
+/// Scans all keys on these nodes. A scan may be lost if its limits are small and a lease expires
 /// meanwhile, and is then made again.
 fn scan_at(world: &mut World, mut nodes: Vec<usize>) {
     let end_us = world.now_us + LAST_CALLS_US;
@@ -173,7 +177,8 @@ fn scan_at(world: &mut World, mut nodes: Vec<usize>) {
     }
 }
 
-/// The state of every member must match the applied writes.
+/// Checks that the keys and level of every member match the ledger, and that its sessions stay
+/// within their limit.
 fn compare_states(world: &World) {
     let ledger = &world.clerks.ledger;
     for host in members(world) {
@@ -213,8 +218,8 @@ fn compare_states(world: &World) {
     }
 }
 
-/// A call that ended as "not done" had no effect, and no call took effect twice, even if it was
-/// sent under several numbers.
+/// Checks that no write took effect after it was reported as not done, after its fence, or twice,
+/// even under different ids.
 pub(crate) fn judge_outcomes(world: &World) {
     for call in &world.clerks.calls {
         let effects: Vec<Index> = call
@@ -252,8 +257,9 @@ pub(crate) fn judge_outcomes(world: &World) {
     }
 }
 
-/// With positions the order of the operations is known, and checking it is fast. For some seeds the
-/// checker must also find an order without positions, within its limits.
+/// Checks that the recording is linearizable. With positions the order of the operations is known,
+/// and checking it is fast. For some seeds the checker must also find an order without positions,
+/// within its limits.
 pub(crate) fn judge_history(world: &mut World) {
     let clerks = &world.clerks;
     let verdict = checker::check(&history(&clerks.calls, Some(&clerks.ledger)), &Limits::default());
@@ -284,7 +290,8 @@ pub(crate) fn judge_history(world: &mut World) {
     }
 }
 
-/// What an operation has done on one key. Of a transaction that is its write.
+/// Returns the part of an operation that concerns `key`, if any. For a transaction, that is its
+/// write of the key.
 fn on_key(op: &Op, key: &[u8]) -> Option<Op> {
     let Call::Transaction { writes, .. } = &op.call else {
         return (op.call.key() == Some(key)).then(|| op.clone());

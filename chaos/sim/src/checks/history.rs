@@ -1,5 +1,5 @@
 //! Compares the results of calls with the applied writes: at once where that is possible, and as a
-//! history at the end.
+//! recording at the end.
 
 use std::collections::BTreeMap;
 
@@ -31,13 +31,14 @@ use crate::report::words::{Named, ShowWritten, tried};
 use crate::world::World;
 use crate::world::event::{Due, Event};
 
-/// The delay before the last write is repeated, if it has failed.
+/// The delay before the final write of a run is retried, if it has failed.
 const LAST_WRITE_AGAIN_US: u64 = 100_000;
 
-/// No client writes this value: a compare-and-swap that expects it always fails.
+/// A value that no client writes, so that a compare-and-swap that expects it always fails.
 const NEVER_WRITTEN: &[u8] = b"never written";
 
-/// A request has reached a node.
+/// Counts a request that reaches a node as a retry, if it is a write that any node has received
+/// before.
 pub(crate) fn note_request(world: &mut World, request: &wire::Request<'_>) {
     if let wire::Request::Write { command } = request
         && let Ok(Command::Write { write_id: call, .. }) = Command::decode(command)
@@ -47,13 +48,15 @@ pub(crate) fn note_request(world: &mut World, request: &wire::Request<'_>) {
     }
 }
 
-/// A call has ended. It may still be resumed.
+/// Counts the outcome of a finished call, and checks it against the ledger. The call may still be
+/// resumed.
 pub(crate) fn note_outcome(world: &mut World, place: usize) {
     let call = &mut world.clerks.calls[place];
     call.fenced_at = match &call.outcome {
         Some(Ok(Answer::Written(written))) => Some(written.position),
         Some(Ok(Answer::Transacted(done))) => Some(done.position),
-        // Its session has been evicted, so no earlier call of the session can take effect any more.
+        // Its session has been evicted, so no earlier write of the session can take effect any
+        // more.
         Some(Err(ClerkError::Unknown { resume: None, .. })) => {
             Some(world.clerks.ledger.last_index())
         }
@@ -199,7 +202,7 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
                 panic!("the state of a lock is no answer to {:?}", call.request)
             };
             let holds = ledger.leases().and_then(|leases| leases.holds(name, *token));
-            // Once it holds the lock, it does so until it ends.
+            // Once a claim holds the lock, it does so until the claim ends.
             let is_true = match state {
                 ClaimState::Held => holds != Some(false),
                 ClaimState::Ended => holds.is_none(),
@@ -267,8 +270,8 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
     }
 }
 
-/// A lease has ended by itself: its whole time must have passed since the last renewal that
-/// succeeded was requested.
+/// Checks that a lease has not expired early: its whole TTL must have passed since its last
+/// successful grant or renewal was requested.
 pub(crate) fn check_timed_out(world: &World, lease: LeaseId) {
     let fastest_permille =
         world.plan.clocks.iter().map(|clock| clock.rate_permille).max().unwrap_or(1_000);
@@ -298,7 +301,7 @@ pub(crate) fn check_timed_out(world: &World, lease: LeaseId) {
     }
 }
 
-/// The time of a lease that a clerk has got.
+/// Returns the TTL with which a lease was granted to a clerk.
 fn ttl_ms(world: &World, lease: LeaseId) -> Option<u64> {
     world.clerks.calls.iter().find_map(|call| match &call.outcome {
         Some(Ok(Answer::Written(written))) if LeaseId::granted_at(written.position) == lease => {
@@ -308,8 +311,8 @@ fn ttl_ms(world: &World, lease: LeaseId) -> Option<u64> {
     })
 }
 
-/// A client may be told that a call can never be settled only if its session has been evicted, or
-/// if a fence follows the call.
+/// Checks that a write is reported as unknown for good only if its session was evicted, or if a
+/// fence follows it.
 fn check_forgotten(world: &World, place: usize) {
     let call = &world.clerks.calls[place];
     let Some(Err(ClerkError::Unknown { resume: None, endpoints })) = &call.outcome else { return };
@@ -328,7 +331,7 @@ fn check_forgotten(world: &World, place: usize) {
     );
 }
 
-/// The time of the lease that this call grants.
+/// Returns the TTL of the lease that this request grants, if it grants one.
 fn granted_ttl_ms(request: &Request) -> Option<u64> {
     match request.op()? {
         wire::Op::Lease(LeaseOp::Grant { ttl_ms }) => Some(ttl_ms),
@@ -340,7 +343,8 @@ fn is_leased(key: &[u8]) -> bool {
     key.starts_with(LEASED)
 }
 
-/// A result "done" must match the client's own write, as it was applied.
+/// Checks that the reply to a write refers to the client's own entry, and reports what that entry
+/// did.
 fn check_write(
     call: &Call,
     written: &Written,
@@ -405,13 +409,13 @@ fn check_write(
     );
 }
 
-/// All calls as operations. With a ledger, a write of unknown outcome gets the position at which it
-/// was applied, or is left out if it was not. Without one the history holds only what the clients
-/// know.
+/// Converts all calls to a recording for the linearizability checker. With a ledger, a write of
+/// unknown outcome gets the position at which it was applied, or counts as failed if it was not.
+/// Without one, the recording holds only what the clients know.
 pub(crate) fn history(calls: &[Call], ledger: Option<&Ledger>) -> Recording {
     let mut history = Recording::new();
-    // The end of a lease deletes keys, and new keys begin above the versions of deleted ones. The
-    // checker cannot know that; the ledger does.
+    // The expiry of a lease deletes keys, and new keys begin above the versions of deleted ones.
+    // The checker cannot know that; the ledger does.
     let has_leases = calls
         .iter()
         .any(|call| call.request.op().is_some_and(|op| op.keys().into_iter().any(is_leased)));
@@ -423,6 +427,8 @@ pub(crate) fn history(calls: &[Call], ledger: Option<&Ledger>) -> Recording {
     history
 }
 
+/// Converts a call to an operation of the checker, or returns `None` if only the ledger can judge
+/// it.
 fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
     let effect =
         call.identities.iter().find_map(|identity| Some((*identity, ledger?.effect(identity)?)));
@@ -473,7 +479,7 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
                         .ok(returned_ns?, RecordedAnswer::CheckFailed(last))
                         .at(written.position.0)
                 }
-                // a value would have been too long, or a lease has ended
+                // A value would have been too long, or a lease has expired.
                 _ => op(asked).fail(returned_ns?),
             }
         }
@@ -511,8 +517,8 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
     Some(op)
 }
 
-/// A linearizable read as a call of the checker, with its records and its position. `None`: only
-/// the ledger can judge it.
+/// Converts a linearizable read to a call of the checker, with its records and its position.
+/// Returns `None` if only the ledger can judge the read.
 fn read<'a>(query: &Query, answer: &'a Answer) -> Option<(RecordedCall, &'a [KeyRecord], Index)> {
     match (query, answer) {
         (Query::Get { stale: false, keys }, Answer::Records { position, records, .. }) => {
@@ -537,7 +543,7 @@ fn read<'a>(query: &Query, answer: &'a Answer) -> Option<(RecordedCall, &'a [Key
     }
 }
 
-/// A write as an operation of the checker, which does not support compare-and-swap by version. A
+/// Converts a write to a call of the checker, which does not support compare-and-swap by version. A
 /// successful one becomes a put with a checked version; a failed one becomes a compare-and-swap
 /// that expects a value which no client writes.
 fn asked(request: &Request, swapped: bool, ledger: Option<&Ledger>) -> RecordedCall {
@@ -556,7 +562,8 @@ fn asked(request: &Request, swapped: bool, ledger: Option<&Ledger>) -> RecordedC
     RecordedCall::Cas { key: shorten(key), expect, value: shorten(value) }
 }
 
-/// Any other write is drawn only for keys that the checker does not see.
+/// Converts an unconditional write of one key to a call of the checker. The kinds that the checker
+/// lacks are drawn only for keys that it does not see.
 fn write_asked(key: &[u8], write: Write<'_>) -> RecordedCall {
     let key = shorten(key);
     match write {
@@ -568,9 +575,9 @@ fn write_asked(key: &[u8], write: Write<'_>) -> RecordedCall {
     }
 }
 
-/// A transaction as an operation of the checker, which only compares values, and does not see keys
-/// with leases. The ledger knows the value of a version; other conditions are left out. `failed`:
-/// the check that did not hold; it becomes the last one.
+/// Converts a transaction to a call of the checker, which only compares values, and does not see
+/// keys with leases. The ledger knows the value of a version; other conditions are left out.
+/// `failed`: the check that did not hold; it becomes the last one.
 fn transaction_asked(
     txn: &Txn<'_>,
     failed: Option<usize>,

@@ -1,5 +1,5 @@
-//! The leases and locks as they must be after an entry: computed by separate code, from the log
-//! alone.
+//! A model of the leases and locks after each entry, computed from the log alone and without the
+//! server's code.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,13 @@ use wire::{
     Compare, Condition, KeyLease, LeaseId, LeaseOp, LeaseStatus, LockClaim, LockOp, NewLease, Op,
 };
 
-/// See the [module](self).
+/// The model of all leases, leased keys and claims at one position.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub(crate) struct Leases {
     known: BTreeMap<LeaseId, Lease>,
     /// The lease of each key that has one.
     pub(crate) keys: BTreeMap<Vec<u8>, LeaseId>,
-    /// By name and token.
+    /// The claims of locks and caches, by name and token.
     claims: BTreeMap<(Vec<u8>, Index), Claim>,
 }
 
@@ -31,13 +31,13 @@ struct Claim {
 struct Lease {
     ttl_ms: u64,
     end_ms: u64,
-    /// It was granted by a write of keys, and goes with the last of them.
+    /// Whether the lease was granted implicitly with keys or a claim, and so is removed with the
+    /// last of them.
     with_keys: bool,
 }
 
 impl Leases {
-    /// The leases that have ended because of their time when an entry at `time_ms` comes, in
-    /// contrast to `after` it.
+    /// Returns the leases whose TTL ran out before `time_ms`, and which no longer exist in `after`.
     pub(crate) fn timed_out<'a>(
         &'a self,
         after: &'a Leases,
@@ -85,12 +85,12 @@ impl Leases {
         gone
     }
 
-    /// Whether an entry of this time may use the lease.
+    /// Returns whether the lease exists and has not expired at cluster time `time_ms`.
     pub(crate) fn is_alive(&self, id: LeaseId, time_ms: u64) -> bool {
         self.known.get(&id).is_some_and(|lease| time_ms <= lease.end_ms)
     }
 
-    /// The key was written or deleted, and belongs to this lease now.
+    /// Attaches a written key to `lease`, or detaches the key with `None`.
     pub(crate) fn written(&mut self, key: &[u8], lease: Option<LeaseId>) {
         self.keys.remove(key);
         if let Some(lease) = lease {
@@ -98,8 +98,8 @@ impl Leases {
         }
     }
 
-    /// All keys of a write were `written`. Leases that were granted with their keys, and have none
-    /// any more, end now.
+    /// Removes the implicitly granted leases that have no keys or claims left. Call it after
+    /// `written` for all keys of a write.
     pub(crate) fn end_unused(&mut self) {
         let Leases { known, keys, claims, .. } = self;
         known.retain(|id, lease| {
@@ -112,7 +112,7 @@ impl Leases {
         self.known.insert(id, Lease { ttl_ms, end_ms: time_ms + ttl_ms, with_keys });
     }
 
-    /// Returns the keys that go at once.
+    /// Grants, renews or revokes a lease. Returns the keys that are deleted at once.
     pub(crate) fn change(&mut self, op: LeaseOp, granted: LeaseId, time_ms: u64) -> Vec<Vec<u8>> {
         match op {
             LeaseOp::Grant { ttl_ms } => self.grant(granted, ttl_ms, time_ms, false),
@@ -159,20 +159,20 @@ impl Leases {
         }
     }
 
-    /// A recovered cluster has no claims.
+    /// Removes all claims, as the recovery of a cluster does.
     pub(crate) fn end_claims(&mut self) {
         self.claims.clear();
         self.end_unused();
     }
 
-    /// The client of a cache does not use this claim any more.
+    /// Removes the cache claim with this token.
     pub(crate) fn end_cache(&mut self, token: Index) {
         self.claims.retain(|(_, known), claim| *known != token || !claim.cache);
         self.end_unused();
     }
 
-    /// Whether a claim holds its lock; `None`: there is none. A lock belongs to its first claim, or
-    /// to all in front of the first exclusive one.
+    /// Returns whether a claim holds its lock, or `None` if there is no such claim. A lock belongs
+    /// to its first claim, or to all in front of the first exclusive one.
     pub(crate) fn holds(&self, name: &[u8], token: Index) -> Option<bool> {
         let claim = self.claims.get(&(name.to_vec(), token))?;
         let mut before = self.claims.range((name.to_vec(), Index(0))..(name.to_vec(), token));
@@ -182,7 +182,8 @@ impl Leases {
         )
     }
 
-    /// Whether a client has claimed a key for its cache that this operation must not write.
+    /// Returns whether a cache's claim forbids this operation, for example because it writes a
+    /// cached key.
     pub(crate) fn forbid(&self, op: &Op<'_>) -> bool {
         let overlap = |one: &[u8], other: &[u8]| one.starts_with(other) || other.starts_with(one);
         let txn = super::writes::as_txn(op).unwrap_or_default();
@@ -206,7 +207,7 @@ impl Leases {
         })
     }
 
-    /// As a node lists them, with a lease that has no time left.
+    /// Returns all claims as a node lists them, but with 0 as the remaining time of their leases.
     pub(crate) fn claims(&self) -> Vec<LockClaim> {
         let listed = |((name, token), claim): (&(Vec<u8>, Index), &Claim)| LockClaim {
             name: name.clone(),
@@ -219,7 +220,7 @@ impl Leases {
         self.claims.iter().map(listed).collect()
     }
 
-    /// As a node lists them.
+    /// Returns all leases as a node lists them at cluster time `time_ms`.
     pub(crate) fn list(&self, time_ms: u64) -> Vec<LeaseStatus> {
         let status = |(id, lease): (&LeaseId, &Lease)| LeaseStatus {
             lease: *id,

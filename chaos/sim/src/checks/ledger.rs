@@ -1,6 +1,6 @@
-//! All applied entries, each once, in the order of the log, and their effects on the keys. The
-//! effects are computed here by separate code. Which commands ran is read from the nodes' states,
-//! not from their session tables.
+//! The ledger: all applied entries, each once, in the order of the log, and their effects on the
+//! keys. The effects are computed here by separate code. Which commands ran is read from the nodes'
+//! states, not from their session tables.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -19,22 +19,23 @@ use crate::clients::past::QUIET_HISTORY_BYTES;
 use crate::report::failure::must;
 use crate::report::words::{Named, ShowOp, held, shown};
 
-/// See the [module](self).
+/// An independent model of the keys and leases at every position, against which each applied entry
+/// is checked.
 #[derive(Clone, Default)]
 pub(crate) struct Ledger {
-    /// From index 1 on: the bytes of the entry, and the digest of the state after it.
+    /// The applied entries from index 1 on, each with the digest of the state after it.
     entries: Vec<(Vec<u8>, u64)>,
-    /// All values that a key has had, each with the index from which on it had it.
+    /// The history of each key: its value after each change, with the index of that change.
     keys: BTreeMap<Vec<u8>, Vec<(Index, Option<Value>)>>,
     /// The highest version of any deleted key: the next new key starts above it.
     pub(super) deleted_version: u64,
     /// Cluster time of the last entry.
     time_ms: u64,
-    /// After each entry that has changed them.
+    /// The leases and claims after each entry that has changed them.
     leases: Vec<(Index, Leases)>,
-    /// Leases that have ended by themselves since `World` last looked.
+    /// The leases that have expired and have yet to be checked for early expiry.
     pub(crate) timed_out: Vec<LeaseId>,
-    /// Writes that had an effect, and where.
+    /// The position of each write that took effect.
     effects: BTreeMap<Identity, Index>,
     /// Renewals of a lease in the same millisecond as another one. The state does not show whether
     /// they had an effect or were refused.
@@ -43,11 +44,12 @@ pub(crate) struct Ledger {
     pub(crate) renumbered_at: Vec<Index>,
     /// Whether any entry has compacted or trimmed the history.
     pub(crate) is_history_cut: bool,
-    /// Up to here, an admin or a very small machine may have taken the history of quiet keys.
+    /// The position up to which a compaction or a very small budget may have dropped even the
+    /// history of rarely written keys.
     pub(crate) quiet_lost_until: Index,
     /// The highest position that a client has tried to compact.
     pub(crate) compacted: Index,
-    /// For each write of keys in the log: the replies that agree with what the state shows.
+    /// For each write of keys in the log, the replies that would agree with its observed effect.
     pub(crate) expected: BTreeMap<Index, Vec<Expected>>,
     pub(crate) levels: Levels,
     /// The number of entries that had no effect because the write was repeated or refused.
@@ -55,7 +57,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// A node has just applied `entry`.
+    /// Checks an entry that a node has just applied, and adds it to the ledger if it is new.
     pub(crate) fn applied(&mut self, id: NodeId, state: &State, entry: &[u8]) {
         let known = self.entries.len();
         self.add(id, state, entry);
@@ -120,6 +122,7 @@ impl Ledger {
         }
     }
 
+    /// Notes how far an entry may have compacted or trimmed the key history.
     fn note_history(&mut self, entry: &[u8]) {
         let until = match (write_in(entry), Command::decode(&entry[ENTRY_HEADER_LEN..])) {
             (Some((_, Op::History(HistoryOp::Compact { position, .. }))), _) => {
@@ -138,7 +141,7 @@ impl Ledger {
         self.quiet_lost_until = self.quiet_lost_until.max(Index(until));
     }
 
-    /// The wall time of an entry, or 0 if there is none.
+    /// Returns the wall time of an entry, or 0 if there is none.
     pub(crate) fn wall_ms(&self, index: Index) -> u64 {
         let entry = (Index(0) < index).then(|| self.entries.get(place(index))).flatten();
         entry
@@ -146,7 +149,7 @@ impl Ledger {
             .map_or(0, |header| header.wall_ms)
     }
 
-    /// The leases after the last entry.
+    /// Returns the leases after the last entry.
     pub(crate) fn leases(&self) -> Option<&Leases> {
         self.leases.last().map(|(_, leases)| leases)
     }
@@ -162,7 +165,7 @@ impl Ledger {
         self.keys.entry(key.to_vec()).or_default().push((index, after));
     }
 
-    /// A client's write was applied. It has had an effect if the state shows it.
+    /// Applies a client's write to the model, if the node's state shows that it took effect.
     fn write(
         &mut self,
         identity: Identity,
@@ -234,7 +237,7 @@ impl Ledger {
     }
 
     /// Compares the state with the model of a write, and keeps the replies that would be true.
-    /// Returns the changes of keys. A repeated or refused call has none.
+    /// Returns the changes of keys. A repeated or refused write has none.
     fn shown_changes(
         &mut self,
         op: &Op<'_>,
@@ -275,8 +278,8 @@ impl Ledger {
 
     // After the loss of a majority.
 
-    /// A survivor of the lost cluster has this entry. If the cluster had committed another one in
-    /// its place, that one and all later ones are lost.
+    /// Adds an entry that the survivor of a lost cluster replays. If the cluster had committed
+    /// another one in its place, that one and all later ones are lost.
     pub(crate) fn recovers(&mut self, id: NodeId, state: &State, entry: &[u8]) {
         let before = state.last_applied().index.prev();
         if self.entries.get(place(before.next())).is_some_and(|(known, _)| known != entry) {
@@ -285,7 +288,8 @@ impl Ledger {
         self.add(id, state, entry);
     }
 
-    /// The new cluster begins with the entries up to `last`, and has one member.
+    /// Cuts the ledger back to `last`, where a recovered cluster with the single member `new`
+    /// begins.
     pub(crate) fn ends_at(
         &mut self,
         last: Index,
@@ -297,7 +301,8 @@ impl Ledger {
         self.levels = Levels::of_new_cluster(new, level, program, self.levels.raised_count);
     }
 
-    /// The new cluster continues at `position`, which is the version of all its keys. Claims end.
+    /// Skips ahead to `position`, as a recovered cluster does: all keys get it as their version,
+    /// and all claims are removed.
     pub(crate) fn renumber(&mut self, position: Index) {
         let term = raft::Term(0);
         let time_ms = self.time_ms;
@@ -317,7 +322,7 @@ impl Ledger {
         self.renumbered_at.push(position);
     }
 
-    /// The last entry up to which both are the same.
+    /// Returns the index up to which this ledger and `other` have the same entries.
     pub(crate) fn common_with(&self, other: &Ledger) -> Index {
         let same = self
             .entries
@@ -364,17 +369,17 @@ impl Ledger {
         self.levels.is_now(state.last_applied().index, state.level());
     }
 
-    /// The latest value of a key.
+    /// Returns the latest value of a key.
     pub(crate) fn value(&self, key: &[u8]) -> Option<&Value> {
         self.keys.get(key).and_then(|history| history.last()).and_then(|(_, value)| value.as_ref())
     }
 
-    /// The value of a key at `position`.
+    /// Returns the value of a key at `position`.
     pub(crate) fn value_at(&self, key: &[u8], position: Index) -> Option<&Value> {
         at(self.keys.get(key)?, position)
     }
 
-    /// All keys at `position`.
+    /// Returns the records of all keys at `position`.
     pub(crate) fn records_at(&self, position: Index) -> past::Records {
         self.keys().filter_map(|key| Some((key.clone(), self.record_at(key, position)?))).collect()
     }
@@ -386,13 +391,13 @@ impl Ledger {
         Some(record_of(key, generation?))
     }
 
-    /// Whether this cluster has deleted the key after `position`.
+    /// Returns whether this cluster has deleted the key after `position`.
     pub(crate) fn was_deleted_since(&self, key: &[u8], position: Index) -> bool {
         let since = self.renumbered_at.last().map_or(position, |first| position.max(*first));
         self.keys.get(key).into_iter().flatten().any(|(at, value)| since < *at && value.is_none())
     }
 
-    /// The record of a key after each of its changes.
+    /// Returns the record of a key after each of its changes.
     pub(crate) fn records_of(
         &self,
         key: &[u8],
@@ -416,7 +421,7 @@ impl Ledger {
         })
     }
 
-    /// Where the lease with this id was last granted before `position`.
+    /// Returns the index at which the lease with this id was last granted before `position`.
     pub(crate) fn granted_at(&self, lease: LeaseId, position: Index) -> Option<Index> {
         let grants = |at: &Index| {
             let op = write_in(&self.entries[place(*at)].0).map(|(_, op)| op);
@@ -426,13 +431,13 @@ impl Ledger {
         lease.position().or_else(|| self.effects.values().copied().filter(grants).max())
     }
 
-    /// The value that made this version of a key.
+    /// Returns the value that a key had in this version.
     pub(crate) fn with_version(&self, key: &[u8], version: u64) -> Option<&[u8]> {
         let mut values = self.keys.get(key)?.iter().filter_map(|(_, value)| value.as_ref());
         Some(&values.find(|value| value.version == version)?.value)
     }
 
-    /// The keys from `first` on that had a value at `position`, in byte order.
+    /// Returns the keys from `first` on that had a value at `position`, in byte order.
     pub(crate) fn values_from(
         &self,
         first: &[u8],
@@ -442,8 +447,7 @@ impl Ledger {
         keys.filter_map(move |(key, history)| Some((&key[..], at(history, position)?)))
     }
 
-    /// All changes of the keys from `first` on, key by key: position, key, the value before and
-    /// after.
+    /// Returns all changes of the keys from `first` on, key by key.
     pub(crate) fn changes_from(
         &self,
         first: &[u8],
@@ -458,7 +462,7 @@ impl Ledger {
         })
     }
 
-    /// The length of the longest value that a key has had, bytes.
+    /// Returns the length of the longest value that a key has had, bytes.
     pub(crate) fn longest(&self, key: &[u8]) -> usize {
         let lens = self
             .keys
@@ -469,22 +473,23 @@ impl Ledger {
         lens.max().unwrap_or(0)
     }
 
-    /// All keys that have ever existed, in byte order.
+    /// Returns all keys that have ever existed, in byte order.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Vec<u8>> {
         self.keys.keys()
     }
 
-    /// The position at which this write took effect.
+    /// Returns the position at which this write took effect.
     pub(crate) fn effect(&self, identity: &Identity) -> Option<Index> {
         self.effects.get(identity).copied()
     }
 
-    /// The position at which this write may have taken effect, even if the state does not show it.
+    /// Returns the position at which this write may have taken effect, even if the state does not
+    /// show it.
     pub(crate) fn possible_effect(&self, identity: &Identity) -> Option<Index> {
         self.effect(identity).or_else(|| self.unseen.get(identity).copied())
     }
 
-    /// The earlier writes of the same session that took effect, and where.
+    /// Returns the earlier writes of the same session that took effect, and where.
     pub(crate) fn effects_before(
         &self,
         (session, seq): Identity,
@@ -492,12 +497,12 @@ impl Ledger {
         self.effects.range((session, 0)..(session, seq))
     }
 
-    /// The last index that any node has applied.
+    /// Returns the last index that any node has applied.
     pub(crate) fn last_index(&self) -> Index {
         Index(self.entries.len() as u64)
     }
 
-    /// The user that has sent the write at `position`.
+    /// Returns the user that has sent the write at `position`.
     pub(crate) fn author_at(&self, position: Index) -> Option<&str> {
         let (entry, _) = self.entries.get(place(position))?;
         Command::decode(&entry[ENTRY_HEADER_LEN..])
@@ -506,14 +511,14 @@ impl Ledger {
             .map(|(author, ..)| author.user)
     }
 
-    /// The write that took effect at `position`.
+    /// Returns the id of the write at `position`, if that entry is a client's write.
     pub(crate) fn identity_at(&self, position: Index) -> Option<Identity> {
         let place = usize::try_from(position.0.checked_sub(1)?).expect("a short log");
         write_in(&self.entries.get(place)?.0).map(|(identity, _)| identity)
     }
 }
 
-/// The position of an entry in `Ledger::entries`.
+/// Returns the position of an entry in `Ledger::entries`.
 fn place(index: Index) -> usize {
     usize::try_from(index.0 - 1).expect("a short log")
 }
@@ -541,7 +546,7 @@ fn write_in(entry: &[u8]) -> Option<(Identity, Op<'_>)> {
     }
 }
 
-/// The claims of caches that this entry of a leader ends.
+/// Returns the tokens of the cache claims that this entry removes.
 fn ended_caches(entry: &[u8]) -> Vec<Index> {
     match Command::decode(&entry[ENTRY_HEADER_LEN..]) {
         Ok(Command::EndCaches { tokens }) => tokens,
@@ -549,7 +554,8 @@ fn ended_caches(entry: &[u8]) -> Vec<Index> {
     }
 }
 
-/// A key after one of its changes. The rest of its record follows from the changes before.
+/// The state of a key after one of its changes. The rest of its record follows from the changes
+/// before.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Value {
     pub(crate) value: Vec<u8>,
@@ -558,7 +564,7 @@ pub(crate) struct Value {
     pub(crate) lease: Option<KeyLease>,
 }
 
-/// Whether the state has these leases and claims of locks.
+/// Returns whether the state has these leases and claims of locks.
 fn shows(state: &State, leases: &Leases) -> bool {
     let claims =
         state.claims().into_iter().map(|claim| LockClaim { lease: of(claim.lease.lease), ..claim });
@@ -594,7 +600,7 @@ fn of(lease: LeaseId) -> KeyLease {
     KeyLease { lease, remaining_ms: 0 }
 }
 
-/// The time of the lease that this write grants for its own keys.
+/// Returns the TTL of the lease that this write grants implicitly, for its own keys or claim.
 pub(crate) fn own_ttl_ms(op: &Op<'_>) -> Option<u64> {
     match op {
         Op::Lock(
@@ -607,5 +613,5 @@ pub(crate) fn own_ttl_ms(op: &Op<'_>) -> Option<u64> {
     }
 }
 
-/// Session and sequence number.
+/// The id of a write: its session and sequence number.
 pub(crate) type Identity = (SessionId, u64);

@@ -1,5 +1,5 @@
-//! The level of the cluster, followed through the log: it never falls, and never passes the pinned
-//! one or what a member has announced.
+//! Checks the level of the cluster along the log: it never falls, and never exceeds the pinned
+//! level or the level that a member has announced.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,15 @@ use wire::command::{Announce, ClusterLevel, Member};
 
 use crate::report::failure::must;
 
-/// After the last applied entry.
+/// The model of the cluster's level after the last applied entry.
 #[derive(Clone)]
 pub(crate) struct Levels {
     pub(crate) level: u16,
     pub(crate) pinned: Option<u16>,
-    /// How often it has risen above that of this version, which every new cluster gets at once.
+    /// How often the level has risen above `wire::LEVEL_MAX`, which every new cluster gets at once.
     pub(crate) raised_count: u64,
-    /// By member: its disk, and the highest level that its program supports. `None`: not announced
-    /// yet.
+    /// For each member, its disk id and the highest level that it supports, or `None` if it has not
+    /// announced them yet.
     announced: BTreeMap<NodeId, Option<(DiskId, u16)>>,
 }
 
@@ -28,7 +28,8 @@ impl Default for Levels {
 }
 
 impl Levels {
-    /// The level stays that of the lost cluster. `new` names the only member.
+    /// Returns the model for a recovered cluster, which keeps the level of the lost one. `new`
+    /// names the only member.
     pub(crate) fn of_new_cluster(
         new: &Identity,
         level: &ClusterLevel,
@@ -54,7 +55,7 @@ impl Levels {
         }
     }
 
-    /// The level after the entry at `index`.
+    /// Checks and records the level that a node has after the entry at `index`.
     pub(crate) fn is_now(&mut self, index: Index, now: &ClusterLevel) {
         let level = self.level;
         let raised = now.level;
@@ -84,7 +85,7 @@ impl Levels {
             .all(|announced| announced.is_some_and(|(_, supported)| level <= supported))
     }
 
-    /// Whether the leader must raise the level.
+    /// Returns whether the leader must raise the level.
     pub(crate) fn is_too_low(&self) -> bool {
         let next = self.level + 1;
         self.pinned.is_none_or(|pinned| next <= pinned) && self.is_supported(next)

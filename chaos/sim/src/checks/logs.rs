@@ -11,19 +11,18 @@ use crate::report::failure::must;
 /// All entries that were ever written to a disk, and which of them are committed.
 #[derive(Default)]
 pub(super) struct Logs {
-    /// By index, the entry that was written first.
+    /// For each index, the first entry that any node wrote there.
     entries: Vec<Option<(Term, Entry)>>,
-    /// Other entries at the same indexes.
+    /// The entries of other terms that were written at an index of `entries`.
     rivals: BTreeMap<EntryId, Entry>,
-    /// By index: the term of the committed entry, and the term of the first node that knew of the
-    /// commit.
+    /// The committed entries, by index.
     committed: Vec<(Term, Term)>,
     /// The last entry in the log of every leader at its election.
     elected: BTreeMap<Term, (NodeId, EntryId)>,
     written: Vec<Written>,
 }
 
-/// The content of an entry.
+/// The fingerprint of a log entry, by which the logs of nodes are compared.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Entry {
     digest: u64,
@@ -32,7 +31,8 @@ struct Entry {
 }
 
 impl Logs {
-    /// The log that ends with `last`, all of it committed.
+    /// Returns the model for a recovered cluster: the log that ends with `last`, all of it
+    /// committed.
     pub(super) fn up_to(&self, last: EntryId) -> Logs {
         let mut entries = vec![None; position(last.index) + 1];
         let mut committed = vec![(Term(0), Term(0)); position(last.index) + 1];
@@ -89,7 +89,7 @@ impl Logs {
         }
     }
 
-    /// The commit index of a node has risen from `from`.
+    /// Records and checks the entries that a node has committed since its commit index was `from`.
     pub(super) fn committed(&mut self, raft: &Raft, from: Index) {
         let id = raft.id();
         let log = raft.log();
@@ -141,8 +141,9 @@ impl Logs {
         }
     }
 
-    /// The leader of this term reports this commit index. The first node that knew of the commit
-    /// may have seen a later term in the same turn.
+    /// Records that the entries up to `commit` were committed in `term` at the latest, as its
+    /// leader reports. The first node that knew of the commit may have seen a later term in the
+    /// same turn.
     pub(super) fn committed_in(&mut self, term: Term, commit: Index) {
         let end = self.committed.len().min(position(commit) + 1);
         let later = |(_, known_in): &(Term, Term)| term < *known_in;
@@ -154,8 +155,8 @@ impl Logs {
         }
     }
 
-    /// A new leader must hold all entries that were committed before its term. Its votes may have
-    /// been late, so later leaders may have been elected and have committed more by now.
+    /// Checks that a new leader holds all entries that were committed before its term. Its votes
+    /// may have been late, so later leaders may have been elected and have committed more by now.
     pub(super) fn elected(&mut self, raft: &Raft) {
         let log = raft.log();
         let term = raft.term();
@@ -171,7 +172,7 @@ impl Logs {
         }
     }
 
-    /// The last entry that is known to have been committed before this term.
+    /// Returns the last entry that is known to have been committed before this term.
     fn owed(&self, term: Term) -> Option<Index> {
         self.committed
             .iter()
@@ -213,7 +214,7 @@ impl Logs {
         self.committed.get(position(at.index)).is_some_and(|(term, _)| *term == at.term)
     }
 
-    /// The committed entry at this index.
+    /// Returns the committed entry at this index.
     pub(super) fn committed_at(&self, index: Index) -> Option<EntryId> {
         let (term, _) = *self.committed.get(position(index))?;
         Some(EntryId { index, term })
@@ -229,8 +230,8 @@ mod tests {
     use super::*;
     use crate::report::failure::catch;
 
-    /// Entries 1/t1, 2/t1 and 3/t3, all committed in their terms; beside them 3/t2 was written and
-    /// lost.
+    /// Returns logs in which 1/t1, 2/t1 and 3/t3 were committed in their terms, and 3/t2 was
+    /// written and lost.
     fn logs() -> Logs {
         let mut logs = Logs {
             committed: [0, 1, 1, 3].map(|term| (Term(term), Term(term))).to_vec(),

@@ -1,4 +1,4 @@
-//! What a read of keys or of a range must show.
+//! Checks the results of gets and range reads against the ledger.
 
 use clerk::{At, KeyRecord, Query, Range, RangePage, RangeRead};
 use raft::Index;
@@ -17,7 +17,8 @@ pub(crate) fn check_get(call: &Call, position: Index, found: &[KeyRecord], ledge
     check_records(call, position, found, &known);
 }
 
-/// `all` has the records and the count of all pages.
+/// Checks the result of a range read against the ledger. `all` has the records and the count of all
+/// pages.
 pub(crate) fn check_range(call: &Call, all: &RangePage, ledger: &Ledger) {
     let Some(Query::Range { read, .. }) = call.request.query() else {
         panic!("a range for {call}")
@@ -38,8 +39,8 @@ pub(crate) fn check_range(call: &Call, all: &RangePage, ledger: &Ledger) {
     );
 }
 
-/// A read at a time shows no later change. It shows every earlier one, unless a leader before had a
-/// clock that was further ahead.
+/// Checks that a read at a wall time shows no later change. It must show every earlier one, unless
+/// a previous leader's clock was further ahead.
 fn check_time(call: &Call, read: &RangeRead, wall_ms: u64, page: &RangePage, ledger: &Ledger) {
     let is_later = |at: &Index| wall_ms < ledger.wall_ms(*at);
     let first_later = (1..=page.revision.0).map(Index).find(is_later);
@@ -82,7 +83,7 @@ fn check_records(call: &Call, position: Index, found: &[KeyRecord], known: &[Key
     }
 }
 
-/// An item: its key, value and version.
+/// The key, value and version of an item in a scan.
 type Shown<'a> = (&'a [u8], &'a [u8], u64);
 
 /// Describes the first item of a scan that is missing, additional or different.
@@ -111,7 +112,7 @@ pub(crate) fn first_difference<'a>(
     known.next().map(|known| format!("{} is missing at the end", item(known)))
 }
 
-/// The keys of a watched range at `position`.
+/// Returns the keys of a watched range at `position`.
 pub(crate) fn expected<'a>(
     range: &'a Range,
     position: Index,

@@ -1,4 +1,4 @@
-//! The model of ranges. It works on whole copies of the keys, where a node uses its history.
+//! The model of range reads. It works on whole copies of the keys, where a node uses its history.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ pub(crate) fn is_within(key: &[u8], from: &[u8], to: Option<&[u8]>) -> bool {
     from <= key && to.is_none_or(|to| key < to)
 }
 
-/// The records and the count of a read.
+/// Returns the records that a range read selects from `all`, and the count that it reports.
 pub(crate) fn select(all: &Records, read: &RangeRead) -> (Vec<KeyRecord>, u64) {
     let mut found: Vec<KeyRecord> = all
         .values()

@@ -19,7 +19,7 @@ pub(crate) struct Vote {
 }
 
 impl Vote {
-    /// The vote in this message, if any.
+    /// Returns the vote in this message, if any.
     pub(crate) fn of(id: NodeId, to: NodeId, message: &Message) -> Option<Vote> {
         match message {
             Message::RequestVote { term, .. } => Some(Vote { term: *term, candidate: id }),
@@ -31,7 +31,7 @@ impl Vote {
     }
 }
 
-/// If the sender claims to lead: its term and its commit index.
+/// Returns the sender's term and commit index, if only a leader sends this kind of message.
 pub(crate) fn leads(message: &Message) -> Option<(Term, Index)> {
     match message {
         Message::Append { term, leader_commit, .. }
@@ -90,8 +90,9 @@ impl Checker {
         );
     }
 
-    /// A node has sent a vote. Only sent votes count: one that was decided but neither saved nor
-    /// sent may be decided again after a crash.
+    /// Records a vote that a node has sent, and checks that it is the node's only vote in the term.
+    /// Only sent votes count: one that was decided but neither saved nor sent may be decided again
+    /// after a crash.
     pub(crate) fn hear(&mut self, from: NodeId, Vote { term, candidate }: Vote) {
         let vote = *self.votes.entry((from, term)).or_insert(candidate);
         must!(
@@ -101,14 +102,15 @@ impl Checker {
         );
     }
 
-    /// A node claims to lead. It may have led only during a turn, between two checks.
+    /// Records and checks a node's claim to lead, as seen in a message. The node may have led only
+    /// during a turn, between two checks.
     pub(crate) fn hear_leader(&mut self, from: NodeId, term: Term, commit: Index) {
         self.leads(from, term);
         self.logs.committed_in(term, commit);
     }
 
-    /// A client gets the reply that its write took effect at `position`. `holds`: whether the disk
-    /// of a member would have an entry after a power cut.
+    /// Checks that a write that is being acknowledged at `position` is durable on a majority.
+    /// `holds`: whether the disk of a member would have an entry after a power cut.
     pub(crate) fn acknowledged(
         &mut self,
         id: NodeId,
@@ -131,7 +133,8 @@ impl Checker {
         self.logs.committed_at(self.acknowledged).filter(|entry| Index(0) < entry.index)
     }
 
-    /// A node gets a request.
+    /// Notes the highest acknowledged position when a node receives a linearizable read, for
+    /// checking its reply.
     pub(crate) fn asked(
         &mut self,
         id: NodeId,
@@ -149,7 +152,8 @@ impl Checker {
         }
     }
 
-    /// A node sends a reply, perhaps to a pending read.
+    /// Checks that the reply to a linearizable read includes every write that was acknowledged
+    /// before the read began.
     pub(crate) fn answered(
         &mut self,
         id: NodeId,
@@ -172,7 +176,7 @@ impl Checker {
     }
 }
 
-/// A node sends a reply to a client.
+/// Checks a node's reply to a client: a write must be durable, and a linearizable read up to date.
 pub(crate) fn check_reply(
     world: &mut World,
     node: usize,
@@ -188,8 +192,8 @@ pub(crate) fn check_reply(
     world.checker.acknowledged(id, written.position, |member, entry| is_held(hosts, member, entry));
 }
 
-/// The disk of a node holds less than before. The newest acknowledged write, and with it all
-/// earlier ones, must still be on a majority of disks.
+/// Checks that the newest acknowledged write, and with it all earlier ones, is still on a majority
+/// of disks. Call it when the disk of `node` may have lost durable entries.
 pub(crate) fn check_acknowledged(world: &World, node: usize) {
     if world.hosts[node].is_former {
         return; // the writes of its cluster are lost
@@ -200,8 +204,8 @@ pub(crate) fn check_acknowledged(world: &World, node: usize) {
     }
 }
 
-/// Whether the disk of a member would hold an entry after a power cut. A member without its disk
-/// counts with the old one: it cannot vote any more.
+/// Returns whether the disk of a member would hold an entry after a power cut. A member without its
+/// disk counts with the old one: it cannot vote any more.
 fn is_held(hosts: &[Host], member: NodeId, entry: EntryId) -> bool {
     hosts.iter().any(|host| host.held(member, entry))
 }

@@ -14,7 +14,7 @@ use crate::report::failure::must;
 /// A change as the ledger knows it: its position, and the records before and after it.
 type Known = (Index, Option<KeyRecord>, Option<KeyRecord>);
 
-/// `call` was told of these changes, and that there are no others up to the page's position.
+/// Checks that a page of a watch has every change up to its position, once and in log order.
 pub(crate) fn check(call: &Call, page: &EventsPage, ledger: &Ledger) {
     let Request::Read(Query::Events(read)) = &call.request else { panic!("events for {call}") };
     let since = read.since.unwrap_or(page.oldest);
@@ -50,6 +50,7 @@ pub(crate) fn check(call: &Call, page: &EventsPage, ledger: &Ledger) {
     );
 }
 
+/// Returns whether `event` reports this change, with the details that `read` asks for.
 fn shows(event: &KeyEvent, (at, mut before, mut after): Known, read: &EventsRead) -> bool {
     let old = before.as_ref().map_or(&[][..], |before| &before.value);
     let mut kept_len = match (event.kind, &after) {

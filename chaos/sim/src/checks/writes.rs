@@ -14,7 +14,7 @@ use crate::checks::leases::Leases;
 use crate::checks::ledger::Ledger;
 use crate::checks::past::{Records, is_within, select};
 
-/// The state in which the entry at `index` runs.
+/// The modelled state against which the write at `index` is evaluated.
 pub(crate) struct Model<'a> {
     pub(crate) ledger: &'a Ledger,
     pub(crate) leases: &'a Leases,
@@ -22,32 +22,33 @@ pub(crate) struct Model<'a> {
     pub(crate) time_ms: u64,
 }
 
-/// Keys with their new records. `None`: the key is deleted.
+/// The keys that a write changes, each with its new record, or with `None` if it is deleted.
 pub(crate) type Changes = Vec<(Vec<u8>, Option<KeyRecord>)>;
 
-/// What the reply to a write must say.
+/// The reply that the model predicts for a write.
 #[derive(Clone, Debug)]
 pub(crate) struct Expected {
     outcome: WriteOutcome,
     /// The records and the count of each read.
     reads: Vec<(Vec<KeyRecord>, u64)>,
     pub(crate) changes_keys: bool,
-    /// It is right only if the history has dropped a delete.
+    /// Whether this reply is right only if the key history has dropped a delete.
     pub(crate) needs_cut_history: bool,
 }
 
-/// The model does not predict the revision in an outcome.
+/// A placeholder for the revision in an outcome, which the model does not predict.
 const ANY_REVISION: Index = Index(0);
 
-/// A key after a write.
+/// The state of a key after a write.
 enum After {
     Value(Vec<u8>, Option<LeaseId>),
-    /// The reply has the number, too.
+    /// The key holds the result of an increment, which the reply reports too.
     Number(i64, Option<LeaseId>),
     Absent,
 }
 
-/// The meaning of each write. `own_lease` is the id of a lease that this entry grants.
+/// Returns the state in which `write` leaves a key whose record was `old`. `own_lease` is the id of
+/// a lease that this entry grants.
 fn after(
     write: Write<'_>,
     old: Option<&KeyRecord>,
@@ -72,7 +73,7 @@ fn after(
     })
 }
 
-/// The transaction that does what `op` does. `None`: it writes no keys.
+/// Returns the transaction that is equivalent to `op`, or `None` if `op` is not a write of keys.
 pub(crate) fn as_txn<'a>(op: &Op<'a>) -> Option<Txn<'a>> {
     let Op::Key { key, only_if, write } = *op else { return op.txn() };
     let compares = Vec::from_iter(only_if.map(|condition| Compare::Key { key, condition }));
@@ -80,8 +81,9 @@ pub(crate) fn as_txn<'a>(op: &Op<'a>) -> Option<Txn<'a>> {
 }
 
 impl Model<'_> {
-    /// What `op` may do if it runs. There are several possibilities only if `AbsentSince` asks for
-    /// a delete, because the model does not know what the history has dropped.
+    /// Returns the replies and changes that `op` may have if it runs. There are several
+    /// possibilities only if `AbsentSince` asks for a delete, because the model does not know what
+    /// the history has dropped.
     pub(crate) fn possibilities(&self, op: &Op<'_>) -> Vec<(Expected, Changes)> {
         let Some(txn) = as_txn(op) else { return Vec::new() };
         let in_doubt = txn.all_compares().filter_map(|compare| match *compare {
@@ -131,25 +133,25 @@ impl Model<'_> {
         (Expected { outcome, reads, changes_keys, needs_cut_history }, changes)
     }
 
-    /// A key as it is before the write.
+    /// Returns the record of a key before the write.
     fn record(&self, key: &[u8]) -> Option<KeyRecord> {
         self.ledger.record_at(key, self.index)
     }
 }
 
-/// A transaction in progress.
+/// The state of a transaction while the model executes it.
 struct Run<'a> {
     model: &'a Model<'a>,
     /// The keys whose deletes the history has dropped.
     forgotten: Vec<&'a [u8]>,
-    /// What ranges see.
+    /// The working copy of the keys, on which range reads, compares and deletes operate.
     keys: Records,
     /// The highest version of any deleted key.
     deleted_version: u64,
     branches: Vec<bool>,
     reads: Vec<(Vec<KeyRecord>, u64)>,
     changes: Changes,
-    /// The outcome that the last write would have had alone.
+    /// The outcome that the last write step would have had as a request of its own.
     last_write: WriteOutcome,
 }
 
@@ -174,6 +176,8 @@ impl Run<'_> {
         }
     }
 
+    /// Evaluates the compares, and returns the steps of the chosen branches, with nested
+    /// transactions flattened.
     fn choose<'t, 'a>(&mut self, txn: &'t Txn<'a>) -> Vec<&'t Step<'a>> {
         let all_hold = txn.compares.iter().all(|compare| self.holds(compare));
         self.branches.push(all_hold);
@@ -276,7 +280,7 @@ impl Run<'_> {
         Ok(outcome)
     }
 
-    /// A key that several steps delete changes once.
+    /// Deletes a key. A key that several steps delete changes once.
     fn delete(&mut self, old: KeyRecord) {
         self.keys.remove(&old.key);
         self.deleted_version = self.deleted_version.max(old.version);

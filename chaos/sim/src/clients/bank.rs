@@ -7,13 +7,13 @@
 use fastrand::Rng;
 use wire::{Condition, TxnBuilder, Write};
 
-/// Few, so that most transfers meet others.
+/// The number of accounts. It is small, so that transfers often conflict.
 const ACCOUNTS: usize = 8;
 
-/// The first balance of each.
+/// The initial balance of each account.
 const BALANCE: u64 = 100;
 
-/// The keys of all accounts.
+/// Returns the keys of all accounts.
 pub fn accounts() -> impl Iterator<Item = Vec<u8>> {
     (0..ACCOUNTS).map(|number| format!("account{number}").into_bytes())
 }
@@ -25,7 +25,8 @@ pub struct Account {
     pub version: Option<u64>,
 }
 
-/// A new value for an account, if it is still as it was found; `None`: it did not exist.
+/// A new value for an account, to be written only if the account is still as `found`. `None` there
+/// means that it did not exist.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Change {
     pub key: Vec<u8>,
@@ -33,8 +34,8 @@ pub struct Change {
     pub value: Vec<u8>,
 }
 
-/// Draws the next transfer. A client that has seen no account creates them all. `name`: no other
-/// transfer has it.
+/// Draws the next transfer, under a `name` that must be unique. A client that has seen fewer than
+/// two accounts tries to create them all instead.
 pub fn transfer(seen: impl Fn(&[u8]) -> Option<Account>, name: &str, rng: &mut Rng) -> Vec<Change> {
     let mut known: Vec<(Vec<u8>, Account)> =
         accounts().filter_map(|key| Some((key.clone(), seen(&key)?))).collect();
@@ -55,7 +56,7 @@ pub fn transfer(seen: impl Fn(&[u8]) -> Option<Account>, name: &str, rng: &mut R
     vec![change(from, 0, amount), change(to, amount, 0)]
 }
 
-/// The transaction that makes these changes. It checks values or versions.
+/// Builds the transaction that makes these changes. It checks values or versions.
 pub fn transaction(changes: &[Change], rng: &mut Rng) -> TxnBuilder {
     let mut transaction = TxnBuilder::default();
     for Change { key, found, value } in changes {
@@ -76,8 +77,8 @@ fn balance(value: &[u8]) -> Option<u64> {
     std::str::from_utf8(value).ok()?.split(' ').next()?.parse().ok()
 }
 
-/// What is wrong with the values of all accounts, if anything: all of them exist or none, and the
-/// sum of the balances is always the same.
+/// Checks that all accounts exist or none, and that their balances add up to the initial total.
+/// Returns a description of the violation, if any.
 pub fn wrong_total<'a>(values: impl Iterator<Item = &'a [u8]>) -> Option<String> {
     let balances: Vec<Option<u64>> = values.map(balance).collect();
     let total = balances.iter().copied().sum::<Option<u64>>();

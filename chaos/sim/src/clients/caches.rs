@@ -20,34 +20,36 @@ use crate::report::words::shown;
 use crate::world::World;
 use crate::world::event::{Due, Event};
 
-/// Memory for a few keys.
+/// The capacity of a cache, which is enough for a few keys.
 const BYTES_MAX: usize = 2_000;
 
-/// The memory of a clerk, with the code of `Clerk::cached`, on a clock of its own.
+/// A clerk's cache of keys, which runs the code of `Clerk::cached` on a clock of its own.
 pub(crate) struct Cache {
     pub(crate) prefix: &'static [u8],
-    /// Nobody else can cache the keys, and its writes are buffered.
+    /// Whether the claim is exclusive, so that no other clerk can cache the keys and writes are
+    /// buffered.
     pub(crate) is_exclusive: bool,
     upkeep: Upkeep,
     jobs: BTreeMap<CallNumber, Job>,
-    /// Its own writes under way, with the claim that each checks.
+    /// The clerk's own pending writes, with the claim that each checks.
     writes: BTreeMap<CallNumber, OwnWrite>,
     rate_permille: u64,
-    /// How far its clock has jumped ahead, like that of a machine that was suspended.
+    /// How far the clerk's clock has jumped ahead, like that of a machine that was suspended.
     ahead_us: u64,
-    /// The thread that keeps the memory up to date stands still until then, while others read.
+    /// The time until which the thread that updates the cache is paused, while other threads still
+    /// read.
     pub(crate) paused_until_us: u64,
-    /// Outcomes that it has not seen because of that.
+    /// The outcomes that arrived while the cache's thread was paused.
     unseen: Vec<(Job, Result<Answer, ClerkError>)>,
     due_us: Option<u64>,
     buffer: Buffer,
 }
 
-/// Writes that the cluster does not have yet.
+/// The buffered writes of an exclusive cache, which have not been sent to the cluster yet.
 #[derive(Default)]
 struct Buffer {
     token: Index,
-    /// By key: the version that the first write has found, and the new value.
+    /// For each written key, the version that the first buffered write found, and the new value.
     written: BTreeMap<Vec<u8>, (Option<u64>, Vec<u8>)>,
 }
 
@@ -55,7 +57,7 @@ struct Buffer {
 pub(crate) struct OwnWrite {
     token: Index,
     keys: Vec<Vec<u8>>,
-    /// If it was buffered: the versions that it has found.
+    /// For a buffered write, the version of each key that it is based on.
     found: Vec<(Vec<u8>, Option<u64>)>,
 }
 
@@ -89,7 +91,7 @@ impl Cache {
         }
     }
 
-    /// The time on the clerk's clock.
+    /// Returns the time on the clerk's clock.
     fn clock_us(&self, now_us: u64) -> u64 {
         now_us * self.rate_permille / 1_000 + self.ahead_us
     }
@@ -98,7 +100,8 @@ impl Cache {
         self.ahead_us += us;
     }
 
-    /// Makes the calls that are needed now. Returns when to do so again, if that has changed.
+    /// Submits the requests that keep the cache up to date. Returns when to call this again, unless
+    /// a call is already scheduled by then.
     pub(crate) fn keep_up(&mut self, now_us: u64, core: &mut Core) -> Option<u64> {
         if now_us < self.paused_until_us {
             return None;
@@ -125,7 +128,7 @@ impl Cache {
         Some(due_us)
     }
 
-    /// Whether this clerk alone may write the key.
+    /// Returns whether this clerk alone may write the key.
     fn owns(&self, key: &[u8]) -> bool {
         self.is_exclusive
             && key.starts_with(self.prefix)
@@ -133,14 +136,14 @@ impl Cache {
             && !self.upkeep.is_unwanted()
     }
 
-    /// Adds to the value of a key in memory. Returns whether that was possible.
+    /// Appends to the value of a key in the write buffer. Returns whether that was possible.
     pub(crate) fn write_later(&mut self, now_us: u64, key: &[u8], added: &[u8]) -> bool {
         let Some(token) = self.upkeep.token().filter(|_| self.owns(key) && self.writes.is_empty())
         else {
             return false;
         };
         if !self.buffer.written.is_empty() && self.buffer.token != token {
-            // the claim has ended before it was written, and the user is told
+            // The claim has ended before the buffer was flushed. A real user gets an error.
             self.buffer = Buffer::default();
         }
         let found = match self.buffer.written.get(key) {
@@ -157,7 +160,8 @@ impl Cache {
         true
     }
 
-    /// What is buffered as a write, if somebody waits for it or there is enough.
+    /// Empties the write buffer into a transaction, if another client waits for the keys or several
+    /// keys are buffered.
     pub(crate) fn take_buffer(&mut self) -> Option<(Request, OwnWrite)> {
         let is_due = self.upkeep.is_unwanted() || self.buffer.written.len() > 1;
         if !is_due
@@ -176,12 +180,13 @@ impl Cache {
         Some((transaction.build().into(), OwnWrite { token, keys, found }))
     }
 
-    /// The versions that a buffered write has found, if this is one.
+    /// Returns the versions that a buffered write is based on, or nothing for any other request.
     pub(crate) fn found_by(&self, call: CallNumber) -> &[(Vec<u8>, Option<u64>)] {
         self.writes.get(&call).map_or(&[], |write| &write.found)
     }
 
-    /// A call of the clerk has finished. Returns whether it was one of `keep_up`.
+    /// Passes the outcome of a request to the cache. Returns whether `keep_up` had submitted the
+    /// request.
     pub(crate) fn finished(
         &mut self,
         now_us: u64,
@@ -210,7 +215,7 @@ impl Cache {
         true
     }
 
-    /// The clerk has read this from the cluster.
+    /// Adds the result of a read from the cluster to the cache.
     pub(crate) fn learn(&mut self, request: &Request, outcome: &Result<Answer, ClerkError>) {
         match (request, outcome) {
             (
@@ -228,14 +233,14 @@ impl Cache {
         }
     }
 
-    /// The clerk wants to read these keys.
+    /// Marks the cache as in use, if `key` has its prefix.
     pub(crate) fn set_used(&self, key: &[u8]) {
         if key.starts_with(self.prefix) {
             self.upkeep.set_used();
         }
     }
 
-    /// What memory has under a key, if it may be read now.
+    /// Returns the cached reading of a key, if the cache may answer for it now.
     pub(crate) fn read(&self, now_us: u64, key: &[u8]) -> Option<Reading> {
         self.upkeep.get(key, self.clock_us(now_us)).filter(|_| key.starts_with(self.prefix))
     }
@@ -264,16 +269,16 @@ impl Cache {
         Some((OwnedOp::from(&txn).into(), OwnWrite { token, keys, found: Vec::new() }))
     }
 
-    /// The write that `check_claim` has returned was submitted.
+    /// Registers a write from `check_claim` or `take_buffer` as pending.
     pub(crate) fn submitted(&mut self, call: CallNumber, write: OwnWrite) {
         self.writes.insert(call, write);
     }
 }
 
-/// For a write of what was buffered.
+/// The timeout of the requests that fill and flush a write buffer.
 const BUFFER_TIMEOUT_US: u64 = 2_000_000;
 
-/// The cache that the clerk in this place begins with.
+/// Creates a cache for the clerk with this index in the workload, if it should have one.
 pub(crate) fn new_cache(world: &mut World, place: usize) -> Option<Cache> {
     let workload = &world.plan.workload;
     if place + workload.cache_count < workload.clerk_count {
@@ -288,7 +293,7 @@ pub(crate) fn new_cache(world: &mut World, place: usize) -> Option<Cache> {
     Some(Cache::new(rate_permille, rng))
 }
 
-/// Makes the calls that a clerk's cache needs now.
+/// Submits the requests that a clerk's cache needs now, and schedules the next check.
 pub(crate) fn keep_up(world: &mut World, number: u64) {
     let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
     if let Some(due_us) =
@@ -298,8 +303,8 @@ pub(crate) fn keep_up(world: &mut World, number: u64) {
     }
 }
 
-/// A clerk that caches keys alone adds to some of their values in its memory. Returns whether it
-/// does.
+/// Randomly lets a clerk with an exclusive cache make some buffered appends. Returns whether it
+/// tried to.
 pub(crate) fn write_later(world: &mut World, number: u64) -> bool {
     let is_owner = world
         .clerks
@@ -322,7 +327,7 @@ pub(crate) fn write_later(world: &mut World, number: u64) -> bool {
         if cache.write_later(world.now_us, &key, value.as_bytes()) {
             world.report.buffered_writes += 1;
         } else {
-            // next time it is known
+            // Read the key, so that the next attempt finds it in the cache.
             clerks::submit(world, number, Request::Read(Query::get(key)), BUFFER_TIMEOUT_US);
         }
     }
@@ -330,7 +335,7 @@ pub(crate) fn write_later(world: &mut World, number: u64) -> bool {
     true
 }
 
-/// Writes what a clerk has buffered, if it is due.
+/// Flushes a clerk's write buffer, if a flush is due.
 pub(crate) fn write_buffer(world: &mut World, number: u64) {
     let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
     if let Some((request, write)) = clerk.cache.as_mut().and_then(Cache::take_buffer) {
@@ -338,8 +343,8 @@ pub(crate) fn write_buffer(world: &mut World, number: u64) {
     }
 }
 
-/// A buffered write has taken effect at this position. Nobody else may have written its keys since
-/// it had read them.
+/// Checks that no other client wrote the keys of a buffered write between its reads and `position`,
+/// where it took effect.
 pub(crate) fn check_buffered(
     world: &World,
     number: u64,
@@ -357,7 +362,7 @@ pub(crate) fn check_buffered(
     }
 }
 
-/// What a clerk's memory has for this call, if that is possible.
+/// Answers a get of one key from a clerk's cache, if possible.
 pub(crate) fn read_cached(world: &mut World, number: u64, request: &Request) -> Option<Answer> {
     let Request::Read(Query::Get { keys, stale: false }) = request else { return None };
     let key = keys.single()?;
@@ -371,6 +376,8 @@ pub(crate) fn read_cached(world: &mut World, number: u64, request: &Request) -> 
     })
 }
 
+/// Reads a key from a clerk's cache, and checks that it is not stale. The outer `None` is a cache
+/// miss.
 fn read_memory(world: &mut World, number: u64, key: &[u8]) -> Option<Option<KeyRecord>> {
     let Reading { value, .. } =
         world.clerks.living.get(&number)?.cache.as_ref()?.read(world.now_us, key)?;
@@ -387,7 +394,7 @@ fn read_memory(world: &mut World, number: u64, key: &[u8]) -> Option<Option<KeyR
     Some(value)
 }
 
-/// An entry was applied for the first time: reads all cached keys in the memory of every clerk.
+/// Checks that no clerk's cache holds a stale key. Call it whenever the ledger has grown.
 pub(crate) fn check_caches(world: &mut World) {
     let cached = |clerk: &Clerk| clerk.cache.as_ref().map(|cache| cache.prefix);
     let caches: Vec<(u64, &[u8])> = world

@@ -1,6 +1,6 @@
 //! Clients, which use the core of the real Clerk, and their faults. A clerk may be cut off from
-//! some nodes, interrupted or lost during a call; then another one with its own session replaces
-//! it. Some calls of unknown outcome are resumed later, by their tokens.
+//! some nodes, interrupted or lost during a request; then another one with its own session replaces
+//! it. Some requests of unknown outcome are resumed later, by their tokens.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -26,24 +26,24 @@ use crate::report::words::ShowCall;
 use crate::world::World;
 use crate::world::event::{Due, Event};
 
-/// All clients, present and former ones.
+/// The simulated clients, with their connections and all calls that they have made.
 pub(crate) struct Clerks {
     pub(crate) rng: Rng,
     pub(crate) connections: Connections,
     pub(crate) living: BTreeMap<u64, Clerk>,
-    /// The clerks of the workload.
+    /// The numbers of the clerks that run the random workload.
     pub(crate) hired: Vec<u64>,
     /// Nodes that no clerk can reach.
     pub(crate) unreachable: BTreeSet<usize>,
-    /// Replies to proposals that a script has made without a clerk.
+    /// The replies to the requests that a script has sent without a clerk, by request id.
     pub(crate) told: BTreeMap<u64, Reply>,
     pub(crate) last_clerk: u64,
     /// All calls, in the order in which they were made.
     pub(crate) calls: Vec<Call>,
     pub(crate) asks: RequestGenerator,
-    /// The number of tokens that will still be used to resume a call.
+    /// The number of writes that are scheduled to be resumed by their tokens.
     pub(crate) resumes_due: usize,
-    /// Writes that a node has received.
+    /// The ids of the writes that any node has received, for counting retries.
     pub(crate) asked: BTreeSet<Identity>,
     pub(crate) ledger: Ledger,
 }
@@ -53,47 +53,48 @@ pub(crate) struct Clerk {
     pub(crate) tick_us: Option<u64>,
     pub(crate) connections: BTreeMap<ConnectionId, u64>,
     pub(crate) in_flight: BTreeMap<CallNumber, usize>,
-    /// Nodes that it cannot reach.
+    /// The nodes that this clerk cannot reach.
     pub(crate) cut_from: BTreeSet<usize>,
-    /// The node whose reply it is reading.
+    /// The node whose reply this clerk is reading.
     pub(crate) hears: Option<usize>,
-    /// Counts its calls of unknown outcome: after each it appears in the history as a new client.
+    /// The number of this clerk's calls of unknown outcome. After each, it appears in the recording
+    /// as a new client.
     pub(crate) unknown_count: u64,
-    /// It follows some keys besides its other calls.
+    /// The watch of a range that this clerk runs besides its other requests, if any.
     pub(crate) follower: Option<Follower>,
-    /// It reads some keys from memory.
+    /// The clerk's cache of keys, if it has one.
     pub(crate) cache: Option<Cache>,
-    /// It makes only one call.
+    /// Whether the clerk is removed after its only request.
     pub(crate) is_guest: bool,
-    /// It uses one session for all its writes, as `kvcli load` does.
+    /// Whether the clerk uses one session for all its writes, as `kvcli load` does.
     pub(crate) is_loader: bool,
 }
 
-/// One call, as needed for the history.
+/// A call in the recording: a client's request, its times and its outcome.
 pub(crate) struct Call {
     pub(crate) clerk: u64,
     pub(crate) unknown_count: u64,
     pub(crate) request: Request,
     pub(crate) called_us: u64,
     pub(crate) deadline_us: u64,
-    /// `None`: it is pending, or its clerk was lost.
+    /// The time at which the call returned, or `None` if it is pending or its clerk was lost.
     pub(crate) returned_us: Option<u64>,
     pub(crate) outcome: Option<Result<Answer, ClerkError>>,
-    /// All (session, sequence number) pairs under which it was sent.
+    /// All write ids under which the request was sent.
     pub(crate) identities: Vec<Identity>,
     /// The node that answered.
     pub(crate) node: Option<usize>,
-    /// The records and the count of a range so far.
+    /// The pages of a range read that have arrived so far, merged into one.
     pub(crate) pages: RangePage,
     pub(crate) resumes: u32,
-    /// After this write no older call of its session may take effect: it belongs to a load that was
-    /// resumed.
+    /// The id of this write, if it resumes a bulk load. No earlier write of its session may take
+    /// effect after it.
     pub(crate) fence: Option<Identity>,
-    /// The position from which on that holds.
+    /// The position after which `fence` forbids the earlier writes of its session.
     pub(crate) fenced_at: Option<Index>,
 }
 
-/// The call as on the command line.
+/// Formats the call with its clerk, its request as a command line, and its start time.
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let call = ShowCall(&self.request);
@@ -103,7 +104,7 @@ impl fmt::Display for Call {
 }
 
 impl Call {
-    /// Whether it was resumed by its token.
+    /// Returns whether the call was resumed by its token.
     pub(crate) fn resumed(&self) -> bool {
         self.resumes > 0 || self.fence.is_some()
     }
@@ -127,12 +128,13 @@ impl Clerks {
         }
     }
 
-    /// Whether no call is pending, and none will be resumed. Followers always wait for more.
+    /// Returns whether no request is pending, and none will be resumed. The endless requests of
+    /// watchers do not count.
     pub(crate) fn are_idle(&self) -> bool {
         self.resumes_due == 0 && self.living.values().all(|clerk| clerk.in_flight.is_empty())
     }
 
-    /// Whether all followers know of every change.
+    /// Returns whether all watching clerks have seen every change in their ranges.
     pub(crate) fn followers_are_current(&self) -> bool {
         self.living
             .values()
@@ -171,14 +173,14 @@ impl Clerks {
             .unwrap_or_default()
     }
 
-    /// A connection of a clerk has ended.
+    /// Removes a closed connection from its clerk.
     pub(crate) fn forget(&mut self, clerk: u64, connection: ConnectionId) {
         if let Some(clerk) = self.living.get_mut(&clerk) {
             clerk.connections.remove(&connection);
         }
     }
 
-    /// The next reply that a clerk reads comes from this node.
+    /// Notes that the next reply that a clerk reads comes from this node.
     pub(crate) fn hears(&mut self, clerk: u64, node: usize) {
         if let Some(clerk) = self.living.get_mut(&clerk) {
             clerk.hears = Some(node);
@@ -186,10 +188,10 @@ impl Clerks {
     }
 }
 
-/// The maximum number of times that a call is resumed.
+/// The maximum number of times that a write is resumed.
 const RESUMES_MAX: u32 = 2;
 
-/// The longest timeout of a follower's call. Its watches wait for half of it.
+/// The longest timeout of a watcher's request. Its watches wait for half of it.
 const FOLLOWER_TIMEOUT_US_MAX: u64 = 10_000_000;
 
 /// Creates the clerks of the workload.
@@ -205,7 +207,7 @@ pub(crate) fn start_workload(world: &mut World) {
     next_clerk_fault(world);
 }
 
-/// The follower that the clerk in this place begins with.
+/// Creates a watcher for the clerk with this index in the workload, if it should have one.
 fn new_follower(world: &mut World, place: usize) -> Option<Follower> {
     let workload = &world.plan.workload;
     (place < workload.follower_count).then(|| Follower::new(range(workload, &mut world.clerks.rng)))
@@ -241,7 +243,7 @@ pub(crate) fn add_clerk_of(world: &mut World, nodes: Vec<usize>) -> u64 {
     let timeouts = world.plan.workload.timeouts;
     let session = SessionId(rng.u128(..));
     let seed = rng.u64(..);
-    // A load stops after a call with an unknown outcome, so its writes cannot all be in time.
+    // A bulk load stops after an unknown outcome, so its writes could not meet a time limit.
     let limit_us = world.plan.workload.write_us_max.or(world.plan.workload.gap_us_max);
     let is_loader = world.conditions.is_none() && rng.bool() && limit_us.is_none();
     let mut core =
@@ -266,7 +268,7 @@ pub(crate) fn add_clerk_of(world: &mut World, nodes: Vec<usize>) -> u64 {
     number
 }
 
-/// Begins a call; returns its index in `clerks.calls`.
+/// Submits a request of a clerk, and returns its index in `clerks.calls`.
 pub(crate) fn submit(world: &mut World, number: u64, request: Request, timeout_us: u64) -> usize {
     if let Some(answer) = caches::read_cached(world, number, &request) {
         let place = note_call(world, number, request, timeout_us);
@@ -282,7 +284,8 @@ pub(crate) fn submit(world: &mut World, number: u64, request: Request, timeout_u
     submit_checked(world, number, request, own_write, timeout_us)
 }
 
-/// `own_write`: it checks the clerk's own claim.
+/// Submits a request without consulting the cache, and returns its index in `clerks.calls`.
+/// `own_write` is set if the request checks the claim of the clerk's cache.
 pub(crate) fn submit_checked(
     world: &mut World,
     number: u64,
@@ -403,7 +406,7 @@ fn act(world: &mut World, number: u64, action: Action) {
     }
 }
 
-/// Makes the next call of a follower.
+/// Submits the next request of a clerk's watcher, if it has one.
 fn follow(world: &mut World, number: u64) {
     let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
     if let Some(follower) = &mut clerk.follower {
@@ -412,6 +415,8 @@ fn follow(world: &mut World, number: u64) {
     }
 }
 
+/// Passes the outcome of a request to the cache or watcher that sent it, or else records and checks
+/// it.
 fn finished(world: &mut World, number: u64, call: CallNumber, outcome: Result<Answer, ClerkError>) {
     let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
     if let Some(cache) = &mut clerk.cache {
@@ -503,8 +508,8 @@ fn resume_later(world: &mut World, place: usize, token: ResumeToken) {
     world.after(delay_us, Event::Clerks(Due::Resume { call: place, token }));
 }
 
-/// Interrupts a load. It is resumed with another write; after that one, no earlier write of unknown
-/// outcome may take effect.
+/// Interrupts a clerk's bulk load. It is resumed with another write; after that one, no earlier
+/// write of unknown outcome may take effect.
 fn interrupt_load(world: &mut World, number: u64) {
     let request = world.clerks.asks.next_write(&world.plan.workload, &mut world.clerks.rng);
     let digest = ResumeToken::digest_of(&request).expect("a write");
@@ -565,6 +570,7 @@ pub(crate) fn handle_due(world: &mut World, due: Due) {
     }
 }
 
+/// Lets a random clerk submit a request or a burst of them, and schedules the next.
 fn call(world: &mut World) {
     if world.now_us >= world.plan.faulty_us {
         return;
@@ -659,7 +665,7 @@ fn clerk_fault(world: &mut World) {
     next_clerk_fault(world);
 }
 
-/// All nodes have other addresses. The users start their programs again with these.
+/// Restarts the clerks of the workload with the current addresses of the nodes.
 pub(crate) fn restart_clerks(world: &mut World) {
     (0..world.clerks.hired.len()).for_each(|place| replace(world, place, false));
 }

@@ -25,7 +25,7 @@ use crate::report::words::{ShowReply, ShowRequest};
 use crate::world::World;
 use crate::world::event::{Event, Wire};
 
-/// The open connections, by number, from 1.
+/// The open client connections, numbered from 1.
 #[derive(Default)]
 pub(crate) struct Connections(Vec<Option<Box<Connection>>>);
 
@@ -35,11 +35,13 @@ pub(crate) struct Connection {
     /// The machine that had the address when the clerk dialled.
     pub(crate) node: usize,
     pub(crate) address: Address,
-    /// The incarnation of the node that has accepted it; 0: not accepted yet.
+    /// The incarnation of the node that accepted the connection: 0 before that, and `u64::MAX`
+    /// after a reset.
     pub(crate) incarnation: u64,
     pub(crate) up: Pipe,
     pub(crate) down: Pipe,
-    /// The clerk has closed it, or was lost; data that it sent before may still arrive.
+    /// Whether the clerk has closed the connection or was lost. Data that it sent before may still
+    /// arrive.
     pub(crate) is_left: bool,
     /// Bytes that the node has received and not decoded yet, while its end is open.
     pub(crate) input: Option<Input>,
@@ -90,17 +92,18 @@ impl Default for Input {
     }
 }
 
-/// One direction.
+/// The data in transit in one direction of a connection.
 #[derive(Default)]
 pub(crate) struct Pipe {
     /// Pieces of data with their arrival times, in order.
     pub(crate) pieces: VecDeque<(u64, Vec<u8>)>,
-    /// An event is scheduled for the first piece.
+    /// Whether the arrival of the first piece is scheduled as an event.
     pub(crate) is_flowing: bool,
 }
 
 impl Pipe {
-    /// Returns the time for which an event must be scheduled; `None`: one is scheduled already.
+    /// Queues bytes that arrive at `at_us` at the earliest. Returns the time for which the caller
+    /// must schedule an event, or `None` if one is scheduled already.
     pub(crate) fn push(&mut self, bytes: Vec<u8>, at_us: u64) -> Option<u64> {
         let at_us = self.pieces.back().map_or(at_us, |(last_us, _)| at_us.max(*last_us));
         self.pieces.push_back((at_us, bytes));
@@ -226,7 +229,8 @@ pub(crate) fn handle_wire(world: &mut World, event: Wire) {
     }
 }
 
-/// Where clients have faults, every fourth reaches only followers.
+/// Returns whether `node` is a leader that this clerk must not reach, so that followers have to
+/// forward its writes. In runs with client faults that applies to every fourth clerk.
 fn is_hidden_leader(world: &World, clerk: u64, node: usize) -> bool {
     let leads = world.hosts[node].process.as_ref().is_some_and(|node| node.raft().is_leader());
     let workload = &world.plan.workload;
@@ -331,7 +335,7 @@ fn flow_on(
     }
 }
 
-/// The node reads bytes.
+/// Passes a clerk's bytes to a node, which decodes them into a greeting and requests.
 fn read(
     world: &mut World,
     number: u64,
@@ -370,7 +374,7 @@ fn read(
     }
 }
 
-/// A process has ended: its kernel closes its connections, and data in transit may be lost.
+/// Resets the client connections of a process that has ended. Data in transit may be lost.
 pub(crate) fn reset_connections_of(world: &mut World, node: usize) {
     let incarnation = world.hosts[node].incarnation;
     let theirs = |(_, connection): &(u64, &Connection)| {
@@ -435,7 +439,7 @@ fn tell_over(world: &mut World, number: u64) {
     });
 }
 
-/// The clerk closes a connection, or is lost. Data that it sent before still arrives, unless its
+/// Closes the clerk's end of a connection. Data that it sent before still arrives, unless its
 /// machine has failed too.
 pub(crate) fn leave_connection(world: &mut World, number: u64, is_lost: bool) {
     let Some(connection) = world.clerks.connections.get_mut(number) else { return };

@@ -7,8 +7,9 @@
 //! to 4,096 bytes. A value may be several words, because of appends; a key may have more text after
 //! the filler.
 //!
-//! A counter holds a number, to which every increment adds one. In a history it is written as that
-//! many strokes, and an increment as the append of one stroke: so the checker needs no arithmetic.
+//! A counter holds a number, to which every increment adds one. In a recording it is written as
+//! that many strokes, and an increment as the append of one stroke: so the checker needs no
+//! arithmetic.
 
 use std::sync::LazyLock;
 
@@ -19,19 +20,24 @@ static FILLER: LazyLock<Vec<u8>> = LazyLock::new(|| {
     (8..=VALUE_LEN_MAX).step_by(8).flat_map(|end| format!("{end:.>8}").into_bytes()).collect()
 });
 
-/// The maximum length of a word's name and length field, bytes.
+/// The maximum length in bytes of the header of a generated value, such as `c3w17:4096;`.
 const HEAD_LEN_MAX: usize = 64;
 
 /// The prefix of counter keys, which only increments write.
 pub const COUNTER: &str = "counter";
 
-/// In a history, one increment of a counter.
+/// The tally mark that stands for one increment of a counter in a recording.
 pub const STROKE: &[u8] = b"|";
 
-/// The number of bytes that are shown from a damaged place on.
+/// The number of bytes of a damaged value that are shown, from the first wrong one on.
 const SHOWN_MAX: usize = 24;
 
-/// A word of this name and, if that leaves room for filler, of this length.
+/// Returns a self-describing value: `name` and `len`, padded with filler to `len` bytes. If `len`
+/// is too short for filler, the value is just `name;`.
+///
+/// # Panics
+///
+/// Panics if the filler would be longer than [`VALUE_LEN_MAX`].
 pub fn word(name: &str, len: usize) -> Vec<u8> {
     let head = format!("{name}:{len};").into_bytes();
     if len <= head.len() { format!("{name};").into_bytes() } else { with_filler(head, len) }
@@ -42,14 +48,19 @@ fn with_filler(mut head: Vec<u8>, len: usize) -> Vec<u8> {
     head
 }
 
-/// A length from 2 KiB up to `longest`. Half of them are that divided by a power of two, as the
-/// sizes of buffers are.
+/// Draws a length from 2 KiB up to `longest`. Half of the lengths are `longest` divided by a power
+/// of two, as the sizes of buffers are.
+///
+/// # Panics
+///
+/// Panics if `longest` is below 4 KiB.
 pub fn long_len(longest: usize, rng: &mut Rng) -> usize {
     let power = longest >> rng.u32(..=longest.ilog2() - 12);
     if rng.bool() { power } else { rng.usize(power / 2..power) }
 }
 
-/// Removes intact filler. Damaged filler is kept and shown.
+/// Abbreviates a key or value made by [`word`], by removing its intact filler. Damaged filler is
+/// kept and shown.
 pub fn shorten(bytes: &[u8]) -> Vec<u8> {
     let mut short = Vec::new();
     let mut rest = bytes;
@@ -78,8 +89,8 @@ pub fn shorten(bytes: &[u8]) -> Vec<u8> {
     short
 }
 
-/// A value as it appears in a history: a word without its filler, or a stroke for each increment of
-/// a counter.
+/// Returns a value as it appears in a recording: without its filler or, for a counter, as one
+/// [`STROKE`] per increment.
 pub fn as_read(key: &[u8], value: &[u8]) -> Vec<u8> {
     let count = std::str::from_utf8(value)
         .ok()
@@ -88,7 +99,7 @@ pub fn as_read(key: &[u8], value: &[u8]) -> Vec<u8> {
     count.map_or_else(|| shorten(value), |count: u16| STROKE.repeat(count.into()))
 }
 
-/// Reverses [`shorten`] for intact words.
+/// Restores the filler that [`shorten`] has removed from an intact value.
 pub fn lengthen(short: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut rest = short;
@@ -101,7 +112,7 @@ pub fn lengthen(short: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The head of the first word, the bytes after it, and the filler that is expected there.
+/// Splits off the header of the first [`word`], or returns `None` if there is none.
 fn split(bytes: &[u8]) -> Option<(&[u8], &[u8], &'static [u8])> {
     let end = 1 + bytes.iter().take(HEAD_LEN_MAX).position(|byte| *byte == b';')?;
     let (head, behind) = bytes.split_at(end);

@@ -1,4 +1,4 @@
-//! Clients that follow the keys of a range, as `Clerk::watch` does. Each keeps a view of these keys
+//! Clients that watch the keys of a range, as `Clerk::watch` does. Each keeps a view of these keys
 //! from what it is told. At every position that it reaches, the view must be the state.
 
 use std::collections::BTreeMap;
@@ -15,14 +15,14 @@ use crate::checks::pages::{expected, first_difference};
 use crate::report::failure::must;
 use crate::report::words::ShowQuery;
 
-/// See the [module](self).
+/// A client that watches a range, and checks its own copy of those keys against the ledger.
 pub(crate) struct Follower {
     range: Range,
     follow: WatchState,
     pub(crate) call: Option<CallNumber>,
     /// The version and value of each key.
     view: BTreeMap<Vec<u8>, (u64, Vec<u8>)>,
-    /// The last position that it has reached.
+    /// The last position at which the copy of the keys was checked.
     reached: Index,
 }
 
@@ -34,7 +34,8 @@ impl Follower {
         Follower { range, follow, call: None, view: BTreeMap::new(), reached: Index(0) }
     }
 
-    /// Another clerk goes on from the position that this one had reached.
+    /// Returns a watcher for a new clerk, which continues from the position that this one has
+    /// reached.
     pub(crate) fn continued(self) -> Follower {
         let options = WatchOptions {
             range: self.range.clone(),
@@ -48,7 +49,7 @@ impl Follower {
         self.follow.ask()
     }
 
-    /// Whether it knows of every change that the log has made in its range.
+    /// Returns whether this watcher has seen every applied change in its range.
     pub(crate) fn is_current(&self, ledger: &Ledger) -> bool {
         let is_within = |key: &[u8]| self.range.to.as_ref().is_none_or(|to| key < &to[..]);
         let mut changes =
@@ -56,7 +57,8 @@ impl Follower {
         self.follow.position().is_some_and(|position| changes.all(|(at, ..)| at <= position))
     }
 
-    /// Takes an answer. Returns whether it has brought news.
+    /// Applies a reply to the copy of the keys, and checks the copy. Returns whether the reply
+    /// contained an update.
     pub(crate) fn take(&mut self, answer: Result<Answer, ClerkError>, ledger: &Ledger) -> bool {
         match self.follow.take(answer) {
             Ok(Some(Update::State { position, items, first, last })) => {

@@ -25,18 +25,20 @@ use crate::report::words::{ShowReply, ShowRequest};
 use crate::world::World;
 use crate::world::event::Event;
 
-/// The user of all other clients.
+/// The name of the user as which all ordinary clients log in.
 pub(crate) const OTHERS: &str = "app";
 const NAME: &str = "mallory";
 const ADMIN: &str = "admin";
-/// Its keys are among those that others scan, watch and cache.
+/// The prefix that the hostile user may write. It lies among the keys that others scan, watch and
+/// cache.
 pub(crate) const PREFIX: &[u8] = b"h~";
 const PREFIX_END: &[u8] = b"h\x7f";
-/// The connection of the admin. Those of the hostile user follow.
+/// The client id of the admin's connection. Those of the hostile user follow.
 const FIRST_CLIENT: u64 = 1 << 40;
 const CONNECTIONS: u64 = 64;
 
-/// What the admin does. The last step comes later.
+/// The admin's operations, in order. All but the last set up the users, and the last removes the
+/// hostile user later in the run.
 const STEPS: [UserOp<'static>; 8] = [
     UserOp::Add { name: OTHERS },
     UserOp::Grant { name: OTHERS, role: Role::Write, prefix: b"" },
@@ -50,7 +52,7 @@ const STEPS: [UserOp<'static>; 8] = [
 
 pub(crate) struct Hostile {
     rng: Rng,
-    /// The positions of the admin's steps so far.
+    /// The log positions of the admin's operations that have succeeded so far.
     done: Vec<Index>,
     removal_us: u64,
     /// The last request id. It is also the session of a write.
@@ -60,9 +62,9 @@ pub(crate) struct Hostile {
 
 struct Attempt {
     shown: String,
-    /// The user lacks the role, or was removed before.
+    /// Whether the request must be denied, because the user lacks the role or was removed.
     is_forbidden: bool,
-    /// The lease or the claim that it uses.
+    /// The guessed id of the lease or claim that the request uses.
     guessed: Option<Index>,
 }
 
@@ -85,7 +87,8 @@ pub(crate) fn start_hostile(world: &mut World) {
     }
 }
 
-/// The admin repeats its next step, and the hostile user sends a burst of requests.
+/// Sends the admin's next operation, if it is due, and a burst of hostile requests to a random
+/// node.
 pub(crate) fn attack(world: &mut World) {
     let Some(hostile) = world.hostile.as_mut().filter(|_| !world.calm) else { return };
     let mut rng = hostile.rng.fork();
@@ -127,8 +130,8 @@ pub(crate) fn attack(world: &mut World) {
     }
 }
 
-/// Tries to read the past of other keys, to drop it, and to hide steps in lists that are rarely
-/// taken.
+/// Tries to read the history of other users' keys, to compact it, and to hide forbidden steps in
+/// nested transactions.
 fn attack_history(world: &mut World, node: usize, rng: &mut Rng) {
     let last = world.clerks.ledger.last_index();
     let is_own = rng.bool();
@@ -188,6 +191,7 @@ fn attack_history(world: &mut World, node: usize, rng: &mut Rng) {
     }
 }
 
+/// Sends one or many requests of a random kind, on the user's own keys or on those of others.
 fn burst(world: &mut World, node: usize, rng: &mut Rng) {
     let kind = rng.u32(0..30);
     let last = world.clerks.ledger.last_index();
@@ -364,7 +368,8 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
     }
 }
 
-/// Sends either a request, or a write in a new session.
+/// Sends a request or a write of the hostile user, and remembers how to judge the reply. Each write
+/// has a new session.
 fn attempt(
     world: &mut World,
     node: usize,
@@ -396,7 +401,8 @@ fn send_as(world: &mut World, user: &str, client: u64, node: usize, id: u64, req
     });
 }
 
-/// A node answers any client.
+/// Checks a node's reply to any client in a hostile run: the hostile user must stay within its
+/// roles, and must not starve the others.
 pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply: &Reply) {
     let Some(hostile) = &mut world.hostile else { return };
     if client.0 <= FIRST_CLIENT {

@@ -16,15 +16,15 @@ use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::{Death, Event};
 
-/// The timeout of a request.
+/// The timeout of the operator's requests.
 const TIMEOUT_US: u64 = 2_000_000;
-/// The time between two steps of a change.
+/// The time between two steps of a membership change.
 const STEP_US: u64 = 100_000;
 
-/// No machine has this name.
+/// A member name that no machine has.
 const NOBODY: &str = "n0";
 
-/// Whether no cluster can make this change.
+/// Returns whether the request replaces a member that does not exist, and so must be refused.
 pub(crate) fn is_impossible(request: &Request) -> bool {
     matches!(request, Request::ChangeMembers(MemberChange::Replace { old, .. }) if old == NOBODY)
 }
@@ -37,7 +37,8 @@ pub(crate) fn ask_as_operator(world: &mut World, request: Request) -> usize {
     clerks::submit(world, number, request, TIMEOUT_US)
 }
 
-/// A machine is lost with its disk. The operator replaces it after `down_us`.
+/// Destroys a machine with its disk, if the cluster can afford that. The operator replaces it after
+/// `down_us`.
 pub(crate) fn lose_machine(world: &mut World, node: usize, down_us: u64) {
     if !world.formed || !inject::may_lose_disk(world, node) {
         return;
@@ -48,7 +49,7 @@ pub(crate) fn lose_machine(world: &mut World, node: usize, down_us: u64) {
     world.after(down_us, Event::Operator);
 }
 
-/// See `Fault::FoundAgain`.
+/// Wipes n1 and runs it as a separate single-node cluster for `for_us`. See `Fault::FoundAgain`.
 pub(crate) fn found_again(world: &mut World, for_us: u64) {
     let node = 0;
     let old = world.hosts[0].identity.clone();
@@ -72,8 +73,8 @@ pub(crate) fn found_again(world: &mut World, for_us: u64) {
     world.after(for_us, Event::Operator);
 }
 
-/// The operator removes a member. Its first request names a member that does not exist, and must be
-/// refused.
+/// Lets the operator remove a member, and later add a new one in its place. The first request names
+/// a member that does not exist, and must be refused.
 pub(crate) fn remove_member(world: &mut World, node: usize, away_us: u64) {
     if !world.formed || world.hosts[node].wiped || !inject::may_lose_disk(world, node) {
         return;
@@ -100,7 +101,7 @@ pub(crate) fn lose(world: &mut World, node: usize) {
     world.hosts[node].is_lost = true;
 }
 
-/// Takes the next step of a change, if it is time for it.
+/// Takes the next step of the pending membership change, and schedules the one after it.
 pub(crate) fn operate(world: &mut World) {
     let Some(PendingChange { node, effect, step }) = world.member_change else { return };
     let is_member = !world.hosts[node].is_former
@@ -148,8 +149,8 @@ pub(crate) fn operate(world: &mut World) {
         },
         Step::Request(Some(call)) => match world.clerks.calls[call].outcome {
             None => step,
-            // A member whose disk was wiped is refused, so the log has its old address still, which
-            // may be this machine's since.
+            // The log still gives this address to a wiped member, which is refused and so cannot
+            // announce that it has moved.
             Some(Err(ClerkError::Declined { ref message }))
                 if message.contains("has the address") =>
             {
@@ -162,7 +163,7 @@ pub(crate) fn operate(world: &mut World) {
         },
         Step::Join if join(world, node) => Step::CatchUp,
         Step::Join => Step::Request(None),
-        // It has joined in a place that was given to another new machine since.
+        // The machine joined with an invitation that a later replacement has superseded.
         Step::CatchUp if world.hosts[node].refused => {
             lose(world, node);
             Step::Join
@@ -221,7 +222,7 @@ fn join(world: &mut World, node: usize) -> bool {
 #[derive(Clone, Copy)]
 pub(crate) struct PendingChange {
     pub(crate) node: usize,
-    /// What is counted when it is done.
+    /// The effect that is counted when the change is complete.
     pub(crate) effect: Effect,
     pub(crate) step: Step,
 }
@@ -229,17 +230,20 @@ pub(crate) struct PendingChange {
 /// What the operator does next.
 #[derive(Clone, Copy)]
 pub(crate) enum Step {
-    /// The removal of the member is requested; `None`: the request is due. Its node runs on for
-    /// `away_us`.
+    /// The operator removes the member, whose node then runs on for `away_us`. `call` is the
+    /// pending request, if one was sent.
     Remove { call: Option<usize>, away_us: u64 },
-    /// The node is removed, or a cluster of its own, and still runs.
+    /// The operator switches off a node that still runs, although it was removed or forms a cluster
+    /// of its own.
     Away,
-    /// A majority of the machines is lost. `come_back`: they were only believed to be lost.
+    /// The operator recovers the cluster from the loss of a majority. With `come_back`, the lost
+    /// machines then return.
     Recover { come_back: bool },
-    /// A place for a new machine is requested; `None`: the request is due.
+    /// The operator asks the cluster to add or replace a member. The value is the pending request,
+    /// if one was sent.
     Request(Option<usize>),
-    /// The cluster expects a new member, whose machine has an empty disk.
+    /// The operator initialises and starts the new machine that the cluster expects.
     Join,
-    /// The new member runs, and does not vote yet.
+    /// The operator waits until the new member has caught up and votes.
     CatchUp,
 }

@@ -1,4 +1,4 @@
-//! Draws old reads, events, lists, compactions and leases with chosen ids.
+//! Draws reads of the past, watches, lists, compactions and leases with chosen ids.
 
 use std::num::NonZeroU64;
 
@@ -8,19 +8,21 @@ use raft::Index;
 use wire::snapshot::Dated;
 use wire::{At, EventsRead, HistoryOp, LeaseId, LeaseOp, Op, RangeRead};
 
-/// The only key of the quiet prefix. No other key begins with its first letter.
+/// The only key under a rarely written prefix, whose history must outlast that of busy keys. No
+/// other key begins with its first letter.
 pub(crate) const QUIET: &[u8] = b"quiet/key";
 pub(crate) const QUIET_PREFIX: &[u8] = b"qu";
-/// How often it is written.
+/// The number of writes of [`QUIET`] in a run.
 pub(crate) const QUIET_WRITES: u32 = 2;
-/// A history of this size must never lose those changes.
+/// The history budget from which on the changes of [`QUIET`] must never be dropped.
 pub(crate) const QUIET_HISTORY_BYTES: usize = 40_000;
 
-/// One of a few ids, so that they are in use or used again.
+/// Draws one of two client-chosen lease ids, so that requests often collide on them.
 pub(crate) fn chosen_lease(rng: &mut Rng) -> LeaseId {
     LeaseId(NonZeroU64::new(u64::MAX - rng.u64(..2)).expect("far above 0"))
 }
 
+/// Draws a read of the past, a watch, a list, a change of the history's limits, or a lease grant.
 /// `last` is the last entry that any node has applied. Requests that need an admin are drawn only
 /// if calls `may_be_denied`.
 pub(crate) fn draw(range: Range, last: Dated, may_be_denied: bool, rng: &mut Rng) -> Request {

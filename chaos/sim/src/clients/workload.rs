@@ -1,4 +1,4 @@
-//! The calls of the clients: a seed's mix of operations, keys and values, and of client and
+//! The requests of the clients: a seed's mix of operations, keys and values, and of client and
 //! connection faults.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,28 +21,28 @@ use crate::network::addresses::Address;
 pub struct Workload {
     /// The number of clerks at any time.
     pub clerk_count: usize,
-    /// The number of them that follow the keys of a range.
+    /// The number of clerks that also watch a range of keys.
     pub follower_count: usize,
-    /// The number of them that read some keys from memory.
+    /// The number of clerks that cache keys.
     pub cache_count: usize,
-    /// Their clocks are at least this fast compared with the fastest one of a node. Below 950 a
-    /// cache may be out of date.
+    /// The lowest clock rate of a caching clerk, in thousandths of the fastest node's rate. Below
+    /// 950 a cache may be out of date.
     pub slowest_cache_permille: u64,
-    /// Calls per second of all clerks together, on average, regardless of faults.
+    /// Requests per second of all clerks together, on average, regardless of faults.
     pub calls_per_s: u64,
     pub weights: Weights,
     /// The number of keys that all clerks use.
     pub hot_keys: u64,
-    /// The share of calls to keys that are used for a few calls only.
+    /// The share of requests to keys that are used for a few requests only.
     pub short_lived: f64,
-    /// Filler that makes some values longer, bytes.
+    /// The length in bytes up to which ordinary values are padded.
     pub padding_len: usize,
-    /// The maximum length of the few values that are much longer, bytes; `None`: no such values.
+    /// The maximum length in bytes of the occasional very long values, or `None` if there are none.
     pub long_value_len_max: Option<usize>,
-    /// Filler that makes every second key longer, bytes. These keys differ in their last bytes
-    /// only.
+    /// The length in bytes to which every second key is padded. These keys differ in their last
+    /// bytes only.
     pub key_padding_len: usize,
-    /// The share of calls that are made in bursts, by one clerk.
+    /// The share of requests that are made in bursts, by one clerk.
     pub bursts: f64,
     /// The limits of the nodes: tiny ones, or the real ones.
     pub bounds: Bounds,
@@ -51,22 +51,22 @@ pub struct Workload {
     pub timeouts: Timeouts,
     /// The longest usual delay of data on a connection.
     pub delay_us_max: u64,
-    /// The probability of a much longer delay.
+    /// The probability that data on a client connection stalls, for up to 1.5 s.
     pub stall: f64,
     /// The probability that a connection is refused although the node is up.
     pub refusal: f64,
     /// The mean time between two client faults: a clerk is cut off, interrupted or lost, or its
     /// connections are reset. `None`: no such faults.
     pub fault_every_us: Option<u64>,
-    /// Every write must be done within this time. `None`: faults may prevent that.
+    /// The time within which every write must succeed, or `None` if faults may prevent that.
     pub write_us_max: Option<u64>,
-    /// Some write must succeed in every period of this length. `None`: faults may prevent that.
+    /// The longest allowed period without a successful write, or `None` if there is no limit.
     pub gap_us_max: Option<u64>,
-    /// No clerk reaches the leader, so followers forward all writes.
+    /// Whether no clerk reaches the leader, so that followers forward all writes.
     pub reaches_only_followers: bool,
 }
 
-/// The relative frequency of each call.
+/// The relative frequency of each kind of request.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Weights {
     pub get: u32,
@@ -82,19 +82,20 @@ pub struct Weights {
     pub scan_stale: u32,
     pub status: u32,
     pub watch: u32,
-    /// Transfers between accounts, and reads of all accounts.
+    /// The weight of transfers between accounts, and of reads of all accounts.
     pub bank: u32,
-    /// Leases, and keys that belong to them.
+    /// The weight of requests for leases, locks and leased keys.
     pub lease: u32,
-    /// Old reads, compactions, and every kind of write and transaction.
+    /// The weight of reads of the past, compactions, and arbitrary writes and transactions.
     pub past: u32,
 }
 
-/// Digits after the filler of short-lived keys. With them these keys are as long as keys may be.
+/// The number of digits at the end of a short-lived key. Padding must leave that many bytes of the
+/// longest key.
 const DIGITS: usize = 4;
 
 impl Workload {
-    /// Draws the settings of a seed.
+    /// Draws a random workload.
     pub fn draw(rng: &mut Rng) -> Workload {
         const WEIGHTS: [u32; 5] = [0, 1, 2, 4, 8];
         let mut weight = || WEIGHTS[rng.usize(0..WEIGHTS.len())];
@@ -164,8 +165,8 @@ impl Workload {
                 ..Timeouts::default()
             },
         };
-        // A megabyte costs as much time as hundreds of short calls: few seeds have the longest keys
-        // and values.
+        // A megabyte costs as much time as hundreds of short requests: few seeds have the longest
+        // keys and values.
         let sizes = rng.u32(0..256);
         let (long_value_len_max, key_padding_len) = match sizes {
             0..8 => (Some(64 << 10), rng.usize(1_000..8_000)),
@@ -208,7 +209,7 @@ impl Workload {
         }
     }
 
-    /// Keys and values of every length up to the limits.
+    /// Returns this workload with keys and values of every length up to the limits.
     pub(crate) fn of_every_size(self) -> Workload {
         Workload {
             long_value_len_max: Some(VALUE_LEN_MAX),
@@ -217,8 +218,8 @@ impl Workload {
         }
     }
 
-    /// Avoids tiny snapshot chunks: megabytes in chunks of a few hundred bytes would take longer
-    /// than the run.
+    /// Returns this workload with snapshot chunks of the default size. Megabytes in chunks of a few
+    /// hundred bytes would take longer than the run.
     fn in_whole_chunks(self) -> Workload {
         Workload {
             bounds: Bounds { chunk_bytes_max: Bounds::default().chunk_bytes_max, ..self.bounds },
@@ -226,7 +227,8 @@ impl Workload {
         }
     }
 
-    /// Steady overwrites of a state that is many times larger than each limit of a node.
+    /// Turns this workload into steady overwrites of a state that is many times larger than each
+    /// limit of a node.
     pub(crate) fn large(self, rng: &mut Rng) -> Workload {
         Workload {
             follower_count: 0,
@@ -242,7 +244,7 @@ impl Workload {
         }
     }
 
-    /// This workload without client faults and unusual settings.
+    /// Returns this workload without client faults and unusual settings.
     pub fn calm(self) -> Workload {
         let clerk_count = self.clerk_count.min(4);
         let bounds = Bounds::default();
@@ -260,8 +262,8 @@ impl Workload {
     }
 }
 
-/// Draws the calls one by one. It remembers the values in replies, for calls that expect a certain
-/// value.
+/// The source of the workload's random requests. It remembers the values in replies, for
+/// conditional writes.
 #[derive(Default)]
 pub(crate) struct RequestGenerator {
     count: u64,
@@ -269,7 +271,7 @@ pub(crate) struct RequestGenerator {
     seen: BTreeMap<Vec<u8>, (Vec<u8>, u64)>,
     /// The last position that any node has applied.
     pub(crate) position: Index,
-    /// The wall time of that entry.
+    /// The wall time of the entry at `position`.
     pub(crate) wall_ms: u64,
     quiet_writes: u32,
     /// The last leases that were granted.
@@ -278,36 +280,37 @@ pub(crate) struct RequestGenerator {
     claims: VecDeque<Index>,
 }
 
-/// Values are not appended to beyond this length; longer ones are replaced.
+/// The length above which the workload replaces a value instead of appending to it.
 const VALUE_LEN_ENOUGH: usize = 8 << 10;
 
-/// The times of leases.
+/// The TTLs from which leases are drawn.
 const TTLS_MS: [u64; 3] = [300, 1_000, 3_000];
 
-/// The prefix of the keys for leases, and for all other writes that the checker does not know. It
-/// does not see these keys; the ledger judges them.
+/// The prefix of the keys for leases, and for all other writes that the linearizability checker
+/// cannot model. Only the ledger judges these keys.
 pub(crate) const LEASED: &[u8] = b"leased";
 
-/// The number of these keys: few, so that they change their leases often.
+/// The number of keys under [`LEASED`]. It is small, so that they change their leases often.
 const LEASED_KEYS: u8 = 4;
 
 /// The name of the only lock.
 const LOCK: &[u8] = b"lock";
 
-/// So many of its claims are used at a time.
+/// The number of recent claims of the lock that requests refer to.
 const CLAIMS_USED: usize = 4;
 
-/// So many leases are used at a time.
+/// The number of recent leases that requests refer to.
 const LEASES_USED: usize = 3;
 
 impl RequestGenerator {
-    /// A recovered cluster may give the versions of lost writes to other values, so its clients
-    /// must read again.
+    /// Forgets all values and versions that clerks have seen. A recovered cluster may give the
+    /// versions of lost writes to other values, so its clients must read again.
     pub(crate) fn forget_seen(&mut self) {
         self.seen.clear();
     }
 
-    /// A clerk has read this value of the key; `None`: there was no such key.
+    /// Remembers the value and version of a key that a clerk has seen, or with `None` that the key
+    /// was absent.
     pub(crate) fn saw(&mut self, key: &[u8], value: Option<(&[u8], u64)>) {
         match value {
             Some((value, version)) => self.seen.insert(key.to_vec(), (value.to_vec(), version)),
@@ -315,13 +318,13 @@ impl RequestGenerator {
         };
     }
 
-    /// A clerk has got this lease.
+    /// Remembers a granted lease for later requests.
     pub(crate) fn granted(&mut self, lease: LeaseId) {
         self.leases.push_back(lease);
         self.leases.drain(..self.leases.len().saturating_sub(LEASES_USED));
     }
 
-    /// A clerk has claimed the lock.
+    /// Remembers the token of a claim of the lock for later requests.
     pub(crate) fn claimed(&mut self, token: Index) {
         self.claims.push_back(token);
         self.claims.drain(..self.claims.len().saturating_sub(CLAIMS_USED));
@@ -378,7 +381,7 @@ impl RequestGenerator {
         }
     }
 
-    /// Writes a key with a lease, and writes or deletes another one.
+    /// Adds writes of two leased keys to a transaction. One of them may be a delete.
     fn write_leased(&self, transaction: &mut TxnBuilder, rng: &mut Rng) {
         let first = rng.u8(0..LEASED_KEYS);
         let ttl_ms = TTLS_MS[rng.usize(0..TTLS_MS.len())];
@@ -395,7 +398,7 @@ impl RequestGenerator {
         }
     }
 
-    /// The next call.
+    /// Draws the next request.
     pub(crate) fn next(&mut self, workload: &Workload, rng: &mut Rng) -> Request {
         self.count += 1;
         let key = self.key(workload, rng);
@@ -463,7 +466,7 @@ impl RequestGenerator {
         } else if is(transaction) {
             let transaction = self.transaction(&key, workload, rng);
             let op = transaction.build();
-            // with the longest keys and values it is too large
+            // With the longest keys and values, the transaction exceeds its size limit.
             if op.validate().is_ok() { op.into() } else { Op::delete(&key).into() }
         } else if is(get_many) {
             let keys = [key, COUNTER.into()]
@@ -513,7 +516,8 @@ impl RequestGenerator {
         }
     }
 
-    /// Checks one key or none, and writes it together with the counter and perhaps another key.
+    /// Draws a transaction that may check `key`, and writes it together with the counter and
+    /// perhaps other keys.
     fn transaction(&mut self, key: &[u8], workload: &Workload, rng: &mut Rng) -> TxnBuilder {
         let mut transaction = TxnBuilder::default();
         let condition = match (self.seen.get(key), rng.u32(0..8)) {
@@ -550,7 +554,7 @@ impl RequestGenerator {
         writes.draw(rng).into()
     }
 
-    /// The next call that writes.
+    /// Draws requests until one is a write, and returns it.
     pub(crate) fn next_write(&mut self, workload: &Workload, rng: &mut Rng) -> Request {
         loop {
             let request = self.next(workload, rng);
@@ -576,7 +580,7 @@ impl RequestGenerator {
         [kind, number.into_bytes()].concat()
     }
 
-    /// A new value; no two are equal.
+    /// Draws a value that is unique within the run.
     fn value(&self, workload: &Workload, rng: &mut Rng) -> Vec<u8> {
         let len = match (rng.u32(0..100), workload.long_value_len_max) {
             (0..10, Some(longest)) => long_len(longest, rng),
@@ -587,7 +591,7 @@ impl RequestGenerator {
     }
 }
 
-/// The prefix of keys that mostly one clerk writes, in its memory.
+/// The prefix of the keys that exclusive caches claim for their buffered writes.
 pub(crate) const OWNED: &[u8] = b"own";
 
 pub(crate) fn owned_key(rng: &mut Rng) -> Vec<u8> {
@@ -598,7 +602,7 @@ fn leased_key(number: u8) -> Vec<u8> {
     [LEASED, &[b'0' + number]].concat()
 }
 
-/// Some of the keys that the clerks use.
+/// Draws a range over the keys that the clerks use.
 pub(crate) fn range(workload: &Workload, rng: &mut Rng) -> Range {
     let whole = match rng.u32(0..4) {
         _ if rng.u32(0..10) < workload.weights.lease.min(8) => Range::prefix(LEASED),

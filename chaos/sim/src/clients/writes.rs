@@ -9,14 +9,15 @@ use wire::{
 
 use super::past::{chosen_lease, recent};
 
-/// Few, so that compares often hold. Some are numbers.
+/// The values that writes and compares use. They are few, so that compares often hold. Some are
+/// numbers.
 const VALUES: [&[u8]; 4] = [b"a", b"b", b"7", b"-1"];
 
-/// What the writes may refer to.
+/// A generator of random writes, with the keys, versions and claim that they may refer to.
 pub(crate) struct Writes<'a> {
-    /// Sorted keys that only the ledger judges. The last one only ends ranges.
+    /// The keys to write, sorted, which only the ledger judges. The last one only ends ranges.
     pub(crate) keys: &'a [&'a [u8]],
-    /// The version in which a key was last seen.
+    /// A function that returns the last seen version of a key.
     pub(crate) version_of: &'a dyn Fn(&[u8]) -> u64,
     /// The name of a lock, and the token of a claim.
     pub(crate) claim: (&'a [u8], Index),
@@ -52,7 +53,7 @@ impl<'a> Writes<'a> {
         Op::Key { key, only_if, write: write(rng) }.into()
     }
 
-    /// A transaction with up to `depth` levels inside it.
+    /// Draws a transaction with up to `depth` levels of nested transactions.
     pub(crate) fn txn(&self, depth: u32, rng: &mut Rng) -> Txn<'a> {
         let mut steps = || (0..rng.u32(..5)).map(|_| self.step(depth, rng)).collect();
         let then = steps();

@@ -1,17 +1,19 @@
-//! AGREE: offers a command to all nodes in turn until enough nodes have applied it.
+//! Offers a command to all nodes in turn until enough nodes have applied it. This is the labs'
+//! AGREE.
 
 use super::{Cluster, Proposal};
 
-/// The time limit of an agreement.
+/// The time limit for getting a command applied, over all attempts.
 const LIMIT_MS: u64 = 10_000;
-/// The time limit of one attempt.
+/// The time that one proposal of a command gets to be applied.
 const ATTEMPT_MS: u64 = 2_000;
 /// The interval between two checks whether the command was applied.
 const LOOK_MS: u64 = 20;
-/// The pause if no node has accepted the command.
+/// The pause before the next attempt if no node has accepted the command.
 const NOBODY_MS: u64 = 50;
 
-/// An agreement in progress; several can run at once. Call `step` whenever time has passed.
+/// An ongoing effort to get one command applied by enough nodes. Several can run at once. Call
+/// `step` whenever time has passed.
 pub struct Agreement {
     value: Vec<u8>,
     nodes: usize,
@@ -22,8 +24,12 @@ pub struct Agreement {
 }
 
 impl Agreement {
-    /// The position of the command among all applied commands, once enough nodes have applied it.
-    /// Panics at the time limit, or, without retry, if the first attempt fails.
+    /// Proposes the command or checks on it, if that is due. Once enough nodes have applied it,
+    /// returns its rank among all applied commands.
+    ///
+    /// # Panics
+    ///
+    /// Panics after ten virtual seconds or, without retries, if the first attempt fails.
     #[track_caller]
     pub fn step(&mut self, cluster: &mut Cluster) -> Option<usize> {
         let now_ms = cluster.now_ms();
@@ -65,7 +71,7 @@ impl Agreement {
 }
 
 impl Cluster {
-    /// Begins an agreement of so many nodes on this command.
+    /// Returns an [`Agreement`] that proposes this command until `nodes` nodes have applied it.
     pub fn agreement(&self, value: &[u8], nodes: usize, retry: bool) -> Agreement {
         let now_ms = self.now_ms();
         Agreement {
@@ -78,14 +84,24 @@ impl Cluster {
         }
     }
 
-    /// AGREE, with retry. Returns the position of the command among all applied commands, from 1.
+    /// Proposes a command, with retries, until `nodes` nodes have applied it. Returns its rank
+    /// among all applied commands, from 1.
+    ///
+    /// # Panics
+    ///
+    /// Panics if that takes more than ten virtual seconds.
     #[track_caller]
     pub fn agree(&mut self, value: &[u8], nodes: usize) -> usize {
         let mut agreement = self.agreement(value, nodes, true);
         self.finish(&mut agreement)
     }
 
-    /// AGREE, without retry: the first attempt must succeed.
+    /// Gets a command applied by `nodes` nodes as [`Cluster::agree`] does, but without retries.
+    ///
+    /// # Panics
+    ///
+    /// Panics if no node accepts the command within ten virtual seconds, or if it is then not
+    /// applied within two.
     #[track_caller]
     pub fn agree_at_once(&mut self, value: &[u8], nodes: usize) -> usize {
         let mut agreement = self.agreement(value, nodes, false);

@@ -8,10 +8,10 @@ use wire::command::SessionId;
 
 use crate::checks::ledger::Ledger;
 
-/// See the [module](self).
+/// The commands that a script has proposed, and the order in which they took effect.
 #[derive(Default)]
 pub(crate) struct Applied {
-    /// The number of each proposed command, by session: each command has its own.
+    /// The sequence number of each proposed command, by the session that was created for it.
     numbers: BTreeMap<SessionId, u32>,
     values: Vec<Vec<u8>>,
     /// The last index that was read from the ledger.
@@ -47,24 +47,24 @@ impl Applied {
         }
     }
 
-    /// The number of commands up to this index.
+    /// Returns the number of commands up to this index.
     pub(super) fn count(&self, index: Index) -> usize {
         self.order.partition_point(|(at, _)| *at <= index)
     }
 
-    /// The position of a command among all of them, from 1.
+    /// Returns the rank of a command among all applied commands, from 1.
     pub(super) fn ordinal(&self, number: u32) -> Option<usize> {
         self.ordinals.get(&number).copied()
     }
 
-    /// The key and the value that the command at this position has written.
+    /// Returns the key and the value that the command at this position has written.
     pub(super) fn left_by(&self, ordinal: usize) -> Option<(Vec<u8>, &[u8])> {
         let (_, number) = *self.order.get(ordinal.checked_sub(1)?)?;
         Some((key(number), &self.values[number as usize]))
     }
 }
 
-/// Every command writes its own key.
+/// Returns the key that the command with this number writes. Each has its own.
 pub(super) fn key(number: u32) -> Vec<u8> {
     format!("l{number}").into_bytes()
 }

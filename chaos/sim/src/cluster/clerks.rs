@@ -1,4 +1,4 @@
-//! Clients of a scripted cluster: real Clerks, whose calls the script makes one at a time.
+//! Clients of a scripted cluster: real Clerks, whose requests the script makes one at a time.
 
 use checker::Verdict;
 use clerk::{Answer, ClerkError, Request};
@@ -14,7 +14,7 @@ pub struct ClerkId(pub(crate) u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ClerkRequestId(pub(crate) usize);
 
-/// How a call ended.
+/// The result of a clerk's request.
 pub type Outcome = Result<Answer, ClerkError>;
 
 impl Cluster {
@@ -25,38 +25,46 @@ impl Cluster {
         ClerkId(clerks::add_clerk_of(&mut self.world, order))
     }
 
-    /// Cuts the client off from all other nodes.
+    /// Cuts the client off from all nodes except these.
     pub fn reach_only(&mut self, clerk: ClerkId, nodes: &[usize]) {
         let others = (0..self.size()).filter(|node| !nodes.contains(node)).collect();
         self.world.clerks.cut(clerk.0, others);
     }
 
-    /// Begins a call.
+    /// Submits a clerk's request without waiting for its outcome.
     pub fn ask(&mut self, clerk: ClerkId, request: Request, timeout_ms: u64) -> ClerkRequestId {
         ClerkRequestId(said(failure::catch(|| {
             clerks::submit(&mut self.world, clerk.0, request, 1000 * timeout_ms)
         })))
     }
 
-    /// `None`: the call is pending.
+    /// Returns the outcome of a request, or `None` while it is pending.
     pub fn outcome(&self, call: ClerkRequestId) -> Option<&Outcome> {
         self.world.clerks.calls[call.0].outcome.as_ref()
     }
 
-    /// When the call began, and when it ended.
+    /// Returns the times of a request.
     pub fn call_ms(&self, call: ClerkRequestId) -> (u64, Option<u64>) {
         let call = &self.world.clerks.calls[call.0];
         (call.called_us / 1000, call.returned_us.map(|us| us / 1000))
     }
 
-    /// Makes a call and waits for its end.
+    /// Submits a clerk's request, and waits for its outcome.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the clerk has no outcome after the timeout.
     pub fn call(&mut self, clerk: ClerkId, request: Request, timeout_ms: u64) -> &Outcome {
         let call = self.ask(clerk, request, timeout_ms);
         self.run_until(timeout_ms + 1, |cluster| cluster.outcome(call).is_some());
         self.outcome(call).expect("a call is over after its timeout")
     }
 
-    /// Makes a call, which must succeed.
+    /// Submits a clerk's request, waits for it to succeed, and returns the reply.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the request fails, or times out after ten virtual seconds.
     #[track_caller]
     pub fn done(&mut self, clerk: ClerkId, request: Request) -> Answer {
         const TIMEOUT_MS: u64 = 10_000;
@@ -67,7 +75,11 @@ impl Cluster {
         }
     }
 
-    /// LIN-CHECK of all calls so far. Panics also if the checker gives up.
+    /// Checks that all calls so far are linearizable. This is the labs' LIN-CHECK.
+    ///
+    /// # Panics
+    ///
+    /// Panics if they are not, or if the checker reaches its limits.
     #[track_caller]
     pub fn judge(&self) {
         let history = history(&self.world.clerks.calls, Some(&self.world.clerks.ledger));

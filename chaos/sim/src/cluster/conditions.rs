@@ -1,4 +1,4 @@
-//! The network of the teaching labs: calls are requests and replies, and each may be late or lost.
+//! The network of the teaching labs, in which each request and each reply may be delayed or lost.
 
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ use crate::network::Delays;
 /// The delays and losses of messages between nodes, and between clients and nodes.
 #[derive(Clone, Debug)]
 pub struct Conditions {
-    /// The delay of every message.
+    /// The range from which the one-way delay of every message is drawn.
     pub way_us: Range<u64>,
     /// The longest additional delay of a request.
     pub request_delay_us_max: u64,
@@ -17,17 +17,17 @@ pub struct Conditions {
     pub request_loss: f64,
     /// The probability that a reply is lost, after the request has had its effect.
     pub answer_loss: f64,
-    /// Two thirds of the replies are delayed by 200 ms to 2.2 s, most of them by less than half of
-    /// that.
+    /// Whether two thirds of the replies are delayed by 200 ms to 2.2 s, most of them by less than
+    /// half of that.
     pub long_reordering: bool,
     /// The probability that a message is duplicated.
     pub duplicate: f64,
-    /// Calls of clients are never lost.
+    /// Whether the requests of clients and their replies are exempt from loss.
     pub spares_clients: bool,
 }
 
 impl Conditions {
-    /// No delays, losses or reordering.
+    /// Returns a network with a small constant delay, and without losses or reordering.
     pub fn reliable() -> Conditions {
         Conditions {
             way_us: 100..101,
@@ -40,7 +40,8 @@ impl Conditions {
         }
     }
 
-    /// Up to 26 ms late, and a fifth of the calls fail, half of them after they have taken effect.
+    /// Returns a network that delays requests by up to 26 ms, and loses a tenth of the requests and
+    /// a tenth of the replies.
     pub fn unreliable() -> Conditions {
         Conditions {
             request_delay_us_max: 26_000,
@@ -50,12 +51,13 @@ impl Conditions {
         }
     }
 
-    /// An unreliable network that also reorders replies by seconds.
+    /// Returns an unreliable network that also reorders replies by seconds.
     pub fn long_reordering() -> Conditions {
         Conditions { long_reordering: true, ..Conditions::unreliable() }
     }
 
-    /// So many filters in a row, each of which drops 10.1 percent of the messages between nodes.
+    /// Returns a network with this many filters in a row, each of which drops 10.1 percent of the
+    /// messages between nodes.
     pub fn drop_filters(filters: i32) -> Conditions {
         let loss = 1.0 - 0.899_f64.powi(filters);
         Conditions {

@@ -10,11 +10,11 @@ use crate::machine::disk::WatchedDisk;
 use crate::plan::DiskPlan;
 use crate::report::failure;
 
-/// See [`Cluster::copy_disk`].
+/// A copy of a node's data directory, made by [`Cluster::copy_disk`].
 pub struct DiskCopy(WatchedDisk);
 
 impl Cluster {
-    /// Another program uses all free space of a disk.
+    /// Uses up all free space on a node's disk, as another program might.
     pub fn fill_disk(&mut self, node: usize) {
         self.world.hosts[node].fill_disk(0);
     }
@@ -24,18 +24,18 @@ impl Cluster {
         self.world.hosts[node].disk.set_space(Some(bytes));
     }
 
-    /// The sizes of a machine's memory and disk, as its node sees them from its next start on.
+    /// Sets the sizes of a machine's memory and disk, as its node sees them from its next start on.
     pub fn set_machine(&mut self, node: usize, memory_bytes: u64, disk_bytes: u64) {
         self.world.plan.memory_bytes[node] = Some(memory_bytes);
         self.world.plan.disk_bytes[node] = Some(disk_bytes);
     }
 
-    /// The disk has free space again.
+    /// Gives a node's disk unlimited free space again.
     pub fn free_disk(&mut self, node: usize) {
         self.world.hosts[node].free_disk();
     }
 
-    /// Every sync of a disk takes so long from now on, and its node waits for it.
+    /// Makes every further sync of a node's disk take `sync_ms`, during which the node blocks.
     pub fn set_sync_ms(&mut self, node: usize, sync_ms: u64) {
         let host = &mut self.world.hosts[node];
         let sync_us = 1000 * sync_ms;
@@ -53,12 +53,17 @@ impl Cluster {
         self.world.hosts[node].disk_plan.speed.read_latency_us = 1000 * read_ms;
     }
 
-    /// The bytes that were read from this disk since the beginning.
+    /// Returns the bytes that were read from this disk since the beginning.
     pub fn read_bytes(&self, node: usize) -> u64 {
         self.world.hosts[node].disk.usage().of(DiskCall::Read).bytes
     }
 
-    /// Damages every file that contains this text: so many blocks from that place on.
+    /// Damages `blocks` blocks in every file of a node that contains `text`, beginning at that
+    /// text.
+    ///
+    /// # Panics
+    ///
+    /// Panics if no file contains the text, unless the disk is already damaged.
     pub fn damage(&mut self, node: usize, text: &[u8], rot: Rot, blocks: usize) {
         let host = &mut self.world.hosts[node];
         let disk = host.disk.fork();
@@ -75,13 +80,17 @@ impl Cluster {
         assert!(host.damage.is_some(), "no file has the text");
     }
 
-    /// A copy of the data directory, made while the node may run.
+    /// Returns a copy of a node's data directory. The node may be running.
     pub fn copy_disk(&mut self, node: usize) -> DiskCopy {
         DiskCopy(self.world.hosts[node].disk.copy())
     }
 
     /// Puts a copy in the place of the data directory of a node that is down. It may have forgotten
     /// promises, so others may refuse it.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node is up.
     pub fn restore_disk(&mut self, node: usize, copy: DiskCopy) {
         assert!(!self.is_up(node), "n{} is up", node + 1);
         let host = &mut self.world.hosts[node];
@@ -90,8 +99,12 @@ impl Cluster {
         self.world.checker.wiped(host.identity.node);
     }
 
-    /// Deletes the data directory of a node that is down, and initialises it again. Only a minority
-    /// can be wiped.
+    /// Deletes the data directory of a node, and initialises it again.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node is up, if a membership change is under way, or if the intact disks would
+    /// be no majority.
     pub fn wipe(&mut self, node: usize) {
         assert!(!self.is_up(node), "n{} is up", node + 1);
         said(failure::catch(|| inject::wipe(&mut self.world, node, None, 0)));

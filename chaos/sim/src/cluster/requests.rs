@@ -24,7 +24,7 @@ impl Cluster {
         self.write_in(session, node, op).0
     }
 
-    /// `None`: the request is pending.
+    /// Returns the reply to a request, or `None` while it is pending.
     pub fn reply(&self, request: RequestId) -> Option<&Reply> {
         self.world.clerks.told.get(&request.0)
     }
@@ -41,7 +41,8 @@ impl Cluster {
         self.pass(node, Request::Write { command: &command })
     }
 
-    /// Returns also the entry that the node has appended for the request, if any.
+    /// Passes a request to a node. Returns its id, and the entry that the node has appended for it,
+    /// if any.
     fn pass(&mut self, node: usize, request: Request<'_>) -> (RequestId, Option<EntryId>) {
         self.request_count += 1;
         let id = self.request_count;

@@ -19,16 +19,17 @@ use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::Death;
 
-/// Time between two looks at the files of a damaged disk.
+/// The interval between two checks whether a damaged disk has been repaired.
 const CHECK_EVERY_US: u64 = 300_000;
 
 #[derive(Default)]
 pub(crate) struct Damage {
-    /// One of the files that have a copy was damaged.
+    /// Whether `identity`, `promised` or one of their copies was damaged.
     has_bad_copy: bool,
     check_at_us: u64,
 }
 
+/// Injects a `Fault::Damage`, unless the fault model forbids it now.
 pub(crate) fn damage(world: &mut World, node: usize, rot: Rot, pick: u64, down_us: Option<u64>) {
     let is_whole = world.checker.members().voters.len() == world.hosts.len();
     if !is_whole
@@ -50,13 +51,13 @@ pub(crate) fn damage(world: &mut World, node: usize, rot: Rot, pick: u64, down_u
     record!(world, "n{}: {rot:?} at offset {offset} of {path}", node + 1);
 }
 
-/// Whether a power cut garbles a sector that this node is writing.
+/// Returns whether a power cut garbles a sector that this node is writing.
 pub(crate) fn may_garble(world: &World, node: usize) -> bool {
     let has_bad_copy = world.hosts[node].damage.as_ref().is_some_and(|damage| damage.has_bad_copy);
     world.plan.kinds.contains(&FaultKind::Damage) && !has_bad_copy
 }
 
-/// Forgets the damage of a disk once the node is done, and its files have everything again.
+/// Marks a damaged disk as intact again once its node has repaired the files and refilled its log.
 pub(crate) fn check_repaired(world: &mut World, node: usize) {
     let host = &mut world.hosts[node];
     let (Some(damage), Some(running)) = (&mut host.damage, &host.process) else { return };
@@ -80,8 +81,8 @@ pub(crate) fn check_repaired(world: &mut World, node: usize) {
     }
 }
 
-/// Draws a file and an offset; mostly where data is, and often near the end of the log. `None`:
-/// this one must be spared.
+/// Draws a file and an offset to damage: mostly within written data, and often near the end of the
+/// log. Returns `None` if the fault model spares the drawn location.
 fn place(host: &Host, rot: Rot, rng: &mut Rng) -> Option<(String, usize)> {
     let disk = &mut stopped(&host.disk);
     let promised = Promised::read(disk, &host.identity).ok()?;
@@ -114,8 +115,9 @@ fn place(host: &Host, rot: Rot, rng: &mut Rng) -> Option<(String, usize)> {
     is_allowed.then_some((path, offset))
 }
 
-/// The offset in the last segment from which nothing may prove that batches were synced. The very
-/// last batch may yet be torn, so it is no proof.
+/// Returns the offset in the last segment from which recovery could mistake damage for a torn
+/// write, because nothing proves that those batches were synced. The very last batch may yet be
+/// torn, so it is no proof.
 fn unproven_from(disk: &mut FakeDisk, promised: &Promised) -> u64 {
     let mut is_last = false;
     let mut is_readable = false;
@@ -142,7 +144,7 @@ fn unproven_from(disk: &mut FakeDisk, promised: &Promised) -> u64 {
     }
 }
 
-/// A copy without the faults that are planned for the disk.
+/// Returns a copy of the disk as after a kill, without the faults that are planned for it.
 fn stopped(disk: &FakeDisk) -> FakeDisk {
     let copy = disk.fork();
     copy.kill();

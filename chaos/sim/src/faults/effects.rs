@@ -15,7 +15,7 @@ macro_rules! effects {
         impl Effect {
             pub const ALL: [Effect; [$($name),*].len()] = [$(Effect::$effect),*];
 
-            /// The name in reports.
+            /// Returns the effect's name in reports.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Effect::$effect => $name,)*
@@ -34,7 +34,7 @@ effects! {
     PowerLost = "power-lost",
     /// All machines lost power at once.
     AllPowerLost = "all-power-lost",
-    /// A sector was lost that was written and not synced.
+    /// A power cut lost a sector that was written but not synced.
     LostSector = "lost-sector",
     RecoveryInterrupted = "recovery-interrupted",
     /// Recovery failed because the disk was full, and was repeated.
@@ -69,7 +69,7 @@ effects! {
     NotListening = "not-listening",
     /// A node refused a new connection.
     RefusedConnection = "refused-connection",
-    /// A link had another quality for a while.
+    /// A link had different delays, losses and bandwidth for a while.
     DegradedLink = "degraded-link",
     /// A sync took longer than an election timeout.
     SlowSync = "slow-sync",
@@ -104,9 +104,9 @@ effects! {
     WriteLost = "write-lost",
     /// A node of the old cluster was refused by one of the new cluster, or the other way round.
     OldMemberRefused = "old-member-refused",
-    /// A node got another program.
+    /// Another version of the server was installed on a node.
     ProgramChanged = "program-changed",
-    /// A program was too old for the level of the cluster, and did not run.
+    /// A server version was too old for the level of the cluster, and did not run.
     ProgramTooOld = "program-too-old",
     /// The level of the cluster has risen.
     LevelRaised = "level-raised",
@@ -116,7 +116,7 @@ effects! {
     AddressChanged = "address-changed",
     /// A node has reached another machine than it expected at an address.
     WrongMachine = "wrong-machine",
-    /// A node has found another one at the address of its option `--peer`.
+    /// A node has found a peer at its bootstrap address (`--peer`).
     SeedAnswered = "seed-answered",
 }
 
@@ -131,7 +131,7 @@ impl Default for Effects {
 }
 
 impl Effects {
-    /// The effects that have happened.
+    /// Returns the effects that have happened, each with its count.
     pub fn iter(&self) -> impl Iterator<Item = (Effect, u64)> {
         Effect::ALL.into_iter().map(|effect| (effect, self[effect])).filter(|(_, count)| *count > 0)
     }

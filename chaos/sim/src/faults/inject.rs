@@ -17,7 +17,7 @@ use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::{Death, Event};
 
-/// If the condition for the end of a process is not met within this time, the process ends anyway.
+/// The longest wait for the condition that triggers a crash. After that, the process ends anyway.
 const TRIGGER_WAIT_US_MAX: u64 = 1_000_000;
 
 /// Schedules every fault of the plan.
@@ -34,6 +34,7 @@ pub(crate) fn plan_faults(world: &mut World) {
     }
 }
 
+/// Returns the index of the node that leads in the highest term.
 pub(crate) fn leader(world: &World) -> Option<usize> {
     // If two nodes claim to lead, the one with the higher term does.
     let leads = |host: &crate::machine::Host| {
@@ -57,7 +58,7 @@ fn reset_all(world: &mut World, pairs: Vec<(usize, usize)>) {
     }
 }
 
-/// Pairs of two different nodes.
+/// Returns all pairs of a node in `from` and a different node in `to`.
 fn pairs(world: &World, from: Target, to: Target) -> Vec<(usize, usize)> {
     let from = targets(world, from);
     let to = targets(world, to);
@@ -67,6 +68,7 @@ fn pairs(world: &World, from: Target, to: Target) -> Vec<(usize, usize)> {
         .collect()
 }
 
+/// Injects the fault with this index in the plan, unless the fault phase is over.
 pub(crate) fn fault(world: &mut World, index: usize) {
     if world.calm {
         return;
@@ -250,7 +252,8 @@ fn cut_power_in_sync(world: &mut World, victims: Vec<(usize, u64)>, permille: u6
     });
 }
 
-/// Called when a sync begins; `took_us` is its duration.
+/// Schedules a power cut that was waiting for the sync that `node` begins now, if most of its
+/// victims are syncing. The sync lasts `took_us`.
 pub(crate) fn fire_sync_triggers(world: &mut World, node: usize, took_us: u64) {
     world.triggers.in_sync.retain(|trigger| world.now_us < trigger.until_us);
     let is_victim = |(victim, _): &(usize, u64)| *victim == node;
@@ -267,14 +270,14 @@ pub(crate) fn fire_sync_triggers(world: &mut World, node: usize, took_us: u64) {
     }
 }
 
-/// Called when a node requests a read index from its leader.
+/// Schedules a kill that was waiting for a node to request a read index, as `node` just did.
 pub(crate) fn fire_read_triggers(world: &mut World, node: usize) {
     if let Some((delay_us, down_us)) = world.triggers.after_read_request.pop() {
         kill_later(world, delay_us, Death::Process, &[(node, down_us)]);
     }
 }
 
-/// Called when the sync after a log truncation has begun.
+/// Schedules a power cut that was waiting for a node to sync a log truncation, as `node` now does.
 pub(crate) fn fire_truncation_triggers(world: &mut World, node: usize) {
     if let Some(down_us) = world.triggers.in_truncation.pop() {
         kill_later(world, 1, Death::Power, &[(node, down_us)]);
@@ -317,8 +320,8 @@ pub(crate) fn wipe(world: &mut World, node: usize, down_us: Option<u64>, number:
     host.wiped = true;
 }
 
-/// Whether the cluster keeps its data without the disk of this node: a majority of the disks must
-/// be left, and all nodes must be members.
+/// Returns whether the cluster keeps its data without the disk of this node: a majority of the
+/// disks must be left, and all nodes must be members.
 pub(crate) fn may_lose_disk(world: &World, node: usize) -> bool {
     let lost = world
         .hosts
@@ -337,26 +340,24 @@ pub(crate) fn mend(world: &mut World, links: &Rc<[(usize, usize)]>) {
     }
 }
 
-/// Pending triggers. Times in microseconds; the last value of each pair is the downtime of the
-/// node.
+/// Crashes that wait until some node reaches a certain state.
 #[derive(Default)]
 pub(crate) struct Triggers {
     pub(crate) in_sync: Vec<SyncTrigger>,
-    /// The delay between a read request to the leader and the end of the process that sent it.
+    /// Kills that wait for a node to request a read index from its leader.
     pub(crate) after_read_request: Vec<(u64, u64)>,
-    /// Power cuts in the sync after a log truncation.
+    /// The downtimes of the power cuts that wait for the sync of a log truncation.
     pub(crate) in_truncation: Vec<u64>,
-    /// Power cuts during the installation of a snapshot: so many disk operations after the rename
-    /// of the file.
+    /// Power cuts that wait for the installation of a snapshot.
     pub(crate) in_install: Vec<(u64, u64)>,
 }
 
 /// A power cut of several machines at one instant, when most of them are in a sync.
 pub(crate) struct SyncTrigger {
-    /// Node and downtime.
+    /// The machines that lose power, each with its downtime.
     pub(crate) victims: Vec<(usize, u64)>,
-    /// The delay, in thousandths of the sync that completes the majority.
+    /// The delay of the power cut, in thousandths of the duration of the sync that triggers it.
     pub(crate) permille: u64,
-    /// At this time the power is cut in any case.
+    /// The time at which the power is cut even if the trigger has not fired.
     pub(crate) until_us: u64,
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::names;
 
-/// A seed draws which kinds it has; a reduced plan leaves some out.
+/// A kind of fault. A seed draws which kinds it has; a reduced plan leaves some out.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum FaultKind {
     /// Processes are killed.
@@ -36,15 +36,15 @@ pub enum FaultKind {
     FullDisks,
     /// Data directories of a minority are deleted.
     Wipes,
-    /// The whole run: messages are lost, or arrive late where connections retransmit them.
+    /// Throughout the run, messages are lost, or delayed where connections retransmit them.
     Loss,
-    /// The whole run: messages are duplicated and reordered.
+    /// Throughout the run, messages are duplicated and reordered.
     Reordering,
-    /// The whole run: links have long delays.
+    /// Throughout the run, links have long delays.
     Delays,
-    /// The whole run: clocks run at different rates.
+    /// Throughout the run, clocks run at different rates.
     Clocks,
-    /// The whole run: output queues are short, and links have little bandwidth.
+    /// Throughout the run, output queues are short, and links have little bandwidth.
     Queues,
     /// Nodes start for the first time at different moments.
     LateStarts,
@@ -56,7 +56,7 @@ pub enum FaultKind {
     Removals,
     /// Machines come back on other addresses.
     Moves,
-    /// Nodes get newer and older programs, one by one.
+    /// Nodes are upgraded and downgraded, one by one.
     Upgrades,
     /// A majority is lost for good, and a new cluster is made of the best disk that is left.
     Recoveries,
@@ -97,7 +97,7 @@ impl FaultKind {
         FaultKind::Damage,
     ];
 
-    /// The name in reports and options: `kill`, `power-cut`.
+    /// Returns the name in reports and options: `kill`, `power-cut`.
     pub fn name(self) -> &'static str {
         match self {
             FaultKind::Kills => names::KILL,

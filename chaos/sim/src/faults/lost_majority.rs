@@ -1,6 +1,6 @@
-//! A majority of the machines is lost for good. The operator does what `kvnode recover` does: the
-//! best surviving directory becomes the first member of a new cluster, and the other places are
-//! given to new machines, one by one.
+//! Simulates the permanent loss of a majority of the machines. The operator does what `kvnode
+//! recover` does: the best surviving directory becomes the first member of a new cluster, and the
+//! other places are given to new machines, one by one.
 //!
 //! Until then the old members may run on, and lost machines may come back with their disks. They
 //! are still checked, as members of the old cluster. No client reaches them, and the new cluster
@@ -30,7 +30,8 @@ use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::{Death, Event};
 
-/// How long the old members run beside the new cluster before the operator takes the first one.
+/// How long the old members run beside the new cluster before the operator replaces the first of
+/// them.
 const OVERLAP_US: u64 = 500_000;
 
 /// How far a new cluster begins above the last position of the old one.
@@ -55,7 +56,7 @@ pub(crate) fn lose_majority(world: &mut World, order: &[usize], down_us: u64, co
     world.after(down_us, Event::Operator);
 }
 
-/// The operator makes a new cluster of the best disk that is left.
+/// Stops the surviving nodes, and makes a new cluster from the one with the most up-to-date log.
 pub(crate) fn recover_cluster(world: &mut World, come_back: bool) {
     world.member_change = None;
     let left: Vec<usize> =
@@ -75,8 +76,8 @@ pub(crate) fn recover_cluster(world: &mut World, come_back: bool) {
     }
 }
 
-/// Whether the cluster of this node was complete when it last wrote. If its program is too old to
-/// read the disk, a newer one is installed.
+/// Returns whether this node's disk holds the data of a formed cluster. If its server version is
+/// too old to read the disk, a newer one is installed.
 fn holds_data(world: &mut World, node: usize) -> bool {
     loop {
         let disk = copy_of_disk(world, node);
@@ -99,6 +100,7 @@ fn holds_data(world: &mut World, node: usize) -> bool {
     }
 }
 
+/// Judges the old cluster's calls, and then founds a new cluster from the disk of node `best`.
 fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
     let old = world.hosts[best].identity.clone();
     let program = world.hosts[best].program;
@@ -115,7 +117,7 @@ fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
     let mut survivor = survivor.expect("it was read before");
     let kept = survivor.state.last_applied().index;
     survivor.state.renumber(Index(kept.max(former_ledger.last_index()).0 + POSITION_GAP));
-    // A run may need several, and each has its own id.
+    // A run may recover several times, and each new cluster needs its own id.
     let mut rng = stream(
         world.plan.seed,
         &format!("new cluster {}", world.report.effects[Effect::ClusterRecovered]),
@@ -169,7 +171,7 @@ fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
     join_next(world, OVERLAP_US);
 }
 
-/// The next new machine joins the new cluster, in the place of an old member.
+/// Schedules the next new machine to join the recovered cluster, in the place of an old member.
 pub(crate) fn join_next(world: &mut World, delay_us: u64) {
     if let Some(node) = world.joins_due.pop() {
         world.member_change = Some(PendingChange {
@@ -207,8 +209,8 @@ fn last_entry(world: &World, node: usize) -> EntryId {
     entries.last().map_or(base, |meta| meta.id())
 }
 
-/// Clients cannot continue with the new cluster. Acknowledged writes after `common` count as writes
-/// of unknown outcome.
+/// Replaces all clerks, and forgets the outcomes that the recovered cluster need not honour.
+/// Acknowledged writes after `common` count as writes of unknown outcome.
 fn forget_calls(world: &mut World, common: Index) {
     let position = |call: &Call| match &call.outcome {
         Some(Ok(Answer::Written(written))) => Some(written.position),
@@ -234,7 +236,7 @@ fn forget_calls(world: &mut World, common: Index) {
     }
 }
 
-/// The checks of the cluster that this node belongs to.
+/// Returns the checks of the cluster that this node belongs to.
 pub(crate) fn checker_of(world: &mut World, node: usize) -> &mut Checker {
     match &mut world.former {
         Some(former) if world.hosts[node].is_former => &mut former.checker,
@@ -242,7 +244,7 @@ pub(crate) fn checker_of(world: &mut World, node: usize) -> &mut Checker {
     }
 }
 
-/// What is known of the other cluster: the one that was lost, or one that was founded by mistake.
+/// The checks of a second cluster: one that was lost, or one that was founded by mistake.
 #[derive(Default)]
 pub(crate) struct LostCluster {
     pub(crate) checker: Checker,

@@ -16,8 +16,8 @@ use crate::world::event::{Death, Event};
 /// The interval at which the operator looks for nodes that cannot find each other.
 const UNREACHED_US: u64 = 1_000_000;
 
-/// Machines are shut down, and start again on other addresses: on new ones, or on those of each
-/// other. `down_us` is by position.
+/// Kills these nodes, and restarts them on new addresses or, with `exchange`, on each other's.
+/// `down_us` is indexed by node.
 pub(crate) fn move_machines(world: &mut World, nodes: &[usize], exchange: bool, down_us: &[u64]) {
     let nodes: Vec<usize> =
         nodes.iter().copied().filter(|node| !world.hosts[*node].is_lost).collect();
@@ -42,7 +42,8 @@ pub(crate) fn move_machines(world: &mut World, nodes: &[usize], exchange: bool, 
     }
 }
 
-/// The address at which a node expects the member of another machine.
+/// Returns the address that `node` has for `peer`, or `None` if `node` is down or does not know
+/// that member.
 pub(crate) fn expected_address(world: &World, node: usize, peer: usize) -> Option<Address> {
     let id = world.hosts[peer].identity.node;
     let peers = world.hosts[node].process.as_ref().map(Node::peers)?;
@@ -52,8 +53,8 @@ pub(crate) fn expected_address(world: &World, node: usize, peer: usize) -> Optio
         .map(|(.., address)| Address::parse(&address))
 }
 
-/// After the end of the faults: restarts nodes with `--peer` if the running ones are in groups that
-/// know no address of each other.
+/// Restarts nodes with `--peer` if the running ones form groups that know no address of each other.
+/// This runs periodically after the end of the faults.
 pub(crate) fn connect_unreached(world: &mut World) {
     world.after(UNREACHED_US, Event::FindUnreached);
     let is_member = |node: &usize| {
@@ -91,7 +92,8 @@ pub(crate) fn connect_unreached(world: &mut World) {
     }
 }
 
-/// A node greets the address of `--peer`, again and again until it is answered.
+/// Sends a node's greeting to its bootstrap address (`--peer`), and schedules a retry if it is not
+/// answered.
 pub(crate) fn greet_seed(world: &mut World, node: usize, incarnation: u64) {
     let host = &world.hosts[node];
     let Some(seed) =

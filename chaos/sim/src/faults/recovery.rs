@@ -1,5 +1,5 @@
-//! The end of the faults: first for a majority, which must serve while the others are down, cut off
-//! or worse; then for all nodes.
+//! Ends the faults: first for a majority (the *core*), which must serve while the others are down,
+//! cut off or worse; then for all nodes.
 
 use clerk::Op;
 
@@ -20,19 +20,19 @@ use crate::report::words::ended;
 use crate::world::World;
 use crate::world::event::{Death, Event};
 
-/// Virtual time within which a majority without faults must elect a leader, agree on one log, and
-/// answer every call: the pending ones and a new one of each client.
+/// Returns the virtual time within which a majority without faults must elect a leader, agree on
+/// one log, and answer all pending requests and a new one of each client.
 pub(crate) fn bound_us(ticks: &Ticks) -> u64 {
     40 * ticks.election_us() + 20_000_000
 }
 
-/// The time between two kills of a restless node.
+/// The time between two kills of a node in a crash loop.
 const KILL_INTERVAL_US: u64 = 700_000;
 
-/// A cluster without faults is formed by then.
+/// The time by which a cluster without faults is formed.
 const FORMED_US: u64 = 2_000_000;
 
-/// For runs whose majority was always healthy: writes must have been done in time.
+/// Checks that writes succeeded within the workload's time limits, if it has any.
 pub(crate) fn check_progress(world: &World) {
     check_gaps(world);
     check_each_write(world);
@@ -191,14 +191,14 @@ fn apply_rest(world: &mut World, node: usize) {
     }
 }
 
-/// Whether a node is paused from its start on. It is outside the majority, and a fault of its disk
-/// may have delayed its start until now. Without the pause it could lead for ever, and no client
-/// would reach it.
+/// Returns whether a node must be paused as soon as it starts. It is outside the majority, and a
+/// fault of its disk may have delayed its start until now. Without the pause it could lead for
+/// ever, and no client would reach it.
 pub(crate) fn rests_paused(world: &World, node: usize) -> bool {
     world.calm && !world.core.contains(&node) && world.plan.rest[node] == MinorityState::Paused
 }
 
-/// Whether this node may be restarted.
+/// Returns whether this node may be restarted.
 pub(crate) fn may_start(world: &World, node: usize) -> bool {
     world.core.contains(&node) || world.plan.rest[node] != MinorityState::Down
 }
@@ -210,8 +210,8 @@ pub(crate) fn kill_again(world: &mut World, node: usize) {
     }
 }
 
-/// Starts one new clerk for each of the workload. Each writes once, with a long timeout: a write of
-/// a bulk load may wait for the load's earlier calls.
+/// Starts as many new clerks as the workload has, and lets each write once. The timeout is long,
+/// because a write of a bulk load may wait for the load's earlier writes.
 fn call_after_faults(world: &mut World) {
     for _ in 0..world.plan.workload.clerk_count {
         let clerk = clerks::add_clerk(world, None);
@@ -219,8 +219,8 @@ fn call_after_faults(world: &mut World) {
     }
 }
 
-/// A new client writes when all other calls have been answered. If that fails, another one tries: a
-/// leader may not know yet that the followers' disks have free space again.
+/// Starts the final write, from a new client, to prove that the cluster serves. If it fails,
+/// another client tries: a leader may not know yet that the followers' disks have free space again.
 pub(crate) fn begin_last_write(world: &mut World) {
     let clerk = clerks::add_clerk(world, None);
     world.last_write = Some(write_late(world, clerk));
@@ -233,13 +233,14 @@ fn write_late(world: &mut World, clerk: u64) -> usize {
     clerks::submit(world, clerk, op.into(), bound_us(&world.plan.ticks))
 }
 
-/// Whether that write has succeeded. Older clients may be told that their sessions have expired,
-/// which is allowed; a new one may not.
+/// Returns whether the write from [`begin_last_write`] has succeeded. Older clients may be told
+/// that their sessions have expired, which is allowed; a new one may not.
 pub(crate) fn last_write_is_done(world: &World) -> bool {
     world.last_write.is_some_and(|call| matches!(world.clerks.calls[call].outcome, Some(Ok(_))))
 }
 
-/// Whether the majority agrees on a leader and a log, and all calls have been answered.
+/// Returns whether the healthy majority agrees on a leader and a log, and all requests have been
+/// answered.
 pub(crate) fn core_agrees(world: &World) -> bool {
     let running = || {
         world
@@ -257,8 +258,8 @@ pub(crate) fn core_agrees(world: &World) -> bool {
     world.clerks.are_idle() && running().all(|process| process.is_some_and(agrees))
 }
 
-/// The message of a liveness failure: why the faults do not explain that the majority does not
-/// serve.
+/// Returns the message for a liveness failure, which describes the nodes and says why no fault
+/// explains the delay.
 pub(crate) fn liveness_report(world: &World) -> String {
     let name = |node: &usize| format!("n{}", node + 1);
     let core: Vec<String> = world.core.iter().map(name).collect();

@@ -1,10 +1,10 @@
-//! Faults in words, for people.
+//! Formats faults as sentences for traces and reports.
 
 use std::fmt::{self, Display, Formatter};
 
 use super::{Cut, Fault, Moment, Target};
 
-/// Microseconds as milliseconds.
+/// A duration in microseconds that is displayed in milliseconds, rounded up.
 struct Ms(u64);
 
 impl Display for Ms {

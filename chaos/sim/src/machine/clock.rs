@@ -4,15 +4,17 @@ use std::time::{Duration, Instant};
 
 use node::clock::Clock as Ticks;
 
-/// Monotonic time since the start of a process.
+/// A machine's clock, which counts monotonic time from the start of its process, at its own rate.
 #[derive(Debug)]
 pub(crate) struct Clock {
-    /// The origin of instants. Only the system can create an `Instant`; its value does not matter.
+    /// The `Instant` that stands for time 0. Only the system can create an `Instant`; its value
+    /// does not matter.
     origin: Instant,
     rate_permille: u64,
     started_us: u64,
     ticks: Ticks,
-    /// A story lets another node stand first: the last tick of an election timeout is lost.
+    /// Whether the last tick of an election timeout is withheld, so that a story can let another
+    /// node campaign first.
     pub(crate) is_held: bool,
     /// By how much a script has set the wall clock forward.
     pub(crate) wall_offset_us: u64,
@@ -31,27 +33,29 @@ impl Clock {
             (now_us, Ticks::new(Duration::from_micros(tick_us), self.origin));
     }
 
-    /// The time on this clock.
+    /// Returns the microseconds that this clock has counted since the process started, at true time
+    /// `now_us`.
     pub(crate) fn micros(&self, now_us: u64) -> u64 {
         (now_us - self.started_us) * self.rate_permille / 1_000
     }
 
-    /// Its wall time, which goes on across restarts. The machines drift apart.
+    /// Returns the machine's wall time, which continues across restarts. The machines drift apart.
     pub(crate) fn wall_us(&self, now_us: u64) -> u64 {
         self.wall_offset_us + now_us * self.rate_permille / 1_000
     }
 
-    /// The time on this clock. Instants of different clocks must not be compared.
+    /// Returns the time on this clock as an `Instant`. Instants of different clocks must not be
+    /// compared.
     pub(crate) fn instant(&self, now_us: u64) -> Instant {
         self.origin + Duration::from_micros(self.micros(now_us))
     }
 
-    /// Ticks that have passed since the last call.
+    /// Returns the number of ticks that have passed since the last call.
     pub(crate) fn take_ticks(&mut self, now_us: u64) -> u32 {
         self.ticks.due(self.instant(now_us))
     }
 
-    /// True time until the next tick is due.
+    /// Returns the true time until the next tick is due.
     pub(crate) fn until_tick_us(&self, now_us: u64) -> u64 {
         let wait = self.ticks.wait(self.instant(now_us));
         let due_us =
@@ -59,7 +63,7 @@ impl Clock {
         self.true_us(due_us).saturating_sub(now_us)
     }
 
-    /// The true time at which this clock shows `own_us`.
+    /// Returns the true time at which this clock shows `own_us`.
     pub(crate) fn true_us(&self, own_us: u64) -> u64 {
         self.started_us + (own_us * 1_000).div_ceil(self.rate_permille)
     }

@@ -25,52 +25,54 @@ pub(crate) struct WatchedDisk {
     watch: Rc<RefCell<Watch>>,
 }
 
-/// A batch, as it was written.
+/// A log batch that was written to a disk, summarised for the check of log matching.
 #[derive(Clone, Debug)]
 pub(crate) struct Written {
     pub(crate) first_index: Index,
-    /// Of the entry before the first.
+    /// The term of the entry before the first in the batch.
     pub(crate) prev_term: Term,
-    /// Terms, and digests of the encoded entries.
+    /// The term and the digest of each entry in the batch.
     pub(crate) entries: Vec<(Term, u64)>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Watch {
-    /// All that was written.
+    /// The log as it was written, whether or not it is synced.
     log: Log,
-    /// Entries up to this index would survive a power cut.
+    /// The index up to which entries would survive a power cut.
     durable_to: Index,
     /// Term and vote that would survive a power cut.
     hard_state: HardState,
     /// Batches that are written and may not be durable yet; oldest first.
     pending: VecDeque<Batch>,
-    /// Complete snapshots.
+    /// The completely written snapshot files on the disk.
     snapshots: Vec<Snapshot>,
-    /// Batches for the checker, which compares the logs of the nodes.
+    /// The written batches that the check of log matching has not taken yet.
     written: Vec<Written>,
-    /// Encoded entries for the recording, once it has asked for them.
+    /// The encoded entries that the player has not taken yet, or `None` if it never asked for any.
     entries: Option<Vec<(Index, Vec<u8>)>>,
-    /// Some entries that would have survived a power cut before may not survive one now.
+    /// Whether entries that were durable may have been lost since the last check.
     holds_less: bool,
-    /// The process has ended: the next start shows which pending batches have survived.
+    /// Whether the process has ended. The next start then shows which pending batches have
+    /// survived.
     crashed: bool,
     has_started: bool,
-    /// Syncs that have returned at once, unlike those of saves.
+    /// The number of blocking syncs since the last `take_plain_syncs`. The syncs of saves do not
+    /// count.
     plain_syncs: u32,
     has_failed_read: bool,
     speed: DiskSpeed,
-    /// Reads and writes so far. Syncs are timed by the process.
+    /// Counters of the reads and writes so far. Syncs are timed by the process.
     usage: DiskUsage,
     coverage: CoverageMarks,
 }
 
-/// A log as positions and terms.
+/// A model of a Raft log, without the contents of its entries.
 #[derive(Clone, Debug, Default)]
 struct Log {
-    /// The entry before the first.
+    /// The index and term of the entry before the first one in the log.
     base: EntryId,
-    /// Term, and number of the segment that holds the entry.
+    /// For each entry, its term and the number of the segment that holds it.
     entries: VecDeque<(Term, u64)>,
 }
 
@@ -83,7 +85,7 @@ struct Batch {
     first_index: Index,
     last_index: Index,
     hard_state: HardState,
-    /// The entries that it has replaced.
+    /// The entries that this batch has replaced, which return if a crash loses the batch.
     replaced: Log,
 }
 
@@ -129,14 +131,15 @@ impl WatchedDisk {
         WatchedDisk { disk: FakeDisk::new(), watch: Rc::default() }
     }
 
-    /// A disk with the same content. Only what survives a power cut now is sure to be there.
+    /// Returns an independent disk with the same content. Only what survives a power cut now is
+    /// sure to be there.
     pub(crate) fn copy(&self) -> WatchedDisk {
         let mut watch = self.watch.borrow().clone();
         watch.process_ends(&self.disk);
         WatchedDisk { disk: self.disk.fork(), watch: Rc::new(RefCell::new(watch)) }
     }
 
-    /// A disk that was just written by `kvnode recover`: all entries up to `last` are in a
+    /// Wraps a disk that was just written by `kvnode recover`, with all entries up to `last` in a
     /// snapshot.
     pub(crate) fn of_new_cluster(disk: FakeDisk, last: EntryId, term: Term) -> WatchedDisk {
         let path = data::snapshot_path(last);
@@ -151,12 +154,14 @@ impl WatchedDisk {
         WatchedDisk { disk, watch: Rc::new(RefCell::new(watch)) }
     }
 
-    /// Replaces the disk by another one.
+    /// Replaces the content of the disk without telling the durability model, so that the checks
+    /// see lost data.
     pub(crate) fn restore(&mut self, other: FakeDisk) {
         self.disk = other;
     }
 
-    /// Whether this entry would survive a power cut now, in the log or as part of a snapshot.
+    /// Returns whether this entry would survive a power cut now, in the log or as part of a
+    /// snapshot.
     pub(crate) fn holds(&self, entry: EntryId) -> bool {
         let watch = &mut *self.watch.borrow_mut();
         watch.settle(&self.disk);
@@ -165,7 +170,7 @@ impl WatchedDisk {
             || in_log && watch.log.term_at(entry.index) == Some(entry.term)
     }
 
-    /// The last index up to which all entries would survive a power cut now.
+    /// Returns the last index up to which all entries would survive a power cut now.
     pub(crate) fn durable_index(&self) -> Index {
         let watch = &mut *self.watch.borrow_mut();
         watch.settle(&self.disk);
@@ -177,30 +182,30 @@ impl WatchedDisk {
         }
     }
 
-    /// Term and vote after a power cut now.
+    /// Returns the term and vote that would survive a power cut now.
     pub(crate) fn hard_state(&self) -> HardState {
         let watch = &mut *self.watch.borrow_mut();
         watch.settle(&self.disk);
         watch.hard_state
     }
 
-    /// The batches written since the last call.
+    /// Moves the batches that were written since the last call to `out`.
     pub(crate) fn take_written(&self, out: &mut Vec<Written>) {
         out.append(&mut self.watch.borrow_mut().written);
     }
 
-    /// The entries written since the last call.
+    /// Returns the entries written since the last call.
     pub(crate) fn take_entries(&self) -> Vec<(Index, Vec<u8>)> {
         self.watch.borrow_mut().entries.replace(Vec::new()).unwrap_or_default()
     }
 
-    /// Whether, since the last call, an entry may have been lost that would have survived a power
-    /// cut before.
+    /// Returns whether, since the last call, an entry may have been lost that would have survived a
+    /// power cut before.
     pub(crate) fn take_holds_less(&self) -> bool {
         std::mem::take(&mut self.watch.borrow_mut().holds_less)
     }
 
-    /// Whether a direct read has failed since the last call.
+    /// Returns whether a direct read has failed since the last call.
     pub(crate) fn take_failed_read(&self) -> bool {
         std::mem::take(&mut self.watch.borrow_mut().has_failed_read)
     }
@@ -210,7 +215,7 @@ impl WatchedDisk {
         self.watch.borrow_mut().speed = speed;
     }
 
-    /// The number of syncs since the last call, apart from those of saves.
+    /// Returns the number of syncs since the last call, apart from those of saves.
     pub(crate) fn take_plain_syncs(&self) -> u32 {
         std::mem::take(&mut self.watch.borrow_mut().plain_syncs)
     }
@@ -220,14 +225,16 @@ impl WatchedDisk {
         self.watch.borrow_mut().coverage.take(out);
     }
 
-    /// A process ends; `how` applies the effect on the disk, of a kill or of a power cut.
+    /// Records that the process has ended, and calls `how` to apply the kill or power cut to the
+    /// disk.
     pub(crate) fn crash(&self, how: impl FnOnce(&FakeDisk)) {
         self.watch.borrow_mut().process_ends(&self.disk);
         how(&self.disk);
     }
 
-    /// Before `recovered`, on a damaged disk: snapshots may be gone, and the log may have begun
-    /// anew. The checks of votes and leaders show whether that was safe.
+    /// Adjusts the durability model to what a process recovered from a damaged disk, where
+    /// snapshots may be gone and the log may have begun anew. Call it before `recovered`. The
+    /// checks of votes and leaders show whether the loss was safe.
     pub(crate) fn recovered_from_damage(&self, recovered: &Recovered) {
         let watch = &mut *self.watch.borrow_mut();
         watch.snapshots.retain(|snapshot| self.disk.files().contains(&snapshot.path));
@@ -264,8 +271,8 @@ impl WatchedDisk {
         }
     }
 
-    /// A new process has read this from the disk. It must be what was durable, with or without the
-    /// batches whose syncs had not returned.
+    /// Checks the state that a new process has recovered from the disk. It must be what was
+    /// durable, with or without the batches whose syncs had not returned.
     pub(crate) fn recovered(&self, node: NodeId, recovered: &Recovered) {
         let watch = &mut *self.watch.borrow_mut();
         watch.recovered(node, recovered);
@@ -318,6 +325,7 @@ impl Watch {
         }
     }
 
+    /// Adds the batch that was written at this offset of a segment to the model.
     fn batch(&mut self, path: &Rc<str>, offset: u64, bytes: &[u8]) {
         let Some(header) = Header::decode(bytes) else { return };
         let len = header.batch_len;
@@ -357,7 +365,7 @@ impl Watch {
         }
     }
 
-    /// A segment was removed, perhaps the spare one, which holds no entries.
+    /// Drops the entries of a removed segment from the model. The spare segment holds none.
     fn segment_removed(&mut self, path: &str) {
         let segment = segment_number(path);
         let up_to = self.log.entries.partition_point(|(_, stands_in)| *stands_in <= segment);
@@ -375,6 +383,8 @@ impl Watch {
         }
     }
 
+    /// Undoes pending batches, the newest first, until the model matches the recovered state. Fails
+    /// the run if it never does.
     fn recovered(&mut self, node: NodeId, recovered: &Recovered) {
         assert!(
             self.crashed || !self.has_started,
@@ -440,7 +450,7 @@ impl Watch {
     }
 }
 
-/// The number in the name of a segment; 0 for other files.
+/// Returns the number in the name of a segment; 0 for other files.
 fn segment_number(path: &str) -> u64 {
     let digits = path.strip_prefix("log/").and_then(|name| name.strip_suffix(".seg"));
     digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()).unwrap_or(0)
@@ -451,7 +461,7 @@ fn snapshot_index(path: &str) -> Option<Index> {
     u64::from_str_radix(index, 16).ok().map(Index)
 }
 
-/// The header of a batch, decoded by the table in `data::batch`, without its code.
+/// The header of a log batch. It is decoded from the documented format, without the code of `data`.
 struct Header {
     batch_len: u64,
     is_base: bool,
@@ -462,7 +472,7 @@ struct Header {
 }
 
 const HEADER_LEN: usize = 64;
-/// It is written with each batch, and the next batch overwrites it.
+/// The length of the end mark, which is written after each batch and overwritten by the next.
 const END_MARK_LEN: usize = 8;
 const ENTRY_HEADER_LEN: usize = 24;
 
@@ -475,7 +485,8 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 }
 
 impl Header {
-    /// `None`: zeros, or the header of a segment.
+    /// Decodes the header of a written batch. Returns `None` for other writes, such as zeros or a
+    /// segment header.
     fn decode(bytes: &[u8]) -> Option<Header> {
         let is_batch = HEADER_LEN <= bytes.len()
             && u32_at(bytes, 0) != 0
@@ -532,7 +543,7 @@ impl WatchedFile {
     }
 
     fn written(&self, offset: u64, bytes: &[u8]) {
-        // Nothing but batches stands behind the header of a segment.
+        // Only batches follow the header of a segment.
         if HEADER_LEN as u64 <= offset && self.path.starts_with("log/") {
             self.watch.borrow_mut().batch(&self.path, offset, bytes);
         }
@@ -671,7 +682,7 @@ impl WatchedDisk {
         self.watch.borrow_mut().settle(&self.disk);
     }
 
-    /// A name is gone, at least for now.
+    /// Drops a removed or renamed file from the model, although a power cut may bring it back.
     fn removed(&self, path: &str) {
         let watch = &mut *self.watch.borrow_mut();
         let snapshots = watch.snapshots.len();

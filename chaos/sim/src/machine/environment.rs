@@ -22,23 +22,23 @@ pub(crate) enum Source {
     Client,
 }
 
-/// Why a node runs.
+/// The reason for which a node gets a turn.
 pub(crate) enum TurnKind<'a> {
-    /// Its process has started.
+    /// The node's process has just started.
     Start,
     Input(Source, &'a mut dyn FnMut(&mut Process)),
     /// A tick or a deadline is due, or a pause has ended.
     Timer,
-    /// A sync that it has waited for has returned. It continues where it was, so no tick is
-    /// counted.
+    /// The sync on which the node blocked has returned. The node continues where it was, so no tick
+    /// is counted.
     AfterSync,
 }
 
-/// A node during one turn.
+/// The simulated environment of a node during one turn.
 pub(crate) struct Simulated<'a, 'k> {
     pub(crate) process: &'a mut Process,
     pub(crate) kind: TurnKind<'k>,
-    /// True time.
+    /// The virtual time of the simulation, without the drift of the node's clock.
     pub(crate) now_us: u64,
     pub(crate) clock: &'a mut Clock,
     pub(crate) disk: &'a WatchedDisk,
@@ -47,7 +47,7 @@ pub(crate) struct Simulated<'a, 'k> {
     pub(crate) report: &'a mut Report,
     /// How often conflicting entries were removed from the log.
     pub(crate) truncations: u64,
-    /// The node has had an input since the last check.
+    /// Whether the node has had an input since the last check.
     pub(crate) is_unchecked: bool,
     /// How often `drive` was called in this turn.
     pub(crate) passes: u32,
@@ -110,7 +110,8 @@ impl Environment for Simulated<'_, '_> {
         self.read(Source::Peer);
     }
 
-    /// The messages that came during a pause were passed in at its end.
+    /// Only counts the long gap, because the messages that arrived during a pause were already
+    /// passed in at its end.
     fn catch_up(&mut self) -> Result<(), NodeError> {
         self.report.effects[Effect::LongGap] += 1;
         Ok(())
@@ -138,9 +139,9 @@ impl Environment for Simulated<'_, '_> {
         driven
     }
 
-    /// Messages leave after the turn, and those that follow a sync at its end.
+    /// Does nothing, because the simulator sends the collected messages after the turn.
     fn send(&mut self) {}
 
-    /// Links cause events of their own, between turns.
+    /// Does nothing, because simulated connections have their own events, between turns.
     fn serve_connections(&mut self) {}
 }

@@ -13,13 +13,13 @@ use crate::checks::ledger::Ledger;
 use crate::checks::{Vote, is_kept, leads};
 use crate::machine::disk::WatchedDisk;
 
-/// Messages that leave at one instant.
+/// The messages that a node sends at one instant.
 #[derive(Default, Debug)]
 pub(crate) struct Sent {
     pub(crate) votes: Vec<Vote>,
     /// Terms that the node claims to lead, each with its commit index.
     pub(crate) leads: Vec<(Term, Index)>,
-    /// The node requests a read index from its leader.
+    /// Whether the node requests a read index from its leader.
     pub(crate) asks: bool,
     pub(crate) frames: Vec<SentFrame>,
     pub(crate) replies: Vec<(ClientId, u64, Reply)>,
@@ -37,9 +37,10 @@ impl Sent {
 pub(crate) struct SentFrame {
     pub(crate) to: NodeId,
     pub(crate) purpose: Purpose,
-    /// It is a reply.
+    /// Whether the frame is a reply, and not a request.
     pub(crate) is_answer: bool,
-    /// It relies on TCP to arrive once at most. All other frames may be duplicated or replayed.
+    /// Whether the frame relies on TCP to arrive at most once. All other frames may be duplicated
+    /// or replayed.
     pub(crate) arrives_once: bool,
     pub(crate) frame: Rc<[u8]>,
 }
@@ -48,9 +49,9 @@ pub(crate) struct SentFrame {
 pub(crate) struct Outgoing<'a> {
     node: NodeId,
     disk: &'a WatchedDisk,
-    /// Records applied entries one by one.
+    /// The ledger that checks each entry that the node applies.
     ledger: &'a mut Ledger,
-    /// The frame that is being encoded.
+    /// The buffer in which frames are encoded.
     bytes: &'a mut Vec<u8>,
     done: Done,
 }
@@ -58,9 +59,9 @@ pub(crate) struct Outgoing<'a> {
 /// All messages of a turn.
 #[derive(Default)]
 pub(crate) struct Done {
-    /// Sent before the save.
+    /// The messages sent before the turn's save began.
     pub(crate) before: Sent,
-    /// Sent after the save began; `None`: there was no save.
+    /// The messages sent after the save began, or `None` if the turn had no save.
     pub(crate) behind: Option<Sent>,
 }
 

@@ -20,15 +20,17 @@ use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::{Death, Event};
 
-/// The downtime of a node that gets another program.
+/// The downtime of a node whose server version is too old and is replaced.
 const RESTART_US: u64 = 100_000;
-/// The duration of a turn after which work is left.
+/// The shortest time until a node with unfinished work gets its next turn.
 const TURN_US: u64 = 500;
 /// The speed of a processor, in the units of `node::work`.
 const WORK_PER_US: usize = 1_000;
-/// A turn may read its disk once to apply entries, and once for work in the background.
+/// The most disk reads that one turn may make. A turn may read its disk once to apply entries, and
+/// once for work in the background.
 const TURN_READS_MAX: u64 = 2;
 
+/// Starts a process on a machine, unless the machine is lost.
 pub(crate) fn start(world: &mut World, node: usize) {
     if world.hosts[node].is_lost {
         return;
@@ -109,8 +111,8 @@ pub(crate) fn start(world: &mut World, node: usize) {
     }
 }
 
-/// A start has failed. That is allowed if the disk was told to fail, or is full; the start is
-/// repeated.
+/// Handles a failed start by scheduling another. Fails the run unless an injected fault or a too
+/// old version explains the error.
 fn recovery_failed(world: &mut World, node: usize, error: &NodeError) {
     if let Some(error) = too_old(error) {
         programs::is_too_old(world, node, error);
@@ -156,7 +158,7 @@ fn crash_disk(world: &mut World, node: usize, death: Death) {
     }
 }
 
-/// Ends a process and restarts it after `down_us`; `None`: the caller restarts it.
+/// Ends a process, and restarts it after `down_us`. With `None`, the restart is left to the caller.
 pub(crate) fn kill(world: &mut World, node: usize, death: Death, down_us: Option<u64>) {
     let was_up = world.hosts[node].process.take().is_some();
     if !was_up && (death == Death::Process || world.hosts[node].has_no_power) {
@@ -193,8 +195,8 @@ pub(crate) fn kill(world: &mut World, node: usize, death: Death, down_us: Option
     links::close_connections(world, node, death);
 }
 
-/// A process has got SIGTERM. As in the server, it hands over between its turns, finishes its work,
-/// and seals its log.
+/// Shuts a process down gracefully, as on SIGTERM. As in the server, it hands over between its
+/// turns, finishes its work, and seals its log.
 pub(crate) fn stop(world: &mut World, node: usize, incarnation: u64, down_us: u64) {
     let is_paused = is_paused(world, node);
     let host = &mut world.hosts[node];
@@ -362,7 +364,7 @@ pub(crate) fn with_node(
     );
 }
 
-/// The node has asked for a turn at this time.
+/// Runs the turn that a node has asked for, unless the node has restarted since.
 pub(crate) fn turn_due(world: &mut World, node: usize, incarnation: u64) {
     let host = &mut world.hosts[node];
     if host.incarnation == incarnation {
@@ -520,7 +522,7 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     }
 }
 
-/// A process handles no event for as long as the work of its last turn takes.
+/// Blocks a process for `work_us`, the time that the work of its last turn takes.
 fn worked(world: &mut World, node: usize, work_us: u64) {
     let host = &mut world.hosts[node];
     host.paused_until_us = host.paused_until_us.max(world.now_us) + work_us;
@@ -587,8 +589,8 @@ pub(crate) fn sync_done(
     // Otherwise the process is paused as well, and continues at the end of the pause.
 }
 
-/// A process that has waited for its disk continues at the same point, before it reads new events
-/// or counts the ticks that have passed.
+/// Lets a process continue after the sync on which it blocked, before it reads new events or counts
+/// the ticks that have passed.
 fn sync_returned(world: &mut World, node: usize) {
     let host = &mut world.hosts[node];
     let Some(behind) = host.after_sync.take_if(|_| !host.syncing) else { return };
@@ -599,9 +601,10 @@ fn sync_returned(world: &mut World, node: usize) {
     host.paused_until_us = host.paused_until_us.max(paused_until_us);
 }
 
-/// A disk that was told to stop or to fail ends its process in the middle of its work; messages
-/// that were sent before are still delivered. A node also stops if its program is too old. It must
-/// not stop for any other reason, and least of all because its disk is full.
+/// Ends a process whose turn returned `error`, and fails the run if nothing explains the error. A
+/// disk that was told to stop or to fail ends its process in the middle of its work; messages that
+/// were sent before are still delivered. A node also stops if its program is too old. It must not
+/// stop for any other reason, and least of all because its disk is full.
 fn die_of(world: &mut World, node: usize, error: &NodeError) {
     if let Some(error) = too_old(error) {
         programs::is_too_old(world, node, error);
@@ -628,7 +631,7 @@ fn die_of(world: &mut World, node: usize, error: &NodeError) {
     kill(world, node, death, Some(down_us));
 }
 
-/// The error that names the version that must be installed.
+/// Returns the details of `error` if it says that the server version is too old.
 pub(crate) fn too_old(error: &NodeError) -> Option<&TooOld> {
     match error {
         NodeError::TooOld(error)
@@ -643,7 +646,7 @@ enum Cause {
     SyncError,
     WriteError,
     Full,
-    /// No fault of the disk explains it.
+    /// No injected disk fault explains the error.
     Other,
 }
 

@@ -1,5 +1,5 @@
-//! Versions of the program. They differ only in the highest level that they support. An operator
-//! installs newer and older ones, node by node.
+//! Simulated versions of the server. They differ only in the highest level that they support. An
+//! operator installs newer and older ones, node by node.
 
 use node::TooOld;
 
@@ -26,8 +26,8 @@ pub(crate) fn install(world: &mut World, node: usize, level: u16, down_us: u64) 
     process::kill(world, node, Death::Process, Some(down_us));
 }
 
-/// A node has stopped because of its program. The operator installs the version that the message
-/// names.
+/// Checks that a node was right to stop because its version is too old, and installs the version
+/// that the error names.
 pub(crate) fn is_too_old(world: &mut World, node: usize, error: &TooOld) {
     let program = world.hosts[node].program;
     let pinned = world.clerks.ledger.levels.pinned;
@@ -42,7 +42,8 @@ pub(crate) fn is_too_old(world: &mut World, node: usize, error: &TooOld) {
     world.hosts[node].program = error.level.level;
 }
 
-/// A node was refused because of its program.
+/// Checks that a node was rightly refused because its version is too old, and schedules its
+/// upgrade.
 pub(crate) fn refused_as_too_old(world: &mut World, node: usize, message: &str) {
     let program = world.hosts[node].program;
     let level = world.clerks.ledger.levels.level;

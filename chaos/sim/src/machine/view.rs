@@ -12,18 +12,18 @@ pub struct NodeView {
     pub term: Term,
     pub commit_index: Index,
     pub applied_index: Index,
-    /// The last entry of its log.
+    /// The last entry of the node's log.
     pub last: EntryId,
-    /// The number of entries in its log.
+    /// The number of entries in the node's log.
     pub log_len: u64,
-    /// The last index in its snapshot; 0: none.
+    /// The last index that the node's snapshot covers, or 0 without a snapshot.
     pub snapshot_index: Index,
 }
 
 impl NodeView {
-    /// The width of the text, as long as numbers have at most six digits.
+    /// The width of a displayed view in characters, as long as numbers have at most six digits.
     pub const WIDTH: usize = 30;
-    /// The legend of the text.
+    /// The legend that explains the fields of a displayed view.
     pub const LEGEND: &str = "role, term, committed/applied, +log entries, snapshot; - is down";
 
     pub(crate) fn of(node: &Process) -> NodeView {
@@ -40,7 +40,7 @@ impl NodeView {
     }
 }
 
-/// `L t3 i120/i118 +20 s100`
+/// Formats the view as in `L t3 i120/i118 +20 s100`.
 impl fmt::Display for NodeView {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let role = match self.role {

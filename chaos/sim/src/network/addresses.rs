@@ -1,7 +1,8 @@
 //! The addresses of machines. A machine can get another one, also one that another machine had
 //! before.
 
-/// The number of a host name: `host3:7217`. At the beginning n3 has address 3.
+/// A machine's address, as the number in its host name. At the beginning n3 has address 3, or
+/// `host3`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Address(usize);
 
@@ -14,19 +15,19 @@ impl Address {
         format!("host{}:7217", self.0)
     }
 
-    /// Reads what one of the functions above has written.
+    /// Parses the output of [`Address::for_clients`] or [`Address::for_peers`].
     pub(crate) fn parse(text: &str) -> Address {
         let host = text.split(':').next().and_then(|host| host.strip_prefix("host"));
         Address(host.and_then(|number| number.parse().ok()).expect("an address of this network"))
     }
 
-    /// The first address of a machine.
+    /// Returns the address with which a machine begins the run.
     pub(crate) fn first(machine: usize) -> Address {
         Address(machine + 1)
     }
 }
 
-/// By address: the machine that has it, or had it last.
+/// A map from each address to the machine that has it, or had it last.
 pub(crate) struct Addresses(Vec<usize>);
 
 impl Addresses {

@@ -27,7 +27,7 @@ fn peers_of(world: &World, node: usize) -> impl Iterator<Item = usize> + use<> {
     (0..world.hosts.len()).filter(move |peer| *peer != node)
 }
 
-/// Called when a process has started: it has no connections.
+/// Resets the connections of a process that has just started, and begins to dial its peers.
 pub(crate) fn start_links(world: &mut World, node: usize) {
     let now = world.hosts[node].clock.instant(world.now_us);
     for peer in peers_of(world, node) {
@@ -48,7 +48,8 @@ pub(crate) fn serve_links(world: &mut World, node: usize) {
     }
 }
 
-/// Like `serve_links`, for the end of a turn that may have left the node waiting for its disk.
+/// Carries out the actions of a node's links, even if its last turn has left it waiting for its
+/// disk.
 pub(crate) fn poll_links(world: &mut World, node: usize) {
     let now = world.hosts[node].clock.instant(world.now_us);
     for peer in peers_of(world, node) {
@@ -68,8 +69,8 @@ pub(crate) fn poll_links(world: &mut World, node: usize) {
     }
 }
 
-/// A node answers the pings of its peers, and reads their replies. It has listened to its sockets
-/// since `listens_since_us`.
+/// Lets a node answer the pings of its peers, and read the replies to its own. It has listened to
+/// its sockets since `listens_since_us`.
 pub(crate) fn read_pings(world: &mut World, node: usize, listens_since_us: u64) {
     for peer in peers_of(world, node) {
         for purpose in Purpose::ALL {
@@ -88,8 +89,8 @@ pub(crate) fn read_pings(world: &mut World, node: usize, listens_since_us: u64) 
     }
 }
 
-/// Whether the peer's machine cannot answer. Without connections in order, a cut does not end a
-/// connection, so it does not count.
+/// Returns whether the peer's machine cannot answer, because it has no power or is cut off. A cut
+/// counts only in an in-order network, because otherwise it does not end connections.
 fn is_silent(world: &World, node: usize, peer: usize) -> bool {
     let is_cut = world.network.is_in_order() && !world.network.is_open_both_ways(node, peer);
     is_cut || world.hosts[peer].has_no_power
@@ -138,7 +139,8 @@ fn dial_peer(world: &mut World, from: usize, to: usize, purpose: Purpose) {
     }
 }
 
-/// The address that a node has for a name. A lookup either succeeds at once, or hangs.
+/// Resolves a name for a node, and returns the last address that the node knows for it. A lookup
+/// either succeeds at once, or hangs.
 fn look_up(world: &mut World, node: usize, name: Address) -> Option<Address> {
     let text = name.for_peers();
     if world.hosts[node].names.begin_lookup(&text) {
@@ -167,7 +169,7 @@ fn after_round_trip(world: &mut World, from: usize, to: usize, event: Event) {
     world.after(delay_us, event);
 }
 
-/// Whether a connection attempt is still current, and `machine` can answer.
+/// Returns whether a connection attempt is still current, and `machine` can answer.
 fn is_under_way(
     world: &mut World,
     machine: usize,
@@ -182,7 +184,7 @@ fn is_under_way(
         && !world.hosts[machine].has_no_power
 }
 
-/// The reply to a connection attempt arrives. The kernel accepts connections also for a paused
+/// Handles the reply to a connection attempt. The kernel accepts connections also for a paused
 /// process.
 pub(crate) fn dialled(world: &mut World, dial: Dial) {
     let Dial { from, to, address, purpose, .. } = dial;
@@ -204,7 +206,7 @@ pub(crate) fn dialled(world: &mut World, dial: Dial) {
     after_round_trip(world, from, machine, Event::Greets { dial, to_incarnation });
 }
 
-/// The hellos are exchanged.
+/// Performs the handshake on a new connection, and opens the connection if both nodes accept.
 pub(crate) fn greets(world: &mut World, dial: Dial, to_incarnation: u64) {
     let Dial { from, to, address, purpose, .. } = dial;
     let machine = world.addresses.machine(address);
@@ -224,7 +226,7 @@ pub(crate) fn greets(world: &mut World, dial: Dial, to_incarnation: u64) {
     let to_id = world.hosts[to].identity.node;
     let knows_peer = |node: &Process| node.peers().iter().any(|(id, ..)| *id == to_id);
     if !world.hosts[from].process.as_ref().is_some_and(knows_peer) {
-        // another member has this address
+        // The dialling node does not know the member on that machine.
         return link_ended(world, from, to, purpose, Disconnect::Refused);
     }
     if world.hosts[machine].process.is_none() || world.hosts[machine].incarnation != to_incarnation
@@ -259,8 +261,8 @@ pub(crate) fn greets(world: &mut World, dial: Dial, to_incarnation: u64) {
     serve_links(world, to);
 }
 
-/// The accepting node checks first; if it accepts, the dialling node checks too. `wanted`: the
-/// member that the dialling node wants to reach.
+/// Lets two nodes check each other's greetings, the accepting node first, and returns whether both
+/// accept. `wanted` is the member that the dialling node wants to reach.
 pub(crate) fn exchange_hellos(
     world: &mut World,
     from: usize,
@@ -281,7 +283,8 @@ pub(crate) fn exchange_hellos(
     accepts_hello(world, to, from, &hello_from) && accepts_hello(world, from, to, &hello_to)
 }
 
-/// A node of one cluster must refuse one of another, and that must not mind.
+/// Exchanges greetings between nodes of different clusters, and checks that one refuses the other,
+/// which ignores the refusal.
 fn greet_other_cluster(world: &mut World, from: (usize, &PeerHello), to: (usize, &PeerHello)) {
     let complaint = |world: &World, node: usize| {
         world.hosts[node].process.as_ref().map(|node| node.status().refused).unwrap_or_default()
@@ -312,7 +315,7 @@ fn greet_other_cluster(world: &mut World, from: (usize, &PeerHello), to: (usize,
     );
 }
 
-/// `node` judges the greeting of `peer`, and sends it the refusal, if there is one.
+/// Passes the greeting of `peer` to `node`, and passes a refusal back to `peer`.
 fn pass_hello(
     world: &mut World,
     node: usize,
@@ -337,7 +340,7 @@ fn accepts_hello(world: &mut World, node: usize, peer: usize, hello: &PeerHello)
     let Err(refused) = pass_hello(world, node, peer, hello) else {
         return world.hosts[node].process.is_some();
     };
-    // The peer wanted to reach the member that had this address before.
+    // `WrongNode` is no error if the peer wanted the member that had this address before.
     if refused.reason == RefusedReason::WrongVersion {
         programs::refused_as_too_old(world, peer, &refused.message);
     } else if refused.reason != RefusedReason::WrongNode
@@ -350,7 +353,7 @@ fn accepts_hello(world: &mut World, node: usize, peer: usize, hello: &PeerHello)
     false
 }
 
-/// Only a node with a wiped disk may be refused, and one that is no member.
+/// Checks that `node` was right to refuse `peer`, which must have a wiped disk or be no member.
 pub(crate) fn check_refused(world: &World, node: usize, peer: usize, message: &str) {
     let host = &world.hosts[peer];
     let checker = world
@@ -368,9 +371,10 @@ pub(crate) fn check_refused(world: &World, node: usize, peer: usize, message: &s
     );
 }
 
-// Ends.
+// Closing connections.
 
-/// A connection has ended, or could not be opened.
+/// Tells a node's `Link` that a connection has ended or could not be opened, and closes the
+/// connection.
 fn link_ended(world: &mut World, node: usize, peer: usize, purpose: Purpose, end: Disconnect) {
     let now = world.hosts[node].clock.instant(world.now_us);
     let jitter = world.network.jitter();
@@ -411,8 +415,8 @@ fn report_peer_event(world: &mut World, node: usize, peer: usize, event: Option<
     }
 }
 
-/// A process has ended. Its messages in transit are still delivered. If its machine still runs, the
-/// kernel closes its connections.
+/// Closes the peer connections of a process that has ended. Its messages in transit are still
+/// delivered. If its machine still runs, the kernel closes its connections.
 pub(crate) fn close_connections(world: &mut World, node: usize, death: Death) {
     for peer in peers_of(world, node) {
         for purpose in Purpose::ALL {
@@ -436,7 +440,7 @@ fn tell_end(world: &mut World, node: usize, gone: usize, delay_us: u64) {
     }
 }
 
-/// A node learns that its connections to this incarnation of a peer have ended.
+/// Tells a node that its connections to this incarnation of the peer `gone` have ended.
 pub(crate) fn ended(
     world: &mut World,
     node: usize,
@@ -477,8 +481,7 @@ pub(crate) fn reset(world: &mut World, node: usize, peer: usize) -> bool {
     is_connected
 }
 
-/// A node closes all connections with a peer, in both directions: it would refuse the peer's next
-/// hello.
+/// Closes all connections, in both directions, between a node and a peer that it now refuses.
 pub(crate) fn close_peer(world: &mut World, node: usize, peer: usize) {
     for (from, to) in [(node, peer), (peer, node)] {
         for purpose in Purpose::ALL {

@@ -18,8 +18,8 @@ use crate::report::words::{ShowFrame, decoded};
 use crate::world::World;
 use crate::world::event::Event;
 
-/// The machine of this member of the cluster of `node`; `None`: it was lost, and another member has
-/// its place.
+/// Returns the index of the machine that runs `member` in the cluster of `node`, or `None` if
+/// another member has replaced it.
 pub(crate) fn place_of(world: &World, node: usize, member: NodeId) -> Option<usize> {
     let is_former = world.hosts[node].is_former;
     world.hosts.iter().position(|host| host.identity.node == member && host.is_former == is_former)
@@ -107,7 +107,8 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
     }
 }
 
-/// A frame arrives in parts if it is longer than one read, or long for the bandwidth of its link.
+/// Schedules the partial arrivals of a frame that is longer than one read, or long for the
+/// bandwidth of its link.
 fn tell_progress(world: &mut World, packet: &Packet, delay_us: u64) {
     let len = packet.frame.len() as u64;
     if world.plan.network.part_len < len {
@@ -123,8 +124,8 @@ fn tell_progress(world: &mut World, packet: &Packet, delay_us: u64) {
     }
 }
 
-/// Part of a frame has arrived. As in the server, its receiver sends a receipt, once per heartbeat
-/// interval.
+/// Handles the arrival of part of a frame. As in the server, its receiver sends a receipt, once per
+/// heartbeat interval.
 pub(crate) fn progress(world: &mut World, packet: Packet) {
     let Packet { from, to, purpose, number, .. } = packet;
     if process::is_paused(world, to) {
@@ -143,7 +144,7 @@ pub(crate) fn progress(world: &mut World, packet: Packet) {
     process::pass_input(world, to, Source::Peer, |node| node.part_arrived(peer, purpose));
 }
 
-/// The sender of a frame gets the receipt for a part of it.
+/// Passes the receipt for part of a frame to the frame's sender.
 pub(crate) fn receipt(world: &mut World, packet: Packet) {
     let Packet { from, to, purpose, number, .. } = packet;
     if process::is_paused(world, from) {
@@ -211,7 +212,7 @@ fn read_frame(world: &mut World, packet: &Packet) {
     world.received = received;
 }
 
-/// Cuts have ended: schedules the arrival of the messages that waited.
+/// Schedules the arrival of the messages that were held back by cuts that have now healed.
 pub(crate) fn cuts_healed(world: &mut World) {
     let node_count = world.hosts.len();
     for (from, to) in (0..node_count).flat_map(|from| (0..node_count).map(move |to| (from, to))) {
@@ -221,7 +222,7 @@ pub(crate) fn cuts_healed(world: &mut World) {
     }
 }
 
-/// The messages that waited for the end of a cut arrive, in order.
+/// Delivers the messages that were held back by a cut, in order.
 pub(crate) fn resume_link(world: &mut World, from: usize, to: usize) {
     for packet in world.network.take_stalled(from, to) {
         deliver(world, Packet { sent_us: world.now_us, ..packet });

@@ -2,7 +2,8 @@
 
 use data::DiskCall;
 
-/// Cloud volumes count a longer read or write as several operations.
+/// The most bytes that count as one I/O operation. Cloud volumes count a longer read or write as
+/// several operations.
 const OPERATION_BYTES_MAX: u64 = 256 << 10;
 
 /// The latency and the limits of a disk. There is no page cache, so every call pays in full.
@@ -12,20 +13,24 @@ pub struct DiskSpeed {
     pub read_latency_us: u64,
     /// The bandwidth, for reads and writes together. It must not be 0.
     pub bytes_per_s: u64,
-    /// The rate of reads and writes. It must not be 0.
+    /// The limit of I/O operations per second (IOPS). It must not be 0.
     pub operations_per_s: u64,
 }
 
 impl DiskSpeed {
-    /// Reads and writes take no time.
+    /// A disk whose reads and writes take no time.
     pub const UNLIMITED: DiskSpeed =
         DiskSpeed { read_latency_us: 0, bytes_per_s: u64::MAX, operations_per_s: u64::MAX };
 
-    /// A common cloud volume.
+    /// The speed of a common cloud volume.
     pub const CLOUD: DiskSpeed =
         DiskSpeed { read_latency_us: 1_000, bytes_per_s: 125 << 20, operations_per_s: 3_000 };
 
-    /// How long a read or a write of this many bytes takes, in microseconds.
+    /// Returns how long a read or a write of this many bytes takes, in microseconds.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the bandwidth or the rate of operations is 0.
     pub fn time_us(&self, call: DiskCall, bytes: u64) -> u64 {
         let latency_us = if call == DiskCall::Read { self.read_latency_us } else { 0 };
         let transfer_us = bytes.saturating_mul(1_000_000) / self.bytes_per_s;

@@ -7,43 +7,46 @@ use node::LINK_OUTPUT_BYTES_MAX;
 
 use crate::faults::kind::FaultKind;
 
-/// The longest segment that a kernel hands over at once.
+/// The most bytes of a frame that arrive at once, as in the longest TCP segment that a kernel hands
+/// over.
 const PART_LEN: u64 = 64 << 10;
 
 /// The delays, losses and bandwidth of one directed link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LinkQuality {
-    /// The shortest delay.
+    /// The shortest delay of a message.
     pub base_us: u64,
-    /// The longest random delay on top of that.
+    /// The longest random delay that is added to `base_us`.
     pub jitter_us: u64,
     /// Lost messages per thousand.
     pub loss_permille: u32,
     /// Duplicated messages per thousand.
     pub twice_permille: u32,
-    /// The bandwidth; `None`: unlimited.
+    /// The bandwidth of the link, or `None` if it is unlimited.
     pub bytes_per_ms: Option<u64>,
 }
 
-/// The network of a run.
+/// The network settings of a run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NetworkPlan {
-    /// One of the two modes described in `network`.
+    /// Whether connections deliver messages in order and once, as TCP does. Otherwise each message
+    /// may be lost, duplicated or reordered.
     pub in_order: bool,
-    /// In disorder, messages are also delivered after a restart of their receiver.
+    /// Whether messages are also delivered after a restart of their receiver. This applies only
+    /// without `in_order`.
     pub past_incarnations: bool,
-    /// The three connections share the bandwidth of the link.
+    /// Whether the three connections from one node to another share the bandwidth of their link.
     pub shared_line: bool,
     /// The limit of the bytes in transit on one connection; messages beyond it are dropped.
     pub queue_bytes_max: u64,
-    /// A frame with more bytes arrives in parts, however fast its link is.
+    /// The length in bytes above which a frame arrives in parts, however fast its link is.
     pub part_len: u64,
-    /// The link from `a` to `b` is at `a * node_count + b`.
+    /// The quality of each directed link. The link from `a` to `b` is at `a * node_count + b`.
     pub links: Vec<LinkQuality>,
 }
 
 impl LinkQuality {
-    /// Two machines in one local network.
+    /// A link between two machines in one local network.
     pub const GOOD: LinkQuality = LinkQuality {
         base_us: 50,
         jitter_us: 950,
@@ -81,7 +84,7 @@ impl LinkQuality {
 }
 
 impl NetworkPlan {
-    /// All links are good, all connections in order.
+    /// Returns a network with fast, lossless links and in-order delivery.
     pub fn good(node_count: usize) -> NetworkPlan {
         NetworkPlan {
             in_order: true,

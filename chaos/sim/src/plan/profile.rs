@@ -1,4 +1,4 @@
-//! Named limits for the faults that a seed may draw.
+//! Profiles: named kinds of runs, which determine the faults that a seed may draw.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,30 +8,29 @@ use crate::faults::kind::FaultKind;
 /// A kind of run. Within it every seed still draws its own mix.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Profile {
-    /// Some of all kinds of faults.
+    /// Each seed draws a mix from all kinds of faults.
     #[default]
     Default,
-    /// No faults.
+    /// No faults are injected.
     Calm,
-    /// Network faults only.
+    /// Mostly network faults, and no disk faults or crashes.
     Network,
-    /// Disk faults; the network has none.
+    /// Mostly disk faults, and no network faults.
     Disk,
     /// Frequent kills and power cuts.
     Crash,
     /// Logs are so short, and nodes down for so long, that they need snapshots to catch up.
     Snapshots,
-    /// Many clients, which are lost and resume their calls; few other faults.
+    /// Many clients, which crash and resume their writes, with few other faults.
     Clients,
     /// Keys and values of every length up to the limits; few other faults.
     Sizes,
     /// Mostly transfers between accounts, and reads of all accounts, with faults of all kinds.
     Bank,
-    /// Mostly keys with leases that are kept and let go, and clients that follow them, with faults
-    /// of all kinds.
+    /// A service registry: mostly keys whose leases are renewed or expire, and clients that watch
+    /// them, with faults of all kinds.
     Registry,
-    /// Clients that read the same few keys from memory while others write them, with faults of all
-    /// kinds.
+    /// Clients that cache the same few keys while others write them, with faults of all kinds.
     Caches,
     /// All kinds of faults, at a high rate.
     Storm,
@@ -40,8 +39,8 @@ pub enum Profile {
     /// Steady overwrites of a large state. At most one node lacks space or is stopped, and every
     /// write must be done in time.
     Large,
-    /// A user with one prefix sends whatever may harm the others, before and after its removal.
-    /// Without other faults, none of them may be refused.
+    /// A user with access to one prefix attacks the other users, before and after its removal.
+    /// Without other faults, no request of the others may be refused.
     Hostile,
     /// Syncs take up to a second on all nodes. Writes must go on.
     SlowDisks,
@@ -81,7 +80,7 @@ impl Profile {
         Profile::Outages,
     ];
 
-    /// The name on the command line.
+    /// Returns the name on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Profile::Default => "default",
@@ -107,12 +106,12 @@ impl Profile {
         }
     }
 
-    /// Whether any seed may have faults of this kind.
+    /// Returns whether any seed may have faults of this kind.
     pub fn has(self, kind: FaultKind) -> bool {
         self.chance(kind) > 0
     }
 
-    /// The percentage of seeds that have faults of this kind.
+    /// Returns the percentage of seeds that have faults of this kind.
     pub(crate) fn chance(self, kind: FaultKind) -> u32 {
         use FaultKind::*;
         let usual = match kind {
@@ -218,7 +217,7 @@ impl fmt::Display for Profile {
     }
 }
 
-/// No profile has this name.
+/// The error for a name that no profile has.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UnknownProfile(pub String);
 

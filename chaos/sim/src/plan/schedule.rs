@@ -11,10 +11,11 @@ use crate::faults::{Cut, Fault, Moment, Planned, Target};
 use crate::plan::network::LinkQuality;
 use crate::plan::stream;
 
-/// The bounds of a schedule.
+/// The parameters from which a schedule of faults is drawn.
 pub(crate) struct Scope {
     pub(crate) node_count: usize,
-    /// No fault begins before this, except wipes: in most runs the cluster is formed by then.
+    /// The time before which no fault begins, except wipes. In most runs the cluster is formed by
+    /// then.
     pub(crate) quiet_us: u64,
     pub(crate) end_us: u64,
     pub(crate) election_us: u64,
@@ -22,7 +23,8 @@ pub(crate) struct Scope {
     pub(crate) every_us: u64,
 }
 
-/// The relative frequency of a kind; 0: it is a property of the whole run, not an event.
+/// Returns the relative frequency of a kind of fault, or 0 if it is a property of the whole run and
+/// not an event.
 fn weight(kind: FaultKind) -> u64 {
     match kind {
         FaultKind::Kills | FaultKind::Cuts | FaultKind::Damage => 8,
@@ -48,8 +50,9 @@ fn weight(kind: FaultKind) -> u64 {
     }
 }
 
+/// Draws the faults of these kinds, ordered by time.
 pub(crate) fn draw(seed: u64, kinds: &BTreeSet<FaultKind>, scope: &Scope) -> Vec<Planned> {
-    // Each seed prefers other kinds.
+    // Each seed favours different kinds.
     let mut rng = stream(seed, "favourites");
     let favours = FaultKind::ALL.map(|kind| (kind, weight(kind) * rng.u64(1..=4)));
     let weight_sum: u64 =

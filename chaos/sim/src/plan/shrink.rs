@@ -15,18 +15,18 @@ use crate::run::Run;
 pub struct Omissions {
     /// Kinds of faults that are left out.
     pub without: BTreeSet<FaultKind>,
-    /// The faults of the schedule that remain, numbered from 0 as drawn; `None`: all.
+    /// The indexes of the scheduled faults that are kept, or `None` to keep all.
     pub faults: Option<BTreeSet<usize>>,
     /// The number of clerks, if reduced.
     pub clerks: Option<usize>,
-    /// Clerks and their connections have no faults.
+    /// Whether clerks and their connections have no faults.
     pub calm_clerks: bool,
-    /// The end of the faults, if earlier than drawn, milliseconds.
+    /// The time in milliseconds at which the faults end, if that is earlier than drawn.
     pub end_ms: Option<u64>,
 }
 
 impl Omissions {
-    /// Applies this to a plan as it was drawn.
+    /// Returns a copy of the originally drawn `plan` without these parts.
     pub fn of(&self, plan: &Plan) -> Plan {
         let mut smaller = plan.clone();
         smaller.faults = self.happening(plan).map(|number| plan.faults[number].clone()).collect();
@@ -42,7 +42,7 @@ impl Omissions {
         smaller
     }
 
-    /// The numbers of the faults that remain.
+    /// Returns the numbers of the faults that remain.
     pub fn happening(&self, plan: &Plan) -> impl Iterator<Item = usize> {
         let happens = |(number, planned): &(usize, &Planned)| {
             let is_kept = self.faults.as_ref().is_none_or(|kept| kept.contains(number));
@@ -58,7 +58,7 @@ impl Omissions {
     }
 }
 
-/// As command-line options, each with a space before it; empty if nothing is left out.
+/// Formats the omissions as command-line options, each with a space before it.
 impl fmt::Display for Omissions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |f: &mut fmt::Formatter<'_>, flag: &str, items: Vec<String>| {
@@ -82,11 +82,11 @@ impl fmt::Display for Omissions {
     }
 }
 
-/// The smallest plan found.
+/// The result of [`shrink`]: the smallest failing plan that it found.
 #[derive(Debug)]
 pub struct Shrunk {
     pub omissions: Omissions,
-    /// Its failure, which violates the same rule.
+    /// The failure of the smallest plan, which violates the same rule as the original.
     pub failure: Failure,
     /// The number of plans that were tried.
     pub tried: u64,
@@ -123,7 +123,8 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Whether the same rule is violated with this left out; if so, it is the best result so far.
+    /// Runs the plan with these omissions, and returns whether it violates the same rule. If so, it
+    /// becomes the best result.
     fn fails(&mut self, omissions: Omissions) -> bool {
         if omissions == self.best.omissions || !(self.go_on)(self.best.tried) {
             return false;
@@ -144,7 +145,8 @@ impl Search<'_> {
         omissions
     }
 
-    /// Moves the end of the faults to just after the failure, or halves their duration.
+    /// Moves the end of the faults to just after the failure, and then bisects for an earlier end,
+    /// to within 100 ms.
     fn shorten(&mut self) {
         let at_ms = self.best.failure.at_us / 1_000 + 1;
         let omissions = self.with(|omissions| omissions.end_ms = Some(at_ms));
@@ -197,8 +199,8 @@ impl Search<'_> {
     }
 }
 
-/// A subset of the items that still fails, and from which no item can be left out: delta debugging,
-/// by complements.
+/// Returns a subset of the items that still fails, and from which no item can be left out: delta
+/// debugging, by complements.
 fn minimal<T: Copy>(mut items: Vec<T>, mut fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
     let mut chunk = items.len();
     while chunk > 0 {

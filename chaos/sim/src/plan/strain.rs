@@ -11,21 +11,22 @@ use crate::faults::{Fault, Moment, Planned, Target};
 use crate::plan::network::LinkQuality;
 use crate::plan::{DiskPlan, Plan, Ticks};
 
-/// A cluster without faults serves by then.
+/// The time by which a new cluster without faults serves requests.
 pub(crate) const SERVES_US: u64 = 1_500_000;
 
-/// The longest time without a write on fast machines. It leaves room for a few elections.
+/// The longest allowed time without a successful write on fast machines. It is enough for a few
+/// elections.
 const GAP_US: u64 = 3_000_000;
 
-/// So many slow syncs or round trips are allowed on top of that.
+/// The number of slow syncs or round trips that are allowed on top of [`GAP_US`].
 const GAP_DELAYS: u64 = 20;
 
-/// The longest time without a write while nothing happens to a majority on cloud volumes. It is
-/// less than an election timeout.
+/// The longest allowed time without a successful write while a majority on cloud volumes is
+/// undisturbed. It is less than an election timeout.
 const UNNOTICED_GAP_US: u64 = 250_000;
 
 impl Plan {
-    /// See `Profile::SlowDisks`.
+    /// Adapts the plan to `Profile::SlowDisks`: syncs are slow on all nodes.
     pub(super) fn make_disks_slow(&mut self, rng: &mut Rng) {
         let sync_us = self.make_slow(rng);
         if rng.bool() {
@@ -41,7 +42,7 @@ impl Plan {
         }
     }
 
-    /// See `Profile::FarNodes`.
+    /// Adapts the plan to `Profile::FarNodes`: round trips are slow between all nodes.
     pub(super) fn make_nodes_far(&mut self, rng: &mut Rng) {
         let one_way_us = self.make_slow(rng) / 2;
         let jitter_us = rng.u64(0..one_way_us / 4);
@@ -75,8 +76,8 @@ impl Plan {
         delay_us
     }
 
-    /// See `Profile::Bursts`. Megabytes take long to simulate, so most seeds scale values, reads
-    /// and bandwidth down together.
+    /// Adapts the plan to `Profile::Bursts`: bursts of large writes arrive at followers. Megabytes
+    /// take long to simulate, so most seeds scale values, reads and bandwidth down together.
     pub(super) fn make_bursts(&mut self, rng: &mut Rng) {
         self.expect_writes(GAP_US);
         let value_len = if rng.u32(0..256) == 0 { VALUE_LEN_MAX / 2 } else { 4 << 10 };
@@ -103,7 +104,7 @@ impl Plan {
         }
     }
 
-    /// See `Profile::Cloud`.
+    /// Adapts the plan to `Profile::Cloud`: one member is slow, and then the leader is lost.
     pub(super) fn make_cloud(&mut self, rng: &mut Rng) {
         let delay_us = rng.u64(20_000..60_000) << rng.u32(0..5);
         let gap_us = GAP_US + GAP_DELAYS * delay_us * 3 / 4;
@@ -134,8 +135,8 @@ impl Plan {
         self.add(self.faulty_us * 3 / 5, fault);
     }
 
-    /// See `Profile::Outages`. Tens of thousands of writes take long to simulate, so most seeds
-    /// have fewer.
+    /// Adapts the plan to `Profile::Outages`: one follower is down for many writes. Tens of
+    /// thousands of writes take long to simulate, so most seeds have fewer.
     pub(super) fn make_outage(&mut self, rng: &mut Rng) {
         self.expect_writes(GAP_US);
         self.use_cloud_volumes(rng);
@@ -155,7 +156,7 @@ impl Plan {
             gap_us_max: Some(UNNOTICED_GAP_US),
             ..self.workload.clone()
         };
-        // So about half of the members need a snapshot.
+        // With this limit, the follower needs a snapshot in about half of the runs.
         self.workload.bounds.log_entries_default = rng.u64(write_count / 4..2 * write_count);
         let down_us = write_count * 1_000_000 / self.workload.calls_per_s;
         let target = Target::BehindLeader(1);
@@ -178,6 +179,8 @@ impl Plan {
         self.workload.long_value_len_max = None;
     }
 
+    /// Resets timers, disks and clients to healthy defaults, and requires a successful write in
+    /// every period of `gap_us_max`.
     fn expect_writes(&mut self, gap_us_max: u64) {
         (self.ticks, self.segments_for, self.max_log_entries) = (Ticks::default(), 1 << 20, None);
         self.disks.fill(DiskPlan::good(false));

@@ -18,9 +18,9 @@ pub struct Failure {
     /// The violated rule. The text is the same for every violation of the rule, so that a smaller
     /// run can be compared. An assertion of a node is identified by its place in the source.
     pub rule: String,
-    /// The observed values.
+    /// A description of the violation, with the observed values.
     pub detail: String,
-    /// Microseconds of virtual time.
+    /// The virtual time of the violation, in microseconds.
     pub at_us: u64,
     /// The events before the failure, the newest last, if they were recorded (`run` does that).
     pub last_events: Vec<String>,
@@ -88,17 +88,18 @@ thread_local! {
     static CATCHING: Cell<bool> = const { Cell::new(false) };
     /// The source location of the last panic of this thread.
     static PLACE: RefCell<String> = const { RefCell::new(String::new()) };
-    /// Only within [`tolerate`]: the rules that were violated so far.
+    /// The rules that were violated so far inside [`tolerate`], or `None` outside it.
     static TOLERATED: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
-/// Runs `work` past the violations of safety rules, to show what follows from them. Returns those
-/// rules, too.
+/// Runs `work`, and lets it continue after violations of safety rules, to show their consequences.
+/// Returns its result and the violated rules.
 pub(crate) fn tolerate<T>(work: impl FnOnce() -> T) -> (Result<T, Broken>, Vec<String>) {
     TOLERATED.set(Some(Vec::new()));
     (catch(work), TOLERATED.take().unwrap_or_default())
 }
 
+/// Returns whether this thread is inside [`tolerate`], and if so records the violated rule.
 pub(crate) fn is_tolerated(rule: &str) -> bool {
     TOLERATED.with_borrow_mut(|rules| {
         let Some(rules) = rules else { return false };

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+/// The names of all rare code paths that runs should reach.
 pub const RARE_PATHS: [&str; 54] = [
     // Elections.
     "a leader that no majority answers steps down",
@@ -48,7 +49,7 @@ pub const RARE_PATHS: [&str; 54] = [
     "a segment is recycled",
     "a torn batch is truncated at start",
     "a wiped disk is refused",
-    // Calls.
+    // Requests.
     "a forwarded request gets no reply",
     "a request is forwarded",
     "a follower begins again since its position is gone",
@@ -66,7 +67,7 @@ pub const RARE_PATHS: [&str; 54] = [
     "the lowest unanswered number drops kept replies",
 ];
 
-/// The number of turns that have taken each path.
+/// The number of turns that have taken each rare code path.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Reached {
     counts: BTreeMap<&'static str, u64>,
@@ -91,7 +92,7 @@ impl Reached {
         RARE_PATHS.iter().map(|path| (*path, self.counts.get(path).copied().unwrap_or(0)))
     }
 
-    /// The paths that were never taken.
+    /// Returns the paths that were never taken.
     pub fn missing(&self) -> impl Iterator<Item = &'static str> {
         self.counts().filter(|(_, count)| *count == 0).map(|(path, _)| path)
     }

@@ -1,5 +1,6 @@
-//! What the player shows of a run: the states of the nodes, messages, cut links and calls. All of
-//! it is read from outside the nodes. Times are virtual microseconds, and nodes count from 0.
+//! Collects the playback of a run for the player: the states of the nodes, messages, cut links and
+//! calls. All of it is read from outside the nodes. Times are virtual microseconds, and nodes count
+//! from 0.
 
 mod labels; // a few words for each entry, message and outcome
 
@@ -14,48 +15,49 @@ use crate::network::{Packet, peers};
 use crate::report::words::{ShowCall, ShowFrame, ShowReply, ShowRequest, decoded, shown};
 use crate::world::World;
 
-/// States and messages in a recording. Each takes some 150 bytes of the page.
+/// The maximum number of states and messages in a playback. Each takes some 150 bytes of the page.
 const EVENTS_MAX: usize = 30_000;
-/// A process that is away for longer counts as paused. Most syncs are shorter.
+/// The time for which a process must be blocked to be shown as paused. Most syncs are shorter.
 const PAUSE_US_MIN: u64 = 20_000;
 /// The key whose value is shown at each node. All stories are about it.
 pub(crate) const KEY: &[u8] = b"x";
 
-/// A run, as the player reads it.
+/// The data from which the HTML player animates a run.
 #[derive(Default, Serialize)]
 pub struct Playback {
     pub(crate) from_us: u64,
     to_us: u64,
-    /// The number of events before `from_us` that did not fit.
+    /// The number of events before `from_us` that were dropped to limit the size.
     left_out: usize,
-    /// By node, each new state with its time.
+    /// For each node, its successive states with their times.
     nodes: Vec<Vec<(u64, State)>>,
-    /// All links that are cut from each time on.
+    /// The successive sets of cut links, each with the time from which it applies.
     cuts: Vec<(u64, Vec<(usize, usize)>)>,
-    /// A label and a description, by `i7/t3`. If node 0 writes another entry with that id, which
-    /// Raft rules out, that is `i7/t3 at 0`.
+    /// The label and description of each log entry, by its id, such as `i7/t3`. If node 0 writes
+    /// another entry with that id, which Raft rules out, that is `i7/t3 at 0`.
     entries: BTreeMap<String, (String, String)>,
     flights: Vec<Flight>,
     calls: Vec<Call>,
     /// The captions of a story.
     pub(crate) steps: Vec<Step>,
-    /// By node, the ticks that its election timer had counted at the last look.
+    /// For each node, the ticks that its election timer had counted at the last update.
     #[serde(skip)]
     counted: BTreeMap<usize, u64>,
 }
 
-/// A node that is down keeps its last state, unless its disk is lost.
+/// The state of a node as the player shows it. A node that is down keeps its last state, unless its
+/// disk is lost.
 #[derive(Clone, Default, PartialEq, Serialize)]
 struct State {
     role: &'static str,
     term: u64,
     vote: Option<usize>,
-    /// `None`: a voter whose machine is lost.
+    /// The machines of the voters that this node knows, with `None` for one that is lost.
     voters: Vec<Option<usize>>,
     commit: u64,
-    /// The entries up to this index are only in a snapshot.
+    /// The index up to which entries are only in a snapshot.
     base: u64,
-    /// For each term in the log: its last index, and the term.
+    /// The log as runs of entries of one term: the last index and the term of each run.
     log: Vec<(u64, u64)>,
     /// When the election timer was set, and when it runs out.
     timer: Option<(u64, u64)>,
@@ -65,12 +67,12 @@ struct State {
     paused: bool,
 }
 
-/// A message. Its ends have names such as `n1` and `c2`.
+/// A message as the player shows it. Its sender and receiver have names such as `n1` and `c2`.
 #[derive(Serialize)]
 struct Flight {
     ends: [String; 2],
     us: [u64; 2],
-    /// Empty for routine messages, such as heartbeats.
+    /// The short label of the message, which is empty for routine ones such as heartbeats.
     label: String,
     text: String,
     lost: bool,
@@ -82,7 +84,8 @@ struct Call {
     text: String,
     called_us: u64,
     returned_us: Option<u64>,
-    /// `ok`, `failed` or `unknown`, and what the client is told.
+    /// The class of the outcome (`ok`, `failed` or `unknown`) and its text, once the call has
+    /// returned.
     outcome: Option<(&'static str, String)>,
 }
 
@@ -92,13 +95,14 @@ pub(crate) struct Step {
     pub(crate) at_us: u64,
     pub(crate) source: &'static str,
     pub(crate) text: String,
-    /// The index that it is about.
+    /// The log index that the caption is about.
     pub(crate) focus: Option<u64>,
-    /// The last answer to a client was wrong.
+    /// Whether the last answer to a client was wrong.
     pub(crate) is_wrong: bool,
 }
 
-/// Notes what has changed since the last call.
+/// Adds the changes of nodes and links since the last call to the playback, if the run is being
+/// recorded.
 pub(crate) fn look(world: &mut World) {
     let Some(mut recording) = world.recording.take() else { return };
     recording.nodes.resize(world.hosts.len(), Vec::new());
@@ -176,7 +180,7 @@ fn role(raft: &Raft) -> &'static str {
     }
 }
 
-/// A message between nodes arrives, or is lost.
+/// Adds a message between nodes to the playback, when it arrives or is lost.
 pub(crate) fn packet(world: &mut World, packet: &Packet, is_lost: bool) {
     let Some(recording) = &mut world.recording else { return };
     recording.flights.extend(decoded(&packet.frame, |frame| {
@@ -190,13 +194,13 @@ pub(crate) fn packet(world: &mut World, packet: &Packet, is_lost: bool) {
     }));
 }
 
-/// Clients send streams of bytes, so only the node's end of a flight is seen. It is drawn with the
-/// shortest delay that it can have had.
+/// Returns the delay with which a client's message is drawn: the shortest possible one. Clients
+/// send streams of bytes, so only the time at the node is known.
 fn client_delay_us(world: &World) -> u64 {
     world.conditions.as_ref().map_or(50, |conditions| conditions.way_us.start)
 }
 
-/// A node reads a request.
+/// Adds a request that a node reads to the playback.
 pub(crate) fn request(world: &mut World, clerk: u64, node: usize, request: &Request<'_>) {
     let us = [world.now_us.saturating_sub(client_delay_us(world)), world.now_us];
     let Some(recording) = &mut world.recording else { return };
@@ -206,7 +210,7 @@ pub(crate) fn request(world: &mut World, clerk: u64, node: usize, request: &Requ
     recording.flights.push(Flight { ends, us, label: labels::verb(&text), text, lost: false });
 }
 
-/// A node sends a reply.
+/// Adds a reply that a node sends to the playback.
 pub(crate) fn reply(world: &mut World, node: usize, clerk: u64, reply: &Reply) {
     let us = [world.now_us, world.now_us + client_delay_us(world)];
     let Some(recording) = &mut world.recording else { return };
@@ -219,7 +223,8 @@ pub(crate) fn reply(world: &mut World, node: usize, clerk: u64, reply: &Reply) {
     });
 }
 
-/// Ends the recording. Of a long one only the end is kept, because that is where a run fails.
+/// Stops recording, and returns the playback. Of a long one only the end is kept, because that is
+/// where a run fails.
 pub(crate) fn finish(world: &mut World) -> Playback {
     look(world);
     let mut recording = *world.recording.take().unwrap_or_default();
@@ -247,7 +252,7 @@ pub(crate) fn finish(world: &mut World) -> Playback {
     Playback { to_us: world.now_us, calls: calls.collect(), ..recording }
 }
 
-/// Drops what was outdated at this time.
+/// Drops the values of a time series that were already superseded at `from_us`.
 fn begin_at<T>(series: &mut Vec<(u64, T)>, from_us: u64) {
     series.drain(..series.partition_point(|(at_us, _)| *at_us <= from_us).saturating_sub(1));
 }

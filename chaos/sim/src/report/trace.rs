@@ -25,7 +25,7 @@ pub(crate) struct Trace {
     lines: VecDeque<String>,
     /// The last recorded state of each node.
     nodes: Vec<String>,
-    /// The digest of all facts in order.
+    /// A running hash of the times of all events and of all delivered frames.
     pub(crate) digest: u64,
 }
 
@@ -119,7 +119,7 @@ impl Trace {
     }
 }
 
-/// Microseconds as seconds.
+/// A time in microseconds that is displayed in seconds.
 pub(crate) struct Seconds(pub(crate) u64);
 
 impl fmt::Display for Seconds {

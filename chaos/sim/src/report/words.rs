@@ -18,7 +18,7 @@ use crate::clients::contents::shorten;
 /// The maximum number of bytes of a key or value that are shown.
 const SHOWN_MAX: usize = 64;
 
-/// Looks at a frame between nodes that is still encoded.
+/// Decodes a frame between nodes, and passes it to a closure.
 pub(crate) fn decoded<T>(bytes: &[u8], look: impl FnOnce(&PeerFrame<'_>) -> T) -> T {
     let mut received = FrameBuffer::new(FRAME_BODY_LEN_MAX);
     received.push(bytes);
@@ -26,7 +26,7 @@ pub(crate) fn decoded<T>(bytes: &[u8], look: impl FnOnce(&PeerFrame<'_>) -> T) -
     look(&wire::peer::decode_peer(frame).expect("what a node sent"))
 }
 
-/// A message between nodes.
+/// Displays a message between nodes.
 pub(crate) struct ShowFrame<'a>(pub(crate) &'a PeerFrame<'a>);
 
 impl fmt::Display for ShowFrame<'_> {
@@ -59,7 +59,7 @@ impl fmt::Display for ShowFrame<'_> {
     }
 }
 
-/// A request of a client.
+/// Displays a request of a client.
 pub(crate) struct ShowRequest<'a>(pub(crate) &'a Request<'a>);
 
 impl fmt::Display for ShowRequest<'_> {
@@ -92,7 +92,7 @@ impl fmt::Display for ShowRequest<'_> {
     }
 }
 
-/// What a clerk is asked to do.
+/// Displays a clerk's request as a command line.
 pub(crate) struct ShowCall<'a>(pub(crate) &'a clerk::Request);
 
 impl fmt::Display for ShowCall<'_> {
@@ -120,7 +120,7 @@ fn show_change(change: &MemberChange, f: &mut fmt::Formatter<'_>) -> fmt::Result
     }
 }
 
-/// A reply to a client.
+/// Displays a reply to a client.
 pub(crate) struct ShowReply<'a>(pub(crate) &'a Reply);
 
 impl fmt::Display for ShowReply<'_> {
@@ -159,7 +159,7 @@ impl fmt::Display for ShowReply<'_> {
     }
 }
 
-/// A write as a command line.
+/// Displays a write as a command line.
 pub(crate) struct ShowOp<'a>(pub(crate) &'a Op<'a>);
 
 impl fmt::Display for ShowOp<'_> {
@@ -206,7 +206,7 @@ fn show_txn(txn: &Txn<'_>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     txn.otherwise.iter().try_for_each(|step| write!(f, "; else {step:?}"))
 }
 
-/// A read, as on the command line.
+/// Displays a read as a command line.
 pub(crate) struct ShowQuery<'a>(pub(crate) &'a Query);
 
 impl fmt::Display for ShowQuery<'_> {
@@ -255,7 +255,7 @@ impl fmt::Display for ShowQuery<'_> {
     }
 }
 
-/// The session and number of a write.
+/// Displays the session and number of a write.
 pub(crate) struct Named(pub(crate) Identity);
 
 impl fmt::Display for Named {
@@ -266,7 +266,7 @@ impl fmt::Display for Named {
     }
 }
 
-/// The result of a write.
+/// Displays the result of a write.
 pub(crate) struct ShowWritten<'a>(pub(crate) &'a Written);
 
 impl fmt::Display for ShowWritten<'_> {
@@ -276,7 +276,7 @@ impl fmt::Display for ShowWritten<'_> {
     }
 }
 
-/// How a call ended.
+/// Describes how a call ended.
 pub(crate) fn ended(outcome: Option<&Result<Answer, ClerkError>>) -> String {
     match outcome {
         None => "is still pending".into(),
@@ -286,20 +286,20 @@ pub(crate) fn ended(outcome: Option<&Result<Answer, ClerkError>>) -> String {
     }
 }
 
-/// The nodes to which a call was sent, and why each attempt failed.
+/// Lists the nodes to which a request was sent, and why each attempt failed.
 pub(crate) fn tried(endpoints: &[Tried]) -> String {
     endpoints.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 
-/// The value of a key.
+/// Describes the value and version of a key, or its absence.
 pub(crate) fn held(value: Option<&Value>) -> String {
     value.map_or("no such key".into(), |value| {
         format!("{}, version {} of {}", shown(&value.value), value.version, value.modified)
     })
 }
 
-/// The actual value and the expected one. Of long values only the difference is shown, with a
-/// little text before it.
+/// Describes the actual value and the expected one. Of long values only the difference is shown,
+/// with a little text before it.
 pub(crate) fn instead(found: Option<&Value>, known: Option<&Value>) -> String {
     if let (Some(found), Some(known)) = (found, known)
         && let (a, b) = (shorten(&found.value), shorten(&known.value))
@@ -320,8 +320,8 @@ pub(crate) fn instead(found: Option<&Value>, known: Option<&Value>) -> String {
     format!("{} instead of {}", held(found), held(known))
 }
 
-/// Bytes as text: in quotes if there are blanks or special characters. Filler is left out, and so
-/// is the middle of text that is still too long.
+/// Formats bytes as text, in quotes if there are blanks or special characters. Filler is left out,
+/// and so is the middle of text that is still too long.
 pub(crate) fn shown(bytes: &[u8]) -> Cow<'static, str> {
     let short = shorten(bytes);
     let text = short.escape_ascii().to_string();

@@ -11,7 +11,7 @@ use super::stage::{C1, C2, LONG_MS, N1, N2, N3, N4, N5, Stage, Unmet, put};
 use crate::clients::contents::word;
 use crate::clients::operator;
 
-/// A client gives up before there is another leader, so it does not repeat its write.
+/// A client timeout that ends before another leader is elected, so that the write is not retried.
 const IMPATIENT_MS: u64 = 200;
 
 pub(super) const LOG_REPAIR: Story = Story {

@@ -22,16 +22,16 @@ pub(super) const C2: ClerkId = ClerkId(2);
 
 /// The delay of every message.
 const WAY_US: u64 = 15_000;
-/// Longer than anything in a story takes.
+/// A timeout that is longer than anything in a story takes.
 pub(super) const LONG_MS: u64 = 4_000;
 
-/// What a script has waited for in vain.
+/// The error for a condition that a script expected, but that did not come true.
 pub(super) struct Unmet(pub(super) String);
 
 pub(super) struct Stage {
     cluster: Cluster,
     pub(super) is_broken: bool,
-    /// The index that the captions are about. They call it `{i}`.
+    /// The log index that the captions are about. They call it `{i}`.
     pub(super) focus: Option<Index>,
 }
 
@@ -77,7 +77,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Sets `x` to `A`. What happens after that is shown.
+    /// Sets `x` to `A`, and starts the visible part of the story.
     pub(super) fn begin(&mut self) -> Result<(), Unmet> {
         self.write(C1, "A")?;
         self.read(C2, "A")?;
@@ -87,7 +87,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Ends a step. `source` is a section of the paper or of the dissertation.
+    /// Ends a step of the story with a caption. `source` is a section of the paper or of the
+    /// dissertation.
     pub(super) fn say(&mut self, source: &'static str, text: &str) -> &mut Step {
         // Messages that were just sent get out of their node.
         self.run_for_us(WAY_US / 2);
@@ -113,7 +114,8 @@ impl Stage {
         self.expect(holds(self))
     }
 
-    /// Waits until a node has acted on its input: its work may be left for its next tick.
+    /// Waits until a node meets a condition and has no work left. Otherwise its work could wait for
+    /// its next tick.
     #[track_caller]
     pub(super) fn until_at(
         &mut self,
@@ -199,7 +201,7 @@ impl Stage {
         self.until_read(call, value)
     }
 
-    /// A new client, which knows only this node. The first two would spend a step on finding it.
+    /// Adds a client that knows only this node. `C1` and `C2` would spend a step on finding it.
     pub(super) fn client_of(&mut self, node: usize) -> ClerkId {
         ClerkId(clerks::add_clerk_of(&mut self.world, vec![node]))
     }

@@ -17,7 +17,7 @@ pub(crate) enum Event {
         node: usize,
         incarnation: u64,
     },
-    /// The end of a pause, or of a sync that the process waited for.
+    /// A process resumes after a pause, or after a sync that it waited for.
     Wake {
         node: usize,
         incarnation: u64,
@@ -38,7 +38,7 @@ pub(crate) enum Event {
         from: usize,
         to: usize,
     },
-    /// The resolver of a node gives up a lookup that has hung.
+    /// A node's name lookup times out.
     LookupFailed {
         node: usize,
         incarnation: u64,
@@ -58,19 +58,20 @@ pub(crate) enum Event {
         gone: usize,
         to_incarnation: u64,
     },
-    /// A node closes its connections with a peer, because the log names a later start of it.
+    /// A node closes its connections with a peer, because the log names a later incarnation of that
+    /// peer.
     GreetAgain {
         node: usize,
         peer: usize,
     },
-    /// A node greets the address of `--peer`.
+    /// A node sends a greeting to its bootstrap address (`--peer`).
     GreetSeed {
         node: usize,
         incarnation: u64,
     },
     /// The operator looks for nodes that cannot find each other.
     FindUnreached,
-    /// An operator installs another program.
+    /// An operator installs another version of the server on a node.
     Install {
         node: usize,
         level: u16,
@@ -89,7 +90,7 @@ pub(crate) enum Event {
     },
     Clerks(Due),
     Wire(Wire),
-    /// A fault of the plan, by index.
+    /// The fault with this index in `Plan::faults` begins.
     Fault {
         index: usize,
     },
@@ -100,7 +101,8 @@ pub(crate) enum Event {
         death: Death,
         down_us: u64,
     },
-    /// A process that has got SIGTERM ends, unless it must still wait.
+    /// A process that has received SIGTERM exits, unless it must first hand over or finish its
+    /// work.
     Stop {
         node: usize,
         incarnation: u64,
@@ -118,7 +120,7 @@ pub(crate) enum Event {
     Room {
         node: usize,
     },
-    /// The end of a cut.
+    /// A cut of these links heals.
     Mend {
         links: Rc<[(usize, usize)]>,
     },
@@ -127,7 +129,7 @@ pub(crate) enum Event {
         to: usize,
         number: u64,
     },
-    /// A node outside the core is killed once more.
+    /// A crash-looping node outside the healthy majority is killed again.
     KillAgain {
         node: usize,
     },
@@ -137,22 +139,22 @@ pub(crate) enum Event {
     Hostile,
 }
 
-/// Events of the clients.
+/// A scheduled event of the simulated clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Due {
-    /// A timer of a clerk; ignored if its next deadline is another one by now.
+    /// A clerk's timer fires. The event is ignored if the clerk's next deadline has changed since.
     Tick { clerk: u64, at_us: u64 },
-    /// A clerk begins a call.
+    /// A random clerk of the workload sends a request, or a burst of them.
     Call,
-    /// A call with an unknown outcome is resumed by its token.
+    /// A write with an unknown outcome is resumed by its token.
     Resume { call: usize, token: Box<ResumeToken> },
-    /// The last write has failed and is repeated.
+    /// The final write, which proves that the cluster serves, has failed and is retried.
     LastWrite,
-    /// A fault of a clerk.
+    /// A random clerk suffers a fault.
     Fault,
     /// A clerk can reach all nodes again.
     Mend { clerk: u64 },
-    /// The cache of a clerk may need a call.
+    /// A clerk's cache may need to send a request, for example to renew its claim.
     Cache { clerk: u64 },
 }
 
@@ -174,9 +176,9 @@ pub(crate) enum Wire {
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Death {
-    /// By a signal, or by its own exit: written data is kept, and the kernel closes its
-    /// connections.
+    /// The process is killed or exits: written data is kept, and the kernel closes its connections.
     Process,
-    /// With its machine: data that was not synced may be lost, and the connections are not closed.
+    /// The machine loses power: data that was not synced may be lost, and the connections are not
+    /// closed.
     Power,
 }

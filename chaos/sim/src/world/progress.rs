@@ -11,7 +11,7 @@ static ACTIVE: Mutex<Vec<Weak<Gauge>>> = Mutex::new(Vec::new());
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Progress {
     pub seed: u64,
-    /// Microseconds of virtual time.
+    /// The current virtual time of the simulation, in microseconds.
     pub now_us: u64,
 }
 
@@ -25,7 +25,7 @@ pub fn progress() -> Vec<Progress> {
         .collect()
 }
 
-/// Lists a simulation in [`progress`] until it is dropped.
+/// The published virtual time of a simulation, which [`progress`] lists until the gauge is dropped.
 pub(super) struct Gauge {
     seed: u64,
     now_us: AtomicU64,

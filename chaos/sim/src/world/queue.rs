@@ -1,15 +1,18 @@
 //! The event queue, ordered by time; events of one instant stay in the order of insertion.
 
-/// Events are large and are not moved: only their times are sorted.
+/// A priority queue of events, ordered by time. Events are large, so they stay in their slots, and
+/// only small keys are sorted.
 pub(crate) struct Queue<T> {
-    /// In reverse order: most new events are due soon, so inserting one moves few others.
+    /// The sort keys of the pending events, the earliest last. Most new events are due soon, so
+    /// inserting one moves few others.
     due: Vec<Due>,
     events: Vec<Option<T>>,
     free: Vec<usize>,
     count: u64,
 }
 
-/// Time, sequence number and slot as one number, so that comparing two takes one comparison.
+/// The sort key of an event: its time, sequence number and slot, packed into one number for fast
+/// comparison.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Due(u128);
 
@@ -71,12 +74,12 @@ impl<T> Queue<T> {
         self.due.sort_unstable_by(|a, b| b.cmp(a));
     }
 
-    /// The time of the next event.
+    /// Returns the time of the next event.
     pub(crate) fn next_us(&self) -> Option<u64> {
         self.due.last().map(|due| due.at_us())
     }
 
-    /// Removes the next event; returns its sequence number too.
+    /// Removes the next event, and returns its sequence number and the event.
     pub(crate) fn pop(&mut self) -> Option<(u64, T)> {
         let due = self.due.pop()?;
         self.free.push(due.place());

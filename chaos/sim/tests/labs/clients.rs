@@ -1,30 +1,29 @@
-//! Clients that make one call after the other until they are stopped, while faults are injected.
+//! Clients that make one request after the other until they are stopped, while faults are injected.
 
 use clerk::{Answer, ClerkError, Op, Query, Request};
 use sim::{ClerkId, ClerkRequestId, Cluster, Conditions, Limits};
 
 /// The behaviour of a client.
 pub(crate) trait Behaviour {
-    /// Its next call.
+    /// Returns the client's next request.
     fn next(&mut self, cluster: &mut Cluster) -> Request;
-    /// Takes the answer to the last call.
+    /// Handles the reply to the client's last request.
     fn answered(&mut self, answer: &Answer);
-    /// Whether it has made all its calls.
+    /// Returns whether the client has sent all its requests.
     fn is_done(&self) -> bool {
         false
     }
 }
 
-/// Clients of one kind.
+/// A group of clients with the same kind of behaviour.
 pub(crate) struct Clients<B> {
     pub(crate) members: Vec<Member<B>>,
-    /// A call that takes longer than this fails the case.
+    /// The timeout of each request. The test fails if one takes longer.
     timeout_ms: u64,
-    /// The durations of all finished calls.
+    /// The durations of all finished requests.
     waits_ms: Vec<u64>,
     pub(crate) done: usize,
-    /// The number of partitions and power cuts so far, the beginning of the first and the end of
-    /// the last.
+    /// The number of partitions and power cuts so far.
     faults: usize,
     faults_ms: Option<(u64, u64)>,
 }
@@ -56,8 +55,8 @@ impl<B: Behaviour> Clients<B> {
         }
     }
 
-    /// Handles finished calls. Then every idle client makes its next call, unless the clients must
-    /// stop.
+    /// Handles finished requests. Then every idle client makes its next request, unless the clients
+    /// must stop.
     #[track_caller]
     fn step(&mut self, cluster: &mut Cluster, stop: bool) {
         for (number, member) in self.members.iter_mut().enumerate() {
@@ -97,7 +96,7 @@ impl<B: Behaviour> Clients<B> {
         }
     }
 
-    /// Runs until every client has made all its calls and has the answers.
+    /// Runs until every client has made all its requests and has the answers.
     #[track_caller]
     pub(crate) fn run_to_the_end(&mut self, cluster: &mut Cluster) {
         while self.are_calling() || !self.members.iter().all(|member| member.behaviour.is_done()) {
@@ -106,7 +105,7 @@ impl<B: Behaviour> Clients<B> {
         }
     }
 
-    /// Lets time pass; no new calls are made.
+    /// Lets time pass; no new requests are made.
     #[track_caller]
     pub(crate) fn rest_for_ms(&mut self, cluster: &mut Cluster, ms: u64) {
         let end_ms = cluster.now_ms() + ms;
@@ -116,7 +115,7 @@ impl<B: Behaviour> Clients<B> {
         }
     }
 
-    /// Runs until no call is pending.
+    /// Runs until no request is pending.
     #[track_caller]
     pub(crate) fn finish(&mut self, cluster: &mut Cluster) {
         while self.are_calling() {
@@ -139,8 +138,8 @@ impl<B: Behaviour> Clients<B> {
         self.extend_fault_period(cluster);
     }
 
-    /// Cuts the power of all nodes for a time, while all clients have pending calls, which must be
-    /// sent again. The labs let the clients finish first.
+    /// Cuts the power of all nodes for a time, while all clients have pending requests, which must
+    /// be sent again. The labs let the clients finish first.
     #[track_caller]
     pub(crate) fn outlive_a_power_cut(&mut self, cluster: &mut Cluster, down_ms: u64) {
         self.finish(cluster);
@@ -163,9 +162,10 @@ impl<B: Behaviour> Clients<B> {
         self.faults_ms = Some((self.faults_ms.map_or(now_ms, |(began_ms, _)| began_ms), now_ms));
     }
 
-    /// Stricter than the labs, which limit only the mean. If no message is lost, only calls that
-    /// are pending during a fault are delayed, and at most until the last fault has ended and a
-    /// leader is elected. If messages are lost, a few retries are added.
+    /// Checks the latencies of the requests, more strictly than the labs, which limit only the
+    /// mean. If no message is lost, only requests that are pending during a fault are delayed, and
+    /// at most until the last fault has ended and a leader is elected. If messages are lost, a few
+    /// retries are added.
     #[track_caller]
     pub(crate) fn check_waits(&mut self, is_lossy: bool) {
         let faults_ms = self.faults_ms.map_or(0, |(began_ms, ended_ms)| ended_ms - began_ms);
@@ -202,8 +202,8 @@ impl<B: Behaviour> Clients<B> {
     }
 }
 
-/// The one-way delay of the labs' reliable network. With it a client makes some 150 to 200 calls a
-/// second; in the labs' reference run, 265.
+/// The one-way delay of the labs' reliable network. With it a client makes some 150 to 200 requests
+/// a second; in the labs' reference run, 265.
 const WAY_US: std::ops::Range<u64> = 900..1_000;
 
 pub(crate) fn conditions(unreliable: bool) -> Conditions {
@@ -211,19 +211,20 @@ pub(crate) fn conditions(unreliable: bool) -> Conditions {
     Conditions { way_us: WAY_US, ..conditions }
 }
 
-/// The labs' maxraftstate; `None`: -1.
+/// Returns the limits for the labs' `maxraftstate`, where `None` stands for -1 (no snapshots).
 pub(crate) fn limits(max_log_bytes: Option<u64>) -> Limits {
     Limits { max_log_bytes, ..Limits::default() }
 }
 
-/// An encoded announcement. Each member makes one at every start.
+/// The maximum length in bytes of a member's announcement in the log. Each member makes one at
+/// every start.
 const ANNOUNCEMENT_LEN_MAX: u64 = 150;
-/// The maximum length of these clients' calls in the log, bytes.
+/// The maximum length in bytes of one write of these clients in the log.
 const CALL_LEN_MAX: u64 = 100;
 
-/// Checks the log size at every step, not only at the end; without snapshots there must be none.
-/// The labs allow eight times the configured size. Here the limit is twice the size, plus the
-/// pending calls of all clients.
+/// Checks that no log ever exceeded its size limit, and that nodes have snapshots exactly if there
+/// is a limit. The labs allow eight times the configured size. Here the limit is twice the size,
+/// plus the pending writes of all clients.
 #[track_caller]
 pub(crate) fn check_sizes(cluster: &Cluster, max_log_bytes: Option<u64>, clients: usize) {
     for node in 0..cluster.size() {
@@ -246,7 +247,7 @@ pub(crate) fn check_sizes(cluster: &Cluster, max_log_bytes: Option<u64>, clients
     }
 }
 
-/// Stricter than the labs: without faults the leader must not change.
+/// Checks that all nodes are still in `term`. Unlike the labs, we allow no election without faults.
 #[track_caller]
 pub(crate) fn check_quiet(cluster: &Cluster, term: u64) {
     for node in 0..cluster.size() {
@@ -259,7 +260,7 @@ pub(crate) fn check_quiet(cluster: &Cluster, term: u64) {
     }
 }
 
-/// The text of a client's append number `count`.
+/// Returns the text of a client's append number `count`.
 pub(crate) fn token(client: usize, count: usize) -> String {
     format!("x {client} {count} y")
 }
@@ -268,7 +269,7 @@ pub(crate) fn key(client: usize) -> Vec<u8> {
     client.to_string().into_bytes()
 }
 
-/// The value of a key, read by a new client.
+/// Returns the value of a key, read by a new client.
 #[track_caller]
 pub(crate) fn get(cluster: &mut Cluster, key: impl Into<Vec<u8>>) -> Option<clerk::KeyRecord> {
     let clerk = cluster.clerk();

@@ -1,4 +1,5 @@
-//! M-R: a counter. Its value is the version of a key, and an increment is an append.
+//! The lab cases M-R, which replicate a counter. Its value is the version of a key, and an
+//! increment is an append.
 
 use clerk::{Answer, ClerkError, Op, Request};
 use sim::{ClerkRequestId, Cluster};
@@ -15,7 +16,8 @@ fn increment(number: usize) -> Request {
     Op::append(b"counter", token(0, number).as_bytes()).into()
 }
 
-/// SUBMIT: returns the next value. The time limit is that of the labs, ten seconds.
+/// Increments the counter from a new client, and returns the new value. The time limit is that of
+/// the labs, ten seconds.
 #[track_caller]
 fn inc(cluster: &mut Cluster, number: usize) -> u64 {
     let clerk = cluster.clerk();
@@ -26,8 +28,8 @@ fn counts(cluster: &Cluster, node: usize) -> u64 {
     cluster.peek(node, b"counter").map_or(0, |value| value.version)
 }
 
-/// COUNTER: waits until so many nodes have this value. Checks after 10 ms, twice that, ... 1.28 s,
-/// thirty times in all.
+/// Waits until `nodes` nodes have this value of the counter. Checks after 10 ms, twice that, ...
+/// 1.28 s, thirty times in all.
 #[track_caller]
 fn wait_counter(cluster: &mut Cluster, count: u64, nodes: usize) {
     let mut pause_ms = 10;
@@ -137,7 +139,7 @@ fn m_r4_increments_sent_to_an_isolated_leader_never_happen_and_are_answered() {
             2
         );
         // Different from the labs, whose leader answers none of them while it is cut off: this one
-        // steps down without a majority (check-quorum), and answers all pending calls that their
+        // steps down without a majority (check-quorum), and answers all pending requests that their
         // outcome is unknown.
         let all = |cluster: &mut Cluster| {
             decrements.iter().all(|dec| cluster.reply(dec.request).is_some())
@@ -170,7 +172,7 @@ fn m_r5_after_a_power_cut_of_all_nodes_every_increment_is_replayed_once() {
     });
 }
 
-/// A hundred clients make a call at the same time, and 20 ms later all nodes lose power. Each
+/// Lets a hundred clients write at the same time, and cuts the power of all nodes 20 ms later. Each
 /// client must get a result within eleven seconds, while no node is up, and the state after the
 /// restart must match these results.
 fn burst_and_power_cut(cluster: &mut Cluster) {

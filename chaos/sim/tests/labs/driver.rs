@@ -23,19 +23,20 @@ pub(crate) struct Rounds {
     max_log: Option<u64>,
 }
 
-/// The length of a round, and the calls per client without which it has exercised nothing.
+/// The length of a round, and the fewest requests per client that make it conclusive.
 pub(crate) struct Load {
     pub(crate) ms: u64,
     pub(crate) calls_min: usize,
     pub(crate) unreliable_calls_min: usize,
 }
 
-/// Five servers without faults or snapshots.
+/// Returns a case with this many clients and five servers, without faults or snapshots.
 pub(crate) fn clients(clients: usize) -> Rounds {
     Rounds { clients, servers: 5, ..Rounds::default() }
 }
 
-/// The hardest case of each part.
+/// Returns the hardest case: seven servers and fifteen clients, with message loss, restarts and
+/// partitions.
 pub(crate) fn all_faults() -> Rounds {
     Rounds { servers: 7, ..clients(15).unreliable().restarts().partitions() }
 }
@@ -57,7 +58,7 @@ impl Rounds {
         Rounds { max_log: LABS_MAX, ..self }
     }
 
-    /// `check` gets the clients after each round.
+    /// Runs the rounds with one seed, and passes the clients to `check` after each round.
     pub(crate) fn run<B: Behaviour>(
         &self,
         seed: u64,
@@ -70,7 +71,7 @@ impl Rounds {
         let term = cluster.term(0).expect("it is up").0;
         for round in 0..effort::share(3) {
             let behaviours = (0..self.clients).map(|client| client_of_round(client, round));
-            // Pending calls are finished within the time limit of the whole case.
+            // Pending requests are finished within the time limit of the whole case.
             let mut clients = Clients::new(&mut cluster, 60_000, behaviours);
             self.round(&mut cluster, &mut clients, load);
             if !self.unreliable && !self.restarts && !self.partitions {
@@ -111,12 +112,12 @@ impl Rounds {
 pub(crate) enum Writes {
     Put,
     Append,
-    /// A put that names the version which it replaces.
+    /// A compare-and-swap on the version of the key.
     Conditional,
 }
 
 impl Writes {
-    /// A write of a key that has this version.
+    /// Returns a write of this kind for a key whose current version is `version`.
     pub(crate) fn request(self, key: &[u8], value: &[u8], version: u64) -> Request {
         Request::from(match self {
             Writes::Put => Op::put(key, value),
@@ -141,6 +142,7 @@ fn expect(cluster: &mut Cluster, clerk: ClerkId, key: &str, value: &str, version
     assert_eq!(found, Some((value.into(), version)), "{key}");
 }
 
+/// Checks the speed of a thousand sequential writes of one client.
 pub(crate) fn a_thousand(writes: Writes, max_log: Option<u64>) {
     under_seeds(2, |seed| {
         let mut cluster = Cluster::new(seed, 3, conditions(false), limits(max_log));
@@ -168,7 +170,8 @@ pub(crate) fn a_thousand(writes: Writes, max_log: Option<u64>) {
     });
 }
 
-/// The old leader is in the minority. Only the lab with conditional puts loses messages meanwhile.
+/// Partitions the leader into a minority, and checks that only the majority serves until the
+/// partition heals. Only the lab with conditional puts loses messages meanwhile.
 pub(crate) fn one_partition(writes: Writes, seed: u64) {
     let mut cluster =
         Cluster::new(seed, 5, conditions(writes == Writes::Conditional), limits(None));
@@ -218,7 +221,8 @@ pub(crate) fn one_partition(writes: Writes, seed: u64) {
     cluster.judge();
 }
 
-/// Two of three nodes serve, then one of them and the third, which needs a snapshot.
+/// Checks that a node that was cut off catches up by a snapshot, when the majority then depends on
+/// it.
 pub(crate) fn rejoin(writes: Writes) {
     under_seeds(5, |seed| {
         let mut cluster = Cluster::new(seed, 3, conditions(false), limits(LABS_MAX));
@@ -261,6 +265,7 @@ pub(crate) fn rejoin(writes: Writes) {
     });
 }
 
+/// Checks that many writes of one key leave only small snapshots.
 pub(crate) fn snapshot_size(writes: Writes) {
     under_seeds(3, |seed| {
         let mut cluster = Cluster::new(seed, 3, conditions(false), limits(LABS_MAX));

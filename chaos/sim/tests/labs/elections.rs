@@ -1,4 +1,4 @@
-//! R-A: elections, also with leaders that are cut off and reconnected.
+//! The lab cases R-A: elections, also with leaders that are cut off and reconnected.
 
 use sim::{Cluster, Conditions, Limits};
 
@@ -74,7 +74,8 @@ fn r_a3_there_is_a_leader_whichever_three_of_seven_are_cut_off() {
     });
 }
 
-/// Not in the lab, which only cuts both directions of a link and never slows one down.
+/// A leader that can only send or only receive is replaced within two seconds. The lab has no such
+/// case, because it always cuts both directions.
 #[test]
 fn a_leader_cut_off_in_one_direction_is_replaced() {
     for cuts_incoming in [true, false] {
@@ -95,7 +96,8 @@ fn a_leader_cut_off_in_one_direction_is_replaced() {
     }
 }
 
-/// Not in the lab, which never pauses a process.
+/// A paused leader is replaced, and steps down when it resumes. The lab has no such case, because
+/// it never pauses a process.
 #[test]
 fn a_leader_that_was_paused_for_seconds_steps_down() {
     under_seeds(10, |seed| {

@@ -1,4 +1,4 @@
-//! K: clients with their own or with common keys, with the network and node faults of the labs.
+//! The lab cases K: clients with their own or with common keys, under network and node faults.
 
 use clerk::{Answer, Op, Query, Request};
 use sim::Cluster;
@@ -23,10 +23,11 @@ fn random_keys(rounds: Rounds, seeds: u64) {
     under_seeds(seeds, |seed| rounds.run(seed, &LOAD, client, |_, _| {}));
 }
 
-/// Half appends to its own key, half reads that must show exactly its appends.
+/// A client that randomly appends to its own key or reads it, and expects to read exactly its
+/// appends.
 struct FixedKey {
     client: usize,
-    /// `None`: it has not written its key yet.
+    /// The value that the key must have, or `None` before the client's first write.
     expected: Option<String>,
     count: usize,
 }
@@ -60,7 +61,8 @@ impl Behaviour for FixedKey {
     }
 }
 
-/// Appends, puts and reads of common keys. Only the history can be checked.
+/// A client that appends to, puts and reads shared keys. Only the linearizability check judges its
+/// replies.
 struct RandomKeys {
     client: usize,
     keys: usize,
@@ -71,7 +73,7 @@ struct RandomKeys {
 impl Behaviour for RandomKeys {
     fn next(&mut self, cluster: &mut Cluster) -> Request {
         let key = format!("{}", cluster.draw(self.keys as u64)).into_bytes();
-        // All rounds are one history, in which values must be unique.
+        // All rounds are one recording, in which values must be unique.
         let value = format!("x {} {} {} y", self.round, self.client, self.count).into_bytes();
         self.count += 1;
         match cluster.draw(100) {

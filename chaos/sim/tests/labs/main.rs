@@ -15,8 +15,8 @@ mod snapshots; // R-D
 
 use test_support::effort;
 
-/// A simulated second makes thousands of allocations: with glibc's allocator the longest cases take
-/// a sixth more time.
+/// The allocator, chosen for speed. A simulated second makes thousands of allocations: with glibc's
+/// allocator the longest cases take a sixth more time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

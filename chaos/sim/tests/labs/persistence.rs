@@ -1,6 +1,6 @@
-//! R-C: committed entries survive power cuts, and lost and late messages. In the labs a crashed
-//! server keeps everything that it gave to its persister; here a crash may lose any part of the
-//! data that was not synced.
+//! The lab cases R-C: committed entries survive power cuts, and lost and late messages. In the labs
+//! a crashed server keeps everything that it gave to its persister; here a crash may lose any part
+//! of the data that was not synced.
 
 use std::cell::Cell;
 
@@ -17,7 +17,7 @@ fn power_cut(cluster: &mut Cluster, node: usize) {
     cluster.start(node);
 }
 
-/// Unique values.
+/// A generator of unique command values.
 struct Values(u32);
 
 impl Values {
@@ -111,7 +111,8 @@ fn r_c3_a_node_that_missed_a_command_is_not_elected() {
     });
 }
 
-/// The labs' pauses of Figure 8: rarely up to half a second, otherwise very short.
+/// Waits for a random time, as the labs' Figure 8 test does: rarely up to half a second, otherwise
+/// very briefly.
 fn figure_8_pause(cluster: &mut Cluster) {
     let ms = if cluster.draw(1000) < 100 { cluster.draw(500) } else { cluster.draw(13) };
     cluster.run_for_ms(ms);
@@ -230,7 +231,7 @@ fn r_c6_stale_replies_and_stale_appends_do_no_harm() {
     });
 }
 
-/// Not in the lab, whose network never duplicates a message and is never slow.
+/// Runs the Figure 8 scenario on a slow network that duplicates messages. The lab has no such case.
 #[test]
 #[ignore = "full tier"]
 fn repeated_messages_on_slow_links_do_no_harm() {
@@ -244,7 +245,7 @@ fn repeated_messages_on_slow_links_do_no_harm() {
 #[derive(Default)]
 struct Churner {
     next_ms: u64,
-    /// The command that it waits for, and the number of checks so far.
+    /// The proposal that the client waits for, and the number of checks so far.
     looking: Option<(Proposal, usize)>,
     applied: Vec<Proposal>,
 }

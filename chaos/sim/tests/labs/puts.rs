@@ -1,7 +1,7 @@
-//! M-K: clients that compete for keys with conditional puts. The labs' clerk reports "maybe" if a
-//! repeated put is refused, because its first attempt may have succeeded. Ours repeats the put
-//! under the same number and gets the original result. So in every run, not only without faults,
-//! the version of a key is the number of successful puts.
+//! The lab cases M-K: clients that compete for keys with conditional puts. The labs' clerk reports
+//! "maybe" if a repeated put is refused, because its first attempt may have succeeded. Ours repeats
+//! the put under the same number and gets the original result. So in every run, not only without
+//! faults, the version of a key is the number of successful puts.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +46,7 @@ struct Contender {
     count: u64,
     /// The last seen version of each key.
     seen: BTreeMap<Vec<u8>, u64>,
-    /// The present key, and the value that it has written there and not read yet.
+    /// The key that the client is currently writing or reading.
     key: Vec<u8>,
     has_put: bool,
     mine: Option<(u64, Vec<u8>)>,

@@ -1,5 +1,5 @@
-//! R-B: commands reach every log once. The labs' "index" is the number of commands here, because
-//! the log also contains no-ops and announcements.
+//! The lab cases R-B: commands reach every log once. The labs' "index" is the number of commands
+//! here, because the log also contains no-ops and announcements.
 
 use sim::{Cluster, Conditions, Limits, Proposal};
 
@@ -253,7 +253,7 @@ fn r_b9_long_conflicting_logs_are_repaired_quickly() {
 #[test]
 fn r_b10_traffic_stays_within_the_budget_of_the_lab() {
     under_seeds(10, |seed| {
-        // Only requests count, not replies, because in the lab a call counts once.
+        // Only requests count, not replies, because in the lab an RPC counts once.
         let requests = |cluster: &Cluster| cluster.traffic().requests;
         let mut cluster = cluster(seed, 3);
         // The cluster has formed by now: pre-votes, votes, announcements, perhaps a heartbeat.

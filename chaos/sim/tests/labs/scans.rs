@@ -1,5 +1,5 @@
-//! T-B, T-C, T-N20 to T-N25: puts and scans. A client's scans must show exactly its puts, with the
-//! network and node faults of the labs.
+//! The lab cases T-B, T-C, T-N20 to T-N25: puts and scans. A client's scans must show exactly its
+//! puts, with the network and node faults of the labs.
 
 use clerk::{Answer, Op, Range, Request, WriteOutcome};
 use sim::{ClerkId, Cluster, Conditions, Limits};
@@ -8,7 +8,7 @@ use test_support::effort;
 use crate::clients::{Behaviour, Clients, check_quiet, conditions, get_by, put_by, token, written};
 use crate::under_seeds;
 
-/// A little more than the length of a put in the log.
+/// An upper bound on the length in bytes of a put in the log.
 const ENTRY_LEN: u64 = 100;
 
 fn limits(entries: Option<u64>) -> Limits {
@@ -17,7 +17,7 @@ fn limits(entries: Option<u64>) -> Limits {
     Limits { max_log_entries: entries, max_log_bytes: entries.map(|entries| entries * ENTRY_LEN) }
 }
 
-/// The labs' driver.
+/// The parameters of a lab case in which clients put and scan keys under faults.
 struct PutAndScan {
     clients: usize,
     drops: bool,
@@ -134,11 +134,11 @@ impl PutAndScan {
     }
 }
 
-/// The labs retry a request for five seconds. A round of faults takes as long, possibly without any
-/// leader; `check_waits` has a limit that depends on the faults.
+/// The timeout of a request. The labs retry a request for five seconds. A round of faults takes as
+/// long, possibly without any leader; `check_waits` has a limit that depends on the faults.
 const REQUEST_MS: u64 = 12_000;
 
-/// Network conditions that allow each client some fifty calls a second.
+/// Returns these conditions with a delay that allows each client some fifty requests a second.
 fn slow(conditions: Conditions) -> Conditions {
     Conditions { way_us: 4_000..4_500, ..conditions }
 }
@@ -167,7 +167,8 @@ fn values(answer: &Answer) -> Vec<Vec<u8>> {
     }
 }
 
-/// Half puts, each to a new key, half scans of all these keys.
+/// A client that randomly puts a new key or scans all its keys, and expects to find exactly its
+/// puts.
 struct Scanner {
     client: usize,
     round: u64,

@@ -1,11 +1,11 @@
-//! R-D: a short log, and snapshots for nodes that need older entries.
+//! The lab cases R-D: a short log, and snapshots for nodes that need older entries.
 
 use sim::{Cluster, Conditions, Limits};
 
 use crate::under_seeds;
 
-/// The labs' service takes a snapshot at every tenth command. Ours depends on the length of the
-/// log: eight of these commands, and some twelve with the tail that is kept for slow followers.
+/// The number of commands between two snapshots in the labs' service. Ours depends on the length of
+/// the log: eight of these commands, and some twelve with the tail that is kept for slow followers.
 const COMMANDS_PER_SNAPSHOT: u64 = 10;
 const SNAPSHOT_AT_LOG_BYTES: u64 = 600;
 const LOG_BYTES_MAX: u64 = 2000;
@@ -23,7 +23,7 @@ fn cluster(seed: u64, conditions: Conditions) -> Cluster {
 }
 
 fn check_logs(cluster: &Cluster) {
-    // The labs check only when no call is pending; this is the largest log at any step.
+    // The labs check only when no request is pending; this is the largest log at any step.
     assert!(cluster.log_bytes_max() < LOG_BYTES_MAX, "a log of {} bytes", cluster.log_bytes_max());
 }
 

@@ -12,7 +12,7 @@ const PREFIX: &[u8] = b"app/";
 const PUT: Op<'_> = Op::put(b"app/k", b"new");
 const CACHE: Op<'_> = Op::Lock(LockOp::Cache { prefix: PREFIX, shared: true, ttl_ms: 10_000 });
 
-/// The log index of a write that has had an effect.
+/// Returns the log index of a write that has had an effect.
 fn written(cluster: &Cluster, request: RequestId) -> Option<Index> {
     match cluster.reply(request)? {
         Reply::Written(written)
@@ -24,14 +24,15 @@ fn written(cluster: &Cluster, request: RequestId) -> Option<Index> {
     }
 }
 
-/// Makes a client claim the keys. Returns the token.
+/// Claims the keys under `PREFIX` for a client's cache. Returns the token.
 fn claim(cluster: &mut Cluster, leader: usize) -> Index {
     let claim = cluster.write(leader, &CACHE);
     cluster.run_for_ms(50);
     written(cluster, claim).expect("nobody writes")
 }
 
-/// A client's question about its claim. `unused`: it reads no more from memory.
+/// Sends a cache's request to wait for a change of its claim. With `unused`, it reports that it no
+/// longer serves reads.
 fn wait(cluster: &mut Cluster, node: usize, token: Index, unused: bool) -> RequestId {
     cluster.request(
         node,
@@ -132,7 +133,8 @@ fn the_lease_of_a_cache_is_not_revoked_while_its_client_reads() {
     );
 }
 
-/// Both are in the log before the claim is applied, so the leader could not know.
+/// A write that directly follows a cache's claim waits until the claim ends. Both are in the log
+/// before the claim is applied, so the leader cannot hold the write back beforehand.
 #[test]
 fn a_write_that_comes_into_the_log_behind_a_claim_waits_for_its_end_all_the_same() {
     let mut cluster = cluster();

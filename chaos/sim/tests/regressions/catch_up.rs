@@ -16,14 +16,14 @@ const LOG_BYTES: u64 = 64 << 10;
 struct Loaded {
     cluster: Cluster,
     leader: usize,
-    /// These nodes are down at first, and need a snapshot.
+    /// The nodes that are down at first, and will need a snapshot.
     behind: Vec<usize>,
     value: Vec<u8>,
 }
 
 impl Loaded {
-    /// The largest minority is behind. A round trip takes 100 ms, so the leader takes several
-    /// snapshots during one transfer.
+    /// Creates a cluster in which the largest possible minority is down and behind. A round trip
+    /// takes 100 ms, so the leader takes several snapshots during one transfer.
     fn new(node_count: usize) -> Loaded {
         let limits = Limits { max_log_bytes: Some(LOG_BYTES), max_log_entries: None };
         let mut cluster = Cluster::new(SEED, node_count, Conditions::reliable(), limits);
@@ -40,7 +40,8 @@ impl Loaded {
         loaded
     }
 
-    /// Three nodes, of which the returned one is in the middle of a transfer.
+    /// Returns a cluster of three nodes, and the node that is in the middle of receiving a
+    /// snapshot.
     fn receiving() -> (Loaded, usize) {
         let mut loaded = Loaded::new(3);
         let node = loaded.behind[0];

@@ -1,4 +1,4 @@
-//! A question by time is answered rightly, or refused, although wall clocks are wrong.
+//! Tests that a read at a wall time is answered correctly or refused when wall clocks are wrong.
 
 use clerk::{Answer, ClerkError};
 use sim::Cluster;
@@ -7,11 +7,11 @@ use wire::{At, HistoryOp, Op, Query, RangeRead, RejectedReason};
 use crate::found;
 
 const DAY_MS: u64 = 86_400_000;
-/// The offset of a clock that is right.
+/// The wall-clock offset that counts as the correct time in these tests.
 const RIGHT_MS: u64 = 10 * DAY_MS;
 const AHEAD_AND_BEHIND_MS: [u64; 2] = [RIGHT_MS + DAY_MS, RIGHT_MS - DAY_MS];
 
-/// A cluster with right clocks, whose key has the value `first`.
+/// Returns a cluster with correct clocks, whose key has the value `first`.
 fn cluster() -> Cluster {
     let mut cluster = crate::cluster();
     set_all_clocks(&mut cluster, RIGHT_MS);
@@ -26,7 +26,7 @@ fn set_all_clocks(cluster: &mut Cluster, offset_ms: u64) {
     cluster.run_for_ms(200);
 }
 
-/// Writes a value, and returns a time well within its life.
+/// Writes a value, waits four seconds, and returns the wall time in the middle of that wait.
 fn put_and_wait(cluster: &mut Cluster, value: &str) -> At {
     let clerk = cluster.clerk();
     cluster.done(clerk, Op::put(b"k", value.as_bytes()).into());
@@ -34,7 +34,7 @@ fn put_and_wait(cluster: &mut Cluster, value: &str) -> At {
     At::WallMs(RIGHT_MS + cluster.now_ms() - 2_000)
 }
 
-/// The value at a time, or `refused`.
+/// Returns the key's value at a time, or `refused` if the cluster does not trust its timestamps.
 fn value_at(cluster: &mut Cluster, at: At) -> String {
     let clerk = cluster.clerk();
     let read = clerk::Request::Read(Query::range(RangeRead::key("k").at(at), false));

@@ -1,4 +1,4 @@
-//! A node repairs damaged files, and breaks no promise meanwhile.
+//! Tests that a node repairs damaged files, and breaks no promise meanwhile.
 
 use data::fake::Rot;
 use sim::Cluster;
@@ -9,8 +9,8 @@ use crate::cluster;
 
 const VALUE: &[u8] = b"acknowledged";
 
-/// The leader and `holder` have acknowledged `VALUE`. The third node is down, and lacks it. Returns
-/// them in this order.
+/// Returns a cluster in which only the leader and one follower hold `VALUE`, because the third node
+/// is down.
 fn held_by_two() -> (Cluster, [usize; 3]) {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
@@ -23,7 +23,8 @@ fn held_by_two() -> (Cluster, [usize; 3]) {
     (cluster, [leader, holder, behind])
 }
 
-/// Then the leader is lost, too, and the holder restarts with damage.
+/// Returns a cluster in which no running node has an intact copy of `VALUE`: the leader is down,
+/// and the follower that held it has restarted with damage.
 fn without_source(rot: Rot) -> (Cluster, [usize; 3]) {
     let (mut cluster, nodes @ [leader, holder, _]) = held_by_two();
     cluster.crash(leader);
@@ -102,7 +103,7 @@ fn a_leader_that_cannot_read_an_entry_for_a_follower_heals_and_leads_on() {
     let (mut cluster, [leader, _, behind]) = held_by_two();
     let term = cluster.term(leader);
     let clerk = cluster.clerk();
-    // More than it keeps in memory.
+    // Write more than the leader keeps in memory, so that it must read the entry from its disk.
     (0..24).for_each(|_| _ = cluster.done(clerk, Op::put(b"large", &vec![1; 1 << 20]).into()));
     cluster.damage(leader, VALUE, Rot::UnreadableBlock, 1);
     cluster.start(behind);

@@ -1,4 +1,5 @@
-//! Slow and full disks: who leads, what clients are told, and which promises must not be made.
+//! Tests of slow and full disks: who leads, what clients are told, and which promises must not be
+//! made.
 
 use sim::{Cluster, RequestId};
 use wire::{BusyReason, Op, OwnedOp, Reply};
@@ -95,7 +96,8 @@ fn while_all_disks_are_full_reads_are_answered_and_leaders_rarely_change() {
     cluster.agree(b"x", 3);
 }
 
-/// No vote can be saved then, so without this leader there would be none.
+/// A leader keeps leading and serving reads while all disks are full. No vote can be saved then, so
+/// without this leader there would be none.
 #[test]
 #[ignore = "full tier"]
 fn a_leader_stays_while_no_disk_can_save_its_last_write() {
@@ -130,7 +132,7 @@ fn a_leader_whose_followers_have_full_disks_refuses_writes_and_answers_reads() {
     assert!(matches!(reply_within(&mut cluster, 1_000, large), Some(Reply::Written(_))));
 }
 
-/// The limit of their logs is far above the size of these disks.
+/// Returns a cluster whose disks have `mib` MiB, far less than the size limit of its logs.
 fn with_disks(mib: u64) -> Cluster {
     let limits = sim::Limits { max_log_bytes: Some(1 << 30), max_log_entries: None };
     let mut cluster = Cluster::new(crate::SEED, 3, sim::Conditions::reliable(), limits);

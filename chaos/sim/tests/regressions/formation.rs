@@ -1,12 +1,12 @@
-//! The first election of a cluster, and disks that are wiped before or after it and have lost their
-//! promises.
+//! Tests of the first election of a cluster, and disks that are wiped before or after it and have
+//! lost their promises.
 
 use sim::{Cluster, DiskCopy};
 use wire::{Op, Reply};
 
 use crate::{cluster, get, is_append, lose_nothing, stopped};
 
-/// Whether no other node has a connection with this one.
+/// Returns whether no other node has a connection with this one.
 fn is_refused(cluster: &mut Cluster, node: usize) -> bool {
     (0..3)
         .filter(|other| *other != node)
@@ -52,8 +52,8 @@ fn an_incomplete_cluster_elects_no_leader_and_names_the_missing_node() {
     }
 }
 
-/// The greeting from the new disk was taken for a late one from the old disk, which was then
-/// announced.
+/// A node that is wiped before the cluster forms joins with its new disk. Its greeting has a lower
+/// count of starts, but must not be mistaken for a delayed one from the old disk.
 #[test]
 fn a_disk_wiped_before_the_cluster_is_formed_counts_its_starts_anew() {
     let mut cluster = stopped();

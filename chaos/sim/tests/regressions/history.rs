@@ -1,4 +1,4 @@
-//! The limit of the history, and its times.
+//! Tests of the size limit and the timestamps of the key history.
 
 use clerk::Answer;
 use sim::Cluster;
@@ -6,7 +6,7 @@ use wire::{At, HistoryLimit, Op, Query, RangeRead};
 
 use crate::cluster;
 
-/// The limit at a node after a second, in MiB, and its reason.
+/// Waits a second, and returns a node's history budget in MiB and what limits it.
 fn limit(cluster: &mut Cluster, node: usize) -> (u64, HistoryLimit) {
     cluster.run_for_ms(1_000);
     let history = cluster.status(node).setup.history;

@@ -1,4 +1,4 @@
-//! A lease counts the time in which it could have been renewed, and no other.
+//! Tests that a lease's TTL runs only while the lease could be renewed.
 
 use std::num::NonZeroU64;
 
@@ -9,7 +9,8 @@ use wire::{LeaseId, LeaseOp, NewLease, Op, PeerFrame, WriteError};
 const TTL_MS: u64 = 10_000;
 const OUTAGE_MS: u64 = 13_000;
 
-/// A key has 4 s left when `disturb` is called with the leader. Returns how long it then lasts.
+/// Calls `disturb` with the leader when a leased key has 4 s left. Returns how long the key lasts
+/// once there is a leader again.
 fn left_ms_after(node_count: usize, disturb: impl FnOnce(&mut Cluster, usize)) -> u64 {
     let mut cluster = Cluster::new(1, node_count, Conditions::reliable(), Limits::default());
     let leader = cluster.one_leader();
@@ -83,6 +84,7 @@ fn a_lease_is_not_restarted_by_the_election_of_a_node_that_has_just_started() {
     });
 }
 
+/// A renewal of a missing lease keeps its refusal, although the lease is granted before the retry.
 /// Others renew the lease all the time, so its deadline does not show the checks whether the retry
 /// ran. They must accept the refusal.
 #[test]

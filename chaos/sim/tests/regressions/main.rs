@@ -30,7 +30,7 @@ fn cluster() -> Cluster {
     Cluster::new(SEED, 3, Conditions::reliable(), Limits::default())
 }
 
-/// Three nodes that have never been started.
+/// Returns a cluster of three nodes that have never been started.
 fn stopped() -> Cluster {
     Cluster::stopped(SEED, 3, Conditions::reliable(), Limits::default())
 }
@@ -43,7 +43,7 @@ fn lose_nothing(cluster: &mut Cluster) {
     cluster.lose(|_, _, _| false);
 }
 
-/// All that `doctor` would say about a node.
+/// Returns the health findings that `doctor` would report for a node.
 fn found(cluster: &Cluster, node: usize) -> String {
     findings(&cluster.status(node), Context::default()).iter().map(ToString::to_string).collect()
 }

@@ -1,4 +1,4 @@
-//! More writes than a cluster can take at once, at the leader and through a follower.
+//! Tests with more writes than a cluster can take at once, at the leader and through a follower.
 
 use sim::{Cluster, RequestId};
 use wire::{LeaseId, LeaseOp, Op, OwnedOp, PeerFrame, RangeRead, Reply, Step, Txn};
@@ -10,7 +10,7 @@ fn wait(cluster: &mut Cluster, request: RequestId) -> &Reply {
     cluster.reply(request).expect("a reply within a minute")
 }
 
-/// A cluster with slow disks and a lease, and its leader.
+/// Returns a cluster with slow disks, its leader, and a granted lease.
 fn slow_cluster() -> (Cluster, usize, LeaseId) {
     let mut cluster = cluster();
     let leader = cluster.one_leader();

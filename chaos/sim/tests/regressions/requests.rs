@@ -1,4 +1,4 @@
-//! Requests that wait while others are handled, or while their leader is lost.
+//! Tests of requests that wait while others are handled, or while their leader is lost.
 
 use raft::Index;
 use wire::{Condition, Op, Reply, Request, SessionId, WriteId, WriteOutcome};
@@ -24,7 +24,8 @@ fn of_two_concurrent_swaps_of_the_same_version_one_succeeds() {
     );
 }
 
-/// On a slow link a long write takes longer than the retry interval of a client.
+/// Retries of a write that is still uncommitted add no further entries. On a slow link a long write
+/// takes longer than the retry interval of a client.
 #[test]
 fn a_pending_write_that_is_repeated_is_appended_once() {
     let mut cluster = cluster();

@@ -1,5 +1,5 @@
-//! Snapshots between nodes: a transfer is interrupted or becomes obsolete, and a log grows faster
-//! than it is compacted.
+//! Tests of snapshots between nodes: a transfer is interrupted or becomes obsolete, and a log grows
+//! faster than it is compacted.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -13,13 +13,13 @@ use crate::{SEED, is_append, lose_nothing};
 const VALUE_LEN: usize = 200_000;
 const CHUNK_LEN: u64 = 1 << 18;
 
-/// The messages about snapshots that have arrived.
+/// An observer that records the snapshot messages between nodes, and can drop chunks.
 #[derive(Default)]
 struct Transfers {
     /// The snapshot and the offset of every request.
     fetches: RefCell<Vec<(EntryId, u64)>>,
     chunks: Cell<u64>,
-    /// Chunks from this offset on are lost.
+    /// The offset from which on snapshot chunks are dropped, if any.
     lost_from: Cell<Option<u64>>,
 }
 
@@ -46,8 +46,8 @@ impl Transfers {
     }
 }
 
-/// Three nodes with short logs. One was down while the others wrote so many values, and needs a
-/// snapshot; it is returned.
+/// Returns a cluster of three nodes with short logs, and a node that needs a snapshot because it
+/// was down during `values` writes.
 fn with_one_behind(values: u8) -> (Cluster, usize) {
     let mut cluster = Cluster::new(
         SEED,
@@ -99,8 +99,8 @@ fn a_transfer_is_completed_although_newer_snapshots_are_offered_all_the_time() {
     );
 }
 
-/// The follower starts `delay_ms` after a large write. Returns whether the leader has had a newer
-/// snapshot during the transfer.
+/// Starts a follower `delay_ms` after a large write, and checks that it installs the first snapshot
+/// that it fetches. Returns whether the leader has had a newer snapshot during the transfer.
 fn is_completed_beside_a_newer_snapshot(delay_ms: u64) -> bool {
     let (mut cluster, behind) = with_one_behind(40);
     let transfers = Transfers::watch(&mut cluster);
@@ -191,8 +191,8 @@ fn a_node_that_receives_a_snapshot_answers_reads_only_afterwards() {
     assert!(stale_age_ms(&mut cluster).is_some_and(|ms| ms <= 50));
 }
 
-/// The transfer begins from the start each time. The leader must not take another snapshot because
-/// of that.
+/// A follower with a full disk restarts its snapshot transfer again and again. The leader must not
+/// take another snapshot because of that.
 #[test]
 #[ignore = "full tier"]
 fn a_follower_with_a_full_disk_does_not_make_its_leader_take_snapshots() {

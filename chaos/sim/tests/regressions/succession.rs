@@ -1,4 +1,5 @@
-//! A member that avoids leading leads only while it must, and leadership always comes to rest.
+//! Tests that a member with `--avoid-leading` leads only while it must, and that leadership always
+//! settles.
 
 use sim::Cluster;
 use wire::{BusyReason, Op, Reply, Request};
@@ -9,7 +10,7 @@ use crate::{found, stopped};
 /// The member that avoids leading.
 const SMALL: usize = 2;
 
-/// A cluster with an ordinary leader, unless `configure` prevents that.
+/// Starts a cluster in which `SMALL` avoids leading, after `configure` has adjusted it.
 fn cluster_with(configure: impl FnOnce(&mut Cluster)) -> Cluster {
     let mut cluster = stopped();
     cluster.avoid_leading(SMALL);

@@ -1,4 +1,5 @@
-//! Timeouts follow the disks and links that a majority needs, and a slow leader hands over.
+//! Tests that timeouts adapt to the disks and links that a majority needs, and that a slow leader
+//! hands over.
 
 use raft::Message;
 use sim::Cluster;
@@ -8,11 +9,11 @@ use crate::{cluster, found, get};
 
 const PUT: Op<'_> = Op::put(b"k", b"v");
 
-/// Makes the disk or the links of a node take so many milliseconds.
+/// A function that sets the sync time or the round-trip time of a node, in milliseconds.
 type Slow = fn(&mut Cluster, usize, u64);
 const DISKS_AND_LINKS: [Slow; 2] = [Cluster::set_sync_ms, Cluster::set_round_trip_ms];
 
-/// Writes one value after the other for so long.
+/// Writes one value after the other for `ms` milliseconds.
 fn write_for_ms(cluster: &mut Cluster, ms: u64) {
     let clerk = cluster.clerk();
     let end_ms = cluster.now_ms() + ms;
@@ -198,6 +199,8 @@ fn leadership_moves_ever_more_rarely_if_every_leader_becomes_slow() {
     assert!(changes[0] > 3 && changes[1] - changes[0] <= 4, "{changes:?}");
 }
 
+/// The leader's disk becomes slow during a write, and the followers' disks do so shortly before
+/// their election timeouts. The term must rise only once.
 #[test]
 fn disks_that_turn_slow_just_after_the_leaders_cost_one_term() {
     for later_ms in [250, 280] {
@@ -213,7 +216,8 @@ fn disks_that_turn_slow_just_after_the_leaders_cost_one_term() {
     }
 }
 
-/// Found by seed 5919 of `slow-disks`: the link of the voter was not up yet.
+/// A cluster with slow disks elects a leader in one term, although the first vote is lost. Seed
+/// 5919 of `slow-disks` found this: the voter's link was not up yet.
 #[test]
 fn a_lost_vote_does_not_cost_a_slow_cluster_another_term() {
     let mut cluster = cluster();

@@ -1,5 +1,5 @@
-//! What one member in trouble costs the clients, alone and together with a second event. All disks
-//! are cloud volumes.
+//! Tests how much one impaired member delays the clients, alone and together with a second event.
+//! All disks are cloud volumes.
 
 use node::Bounds;
 use sim::{Cluster, RequestId};
@@ -7,20 +7,20 @@ use wire::{BusyReason, MemberChange, NewLease, Op, Reply, Request};
 
 use crate::{SEED, found};
 
-/// The state of one follower.
+/// The way in which one follower is impaired.
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Trouble {
     Down,
     Paused,
     SlowDisk,
     ThinLink,
-    /// It was down, and starts just before the event.
+    /// The follower was down, and starts just before the event.
     CatchingUp,
-    /// It is down, and lookups of its name hang.
+    /// The follower is down, and lookups of its name hang.
     NoName,
 }
 
-/// What happens to the other members.
+/// A second event that hits the cluster while one follower is impaired.
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Event {
     Nothing,
@@ -44,19 +44,20 @@ const EVENTS: [(Event, u64); 6] = [
 
 const SLOW_SYNC_MS: u64 = 1_000;
 const THIN_LINK_BYTES_PER_MS: u64 = 250;
-/// A value that is still on the thin link when the event comes.
+/// The length of a large value, which is still in transit on a thin link when the event happens.
 const UPLOAD_LEN: usize = 500_000;
 /// The time between two writes. Each is saved alone, and so takes a whole block of the log.
 const WRITE_EVERY_MS: u64 = 5;
 const WRITES_BEFORE_EVENT: u64 = 2_000;
 const FOR_EVER_MS: u64 = 1_000_000;
 
-/// An idle node only scrubs its files, with 256 KiB in 100 ms.
+/// The most that an idle node may read from its disk. It only scrubs its files, at 256 KiB in 100
+/// ms.
 const IDLE_READ_BYTES_PER_S_MAX: u64 = 2_700_000;
-/// An idle cluster only exchanges heartbeats.
+/// The most traffic that an idle cluster may have. It only exchanges heartbeats.
 const IDLE_TRAFFIC_BYTES_PER_S_MAX: u64 = 20_000;
 
-/// One row of the table.
+/// One test case: a cluster size, an impaired follower and a second event.
 #[derive(Clone, Copy, Debug)]
 struct Row {
     node_count: usize,
@@ -65,8 +66,8 @@ struct Row {
 }
 
 impl Row {
-    /// By how much the speed of the remaining majority may prolong the time without a write.
-    /// `None`: no majority remains.
+    /// Returns by how much a slow remaining majority may prolong the time without a write, or
+    /// `None` if no majority remains.
     fn extra_ms(self) -> Option<u64> {
         let loses_healthy_member = match self.event {
             Event::LeaderKilled | Event::LeaderPaused | Event::Restart => true,
@@ -86,7 +87,7 @@ impl Row {
         }
     }
 
-    /// Returns the bounds that the cluster has exceeded.
+    /// Runs the case, and returns a description of each bound that the cluster exceeded.
     fn run(self, gap_ms_max: u64) -> Vec<String> {
         let mut bounds = Bounds::default();
         if self.event == Event::Snapshot {
@@ -133,7 +134,7 @@ impl Row {
         cluster.run_for_ms(30);
     }
 
-    /// Returns the request for a change of the members, if the event is one.
+    /// Triggers the event. Returns the request for a membership change, if the event is one.
     fn begin_event(
         self,
         cluster: &mut Cluster,
@@ -242,7 +243,7 @@ fn five_members_write_at_the_speed_of_the_remaining_majority() {
 #[test]
 #[ignore = "full tier"]
 fn a_member_catches_up_unnoticed_after_tens_of_thousands_of_writes() {
-    // The log has room for the first outage, and the second one needs a snapshot.
+    // The log is long enough for the first outage, and the second one needs a snapshot.
     for (write_count, installs) in [(10_000, 0), (30_000, 1)] {
         let mut cluster = Cluster::in_cloud(SEED, 3, Bounds::default());
         let leader = cluster.one_leader();
@@ -353,7 +354,7 @@ fn slow_reads_take_a_small_share_of_the_time_and_the_disk_is_blamed() {
     assert!(cluster.run_until(4_000, |cluster| cluster.nodes_past(last) == 3));
 }
 
-/// A cluster with its leader, and a follower that is down and will need a snapshot of 4 MB.
+/// Returns a cluster with its leader, and a follower that is down and will need a snapshot of 4 MB.
 fn with_absent_member() -> (Cluster, usize, usize) {
     let bounds =
         Bounds { log_bytes_default: 128 << 10, history_bytes_max: 100_000, ..Bounds::default() };
@@ -368,7 +369,8 @@ fn with_absent_member() -> (Cluster, usize, usize) {
     (cluster, leader, behind)
 }
 
-/// The same, when that follower has begun to get the snapshot over a thin link.
+/// Returns a cluster with its leader, and a follower that has begun to receive a snapshot over a
+/// thin link.
 fn with_transfer() -> (Cluster, usize, usize) {
     let (mut cluster, leader, behind) = with_absent_member();
     cluster.set_bytes_per_ms(behind, 100);

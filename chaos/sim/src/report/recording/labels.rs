@@ -1,4 +1,5 @@
-//! A few words for each entry, message and outcome, for readers who know only the Raft paper.
+//! The player's short labels for entries, messages and outcomes, for readers who know only the Raft
+//! paper.
 
 use clerk::{Answer, ClerkError};
 use raft::{AppendOutcome, ENTRY_HEADER_LEN, EntryHeader, EntryKind, Index, Message};
@@ -8,7 +9,7 @@ use wire::{MemberRole, PeerFrame, Write};
 use crate::cluster::Outcome;
 use crate::report::words::{Named, ShowOp, shown};
 
-/// The bytes of a description.
+/// The maximum length of a description, in bytes.
 const TEXT_LEN_MAX: usize = 120;
 
 pub(super) fn short(mut text: String) -> String {
@@ -22,7 +23,7 @@ pub(super) fn verb(text: &str) -> String {
     text.chars().take_while(char::is_ascii_alphabetic).collect()
 }
 
-/// The id of an encoded entry, with a label that fits into its box and a description.
+/// Returns the id of an encoded entry, with a label that fits into its box and a description.
 pub(super) fn entry(index: Index, bytes: &[u8]) -> (String, (String, String)) {
     let header = EntryHeader::decode(bytes).expect("a node writes entries");
     let payload = &bytes[ENTRY_HEADER_LEN..];
@@ -50,7 +51,7 @@ pub(super) fn entry(index: Index, bytes: &[u8]) -> (String, (String, String)) {
     (header.meta(index).id().to_string(), (label, short(text)))
 }
 
-/// `x=A` or `x+=B`. Of a long value only the name is shown.
+/// Formats an unconditional write as `x=A` or `x+=B`. Of a long value only the name is shown.
 fn assignment(op: &Op<'_>) -> Option<String> {
     let Op::Key { key, only_if: None, write } = op else { return None };
     let sign = if matches!(write, Write::Put { .. }) { "=" } else { "+=" };
@@ -58,7 +59,8 @@ fn assignment(op: &Op<'_>) -> Option<String> {
     Some(format!("{}{sign}{}", shown(key), value.split([':', ';']).next()?))
 }
 
-/// Empty for a routine message. `None`: it is no part of Raft, and is not shown.
+/// Returns the player's label for a frame, which is empty for a routine message. Returns `None` for
+/// a frame that is not shown.
 pub(super) fn frame(frame: &PeerFrame<'_>) -> Option<String> {
     let message = match frame {
         PeerFrame::Raft { message, .. } => message,
@@ -94,7 +96,7 @@ pub(super) fn frame(frame: &PeerFrame<'_>) -> Option<String> {
     })
 }
 
-/// The class of an outcome, and what the client is told.
+/// Returns the class of an outcome (`ok`, `failed` or `unknown`) and its text.
 pub(super) fn outcome(outcome: &Outcome) -> (&'static str, String) {
     let told = match outcome {
         Ok(Answer::Written(written)) => {
