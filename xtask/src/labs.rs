@@ -158,8 +158,16 @@ mod tests {
         let tests = test_names().expect("the sources");
         assert_eq!(findings(&table, &tests), [""; 0]);
         for (from, to, finding) in [
-            ("k_a1_one_client", "gone", "K-A1: no test simulation:gone"),
-            ("simulation:k_a1_one_client", "-", "K-A1: must be tested in simulation"),
+            (
+                "k_a1_appends_of_one_client_apply_once_without_faults",
+                "gone",
+                "K-A1: no test simulation:gone",
+            ),
+            (
+                "simulation:k_a1_appends_of_one_client_apply_once_without_faults",
+                "-",
+                "K-A1: must be tested in simulation",
+            ),
             ("workload='append' clients=1", "-", "K-A1: must have a scenario for real nodes"),
             ("unit:t04_a_fresh_node_is_a_follower", "-", "T-4: must have a test"),
             ("R-A2\t", "R-A1\t", "R-A2: missing from the table"),

@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_ring_every_node_hears_a_different_majority() {
+    fn in_a_ring_partition_every_node_hears_a_different_majority() {
         for node_count in [5, 7] {
             let ring = Cut::MajoritiesRing { order: (0..node_count).rev().collect() };
             let heard = heard(&ring, node_count, None);
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_one_way_cut_has_one_direction() {
+    fn a_one_way_cut_blocks_links_in_only_one_direction() {
         assert_eq!(Cut::Outbound(Target::Node(1)).links(3, None), [(1, 0), (1, 2)]);
         assert_eq!(Cut::Inbound(Target::Leader).links(3, Some(1)), [(0, 1), (2, 1)]);
         assert_eq!(

@@ -202,7 +202,7 @@ fn run_profile(profile: Profile, minima: &[(Count, u64)]) {
 
 #[test]
 #[ignore = "full tier"]
-fn a_damaged_minority_heals_and_breaks_no_promise() {
+fn a_minority_with_damaged_disks_repairs_itself_without_violating_safety() {
     run_profile(
         Profile::Damage,
         &[(|r| r.effects[Effect::Repaired], share(30)), (|r| r.effects[Effect::GarbledSector], 0)],
@@ -223,7 +223,7 @@ fn transfers_between_accounts_lose_nothing_under_random_faults() {
 /// A watcher's copy of the keys must match the state at every position that it reaches.
 #[test]
 #[ignore = "full tier"]
-fn followers_of_keys_with_leases_see_every_change_under_random_faults() {
+fn watchers_of_leased_keys_see_every_change_under_random_faults() {
     run_profile(Profile::Registry, &[(|r| r.followed, share(1_000))]);
 }
 
@@ -249,7 +249,7 @@ fn old_reads_and_full_transactions_agree_with_the_model_under_random_faults() {
 
 #[test]
 #[ignore = "full tier"]
-fn a_quiet_prefix_is_never_gone_while_busy_keys_lose_their_past() {
+fn a_rarely_written_prefix_keeps_its_history_while_that_of_busy_keys_is_trimmed() {
     let report = |seed| {
         let mut plan = Plan::draw(seed, 3, Profile::Calm);
         (plan.workload.weights.past, plan.workload.padding_len) = (50, 4_000);
@@ -263,7 +263,7 @@ fn a_quiet_prefix_is_never_gone_while_busy_keys_lose_their_past() {
 /// Every client's cache must match the state after every entry of the log.
 #[test]
 #[ignore = "full tier"]
-fn reads_from_memory_are_never_out_of_date_under_random_faults() {
+fn client_caches_are_never_stale_under_random_faults() {
     run_profile(Profile::Caches, &[(|r| r.cached_reads, share(1_000)), (|r| r.buffered_writes, 0)]);
 }
 
@@ -289,13 +289,13 @@ fn run_strained(profile: Profile) -> Vec<Report> {
 
 #[test]
 #[ignore = "full tier"]
-fn writes_go_on_while_all_disks_are_slow() {
+fn writes_keep_succeeding_while_all_disks_are_slow() {
     assert!(sum(&run_strained(Profile::SlowDisks), |r| r.snapshots) > 0, "inconclusive");
 }
 
 #[test]
 #[ignore = "full tier"]
-fn writes_go_on_beside_a_slow_member_on_cloud_volumes() {
+fn writes_keep_succeeding_with_one_slow_member_on_cloud_volumes() {
     run_strained(Profile::Cloud);
 }
 
@@ -315,19 +315,19 @@ fn no_client_notices_that_a_member_is_away_and_catches_up() {
 
 #[test]
 #[ignore = "full tier"]
-fn writes_go_on_between_far_nodes() {
+fn writes_keep_succeeding_with_long_round_trips_between_nodes() {
     run_strained(Profile::FarNodes);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn writes_go_on_in_bursts_at_followers() {
+fn writes_keep_succeeding_when_followers_receive_large_bursts() {
     assert!(sum(&run_strained(Profile::Bursts), |r| r.receipts) > 0, "inconclusive");
 }
 
 #[test]
 #[ignore = "full tier"]
-fn a_hostile_user_harms_no_other() {
+fn a_hostile_user_cannot_exceed_its_roles_or_starve_other_users() {
     let reports: Vec<_> =
         (1..=12).map(|seed| run(&Plan::draw(seed, 3, Profile::Hostile))).collect();
     for (place, what) in ["done", "denied", "busy"].into_iter().enumerate() {
@@ -359,7 +359,7 @@ fn a_leader_at_its_limit_of_memory_hands_over_to_a_majority_with_higher_limits()
 /// client's clock is at most 5 % slower than any node's.
 #[test]
 #[ignore = "full tier"]
-fn a_client_with_too_slow_a_clock_reads_old_values_from_memory() {
+fn a_cache_whose_clock_is_too_slow_is_caught_serving_stale_values() {
     let is_old = |seed| {
         let mut plan = Plan::draw(seed, 3, Profile::Caches);
         plan.workload.slowest_cache_permille = 100;
@@ -466,7 +466,7 @@ fn machines_that_have_all_moved_find_each_other_if_one_address_is_known() {
 /// The operator adds a member at an address that the log still gives to a wiped, refused member. It
 /// must switch to another address instead of retrying for ever.
 #[test]
-fn a_new_member_gets_another_address_if_the_log_gives_its_own_to_a_refused_one() {
+fn a_new_member_gets_another_address_if_a_wiped_member_still_holds_its_address() {
     for seed in 1..=share(10) {
         let wiped = Fault::Wipe { node: 2, down_us: 50_000 };
         let moved = Fault::Move { nodes: vec![1, 2], exchange: true, down_us: vec![50_000; 5] };
@@ -483,7 +483,7 @@ fn a_new_member_gets_another_address_if_the_log_gives_its_own_to_a_refused_one()
 }
 
 #[test]
-fn the_level_rises_after_the_last_upgrade_and_a_pinned_one_leaves_the_way_back_open() {
+fn the_level_rises_after_a_rolling_upgrade_unless_it_is_pinned_to_allow_a_downgrade() {
     let install =
         |level| Fault::Install { order: vec![1, 2, 0], level, every_us: 400_000, down_us: 50_000 };
     for seed in 1..=share(10) {
@@ -511,7 +511,7 @@ fn the_level_rises_after_the_last_upgrade_and_a_pinned_one_leaves_the_way_back_o
 }
 
 #[test]
-fn the_best_disk_that_is_left_begins_a_new_cluster_which_refuses_the_old_members() {
+fn a_cluster_recovered_from_a_surviving_disk_refuses_the_old_members() {
     for seed in 1..=share(10) {
         let lost = Fault::LoseMajority { order: vec![1, 2, 0], down_us: 300_000, come_back: true };
         let report = run(&story(seed, [(4_000_000, lost)]));
@@ -525,7 +525,7 @@ fn the_best_disk_that_is_left_begins_a_new_cluster_which_refuses_the_old_members
 }
 
 #[test]
-fn a_founder_that_founds_the_cluster_again_expels_nobody() {
+fn reinitialising_the_first_member_as_a_new_cluster_does_not_disrupt_the_old_one() {
     for seed in 1..=share(10) {
         let report = run(&story(seed, [(3_000_000, Fault::FoundAgain { for_us: 2_500_000 })]));
         assert!(report.effects[Effect::OldMemberRefused] > 0, "{report:?}");
@@ -537,7 +537,7 @@ fn a_founder_that_founds_the_cluster_again_expels_nobody() {
 /// ids.
 #[test]
 #[ignore = "full tier"]
-fn a_second_new_cluster_refuses_the_members_of_the_first() {
+fn a_cluster_recovered_twice_refuses_the_members_from_the_first_recovery() {
     // The node that is left was started more or less often before.
     for starts in 0..=6 {
         let lost = |order| Fault::LoseMajority { order, down_us: 300_000, come_back: true };
@@ -556,7 +556,7 @@ fn a_second_new_cluster_refuses_the_members_of_the_first() {
 }
 
 #[test]
-fn only_writes_that_no_disk_left_has_are_missing_after_the_loss_of_a_majority() {
+fn recovery_from_a_lost_majority_loses_only_the_writes_that_no_survivor_has() {
     let mut lost_writes = 0;
     for seed in 1..=share(10) {
         let cut = Fault::Cut { cut: Cut::Isolate(Target::Node(0)), for_us: 3_000_000 };
@@ -569,7 +569,7 @@ fn only_writes_that_no_disk_left_has_are_missing_after_the_loss_of_a_majority() 
 
 #[test]
 #[ignore = "full tier"]
-fn keys_and_leases_end_at_the_same_entry_everywhere_and_never_early() {
+fn keys_and_leases_expire_at_the_same_entry_everywhere_and_never_early() {
     let mut ended_alone = 0;
     for seed in 1..=share(30) {
         let mut plan = Plan::draw(seed, 3, Profile::Default);
@@ -588,7 +588,7 @@ fn keys_and_leases_end_at_the_same_entry_everywhere_and_never_early() {
 /// ends as unknown.
 #[test]
 #[ignore = "full tier"]
-fn a_last_write_that_is_lost_with_a_removed_node_is_made_again() {
+fn the_final_write_of_a_run_is_retried_if_it_is_lost_with_a_removed_node() {
     let loses_last_write = |seed| {
         let mut plan = Plan::calm(seed, 3);
         (plan.faulty_us, plan.workload.bounds.sessions_max) = (1_500_000, 1);
@@ -607,7 +607,7 @@ fn a_last_write_that_is_lost_with_a_removed_node_is_made_again() {
 /// the tiny memory limit of views.
 #[test]
 #[ignore = "full tier"]
-fn a_last_scan_that_the_end_of_a_lease_has_ended_is_made_again() {
+fn the_final_scan_of_a_run_is_retried_if_a_lease_expiry_aborts_it() {
     for seed in 1..=share(200) {
         let mut plan = Plan::calm(seed, 3);
         plan.workload.weights.lease = 80;

@@ -71,7 +71,7 @@ fn reached_by_waiting(seed: u64, waiting: bool) -> Reached {
 /// because others may miss a path by chance.
 #[test]
 #[ignore = "full tier"]
-fn faults_that_wait_for_a_condition_reach_it() {
+fn triggered_crashes_reach_rare_paths_that_are_missed_without_them() {
     for path in [
         "a follower gets a read reply for an earlier incarnation",
         "an interrupted installation is finished at start",

@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_identified_by_its_last_entry() {
+    fn leader_completeness_is_checked_backwards_from_the_last_entry() {
         let holds = |last: (u64, u64), index| {
             let last = EntryId { index: Index(last.0), term: Term(last.1) };
             catch(|| logs().must_hold(NodeId(1), Term(9), last, Index(index))).is_ok()
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_and_a_term_identify_one_entry_and_one_prefix() {
+    fn the_first_entry_seen_for_an_index_and_term_is_kept_for_comparison() {
         let at = EntryId { index: Index(3), term: Term(2) };
         let known = Entry { digest: 3, prev_term: Term(1) };
         for other in [Entry { digest: 4, ..known }, Entry { prev_term: Term(2), ..known }] {

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn transfers_keep_the_total() {
+    fn bank_transfers_preserve_the_total_balance() {
         let mut rng = Rng::with_seed(7);
         let mut held: BTreeMap<Vec<u8>, Vec<u8>> = BTreeMap::new();
         let mut moved = BTreeSet::new();
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_balance_is_noticed() {
+    fn a_wrong_total_or_a_missing_account_is_reported() {
         let mut held: Vec<&[u8]> = vec![b"100 w1"; ACCOUNTS];
         let wrong = |held: &[&[u8]]| wrong_total(held.iter().copied());
         assert_eq!((wrong(&held), wrong(&[])), (None, None));

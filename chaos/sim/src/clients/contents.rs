@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_byte_is_visible_with_its_offset() {
+    fn abbreviating_a_damaged_value_shows_the_offset_of_the_damage() {
         let whole = word("a", 5000);
         for lost in [7, 8, 4096, 4999] {
             let damaged = [&whole[..lost], &whole[lost + 1..]].concat();

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn eight_drop_filters_let_less_than_half_through() {
+    fn eight_drop_filters_lose_more_than_half_of_the_messages() {
         let through = sample(&Conditions::drop_filters(8), false).len();
         assert!((4_000..4_500).contains(&through), "{through}");
     }

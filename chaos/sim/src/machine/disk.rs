@@ -724,7 +724,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_holds_less_after_durable_entries_were_replaced() {
+    fn overwriting_synced_entries_is_reported_as_a_loss_of_durable_data() {
         let members = Vec::new();
         let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
         let identity = Identity {

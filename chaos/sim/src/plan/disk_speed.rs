@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_calls_are_limited_by_their_rate_and_long_ones_by_the_bandwidth() {
+    fn small_disk_io_is_limited_by_iops_and_large_io_by_bandwidth() {
         assert_eq!(DiskSpeed::CLOUD.time_us(DiskCall::Write, 4 << 10), 333);
         assert_eq!(DiskSpeed::CLOUD.time_us(DiskCall::Write, 1 << 20), 8_000);
         assert_eq!(DiskSpeed::CLOUD.time_us(DiskCall::Read, 1 << 20), 9_000);

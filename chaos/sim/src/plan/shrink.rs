@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_needed_items_remain() {
+    fn shrinking_keeps_only_the_items_needed_for_the_failure() {
         for needed in [
             vec![],
             vec![0],
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn if_one_of_two_items_is_enough_only_one_remains() {
+    fn shrinking_keeps_one_of_two_items_that_each_cause_the_failure() {
         let found = minimal((0..20).collect(), |items| items.contains(&4) || items.contains(&15));
         assert_eq!(found.len(), 1);
     }

@@ -52,7 +52,7 @@ mod tests {
     use crate::{Plan, Profile};
 
     #[test]
-    fn a_run_shows_its_time_only_while_it_handles_events() {
+    fn a_run_is_listed_in_progress_only_while_it_handles_events() {
         let seed = u64::MAX / 3; // no other test has it
         World::new(Plan::draw(seed, 3, Profile::Default)).until(1_000_000, |world| {
             assert!(progress().contains(&Progress { seed, now_us: world.now_us }));

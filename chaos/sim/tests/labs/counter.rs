@@ -222,7 +222,7 @@ fn m_r6_all_waiting_clients_are_answered_when_all_nodes_are_gone() {
 }
 
 #[test]
-fn m_r7_after_a_power_cut_old_requests_get_no_new_result() {
+fn m_r7_increments_continue_correctly_after_a_power_cut_with_pending_requests() {
     under_seeds(5, |seed| {
         let mut cluster = cluster(seed, None);
         count_to_a_hundred(&mut cluster);

@@ -87,7 +87,7 @@ impl Behaviour for RandomKeys {
 }
 
 #[test]
-fn k_a1_one_client() {
+fn k_a1_appends_of_one_client_apply_once_without_faults() {
     own_keys(clients(1), 1);
 }
 
@@ -99,17 +99,17 @@ fn k_a2_a_thousand_appends_run_at_three_per_heartbeat() {
 
 #[test]
 #[ignore = "full tier"]
-fn k_a3_five_clients() {
+fn k_a3_appends_of_five_clients_apply_once_without_faults() {
     own_keys(clients(5), 1);
 }
 
 #[test]
-fn k_a4_five_clients_with_loss() {
+fn k_a4_appends_of_five_clients_apply_once_with_loss() {
     own_keys(clients(5).unreliable(), 3);
 }
 
 #[test]
-fn k_a5_five_clients_append_to_one_key_with_loss() {
+fn k_a5_concurrent_appends_to_one_key_apply_once_despite_loss() {
     struct TenAppends(usize, usize);
     impl Behaviour for TenAppends {
         fn next(&mut self, _: &mut Cluster) -> Request {
@@ -142,47 +142,47 @@ fn k_a6_a_minority_answers_no_client_and_serves_them_after_healing() {
 
 #[test]
 #[ignore = "full tier"]
-fn k_a7_partitions_and_one_client() {
+fn k_a7_appends_of_one_client_apply_once_with_partitions() {
     own_keys(clients(1).partitions(), 2);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn k_a8_partitions_and_five_clients() {
+fn k_a8_appends_of_five_clients_apply_once_with_partitions() {
     own_keys(clients(5).partitions(), 1);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn k_a9_restarts_and_one_client() {
+fn k_a9_appends_of_one_client_apply_once_with_restarts() {
     own_keys(clients(1).restarts(), 2);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn k_a10_restarts_and_five_clients() {
+fn k_a10_appends_of_five_clients_apply_once_with_restarts() {
     own_keys(clients(5).restarts(), 1);
 }
 
 #[test]
-fn k_a11_restarts_and_five_clients_with_loss() {
+fn k_a11_appends_of_five_clients_apply_once_with_restarts_and_loss() {
     own_keys(clients(5).unreliable().restarts(), 3);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn k_a12_restarts_and_partitions_and_five_clients() {
+fn k_a12_appends_of_five_clients_apply_once_with_restarts_and_partitions() {
     own_keys(clients(5).restarts().partitions(), 1);
 }
 
 #[test]
-fn k_a13_restarts_and_partitions_and_five_clients_with_loss() {
+fn k_a13_appends_of_five_clients_apply_once_with_restarts_partitions_and_loss() {
     own_keys(clients(5).unreliable().restarts().partitions(), 3);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn k_a14_all_faults_and_fifteen_clients_with_the_same_keys() {
+fn k_a14_fifteen_clients_on_shared_keys_are_linearizable_with_all_faults() {
     random_keys(all_faults(), 2);
 }
 
@@ -193,45 +193,45 @@ fn k_b1_a_disconnected_node_gets_a_snapshot_and_the_majority_then_needs_it() {
 
 #[test]
 #[ignore = "full tier"]
-fn k_b2_one_key_makes_small_snapshots() {
+fn k_b2_snapshots_stay_small_when_one_key_is_overwritten() {
     driver::snapshot_size(Writes::Put);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn k_b3_a_thousand_appends_with_snapshots() {
+fn k_b3_a_thousand_appends_run_at_three_per_heartbeat_with_snapshots() {
     driver::a_thousand(Writes::Append, LABS_MAX);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn k_b4_snapshots_and_restarts_and_one_client() {
+fn k_b4_appends_of_one_client_apply_once_with_snapshots_and_restarts() {
     own_keys(clients(1).restarts().snapshots(), 2);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn k_b5_snapshots_and_restarts_and_twenty_clients() {
+fn k_b5_appends_of_twenty_clients_apply_once_with_snapshots_and_restarts() {
     own_keys(clients(20).restarts().snapshots(), 1);
 }
 
 #[test]
-fn k_b6_snapshots_and_five_clients_with_loss() {
+fn k_b6_appends_of_five_clients_apply_once_with_snapshots_and_loss() {
     own_keys(clients(5).unreliable().snapshots(), 3);
 }
 
 #[test]
-fn k_b7_snapshots_and_restarts_and_five_clients_with_loss() {
+fn k_b7_appends_of_five_clients_apply_once_with_snapshots_restarts_and_loss() {
     own_keys(clients(5).unreliable().restarts().snapshots(), 3);
 }
 
 #[test]
-fn k_b8_snapshots_and_restarts_and_partitions_and_five_clients_with_loss() {
+fn k_b8_appends_of_five_clients_apply_once_with_snapshots_restarts_partitions_and_loss() {
     own_keys(clients(5).unreliable().restarts().partitions().snapshots(), 3);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn k_b9_all_faults_and_snapshots_and_fifteen_clients_with_the_same_keys() {
+fn k_b9_fifteen_clients_on_shared_keys_are_linearizable_with_all_faults_and_snapshots() {
     random_keys(all_faults().snapshots(), 2);
 }

@@ -28,7 +28,7 @@ impl Values {
 }
 
 #[test]
-fn r_c1_nothing_is_lost_by_power_cuts_of_all_of_the_leader_and_of_a_follower() {
+fn r_c1_committed_commands_survive_power_cuts_of_any_or_all_nodes() {
     under_seeds(20, |seed| {
         let mut cluster = cluster(seed, 3, Conditions::reliable());
         assert_eq!(cluster.agree(b"11", 3), 1);
@@ -225,7 +225,7 @@ fn figure_8_without_crashes(seed: u64, early: Conditions, late: Conditions) {
 
 #[test]
 #[ignore = "full tier"]
-fn r_c6_stale_replies_and_stale_appends_do_no_harm() {
+fn r_c6_logs_agree_despite_stale_replies_and_stale_appends() {
     under_seeds(5, |seed| {
         figure_8_without_crashes(seed, Conditions::unreliable(), Conditions::long_reordering())
     });
@@ -234,7 +234,7 @@ fn r_c6_stale_replies_and_stale_appends_do_no_harm() {
 /// Runs the Figure 8 scenario on a slow network that duplicates messages. The lab has no such case.
 #[test]
 #[ignore = "full tier"]
-fn repeated_messages_on_slow_links_do_no_harm() {
+fn logs_agree_despite_duplicated_messages_on_slow_links() {
     let duplicating = Conditions { duplicate: 0.2, ..Conditions::unreliable() };
     let slow = Conditions { way_us: 75_000..100_000, ..duplicating.clone() };
     under_seeds(3, |seed| figure_8_without_crashes(seed, duplicating.clone(), slow.clone()));

@@ -109,7 +109,7 @@ impl Behaviour for Contender {
 }
 
 #[test]
-fn m_k1_one_client() {
+fn m_k1_puts_of_one_client_apply_once_without_faults() {
     one_key(clients(1), 2);
 }
 
@@ -121,12 +121,12 @@ fn m_k2_a_thousand_puts_run_at_three_per_heartbeat() {
 
 #[test]
 #[ignore = "full tier"]
-fn m_k3_five_clients() {
+fn m_k3_puts_of_five_clients_apply_once_without_faults() {
     one_key(clients(5), 2);
 }
 
 #[test]
-fn m_k4_five_clients_with_loss() {
+fn m_k4_puts_of_five_clients_apply_once_with_loss() {
     one_key(clients(5).unreliable(), 3);
 }
 
@@ -136,46 +136,46 @@ fn m_k5_a_minority_answers_no_client_and_serves_them_after_healing_with_loss() {
 }
 
 #[test]
-fn m_k6_partitions_and_one_client() {
+fn m_k6_puts_of_one_client_apply_once_with_partitions() {
     one_key(clients(1).partitions(), 3);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn m_k7_partitions_and_five_clients() {
+fn m_k7_puts_of_five_clients_apply_once_with_partitions() {
     one_key(clients(5).partitions(), 3);
 }
 
 #[test]
-fn m_k8_restarts_and_one_client() {
+fn m_k8_puts_of_one_client_apply_once_with_restarts() {
     one_key(clients(1).restarts(), 3);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn m_k9_restarts_and_five_clients() {
+fn m_k9_puts_of_five_clients_apply_once_with_restarts() {
     one_key(clients(5).restarts(), 3);
 }
 
 #[test]
-fn m_k10_restarts_and_five_clients_with_loss() {
+fn m_k10_puts_of_five_clients_apply_once_with_restarts_and_loss() {
     one_key(clients(5).unreliable().restarts(), 5);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn m_k11_restarts_and_partitions_and_five_clients() {
+fn m_k11_puts_of_five_clients_apply_once_with_restarts_and_partitions() {
     one_key(clients(5).restarts().partitions(), 3);
 }
 
 #[test]
-fn m_k12_restarts_and_partitions_and_five_clients_with_loss() {
+fn m_k12_puts_of_five_clients_apply_once_with_restarts_partitions_and_loss() {
     one_key(clients(5).unreliable().restarts().partitions(), 5);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn m_k13_all_faults_and_fifteen_clients_with_a_hundred_keys() {
+fn m_k13_puts_of_fifteen_clients_on_many_keys_apply_once_with_all_faults() {
     contend(100, all_faults(), 3);
 }
 
@@ -186,44 +186,44 @@ fn m_k14_a_disconnected_node_gets_a_snapshot_and_the_majority_then_needs_it() {
 
 #[test]
 #[ignore = "full tier"]
-fn m_k15_one_key_makes_small_snapshots() {
+fn m_k15_snapshots_stay_small_when_one_key_is_overwritten() {
     driver::snapshot_size(Writes::Conditional);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn m_k16_a_thousand_puts_with_snapshots() {
+fn m_k16_a_thousand_puts_run_at_three_per_heartbeat_with_snapshots() {
     driver::a_thousand(Writes::Conditional, LABS_MAX);
 }
 
 #[test]
-fn m_k17_snapshots_and_restarts_and_one_client() {
+fn m_k17_puts_of_one_client_apply_once_with_snapshots_and_restarts() {
     one_key(clients(1).restarts().snapshots(), 3);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn m_k18_snapshots_and_restarts_and_twenty_clients() {
+fn m_k18_puts_of_twenty_clients_apply_once_with_snapshots_and_restarts() {
     one_key(clients(20).restarts().snapshots(), 1);
 }
 
 #[test]
-fn m_k19_snapshots_and_five_clients_with_loss() {
+fn m_k19_puts_of_five_clients_apply_once_with_snapshots_and_loss() {
     one_key(clients(5).unreliable().snapshots(), 3);
 }
 
 #[test]
-fn m_k20_snapshots_and_restarts_and_five_clients_with_loss() {
+fn m_k20_puts_of_five_clients_apply_once_with_snapshots_restarts_and_loss() {
     one_key(clients(5).unreliable().restarts().snapshots(), 3);
 }
 
 #[test]
-fn m_k21_snapshots_and_restarts_and_partitions_and_five_clients_with_loss() {
+fn m_k21_puts_of_five_clients_apply_once_with_snapshots_restarts_partitions_and_loss() {
     one_key(clients(5).unreliable().restarts().partitions().snapshots(), 3);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn m_k22_all_faults_and_snapshots_and_fifteen_clients_with_a_hundred_keys() {
+fn m_k22_puts_of_fifteen_clients_on_many_keys_apply_once_with_all_faults_and_snapshots() {
     contend(100, all_faults().snapshots(), 3);
 }

@@ -202,19 +202,19 @@ impl Behaviour for Scanner {
 
 #[test]
 #[ignore = "full tier"]
-fn t_b1_one_client_puts_and_scans() {
+fn t_b1_scans_of_one_client_see_all_puts_without_faults() {
     PutAndScan::QUIET.run(2);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn t_b2_five_clients_put_and_scan() {
+fn t_b2_scans_of_five_clients_see_all_puts_without_faults() {
     PutAndScan { clients: 5, ..PutAndScan::QUIET }.run(1);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn t_b3_an_increasing_share_of_messages_is_dropped() {
+fn t_b3_scans_of_five_clients_see_all_puts_with_increasing_loss() {
     PutAndScan { clients: 5, drops: true, ..PutAndScan::QUIET }.run(3);
 }
 
@@ -269,43 +269,43 @@ fn t_b4_the_majority_continues_and_the_minority_catches_up_after_healing() {
 }
 
 #[test]
-fn t_b5_partitions_and_one_client() {
+fn t_b5_scans_of_one_client_see_all_puts_with_partitions() {
     PutAndScan { partitions: true, ..PutAndScan::QUIET }.run(3);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn t_b6_partitions_and_five_clients() {
+fn t_b6_scans_of_five_clients_see_all_puts_with_partitions() {
     PutAndScan { clients: 5, partitions: true, ..PutAndScan::QUIET }.run(2);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn t_b7_restarts_and_one_client() {
+fn t_b7_scans_of_one_client_see_all_puts_with_restarts() {
     PutAndScan { restarts: true, ..PutAndScan::QUIET }.run(2);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn t_b8_restarts_and_five_clients() {
+fn t_b8_scans_of_five_clients_see_all_puts_with_restarts() {
     PutAndScan { clients: 5, restarts: true, ..PutAndScan::QUIET }.run(1);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn t_b9_restarts_and_drops_and_five_clients() {
+fn t_b9_scans_of_five_clients_see_all_puts_with_restarts_and_loss() {
     PutAndScan { clients: 5, restarts: true, drops: true, ..PutAndScan::QUIET }.run(2);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn t_b10_restarts_and_partitions_and_five_clients() {
+fn t_b10_scans_of_five_clients_see_all_puts_with_restarts_and_partitions() {
     PutAndScan { clients: 5, restarts: true, partitions: true, ..PutAndScan::QUIET }.run(2);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn t_b11_restarts_and_partitions_and_drops_and_five_clients() {
+fn t_b11_scans_of_five_clients_see_all_puts_with_restarts_partitions_and_loss() {
     PutAndScan { clients: 5, restarts: true, partitions: true, drops: true, ..PutAndScan::QUIET }
         .run(2);
 }
@@ -360,26 +360,26 @@ fn t_c1_a_disconnected_node_gets_new_keys_and_loses_deleted_ones() {
 
 #[test]
 #[ignore = "full tier"]
-fn t_c2_snapshots_and_restarts_and_one_client() {
+fn t_c2_scans_of_one_client_see_all_puts_with_snapshots_and_restarts() {
     PutAndScan { restarts: true, snapshot_every: Some(100), ..PutAndScan::QUIET }.run(2);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn t_c3_snapshots_and_restarts_and_twenty_clients() {
+fn t_c3_scans_of_twenty_clients_see_all_puts_with_snapshots_and_restarts() {
     PutAndScan { clients: 20, restarts: true, snapshot_every: Some(100), ..PutAndScan::QUIET }
         .run(1);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn t_c4_snapshots_and_drops_and_five_clients() {
+fn t_c4_scans_of_five_clients_see_all_puts_with_snapshots_and_loss() {
     PutAndScan { clients: 5, drops: true, snapshot_every: Some(100), ..PutAndScan::QUIET }.run(2);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn t_c5_snapshots_and_restarts_and_drops_and_five_clients() {
+fn t_c5_scans_of_five_clients_see_all_puts_with_snapshots_restarts_and_loss() {
     PutAndScan {
         clients: 5,
         restarts: true,
@@ -392,7 +392,7 @@ fn t_c5_snapshots_and_restarts_and_drops_and_five_clients() {
 
 #[test]
 #[ignore = "full tier"]
-fn t_c6_all_faults_and_snapshots_and_five_clients() {
+fn t_c6_scans_of_five_clients_see_all_puts_with_all_faults_and_snapshots() {
     PutAndScan {
         clients: 5,
         restarts: true,
@@ -408,36 +408,36 @@ const CHANGES: PutAndScan = PutAndScan { clients: 5, member_changes: true, ..Put
 
 #[test]
 #[ignore = "full tier"]
-fn t_n20_members_change_with_restarts_and_one_client() {
+fn t_n20_scans_of_one_client_see_all_puts_with_member_changes_and_restarts() {
     PutAndScan { clients: 1, restarts: true, ..CHANGES }.run(1);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn t_n21_members_change_with_restarts_and_twenty_clients() {
+fn t_n21_scans_of_twenty_clients_see_all_puts_with_member_changes_and_restarts() {
     PutAndScan { clients: 20, restarts: true, ..CHANGES }.run(1);
 }
 
 #[test]
-fn t_n22_members_change_with_drops() {
+fn t_n22_scans_see_all_puts_with_member_changes_and_loss() {
     PutAndScan { drops: true, ..CHANGES }.run(1);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn t_n23_members_change_with_drops_and_restarts() {
+fn t_n23_scans_see_all_puts_with_member_changes_loss_and_restarts() {
     PutAndScan { drops: true, restarts: true, ..CHANGES }.run(1);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn t_n24_members_change_with_drops_and_restarts_and_snapshots() {
+fn t_n24_scans_see_all_puts_with_member_changes_loss_restarts_and_snapshots() {
     PutAndScan { drops: true, restarts: true, snapshot_every: Some(100), ..CHANGES }.run(1);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn t_n25_members_change_with_all_faults_and_snapshots() {
+fn t_n25_scans_see_all_puts_with_member_changes_all_faults_and_snapshots() {
     PutAndScan {
         drops: true,
         restarts: true,

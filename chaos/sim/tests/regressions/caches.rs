@@ -48,7 +48,7 @@ fn state(cluster: &Cluster, request: RequestId) -> Option<ClaimState> {
 }
 
 #[test]
-fn a_write_waits_until_no_client_reads_the_old_value_from_memory() {
+fn a_write_waits_until_no_client_cache_serves_the_old_value() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.run_for_ms(1_000); // until the cluster is formed
@@ -81,7 +81,7 @@ fn a_write_waits_until_no_client_reads_the_old_value_from_memory() {
 }
 
 #[test]
-fn a_client_that_does_not_answer_delays_a_write_until_its_claim_ends() {
+fn an_unresponsive_cache_delays_a_write_until_its_claim_expires() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.run_for_ms(1_000);
@@ -136,7 +136,7 @@ fn the_lease_of_a_cache_is_not_revoked_while_its_client_reads() {
 /// A write that directly follows a cache's claim waits until the claim ends. Both are in the log
 /// before the claim is applied, so the leader cannot hold the write back beforehand.
 #[test]
-fn a_write_that_comes_into_the_log_behind_a_claim_waits_for_its_end_all_the_same() {
+fn a_write_logged_right_after_a_cache_claim_waits_for_its_release() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.run_for_ms(1_000);
@@ -186,7 +186,7 @@ fn a_new_leader_asks_again_whether_a_cache_is_still_read() {
 }
 
 #[test]
-fn an_exclusive_cache_waits_for_all_others_and_they_for_it() {
+fn exclusive_and_shared_cache_claims_wait_for_each_other() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.run_for_ms(1_000);

@@ -149,7 +149,7 @@ fn an_offered_snapshot_is_kept_until_the_first_request_for_it_arrives() {
 }
 
 #[test]
-fn a_far_member_gets_many_chunks_in_one_round_trip() {
+fn a_distant_member_gets_many_snapshot_chunks_per_round_trip() {
     let mut loaded = Loaded::new(3);
     loaded.set_round_trip_ms(2);
     loaded.cluster.set_round_trip_ms(loaded.behind[0], 500);
@@ -177,7 +177,7 @@ fn a_lost_acknowledgement_of_a_snapshot_does_not_cause_another_transfer() {
 
 #[test]
 #[ignore = "full tier"]
-fn entries_are_kept_for_as_long_as_a_member_works_through_the_log() {
+fn the_leader_keeps_entries_while_a_lagging_member_makes_progress() {
     let (mut loaded, node) = Loaded::receiving();
     for _ in 0..3 {
         loaded.cluster.lose(move |_, to, frame| to == node && is_append(frame));
@@ -191,7 +191,7 @@ fn entries_are_kept_for_as_long_as_a_member_works_through_the_log() {
 }
 
 #[test]
-fn a_member_catches_up_with_the_next_leader() {
+fn a_member_catches_up_although_the_leader_crashes_during_its_snapshot_transfer() {
     let mut loaded = Loaded::new(5);
     loaded.behind.iter().for_each(|node| loaded.cluster.start(*node));
     loaded.run_for_ms(700);
@@ -204,7 +204,7 @@ fn a_member_catches_up_with_the_next_leader() {
 
 #[test]
 #[ignore = "full tier"]
-fn a_receiver_that_dies_or_stalls_holds_neither_the_log_nor_the_writers() {
+fn a_stalled_snapshot_receiver_blocks_no_writes_and_only_delays_log_compaction() {
     let faults: [fn(&mut Loaded, usize); 3] = [
         |loaded, node| loaded.cluster.crash(node),
         |loaded, node| loaded.cluster.fill_disk(node),
@@ -222,7 +222,7 @@ fn a_receiver_that_dies_or_stalls_holds_neither_the_log_nor_the_writers() {
 
 #[test]
 #[ignore = "full tier"]
-fn a_leader_that_is_short_of_space_drops_the_entries_and_accepts_writes() {
+fn a_leader_short_of_disk_space_compacts_its_log_despite_a_lagging_member() {
     let (mut loaded, _) = Loaded::receiving();
     loaded.lose_chunks();
     loaded.cluster.set_disk_bytes(loaded.leader, 20 << 20);
@@ -252,7 +252,7 @@ fn writers_that_are_faster_than_a_member_are_slowed_until_it_has_caught_up() {
 
 #[test]
 #[ignore = "full tier"]
-fn only_short_writes_pass_while_writers_wait_for_a_member() {
+fn small_writes_pass_while_large_ones_are_throttled_for_a_lagging_member() {
     let (mut loaded, node) = Loaded::receiving();
     loaded.cluster.set_sync_ms(node, 500);
     loaded.set_round_trip_ms(20);
@@ -271,7 +271,7 @@ fn only_short_writes_pass_while_writers_wait_for_a_member() {
 
 #[test]
 #[ignore = "full tier"]
-fn a_new_member_with_a_slow_disk_gets_its_vote_under_load() {
+fn a_new_member_with_a_slow_disk_becomes_a_voter_under_load() {
     let (mut loaded, node) = Loaded::receiving();
     loaded.set_round_trip_ms(2);
     loaded.catch_up(5_000);
@@ -287,7 +287,7 @@ fn a_new_member_with_a_slow_disk_gets_its_vote_under_load() {
 }
 
 #[test]
-fn a_member_that_waits_for_a_snapshot_says_so() {
+fn a_stalled_snapshot_transfer_is_reported_as_a_health_finding() {
     let (mut loaded, node) = Loaded::receiving();
     let found = |loaded: &Loaded| crate::found(&loaded.cluster, node);
     loaded.lose_chunks();

@@ -46,7 +46,7 @@ fn value_at(cluster: &mut Cluster, at: At) -> String {
 }
 
 #[test]
-fn one_wrong_clock_moves_no_label_and_is_reported() {
+fn one_wrong_wall_clock_is_reported_and_does_not_affect_reads_by_time() {
     for (wrong_ms, side) in AHEAD_AND_BEHIND_MS.into_iter().zip(["ahead of", "behind"]) {
         let mut cluster = cluster();
         let leader = cluster.one_leader();
@@ -62,7 +62,7 @@ fn one_wrong_clock_moves_no_label_and_is_reported() {
 }
 
 #[test]
-fn the_time_in_which_only_two_clocks_were_up_and_differed_is_refused() {
+fn reads_by_time_are_refused_for_a_period_with_only_two_disagreeing_clocks() {
     // The last clock is behind by the length of the outage, so the log cannot expose it.
     for wrong_ms in [RIGHT_MS + DAY_MS, RIGHT_MS - 600_000] {
         let mut cluster = cluster();
@@ -82,7 +82,7 @@ fn the_time_in_which_only_two_clocks_were_up_and_differed_is_refused() {
 }
 
 #[test]
-fn only_times_with_stuck_labels_are_refused() {
+fn reads_by_time_are_refused_only_for_the_period_with_unreliable_timestamps() {
     for wrong_ms in [RIGHT_MS + 10_000, RIGHT_MS - DAY_MS] {
         let mut cluster = cluster();
         let before = put_and_wait(&mut cluster, "before");
@@ -100,7 +100,7 @@ fn only_times_with_stuck_labels_are_refused() {
 }
 
 #[test]
-fn a_node_that_is_left_alone_keeps_doubting_its_wrong_clock() {
+fn a_node_keeps_reporting_its_wrong_clock_after_its_peers_are_killed() {
     let mut cluster = cluster();
     cluster.set_wall_offset_ms(0, RIGHT_MS + DAY_MS);
     cluster.kill(1);
@@ -132,7 +132,7 @@ fn the_first_write_after_an_outage_is_not_dated_before_it() {
 }
 
 #[test]
-fn a_stuck_label_is_noticed_although_all_earlier_changes_were_dropped() {
+fn a_clock_that_was_set_back_is_detected_even_after_a_full_compaction() {
     let mut cluster = cluster();
     let clerk = cluster.clerk();
     let leader = cluster.one_leader();
@@ -146,7 +146,7 @@ fn a_stuck_label_is_noticed_although_all_earlier_changes_were_dropped() {
 }
 
 #[test]
-fn labels_in_the_future_are_reported_until_their_time_has_come() {
+fn future_timestamps_are_reported_until_the_clock_reaches_them() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     set_all_clocks(&mut cluster, RIGHT_MS + 10_000);

@@ -49,7 +49,7 @@ fn wait_repaired(cluster: &mut Cluster, node: usize, repairs: u64) {
 
 #[test]
 #[ignore = "full tier"]
-fn a_node_without_an_intact_source_waits_and_says_what_is_missing() {
+fn a_damaged_node_waits_for_an_intact_peer_and_reports_the_missing_entries() {
     for rot in Rot::ALL {
         let (mut cluster, [leader, holder, behind]) = without_source(rot);
         cluster.start(behind);
@@ -67,7 +67,7 @@ fn a_node_without_an_intact_source_waits_and_says_what_is_missing() {
 }
 
 #[test]
-fn the_loss_of_the_last_batches_does_not_pass_for_a_torn_write() {
+fn the_loss_of_the_last_batches_is_not_mistaken_for_a_torn_write() {
     let (mut cluster, [_, holder, behind]) = held_by_two();
     cluster.crash(holder);
     cluster.damage(holder, VALUE, Rot::ZeroedBlock, 4);
@@ -78,7 +78,7 @@ fn the_loss_of_the_last_batches_does_not_pass_for_a_torn_write() {
 }
 
 #[test]
-fn a_node_that_refills_still_refuses_an_older_copy_of_a_peer() {
+fn a_node_under_repair_still_refuses_a_peer_restored_from_an_old_disk_copy() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     let damaged = (leader + 1) % 3;
@@ -99,7 +99,7 @@ fn a_node_that_refills_still_refuses_an_older_copy_of_a_peer() {
 
 #[test]
 #[ignore = "full tier"]
-fn a_leader_that_cannot_read_an_entry_for_a_follower_heals_and_leads_on() {
+fn a_leader_repairs_an_unreadable_entry_without_losing_leadership() {
     let (mut cluster, [leader, _, behind]) = held_by_two();
     let term = cluster.term(leader);
     let clerk = cluster.clerk();

@@ -34,7 +34,7 @@ fn reads_answered(cluster: &mut Cluster, seconds: usize) -> usize {
 }
 
 #[test]
-fn a_single_node_leads_on_however_slow_its_disk_is() {
+fn a_single_node_stays_leader_with_a_very_slow_disk() {
     let mut cluster =
         Cluster::new(crate::SEED, 1, sim::Conditions::reliable(), sim::Limits::default());
     cluster.run_for_ms(2_000); // it records its roster
@@ -155,7 +155,7 @@ fn a_log_is_compacted_before_it_fills_its_disk() {
 }
 
 #[test]
-fn deletes_make_room_when_the_data_has_filled_all_disks() {
+fn deletes_free_disk_space_when_the_data_has_filled_all_disks() {
     let mut cluster = with_disks(12);
     let clerk = cluster.clerk();
     for _ in 0..6 {
@@ -172,7 +172,7 @@ fn deletes_make_room_when_the_data_has_filled_all_disks() {
 }
 
 #[test]
-fn a_leader_without_room_for_its_snapshots_hands_over() {
+fn a_leader_out_of_disk_space_for_its_snapshots_hands_over() {
     let mut cluster = with_disks(100);
     let leader = cluster.one_leader();
     let clerk = cluster.clerk();

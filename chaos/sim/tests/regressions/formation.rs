@@ -55,7 +55,7 @@ fn an_incomplete_cluster_elects_no_leader_and_names_the_missing_node() {
 /// A node that is wiped before the cluster forms joins with its new disk. Its greeting has a lower
 /// count of starts, but must not be mistaken for a delayed one from the old disk.
 #[test]
-fn a_disk_wiped_before_the_cluster_is_formed_counts_its_starts_anew() {
+fn a_node_wiped_before_the_cluster_is_formed_joins_with_its_new_disk() {
     let mut cluster = stopped();
     cluster.start(1);
     cluster.crash(1);
@@ -96,7 +96,7 @@ fn a_disk_wiped_before_the_cluster_is_formed_does_not_vote_twice_in_a_term() {
 }
 
 #[test]
-fn without_a_leader_that_alone_knew_all_disks_a_wiped_node_cannot_help_to_elect_another() {
+fn a_wiped_node_cannot_elect_a_leader_even_if_only_the_crashed_leader_knew_its_disk() {
     let mut cluster = stopped();
     cluster.lose(|_, _, frame| is_append(frame));
     (0..3).for_each(|node| cluster.start(node));
@@ -169,7 +169,7 @@ fn a_wiped_node_is_disconnected_by_a_node_that_learns_of_its_old_disk() {
 }
 
 #[test]
-fn a_copy_that_was_made_while_its_node_ran_is_refused_if_it_lacks_acknowledged_entries() {
+fn a_node_restored_from_a_disk_copy_is_refused_if_it_lacks_acknowledged_entries() {
     let mut cluster = cluster();
     cluster.agree(b"x", 3);
     let leader = cluster.one_leader();

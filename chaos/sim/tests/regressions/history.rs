@@ -47,7 +47,7 @@ fn free_space_limits_the_history_only_while_a_majority_lacks_it() {
 }
 
 #[test]
-fn times_and_ages_count_an_outage() {
+fn reads_by_time_and_by_age_account_for_a_cluster_outage() {
     let mut cluster = cluster();
     let clerk = cluster.clerk();
     cluster.done(clerk, Op::put(b"k", b"before").into());

@@ -34,7 +34,7 @@ fn assert_lease_continues(node_count: usize, disturb: impl FnOnce(&mut Cluster, 
 }
 
 #[test]
-fn a_lease_stands_still_while_a_majority_is_down() {
+fn a_lease_does_not_count_down_while_a_majority_is_down() {
     assert_lease_continues(3, |cluster, leader| {
         (1..3).for_each(|other| cluster.crash((leader + other) % 3));
         cluster.propose_no_wait(leader, b"so that it is elected again");
@@ -44,7 +44,7 @@ fn a_lease_stands_still_while_a_majority_is_down() {
 }
 
 #[test]
-fn a_lease_stands_still_while_no_side_of_a_partition_has_a_majority() {
+fn a_lease_does_not_count_down_while_no_side_of_a_partition_has_a_majority() {
     assert_lease_continues(5, |cluster, leader| {
         (2..5).for_each(|other| cluster.disconnect((leader + other) % 5));
         cluster.run_for_ms(OUTAGE_MS);
@@ -53,7 +53,7 @@ fn a_lease_stands_still_while_no_side_of_a_partition_has_a_majority() {
 }
 
 #[test]
-fn a_lease_stands_still_while_all_nodes_are_paused() {
+fn a_lease_does_not_count_down_while_all_nodes_are_paused() {
     for node_count in [1, 3] {
         assert_lease_continues(node_count, |cluster, _| {
             (0..node_count).for_each(|node| cluster.pause(node, OUTAGE_MS));
@@ -63,7 +63,7 @@ fn a_lease_stands_still_while_all_nodes_are_paused() {
 }
 
 #[test]
-fn a_lease_stands_still_while_the_disks_are_full() {
+fn a_lease_does_not_count_down_while_the_disks_are_full() {
     assert_lease_continues(3, |cluster, leader| {
         (0..3).for_each(|node| cluster.fill_disk(node));
         cluster.propose_no_wait(leader, &vec![0; 1 << 20]);
@@ -73,7 +73,7 @@ fn a_lease_stands_still_while_the_disks_are_full() {
 }
 
 #[test]
-fn a_lease_is_not_restarted_by_the_election_of_a_node_that_has_just_started() {
+fn electing_a_freshly_restarted_node_does_not_reset_the_ttl_of_a_lease() {
     assert_lease_continues(3, |cluster, leader| {
         for follower in [(leader + 1) % 3, (leader + 2) % 3] {
             cluster.crash(follower);

@@ -35,7 +35,7 @@ fn read_in_transaction(cluster: &mut Cluster, node: usize) -> RequestId {
 }
 
 #[test]
-fn a_renewal_overtakes_queued_writes_also_when_these_are_refused() {
+fn a_lease_renewal_overtakes_queued_writes_even_when_the_queue_is_full() {
     for distance in [0, 1] {
         let (mut cluster, leader, lease) = slow_cluster();
         let node = (leader + distance) % 3;
@@ -48,7 +48,7 @@ fn a_renewal_overtakes_queued_writes_also_when_these_are_refused() {
 }
 
 #[test]
-fn a_burst_at_a_follower_waits_there_and_is_written() {
+fn a_burst_of_writes_at_a_follower_is_queued_and_succeeds() {
     let (mut cluster, leader, _) = slow_cluster();
     let puts = upload(&mut cluster, (leader + 1) % 3, 24);
     puts.iter().for_each(|put| assert!(matches!(wait(&mut cluster, *put), Reply::Written(_))));
@@ -64,7 +64,7 @@ fn a_forwarded_write_does_not_wait_for_all_direct_ones() {
 }
 
 #[test]
-fn the_reads_of_forwarded_transactions_do_not_cross_the_link() {
+fn the_reads_of_a_forwarded_transaction_are_served_by_the_follower() {
     let (mut cluster, leader, _) = slow_cluster();
     upload(&mut cluster, leader, 1);
     cluster.lose(|_, _, frame| {
@@ -79,7 +79,7 @@ fn the_reads_of_forwarded_transactions_do_not_cross_the_link() {
 }
 
 #[test]
-fn a_forwarded_transaction_is_unknown_at_a_follower_that_gets_no_entries() {
+fn a_forwarded_transaction_has_an_unknown_outcome_if_its_follower_gets_no_entries() {
     let (mut cluster, leader, _) = slow_cluster();
     let follower = (leader + 1) % 3;
     cluster.lose(move |_, to, frame| to == follower && is_append(frame));
@@ -100,7 +100,7 @@ fn a_forwarded_transaction_does_not_wait_at_a_follower_that_is_far_behind() {
 }
 
 #[test]
-fn a_follower_with_slow_syncs_is_sent_more_at_once() {
+fn a_follower_with_slow_syncs_gets_a_larger_replication_window() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     let slow = (leader + 1) % 3;

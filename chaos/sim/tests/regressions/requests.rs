@@ -51,7 +51,7 @@ fn a_pending_write_that_is_repeated_is_appended_once() {
 }
 
 #[test]
-fn a_confirmed_read_on_a_follower_ends_when_the_follower_loses_its_leader() {
+fn a_waiting_follower_read_fails_when_the_follower_loses_its_leader() {
     let mut cluster = cluster();
     let follower = (cluster.one_leader() + 1) % 3;
     cluster.lose(move |_, to, frame| to == follower && is_append(frame));
@@ -74,7 +74,7 @@ fn a_confirmed_read_on_a_follower_ends_when_the_follower_loses_its_leader() {
 
 #[test]
 #[ignore = "full tier"]
-fn a_second_of_work_that_is_committed_at_once_causes_no_election() {
+fn applying_a_backlog_for_a_whole_second_causes_no_election() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.agree(b"x", 3);

@@ -72,7 +72,7 @@ fn is_installed(cluster: &mut Cluster) -> bool {
 }
 
 #[test]
-fn an_interrupted_transfer_continues_where_it_was() {
+fn an_interrupted_snapshot_transfer_resumes_at_its_offset() {
     let (mut cluster, behind) = with_one_behind(8);
     let transfers = Transfers::watch(&mut cluster);
     transfers.lost_from.set(Some(3 * CHUNK_LEN));
@@ -148,7 +148,7 @@ fn a_leader_refuses_writes_while_four_times_the_limit_of_its_log_is_uncommitted(
 }
 
 #[test]
-fn no_more_than_two_chunks_are_sent_per_tick() {
+fn at_most_two_snapshot_chunks_are_sent_per_tick() {
     let (mut cluster, behind) = with_one_behind(40);
     let transfers = Transfers::watch(&mut cluster);
     cluster.start(behind);

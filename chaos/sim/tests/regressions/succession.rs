@@ -33,7 +33,7 @@ fn assert_lasting_leader(cluster: &mut Cluster) -> usize {
 }
 
 #[test]
-fn the_other_ordinary_voter_takes_over_as_quickly_as_ever() {
+fn a_member_that_avoids_leading_does_not_delay_failover_to_another_voter() {
     let mut cluster = cluster_with(|_| {});
     for _ in 0..6 {
         let old = cluster.one_leader();
@@ -50,7 +50,7 @@ fn the_other_ordinary_voter_takes_over_as_quickly_as_ever() {
 }
 
 #[test]
-fn it_leads_at_once_if_only_it_has_a_write_and_then_hands_over() {
+fn a_member_that_avoids_leading_is_elected_if_only_it_has_a_write_and_then_hands_over() {
     let mut cluster = cluster_with(|_| {});
     let old = cluster.one_leader();
     cluster.cut_one_way(old, 1 - old);
@@ -81,7 +81,7 @@ fn a_slow_leader_does_not_hand_over_to_members_that_avoid_leading() {
 
 #[test]
 #[ignore = "full tier"]
-fn it_keeps_leading_while_the_ordinary_voter_lacks_memory_and_that_one_says_so() {
+fn a_member_that_avoids_leading_stays_leader_while_the_preferred_voter_lacks_memory() {
     let mut cluster = cluster_with(|cluster| {
         cluster.avoid_leading(1);
         cluster.set_max_data_bytes(0, 10_000);
@@ -93,7 +93,7 @@ fn it_keeps_leading_while_the_ordinary_voter_lacks_memory_and_that_one_says_so()
 }
 
 #[test]
-fn slightly_more_memory_does_not_keep_it_leading() {
+fn a_member_that_avoids_leading_hands_over_despite_having_slightly_more_memory() {
     let mut cluster = cluster_with(|cluster| {
         for (node, bytes) in [1_000_000, 1_000_000, 1_004_096].into_iter().enumerate() {
             cluster.set_max_data_bytes(node, bytes);
@@ -106,7 +106,7 @@ fn slightly_more_memory_does_not_keep_it_leading() {
 }
 
 #[test]
-fn an_ordinary_voter_that_has_just_restarted_is_still_preferred() {
+fn a_just_restarted_voter_is_preferred_to_a_member_that_avoids_leading() {
     let mut cluster = cluster_with(|_| {});
     let old = cluster.one_leader();
     cluster.kill(1 - old);
@@ -117,7 +117,7 @@ fn an_ordinary_voter_that_has_just_restarted_is_still_preferred() {
 }
 
 #[test]
-fn a_member_whose_limit_is_too_high_for_its_machine_says_so() {
+fn a_member_warns_if_its_data_limit_is_too_high_for_its_memory() {
     let mut cluster = cluster_with(|cluster| cluster.set_machine(SMALL, 1_000_000, 1 << 40));
     let clerk = cluster.clerk();
     cluster.done(clerk, Op::put(b"long", &vec![1; 400_000]).into());
@@ -126,7 +126,7 @@ fn a_member_whose_limit_is_too_high_for_its_machine_says_so() {
 }
 
 #[test]
-fn a_leader_without_room_says_that_it_hands_over() {
+fn a_leader_out_of_memory_for_data_replies_busy_and_hands_over() {
     let mut cluster = cluster_with(|cluster| cluster.set_max_data_bytes(0, 10_000));
     let leader = cluster.one_leader();
     cluster.request(leader, Request::TransferLeader { to: Some("n1".into()) });
@@ -138,7 +138,7 @@ fn a_leader_without_room_says_that_it_hands_over() {
 }
 
 #[test]
-fn a_small_member_does_not_call_the_cluster_full_while_it_stands_in() {
+fn a_write_above_the_data_limit_of_a_temporary_leader_still_succeeds() {
     let mut cluster = cluster_with(|cluster| cluster.set_max_data_bytes(SMALL, 10_000));
     let old = cluster.one_leader();
     cluster.request(old, Request::TransferLeader { to: Some("n3".into()) });

@@ -36,7 +36,7 @@ fn assert_fast_failover(cluster: &mut Cluster) {
 
 #[test]
 #[ignore = "full tier"]
-fn timeouts_rise_with_trouble_everywhere_and_fall_after_it_with_or_without_writes() {
+fn election_timeouts_rise_while_all_nodes_are_slow_and_fall_afterwards() {
     for (slow, finding) in
         DISKS_AND_LINKS.into_iter().zip(["its disk is slow", "link to n2 and n3 is slow"])
     {
@@ -98,7 +98,7 @@ fn rare_writes_to_two_slow_followers_cause_no_further_elections() {
 }
 
 #[test]
-fn a_lost_leader_costs_one_vote_of_a_slow_follower() {
+fn failover_takes_one_term_although_it_needs_the_vote_of_a_slow_follower() {
     let losses: [fn(&mut Cluster, usize); 2] =
         [Cluster::kill, |cluster, node| cluster.pause(node, 60_000)];
     for lose in losses {
@@ -117,7 +117,7 @@ fn a_lost_leader_costs_one_vote_of_a_slow_follower() {
 }
 
 #[test]
-fn a_partition_raises_no_timeout() {
+fn a_partition_does_not_raise_election_timeouts() {
     let mut cluster = cluster();
     (0..3).for_each(|node| cluster.disconnect(node));
     cluster.run_for_ms(30_000);
@@ -137,7 +137,7 @@ fn leaders_that_hang_again_and_again_are_replaced_as_quickly_as_the_first() {
 }
 
 #[test]
-fn a_stall_of_all_nodes_at_once_costs_no_election() {
+fn a_stall_of_all_nodes_at_once_causes_no_election() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     let term = cluster.term(leader);
@@ -202,7 +202,7 @@ fn leadership_moves_ever_more_rarely_if_every_leader_becomes_slow() {
 /// The leader's disk becomes slow during a write, and the followers' disks do so shortly before
 /// their election timeouts. The term must rise only once.
 #[test]
-fn disks_that_turn_slow_just_after_the_leaders_cost_one_term() {
+fn staggered_disk_slowdown_causes_only_one_election() {
     for later_ms in [250, 280] {
         let mut cluster = cluster();
         let leader = cluster.one_leader();
@@ -236,7 +236,7 @@ fn a_lost_vote_does_not_cost_a_slow_cluster_another_term() {
 }
 
 #[test]
-fn only_a_leader_that_reaches_a_majority_denies_a_write() {
+fn only_a_leader_that_reaches_a_majority_denies_an_unauthorised_write() {
     use wire::{Op, Role, TokenHash, UserOp};
     let mut cluster = cluster();
     let leader = cluster.one_leader();

@@ -224,7 +224,7 @@ const TROUBLES: [Trouble; 6] = [
 ];
 
 #[test]
-fn a_member_that_is_down_costs_the_others_nothing() {
+fn a_member_that_is_down_causes_no_write_stalls_or_idle_load() {
     check_rows(3, &[Trouble::Down], &EVENTS[..1]);
 }
 
@@ -242,7 +242,7 @@ fn five_members_write_at_the_speed_of_the_remaining_majority() {
 
 #[test]
 #[ignore = "full tier"]
-fn a_member_catches_up_unnoticed_after_tens_of_thousands_of_writes() {
+fn a_member_catches_up_after_a_long_outage_without_stalling_writes() {
     // The log is long enough for the first outage, and the second one needs a snapshot.
     for (write_count, installs) in [(10_000, 0), (30_000, 1)] {
         let mut cluster = Cluster::in_cloud(SEED, 3, Bounds::default());
@@ -260,7 +260,7 @@ fn a_member_catches_up_unnoticed_after_tens_of_thousands_of_writes() {
 
 #[test]
 #[ignore = "full tier"]
-fn two_members_gain_on_the_log_although_reads_are_slow() {
+fn lagging_members_reduce_their_lag_although_the_leader_reads_its_disk_slowly() {
     let mut cluster = Cluster::in_cloud(SEED, 5, Bounds::default());
     let leader = cluster.one_leader();
     let absent = [(leader + 1) % 5, (leader + 2) % 5];
@@ -286,7 +286,7 @@ fn two_members_gain_on_the_log_although_reads_are_slow() {
 
 #[test]
 #[ignore = "full tier"]
-fn reads_are_not_paced_while_writers_wait_for_them() {
+fn snapshot_reads_are_not_throttled_while_writers_wait_for_the_transfer() {
     let (mut cluster, leader, behind) = with_absent_member();
     cluster.set_read_ms(leader, 50);
     cluster.start(behind);
@@ -300,7 +300,7 @@ fn reads_are_not_paced_while_writers_wait_for_them() {
 
 #[test]
 #[ignore = "full tier"]
-fn leases_run_while_commits_are_slow_but_steady() {
+fn leases_expire_while_commits_are_slow_but_steady() {
     let mut cluster = Cluster::in_cloud(SEED, 3, Bounds::default());
     let leader = cluster.one_leader();
     cluster.write(leader, &Op::put_leased(b"leased", b"v", NewLease::Ttl { ttl_ms: 5_000 }));
@@ -320,7 +320,7 @@ fn leases_run_while_commits_are_slow_but_steady() {
 }
 
 #[test]
-fn a_member_whose_name_is_lost_is_dialled_at_its_last_address() {
+fn a_member_whose_name_does_not_resolve_is_dialled_at_its_last_address() {
     let mut cluster = Cluster::in_cloud(SEED, 3, Bounds::default());
     let leader = cluster.one_leader();
     let nameless = (leader + 1) % 3;
@@ -332,7 +332,7 @@ fn a_member_whose_name_is_lost_is_dialled_at_its_last_address() {
 }
 
 #[test]
-fn slow_reads_take_a_small_share_of_the_time_and_the_disk_is_blamed() {
+fn slow_disk_reads_for_catch_up_are_throttled_and_reported() {
     let mut cluster = Cluster::in_cloud(SEED, 3, Bounds::default());
     let leader = cluster.one_leader();
     let absent = (leader + 1) % 3;
@@ -382,7 +382,7 @@ fn with_transfer() -> (Cluster, usize, usize) {
 
 #[test]
 #[ignore = "full tier"]
-fn a_member_that_catches_up_slows_only_those_who_write_much() {
+fn only_heavy_writers_are_throttled_while_a_member_catches_up() {
     let (mut cluster, leader, _) = with_transfer();
     let mut uploads = Vec::new();
     for _ in 0..30 {
@@ -399,7 +399,7 @@ fn a_member_that_catches_up_slows_only_those_who_write_much() {
 
 #[test]
 #[ignore = "full tier"]
-fn writers_of_middle_size_are_slowed_before_a_member_is_given_up() {
+fn medium_writes_are_throttled_too_when_a_lagging_member_keeps_falling_behind() {
     let (mut cluster, leader, behind) = with_transfer();
     cluster.set_bytes_per_ms(behind, 30);
     // These use up the credit of the follower.
@@ -437,7 +437,7 @@ fn the_log_is_not_kept_for_a_member_that_even_light_writers_outrun() {
 
 #[test]
 #[ignore = "full tier"]
-fn leases_do_not_run_while_commits_wait_for_a_transfer() {
+fn leases_do_not_expire_while_commits_wait_for_a_snapshot_transfer() {
     let (mut cluster, leader, _) = with_transfer();
     cluster.write(leader, &Op::put_leased(b"leased", b"v", NewLease::Ttl { ttl_ms: 3_000 }));
     cluster.run_for_ms(100);
