@@ -42,7 +42,7 @@ use limits::{
     DESCRIPTORS_MIN, POLL_EVENTS_MAX, STOP_FLUSH_MAX, TURN_POLLS_MAX, clients_max, incoming_max,
 };
 use links::resolver::Resolver;
-use links::seeds::Seeds;
+use links::seeds::Bootstrap;
 use links::{ConnectionAction, Links};
 use mio::event::Event as Readiness;
 use mio::unix::SourceFd;
@@ -100,7 +100,7 @@ pub(crate) struct Parts {
     /// 128 random bits.
     pub(crate) first_session: SessionId,
     /// The addresses of `--peer`.
-    pub(crate) seeds: Vec<Address>,
+    pub(crate) bootstrap_addresses: Vec<Address>,
     /// The process's limit of open files.
     pub(crate) descriptors: u64,
     /// Memory that this process may use, in bytes, if known.
@@ -131,7 +131,7 @@ pub(crate) struct Server {
     /// Refusals already logged, and when. A refused peer keeps reconnecting.
     refusals: BTreeMap<String, Instant>,
     resolver: Resolver,
-    seeds: Seeds,
+    bootstrap: Bootstrap,
     signals: Signals,
     signalled: Option<Signal>,
     log: Log,
@@ -178,7 +178,7 @@ impl Server {
             election_ticks,
             seed,
             first_session,
-            seeds,
+            bootstrap_addresses,
             descriptors,
             memory,
             start,
@@ -221,7 +221,7 @@ impl Server {
             greeting_slots: Default::default(),
             refusals: BTreeMap::new(),
             resolver: Resolver::new(waker),
-            seeds: Seeds::new(seeds),
+            bootstrap: Bootstrap::new(bootstrap_addresses),
             signals,
             signalled: None,
             log,
@@ -265,7 +265,7 @@ impl Server {
             peer: self.node.hello(None),
         };
         let certificates = self.certificates.as_ref();
-        self.seeds.greet(
+        self.bootstrap.greet(
             &hello,
             certificates.map(Certificates::client),
             certificates.is_some_and(|certificates| certificates.or_plain),
@@ -496,7 +496,7 @@ impl Server {
         self.node.unreached =
             others.filter(|voter| !self.network.is_connected(*voter, Purpose::Control)).collect();
         self.node.count_peer_bytes(std::mem::take(&mut self.network.peer_bytes));
-        if self.seeds.take_answers(|hello| self.node.greeted(hello)) {
+        if self.bootstrap.take_answers(|hello| self.node.greeted(hello)) {
             self.update_members(now);
         }
         if self.next_check <= now {

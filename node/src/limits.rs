@@ -354,7 +354,7 @@ pub(crate) const FILES_MEASURED_EVERY_US: u64 = 100_000;
 
 /// The pause between two greetings to an address of `--peer`, in microseconds. An operator who
 /// starts the nodes one by one hardly waits.
-pub const SEED_RETRY_US: u64 = 1_000_000;
+pub const BOOTSTRAP_RETRY_US: u64 = 1_000_000;
 
 /// Syncs that can wait take at most one of this many parts of a node's time. So do the scrub, and
 /// reads for followers.

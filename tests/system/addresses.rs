@@ -54,8 +54,8 @@ fn members_that_have_all_moved_reconnect_through_one_bootstrap_address() {
         node.run_args = ["--listen-peer".to_owned(), node.peer_addr.clone()].into();
     }
     let first = cluster.nodes[0].peer_addr.clone();
-    for (number, seed) in [(0, &other.nodes[0].peer_addr), (1, &first), (2, &first)] {
-        cluster.nodes[number].run_args.extend(["--peer".to_owned(), seed.clone()]);
+    for (number, bootstrap_address) in [(0, &other.nodes[0].peer_addr), (1, &first), (2, &first)] {
+        cluster.nodes[number].run_args.extend(["--peer".to_owned(), bootstrap_address.clone()]);
     }
     // The members that know an address start first, and repeat their greeting until it is answered.
     cluster.start_node(2);

@@ -46,7 +46,7 @@ pub(crate) struct Host {
     /// Whether lookups of this machine's name hang, even while its node is up.
     pub(crate) is_nameless: bool,
     /// The bootstrap address (`--peer`) with which the node is started.
-    pub(crate) seed: Option<Address>,
+    pub(crate) bootstrap_address: Option<Address>,
     /// Whether the machine is powered off, so that it does not even refuse connections.
     pub(crate) has_no_power: bool,
     pub(crate) clock: Clock,
@@ -138,7 +138,7 @@ impl Host {
             address: Address::first(node),
             names: Names::default(),
             is_nameless: false,
-            seed: None,
+            bootstrap_address: None,
             has_no_power: true,
             clock: Clock::new(plan.clocks[node].rate_permille),
             paused_until_us: 0,

@@ -190,7 +190,9 @@ impl World {
             }
             Event::Progress { packet } => peers::progress(self, packet),
             Event::Receipt { packet } => peers::receipt(self, packet),
-            Event::GreetSeed { node, incarnation } => moves::greet_seed(self, node, incarnation),
+            Event::GreetBootstrapAddress { node, incarnation } => {
+                moves::greet_bootstrap_address(self, node, incarnation)
+            }
             Event::FindUnreached => moves::connect_unreached(self),
             Event::Install { node, level, down_us } => {
                 programs::install(self, node, level, down_us)

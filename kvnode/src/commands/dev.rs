@@ -66,7 +66,7 @@ pub(crate) fn dev(args: &DevArgs) -> Result<(), Failure> {
         advertise_client: None,
         advertise_peer: None,
         advertise_http: None,
-        seeds: Vec::new(),
+        bootstrap_addresses: Vec::new(),
     };
     let tuning =
         Tuning { logging: args.logging.clone(), insecure: args.insecure, ..Tuning::default() };

@@ -44,7 +44,7 @@ pub(crate) struct Addresses {
     pub(crate) advertise_client: Option<Address>,
     pub(crate) advertise_peer: Option<Address>,
     pub(crate) advertise_http: Option<Address>,
-    pub(crate) seeds: Vec<Address>,
+    pub(crate) bootstrap_addresses: Vec<Address>,
 }
 
 pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
@@ -79,7 +79,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
         advertise_client: advertise_client.clone(),
         advertise_peer: advertise_peer.clone(),
         advertise_http: advertise_http.clone(),
-        seeds: peer.clone(),
+        bootstrap_addresses: peer.clone(),
     };
     match serve(dir, &identity, &addresses, &args.tuning, signals, |_| {})? {
         End::Stopped => Ok(()),
@@ -337,7 +337,7 @@ pub(crate) fn start(
         first_session: SessionId(
             session.into_iter().fold(0, |bits, next| bits << 64 | u128::from(next)),
         ),
-        seeds: addresses.seeds.clone(),
+        bootstrap_addresses: addresses.bootstrap_addresses.clone(),
         descriptors,
         memory,
         start: Instant::now(),

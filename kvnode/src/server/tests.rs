@@ -27,7 +27,7 @@ pub(crate) fn server(dir: &std::path::Path) -> Box<Server> {
         advertise_client: None,
         advertise_peer: None,
         advertise_http: None,
-        seeds: Vec::new(),
+        bootstrap_addresses: Vec::new(),
     };
     let tuning = Tuning { max_log_bytes: Some(LogBytes::Above(1 << 20)), ..Tuning::default() };
     let signals = Signals::block(crate::server::signals::OnHangup::Stop).unwrap();

@@ -2,7 +2,7 @@
 //! them is where the others expect it. Otherwise the operator starts them with `--peer`.
 
 use node::Node;
-use node::limits::SEED_RETRY_US;
+use node::limits::BOOTSTRAP_RETRY_US;
 
 use crate::clients::clerks;
 use crate::faults::effects::Effect;
@@ -37,7 +37,7 @@ pub(crate) fn move_machines(world: &mut World, nodes: &[usize], exchange: bool, 
     }
     if nodes.len() == world.hosts.len() {
         let first = world.hosts[nodes[0]].address;
-        nodes[1..].iter().for_each(|node| world.hosts[*node].seed = Some(first));
+        nodes[1..].iter().for_each(|node| world.hosts[*node].bootstrap_address = Some(first));
         clerks::restart_clerks(world);
     }
 }
@@ -72,7 +72,7 @@ pub(crate) fn connect_unreached(world: &mut World) {
     while !unreached.is_empty() {
         let Some(node) = found.get(next).copied() else {
             let isolated = unreached.remove(0);
-            world.hosts[isolated].seed = Some(world.hosts[first].address);
+            world.hosts[isolated].bootstrap_address = Some(world.hosts[first].address);
             process::kill(world, isolated, Death::Process, None);
             process::start(world, isolated);
             found.push(isolated);
@@ -94,17 +94,19 @@ pub(crate) fn connect_unreached(world: &mut World) {
 
 /// Sends a node's greeting to its bootstrap address (`--peer`), and schedules a retry if it is not
 /// answered.
-pub(crate) fn greet_seed(world: &mut World, node: usize, incarnation: u64) {
+pub(crate) fn greet_bootstrap_address(world: &mut World, node: usize, incarnation: u64) {
     let host = &world.hosts[node];
-    let Some(seed) =
-        host.seed.filter(|_| host.incarnation == incarnation && host.process.is_some())
+    let Some(bootstrap_address) = host
+        .bootstrap_address
+        .filter(|_| host.incarnation == incarnation && host.process.is_some())
     else {
         return;
     };
-    let machine = world.addresses.machine(seed);
+    let machine = world.addresses.machine(bootstrap_address);
     let host = &world.hosts[machine];
-    let is_there =
-        host.process.is_some() && host.address == seed && host.refuses_until_us <= world.now_us;
+    let is_there = host.process.is_some()
+        && host.address == bootstrap_address
+        && host.refuses_until_us <= world.now_us;
     if is_there
         && world.network.is_open_both_ways(node, machine)
         && !process::is_paused(world, node)
@@ -114,12 +116,18 @@ pub(crate) fn greet_seed(world: &mut World, node: usize, incarnation: u64) {
             return; // the answer says so
         }
         if links::exchange_hellos(world, node, machine, None) {
-            record!(world, "n{} has found n{} at {}", node + 1, machine + 1, seed.for_peers());
+            record!(
+                world,
+                "n{} has found n{} at {}",
+                node + 1,
+                machine + 1,
+                bootstrap_address.for_peers()
+            );
             world.report.effects[Effect::SeedAnswered] += 1;
             let now = world.hosts[machine].clock.instant(world.now_us);
             world.network.peer_links(machine, node).dial_now(now);
             return links::serve_links(world, machine);
         }
     }
-    world.after(SEED_RETRY_US, Event::GreetSeed { node, incarnation });
+    world.after(BOOTSTRAP_RETRY_US, Event::GreetBootstrapAddress { node, incarnation });
 }

@@ -102,9 +102,9 @@ pub(crate) fn start(world: &mut World, node: usize) {
     turn(world, node, TurnKind::Start);
     next_tick(world, node, incarnation);
     links::start_links(world, node);
-    if world.hosts[node].seed.is_some() {
+    if world.hosts[node].bootstrap_address.is_some() {
         let busy_us = world.hosts[node].paused_until_us.saturating_sub(now_us);
-        world.after(busy_us + 1_000, Event::GreetSeed { node, incarnation });
+        world.after(busy_us + 1_000, Event::GreetBootstrapAddress { node, incarnation });
     }
     if recovery::rests_paused(world, node) {
         pause(world, node, u64::MAX / 2);

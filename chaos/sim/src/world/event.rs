@@ -65,7 +65,7 @@ pub(crate) enum Event {
         peer: usize,
     },
     /// A node sends a greeting to its bootstrap address (`--peer`).
-    GreetSeed {
+    GreetBootstrapAddress {
         node: usize,
         incarnation: u64,
     },

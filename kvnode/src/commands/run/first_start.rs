@@ -114,8 +114,9 @@ pub(crate) fn prepare(args: &RunArgs, signals: &Signals) -> Result<ControlFlow<(
     }
     let own = cluster.0.iter().find(|(listed, _)| listed == name).map(|(_, address)| address);
     let others = cluster.0.iter().filter(|(listed, _)| listed != name).cloned();
-    let members: Vec<_> =
-        others.chain(args.addresses.peer.iter().map(|seed| (seed.host(), seed.clone()))).collect();
+    let members: Vec<_> = others
+        .chain(args.addresses.peer.iter().map(|address| (address.host(), address.clone())))
+        .collect();
     let token = cluster_token.as_deref().unwrap_or_default();
     let founder = own.map(|_| wanted(cluster, name, token)).transpose()?;
     // If that fails, the node can still join.

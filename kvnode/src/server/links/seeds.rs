@@ -8,7 +8,7 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use node::limits::SEED_RETRY_US;
+use node::limits::BOOTSTRAP_RETRY_US;
 use wire::address::Address;
 use wire::{Hello, PeerHello, Refused, RefusedReason};
 
@@ -16,7 +16,7 @@ use crate::commands::join::greet;
 use crate::exit::{Exit, Failure, OrExit};
 
 #[derive(Default)]
-pub(crate) struct Seeds {
+pub(crate) struct Bootstrap {
     addresses: Vec<Address>,
     answers: Option<Receiver<Answer>>,
     /// The last problem that was logged for each address. It is not logged again with every
@@ -29,9 +29,9 @@ struct Answer {
     outcome: anyhow::Result<Result<PeerHello, Refused>>,
 }
 
-impl Seeds {
-    pub(crate) fn new(addresses: Vec<Address>) -> Seeds {
-        Seeds { addresses, ..Seeds::default() }
+impl Bootstrap {
+    pub(crate) fn new(addresses: Vec<Address>) -> Bootstrap {
+        Bootstrap { addresses, ..Bootstrap::default() }
     }
 
     /// Starts to greet the addresses. `or_plain`: every second time without TLS.
@@ -49,7 +49,7 @@ impl Seeds {
             let greet =
                 move || greet_until_answered(&address, &hello, tls.as_ref(), or_plain, &sender);
             std::thread::Builder::new()
-                .name("seed".to_owned())
+                .name("bootstrap".to_owned())
                 .spawn(greet)
                 .or_exit(Exit::Io, || "cannot start a thread")?;
         }
@@ -125,7 +125,7 @@ fn greet_until_answered(
             return;
         }
         // sleeps because there is no notification when the address begins to answer
-        std::thread::sleep(Duration::from_micros(SEED_RETRY_US));
+        std::thread::sleep(Duration::from_micros(BOOTSTRAP_RETRY_US));
     }
 }
 
@@ -150,14 +150,14 @@ mod tests {
     #[test]
     fn an_address_that_does_not_answer_is_logged_once() {
         let (sender, answers) = channel();
-        let mut seeds = Seeds { answers: Some(answers), ..Seeds::default() };
+        let mut bootstrap = Bootstrap { answers: Some(answers), ..Bootstrap::default() };
         let address: Address = "h:1".parse().expect("an address");
         for why in ["timed out", "connection refused"] {
             sender
                 .send(Answer { address: address.clone(), outcome: Err(anyhow::anyhow!(why)) })
                 .expect("it is received");
-            assert!(!seeds.take_answers(|_| Ok(())));
-            assert_eq!(seeds.logged, [(address.clone(), "no answer yet".to_owned())], "{why}");
+            assert!(!bootstrap.take_answers(|_| Ok(())));
+            assert_eq!(bootstrap.logged, [(address.clone(), "no answer yet".to_owned())], "{why}");
         }
     }
 }
