@@ -41,8 +41,8 @@ use idle::IdleConnections;
 use limits::{
     DESCRIPTORS_MIN, POLL_EVENTS_MAX, STOP_FLUSH_MAX, TURN_POLLS_MAX, clients_max, incoming_max,
 };
+use links::bootstrap::Bootstrap;
 use links::resolver::Resolver;
-use links::seeds::Bootstrap;
 use links::{ConnectionAction, Links};
 use mio::event::Event as Readiness;
 use mio::unix::SourceFd;

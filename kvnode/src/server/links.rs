@@ -1,8 +1,8 @@
 //! The outgoing connections to all peers, three to each: what is due, and when to log that a peer
 //! is lost or back.
 
-pub(crate) mod resolver; // name lookups
-pub(crate) mod seeds; // the addresses of `--peer`
+pub(crate) mod bootstrap;
+pub(crate) mod resolver; // name lookups // the addresses of `--peer`
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
