@@ -3,7 +3,7 @@
 use std::fmt;
 use std::process::ExitCode;
 
-/// Documented for scripts and units.
+/// The exit codes of `kvnode`. They are documented, and scripts and systemd units rely on them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Exit {
     Usage = 64,
@@ -48,7 +48,7 @@ impl fmt::Display for Failure {
 
 /// Adds an exit code and a context to an error.
 pub(crate) trait OrExit<T> {
-    /// The message becomes "`doing`: the error".
+    /// Converts an error to a `Failure` with the code `exit` and the message "`doing`: the error".
     fn or_exit<C: fmt::Display + Send + Sync + 'static>(
         self,
         exit: Exit,

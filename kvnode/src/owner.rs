@@ -7,14 +7,14 @@ use std::path::Path;
 
 use nix::unistd::{Gid, Uid, User, getgrouplist, setegid, seteuid, setgroups};
 
-/// Restores the previous effective user and group when it is dropped. If root has not started this
-/// process, it changes nothing.
+/// A guard that restores the previous effective user and group when it is dropped. If root has not
+/// started this process, it changes nothing.
 #[must_use]
 pub(crate) struct ActingAs(Uid, Gid);
 
 impl ActingAs {
-    /// The owner of the data in `dir`, or else of `dir` or its nearest existing parent. Root stays
-    /// root if that user cannot reach it, as with a copy in `/root`.
+    /// Switches to the owner of the data in `dir`, or else of `dir` or its nearest existing parent.
+    /// Root stays root if that user cannot reach it, as with a copy in `/root`.
     pub(crate) fn owner_of(dir: &Path) -> ActingAs {
         let previous = ActingAs::caller();
         let identity = std::path::absolute(dir.join("identity")).unwrap_or_default();
@@ -35,8 +35,9 @@ impl ActingAs {
         previous
     }
 
-    /// The owner for new data in `dir`. If root has made that directory in one of another user, and
-    /// it is still empty, it is given to that user, as if the command itself had made it.
+    /// Switches to the user who should own new data in `dir`. If root has made that directory in
+    /// one of another user, and it is still empty, it is given to that user, as if the command
+    /// itself had made it.
     pub(crate) fn owner_of_new(dir: &Path) -> ActingAs {
         if let Ok(own) = dir.symlink_metadata()
             && own.is_dir()
@@ -50,7 +51,8 @@ impl ActingAs {
         ActingAs::owner_of(dir)
     }
 
-    /// The user who has started this process, for the other files that its command line names.
+    /// Switches back to the user who has started this process, for the other files that its command
+    /// line names.
     pub(crate) fn caller() -> ActingAs {
         let previous = ActingAs(Uid::effective(), Gid::effective());
         switch(Uid::current(), Gid::current());
@@ -64,7 +66,8 @@ impl Drop for ActingAs {
     }
 }
 
-/// In a container, root may lack the capability or the user. It then stays root.
+/// Sets the effective user and group, if root has started this process. In a container, root may
+/// lack the capability or the user. It then stays root.
 fn switch(user: Uid, group: Gid) {
     if Uid::current().is_root() && user != Uid::effective() {
         let _ = seteuid(Uid::current()).and_then(|()| setegid(group)).and_then(|()| seteuid(user));

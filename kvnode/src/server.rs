@@ -76,30 +76,34 @@ const HTTP_LISTENER: Token = Token(2);
 const SIGNALS: Token = Token(3);
 const WAKER: Token = Token(4);
 
+/// Everything that a `Server` is built from.
 pub(crate) struct Parts {
     pub(crate) node: Node,
     pub(crate) cluster_id: ClusterId,
-    /// That for clients, that for peers, and perhaps one for HTTP.
+    /// The listeners for clients, for peers and optionally for HTTP, in this order.
     pub(crate) listeners: Vec<Listener>,
     pub(crate) signals: Signals,
     pub(crate) log: Log,
-    /// `None`: without TLS.
+    /// The TLS certificates, or `None` without TLS.
     pub(crate) certificates: Option<Certificates>,
     pub(crate) trace: Option<ApplyTrace>,
     pub(crate) audit: Option<AuditLog>,
     pub(crate) self_check: Option<SelfCheck>,
-    /// The patterns of `--node-names` and `--http-hosts`.
+    /// The patterns of `--node-names`, which say what names the certificates of new members may
+    /// have.
     pub(crate) node_names: Vec<String>,
+    /// The patterns of `--http-hosts`: further host names under which HTTP is served.
     pub(crate) http_hosts: Vec<String>,
-    /// For log lines.
+    /// The name of this node, for log lines.
     pub(crate) name: String,
     pub(crate) tick: Duration,
     pub(crate) heartbeat_ticks: u32,
     pub(crate) election_ticks: u32,
+    /// The seed for the jitter of reconnections.
     pub(crate) seed: u64,
-    /// 128 random bits.
+    /// The random id from which the sessions of HTTP writes are counted.
     pub(crate) first_session: SessionId,
-    /// The addresses of `--peer`.
+    /// The addresses of `--peer`, which are greeted at the start to find members that have moved.
     pub(crate) bootstrap_addresses: Vec<Address>,
     /// The process's limit of open files.
     pub(crate) descriptors: u64,
@@ -114,19 +118,19 @@ pub(crate) struct Server {
     node: Node,
     network: Network,
     links: Links,
-    /// Indexed by mio token.
+    /// The listening sockets, indexed by their mio tokens.
     listeners: Vec<Listener>,
     clients_max: usize,
     incoming_max: usize,
-    /// Which connection to close when a listener is full, by `ListenerKind`.
+    /// The candidates for closing when a listener is full, indexed by `ListenerKind`.
     idle: [IdleConnections; 2],
-    /// `accept` ran out of time with connections still waiting.
+    /// Whether `accept` ran out of time with connections still waiting.
     has_more_to_accept: bool,
     closed_log: RateLimitedLog,
-    /// Connections closed because of a refusal or an error of the other side.
+    /// The number of connections closed because of a refusal or an error of the other side.
     refused_count: u64,
     error_limits: ErrorLimits,
-    /// By `ListenerKind`.
+    /// The counts of connections that have not greeted yet, indexed by `ListenerKind`.
     greeting_slots: [GreetingSlots; 2],
     /// Refusals already logged, and when. A refused peer keeps reconnecting.
     refusals: BTreeMap<String, Instant>,
@@ -142,9 +146,9 @@ pub(crate) struct Server {
     cluster_id: ClusterId,
     clock: Clock,
     releaser: Releaser,
-    /// The role that was logged last.
+    /// Whether the role that was logged last is that of leader.
     leads: bool,
-    /// Every write over HTTP is a session of its own. The first is drawn at random.
+    /// The counter for session ids of HTTP writes. Every such write has a session of its own.
     next_session: SessionId,
     /// Request bytes read in this turn.
     request_bytes: usize,
@@ -153,8 +157,8 @@ pub(crate) struct Server {
     self_check: Option<SelfCheck>,
     watchdog: Watchdog,
     due: Vec<ConnectionAction>,
-    /// The cluster has given the place of a lost member to this new disk. This member has said so:
-    /// its address and name.
+    /// The member that has invited this unused node to replace a lost one. Setting it stops the
+    /// server.
     invited_by: Option<(String, String)>,
 }
 
@@ -303,6 +307,7 @@ impl Server {
         self.clock.wait(now).min(until_due.unwrap_or(Duration::MAX))
     }
 
+    /// Polls the sockets for up to `wait`, and queues the connections that are ready.
     fn take_events(&mut self, events: &mut Events, wait: Duration) -> Result<(), Failure> {
         let mut wait = Some(wait);
         for _ in 0..TURN_POLLS_MAX {
@@ -377,8 +382,8 @@ impl Server {
         let time = if kind == ListenerKind::Peer { Duration::MAX } else { self.network.slice };
         // A connection with more to read is queued again, for the next turn.
         let mut count = self.network.queues(kind).ready.len();
-        // Those that find this turn full are first in the next. Otherwise one client could fill
-        // every turn.
+        // Connections that find this turn full are first in the next. Otherwise one client could
+        // fill every turn.
         let mut postponed = Vec::new();
         work_for(time, || {
             let Some(key) = self.network.next_ready(kind) else { return false };
@@ -481,7 +486,7 @@ impl Server {
         }
     }
 
-    /// The timers of the server itself. Call it after a tick.
+    /// Runs the periodic work of the server, such as timeouts and retries. Call it after a tick.
     fn run_timers(&mut self, now: Instant) {
         self.watchdog.ping(now);
         self.retry_http(now);
@@ -517,7 +522,8 @@ impl Server {
         }
     }
 
-    /// Reacts to what `Node::drive` has found.
+    /// Handles the events that `Node::drive` has produced: logs them, disconnects refused peers and
+    /// updates the links.
     fn handle_node_events(&mut self, now: Instant) {
         while let Some((peer, purpose)) = self.network.overflowed.pop_first() {
             self.node.messages_lost(peer, purpose);
@@ -546,8 +552,8 @@ impl Server {
         }
     }
 
-    /// Closes the connections queued for that: all of peers, and those of clients for a limited
-    /// time.
+    /// Closes the connections in the closing queues: all those of peers, and those of clients for a
+    /// limited time.
     fn close_ended(&mut self, now: Instant) {
         for (kind, time) in
             [(ListenerKind::Peer, Duration::MAX), (ListenerKind::Client, self.network.slice)]
@@ -562,6 +568,7 @@ impl Server {
         }
     }
 
+    /// Dials, pings and closes the outgoing connections for which that is due.
     fn serve_links(&mut self, now: Instant) {
         let mut due = std::mem::take(&mut self.due);
         self.links.poll(|peer| self.node.peer_timeout(peer), now, &mut due);
@@ -733,7 +740,7 @@ impl From<NodeError> for Failure {
     }
 }
 
-/// The exit code and message for an error that stops the node.
+/// Returns the exit code and message for an error that stops the node.
 pub(crate) fn fatal(error: &NodeError) -> Failure {
     match error {
         NodeError::Store(StoreError::Corrupt { .. }) => Exit::Corrupt.with_message(error),

@@ -34,7 +34,7 @@ impl Node {
         Node::start_by(dir, Command::new(KVNODE))
     }
 
-    /// `command` ends in the program.
+    /// Starts `kvnode dev` by appending its arguments to `command`, which must run `kvnode`.
     fn start_by(dir: &tempfile::TempDir, mut command: Command) -> Node {
         command
             .args(["dev", "--listen-client", "127.0.0.1:0", "--data-dir"])
@@ -66,7 +66,7 @@ impl Node {
         node
     }
 
-    /// The address after these words in its log.
+    /// Waits until the node logs `words`, and returns the address that follows them.
     fn said_address(&self, words: &str) -> String {
         self.wait_for_line(words);
         address_after(&std::fs::read_to_string(&self.process.log_file).unwrap(), words).unwrap()
@@ -131,7 +131,7 @@ impl Client {
         client
     }
 
-    /// Retries, for a node that may refuse clients for a moment.
+    /// Connects to a node, and retries for as long as it refuses clients.
     fn connect_with_retries(node: &Node) -> Client {
         let start = Instant::now();
         loop {
@@ -323,7 +323,7 @@ fn requests_may_be_pipelined_or_arrive_byte_by_byte() {
     assert_eq!(client.reply().0, 7);
 }
 
-/// The hello of n2 to n1.
+/// Returns the hello of n2 to n1.
 fn n2() -> PeerHello {
     PeerHello {
         node: NodeId(2),
@@ -469,7 +469,7 @@ fn a_log_that_nobody_reads_stops_neither_the_node_nor_its_end() {
     let mut client = Client::connect(&node);
     expect_done(client.put(b"k", b"v"));
     // Each of these signals is a line of 100 bytes: more than the pipe and the buffer of the node
-    // have room for.
+    // can hold.
     let mut log_much = || {
         for _ in 0..6000 {
             node.process.signal(Signal::SIGUSR1).unwrap();

@@ -16,13 +16,15 @@ use time::{Duration, OffsetDateTime};
 use crate::config::flags::{CertsArgs, CertsCommand, Cluster};
 use crate::exit::{Exit, Failure, OrExit, say};
 
+/// How long the certificate of a CA is valid.
 const CA_VALID: Duration = Duration::days(3650);
-/// For certificates of nodes and clients.
+/// How long the certificate of a node, gateway or client is valid.
 const VALID: Duration = Duration::days(365);
-/// The clocks of other machines may be behind.
+/// How far a new certificate is backdated, because the clocks of other machines may be behind.
 const BEGINS_BEFORE: Duration = Duration::hours(1);
 
-/// To the nodes that it dials, a node is a client.
+/// The extended key usages of a node's certificate. A node is a TLS server, and also a client of
+/// the nodes that it dials.
 const NODE_PURPOSES: [ExtendedKeyUsagePurpose; 2] =
     [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
 
@@ -44,6 +46,7 @@ pub(crate) fn certs(command: &CertsCommand) -> Result<(), Failure> {
     }
 }
 
+/// Issues or renews the certificate of the node `name`, and prints how to use it.
 fn node(args: &CertsArgs, name: &str, hosts: &[String]) -> Result<(), Failure> {
     let old = args.certs_dir.join(format!("node-{name}.crt"));
     if hosts.is_empty() && old.exists() {
@@ -66,7 +69,8 @@ fn node(args: &CertsArgs, name: &str, hosts: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Its certificate is not for dialling, so it opens no port of a node.
+/// Issues the certificate with which a gateway serves its clients. It is not valid for client
+/// authentication, so it gives no access to a node.
 fn server(args: &CertsArgs, name: &str, hosts: &[String]) -> Result<(), Failure> {
     let purposes = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let file = sign(args, &format!("server-{name}"), name, hosts.to_vec(), purposes)?;
@@ -74,7 +78,7 @@ fn server(args: &CertsArgs, name: &str, hosts: &[String]) -> Result<(), Failure>
     Ok(())
 }
 
-/// Its certificate has no name that can be checked, so it is of no use to a node.
+/// Issues the certificate of a client. It has no host name, so it cannot be used to pose as a node.
 fn client(args: &CertsArgs, name: &str) -> Result<(), Failure> {
     let file = sign(
         args,
@@ -87,6 +91,7 @@ fn client(args: &CertsArgs, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Creates a CA in `dir` unless one exists. `next` is advice to print after the result.
 fn init(dir: &Path, next: &str) -> Result<(), Failure> {
     std::fs::create_dir_all(dir)
         .or_exit(Exit::Io, || format!("cannot create {}", dir.display()))?;
@@ -114,8 +119,8 @@ fn init(dir: &Path, next: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Makes `FILE.crt`, and `FILE.key` unless it is there: then this renews the certificate. Returns
-/// the file that has both and all CAs.
+/// Issues `FILE.crt` for the key in `FILE.key`, which is generated if it is missing. Returns the
+/// path of `FILE.pem`, which bundles the certificate, the key and all CAs.
 fn sign(
     args: &CertsArgs,
     file: &str,
@@ -169,7 +174,8 @@ fn sign(
     Ok(all.to_string())
 }
 
-/// Returns the certificate in PEM. Its issuer is the CA in the file `cas` that has this key.
+/// Signs a certificate and returns it as PEM. The issuer is the CA in the file `cas` that belongs
+/// to `ca_key`.
 fn issue(
     params: &CertificateParams,
     key: &KeyPair,
@@ -218,8 +224,8 @@ fn missing_key(dir: &Path) -> Failure {
     Exit::Config.with_message(format!("{} is missing; {next}", dir.join("ca.key").display()))
 }
 
-/// The content of a CA's certificate, except its validity period. The name differs for each key, so
-/// that an old and a new CA can be told apart.
+/// Returns the content of a CA's certificate, except its validity period. The name differs for each
+/// key, so that an old and a new CA can be told apart.
 fn ca(key: &KeyPair) -> CertificateParams {
     let mut params = CertificateParams::default();
     let id: String =
@@ -235,8 +241,8 @@ fn valid_for(time: Duration) -> (OffsetDateTime, OffsetDateTime) {
     (now - BEGINS_BEFORE, now + time)
 }
 
-/// The key in a file, which is made if it is missing, for its owner only. Returns whether it is
-/// new.
+/// Reads the private key in `path`, or generates it in a file that only its owner can read. Also
+/// returns whether the key is new.
 fn key(path: &Path) -> Result<(KeyPair, bool), Failure> {
     let cannot = |error: io::Error| {
         Exit::Io.with_message(format!("cannot write {}: {error}", path.display()))

@@ -16,7 +16,8 @@ use crate::server::signals::{OnHangup, Signals};
 
 const NAME: &str = "n1";
 
-/// Part of the identity, but never dialled: a cluster of one has no peers.
+/// The peer address in the node's identity. It is never dialled, because a cluster of one has no
+/// peers.
 const PEER_ADDR: &str = "127.0.0.1:7217";
 
 pub(crate) fn dev(args: &DevArgs) -> Result<(), Failure> {
@@ -24,7 +25,7 @@ pub(crate) fn dev(args: &DevArgs) -> Result<(), Failure> {
         Signals::block(OnHangup::Stop).or_exit(Exit::Internal, || "cannot block signals")?;
     let address =
         |text: &str| text.parse::<Address>().map_err(|error| Exit::Internal.with_message(error));
-    // Dropping it deletes the directory.
+    // Dropping `_temporary` deletes the directory.
     let (_temporary, dir) = match &args.data_dir {
         Some(dir) => (None, dir.clone()),
         None => {

@@ -16,7 +16,7 @@ use crate::commands::init::refuse_earlier_build;
 use crate::config::flags::DumpArgs;
 use crate::exit::{Exit, Failure, OrExit};
 
-/// Longer keys are cut.
+/// The number of bytes of a key that are printed. Longer keys are truncated.
 const KEY_SHOWN_MAX: usize = 120;
 
 pub(crate) fn dump(args: &DumpArgs) -> Result<(), Failure> {
@@ -48,6 +48,7 @@ pub(crate) fn dump(args: &DumpArgs) -> Result<(), Failure> {
     }
 }
 
+/// The result of a dump, which decides the exit code.
 enum Verdict {
     Good,
     /// No damage was found, but the output could not be written.
@@ -63,8 +64,8 @@ struct Printer<W: Write> {
     unwritten: Option<io::Error>,
     seen_anything: bool,
     damage: Vec<String>,
-    /// A bad batch with nothing good after it yet. At the end of the log it is a torn write, which
-    /// the next start cuts off.
+    /// The description of a bad batch that no intact batch has followed yet. At the end of the log
+    /// it is a torn write, which the next start cuts off.
     torn: Option<String>,
     /// An incomplete record of the snapshot's content.
     partial: Vec<u8>,
@@ -144,6 +145,7 @@ impl<W: Write> Printer<W> {
                 self.line(format!("{name} ({file_len} bytes) without a header"))
             }
             Record::Batch { offset, header, intact } => {
+                // An intact batch after a bad one proves that the bad one was not a torn write.
                 if *intact {
                     self.damage.extend(self.torn.take());
                 }
@@ -337,7 +339,7 @@ impl<W: Write> Printer<W> {
     }
 }
 
-/// An entry on one line: `i7/t3 put key=colour value(4)`.
+/// Formats a log entry on one line: `i7/t3 put key=colour value(4)`.
 fn entry(index: Index, header: &EntryHeader, payload: &[u8]) -> String {
     let id = header.meta(index).id();
     let what = match header.kind {
@@ -543,7 +545,7 @@ fn new_lease(lease: NewLease) -> String {
     }
 }
 
-/// Bytes on one line, with control characters escaped.
+/// Formats bytes on one line, with control characters escaped.
 fn bytes(bytes: &[u8]) -> String {
     let shown = &bytes[..bytes.len().min(KEY_SHOWN_MAX)];
     let escaped = shown.escape_ascii().to_string().replace(' ', "\\x20");

@@ -13,14 +13,14 @@ use wire::{AccessToken, TokenHash};
 use crate::exit::{Exit, Failure, OrExit};
 use crate::owner::ActingAs;
 
-/// In the data directory.
+/// The name of the file in the data directory that holds the hash of the first admin's token.
 const FILE: &str = "first-admin";
 
-/// Shorter tokens could be guessed.
+/// The minimum length of a token that the operator supplies. Shorter tokens could be guessed.
 const TOKEN_LEN_MIN: usize = 32;
 
-/// Keeps the hash of the token in `file` for the first start. If there is no such file, it is made,
-/// with a new token.
+/// Stores the hash of the token from `file` in the data directory `dir`, and returns it. If `file`
+/// does not exist, it is created with a new token.
 pub(crate) fn keep(dir: &Path, file: &Path) -> Result<TokenHash, Failure> {
     let token = read_or_make(file)?;
     let path = dir.join(FILE);
@@ -68,7 +68,8 @@ fn read_or_make(file: &Path) -> Result<AccessToken, Failure> {
     }
 }
 
-/// `None`: `kvnode init` had no such option.
+/// Reads the hash of the first admin's token from the data directory. Returns `None` if the
+/// directory was initialised without `--admin-token-file`.
 pub(crate) fn read(dir: &Path) -> Result<Option<TokenHash>, Failure> {
     let path = dir.join(FILE);
     let text = match std::fs::read(&path) {

@@ -10,21 +10,24 @@ use raft::Index;
 
 use crate::exit::{Exit, Failure};
 
-/// The beginning of 2026, since 1970.
+/// The start of the year 2026 as Unix time. First positions are counted from this moment.
 const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 
-/// Leaves as many positions again below 2^53, where numbers in JSON stop being exact. The clock
-/// reaches it in 2168.
+/// The highest first position. It leaves as many positions again below 2^53, where numbers in JSON
+/// stop being exact. The clock reaches it in 2168.
 const POSITION_MAX: u64 = 1 << 52;
 
-/// The least distance from the last position of the source: a second of the clock.
+/// The minimum gap between the last position of the old data and the first position of the new
+/// cluster. It equals one second of the clock.
 const GAP_MIN: u64 = 1_000_000;
 
 /// By how much the clock of the machine that made a backup may be ahead.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
 
-/// `given`: by `--position`. `last`: the position of the source. `made`: when the source was made,
-/// since 1970, or zero.
+/// Chooses the first position of a new cluster: `given` by `--position`, or else from the clock.
+///
+/// `last` is the last position of the old data, and `made` is the Unix time of its backup, or zero.
+/// Fails if `given` or the clock is out of range. May sleep for up to a second.
 pub(crate) fn choose(given: Option<u64>, last: Index, made: Duration) -> Result<Index, Failure> {
     match given {
         Some(given) if last.0 < given && given <= POSITION_MAX => Ok(Index(given)),
@@ -43,7 +46,8 @@ pub(crate) fn choose(given: Option<u64>, last: Index, made: Duration) -> Result<
     }
 }
 
-/// The position, and the time until the clock reaches it. `None`: the clock cannot be right.
+/// Returns the first position for the Unix time `now`, and how long the clock needs to reach it.
+/// Returns `None` if the clock must be wrong.
 fn by_clock(now: Duration, last: Index, made: Duration) -> Option<(Index, Duration)> {
     let clock = u64::try_from(now.checked_sub(EPOCH)?.as_micros()).ok()?;
     let position = clock.max(last.0.checked_add(GAP_MIN)?);

@@ -41,6 +41,8 @@ pub(crate) fn found(dir: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Connects to the node that waits in `dir`. Fails if the directory is already initialised, or if
+/// no node listens within `START_MAX`.
 fn connect(dir: &Path) -> Result<UnixStream, Failure> {
     let began = Instant::now();
     let shown = dir.display();
@@ -77,16 +79,16 @@ fn address(dir: &Path) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(format!("kvnode-found-{}-{}", dir.dev(), dir.ino()))
 }
 
-/// The command that founds a cluster in this directory, from any working directory.
+/// Returns the command that founds a cluster in this directory, from any working directory.
 pub(crate) fn command(dir: &Path) -> String {
     let dir = std::path::absolute(dir).unwrap_or(dir.to_owned());
     format!("kvnode found --data-dir {}", cli::words::join([dir.as_os_str()]))
 }
 
-/// Where a waiting node gets these requests.
+/// The Unix socket on which an empty node listens for `kvnode found`.
 pub(crate) struct FoundListener(UnixListener);
 
-/// A `kvnode found` that waits for its answer.
+/// The connection of a `kvnode found` command that waits for the node's answer.
 pub(crate) struct FoundRequest(UnixStream);
 
 impl FoundListener {
@@ -96,7 +98,8 @@ impl FoundListener {
         Ok(FoundListener(listener))
     }
 
-    /// The next request of root or of this user, unless its command was interrupted. Never blocks.
+    /// Accepts the next connection of `kvnode found` without blocking. Returns `None` if there is
+    /// none, if its command was interrupted, or if it comes from neither root nor the node's user.
     pub(crate) fn accept(&self) -> Option<FoundRequest> {
         let (mut stream, _) = self.0.accept().ok()?;
         stream.set_nonblocking(true).ok()?;
@@ -105,6 +108,7 @@ impl FoundListener {
             FoundRequest(stream).refuse("only root and the user of the node may found a cluster");
             return None;
         }
+        // The command never sends anything, so a read only succeeds once it has hung up.
         let is_waiting = stream.read(&mut [0]).err()?.kind() == io::ErrorKind::WouldBlock;
         is_waiting.then_some(FoundRequest(stream))
     }

@@ -83,7 +83,7 @@ fn join(args: &InitArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The identity of a new member.
+/// Returns the identity of a member that joins a running cluster with this invitation.
 pub(crate) fn joined(invitation: &Invitation, name: &str, disk_id: DiskId) -> Identity {
     let member = |member: &Member| InitialMember {
         id: member.id,
@@ -109,7 +109,8 @@ pub(crate) fn create_disk(dir: &Path) -> Result<RealDisk, Failure> {
     RealDisk::create(dir).or_exit(Exit::Io, || format!("cannot create {}", dir.display()))
 }
 
-/// Returns false if another `init` was faster.
+/// Initialises the directory with an identity and, for a first member, the first log entry. Returns
+/// false if another `init` was faster.
 pub(crate) fn write(
     dir: &Path,
     disk: &mut RealDisk,
@@ -137,6 +138,8 @@ pub(crate) fn open_disk(dir: &Path) -> Result<RealDisk, Failure> {
     RealDisk::open(dir).or_exit(Exit::Io, || format!("cannot open {}", dir.display()))
 }
 
+/// Reads the identity of a directory, or returns `None` if it is not initialised. An interrupted
+/// recovery is completed first, and an interrupted restore is an error.
 pub(crate) fn read_identity(dir: &Path, disk: &mut impl Disk) -> Result<Option<Identity>, Failure> {
     if dir.join(RESTORING).exists() {
         let _lock = lock(dir)?;
@@ -193,7 +196,8 @@ pub(crate) fn lock(dir: &Path) -> Result<LockGuard, Failure> {
     })
 }
 
-/// The identity for these arguments, with a new disk id.
+/// Returns the identity of the first member `name` of a new cluster, with a new disk id. Fails if
+/// `cluster` does not list that name.
 pub(crate) fn wanted(cluster: &Cluster, name: &str, token: &str) -> Result<Identity, Failure> {
     let members: Vec<InitialMember> = (1..)
         .zip(&cluster.0)
@@ -236,8 +240,8 @@ pub(crate) fn random_id() -> Result<u128, Failure> {
     Ok(u128::from_le_bytes(id))
 }
 
-/// The directory is initialised already: succeeds if the arguments are the same, or no longer
-/// matter.
+/// Checks a repeated `kvnode init` against the identity that the directory already has. Succeeds if
+/// the arguments are the same, or no longer matter.
 fn compare(dir: &Path, present: &Identity, wanted: &Identity) -> Result<(), Failure> {
     let differences = differences(present, wanted);
     if differences.is_empty() {
@@ -265,6 +269,7 @@ fn compare(dir: &Path, present: &Identity, wanted: &Identity) -> Result<(), Fail
     )))
 }
 
+/// Describes each argument of `kvnode init` in which two identities differ.
 fn differences(present: &Identity, wanted: &Identity) -> Vec<String> {
     let mut differences = Vec::new();
     if present.name != wanted.name {
@@ -288,6 +293,8 @@ fn differences(present: &Identity, wanted: &Identity) -> Vec<String> {
             differences.push(format!("--cluster: it has {}={} too", member.name, member.peer_addr));
         }
     }
+    // The cluster id is a hash of the members and the token. With equal members, only the token can
+    // have changed it.
     if differences.iter().all(|difference| difference.starts_with("--name"))
         && present.cluster_id != wanted.cluster_id
     {

@@ -12,15 +12,15 @@ use wire::{DecodeError, Frame, FrameBuffer, Hello, Invitation};
 
 use crate::exit::{Exit, Failure};
 
-/// For connecting, and for each read.
+/// The timeout for connecting to a member, and for each read of its answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// How long refusals are not final: a member may learn of a new one a little later than the
-/// operator.
+/// How long a refused request to join is retried, because a member may learn of the new member a
+/// little later than the operator does.
 const LEARN_MAX: Duration = Duration::from_secs(1);
 
 /// Asks the members at these addresses until one gives an invitation. With TLS the certificate of
-/// each must name what stands beside its address.
+/// each member must contain the name that is paired with its address.
 pub(crate) fn invitation(
     members: &[(Address, String)],
     name: &str,

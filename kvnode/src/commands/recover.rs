@@ -35,7 +35,7 @@ pub(crate) fn recover(args: &RecoverArgs) -> Result<(), Failure> {
 
 // Comparing.
 
-/// An intact directory.
+/// An intact data directory of a surviving member, with the log that was found in it.
 struct Copy<'a> {
     dir: &'a Path,
     identity: Identity,
@@ -65,7 +65,8 @@ impl fmt::Display for Copy<'_> {
     }
 }
 
-/// Prints what each directory has, and how to continue with the best.
+/// Prints how far the log of each directory reaches, and the command that recovers from the best
+/// one.
 fn compare(dirs: &[PathBuf]) -> Result<(), Failure> {
     let mut copies = Vec::new();
     let mut damaged = Vec::new();
@@ -179,7 +180,7 @@ fn make_cluster(
     Ok(())
 }
 
-/// The identity of the only member of a new cluster.
+/// Returns the identity of the only member of a new cluster.
 pub(crate) fn only_member(
     node: NodeId,
     name: &str,
@@ -199,7 +200,8 @@ pub(crate) fn only_member(
     })
 }
 
-/// Writes the first member of a new cluster that begins at `position`. The directory is locked.
+/// Writes the first member of a new cluster that begins at `position`. The caller must hold the
+/// lock of the directory.
 pub(crate) fn found(
     mut survivor: Survivor,
     position: Index,
@@ -239,7 +241,7 @@ pub(crate) fn next_steps(dir: &Path, Index(position): Index) -> String {
     )
 }
 
-/// The identity in the directory of a stopped node, which is locked.
+/// Locks the directory of a stopped node, and returns its identity with the lock.
 fn stopped(dir: &Path) -> Result<(Identity, LockGuard), Failure> {
     let identity = existing_identity(dir)?;
     let lock = lock(dir)?;

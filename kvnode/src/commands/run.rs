@@ -36,7 +36,7 @@ use crate::server::{Certificates, Listener, Parts, SelfCheck, Server, fatal, not
 /// Interval of retries while this machine does not have the listen address yet.
 const LISTEN_RETRY_MS: u16 = 1000;
 
-/// Where a node listens, the addresses that it announces, and those of `--peer`.
+/// The addresses that a node listens on, those that it advertises, and its bootstrap addresses.
 pub(crate) struct Addresses {
     pub(crate) listen_client: Address,
     pub(crate) listen_peer: Address,
@@ -94,7 +94,8 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
     }
 }
 
-/// The identity in a directory that must have one.
+/// Reads the identity of a data directory. Fails with advice if the directory was never
+/// initialised.
 pub(crate) fn existing_identity(dir: &Path) -> Result<Identity, Failure> {
     let identity = if dir.is_dir() { read_identity(dir, &mut open_disk(dir)?)? } else { None };
     identity.ok_or_else(|| {
@@ -132,13 +133,14 @@ pub(crate) fn serve(
 /// Why a node no longer runs.
 pub(crate) enum End {
     Stopped,
-    /// The member with this address and name expects a new disk here, and this one is new.
+    /// The node has never used its directory, and this member of a formed cluster has invited it to
+    /// join.
     Invited((String, String)),
-    /// Only a restart can repair this.
+    /// The node has found damage in its files that only a restart can repair.
     Damaged(Failure),
 }
 
-/// What to do with a directory that cannot be repaired.
+/// Returns advice for the operator of a directory that cannot be repaired.
 fn advice(dir: &Path, identity: &Identity) -> String {
     let promised =
         open_disk(dir).ok().and_then(|mut disk| Promised::read(&mut disk, identity).ok());
@@ -167,7 +169,8 @@ fn restart() -> Failure {
     Exit::Io.with_error(anyhow::Error::new(error).context("cannot start again; start this node"))
 }
 
-/// The path keeps the name of the process, but an upgrade may have replaced its file.
+/// Returns a path that runs this program again. The original path is preferred because it keeps the
+/// name of the process, but an upgrade may have replaced that file.
 pub(crate) fn own_program() -> PathBuf {
     let path = std::env::current_exe().ok().filter(|path| path.exists());
     path.unwrap_or_else(|| "/proc/self/exe".into())
@@ -356,7 +359,7 @@ pub(crate) fn start(
     Ok(Started::Running { server: Box::new(server), _lock: lock })
 }
 
-/// A running node, or a request to stop that came first.
+/// The result of `start`: a running server, unless a signal stopped the node during the start.
 pub(crate) enum Started {
     Stopped,
     Running { server: Box<Server>, _lock: data::LockGuard },
@@ -374,8 +377,10 @@ impl Started {
     }
 }
 
-/// Opens a listening socket and determines the address to announce. `None`: asked to stop while our
-/// own name did not resolve.
+/// Opens a listening socket, and returns it with the address to advertise.
+///
+/// Retries while the name does not resolve or the machine lacks the address, and returns `None` if
+/// a signal stops the node meanwhile.
 pub(crate) fn listen(
     who: &str,
     listen: &Address,
@@ -420,7 +425,7 @@ pub(crate) fn listen(
     Ok(Some((listener, announced)))
 }
 
-/// Where this machine reaches a listening socket.
+/// Returns the address at which local clients reach a listening socket: loopback for a wildcard.
 pub(crate) fn reachable(socket: SocketAddr) -> SocketAddr {
     if socket.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, socket.port()).into() } else { socket }
 }
@@ -442,7 +447,7 @@ fn listen_failure(who: &str, listen: &Address, socket: SocketAddr, error: &io::E
     }
 }
 
-/// The exit code and message if the state cannot be loaded.
+/// Returns the exit code and message if the state cannot be loaded.
 pub(crate) fn load_failure(dir: &Path, error: &NodeError) -> Failure {
     match error {
         NodeError::Snapshot(error) => open_failure(dir, error),
@@ -473,8 +478,8 @@ pub(crate) fn open_failure(dir: &Path, error: &OpenError) -> Failure {
     exit.with_message(format!("{}/{error}", dir.display()))
 }
 
-/// Every connection needs a file descriptor: raises the limit to what the system allows, and
-/// returns it.
+/// Raises the limit of open files as far as the system allows, and returns the limit. Every
+/// connection needs a file descriptor.
 fn raise_descriptor_limit() -> u64 {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return 1024 };
     if hard <= soft {

@@ -1,5 +1,6 @@
-//! `kvnode config check`: what a start needs besides valid settings. It changes no file and takes
-//! no lock, so it can run beside the node. It does not read the log, which the scrub checks.
+//! `kvnode config check`: checks the files, addresses and certificates that a start would need. It
+//! changes no file and takes no lock, so it can run beside the node. It does not read the log,
+//! which the scrub checks.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
@@ -75,8 +76,9 @@ fn check_directory(dir: &Path, args: &FirstStartArgs) -> Result<Option<Identity>
     }
 }
 
-/// The node itself may use the ports, and a name may resolve again by the next start, so neither is
-/// an error.
+/// Checks that the node could listen on its addresses, and would not be exposed without TLS. The
+/// node itself may use the ports, and a name may resolve again by the next start, so neither is an
+/// error.
 fn check_addresses(identity: &Identity, args: AddressArgs, tuning: &Tuning) -> Result<(), Failure> {
     let own = identity.members.iter().find(|member| member.id == identity.node);
     let peer = args.listen_peer.or_else(|| own?.peer_addr.parse().ok());
@@ -124,7 +126,7 @@ fn can_append(path: &Path) -> io::Result<()> {
     }
 }
 
-/// With the rights of the effective user.
+/// Checks whether the effective user may access `path` in this mode.
 fn access(path: &Path, mode: AccessFlags) -> io::Result<()> {
     Ok(faccessat(AT_FDCWD, path, mode, AtFlags::AT_EACCESS)?)
 }

@@ -1,4 +1,4 @@
-//! The configuration file of `kvnode run`: TOML, one key for each flag. The crate `flags` alone
+//! The configuration file of `kvnode run`: TOML, one key for each flag. The module `flags` alone
 //! defines names, types and defaults. Each value is parsed like that of its flag, and then replaces
 //! the default of the flag for this process. So flags and environment override it, and a new flag
 //! is a new key.
@@ -18,7 +18,7 @@ use toml::de::{DeTable, DeValue};
 use crate::config::flags::definition;
 use crate::exit::{Exit, Failure};
 
-/// The settings in a file. Without a file there are none.
+/// The settings read from a configuration file. Empty if no file is given.
 #[derive(Default, Debug)]
 pub(crate) struct ConfigFile {
     pub(crate) path: Option<PathBuf>,
@@ -32,10 +32,10 @@ struct Setting {
 }
 
 impl ConfigFile {
-    /// Reads the file that these arguments of the process name, or its environment.
+    /// Reads the file named by `--config` in `arguments`, or by `KVNODE_CONFIG`.
     pub(crate) fn named_by(arguments: &[OsString]) -> Result<ConfigFile, Failure> {
-        // The file may have what is required. Other errors are found again, and reported, when the
-        // whole command line is parsed.
+        // Required flags may be set in the file, so none is required yet. Other errors are found
+        // again, and reported, when the whole command line is parsed.
         let matches = definition(|flag| flag.required(false)).try_get_matches_from(arguments).ok();
         let name = matches
             .as_ref()
@@ -82,13 +82,13 @@ impl ConfigFile {
         }
     }
 
-    /// `FILE:LINE` of a setting, if it is in the file.
+    /// Returns `FILE:LINE` of a setting, if it is in the file.
     pub(crate) fn place(&self, key: &str) -> Option<String> {
         Some(format!("{}:{}", self.path.as_ref()?.display(), self.settings.get(key)?.line))
     }
 }
 
-/// The flags of `run`, or those that `config` has for it.
+/// Returns the parsed flags of `kvnode run` or `kvnode config`, and `None` for other subcommands.
 pub(crate) fn run_flags(matches: &ArgMatches) -> Option<&ArgMatches> {
     match matches.subcommand()? {
         ("run", flags) => Some(flags),
@@ -97,14 +97,15 @@ pub(crate) fn run_flags(matches: &ArgMatches) -> Option<&ArgMatches> {
     }
 }
 
-/// The flags of `run` that a file can set.
+/// Returns the flags of `run` that a file can set.
 pub(crate) fn settings() -> Vec<Arg> {
     let command = definition(|flag| flag);
     let run = command.find_subcommand("run").expect("it is defined");
     run.get_arguments().filter(|flag| flag.get_long() != Some("config")).cloned().collect()
 }
 
-/// The line that sets this flag to its default, or to the name of its value if it has none.
+/// Returns the TOML line that sets this flag to its default, or to the name of its value if it has
+/// none.
 pub(crate) fn example(flag: &Arg) -> String {
     let defaults: Vec<String> = flag
         .get_default_values()
@@ -120,7 +121,7 @@ pub(crate) fn example(flag: &Arg) -> String {
     }
 }
 
-/// The line that sets this flag to these values.
+/// Returns the TOML line that sets this flag to these values.
 pub(crate) fn assignment(flag: &Arg, values: Vec<String>) -> String {
     let is_number = |text: &str| {
         text == "N" || text.parse::<i64>().is_ok_and(|number| number.to_string() == text)
@@ -135,7 +136,8 @@ pub(crate) fn assignment(flag: &Arg, values: Vec<String>) -> String {
     if is_list { format!("{key} = [{values}]") } else { format!("{key} = {values}") }
 }
 
-/// Returns the errors with their lines, in their order.
+/// Parses a configuration file into its settings. Fails with all errors and their line numbers, in
+/// the order of the file.
 fn parse(text: &str) -> Result<BTreeMap<String, Setting>, Vec<(usize, String)>> {
     let line = |at: &Range<usize>| text[..at.start].matches('\n').count() + 1;
     let table = DeTable::parse(text).map_err(|error| {
@@ -165,8 +167,8 @@ fn parse(text: &str) -> Result<BTreeMap<String, Setting>, Vec<(usize, String)>> 
     if errors.is_empty() { Ok(settings) } else { Err(errors) }
 }
 
-/// Every key and value, and where the value is. Keys in sections are `SECTION.KEY`: there is no
-/// such setting, but the error can name a similar one.
+/// Flattens a TOML table into its keys, each with the byte range of its value and the value. Keys
+/// in sections are `SECTION.KEY`: there is no such setting, but the error can name a similar one.
 fn entries<'a>(
     section: &str,
     table: &'a DeTable<'_>,
@@ -181,7 +183,7 @@ fn entries<'a>(
     table.iter().flat_map(entry).collect()
 }
 
-/// The correct line, if this one is wrong only because its value has no quotes.
+/// Returns `line` with its value in quotes, if missing quotes are its only error.
 fn quoted(line: &str) -> Option<String> {
     let (key, value) = line.split_once('=')?;
     let value = value.split('#').next().unwrap_or_default().trim();
@@ -190,8 +192,8 @@ fn quoted(line: &str) -> Option<String> {
         .then_some(quoted)
 }
 
-/// The values of a key, as they would follow its flag. `source` is the value as it is written in
-/// the file.
+/// Validates the TOML value of `key`, and converts it to the arguments of the corresponding flag.
+/// `source` is the value as it is written in the file.
 fn values(
     flags: &[Arg],
     key: &str,
@@ -241,7 +243,7 @@ fn values(
     }
 }
 
-/// Why a flag refuses its value.
+/// Extracts from clap's error the reason why a value is invalid.
 fn reason(error: &clap::Error) -> String {
     match (std::error::Error::source(error), error.get(ContextKind::ValidValue)) {
         (Some(source), _) => source.to_string(),
@@ -277,6 +279,7 @@ mod tests {
         assert!(command.get_matches_from(["test"]).get_flag("quiet"));
     }
 
+    /// Checks that `packaging/kvnode.toml` lists every setting with its help and default.
     /// `UPDATE_GOLDENFILES=1` writes the file.
     #[test]
     fn the_packaged_file_shows_every_default() {

@@ -2,9 +2,6 @@
 //! the flag wins, and an empty variable is unset. Those of `recover` and `restore` have none: these
 //! commands must not run by accident. The flags of `run` are also the keys of its configuration
 //! file: see `kvnode/src/config/file.rs`.
-//!
-//! This is a crate of its own because `kvnode` is optimised even for tests, and the code that clap
-//! derives takes long to optimise.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,8 +11,8 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use wire::address::{Address, parse_member, parse_name};
 use wire::limits::MEMBERS_MAX;
 
-/// `kvnode` without arguments prints help. It does not start a server: a forgotten configuration
-/// must not start a cluster of one.
+/// The help that `kvnode` prints when it has no arguments. It does not start a server: a forgotten
+/// configuration must not start a cluster of one.
 pub(crate) const HINT: &str = "\
 kvnode: a replica of a replicated key/value store.
 
@@ -82,7 +79,7 @@ pub(crate) enum Command {
     Dump(DumpArgs),
 }
 
-/// Both have the flags of `run`, none of them required: see `definition`.
+/// The subcommands of `kvnode config`. `definition` gives them the flags of `run`, all optional.
 #[derive(Subcommand, Debug)]
 pub(crate) enum ConfigCommand {
     /// Check the configuration file, the environment, these flags and the files that they name, as
@@ -267,7 +264,7 @@ pub(crate) struct AddressArgs {
     pub(crate) peer: Vec<Address>,
 }
 
-/// TLS: one file with everything, or three, or none.
+/// The TLS options: either one file with certificate, key and CA, or three separate files.
 #[derive(Args, Clone, Default, Debug)]
 pub(crate) struct TlsArgs {
     /// Use TLS for all connections. FILE has the certificate and key of this node, and the
@@ -367,7 +364,7 @@ pub(crate) struct Tuning {
     pub(crate) audit_log: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) logging: LogArgs,
-    /// For the status of the node: see `wire::client::status::NodeSetup::settings`.
+    /// The settings that the node reports in its status, as `NodeSetup::settings`.
     #[arg(skip)]
     pub(crate) reported: Vec<String>,
     /// The configuration files that `kvnode run` has read. `None` for other commands.
@@ -470,8 +467,8 @@ pub(crate) struct DumpArgs {
     pub(crate) data_dir: PathBuf,
 }
 
-/// The whole command line. `change` can change the flags of `run`; `config` gets them as they are
-/// then.
+/// Builds clap's definition of the command line. `change` is applied to each flag of `run`, and the
+/// subcommands of `config` get copies of the changed flags.
 pub(crate) fn definition(change: impl FnMut(Arg) -> Arg) -> clap::Command {
     let command = Cli::command().mut_subcommand("run", |run| run.mut_args(change));
     let run = command.find_subcommand("run").expect("it is defined above");
@@ -481,7 +478,7 @@ pub(crate) fn definition(change: impl FnMut(Arg) -> Arg) -> clap::Command {
     }))
 }
 
-/// A warning for each `KVNODE_` variable that no subcommand reads.
+/// Returns a warning for each `KVNODE_` variable that no subcommand reads.
 pub(crate) fn unknown_variables() -> Vec<String> {
     fn known(command: &clap::Command) -> Vec<&str> {
         let own = command.get_arguments().filter_map(|flag| flag.get_env()?.to_str());
@@ -490,8 +487,8 @@ pub(crate) fn unknown_variables() -> Vec<String> {
     cli::unknown_variables("KVNODE_", &known(&Cli::command()))
 }
 
-/// Ways to say one thing, which exclude each other. The way of the stronger source counts: flags,
-/// then variables, then the file.
+/// Pairs of mutually exclusive groups of flags. If both groups are set, the stronger source wins:
+/// flags, then variables, then the file.
 const ALTERNATIVES: [[&[&str]; 2]; 2] = [
     [&["tls"], &["tls-cert", "tls-key", "tls-ca"]],
     [&["join"], &["cluster", "cluster-token", "admin-token-file"]],
@@ -512,7 +509,8 @@ fn is_on_command_line(name: &str) -> bool {
     })
 }
 
-/// Whether a flag or a variable of this process excludes this setting of the configuration file.
+/// Returns whether a flag or a variable of this process excludes this setting of the configuration
+/// file.
 pub(crate) fn is_overridden(flag: &Arg) -> bool {
     let variable =
         |name: &str| std::env::var_os(format!("KVNODE_{}", name.to_uppercase().replace('-', "_")));
@@ -536,7 +534,8 @@ fn without_void_variables(command: clap::Command) -> clap::Command {
 }
 
 impl TlsArgs {
-    /// `None` without TLS. An error names what is missing.
+    /// Returns the paths of the TLS files, or `None` without TLS. Fails if the flags are incomplete
+    /// or conflict.
     pub(crate) fn files(&self) -> Result<Option<tls::Files>, String> {
         let given = [
             ("--tls-cert", &self.tls_cert),
@@ -577,14 +576,14 @@ impl Default for Tuning {
     }
 }
 
-/// `--max-log-bytes`.
+/// The value of `--max-log-bytes`: the size of the log above which a snapshot is taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LogBytes {
     Never,
     Above(u64),
 }
 
-/// `--cluster`: the members in order of name.
+/// The value of `--cluster`: the names and peer addresses of the members, sorted by name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Cluster(pub(crate) Vec<(String, Address)>);
 
@@ -626,8 +625,8 @@ fn parse_log_bytes(text: &str) -> Result<LogBytes, String> {
     if text == "-1" { Ok(LogBytes::Never) } else { parse_size(text).map(LogBytes::Above) }
 }
 
-/// A single word must be a level. `Targets` would take any other for a part of the program, and log
-/// nothing else.
+/// Parses the filter of `--log`. A single word must be a level, because `Targets` would take any
+/// other word for a module, and log nothing else.
 fn parse_levels(text: &str) -> Result<Targets, String> {
     let is_level = |word: &str| !word.is_empty() && word.parse::<LevelFilter>().is_ok();
     match text

@@ -8,8 +8,9 @@ use bytesize::ByteSize;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::unistd::{SysconfVar, sysconf};
 
-/// Keys and values may use a quarter. Installing a snapshot from the leader needs as much again;
-/// the rest is for connections, cached log entries and fragmentation.
+/// The divisor of the process's memory that gives the default of `--max-data-bytes`. Installing a
+/// snapshot from the leader needs as much again; the rest is for connections, cached log entries
+/// and fragmentation.
 const PARTS: u64 = 4;
 
 /// Returns the limit for keys and values, as given or the default, and the memory of this process.
@@ -42,9 +43,11 @@ pub(crate) struct Releaser {
 }
 
 impl Releaser {
-    /// Releasing a whole history at once could take longer than an election timeout.
+    /// How far the state must shrink before memory is released. Releasing a whole history at once
+    /// could take longer than an election timeout.
     const STEP_BYTES: u64 = 32 << 20;
 
+    /// Notes the size of the state, and releases memory if it is `STEP_BYTES` below its peak.
     pub(crate) fn follow(&mut self, state_bytes: u64) {
         self.peak_bytes = self.peak_bytes.max(state_bytes);
         if state_bytes + Releaser::STEP_BYTES <= self.peak_bytes {
@@ -59,7 +62,7 @@ impl Releaser {
     }
 }
 
-/// The smallest limit that applies to this process, and its source.
+/// Returns the smallest memory limit that applies to this process, and its source.
 fn limit() -> Option<(u64, &'static str)> {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let rlimit = |resource| getrlimit(resource).ok().map(|(soft, _)| soft);
@@ -86,21 +89,22 @@ pub(crate) fn system(variable: SysconfVar) -> Option<u64> {
     sysconf(variable).ok().flatten().and_then(|number| u64::try_from(number).ok())
 }
 
-/// Physical memory that this process has now.
+/// Returns the resident memory of this process, in bytes.
 pub(crate) fn resident() -> Option<u64> {
     let pages: u64 =
         fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse().ok()?;
     pages.checked_mul(system(SysconfVar::PAGE_SIZE)?)
 }
 
-/// The smallest limit of the process's control groups and their parents. `groups` is the content of
-/// /proc/self/cgroup.
+/// Returns the smallest memory limit of the process's control groups and their parents. `groups` is
+/// the content of /proc/self/cgroup.
 fn control_groups(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let mut limits = Vec::new();
     for line in groups.lines() {
         let mut fields = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
         let (root, files) = match controllers {
+            // cgroup v2 lists no controllers.
             "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"][..]),
             _ if controllers.split(',').any(|controller| controller == "memory") => {
                 ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"][..])

@@ -13,18 +13,20 @@ use crate::commands::run::own_program;
 use crate::config::file::ConfigFile;
 use crate::exit::{Exit, Failure, OrExit, warn};
 
-/// Set by a node that checks itself. The user and the unit's own variables are then right already.
+/// The environment variable that a node sets when it runs `kvnode config check` on itself. The user
+/// and the unit's own variables are then right already.
 pub(crate) const RUN_BY_NODE: &str = "KVRAFT_RUN_BY_NODE";
 
-/// Set once the process has the environment of the service.
+/// The environment variable that marks a process as already having the environment of the service.
 const ENTERED: &str = "KVRAFT_SERVICE_ENTERED";
 
 pub(crate) fn is_run_by_node() -> bool {
     std::env::var_os(RUN_BY_NODE).is_some()
 }
 
-/// If the flags name the directory or the file of a service, replaces this process by one with the
-/// variables of that service. The parser of the command line takes them only from the process.
+/// Re-executes this process with the environment of a systemd service, if the flags name the data
+/// directory or configuration file of one. The parser of the command line takes them only from the
+/// process.
 pub(crate) fn enter(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure> {
     let is_given = flags.value_source("data_dir") != Some(ValueSource::DefaultValue);
     let path = flags.get_one::<PathBuf>("data_dir").filter(|_| is_given).or(file.path.as_ref());
@@ -49,12 +51,13 @@ pub(crate) fn enter(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure
     Err(command.env(ENTERED, "1").exec()).or_exit(Exit::Io, || "cannot run this program again")
 }
 
-/// The settings in the environment file of a service.
+/// Returns the settings in the environment file of a service.
 pub(crate) fn variables(service: &Service) -> io::Result<Vec<(String, String)>> {
     std::fs::read_to_string(service.environment_file()).map(|text| parse(&text))
 }
 
-/// Knows the comments, continued lines and quoted values of `EnvironmentFile=`, but no escapes.
+/// Parses the `KVNODE_` variables of an environment file. Supports the comments, continued lines
+/// and quoted values of `EnvironmentFile=`, but no escapes.
 fn parse(text: &str) -> Vec<(String, String)> {
     let variable = |line: &str| {
         let (name, value) =

@@ -10,7 +10,7 @@ use crate::config::file::{ConfigFile, assignment, example, settings};
 use crate::config::flags::{AddressArgs, FirstStartArgs, Tuning};
 use crate::exit::{Exit, Failure, say};
 
-/// `kvnode config show`: a configuration file that has the same effect.
+/// Runs `kvnode config show`, which prints the effective settings as a configuration file.
 pub(crate) fn show(flags: &ArgMatches, file: &ConfigFile) {
     for flag in settings() {
         let values = values(&flag, flags);
@@ -32,9 +32,10 @@ fn values(flag: &Arg, flags: &ArgMatches) -> Vec<String> {
         .collect()
 }
 
-/// The settings for the status of the node. `kvcli` compares them, and passes them on to new
-/// members.
+/// Returns the settings that the node reports in its status. `kvcli` compares them, and passes them
+/// on to new members.
 pub(crate) fn reported(flags: &ArgMatches, file: &ConfigFile) -> Vec<String> {
+    // These concern only this member or its first start, and so are not passed on.
     const OWN: [&str; 8] = [
         "data-dir",
         "name",
@@ -59,8 +60,8 @@ pub(crate) fn reported(flags: &ArgMatches, file: &ConfigFile) -> Vec<String> {
     settings().iter().filter_map(setting).take(wire::limits::MEMBERS_MAX).collect()
 }
 
-/// Whether a name is one of a setting such as `--http-hosts`. One `*` in a pattern stands for any
-/// text. Case does not matter, as in DNS.
+/// Returns whether `name` matches one of the patterns of a setting such as `--http-hosts`. One `*`
+/// in a pattern stands for any text. Case does not matter, as in DNS.
 pub(crate) fn matches_any(patterns: &[String], name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).any(|pattern| {
@@ -71,7 +72,7 @@ pub(crate) fn matches_any(patterns: &[String], name: &str) -> bool {
     })
 }
 
-/// `kvnode config check`, when no error was found.
+/// Prints the result of a `kvnode config check` that has found no error.
 pub(crate) fn say_valid(file: &ConfigFile) {
     match &file.path {
         Some(path) => say(format_args!("{} is valid", path.display())),
@@ -92,7 +93,8 @@ fn origin(flag: &Arg, flags: &ArgMatches, file: &ConfigFile) -> String {
     }
 }
 
-/// If the default is not a constant, its description ends the help of the flag.
+/// Describes the default of a flag for `kvnode config show`. If the default is not a constant, its
+/// description ends the help of the flag.
 fn default(flag: &Arg) -> String {
     let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
     match help.split_once("[default: ") {
@@ -105,13 +107,15 @@ fn default(flag: &Arg) -> String {
 /// Settings that are valid alone, but not together.
 struct Conflict {
     exit: Exit,
-    /// The keys, that to be corrected first.
+    /// The keys of the conflicting settings, beginning with the one that most likely needs
+    /// correcting.
     keys: Vec<String>,
-    /// Names flags. In the file their names are without `--`.
+    /// The error message, which names flags. Their `--` is removed if the error is in the file.
     message: String,
 }
 
-/// Checks the rules for several settings. The error names file and line, if one of them is there.
+/// Checks that the settings do not conflict with each other. The error names the file and line if a
+/// conflicting setting comes from the file.
 pub(crate) fn check(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure> {
     let cannot = |error: clap::Error| Exit::Internal.with_error(error);
     let addresses = AddressArgs::from_arg_matches(flags).map_err(cannot)?;
@@ -132,7 +136,7 @@ pub(crate) fn check(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure
     }
 }
 
-/// Checks the rules for several settings for `kvnode dev`, which has them from the environment.
+/// Checks for conflicts among the settings that `kvnode dev` takes from the environment.
 pub(crate) fn check_tuning(tuning: &Tuning) -> Result<(), Failure> {
     too_few_ticks(tuning)
         .or_else(|| incomplete_tls(tuning))
@@ -178,8 +182,8 @@ fn too_few_ticks(tuning: &Tuning) -> Option<Conflict> {
     (election < 2 * heartbeat).then_some(Conflict { exit: Exit::Usage, keys, message })
 }
 
-/// What to do instead, if everybody who reaches one of these sockets could read and write
-/// everything.
+/// Returns an error message if other machines could reach one of these sockets without TLS, and
+/// `--insecure` does not allow that.
 pub(crate) fn exposed(
     sockets: impl IntoIterator<Item = SocketAddr>,
     has_tls: bool,
@@ -225,7 +229,7 @@ fn incomplete_tls(tuning: &Tuning) -> Option<Conflict> {
     })
 }
 
-/// Others must be told an address that they can connect to.
+/// Returns a conflict if the node would advertise an address that others cannot connect to.
 fn unreachable(
     who: &str,
     listen: Option<&Address>,

@@ -6,7 +6,7 @@
 //! | `index`   | where in the log                                                                                           |
 //! | `term`    | of the entry                                                                                               |
 //! | `session` | of the client: 32 hexadecimal digits, as `kvnode dump` writes it                                           |
-//! | `seq`     | which call of the session                                                                                  |
+//! | `seq`     | which write of the session                                                                                 |
 //! | `outcome` | it ran: `done`, `deleted`, `not_found`, `swapped`, `not_swapped`, `incremented`, `committed`, `else` |
 //! |           | it changed nothing: `value_too_long`, `not_a_number`, `overflow`, `check_failed`, `write_failed`, `lease_not_found`, `lease_exists` |
 //! |           | it did not: `repeated`, for it had run before; `cached`, for a client had claimed the key; `expired`, its session is gone; `out_of_window` of its session |
@@ -34,9 +34,12 @@ use raft::Index;
 
 use crate::exit::{Exit, Failure, OrExit};
 
-/// Buffered at most, so that a start that applies a whole log does not hold all its lines.
+/// The number of buffered bytes at which the trace is flushed, so that a start that applies a whole
+/// log does not hold all its lines.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
+/// An upper bound for the length of a line, which limits the search for the last one.
 const LINE_LEN_MAX: usize = 256;
+/// The start of every line, by which a torn line is told from foreign content.
 const BEGINNING: &str = "{\"index\":";
 
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -53,7 +56,7 @@ struct Line<'a> {
 pub(crate) struct ApplyTrace {
     path: PathBuf,
     file: File,
-    /// Of the last line.
+    /// The log index in the last line of the trace.
     last: Index,
     buffer: Vec<u8>,
 }
@@ -153,8 +156,8 @@ impl ApplyTrace {
     }
 }
 
-/// The index of the last complete line, and the length of an incomplete one after it. `None`: this
-/// is not a trace file.
+/// Returns the index of the last complete line, and the length of an incomplete one after it.
+/// Returns `None` if `tail`, the end of a file, shows that it is not a trace file.
 fn end_of(tail: &[u8], is_all: bool) -> Option<(Index, usize)> {
     let whole = tail.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
     let torn = &tail[whole..];

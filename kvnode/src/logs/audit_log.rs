@@ -23,19 +23,19 @@ use serde::Serialize;
 
 use crate::exit::{Exit, Failure, OrExit};
 
-/// A line that has waited for this long is a finding.
+/// How long a line may stay unwritten before the node reports its audit log as stalled.
 const STALLED: Duration = Duration::from_secs(2);
 /// Pause after a failed write.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long a stop waits for the disk.
+/// How long a stopping node waits for the remaining lines to be written.
 const STOP_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) struct AuditLog {
     shared: Arc<Shared>,
     writer: JoinHandle<()>,
-    /// Bytes given to the thread since the start.
+    /// The number of bytes passed to the writer thread since the log was opened.
     added_len: usize,
-    /// For each record that is not written yet: where it ends, since when it waits, and its room.
+    /// The records whose lines are not in the file yet, oldest first.
     unwritten: VecDeque<(usize, Instant, Hold)>,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct AuditLog {
 struct Shared {
     waiting: Mutex<Waiting>,
     changed: Condvar,
-    /// Bytes in the file since the start.
+    /// The number of bytes that the writer thread has written since the log was opened.
     written_len: AtomicUsize,
 }
 
@@ -78,7 +78,7 @@ struct Line<'a> {
 }
 
 impl<'a> Line<'a> {
-    /// Something that concerns the file itself.
+    /// Returns a line that records an event of the node itself, such as `started`.
     fn event(event: &'static str) -> Line<'a> {
         let time = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
         let (user, from, op, key, key_b64, what, position, outcome) = Default::default();
@@ -128,8 +128,8 @@ impl AuditLog {
         self.unwritten.push_back((self.added_len, Instant::now(), record.room));
     }
 
-    /// Frees the room of the records that are written. Returns whether the others have waited for
-    /// too long.
+    /// Releases the quota held by the records that have been written. Returns whether the oldest
+    /// unwritten record has waited for `STALLED` or longer.
     pub(crate) fn release_written(&mut self, now: Instant) -> bool {
         let written_len = self.shared.written_len.load(Ordering::Relaxed);
         while self.unwritten.pop_front_if(|(end, ..)| *end <= written_len).is_some() {}
@@ -154,7 +154,7 @@ impl AuditLog {
         self.shared.changed.notify_one();
     }
 
-    /// Waits until the lines are written, but not for ever.
+    /// Logs the stop, and waits up to `STOP_MAX` for all lines to be written.
     pub(crate) fn finish(mut self) {
         self.add_line(&Line::event("stopped"));
         self.shared.lock().ends = true;
@@ -218,7 +218,7 @@ impl Writer {
         }
     }
 
-    /// Tries again until the disk has taken everything.
+    /// Appends `lines` to the file, and retries after errors until all of them are written.
     fn write(&mut self, lines: &[u8]) {
         let mut written = 0;
         let mut is_told = false;
@@ -234,7 +234,7 @@ impl Writer {
                         );
                     }
                     std::thread::sleep(RETRY);
-                    self.reopen_if_asked(); // the operator may have moved the file to make room
+                    self.reopen_if_asked(); // the operator may have moved the file off a full disk
                 }
             }
         }
@@ -244,7 +244,8 @@ impl Writer {
     }
 }
 
-/// Terminates a last line that a killed process has left incomplete.
+/// Opens or creates the audit file for appending. Terminates a last line that a killed process has
+/// left incomplete.
 fn open(path: &Path) -> io::Result<File> {
     let mut file =
         OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)?;
@@ -280,7 +281,7 @@ mod tests {
         }
     }
 
-    /// The lines without their time.
+    /// Reads the lines of an audit file, without their timestamps.
     fn lines(path: &Path) -> Vec<String> {
         let text = std::fs::read_to_string(path).unwrap();
         text.lines()

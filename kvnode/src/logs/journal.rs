@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 
 use serde::Serialize;
 
-/// The node that logs, as it was then.
+/// The name, role and term of the node, with which each log line is labelled.
 #[derive(Default, Serialize)]
 pub(crate) struct LogFields {
     pub(crate) node: String,
@@ -17,7 +17,8 @@ pub(crate) struct LogFields {
 pub(crate) struct Journal(UnixDatagram);
 
 impl Journal {
-    /// `None`: systemd has not started this process, or cannot be reached.
+    /// Connects to the journal. Returns `None` if systemd has not started this process, or cannot
+    /// be reached.
     pub(crate) fn connect() -> Option<Journal> {
         let started = std::env::var("SYSTEMD_EXEC_PID").ok()?;
         let socket =
@@ -29,8 +30,8 @@ impl Journal {
         Some(Journal(socket))
     }
 
-    /// Returns whether the journal has taken the line, without waiting for it. The message must be
-    /// one line.
+    /// Sends a log line without blocking, and returns whether the journal has accepted it. The
+    /// message must be one line.
     pub(crate) fn send(&self, priority: u8, fields: &LogFields, message: &str) -> bool {
         let LogFields { node, role, term } = fields;
         let text = format!(

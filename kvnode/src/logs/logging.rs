@@ -27,13 +27,14 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 use crate::config::flags::{LogArgs, LogFormat};
 use crate::logs::journal::{Journal, LogFields};
 
-/// Buffered lines: an hour of a healthy node, a second of a failing one.
+/// The capacity of the buffer for log lines. A healthy node fills it in an hour, and a failing one
+/// in a second.
 const BUFFER_BYTES_MAX: usize = 256 << 10;
 
-/// What a writable pipe or socket accepts without blocking (`PIPE_BUF`).
+/// The number of bytes that a writable pipe or socket accepts without blocking (`PIPE_BUF`).
 const WRITE_BYTES_MAX: usize = 4096;
 
-/// How long the end of the process waits for a slow reader.
+/// How long an exiting process waits for stderr to accept its last lines.
 const LAST_LINES_MAX: Duration = Duration::from_millis(200);
 
 /// The log of this process, once it is started.
@@ -63,13 +64,13 @@ impl Log {
         Log(Arc::new(Mutex::new(Lines::new(format))))
     }
 
-    /// Sets the beginning of the lines from now on.
+    /// Sets the node name, role and term with which later lines are labelled.
     pub(crate) fn set_fields(&self, node: &str, role: impl fmt::Display, term: Term) {
         self.lines().fields =
             LogFields { node: node.to_owned(), role: role.to_string(), term: term.0 };
     }
 
-    /// Writes what stderr accepts now.
+    /// Writes as many buffered lines as stderr accepts without blocking.
     pub(crate) fn flush(&self) {
         let mut lines = self.lines();
         lines.write(Duration::ZERO);
@@ -115,7 +116,7 @@ pub(crate) fn finish_with(error: &str) {
     lines.write(LAST_LINES_MAX);
 }
 
-/// Whether stderr leads to systemd's journal.
+/// Returns whether stderr leads to systemd's journal.
 pub(crate) fn is_journal() -> bool {
     let Ok(stream) = std::env::var("JOURNAL_STREAM") else { return false };
     stderr_metadata().is_ok_and(|stderr| stream == format!("{}:{}", stderr.dev(), stderr.ino()))
@@ -166,7 +167,7 @@ impl Lines {
 
     /// Adds a line, or counts it as lost.
     fn add(&mut self, level: Level, message: &str) {
-        // Lines that wait come first.
+        // Sending directly to the journal must not overtake buffered lines.
         if let Some(journal) =
             self.journal.as_ref().filter(|_| self.bytes.is_empty() && self.lost == 0)
             && journal.send(priority(level), &self.fields, &one_line(message))
@@ -182,7 +183,7 @@ impl Lines {
         }
     }
 
-    /// Adds the number of lost lines where they are missing.
+    /// Buffers a warning that says how many lines were dropped, if any were.
     fn report_lost(&mut self) {
         if self.lost > 0 {
             let line = self.line(
@@ -195,7 +196,7 @@ impl Lines {
     }
 
     fn line(&self, level: Level, message: &str) -> String {
-        /// Programs read these names: docs/reference/commands.md.
+        /// A log line in JSON format. Programs read these names: docs/reference/commands.md.
         #[derive(Serialize)]
         struct Document<'a> {
             time: String,
@@ -226,7 +227,8 @@ impl Lines {
         format!("{} {colour}{level:>5}{end} {node} {role} t{term}: {message}\n", time())
     }
 
-    /// As sd-daemon(3) defines it. Nothing unless stderr is the journal.
+    /// Returns the priority prefix of sd-daemon(3), such as `<6>`, if stderr is the journal, and
+    /// otherwise an empty string.
     fn priority(&self, level: Level) -> String {
         if self.is_journal { format!("<{}>", priority(level)) } else { String::new() }
     }
@@ -257,7 +259,7 @@ impl Lines {
     }
 }
 
-/// As syslog(3) defines it.
+/// Returns the syslog(3) priority of a log level.
 fn priority(level: Level) -> u8 {
     match level {
         Level::ERROR => 3,
@@ -267,8 +269,8 @@ fn priority(level: Level) -> u8 {
     }
 }
 
-/// Control characters are escaped: an event is one line, whatever the texts of others in it, and
-/// cannot control the terminal.
+/// Escapes control characters, so that text from clients or peers can neither forge a log line nor
+/// control the terminal.
 fn one_line(message: &str) -> String {
     message.chars().fold(String::with_capacity(message.len()), |mut line, c| {
         if c.is_control() {
@@ -280,9 +282,11 @@ fn one_line(message: &str) -> String {
     })
 }
 
-/// Opens a pipe or terminal anew, without blocking. To set that for the open file that we were
-/// given would set it for all processes that share it, a shell for example. And without it a write
-/// could wait after all, if another process has filled the pipe since the poll.
+/// Reopens stderr in non-blocking mode if it is a pipe or a terminal.
+///
+/// Setting that mode on the inherited descriptor would affect all processes that share it, such as
+/// a shell. Polling alone is not enough, because another process may fill the pipe before our
+/// write.
 fn unblock_stderr() -> io::Result<()> {
     if io::stderr().is_terminal() || stderr_metadata()?.file_type().is_fifo() {
         let own = OpenOptions::new()

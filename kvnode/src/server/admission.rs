@@ -1,4 +1,4 @@
-//! From a new connection to a known peer or client.
+//! Admission of new connections: accepting, TLS, the greeting and authentication.
 
 pub(crate) mod accepting; // new connections, and the limit of their number
 pub(crate) mod certificates; // TLS

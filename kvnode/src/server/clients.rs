@@ -118,7 +118,7 @@ impl Server {
         if paused { status.map(|_| ReadStatus::Drained) } else { status }
     }
 
-    /// Tells the node which clients have room for replies again.
+    /// Tells the node which waiting clients have output capacity for replies again.
     pub(crate) fn resume_replies(&mut self) {
         let Server { node, network, .. } = self;
         network.clients_with_room(|key| node.client_drained(client_id(key)));
@@ -152,8 +152,8 @@ impl Server {
         }
     }
 
-    /// The incomplete requests of a user hold too much memory: closes the oldest until a quarter of
-    /// the limit is free, so that the next request does not cause another search.
+    /// Closes the connections with the oldest incomplete requests of a user who is over the input
+    /// quota. It frees a quarter of the limit, so that the next request causes no further search.
     fn close_incomplete_requests(&mut self, account: &Account, now: Instant) {
         let mut unfinished: Vec<(Instant, ConnectionKey)> = self
             .network
@@ -183,7 +183,7 @@ impl Server {
     }
 }
 
-/// Why a connection has timed out, if it has.
+/// Returns why a connection has timed out, if it has.
 fn timeout_reason(
     connection: &Connection,
     output_max: usize,

@@ -21,22 +21,23 @@ use super::stream::{Output, Stream, StreamEnd};
 use crate::server::admission::greeting_slots::GreetingSlot;
 
 new_key_type! {
-    /// Keys are never reused, so that a late event or reply cannot reach another connection.
+    /// The id of a connection. Keys are never reused, so that a late event or reply cannot reach
+    /// another connection.
     pub(crate) struct ConnectionKey;
 }
 
 /// Which listener accepted a connection; an index into `Server::listeners`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ListenerKind {
-    /// `--listen-client`, or `--listen-http`.
+    /// The listener of `--listen-client`, or of `--listen-http`.
     Client,
-    /// `--listen-peer`.
+    /// The listener of `--listen-peer`.
     Peer,
 }
 
 #[derive(Debug)]
 pub(crate) enum ConnectionState {
-    /// Accepted; has not sent a whole greeting yet.
+    /// The connection was accepted, and its greeting is not complete yet.
     Handshaking {
         since: Instant,
     },
@@ -61,8 +62,8 @@ pub(crate) enum ConnectionState {
     },
 }
 
-/// A follower catches up with the leader before it refuses a token. Meanwhile the connection is not
-/// read.
+/// The progress of checking a token that this node does not know yet. A follower catches up with
+/// the leader before it refuses a token. Meanwhile the connection is not read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TokenCheck {
     None,
@@ -73,23 +74,25 @@ pub(crate) enum TokenCheck {
 /// Flow control of one client.
 #[derive(Debug)]
 pub(crate) struct Client {
-    /// When it last sent or received anything.
+    /// When the client last sent or received anything.
     pub(crate) used: Instant,
-    /// Requests taken and not yet answered.
+    /// The number of requests that were passed to the node and are not answered yet.
     pub(crate) in_flight: u32,
-    /// Not read, since it is at its limit of requests or output.
+    /// Whether reading is paused because the client is at its limit of requests or output.
     pub(crate) paused: bool,
-    /// A reply waits until this client has read earlier ones.
+    /// Whether a reply waits until this client has read earlier ones.
     pub(crate) awaits_room: bool,
     /// When the first byte of an incomplete request came.
     pub(crate) unfinished_since: Option<Instant>,
-    /// Its place among the connections, and its buffers, in the account of its user.
+    /// This connection's charge against its user's quota of connections.
     pub(crate) place: Hold,
+    /// The unsent reply bytes, charged against the user's quota.
     pub(crate) output: Hold,
+    /// The memory of an incomplete request, charged against the user's quota.
     pub(crate) input: Hold,
-    /// Not read, since its user has had its share of the turn.
+    /// Whether reading is deferred because the client's user has had its share of the turn.
     pub(crate) is_deferred: bool,
-    /// It speaks HTTP.
+    /// The state of the current HTTP request, or `None` for a client of the native protocol.
     pub(crate) http: Option<Box<Exchange>>,
 }
 
@@ -120,8 +123,8 @@ impl Client {
         &self.place.account
     }
 
-    /// From now on it counts for this user. `Err`: the user has its share of `clients_max`
-    /// connections already.
+    /// Charges this connection and its buffers to `account` from now on. Fails if that user already
+    /// has its share of `clients_max` connections.
     pub(crate) fn move_to(
         &mut self,
         account: &Rc<Account>,
@@ -130,8 +133,8 @@ impl Client {
         if self.place.amount() > 0 && Rc::ptr_eq(account, self.account()) {
             return Ok(());
         }
-        // Only those of limited users are counted: the idle connections of others are closed when
-        // there are too many.
+        // Only the connections of limited users are counted: the idle connections of others are
+        // closed when there are too many.
         if account.is_limited() && !account.has_room_of(Resource::Connections, clients_max) {
             let message = format!(
                 "this user has {} connections to this node, which is its share: close some",
@@ -145,13 +148,13 @@ impl Client {
         Ok(())
     }
 
-    /// It speaks HTTP, and has not sent the head of a request yet: since when. Until then it is
-    /// treated like a connection without a greeting.
+    /// Returns when an HTTP client connected, if it has not yet sent the head of its first request.
+    /// Until then it is treated like a connection without a greeting.
     pub(crate) fn is_new_since(&self) -> Option<Instant> {
         self.http.as_ref().filter(|exchange| exchange.is_new).map(|exchange| exchange.since)
     }
 
-    /// Whether another request may be read, given this many unsent reply bytes.
+    /// Returns whether another request may be read, given this many unsent reply bytes.
     pub(crate) fn may_send_request(&self, unsent: usize) -> bool {
         if self.http.is_some() {
             return self.in_flight == 0 && unsent == 0;
@@ -164,19 +167,19 @@ impl Client {
 pub(crate) struct Connection {
     pub(crate) stream: Stream,
     pub(crate) remote: SocketAddr,
-    /// `None`: we dialled.
+    /// The listener that accepted the connection, or `None` if this node dialled it.
     pub(crate) accepted_by: Option<ListenerKind>,
     pub(crate) state: ConnectionState,
-    /// Accepted, and its other side has not said yet who it is.
+    /// The slot that an accepted connection holds until the other side has identified itself.
     pub(crate) greeting_slot: Option<GreetingSlot>,
-    /// Its memory until then, as counted in the total of `Network`.
+    /// The memory that this connection contributes to `Network::unauthenticated_bytes`.
     pub(crate) unauthenticated_bytes: usize,
     pub(crate) token_check: TokenCheck,
-    /// A greeting that waits for that check.
+    /// A client's greeting that is kept while the node catches up to check its token.
     pub(crate) hello: Option<Box<wire::Hello>>,
-    /// Is in the queue of connections to read.
+    /// Whether the connection is in the queue of connections to read.
     pub(crate) queued: bool,
-    /// Has output that was not handed to the kernel yet.
+    /// Whether the connection is in the queue of connections to flush.
     pub(crate) unsent: bool,
 }
 
@@ -195,7 +198,7 @@ pub(crate) enum CloseReason {
 }
 
 impl ConnectionState {
-    /// The node at the other end, whichever side has dialled.
+    /// Returns the node at the other end, whichever side has dialled.
     pub(crate) fn peer(&self) -> Option<NodeId> {
         match *self {
             ConnectionState::Peer { node, .. } | ConnectionState::Dialled { peer: node, .. } => {
@@ -207,7 +210,7 @@ impl ConnectionState {
 }
 
 impl CloseReason {
-    /// A peer has sent a frame `Refused` with this body.
+    /// Decodes the body of a peer's `Refused` frame into a reason for closing.
     pub(crate) fn refused_by_peer(body: &[u8]) -> CloseReason {
         match Refused::decode(body) {
             Ok(refused) => CloseReason::RefusedByPeer(refused, Refuser::decode(body)),
@@ -215,7 +218,7 @@ impl CloseReason {
         }
     }
 
-    /// The reason as `Link` sees it.
+    /// Converts the reason to the `Disconnect` by which a `Link` decides when to dial again.
     pub(crate) fn disconnect(&self) -> Disconnect {
         match self {
             CloseReason::Stream(StreamEnd::Error(error))
@@ -264,7 +267,8 @@ impl From<StreamEnd> for CloseReason {
     }
 }
 
-/// The other side has got an alert, or it reads the refusal: then it does not use TLS.
+/// Converts a TLS refusal to a protocol refusal. A TLS client has already received an alert, and a
+/// client without TLS can read the frame.
 impl From<Refusal> for CloseReason {
     fn from(Refusal(message): Refusal) -> CloseReason {
         CloseReason::Refuse(Refused { reason: RefusedReason::Other, message })
@@ -296,7 +300,7 @@ impl From<RequestError> for CloseReason {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReadStatus {
-    /// Nothing is left until the next event.
+    /// Nothing is left to read until the next poll event.
     Drained,
     /// There may be more to read.
     More,
@@ -326,12 +330,13 @@ impl Connection {
         }
     }
 
-    /// Its priority: connections that we dialled are served like those accepted from peers.
+    /// Returns whether the connection is served as a peer's or a client's. The connections that we
+    /// dialled are served like those accepted from peers.
     pub(crate) fn kind(&self) -> ListenerKind {
         self.accepted_by.unwrap_or(ListenerKind::Peer)
     }
 
-    /// Whether the other side has dialled, and not said yet who it is.
+    /// Returns whether the other side has dialled, and not said yet who it is.
     pub(crate) fn has_not_greeted(&self) -> bool {
         match &self.state {
             ConnectionState::Handshaking { .. } => true,
@@ -340,8 +345,9 @@ impl Connection {
         }
     }
 
-    /// Since when it has been idle. `None` while a client waits for a reply or we have not read its
-    /// data. A connection without a whole greeting counts as idle, whatever it sends.
+    /// Returns since when the connection has been idle, or `None` while a client waits for a reply
+    /// or we have not read its data. A connection without a whole greeting counts as idle, whatever
+    /// it sends.
     pub(crate) fn idle_since(&self) -> Option<Instant> {
         match &self.state {
             ConnectionState::Handshaking { since } | ConnectionState::Closing { since } => {
@@ -361,7 +367,8 @@ impl Connection {
         }
     }
 
-    /// While a long frame arrives, tells its sender so once per `interval`. Returns whether it did.
+    /// Tells a peer once per `interval` that its long frame is still arriving. Returns whether it
+    /// did.
     pub(crate) fn report_progress(&mut self, interval: Duration, now: Instant) -> bool {
         let ConnectionState::Peer { progress_sent, .. } = &mut self.state else { return false };
         if self.stream.input.pending_len() == 0 || now.duration_since(*progress_sent) < interval {
@@ -372,8 +379,10 @@ impl Connection {
         true
     }
 
-    /// After a read: `whole` if a complete request came, `stopped` if we stopped reading, so that
-    /// the rest is not late.
+    /// Updates the timer for an incomplete request after a read.
+    ///
+    /// `whole` says that a complete request arrived, which restarts the timer. `stopped` says that
+    /// the node stopped reading, in which case the client must not time out.
     pub(crate) fn note_request(&mut self, whole: bool, stopped: bool, now: Instant) {
         if let ConnectionState::Client(client) = &mut self.state {
             let is_part = !stopped

@@ -34,7 +34,7 @@ impl Server {
     }
 }
 
-/// The server during one turn.
+/// The `Environment` of one turn, which runs its steps on the server's real sockets.
 struct Sockets<'a> {
     server: &'a mut Server,
     events: &'a mut Events,

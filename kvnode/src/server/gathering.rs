@@ -47,7 +47,7 @@ impl Server {
                 Some(timeout.into()),
                 None,
             );
-            // reading only gets counts as waiting
+            // Time spent on requests that added no write counts as waiting.
             wait_left = wait_left.saturating_sub(start.elapsed());
         }
         // A listener may have become ready meanwhile. It causes no second event.
@@ -55,7 +55,8 @@ impl Server {
         Ok(())
     }
 
-    /// Whether this turn has room for more requests, and has had the time for every ready client.
+    /// Returns whether this turn may take more request bytes, and has had the time for every ready
+    /// client.
     fn may_read_more(&mut self) -> bool {
         !self.is_turn_full() && self.network.queues(ListenerKind::Client).is_empty()
     }

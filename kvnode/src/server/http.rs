@@ -35,17 +35,17 @@ use super::connection::{
 use super::limits::TURN_CONNECTION_BYTES_MAX;
 use super::network::client_id;
 
-/// The work of `/metrics`.
+/// The units of work charged to a client for one request of `/metrics`.
 const SCRAPE_WORK: usize = 256 * REQUEST_WORK;
 
-/// What a request needs.
+/// The action with which the server handles an HTTP request.
 enum Task {
     Respond(Response<'static>),
     Members,
-    /// For a script of the page at this address, if there is one.
+    /// Responds with the metrics. Holds the request's `Origin` header, if it has one.
     Scrape(Option<String>),
     Request(HttpRequestKind),
-    /// The only one that needs the body.
+    /// Writes a key. This is the only task that needs the body of the request.
     Write(keys::Write),
 }
 
@@ -171,7 +171,8 @@ impl Server {
         None
     }
 
-    /// Finds the user of the next request. `Err`: the response.
+    /// Authenticates the next request, and charges the connection to its user. Fails with the error
+    /// response to send.
     fn authenticate(
         &mut self,
         key: ConnectionKey,
@@ -268,7 +269,7 @@ impl Server {
         }
     }
 
-    /// Repeats the requests that have failed since the last tick.
+    /// Retries the HTTP requests that have failed since the last tick.
     pub(crate) fn retry_http(&mut self, now: Instant) {
         for key in std::mem::take(&mut self.network.retries) {
             if let Some(Client { http: Some(exchange), in_flight: 1.., .. }) =
@@ -288,7 +289,7 @@ impl Server {
         }
     }
 
-    /// Ends requests that have waited for too long. Runs once a second.
+    /// Times out the HTTP requests that have waited for too long. Runs once a second.
     pub(crate) fn end_late_requests(&mut self, now: Instant) {
         let is_late = |connection: &Connection| match &connection.state {
             ConnectionState::Client(Client { http: Some(exchange), in_flight: 1.., .. }) => {

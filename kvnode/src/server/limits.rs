@@ -4,38 +4,39 @@ use std::time::Duration;
 
 use wire::limits::{READ_BUFFER_LEN, VALUE_LEN_MAX};
 
-/// Request bytes read in one turn. They become one batch and one sync, and all clients wait for it.
-/// With 4 MiB, three nodes on one busy disk synced for longer than an election timeout, and the
-/// leader lost its term.
+/// The limit of request bytes read in one turn. They become one batch and one sync, and all clients
+/// wait for it. With 4 MiB, three nodes on one busy disk can sync for longer than an election
+/// timeout.
 pub(crate) const TURN_REQUEST_BYTES_MAX: usize = 1 << 20;
 
 /// Request bytes after which a turn reads not even small requests. Between the two limits requests
 /// that fit into a first read are still taken, so that a get does not wait behind many large puts.
 pub(crate) const TURN_SMALL_BYTES_MAX: usize = 4 << 20;
 
-/// A pipeline with this many bytes left from an earlier read waits for a turn that is not full.
+/// The number of buffered bytes from which pipelined requests wait for a turn that is not full.
 /// Otherwise it would get one request per turn, and each reply would cost a system call.
 pub(crate) const LONG_PIPELINE_BYTES_MIN: usize = 1 << 10;
 
-/// A turn that has taken this long polls again before it reads clients. A poll takes about a
+/// The duration after which a turn polls again before it reads clients. A poll takes about a
 /// microsecond.
 pub(crate) const POLL_AGAIN_AFTER: Duration = Duration::from_micros(30);
 
-/// Bytes read from one connection in one turn, so that none delays the others.
+/// The limit of bytes read from one connection in one turn, so that none delays the others.
 pub(crate) const TURN_CONNECTION_BYTES_MAX: usize = 1 << 20;
 
-/// Passes over the peers' connections before the ticks of a gap (a pause, a slow sync) are counted.
-/// Enough to read everything that the kernel buffers for a connection, so that an unread heartbeat
-/// causes no election.
+/// The limit of passes over the peers' connections after a stall, such as a slow sync, before the
+/// missed ticks are counted. Enough to read everything that the kernel buffers for a connection, so
+/// that an unread heartbeat causes no election.
 pub(crate) const GAP_PASSES_MAX: u32 = 32;
 
-/// Events taken from one poll. After a full one the next poll follows at once.
+/// The limit of events taken from one poll. After a full one the next poll follows at once.
 pub(crate) const POLL_EVENTS_MAX: usize = 1024;
 
+/// The limit of consecutive full polls, so that a flood of events cannot hold up a turn.
 pub(crate) const TURN_POLLS_MAX: usize = 16;
 
-/// Requests of one connection in progress; the rest waits in the socket. Equal to the window of a
-/// session, so that a client with one session never reaches the limit.
+/// The limit of requests of one connection in progress; the rest waits in the socket. Equal to the
+/// window of a session, so that a client with one session never reaches the limit.
 pub(crate) const CLIENT_IN_FLIGHT_MAX: u32 = 64;
 
 /// Unsent reply bytes above which no more requests of a client are read, and no replies to its
@@ -43,33 +44,33 @@ pub(crate) const CLIENT_IN_FLIGHT_MAX: u32 = 64;
 /// the memory of two.
 pub(crate) const CLIENT_OUTPUT_BYTES_MAX: usize = 1 << 20;
 
-/// The limit of unsent reply bytes for all clients together, given the memory of the process. Above
-/// it only small replies are made.
+/// Returns the limit of unsent reply bytes for all clients together, given the memory of the
+/// process. Above it only small replies are made.
 pub(crate) fn clients_output_bytes_max(memory: Option<u64>) -> usize {
     share(memory, 16, 64 << 20)
 }
 
-/// Replies up to this length are made even above the limit for all clients, if the client itself
-/// has no more than this unsent.
+/// The maximum length of a small reply. Replies up to this length are made even above the limit for
+/// all clients, if the client itself has no more than this unsent.
 pub(crate) const CLIENT_SMALL_REPLY_LEN: usize = 16 << 10;
 
-/// A client that reads none of its replies for this long is disconnected.
+/// How long a client may read none of its replies before it is disconnected.
 pub(crate) const CLIENT_STALLED_MAX: Duration = Duration::from_secs(30);
 
 /// How long a client may read none of its replies while the output of all clients is at its limit.
 pub(crate) const CLIENT_STALLED_WHEN_FULL_MAX: Duration = Duration::from_secs(2);
 
-/// Time from the first to the last byte of a request. The longest takes 17 s at 1 Mbit/s.
+/// The time limit from the first to the last byte of a request. The longest takes 17 s at 1 Mbit/s.
 pub(crate) const CLIENT_REQUEST_MAX: Duration = Duration::from_secs(30);
 
-/// Memory for incomplete requests of all clients, beyond the first 16 KiB of each. The largest
-/// request needs 3 MiB. Above the limit the oldest incomplete requests are dropped with their
-/// connections.
+/// Returns the limit of memory for incomplete requests of all clients, beyond the first 16 KiB of
+/// each. The largest request needs 3 MiB. Above the limit the oldest incomplete requests are
+/// dropped with their connections.
 pub(crate) fn clients_input_bytes_max(memory: Option<u64>) -> usize {
     share(memory, 8, 256 << 20)
 }
 
-/// A fraction of the memory, at most `max`.
+/// Returns a fraction of the memory, at most `max`.
 fn share(memory: Option<u64>, parts: u64, max: usize) -> usize {
     memory
         .and_then(|memory| usize::try_from(memory / parts).ok())
@@ -80,28 +81,29 @@ fn share(memory: Option<u64>, parts: u64, max: usize) -> usize {
 /// packet until it is complete, so it must be short.
 pub(crate) const HTTP_HEAD_LEN_MAX: usize = READ_BUFFER_LEN;
 
-/// Header fields of an HTTP request. Programs send some ten.
+/// The limit of header fields in an HTTP request. Typical clients send about ten.
 pub(crate) const HTTP_HEADERS_MAX: usize = 64;
 
 /// Longest body of an HTTP request: the longest value.
 pub(crate) const HTTP_BODY_LEN_MAX: usize = VALUE_LEN_MAX;
 
-/// Time for the response to an HTTP request. Most programs that use HTTP have no time limit of
-/// their own.
+/// The timeout for the response to an HTTP request. Most programs that use HTTP have no time limit
+/// of their own.
 pub(crate) const HTTP_ANSWER_MAX: Duration = Duration::from_secs(10);
 
 /// How long a node repeats an HTTP request that has failed because there was no leader, or that
 /// leader was busy.
 pub(crate) const HTTP_RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// A long HTTP write is repeated at this rate at most, because a follower forwards all of it again.
+/// The maximum rate at which a long HTTP write is retried, because a follower forwards all of it
+/// again.
 pub(crate) const HTTP_RETRY_BYTES_PER_MS: u64 = 8 << 10;
 
-/// How long a node repeats an HTTP watch, which has waited for a leader already.
+/// How long a node retries a failed HTTP watch. It is short because the watch has already waited
+/// for a leader.
 pub(crate) const HTTP_WATCH_RETRY_MAX: Duration = Duration::from_secs(1);
 
-/// How long a watch over HTTP is silent. Then it sends a line, which finds clients that have
-/// disconnected.
+/// The interval of keep-alive lines on an idle HTTP watch. They detect disconnected clients.
 pub(crate) const HTTP_WATCH_MS: u32 = 15_000;
 
 /// Capacity that an output buffer keeps once it is empty.
@@ -111,24 +113,24 @@ pub(crate) const OUTPUT_KEPT_LEN: usize = 256 << 10;
 /// would cost a page fault every 4 KiB.
 pub(crate) const ENTRIES_KEPT_LEN: usize = 2 << 20;
 
-/// Time for a greeting to arrive. After a refusal the connection stays open for as long, so that
-/// the other side can read the reason.
+/// The timeout for a greeting to arrive. After a refusal the connection stays open for as long, so
+/// that the other side can read the reason.
 pub(crate) const GREETING_MAX: Duration = Duration::from_secs(5);
 
-/// An idle client is disconnected after this time. It reconnects with its next request, which costs
-/// one round trip.
+/// The time after which an idle client is disconnected. It reconnects with its next request, which
+/// costs one round trip.
 pub(crate) const CLIENT_IDLE_MAX: Duration = Duration::from_secs(600);
 
 /// Seconds without data after which the kernel sends keepalive probes.
 pub(crate) const KEEPALIVE_AFTER_S: u32 = 60;
 
-/// Seconds between two probes.
+/// The interval between TCP keepalive probes, in seconds.
 pub(crate) const KEEPALIVE_EVERY_S: u32 = 10;
 
-/// The kernel drops a connection whose data or probes are not acknowledged for this long.
+/// How long data or probes may stay unacknowledged before the kernel drops the connection.
 pub(crate) const UNACKNOWLEDGED_MS_MAX: u32 = 120_000;
 
-/// Connections of clients, including those not greeted yet. Each needs a file descriptor.
+/// The limit of client connections, including those not greeted yet. Each needs a file descriptor.
 const CLIENTS_MAX: usize = 16_384;
 
 /// File descriptors that clients cannot take. Half are for connections accepted from peers: 31
@@ -136,17 +138,17 @@ const CLIENTS_MAX: usize = 16_384;
 /// for files: a node that cannot open its next log file stops.
 const DESCRIPTORS_RESERVED: usize = 256;
 
-/// A node with fewer descriptors logs a warning at its start. A quarter of them is left for files
-/// and links, which need some 30 with a few peers.
+/// The limit of open files below which a node logs a warning at its start. A quarter of them is
+/// left for files and links, which need some 30 with a few peers.
 pub(crate) const DESCRIPTORS_MIN: u64 = 128;
 
-/// The limit of clients, given the process's limit of open files.
+/// Returns the limit of clients, given the process's limit of open files.
 pub(crate) fn clients_max(descriptors: u64) -> usize {
     let descriptors = usize::try_from(descriptors).unwrap_or(usize::MAX);
     (descriptors - reserved(descriptors)).min(CLIENTS_MAX)
 }
 
-/// The limit of connections accepted from peers, including those not greeted yet.
+/// Returns the limit of connections accepted from peers, including those not greeted yet.
 pub(crate) fn incoming_max(descriptors: u64) -> usize {
     reserved(usize::try_from(descriptors).unwrap_or(usize::MAX)) / 2
 }
@@ -155,39 +157,40 @@ fn reserved(descriptors: usize) -> usize {
     DESCRIPTORS_RESERVED.min(descriptors / 2)
 }
 
-/// Log lines per second about closed connections. The rest is only counted.
+/// The limit of log lines per second about closed connections. The rest is only counted.
 pub(crate) const CLOSED_LINES_PER_SECOND_MAX: u32 = 5;
 
-/// A repeated refusal is logged again after this time.
+/// The interval at which a recurring refusal is logged again.
 pub(crate) const REFUSAL_REPEATED: Duration = Duration::from_secs(60);
 
-/// Memory of all connections with TLS that are not authenticated. Above it, the oldest ones of the
-/// address with the most are closed.
+/// The limit of memory for all connections with TLS that are not authenticated. Above it, the
+/// oldest ones of the address with the most are closed.
 pub(crate) const UNAUTHENTICATED_BYTES_MAX: usize = 20 << 20;
 
-/// What such a connection counts with: its session, and once it has sent something, buffers and
-/// twice what it has sent.
+/// Estimates the memory of an unauthenticated TLS connection: its session and, once it has sent
+/// something, its buffers and twice the received bytes.
 pub(crate) fn unauthenticated_bytes(received_len: usize) -> usize {
     if received_len == 0 { 4 << 10 } else { (24 << 10) + 2 * received_len }
 }
 
-/// Connections from one address that fail before their greeting, in a second. Until it is over, new
-/// ones from there are closed at once: a TLS handshake is work for this node. One program that
-/// greets wrongly tries again less often than this, so it blocks no others at its address.
+/// The limit of connections per second from one address that fail before their greeting. Until the
+/// second is over, new ones from there are closed at once: a TLS handshake is work for this node.
+/// One program that greets wrongly tries again less often than this, so it blocks no others at its
+/// address.
 pub(crate) const GREETINGS_FAILED_MAX: u32 = 200;
 
-/// The limit of connections from one address that have not greeted yet, given that of all
+/// Returns the limit of connections from one address that have not greeted yet, given that of all
 /// connections of their listener. So an address that never greets cannot take the places of others.
 /// Some members may run on one machine, and each dials three times at once.
 pub(crate) fn greetings_open_max(connections_max: usize) -> usize {
     (connections_max / 4).max(32)
 }
 
-/// Addresses whose errors are counted.
+/// The maximum number of IP addresses whose errors are counted.
 pub(crate) const SOURCES_MAX: usize = 1024;
 
-/// Refusals remembered. A client that provokes ever new ones is limited only by the rate of log
-/// lines.
+/// The maximum number of logged refusals that are remembered in order to suppress repetitions. A
+/// client that provokes ever new ones is limited only by the rate of log lines.
 pub(crate) const REFUSALS_MAX: usize = 1024;
 
 /// Time for the last replies to be sent when the node stops.

@@ -17,12 +17,12 @@ use wire::address::Address;
 
 use super::connection::{CloseReason, ConnectionKey};
 
-/// A peer that has never answered is reported after this time, or after twice the election timeout
-/// if that is longer.
+/// The time after which a peer that has never answered is logged as unreachable. Twice the election
+/// timeout applies if that is longer.
 const FIRST_GREETING_MIN: Duration = Duration::from_secs(2);
 
-/// A busy node has several turns per millisecond. No timer of a link is that precise. It is less
-/// than the shortest tick.
+/// The minimum interval between two checks of the links' timers, just below the shortest tick. A
+/// busy node has several turns per millisecond, and no timer needs that precision.
 const POLL_INTERVAL_MIN: Duration = Duration::from_micros(900);
 
 pub(crate) struct Links {
@@ -30,7 +30,7 @@ pub(crate) struct Links {
     peers: BTreeMap<NodeId, Peer>,
     names: Names<SocketAddr>,
     random: fastrand::Rng,
-    /// `None`: a link may want to dial at once.
+    /// When the links' timers were last checked. `None` forces a check, since a dial may be due.
     polled: Option<Instant>,
 }
 
@@ -38,10 +38,11 @@ struct Peer {
     name: String,
     address: Address,
     links: PeerLinks,
-    /// By `Purpose::number`.
+    /// The connection of each link, indexed by `Purpose::number`.
     slots: [Slot; 3],
     reachability: Reachability,
-    /// It did without TLS when it last dialled, or refused TLS. Matters only with `--insecure`.
+    /// Whether to dial the peer without TLS, because it dialled us that way or refused TLS. Matters
+    /// only with `--insecure`.
     is_plain: bool,
     /// The lookup error that was logged last. It is not logged again with every attempt.
     logged_error: Option<String>,
@@ -51,11 +52,11 @@ struct Peer {
 #[derive(Default)]
 struct Slot {
     key: Option<ConnectionKey>,
-    /// It was last dialled without TLS.
+    /// Whether the connection was last dialled without TLS.
     is_plain: bool,
 }
 
-/// What was logged about a peer.
+/// Whether a peer was reachable when last seen, so that only changes are logged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Reachability {
     Unknown { since: Instant },
@@ -81,12 +82,13 @@ impl Links {
         }
     }
 
-    /// Interval of pings.
+    /// Returns the interval between pings.
     pub(crate) fn heartbeat(&self) -> Duration {
         self.timeouts.heartbeat
     }
 
-    /// How long an accepted connection of a peer may be silent. The peer sends pings all the time.
+    /// Returns how long an accepted connection of a peer may be silent. The peer sends pings all
+    /// the time.
     pub(crate) fn peer_silent_max(&self) -> Duration {
         2 * Duration::from_micros(TIMEOUT_US_MAX).max(SILENT_ELECTIONS_MAX * self.timeouts.election)
     }
@@ -136,7 +138,8 @@ impl Links {
             .collect()
     }
 
-    /// `timeout` says how long a peer may take to answer.
+    /// Appends the dials, pings and closes that are due to `due`. `timeout` says how long a peer
+    /// may take to answer.
     pub(crate) fn poll(
         &mut self,
         timeout: impl Fn(NodeId) -> Duration,
@@ -168,13 +171,13 @@ impl Links {
         }
     }
 
-    /// The name of a member, as this node knows it.
+    /// Returns the name of a member, as this node knows it.
     pub(crate) fn name(&self, peer: NodeId) -> Option<&str> {
         Some(&self.peers.get(&peer)?.name)
     }
 
-    /// Where to dial a peer now. Calls `look_up` if its name is due for a lookup. `None`: the name
-    /// has no address yet.
+    /// Returns where to dial a peer now. Calls `look_up` if its name is due for a lookup. `None`:
+    /// the name has no address yet.
     pub(crate) fn destination(
         &mut self,
         peer: NodeId,
@@ -191,7 +194,8 @@ impl Links {
         self.names.address(&name)
     }
 
-    /// Takes the outcome of a lookup.
+    /// Records the result of a name lookup. Peers whose name has resolved for the first time are
+    /// dialled at once.
     pub(crate) fn resolved(
         &mut self,
         address: &Address,
@@ -253,7 +257,8 @@ impl Links {
         }
     }
 
-    /// See `PeerLinks::ponged`.
+    /// Records a pong from a peer. Returns the round-trip time if `PeerLinks::ponged` has measured
+    /// one.
     pub(crate) fn ponged(
         &mut self,
         peer: NodeId,
@@ -263,8 +268,8 @@ impl Links {
         self.peers.get_mut(&peer)?.links.ponged(purpose, now)
     }
 
-    /// A connection has ended or could not be made. Ignored if `key` is not the link's current
-    /// connection.
+    /// Records that a connection has closed or could not be made. Ignored if `key` is not the
+    /// link's current connection.
     pub(crate) fn ended(
         &mut self,
         peer: NodeId,
@@ -295,7 +300,7 @@ impl Links {
         event
     }
 
-    /// The link has closed a connection itself (`ConnectionAction::Close`).
+    /// Logs a peer as unreachable if its control link has timed out (`ConnectionAction::Close`).
     pub(crate) fn timed_out(
         &mut self,
         peer: NodeId,
@@ -319,7 +324,8 @@ impl Links {
         self.peers.contains_key(&peer)
     }
 
-    /// The peer has just dialled us, with or without TLS, so it is up: dial without waiting.
+    /// Skips the reconnection delay for a peer that has just dialled us, and notes whether it used
+    /// TLS.
     pub(crate) fn dial_now(&mut self, peer: NodeId, has_tls: bool, now: Instant) {
         let Some(peer) = self.peers.get_mut(&peer) else { return };
         peer.is_plain = !has_tls;
@@ -327,7 +333,7 @@ impl Links {
         self.polled = None;
     }
 
-    /// Whether to dial this peer without TLS.
+    /// Returns whether to dial this peer without TLS.
     pub(crate) fn is_plain(&self, peer: NodeId) -> bool {
         self.peers.get(&peer).is_some_and(|peer| peer.is_plain)
     }

@@ -39,13 +39,13 @@ pub(crate) struct Network {
     pub(crate) clients_output_max: usize,
     /// The limit of memory for incomplete requests of all clients, beyond the first buffer of each.
     pub(crate) clients_input_max: usize,
-    /// Clients with replies that wait for room in the output, oldest first.
+    /// Clients with replies that wait for output capacity, oldest first.
     awaiting_room: VecDeque<ConnectionKey>,
     /// Clients that are not read because their user has had its share of the turn, by account.
     deferred: BTreeMap<u64, (Rc<Account>, Vec<ConnectionKey>)>,
     /// HTTP requests that are made again at the next tick.
     pub(crate) retries: Vec<ConnectionKey>,
-    /// See `Node::extra_timeout_us`.
+    /// The time added to timeouts while the cluster is slow, from `Node::extra_timeout_us`.
     pub(crate) extra_timeout: Duration,
     /// Memory of connections with TLS that are not authenticated.
     pub(crate) unauthenticated_bytes: usize,
@@ -53,13 +53,13 @@ pub(crate) struct Network {
     client_queues: WorkQueues,
     /// How long one step of a turn may work for clients.
     pub(crate) slice: Duration,
-    /// Shared by all connections that have no incomplete frame.
+    /// The read buffer shared by all connections that have no incomplete frame.
     read_buffer: Vec<u8>,
-    /// Where to send messages for a peer.
+    /// The outgoing connection for each peer and purpose, once its greeting is answered.
     routes: BTreeMap<(NodeId, Purpose), ConnectionKey>,
     /// Where peers serve HTTP.
     pub(crate) http_addrs: BTreeMap<NodeId, String>,
-    /// The connection on which a peer sends.
+    /// The incoming connection for each peer and purpose.
     pub(crate) accepted: BTreeMap<(NodeId, Purpose), ConnectionKey>,
     /// Links whose output buffer was too full for a message.
     pub(crate) overflowed: BTreeSet<(NodeId, Purpose)>,
@@ -72,7 +72,8 @@ pub(crate) struct Network {
     now: Instant,
 }
 
-/// Keys are at least 2^32 as numbers, so small tokens are free for listeners and the like.
+/// Returns the mio token of a connection. Keys are at least 2^32 as numbers, so small tokens are
+/// free for listeners and the like.
 pub(crate) fn token(key: ConnectionKey) -> Token {
     Token(
         usize::try_from(key.data().as_ffi())
@@ -128,7 +129,7 @@ impl Network {
         self.now = now;
     }
 
-    /// How many connections this listener has accepted.
+    /// Returns the number of open connections that were accepted by listeners of this kind.
     pub(crate) fn count(&self, kind: ListenerKind) -> usize {
         match kind {
             ListenerKind::Client => self.client_count,
@@ -194,17 +195,17 @@ impl Network {
         let since = self.now;
         let Some(connection) = self.connections.get_mut(key) else { return };
         connection.stream.socket.finish();
-        // it may have ended by itself
+        // The other side may have closed the connection already.
         let _ = connection.stream.socket.tcp().shutdown(Shutdown::Write);
         connection.state = ConnectionState::Closing { since };
     }
 
-    /// Whether messages can be sent to this peer.
+    /// Returns whether messages can be sent to this peer.
     pub(crate) fn is_connected(&self, peer: NodeId, purpose: Purpose) -> bool {
         self.routes.contains_key(&(peer, purpose))
     }
 
-    /// The state of an HTTP connection, and where its response goes.
+    /// Returns the state of an HTTP connection, and where its response goes.
     pub(crate) fn exchange(&mut self, key: ConnectionKey) -> Option<(&mut Exchange, &mut Vec<u8>)> {
         let Connection { stream, state: ConnectionState::Client(client), .. } =
             self.connections.get_mut(key)?
@@ -228,7 +229,7 @@ impl Network {
         }
     }
 
-    /// The peer has answered our greeting: send messages for it on this connection.
+    /// Routes messages for a peer over this connection, after the peer has answered our greeting.
     pub(crate) fn open_route(&mut self, peer: NodeId, purpose: Purpose, key: ConnectionKey) {
         self.routes.insert((peer, purpose), key);
     }
@@ -251,7 +252,7 @@ impl Network {
         self.queues(kind).ready.rotate_left(others);
     }
 
-    /// The next connection to read. It borrows the shared buffer until `done_reading`.
+    /// Returns the next connection to read. It borrows the shared buffer until `done_reading`.
     pub(crate) fn next_ready(&mut self, kind: ListenerKind) -> Option<ConnectionKey> {
         while let Some(key) = self.queues(kind).ready.pop_front() {
             if let Some(connection) = self.connections.get_mut(key) {
@@ -288,7 +289,7 @@ impl Network {
         }
     }
 
-    /// Reads this client when its user may work again.
+    /// Stops reading from a client until its user has an allowance of work again.
     pub(crate) fn defer(&mut self, key: ConnectionKey) {
         if let Some(client) = self.client(key)
             && !std::mem::replace(&mut client.is_deferred, true)
@@ -298,7 +299,8 @@ impl Network {
         }
     }
 
-    /// Call it after each turn.
+    /// Queues the deferred clients whose users have an allowance of work again. Call it after each
+    /// turn.
     pub(crate) fn resume_deferred(&mut self) {
         let due: Vec<_> = self
             .deferred
@@ -318,7 +320,7 @@ impl Network {
         }
     }
 
-    /// Whether any queue has entries, without a new event.
+    /// Returns whether any connection is queued to be read, flushed or closed.
     pub(crate) fn has_work(&self) -> bool {
         !self.peer_queues.is_empty() || !self.client_queues.is_empty()
     }
@@ -330,7 +332,7 @@ impl Network {
         }
     }
 
-    /// The output is sent with the next flush.
+    /// Lets `encode` append to the output of a connection. The output is sent with the next flush.
     pub(crate) fn write(&mut self, key: ConnectionKey, encode: impl FnOnce(&mut Vec<u8>)) {
         if let Some(connection) = self.connections.get_mut(key) {
             encode(connection.stream.output.buffer());
@@ -349,7 +351,7 @@ impl Network {
         }
     }
 
-    /// Updates the totals after a client's buffers have changed.
+    /// Charges the current size of a client's buffers to the quotas of its user.
     pub(crate) fn update_usage(&mut self, key: ConnectionKey) {
         let Some(connection) = self.connections.get_mut(key) else { return };
         let ConnectionState::Client(client) = &mut connection.state else { return };
@@ -360,7 +362,7 @@ impl Network {
         );
     }
 
-    /// Calls `notify` for each waiting client that has room for replies again.
+    /// Calls `notify` for each waiting client that has output capacity for replies again.
     pub(crate) fn clients_with_room(&mut self, mut notify: impl FnMut(ConnectionKey)) {
         for _ in 0..self.awaiting_room.len() {
             let Some(key) = self.awaiting_room.pop_front() else { return };
@@ -442,7 +444,7 @@ impl Network {
         self.trace.is_some()
     }
 
-    /// On SIGHUP: log rotation may have moved the file of `--apply-trace`.
+    /// Reopens the file of `--apply-trace` after SIGHUP, since log rotation may have moved it.
     pub(crate) fn reopen_trace(&mut self) {
         match self.trace.take().map(ApplyTrace::reopen) {
             None => tracing::info!("SIGHUP: nothing to reload; settings change with a restart"),
@@ -543,7 +545,7 @@ impl Outbox for Network {
         let output = connection.stream.output.buffer();
         match &mut client.http {
             None => wire::encode_reply(request_id, reply, output),
-            Some(_) if client.in_flight == 0 => return, // too late
+            Some(_) if client.in_flight == 0 => return, // the request has timed out
             Some(exchange) => {
                 if exchange.retries(reply, self.extra_timeout, self.now) {
                     return self.retries.push(key);

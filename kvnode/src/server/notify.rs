@@ -4,19 +4,19 @@ use std::time::{Duration, Instant};
 
 use sd_notify::NotifyState;
 
-/// The node has recovered and listens. It may not have a leader yet; the status says what it waits
-/// for.
+/// Tells the service manager that the node has recovered and listens. It may not have a leader yet;
+/// the status says what it waits for.
 pub(crate) fn ready(status: &str) {
     let _ = sd_notify::notify(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
-/// The status line in `systemctl status`.
+/// Sets the status line in `systemctl status`.
 pub(crate) fn status(status: &str) {
     let _ = sd_notify::notify(&[NotifyState::Status(status)]);
 }
 
-/// The node still loads its data. The start fails if it says nothing more for `us_max`
-/// microseconds, unless `TimeoutStartSec=` allows more.
+/// Tells the service manager that the node still loads its data. The start fails if it says nothing
+/// more for `us_max` microseconds, unless `TimeoutStartSec=` allows more.
 pub(crate) fn loading(status: &str, us_max: u32) {
     let _ =
         sd_notify::notify(&[NotifyState::Status(status), NotifyState::ExtendTimeoutUsec(us_max)]);

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use super::limits::CLOSED_LINES_PER_SECOND_MAX;
 
-/// Counts the lines of the current second.
+/// A rate limiter for log lines about closed connections. It counts the lines of the current
+/// second.
 #[derive(Debug, Default)]
 pub(crate) struct RateLimitedLog {
     second: Option<Instant>,
@@ -15,7 +16,8 @@ pub(crate) struct RateLimitedLog {
 }
 
 impl RateLimitedLog {
-    /// Returns whether the line was written.
+    /// Logs that a connection was closed, unless the limit for this second is reached. Returns
+    /// whether the line was written.
     pub(crate) fn add(
         &mut self,
         remote: SocketAddr,

@@ -1,4 +1,4 @@
-//! What the node has noticed, in words for an operator: log lines, and the status line of systemd.
+//! Reports the events of the node to operators, as log lines and in the status line of systemd.
 
 use data::Notice;
 use node::Event;

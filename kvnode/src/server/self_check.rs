@@ -16,13 +16,14 @@ use crate::commands::run::own_program;
 use crate::config::flags::{Tuning, unknown_variables};
 use crate::config::service::{RUN_BY_NODE, variables};
 
-/// Between two checks while no watched file changes. Also the time that a check may take.
+/// The interval between two checks while no watched file changes. Also the time that a check may
+/// take.
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a failed check. The operator may correct a file that is not watched.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct SelfCheck {
-    /// Settings and certificates. A change causes a check at once.
+    /// The configuration and certificate files that are watched. A change causes a check at once.
     watched: Vec<PathBuf>,
     versions: Vec<Option<(u64, i64, i64)>>,
     /// The variables that the environment file had at the start. It may have lost them since.
@@ -35,7 +36,8 @@ pub(crate) struct SelfCheck {
 }
 
 impl SelfCheck {
-    /// `None`: the start cannot be repeated, because it was not `kvnode run`, or has read a pipe.
+    /// Prepares the periodic check. Returns `None` if the start cannot be repeated, because it was
+    /// not `kvnode run`, or has read a pipe.
     pub(crate) fn new(dir: &Path, tuning: &Tuning, descriptors: u64) -> Option<SelfCheck> {
         let mut watched = tuning.config_files.clone()?;
         let tls = tuning.tls.files().ok()?;
@@ -63,6 +65,7 @@ impl SelfCheck {
         })
     }
 
+    /// Stores the result of a finished check in `node`, and starts the next check when it is due.
     /// Call it once a second.
     pub(super) fn poll(&mut self, node: &mut Node, now: Instant) {
         let exposed_key = self.key.as_deref().and_then(tls::exposed_key);
@@ -95,7 +98,8 @@ impl SelfCheck {
         child.inspect_err(|error| tracing::warn!("cannot run `kvnode config check`: {error}")).ok()
     }
 
-    /// The first error of a check that has ended by itself, or an empty text if it has passed.
+    /// Returns the first error of a check that has ended by itself, or an empty text if it has
+    /// passed.
     fn take_outcome(&mut self) -> Option<String> {
         let ended = self.child.take_if(|child| !matches!(child.try_wait(), Ok(None)))?;
         let output = ended.wait_with_output().ok()?;
@@ -108,7 +112,8 @@ impl SelfCheck {
     }
 }
 
-/// Differs after a file was replaced, written, or given other permissions.
+/// Returns a fingerprint of each file, which differs after a file was replaced, written, or given
+/// other permissions.
 fn versions(paths: &[PathBuf]) -> Vec<Option<(u64, i64, i64)>> {
     let version = |file: std::fs::Metadata| (file.ino(), file.ctime(), file.ctime_nsec());
     paths.iter().map(|path| path.metadata().ok().map(version)).collect()

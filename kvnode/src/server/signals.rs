@@ -7,9 +7,10 @@ use nix::poll::{PollFd, PollFlags, PollTimeout};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd, siginfo};
 
-/// Signals with their usual effect: reports of a fault in this process, the request for a core
-/// dump, job control, and those that are ignored by default. (Rust ignores SIGPIPE: a broken
-/// connection is a write error.) All others would end the process without a log line.
+/// The signals that are not blocked and keep their usual effect: reports of a fault in this
+/// process, the request for a core dump, job control, and those that are ignored by default. (Rust
+/// ignores SIGPIPE: a broken connection is a write error.) All others would end the process without
+/// a log line.
 const LEFT_ALONE: [Signal; 15] = {
     use Signal::*;
     [
@@ -21,9 +22,9 @@ const LEFT_ALONE: [Signal; 15] = {
 /// The effect of SIGHUP.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum OnHangup {
-    /// For a service: log rotation sends it.
+    /// Reopen the log files and reload the certificates, as log rotation expects of a service.
     Reload,
-    /// For a program at a terminal, which was closed.
+    /// Stop the node, because its terminal was closed.
     Stop,
 }
 
@@ -53,14 +54,14 @@ impl Signals {
         })
     }
 
-    /// The next signal, if one has come.
+    /// Returns the next signal, if one has come.
     pub(crate) fn take(&self) -> Option<Request> {
         let info = self.fd.read_signal().ok().flatten()?;
         Some(request(&info, self.on_hangup))
     }
 
-    /// Whether a signal has asked to stop. Used before the event loop runs; other signals are
-    /// dropped.
+    /// Returns whether a signal has asked to stop. Used before the event loop runs; other signals
+    /// are dropped.
     pub(crate) fn ask_to_stop(&self) -> bool {
         std::iter::from_fn(|| self.take()).any(|request| matches!(request, Request::Stop(_)))
     }

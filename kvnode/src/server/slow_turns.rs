@@ -4,16 +4,16 @@
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
-/// Turns that are kept.
+/// The number of slowest turns that are kept.
 const KEPT_MAX: usize = 3;
-/// Longer than the usual interval between two scrapes.
+/// How long a slow turn is kept. It is longer than the usual interval between two scrapes.
 const AGE_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy)]
 pub(crate) enum Step {
-    /// Messages of peers.
+    /// Reading and handling the messages of peers.
     Peers,
-    /// New connections and requests, and the wait for more of them.
+    /// Accepting connections, reading requests, and waiting for more writes.
     Clients,
     /// Syncs of the log.
     Sync,
@@ -30,7 +30,7 @@ const STEP_NAMES: [&str; 6] = ["peers", "clients", "sync", "apply", "send", "fil
 pub(crate) struct Turn {
     /// The end of the last step.
     at: Instant,
-    /// By `Step`.
+    /// The time spent in each step, indexed by `Step`.
     times: [Duration; STEP_NAMES.len()],
 }
 
@@ -39,12 +39,12 @@ impl Turn {
         Turn { at: now, times: Default::default() }
     }
 
-    /// The time since the last step belongs to this one.
+    /// Attributes all time since the end of the previous step to `step`.
     pub(crate) fn end_step(&mut self, step: Step) {
         self.add(step, self.at.elapsed());
     }
 
-    /// A part of the time since the last step belongs to this one.
+    /// Attributes `time`, out of the time since the end of the previous step, to `step`.
     pub(crate) fn add(&mut self, step: Step, time: Duration) {
         self.times[step as usize] += time;
         self.at += time;
@@ -55,7 +55,7 @@ impl Turn {
     }
 }
 
-/// The slowest first.
+/// The slowest recent turns, slowest first.
 #[derive(Default)]
 pub(crate) struct SlowTurns(Vec<Turn>);
 
@@ -69,7 +69,8 @@ impl SlowTurns {
         }
     }
 
-    /// The rank of a turn, from 1, the name of a step, and its time.
+    /// Returns each step of each kept turn: the turn's rank from 1, the step's name, and its
+    /// duration.
     pub(crate) fn steps(&self) -> impl Iterator<Item = (usize, &'static str, Duration)> {
         self.0.iter().zip(1..).flat_map(|(turn, rank)| {
             STEP_NAMES.into_iter().zip(turn.times).map(move |(name, time)| (rank, name, time))

@@ -9,15 +9,16 @@ use wire::{FrameBuffer, Purpose};
 
 use super::limits::{ENTRIES_KEPT_LEN, OUTPUT_KEPT_LEN};
 
-/// The poll is edge-triggered: `readable` and `read_closed` keep what its last event said.
+/// A non-blocking socket with its input and output buffers. The poll is edge-triggered: `readable`
+/// and `read_closed` keep what its last event said.
 #[derive(Debug)]
 pub(crate) struct Stream {
     pub(crate) socket: Socket<TcpStream>,
     pub(crate) input: FrameBuffer,
     pub(crate) output: Output,
     pub(crate) readable: bool,
-    /// The remote has closed its side. Read until end of file: a short read does not mean that the
-    /// socket is empty.
+    /// Whether the remote has closed its side. Read until end of file: a short read does not mean
+    /// that the socket is empty.
     pub(crate) read_closed: bool,
     /// A time at which all bytes of `input` had been received.
     pub(crate) received: Instant,
@@ -30,8 +31,8 @@ pub(crate) enum StreamEnd {
 }
 
 impl StreamEnd {
-    /// Whether the remote process or its kernel ended it (end of file, reset), not a timeout or an
-    /// error on our side.
+    /// Returns whether the remote process or its kernel closed the stream (end of file, reset), not
+    /// a timeout or an error on our side.
     pub(crate) fn by_peer(&self) -> bool {
         match self {
             StreamEnd::Eof => true,
@@ -108,13 +109,15 @@ impl Stream {
         }
     }
 
-    /// Nothing more will be sent. An error does not matter: the connection is closed soon.
+    /// Shuts down the sending side of the socket. An error does not matter: the connection is
+    /// closed soon.
     pub(crate) fn finish(&mut self) {
         self.socket.finish();
         let _ = self.socket.tcp().shutdown(std::net::Shutdown::Write);
     }
 
-    /// Whether anything waits for the socket to be writable: output, or a part of a TLS handshake.
+    /// Returns whether anything waits for the socket to be writable: output, or a part of a TLS
+    /// handshake.
     pub(crate) fn is_unsent(&self) -> bool {
         !self.output.is_empty() || self.socket.is_unflushed()
     }
@@ -135,19 +138,19 @@ pub(crate) struct Output {
     sent: usize,
     /// When bytes began to wait, or when some were last written.
     waiting_since: Option<Instant>,
-    /// The socket is full until the poll says that it is writable.
+    /// Whether the socket was full, and the poll has not reported it as writable since.
     blocked: bool,
-    /// Instead of `OUTPUT_KEPT_LEN`.
+    /// The capacity that the buffer keeps when it is empty. `None` means `OUTPUT_KEPT_LEN`.
     kept_len: Option<usize>,
 }
 
 impl Output {
-    /// Encode frames into this buffer.
+    /// Returns the buffer to which outgoing frames are appended.
     pub(crate) fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
     }
 
-    /// Unsent bytes.
+    /// Returns the number of unsent bytes.
     pub(crate) fn len(&self) -> usize {
         self.bytes.len() - self.sent
     }
@@ -156,12 +159,12 @@ impl Output {
         self.len() == 0
     }
 
-    /// The poll has reported the socket as writable.
+    /// Allows writing again after the poll has reported the socket as writable.
     pub(crate) fn unblock(&mut self) {
         self.blocked = false;
     }
 
-    /// Since when unsent bytes wait without any progress.
+    /// Returns since when unsent bytes wait without any progress.
     pub(crate) fn waiting_since(&self) -> Option<Instant> {
         self.waiting_since
     }
@@ -205,7 +208,7 @@ mod tests {
 
     use super::*;
 
-    /// Takes `room` bytes, then would block.
+    /// A writer that accepts `room` more bytes, and then fails with `WouldBlock`.
     struct Sink {
         taken: Vec<u8>,
         room: usize,

@@ -14,7 +14,7 @@ use crate::commands::init::wanted;
 use crate::commands::run::{Addresses, Started, start};
 use crate::config::flags::{Cluster, LogBytes, LogFormat, Tuning};
 
-/// A running node, the only member of its cluster.
+/// Starts a server that is the only member of its cluster.
 pub(crate) fn server(dir: &std::path::Path) -> Box<Server> {
     let anywhere = || "127.0.0.1:0".parse::<Address>().unwrap();
     let identity = wanted(&Cluster(vec![("n1".to_owned(), anywhere())]), "n1", "").unwrap();
@@ -37,7 +37,7 @@ pub(crate) fn server(dir: &std::path::Path) -> Box<Server> {
     }
 }
 
-/// Number of connections of a listener that were greeted or refused.
+/// Returns the number of connections of a listener that were greeted or refused.
 fn greeted(server: &Server, kind: ListenerKind) -> usize {
     let is_greeted = |connection: &Connection| {
         connection.accepted_by == Some(kind)
@@ -152,7 +152,7 @@ fn full_turns_until(server: &mut Server, is_done: impl Fn(&Server) -> bool) {
     }
 }
 
-/// Number of requests that were taken from each client.
+/// Returns the number of requests that were taken from each client.
 pub(crate) fn in_flight(server: &Server) -> Vec<u64> {
     let of = |connection: &Connection| match &connection.state {
         ConnectionState::Client(client) => Some(u64::from(client.in_flight)),
@@ -244,7 +244,7 @@ fn clients_that_could_each_fill_every_turn_alternate() {
     let mut server = server(dir.path());
     let _clients = [(); 3].map(|()| pipelining_client(&mut server, 32));
     for _ in 0..12 {
-        read_clients(&mut server, FULL - 1); // room for one request
+        read_clients(&mut server, FULL - 1); // the first request fills the turn
     }
     assert_eq!(in_flight(&server), [5, 5, 5]);
 }

@@ -11,11 +11,11 @@ use super::connection::{CloseReason, ConnectionKey};
 
 #[derive(Default)]
 pub(crate) struct WorkQueues {
-    /// To be read.
+    /// The connections to read from.
     pub(crate) ready: VecDeque<ConnectionKey>,
-    /// With output to be written.
+    /// The connections with output to write.
     pub(crate) unsent: VecDeque<ConnectionKey>,
-    /// To be closed.
+    /// The connections to close, each with the reason.
     pub(crate) closing: VecDeque<(ConnectionKey, CloseReason)>,
 }
 

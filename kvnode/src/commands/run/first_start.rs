@@ -36,14 +36,15 @@ use crate::server::signals::{OnHangup, Signals};
 /// The pause between two questions to a member grows from the first to the second.
 const ASK_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
 
-/// Before a founding, a node listens for unlisted members this much longer than an
-/// election timeout, the longest pause between their dials.
+/// How long, beyond one election timeout, a node listens for unlisted members before it may found a
+/// cluster. An election timeout is the longest pause between their dials.
 const LISTEN_TIME: Duration = Duration::from_secs(2);
 
-/// Time between two looks at the sockets. A client that tries this node first waits for so long.
+/// The interval at which a waiting node polls its sockets. It is short because it delays every
+/// client that tries this node first.
 const TURN_MS: u16 = 2;
 
-/// Connections that have not greeted yet. One more closes the oldest.
+/// The limit of connections per port that have not sent their greeting. One more closes the oldest.
 const CALLERS_MAX: usize = 64;
 
 /// What a member answers to a request for an invitation.
@@ -52,20 +53,20 @@ enum Answer {
     Invited(Invitation),
     /// An operator has founded this cluster, and it waits for its first members.
     Founding(Invitation),
-    /// It belongs to no formed cluster.
+    /// The member belongs to no formed cluster.
     Fresh,
-    /// Its cluster does not expect this disk. The text has the command that changes this.
+    /// The member's cluster does not expect this disk. The text has the command that changes this.
     Uninvited(String),
-    /// It runs, but hangs or refuses the question, for this reason.
+    /// The member runs, but hangs or refuses the question, for this reason.
     Unclear(String),
-    /// No answer, for this reason.
+    /// The member cannot be reached, for this reason.
     Unknown(String),
 }
 
-/// Why a node no longer waits.
+/// The decision with which an empty node stops waiting for its cluster.
 enum Decision<T> {
     Join(Invitation),
-    /// What the caller has made of the answers.
+    /// The `judge` function of `decide` has ended the wait with this value.
     Other(T),
     Stop,
 }
@@ -75,20 +76,20 @@ struct Asked {
     name: String,
     address: Address,
     answer: Option<Answer>,
-    /// When it last dialled this node as a member of a formed cluster.
+    /// When the member last dialled this node as a member of a formed cluster.
     dialled_at: Option<Instant>,
 }
 
-/// What is known once a member with data is found, or all have answered or failed to, and unlisted
-/// ones have had the time to dial.
+/// The answers that an empty node has collected from the other members. A survey is made once a
+/// member with data is found, or when all were asked and unlisted members have had time to dial.
 struct Survey<'a> {
     members: &'a [Asked],
-    /// A member that has data, and what it says.
+    /// The message that explains why this node must wait, if some member already has data.
     occupied: Option<String>,
 }
 
-/// Initialises the directory if it is empty and `--cluster` is given. `Break`: a signal has asked
-/// to stop.
+/// Initialises the directory if it is empty and `--cluster` is given. Returns `Break` if a signal
+/// has asked to stop.
 pub(crate) fn prepare(args: &RunArgs, signals: &Signals) -> Result<ControlFlow<()>, Failure> {
     let FirstStartArgs {
         name: Some(name),
@@ -147,8 +148,10 @@ pub(crate) fn prepare(args: &RunArgs, signals: &Signals) -> Result<ControlFlow<(
     Ok(ControlFlow::Continue(()))
 }
 
-/// Whether this node becomes a first member, or else why it waits. `founder`: its identity then, if
-/// it is in `--cluster`.
+/// Decides whether this node becomes a first member of a new cluster. Returns `Break` with its
+/// identity if so, and otherwise `Continue` with the reason to wait.
+///
+/// `founder` is the identity that the node would get, or `None` if `--cluster` does not list it.
 fn founding(
     survey: &Survey<'_>,
     name: &str,
@@ -205,9 +208,11 @@ fn founding(
     ControlFlow::Continue(why)
 }
 
-/// The directory was initialised as on the first day and never used, but the member with this
-/// address and name belongs to a formed cluster. Waits for its invitation, as long as it answers.
-/// `Continue`: start again.
+/// Initialises an unused directory again, as a new member of the formed cluster that has invited
+/// it.
+///
+/// Waits for the invitation for as long as the inviting member answers. Returns `Continue` if the
+/// node should restart, and `Break` if a signal has stopped it.
 pub(crate) fn join_anew(
     args: &RunArgs,
     identity: &Identity,
@@ -235,8 +240,11 @@ pub(crate) fn join_anew(
     Ok(ControlFlow::Continue(()))
 }
 
-/// Asks the members until one invites this node, or `judge` breaks. Otherwise that says why the
-/// node waits. `own`: its address in `--cluster`.
+/// Asks the members until one invites this node, `judge` returns `Break`, or a signal stops the
+/// node.
+///
+/// With `Continue`, `judge` gives the reason for waiting, which is logged and sent to clients.
+/// `own` is this node's address in `--cluster`.
 fn decide<T>(
     args: &RunArgs,
     name: &str,
@@ -306,6 +314,7 @@ fn decide<T>(
             }
             members[place].answer = Some(answer);
         }
+        // A peer that dials this node may be a member that `--cluster` does not list: ask it, too.
         for hello in peers.answer(certificates.as_ref(), &probes.message) {
             let Ok(address) = hello.peer_addr.parse() else { continue };
             let place = members.iter().take_while(|member| member.name != hello.name).count();
@@ -339,7 +348,8 @@ fn decide<T>(
     Ok(Decision::Stop)
 }
 
-/// Why the node `name` waits, if a member has data. One that dials may be unreachable from here.
+/// Returns the message that explains why the node `name` must wait, if some member has data. A
+/// member of a formed cluster that dials this node counts even if it cannot be reached from here.
 fn occupied(name: &str, members: &[Asked], listen_time: Duration) -> Option<String> {
     let refusing = members.iter().find_map(|member| match &member.answer {
         Some(Answer::Uninvited(why)) => Some((member, format!(": {why}"))),
@@ -359,17 +369,18 @@ fn occupied(name: &str, members: &[Asked], listen_time: Duration) -> Option<Stri
     ))
 }
 
-/// A request for an invitation. It blocks, so each has a thread.
+/// A request to one member for an invitation. Asking blocks, so each request has its own thread.
 struct Question {
     member: (String, Address),
     name: String,
     tls: Option<tls::Client>,
-    /// The member may not have TLS yet.
+    /// Whether to retry without TLS, which the member may not have enabled yet.
     or_plain: bool,
 }
 
 impl Question {
-    /// Sends answers until their receiver is dropped.
+    /// Asks the member repeatedly and sends each answer to the channel, until its receiver is
+    /// dropped.
     fn repeat(&self, place: usize, answers: &Sender<(usize, Answer)>) {
         let [mut pause, pause_max] = ASK_PAUSES;
         loop {

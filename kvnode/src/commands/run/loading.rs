@@ -16,19 +16,20 @@ use wire::{Refused, RefusedReason};
 
 use crate::server::{Certificates, Response, notify};
 
-/// If a node starts faster than this, its first clients just wait: a refusal would delay them
-/// longer.
+/// How long a loading node leaves its clients waiting before it refuses them. After a faster start,
+/// a refusal would have delayed them for longer.
 const QUIET: Duration = Duration::from_millis(200);
-/// Time for loading between two looks at the sockets.
+/// The interval at which a loading node polls its sockets.
 const ANSWER_EVERY: Duration = Duration::from_millis(10);
-/// Connections that are accepted at once, that wait for their request, and that stay open after
-/// their answer.
+/// The limit of connections in each phase: accepted in one poll, waiting for their request, and
+/// kept open after their answer.
 const CONNECTIONS_MAX: usize = 64;
-/// An HTTP client that has sent no request after this time is refused.
+/// How long an HTTP client may take to send its request before it is refused.
 const REQUEST_MAX: Duration = Duration::from_secs(1);
 /// How often the service manager is told that the node still loads. It waits for twice as long.
 const TELL_EVERY_US: u32 = 60_000_000;
 
+/// Answers clients and health probes until the event loop starts.
 pub(crate) struct Loading {
     clients: Option<TcpListener>,
     http: Option<TcpListener>,
@@ -36,7 +37,8 @@ pub(crate) struct Loading {
     /// Why the node does not serve.
     pub(crate) message: String,
     probes: Vec<Probe>,
-    /// Closing a connection with unread input would send a reset, and its answer could be lost.
+    /// Connections that were answered and are kept open for a while. Closing a connection with
+    /// unread input would send a reset, and its answer could be lost.
     answered: VecDeque<Socket<TcpStream>>,
     answer_at: Instant,
     tell_at: Instant,
@@ -50,8 +52,9 @@ struct Probe {
 }
 
 impl Loading {
-    /// The listening sockets for clients and for HTTP, in non-blocking mode. With TLS only HTTP
-    /// gets a reason: other connections just end.
+    /// Prepares to answer on the listening sockets for clients and for HTTP, which must be
+    /// non-blocking. With TLS, only HTTP clients are told a reason, and other connections are just
+    /// closed.
     pub(crate) fn begin(
         clients: Option<&impl AsFd>,
         http: Option<&impl AsFd>,
@@ -71,7 +74,7 @@ impl Loading {
         })
     }
 
-    /// Answers whenever the disk is read, until the result is dropped.
+    /// Registers `answer` to run whenever the disk is read, until the returned handle is dropped.
     pub(crate) fn between_reads_of(self, disk: &RealDisk) -> Rc<dyn Fn()> {
         let loading = RefCell::new(self);
         let answer: Rc<dyn Fn()> = Rc::new(move || loading.borrow_mut().answer());
@@ -79,7 +82,7 @@ impl Loading {
         answer
     }
 
-    /// Answers those who wait, if that is due.
+    /// Refuses waiting clients and answers HTTP probes, at most once per `ANSWER_EVERY`.
     pub(crate) fn answer(&mut self) {
         let now = Instant::now();
         if now < self.answer_at {
@@ -148,7 +151,8 @@ impl Loading {
 }
 
 impl Probe {
-    /// Reads what has arrived of method and path. Returns whether the answer is due.
+    /// Reads the start of the request line without blocking. Returns whether to respond now: enough
+    /// has arrived, or the connection has closed or timed out.
     fn read(&mut self, now: Instant) -> bool {
         let missing = "HEAD /livez ".len() - self.request.len();
         let read = (&mut self.socket).take(missing as u64).read_to_end(&mut self.request);
@@ -157,7 +161,7 @@ impl Probe {
     }
 }
 
-/// The waiting connections, in non-blocking mode.
+/// Accepts up to `count_max` pending connections, and makes them non-blocking.
 fn accept(listener: &TcpListener, count_max: usize) -> Vec<TcpStream> {
     listener
         .incoming()
@@ -175,7 +179,7 @@ mod tests {
     use super::*;
     use crate::config::flags::{CertsArgs, CertsCommand, Cluster};
 
-    /// Reads a disk until the client has finished.
+    /// Simulates a loading node by reading from a disk until `client` has finished.
     fn load_during(loading: Loading, client: impl FnOnce() + Send) {
         let dir = tempfile::tempdir().unwrap();
         let mut disk = RealDisk::open(dir.path()).unwrap();

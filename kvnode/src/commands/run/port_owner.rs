@@ -4,7 +4,7 @@
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
 
-/// The id and the name of the process.
+/// Returns the id and the name of the process that listens on `address`.
 pub(crate) fn find(address: SocketAddr) -> Option<(u32, String)> {
     let inode = ["/proc/net/tcp", "/proc/net/tcp6"]
         .iter()
@@ -23,8 +23,8 @@ pub(crate) fn find(address: SocketAddr) -> Option<(u32, String)> {
     None
 }
 
-/// The inode of the socket that listens on `address`, or on its port of all addresses. `table` has
-/// the format of /proc/net/tcp.
+/// Returns the inode of the socket that listens on `address`, or on its port of all addresses.
+/// `table` has the format of /proc/net/tcp.
 fn listener_inode(table: &str, address: SocketAddr) -> Option<u64> {
     const LISTEN: &str = "0A";
     table.lines().skip(1).find_map(|line| {
@@ -40,7 +40,7 @@ fn listener_inode(table: &str, address: SocketAddr) -> Option<u64> {
     })
 }
 
-/// As /proc/net/tcp has it: words of 4 bytes in the order of this machine.
+/// Formats an address as /proc/net/tcp does: hexadecimal words of 4 bytes, in native byte order.
 fn hex(ip: IpAddr) -> String {
     let octets = match ip {
         IpAddr::V4(ip) => ip.octets().to_vec(),

@@ -30,7 +30,8 @@ impl Server {
             accept_from(PEER_LISTENER) | accept_from(CLIENT_LISTENER) | accept_from(HTTP_LISTENER);
     }
 
-    /// Returns whether more may be waiting.
+    /// Accepts one connection from the listener with this token. Returns whether more may be
+    /// waiting.
     fn accept_one(&mut self, token: Token, now: Instant) -> bool {
         let Some(listener) = self.listeners.get_mut(token.0).filter(|listener| listener.pending)
         else {
@@ -74,7 +75,8 @@ impl Server {
         true
     }
 
-    /// Handshakes of TLS cost so much that those of an address are limited if many fail.
+    /// Reserves a slot for a connection that has yet to send its greeting. Fails if its address has
+    /// too many of those or, because TLS handshakes are expensive, too many recent failures.
     fn take_greeting_slot(
         &mut self,
         kind: ListenerKind,
@@ -95,12 +97,13 @@ impl Server {
         })
     }
 
-    /// If unauthenticated connections hold too much memory, closes some until a quarter of the
-    /// limit is free. So one search serves for many.
+    /// Closes unauthenticated connections if they hold too much memory. It frees a quarter of the
+    /// limit, so that the next connections cause no further search.
     pub(crate) fn limit_unauthenticated(&mut self, now: Instant) {
         if self.network.unauthenticated_bytes <= UNAUTHENTICATED_BYTES_MAX {
             return;
         }
+        // The oldest connections of the address with the most are closed first.
         let rank = |(key, connection): (ConnectionKey, &Connection)| {
             Some((
                 Reverse(Arc::strong_count(connection.greeting_slot.as_ref()?)),
@@ -131,10 +134,10 @@ impl Server {
         }
     }
 
-    /// Called after each accepted connection. Above the limit the connection that has been idle for
-    /// longest is closed: it may be dead, and a live client reconnects when it needs to. Greeted
-    /// clients count as used `GREETING_MAX` later than they were, so that many silent connections
-    /// cannot push out active clients. The newest is refused only if none is idle.
+    /// Closes the longest idle connection if accepting `newest` has exceeded the limit. It may be
+    /// dead, and a live client reconnects when it needs to. Greeted clients count as used
+    /// `GREETING_MAX` later than they were, so that many silent connections cannot push out active
+    /// clients. The newest is refused only if none is idle.
     fn enforce_connection_limit(
         &mut self,
         kind: ListenerKind,
@@ -171,7 +174,7 @@ impl Server {
         self.close(longest.unwrap_or(newest), reason, now);
     }
 
-    /// A connection was closed at once, because no file descriptor was left.
+    /// Logs that a connection was closed at once, because no file descriptor was left.
     fn out_of_descriptors(&mut self, remote: SocketAddr, now: Instant) {
         const WHAT: &str = "no file descriptor is left: raise LimitNOFILE";
         if self.should_log(WHAT, now) {

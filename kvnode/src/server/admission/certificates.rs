@@ -20,18 +20,19 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 #[derive(Clone)]
 pub(crate) struct Certificates {
     files: Files,
-    /// Of this node.
+    /// The name of this node, which its certificate must contain.
     name: String,
     node: tls::Node,
-    /// When the files were last read, and which ones.
+    /// When the certificate files were last read.
     read: Instant,
     versions: Versions,
-    /// TLS is optional: `--insecure`.
+    /// Whether connections without TLS are allowed as well (`--insecure`).
     pub(crate) or_plain: bool,
 }
 
 impl Certificates {
-    /// Loads the files that the command line names. `None`: no TLS. `or_plain`: TLS is optional.
+    /// Loads the TLS files that the command line names, or returns `None` if it names none. With
+    /// `or_plain`, connections without TLS are allowed as well.
     pub(crate) fn given(
         args: &TlsArgs,
         name: &str,
@@ -44,7 +45,8 @@ impl Certificates {
             .map_err(|error| Exit::Config.with_message(error))
     }
 
-    /// Logs a warning if others will refuse the certificate, now or soon.
+    /// Loads the certificate, key and CAs of the node `name`. Logs a warning if others will refuse
+    /// the certificate, now or soon.
     pub(crate) fn load(
         files: Files,
         name: &str,
@@ -63,7 +65,8 @@ impl Certificates {
         })
     }
 
-    /// `accept` says what the other side needs.
+    /// Wraps an accepted socket in TLS. The function `accept` decides which client certificates the
+    /// handshake requires.
     pub(crate) fn accept<S>(
         &self,
         socket: S,
@@ -77,15 +80,17 @@ impl Certificates {
         &self.node.client
     }
 
-    /// As in `NodeSetup`.
+    /// Returns when the certificate expires, in seconds since 1970, or 0 if peers refuse it
+    /// already.
     pub(crate) fn valid_until_s(&self) -> u64 {
         self.node.valid_until_s.unwrap_or(0)
     }
 }
 
 impl Server {
-    /// The handshake needs no client certificate if tokens can exist. Over HTTP it never needs one,
-    /// because health checks are open to all.
+    /// Wraps a socket from `listener` in TLS, if TLS is enabled. The handshake needs no client
+    /// certificate if tokens can exist. Over HTTP it never needs one, because health checks are
+    /// open to all.
     pub(crate) fn accepted(
         &self,
         socket: TcpStream,
@@ -101,7 +106,8 @@ impl Server {
         }
     }
 
-    /// The certificate of the other side must name the member that this connection is for.
+    /// Wraps an outgoing connection to `peer` in TLS, if TLS is in use. The certificate of the
+    /// other side must name the member that this connection is for.
     pub(crate) fn dialled(&self, socket: TcpStream, peer: NodeId) -> io::Result<Socket<TcpStream>> {
         match &self.certificates {
             Some(certificates) if certificates.or_plain && self.links.is_plain(peer) => {
@@ -147,8 +153,8 @@ impl Server {
         check().map_err(|why| Refusal(format!("it greets as {name}, but {why}")).into())
     }
 
-    /// Checks again the peers that were accepted although they are no members. Their names may have
-    /// been removed since.
+    /// Checks the certificates of connected peers that are not known members again. Their names may
+    /// have been removed since.
     pub(crate) fn recheck_unknown_peers(&mut self) {
         for ((node, _), key) in self.network.accepted.clone() {
             if !self.node.members().contains(node)
@@ -160,7 +166,7 @@ impl Server {
         }
     }
 
-    /// On SIGHUP.
+    /// Handles SIGHUP: reopens the audit log and the apply trace, and reloads the certificates.
     pub(crate) fn reload(&mut self) {
         notify::while_reloading(|| {
             if let Some(audit) = &self.network.audit {
@@ -178,8 +184,8 @@ impl Server {
         });
     }
 
-    /// Reads the files when they have changed, and once a day, to warn before a certificate
-    /// expires.
+    /// Reloads the certificate files when they have changed, and once a day, to warn before a
+    /// certificate expires.
     pub(crate) fn reload_changed(&mut self, now: Instant) {
         let Some(certificates) = &self.certificates else { return };
         let have_changed = Versions::of(&certificates.files) != certificates.versions;
@@ -191,8 +197,8 @@ impl Server {
         }
     }
 
-    /// Connections keep the certificates that they began with, unless these are revoked. Returns
-    /// whether the files can be used.
+    /// Reloads the certificate files. Connections keep the certificates that they began with,
+    /// unless these are revoked. Returns whether the files can be used.
     fn reload_certificates(&mut self, now: Instant) -> bool {
         let Some(certificates) = &mut self.certificates else { return false };
         (certificates.read, certificates.versions) = (now, Versions::of(&certificates.files));

@@ -15,8 +15,8 @@ use crate::server::connection::{ConnectionKey, TokenCheck};
 use crate::server::network::client_id;
 
 impl Server {
-    /// Whether the token must be checked again later. Then the connection is queued when this node
-    /// has caught up.
+    /// Postpones the check of a token that may be too new for this node, and returns whether it
+    /// did. The connection is queued again when the node has caught up with the leader.
     pub(crate) fn catches_up_for(
         &mut self,
         key: ConnectionKey,
@@ -29,6 +29,8 @@ impl Server {
         let waits = is_first_check && token.is_some_and(|token| self.node.may_lack_token(token));
         if waits {
             connection.token_check = TokenCheck::CatchingUp;
+            // The reply to a linearizable read shows that the node has caught up. `Network::reply`
+            // intercepts it.
             self.node.request(
                 client_id(key),
                 0,
@@ -41,9 +43,11 @@ impl Server {
 }
 
 impl ErrorLimits {
-    /// Passes the credentials of a client to `identify`. `takes_tokens`: there are users. Otherwise
-    /// any token would do, so with TLS a token is not enough. The refusal names the source, so that
-    /// each source is logged.
+    /// Authenticates a client by passing its certificate name or token to `identify`.
+    ///
+    /// `takes_tokens` says whether the cluster has users. Without users any token would do, so TLS
+    /// then requires a certificate. A refusal names the client's address, so that each address is
+    /// logged.
     pub(crate) fn check<T>(
         &mut self,
         (socket, remote): (&Socket<TcpStream>, SocketAddr),

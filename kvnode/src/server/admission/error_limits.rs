@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use crate::server::limits::{GREETINGS_FAILED_MAX, SOURCES_MAX};
 
 pub(crate) struct ErrorLimits {
-    /// Tokens that no user has. They block nobody: a token cannot be guessed, and other clients may
-    /// have the same address.
+    /// The number of times that a client has shown a token that no user has. They block nobody: a
+    /// token cannot be guessed, and other clients may have the same address.
     pub(crate) wrong_tokens: u64,
     /// Connections that failed before their greeting, by `ListenerKind`.
     pub(crate) greetings: [AddressErrors; 2],
@@ -25,9 +25,9 @@ impl Default for ErrorLimits {
     }
 }
 
-/// Errors of one kind.
+/// Counts the recent errors of each IP address, in order to block addresses with too many.
 pub(crate) struct AddressErrors {
-    /// An address with this many errors is blocked until `period` has passed since the first of
+    /// The number of errors that blocks an address until `period` has passed since the first of
     /// them.
     max: u32,
     period: Duration,

@@ -30,7 +30,8 @@ fn is_http(first: &[u8]) -> bool {
 }
 
 impl Server {
-    /// Call it when the state is loaded.
+    /// Logs a notice if the cluster has no admin, and so is open to every client. Call it when the
+    /// state is loaded.
     pub(crate) fn log_access(&self) {
         // A new member does not know the users yet.
         if !self.node.takes_tokens() && self.node.state().members.count() > 0 {
@@ -41,7 +42,8 @@ impl Server {
         }
     }
 
-    /// Waits for the greeting of an accepted connection.
+    /// Reads the greeting of an accepted connection if it has arrived, and admits or refuses the
+    /// sender.
     pub(crate) fn read_hello(
         &mut self,
         key: ConnectionKey,
@@ -175,6 +177,8 @@ impl Server {
         Ok(ReadStatus::More)
     }
 
+    /// Moves a greeted connection to `state`, allows it frames of full length, and queues the
+    /// answer.
     fn admit(
         &mut self,
         key: ConnectionKey,
@@ -192,8 +196,9 @@ impl Server {
         self.network.write(key, answer);
     }
 
-    /// Logs the disk id that the member joined with, to help an operator with two directories find
-    /// the right one. The refused node is not told.
+    /// Turns the refusal of a peer into a reason for closing. For a wrong disk, it logs the id that
+    /// the member joined with, which helps an operator to find the right directory. The peer is not
+    /// told.
     fn refuse_peer(&mut self, node: NodeId, refused: Refused, now: Instant) -> CloseReason {
         if refused.reason == RefusedReason::WrongDisk
             && let Some(disk_id) = self.node.disk_id_of(node)
@@ -206,7 +211,7 @@ impl Server {
         CloseReason::Refuse(refused)
     }
 
-    /// A dial has succeeded or failed.
+    /// Completes a non-blocking connect: sends our greeting, or closes the connection if it failed.
     pub(crate) fn finish_dial(&mut self, key: ConnectionKey, read_closed: bool, now: Instant) {
         let Some(connection) = self.network.get_mut(key) else { return };
         let ConnectionState::Dialled { peer, purpose, connected } = &mut connection.state else {
@@ -221,7 +226,7 @@ impl Server {
         }
         match socket.peer_addr() {
             Ok(_) => {}
-            // still on its way
+            // The connect is still in progress.
             Err(error) if error.kind() == std::io::ErrorKind::NotConnected => return,
             Err(error) => {
                 return self.close(key, CloseReason::Stream(StreamEnd::Error(error)), now);
@@ -246,7 +251,7 @@ impl Server {
         self.network.queue(key);
     }
 
-    /// Waits for the answer to our greeting.
+    /// Reads a peer's answer to our greeting if it has arrived, and opens the link.
     pub(crate) fn read_welcome(
         &mut self,
         key: ConnectionKey,
@@ -278,8 +283,8 @@ impl Server {
         Ok(ReadStatus::More)
     }
 
-    /// Sends a refusal, if that is the reason. Returns `None` if the connection stays open until
-    /// the other side has had time to read it.
+    /// Sends the refusal if `reason` is one. Returns `reason` if the connection is to be closed
+    /// now, and `None` if it stays open so that the other side can read the refusal.
     pub(crate) fn send_refusal(
         &mut self,
         key: ConnectionKey,
@@ -317,7 +322,8 @@ impl Server {
         // broken.
         let _ = connection.stream.send(now);
         connection.stream.finish();
-        // These are closed at once.
+        // A connection above the limit must free its descriptor at once, and a dialled one its
+        // link.
         if refused.reason == RefusedReason::TooManyConnections
             || matches!(connection.state, ConnectionState::Dialled { .. })
         {
@@ -340,6 +346,8 @@ impl Server {
         }
     }
 
+    /// Returns whether `what` was not logged within `REFUSAL_REPEATED`, and if so notes it as
+    /// logged.
     pub(crate) fn should_log(&mut self, what: &str, now: Instant) -> bool {
         if self
             .refusals

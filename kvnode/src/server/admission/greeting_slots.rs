@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Held by a connection until it has greeted or is closed. All of one address share it, so its
-/// reference count says how many they are.
+/// A handle that a connection holds until it has greeted or is closed. All connections from one
+/// address share it, so its reference count says how many they are.
 pub(crate) type GreetingSlot = Arc<()>;
 
 #[derive(Default)]
@@ -15,13 +15,14 @@ pub(crate) struct GreetingSlots {
 }
 
 impl GreetingSlots {
-    /// `None`: `max` connections from this address have not greeted yet.
+    /// Takes a slot for a new connection. Returns `None` if `max` connections from this address
+    /// have not greeted yet.
     pub(crate) fn take(&mut self, address: IpAddr, max: usize) -> Option<GreetingSlot> {
         let slot = self.addresses.entry(address).or_default();
         (Arc::strong_count(slot) <= max).then(|| Arc::clone(slot))
     }
 
-    /// Forgets addresses without such connections. Call it once a second.
+    /// Forgets the addresses that hold no slot. Call it once a second.
     pub(crate) fn forget_unused(&mut self) {
         self.addresses.retain(|_, slot| Arc::strong_count(slot) > 1);
     }

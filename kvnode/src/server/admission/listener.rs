@@ -10,7 +10,8 @@ use nix::sys::socket::{setsockopt, sockopt};
 
 use crate::server::limits::{KEEPALIVE_AFTER_S, KEEPALIVE_EVERY_S, UNACKNOWLEDGED_MS_MAX};
 
-/// The poll is edge-triggered: `pending` is set while connections may be waiting.
+/// A non-blocking listening socket. The poll is edge-triggered: `pending` is set while connections
+/// may be waiting.
 pub(crate) struct Listener {
     pub(crate) socket: TcpListener,
     pub(crate) address: SocketAddr,
@@ -28,7 +29,7 @@ pub(crate) enum Accepted {
     Nobody,
 }
 
-/// Lets the kernel detect a dead machine or network, which closes no connections.
+/// Enables TCP keepalive, so that the kernel detects a dead machine or network.
 pub(crate) fn enable_keepalive(socket: &impl AsFd) -> io::Result<()> {
     setsockopt(socket, sockopt::KeepAlive, &true)?;
     setsockopt(socket, sockopt::TcpKeepIdle, &KEEPALIVE_AFTER_S)?;
@@ -37,7 +38,7 @@ pub(crate) fn enable_keepalive(socket: &impl AsFd) -> io::Result<()> {
 }
 
 impl Listener {
-    /// Accepted connections inherit the options set here.
+    /// Opens a listening socket on `address`. Accepted connections inherit the options set here.
     pub(crate) fn bind(address: SocketAddr) -> io::Result<Listener> {
         let socket = TcpListener::bind(address)?;
         // Output is written once per turn, so Nagle's algorithm would only add delay.

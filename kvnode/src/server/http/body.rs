@@ -9,23 +9,23 @@ use crate::server::limits::HTTP_BODY_LEN_MAX;
 /// The longest line with the size of a chunk, or with a trailer field.
 const LINE_LEN_MAX: usize = 1024;
 
-/// What comes next.
+/// The state of the parser of a request body: what it expects next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Framing {
-    /// This many bytes, and then nothing.
+    /// This many bytes remain of a body with a `Content-Length`.
     Length(usize),
     ChunkSize,
-    /// This many bytes, and the end of a line.
+    /// This many bytes remain of the current chunk, followed by a line end.
     Chunk(usize),
-    /// Fields, which are ignored, up to an empty line.
+    /// The trailer fields after the last chunk, which are skipped up to an empty line.
     Trailer,
 }
 
 impl Framing {
     pub(crate) const END: Framing = Framing::Length(0);
 
-    /// Adds the content of `input` to `body`, and returns how many bytes were used. `Err`: the
-    /// response.
+    /// Adds the content of `input` to `body`, and returns how many bytes were used. Fails with the
+    /// error response if a chunk is invalid or the body is too long.
     pub(crate) fn read(
         &mut self,
         input: &[u8],

@@ -1,3 +1,5 @@
+//! Protection against cross-site requests.
+//!
 //! Any web page can make a browser send requests to this port, with the browser's place in the
 //! network and its certificate. Such requests are refused before anything is looked up. Where a
 //! browser does not say what has caused a request, the header fields of the response keep it from
@@ -11,7 +13,7 @@ use crate::config::settings::matches_any;
 use crate::server::Server;
 
 impl Server {
-    /// The response, if a foreign page may have caused this request.
+    /// Returns a 403 response if a foreign page may have caused this request.
     pub(crate) fn refuse_web_page(
         &self,
         head: &Head<'_>,
@@ -52,7 +54,8 @@ impl Server {
         })
     }
 
-    /// A page could point its own name at this node (DNS rebinding). With TLS the certificate
+    /// Returns whether the `Host` of a request is an IP address or a known name of the cluster. A
+    /// page could point its own name at this node (DNS rebinding). With TLS the certificate
     /// prevents that.
     fn is_known_host(&self, host: &str) -> bool {
         let advertised = self.network.http_addrs.values().map(|address| name_in(address));

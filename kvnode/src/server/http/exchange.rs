@@ -25,47 +25,47 @@ use crate::server::limits::{
 /// last.
 #[derive(Debug)]
 pub(crate) struct Exchange {
-    /// When the node was asked.
+    /// When the request was passed to the node or, before that, when the exchange began.
     pub(crate) since: Instant,
     pub(crate) ask: HttpRequestKind,
-    /// The head of the first request is not whole yet.
+    /// Whether the connection has yet to send the complete head of its first request.
     pub(crate) is_new: bool,
     /// A write whose body is arriving, and the value so far.
     pub(crate) upload: Option<(Write, Framing, Vec<u8>)>,
-    /// Since when the request fails, and is repeated.
+    /// When the current series of failed attempts began, if the request is being retried.
     failing_since: Option<Instant>,
-    /// The request is not repeated before this time.
+    /// The earliest time for the next retry of the request.
     pub(crate) retry_at: Instant,
-    /// The outcome of an attempt is unknown.
+    /// Whether an earlier attempt had an unknown outcome, so that the write may have taken effect.
     may_be_done: bool,
-    /// The client understands chunks.
+    /// Whether the client supports chunked transfer encoding.
     is_chunked: bool,
-    /// The response has no body.
+    /// Whether the method is `HEAD`, so that the response has no body.
     pub(crate) is_head: bool,
-    /// The response is the last one.
+    /// Whether the connection is closed after this response.
     pub(crate) closes: bool,
-    /// The first part of the response was written.
+    /// Whether the head of a streamed response has been written.
     is_begun: bool,
-    /// The node is to be asked again when everything is sent.
+    /// Whether to ask the node for the next part of the response once the output is sent.
     pub(crate) goes_on: bool,
 }
 
-/// The request to the node.
+/// What an HTTP request asks of the node.
 #[derive(Debug)]
 pub(crate) enum HttpRequestKind {
-    /// Whether it could answer a linearizable read.
+    /// A readiness probe, which checks that the node can answer a linearizable read.
     IsReady,
     /// A read of one key, now or in the past.
     Get {
         query: Query,
-        /// Versions that the client has: its `If-None-Match`.
+        /// The `If-None-Match` header, which lists the versions that the client already has.
         known: String,
     },
     Write {
         command: Vec<u8>,
         has_condition: bool,
     },
-    /// The user of this client, and its roles.
+    /// A request for the user of this client, and its roles.
     Caller,
     Lines(List),
     Watch(EventsRead),
@@ -104,7 +104,7 @@ impl Exchange {
         }
     }
 
-    /// The exchange of a request whose head was complete at this time.
+    /// Returns the exchange of a request whose head was complete at this time.
     pub(crate) fn of(head: &Head<'_>, now: Instant) -> Exchange {
         Exchange {
             is_new: false,
@@ -115,7 +115,7 @@ impl Exchange {
         }
     }
 
-    /// The memory of the value of a write, in bytes.
+    /// Returns the memory of the value of a write, in bytes.
     pub(crate) fn body_len(&self) -> usize {
         match (&self.upload, &self.ask) {
             (Some((.., bytes)), _) | (_, HttpRequestKind::Write { command: bytes, .. }) => {
@@ -125,8 +125,9 @@ impl Exchange {
         }
     }
 
-    /// Whether to ask the node again instead of responding with this reply. A write keeps its
-    /// session, so it takes effect once. `extra`: by how much the election timeout is raised.
+    /// Returns whether to ask the node again instead of responding with this reply. A write keeps
+    /// its session, so it takes effect once. `extra` says by how much the election timeout is
+    /// raised.
     pub(crate) fn retries(&mut self, reply: &Reply, extra: Duration, now: Instant) -> bool {
         self.may_be_done |= *reply == Reply::LeadershipLost;
         let is_passing = match reply {
@@ -210,8 +211,8 @@ impl Exchange {
         self.respond(&response, out);
     }
 
-    /// Ends a response whose status is sent. Its last chunk is missing, but not every client or
-    /// proxy notices that. So its last line says it.
+    /// Aborts a streamed response whose status is already sent. The terminating chunk is left out,
+    /// but not every client or proxy notices that, so a last line states the error.
     fn abort(&mut self, why: &Response<'_>, out: &mut Vec<u8>) {
         let error = serde_json::json!({ "error": String::from_utf8_lossy(&why.body).trim_end() });
         let line = if self.is_endless() { format!(": {error}\n\n") } else { format!("{error}\n") };
@@ -227,7 +228,8 @@ impl Exchange {
         }
     }
 
-    /// Asks the node again when everything is sent, or ends the response.
+    /// Schedules `next` as the request for the next part of a streamed response, or ends the
+    /// response.
     fn continue_with(&mut self, next: Option<HttpRequestKind>, out: &mut Vec<u8>) {
         match next {
             Some(next) => (self.ask, self.goes_on) = (next, true),
@@ -236,8 +238,9 @@ impl Exchange {
         }
     }
 
-    /// Each change is an event. The id of an event is the position from which the client can
-    /// resume, so the changes of a transaction share one id.
+    /// Writes a page of changes as server-sent events, and schedules the request for the next page.
+    /// The id of an event is the position from which the client can resume, so the changes of a
+    /// transaction share one id.
     fn events(&mut self, next: EventsRead, page: &EventsPage, out: &mut Vec<u8>) {
         let reached = page.position;
         let changes = &page.events;
@@ -264,12 +267,12 @@ impl Exchange {
         self.continue_with(Some(HttpRequestKind::Watch(next)), out);
     }
 
-    /// Whether only the client can end the response.
+    /// Returns whether the response is a watch, which continues until the client disconnects.
     pub(crate) fn is_endless(&self) -> bool {
         matches!(self.ask, HttpRequestKind::Watch(_))
     }
 
-    /// Whether the node should have replied by now.
+    /// Returns whether the node should have replied by now.
     pub(crate) fn is_late(&self, now: Instant) -> bool {
         let wait_ms = match &self.ask {
             HttpRequestKind::Watch(read) => read.wait_ms.unwrap_or(0),
@@ -278,7 +281,7 @@ impl Exchange {
         now.duration_since(self.since) >= HTTP_ANSWER_MAX + Duration::from_millis(wait_ms.into())
     }
 
-    /// Responds without the reply of the node. If it comes later, it is dropped.
+    /// Responds with a timeout error. A reply of the node that comes later is dropped.
     pub(crate) fn time_out(&mut self, out: &mut Vec<u8>) {
         self.closes = true;
         match &self.ask {
@@ -293,9 +296,10 @@ impl Exchange {
 }
 
 const JSON_LINES: &str = "application/x-ndjson";
-/// The log index at which a write took effect, or whose state a response shows.
+/// The response header with the log index at which a write took effect, or whose state a response
+/// shows.
 const POSITION: &str = "Kvraft-Position";
-/// How old the state of a stale read may be, in milliseconds.
+/// The response header that says how old the state of a stale read may be, in milliseconds.
 const AGE: &str = "Kvraft-Age-Ms";
 
 fn found<'a>(value: Option<&'a KeyRecord>, position: Index, known: &str) -> Response<'a> {
@@ -356,7 +360,7 @@ mod tests {
 
     use super::*;
 
-    /// The response to a write.
+    /// Returns the HTTP response to a write that gets `reply`, after an attempt that got `earlier`.
     fn response(reply: &Reply, earlier: Option<Reply>) -> String {
         let mut exchange = Exchange::new(Instant::now());
         exchange.ask = HttpRequestKind::Write { command: Vec::new(), has_condition: false };

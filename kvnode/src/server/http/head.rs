@@ -9,8 +9,9 @@ use crate::server::limits::{HTTP_BODY_LEN_MAX, HTTP_HEAD_LEN_MAX, HTTP_HEADERS_M
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Head<'a> {
     pub(crate) method: &'a str,
-    /// The target up to the first question mark, and the rest. Both are encoded.
+    /// The request target up to the first question mark, still percent-encoded.
     pub(crate) path: &'a str,
+    /// The request target after the first question mark, still percent-encoded.
     pub(crate) query: &'a str,
     pub(crate) if_match: Option<&'a str>,
     pub(crate) if_none_match: Option<&'a str>,
@@ -22,22 +23,22 @@ pub(crate) struct Head<'a> {
     /// The `Sec-Fetch-Site` header: where the page is from that has caused the request. Browsers
     /// send it only with TLS or to their own machine.
     pub(crate) site: Option<&'a str>,
-    /// It has a field that browsers send when they load a page or a part of one.
+    /// Whether the request has a header that browsers send when they load a page or a part of one.
     pub(crate) is_from_browser: bool,
     /// The token in `Authorization: Bearer TOKEN`. Empty: the header has another form.
     pub(crate) token: Option<&'a str>,
     pub(crate) is_http_1_0: bool,
-    /// Length of the head itself.
+    /// The length of the request line and the header fields, in bytes.
     pub(crate) len: usize,
     pub(crate) body: Framing,
-    /// The connection ends with this request.
+    /// Whether the client wants the connection closed after this request.
     pub(crate) closes: bool,
-    /// The client waits for `100 Continue` before it sends the body.
+    /// Whether the client waits for `100 Continue` before it sends the body.
     pub(crate) awaits_continue: bool,
 }
 
-/// Reads the head at the beginning of `bytes`. `None`: it is incomplete. `Err`: the response; where
-/// the next request would begin is unknown.
+/// Parses the request head at the beginning of `bytes`, or returns `None` if it is incomplete.
+/// Fails with the error response, after which the start of the next request is unknown.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>> {
     let mut headers = [EMPTY_HEADER; HTTP_HEADERS_MAX];
     let mut request = Request::new(&mut headers);
@@ -108,8 +109,8 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
     }))
 }
 
-/// The value of a field that must be there only once. Otherwise it is empty, which is not a valid
-/// value for any of them.
+/// Returns the value of a header that may occur only once. A repeated header yields an empty
+/// string, which is not valid for any such header.
 fn field<'a>(headers: &[Header<'a>], name: &str) -> Option<&'a str> {
     let mut values = fields(headers, name);
     let value = str::from_utf8(values.next()?).unwrap_or_default();

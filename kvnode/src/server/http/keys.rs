@@ -12,7 +12,7 @@ use super::head::Head;
 use super::lists::List;
 use super::response::Response;
 
-/// A write without its value.
+/// A write as the head of its HTTP request describes it. The value follows in the body.
 #[derive(Debug)]
 pub(crate) struct Write {
     key: Vec<u8>,
@@ -28,7 +28,8 @@ enum Verb {
     Delete,
 }
 
-/// `now` is the present position. `Err`: the response.
+/// Translates a request for keys, leases or locks to a task, or fails with the error response.
+/// `now` is the present position.
 pub(crate) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static>> {
     match head.path {
         "/kv" | "/kv/" | "/watch" | "/history" | "/leases" | "/locks" | "/whoami"
@@ -53,13 +54,14 @@ pub(crate) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static
     }
 }
 
-/// `GET /kv/?prefix=P`.
+/// Handles `GET /kv/?prefix=P`, which lists keys.
 fn list(query: &str) -> Result<Task, Response<'static>> {
     let [prefix, after, limit, stale, from, at, cut] =
         parameters(query, ["prefix", "after", "limit", "stale", "from", "at", "cut"])?;
     let limit = limit
         .map(|limit| number(&limit).ok_or_else(|| bad("limit is a number of keys")))
         .transpose()?;
+    // Appending a zero byte gives the smallest key after `key`.
     let from = from.max(after.map(|key| [&key[..], &[0]].concat()));
     let keys = RangeRead::prefix(prefix.unwrap_or_default());
     let stale = is_stale(stale)?;
@@ -69,7 +71,7 @@ fn list(query: &str) -> Result<Task, Response<'static>> {
     lines(Query::Range { stale, view, read }, cut)
 }
 
-/// `GET /history?key=KEY`.
+/// Handles `GET /history?key=KEY`, which lists the changes of a key.
 fn history(query: &str) -> Result<Task, Response<'static>> {
     let [key, cut] = parameters(query, ["key", "cut"])?;
     let key =
@@ -79,7 +81,7 @@ fn history(query: &str) -> Result<Task, Response<'static>> {
     lines(Query::Events(read), cut)
 }
 
-/// `GET /leases`, or `GET /leases?id=ID` for the keys of one.
+/// Handles `GET /leases`, or `GET /leases?id=ID` for the keys of one.
 fn leases(query: &str) -> Result<Task, Response<'static>> {
     let [Some(id)] = parameters(query, ["id"])? else {
         return lines(Query::Leases { after: 0 }, None);
@@ -107,7 +109,7 @@ fn moment(at: &[u8]) -> Result<At, Response<'static>> {
     })
 }
 
-/// `GET /watch?prefix=P&since=N`. Without N it begins at `now`.
+/// Handles `GET /watch?prefix=P&since=N`. Without N it begins at `now`.
 fn watch(head: &Head<'_>, now: Index) -> Result<HttpRequestKind, Response<'static>> {
     let [prefix, since] =
         parameters(head.query, ["prefix", "since"])?.map(Option::unwrap_or_default);
@@ -158,7 +160,7 @@ fn of_key(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
 }
 
 impl Write {
-    /// The request to the node. A write is the only call of its session.
+    /// Completes the write with the request body, and encodes it as a request to the node.
     pub(super) fn with_value(self, value: &[u8], call: WriteId) -> Task {
         let write = match self.verb {
             Verb::Put(lease) => wire::Write::Put { lease, value },
@@ -189,7 +191,7 @@ fn is_stale(value: Option<Vec<u8>>) -> Result<bool, Response<'static>> {
     }
 }
 
-/// The condition of a write.
+/// Parses `If-Match` and `If-None-Match` into the condition of a write.
 fn expected(head: &Head<'_>) -> Result<Option<Condition<'static>>, Response<'static>> {
     match (head.if_match, head.if_none_match) {
         (None, None) => Ok(None),
@@ -204,7 +206,7 @@ fn expected(head: &Head<'_>) -> Result<Option<Condition<'static>>, Response<'sta
     }
 }
 
-/// The values of these parameters.
+/// Returns the decoded values of the query parameters `names`. Any other parameter is an error.
 fn parameters<const N: usize>(
     query: &str,
     names: [&str; N],

@@ -35,7 +35,8 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// A value of more than `cut` bytes is cut, and comes with its length.
+    /// Adds the fields for a key, its value and its version. A value of more than `cut` bytes is
+    /// cut, and comes with its length.
     fn pair(self, key: &[u8], value: Option<&[u8]>, version: u64, cut: usize) -> Self {
         let with_value = |line: Self, value: &[u8]| {
             line.bytes("value", &value[..value.len().min(cut)])
@@ -51,7 +52,7 @@ impl<'a> Line<'a> {
             .field("position", change.position.0)
     }
 
-    /// `now_ms` is the cluster time.
+    /// Adds the fields that describe the holder of a lease or lock. `now_ms` is the cluster time.
     fn holder(self, holder: &Holder, now_ms: u64) -> Self {
         let [user, host] =
             [&holder.user, &holder.host].map(|text| (!text.is_empty()).then_some(text));
@@ -96,7 +97,7 @@ pub(crate) fn event(event: &KeyEvent, cut: usize, out: &mut Vec<u8>) {
     line.field("age_ms", event.age_ms).field("time_ms", event.wall_ms).end();
 }
 
-/// A key at the `oldest` position of its history.
+/// Writes the line for the value of a key at the `oldest` position of its history.
 pub(crate) fn exists(record: &KeyRecord, oldest: Index, cut: usize, out: &mut Vec<u8>) {
     Line::new(out)
         .field("event", "exists")
@@ -128,7 +129,7 @@ pub(crate) fn claim(claim: &LockClaim, holder: &Holder, now_ms: u64, out: &mut V
         .end();
 }
 
-/// A line for the user, and one for each of its roles.
+/// Writes a line for the user, and one for each of its roles.
 pub(crate) fn caller(user: Option<&User>, enforced: bool, out: &mut Vec<u8>) {
     Line::new(out).field("name", user.map(|user| &user.name)).field("enforced", enforced).end();
     for grant in user.iter().flat_map(|user| &user.grants) {

@@ -6,13 +6,13 @@ use wire::{Query, Reply};
 
 use super::lines;
 
-/// What is left of a list.
+/// The state of a paged listing, with the query for its next page.
 #[derive(Debug)]
 pub(crate) struct List {
     pub(crate) query: Query,
-    /// Values are cut after so many bytes.
+    /// The length in bytes to which values are truncated.
     cut: usize,
-    /// A history ends at the last change that its first reply knew.
+    /// The position at which the listing of a history stops: the revision of its first page.
     end: Option<Index>,
 }
 

@@ -15,13 +15,13 @@ const PAGE: &[u8] =
 #[derive(Serialize)]
 struct Member<'a> {
     name: &'a str,
-    /// Its address for nodes.
+    /// The member's address for peers.
     peer: &'a str,
-    /// Where it serves HTTP. Empty: nowhere, or it is not known.
+    /// The member's HTTP address. Empty if it has none, or if it is not known.
     http: &'a str,
-    /// It is this node.
+    /// Whether the member is the node that responds.
     this: bool,
-    /// It is the leader, as far as this node knows.
+    /// Whether the member is the leader, as far as this node knows.
     leads: bool,
 }
 

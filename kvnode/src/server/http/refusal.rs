@@ -5,7 +5,8 @@ use wire::{BusyReason, RejectedReason, Reply};
 use super::response::Response;
 use crate::server::limits::HTTP_BODY_LEN_MAX;
 
-/// Nothing was changed, unless the status is 504.
+/// Converts an unsuccessful reply of the node to an HTTP error response. Nothing was changed,
+/// unless the status is 504.
 pub(crate) fn refusal(reply: &Reply) -> Response<'static> {
     match reply {
         Reply::LeadershipLost => unknown(),
@@ -39,7 +40,7 @@ pub(crate) fn refusal(reply: &Reply) -> Response<'static> {
     }
 }
 
-/// Explains a reason that usually ends within moments.
+/// Returns the message for a `BusyReason` that usually passes within moments.
 fn short_delay(reason: BusyReason) -> &'static str {
     match reason {
         BusyReason::Uncommitted => "too many bytes wait for a majority",
@@ -85,7 +86,7 @@ pub(crate) fn too_many() -> Response<'static> {
     refusal(&Reply::Busy { reason: BusyReason::Waiting })
 }
 
-/// For a write: it may still happen.
+/// Returns the 504 response for a write whose outcome is unknown.
 pub(crate) fn unknown() -> Response<'static> {
     Response::text("504 Gateway Timeout", "unknown: it may have happened")
 }

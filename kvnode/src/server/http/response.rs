@@ -13,7 +13,7 @@ pub(crate) struct Response<'a> {
 }
 
 impl Response<'static> {
-    /// A line of text.
+    /// Returns a response whose body is one line of plain text.
     pub(crate) fn text(status: &'static str, line: impl Into<String>) -> Response<'static> {
         let body = Cow::Owned((line.into() + "\n").into_bytes());
         Response { status, fields: String::new(), body }
@@ -34,7 +34,8 @@ impl Response<'_> {
         self
     }
 
-    /// Adds the version of a key, unless it is 0: no such key.
+    /// Adds the version of a key as `ETag`, unless it is 0, which means that the key does not
+    /// exist.
     pub(crate) fn with_version(self, version: u64) -> Self {
         if version == 0 { self } else { self.with(&format!("ETag: \"{version}\"")) }
     }
@@ -53,8 +54,8 @@ impl Response<'_> {
     }
 }
 
-/// A browser must not hand any response to a page of another origin, not even as a script, an image
-/// or a frame. No cache may keep one.
+/// The security headers of every response. A browser must not hand any response to a page of
+/// another origin, not even as a script, an image or a frame. No cache may keep one.
 const PROTECTION: &str = "Cross-Origin-Resource-Policy: same-origin\r\nX-Content-Type-Options: \
                           nosniff\r\nX-Frame-Options: DENY\r\nCache-Control: no-store\r\n";
 
@@ -75,7 +76,8 @@ pub(crate) fn begin(fields: &str, is_chunked: bool, closes: bool, out: &mut Vec<
     );
 }
 
-/// Adds a part of the body, with its length before it. An empty one would end the response.
+/// Appends what `write` produces as one chunk of the body. An empty chunk is left out, because it
+/// would end the response.
 pub(crate) fn part(is_chunked: bool, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     const LENGTH: usize = "00000000\r\n".len();
     if !is_chunked {

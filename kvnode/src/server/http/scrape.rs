@@ -1,4 +1,4 @@
-//! `/metrics`.
+//! Serves `/metrics`: the metrics of the node, its connections and its process, for Prometheus.
 
 use std::borrow::Cow;
 use std::time::UNIX_EPOCH;
@@ -16,7 +16,8 @@ use crate::server::Server;
 use crate::server::connection::{ConnectionState, ListenerKind};
 
 impl Server {
-    /// `origin`: the address of the web page whose script asks. It is the status page of a member.
+    /// Builds the response to `/metrics`. `origin` is the status page of a member, if its script
+    /// has sent the request, and is allowed to read the response.
     pub(crate) fn metrics(&self, origin: Option<&str>) -> Response<'static> {
         let mut metrics = Metrics::default();
         self.node.add_metrics(&mut metrics);

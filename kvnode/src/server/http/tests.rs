@@ -1,4 +1,4 @@
-//! Requests of every kind, valid or not, on real sockets.
+//! Tests of HTTP requests of every kind, valid or not, on real sockets.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -53,7 +53,7 @@ impl Host {
         stream
     }
 
-    /// Sends as much as the node takes, then nothing more; returns all that it answers.
+    /// Sends `bytes` on a new connection, closes the sending side, and returns all responses.
     fn say(&mut self, bytes: &[u8]) -> String {
         let mut stream = self.connect();
         self.send(&mut stream, bytes);
@@ -123,7 +123,7 @@ fn the_connection_ends_when_the_client_wants_that() {
     }
 }
 
-/// The node is asked a second time: for the version that there is, and for the next page.
+/// A request with `Connection: close` gets its complete response, even if that takes several pages.
 #[test]
 fn a_last_request_gets_its_whole_response() {
     let mut host = Host::start();
@@ -258,7 +258,7 @@ fn half_a_request_and_a_request_without_an_answer_end_in_time() {
     );
 }
 
-/// Requests for keys that are wrong, and the status of each.
+/// Each invalid request for a key gets the expected error status, and none creates the key.
 #[test]
 fn a_wrong_request_for_keys_changes_nothing() {
     let mut host = Host::start();
@@ -402,7 +402,7 @@ fn the_documentation_explains_every_alert() {
     assert_eq!(explained, alerts.collect::<Vec<_>>());
 }
 
-/// Sends bytes that are mostly parts of requests, in pieces of any length.
+/// The node still responds after random fragments of requests, sent in pieces of any length.
 #[test]
 fn no_input_harms_the_node() {
     let host = RefCell::new(Host::start());

@@ -1,7 +1,7 @@
-//! `--peer`: the present addresses of other members, for a start after all have moved. This node
-//! greets each address until it is answered. The answer names the member, and the greeting tells it
-//! where this node is: from then on the links of both connect them, and they tell the other
-//! members.
+//! Bootstrap addresses (`--peer`) say where other members are now, for a start after all have
+//! moved. This node greets each address until it is answered. The answer names the member, and the
+//! greeting tells it where this node is: from then on the links of both connect them, and they tell
+//! the other members.
 //!
 //! Each greeting blocks, so it runs on a thread of its own, which ends with the answer.
 
@@ -34,7 +34,8 @@ impl Bootstrap {
         Bootstrap { addresses, ..Bootstrap::default() }
     }
 
-    /// Starts to greet the addresses. `or_plain`: every second time without TLS.
+    /// Starts a thread for each bootstrap address, which greets it until it answers. With
+    /// `or_plain`, every second attempt is made without TLS.
     pub(crate) fn greet(
         &mut self,
         hello: &Hello,
@@ -57,7 +58,8 @@ impl Bootstrap {
         Ok(())
     }
 
-    /// Whether any member has answered since. `accept` may refuse it.
+    /// Logs the answers that have arrived, and passes each member's greeting to `accept`. Returns
+    /// whether any member was accepted.
     pub(crate) fn take_answers(
         &mut self,
         mut accept: impl FnMut(&PeerHello) -> Result<(), Refused>,
@@ -89,7 +91,8 @@ impl Bootstrap {
         any
     }
 
-    /// Logs a problem if it is another than the last one with this address. `details` may differ.
+    /// Logs a problem unless it was the last one logged for this address. `details` are not
+    /// compared.
     fn log_once(&mut self, address: &Address, problem: String, details: &str) {
         if !self.logged.iter().any(|(logged, last)| (logged, last) == (address, &problem)) {
             tracing::warn!("--peer {address}: {problem}{details}");
@@ -129,7 +132,7 @@ fn greet_until_answered(
     }
 }
 
-/// Why the address cannot belong to another member, if the refusal shows that.
+/// Returns why the address cannot belong to another member, if the refusal shows that.
 fn wrong_address(refused: &Refused) -> Option<&'static str> {
     match refused.reason {
         RefusedReason::WrongCluster => Some("this address belongs to another cluster"),

@@ -21,7 +21,7 @@ pub(crate) struct Resolver {
 }
 
 impl Resolver {
-    /// `waker` wakes the poll when a lookup has finished.
+    /// Creates a resolver. `waker` wakes the poll when a lookup has finished.
     pub(crate) fn new(waker: Waker) -> Resolver {
         let (sender, receiver) = channel();
         Resolver { waker: Arc::new(waker), sender, receiver }
