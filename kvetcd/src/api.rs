@@ -1,4 +1,4 @@
-//! What each call does, and the conversions that several need.
+//! The handlers of etcd's gRPC methods, and the conversions that they share.
 
 pub(crate) mod cluster; // members, status, alarms and health
 pub(crate) mod counts; // how many keys a paged list has left
@@ -21,7 +21,7 @@ use crate::messages::KeyValue;
 use crate::shares::Share;
 use crate::users::Caller;
 
-/// The messages of a call in one direction. An error is the last.
+/// The stream of requests or of responses of one gRPC call. An error is its last item.
 pub(crate) type Messages<T> = stream::BoxStream<'static, Result<T>>;
 
 /// Reads requests while earlier ones are served, as far as the stream's share of memory reaches.
@@ -52,7 +52,8 @@ fn read_ahead<Q: prost::Message + 'static>(
     stream::poll_fn(move |context| received.poll_recv(context)).boxed()
 }
 
-/// An empty end means one key, and the byte 0 means no end.
+/// Converts etcd's `key` and `range_end` to a range. An empty end means one key, and the byte 0
+/// means no end.
 fn keys_of(key: &[u8], range_end: &[u8]) -> Result<RangeRead> {
     let to = match range_end {
         _ if key.is_empty() => return Err(Error::EmptyKey),
@@ -67,9 +68,9 @@ pub(crate) fn contains(keys: &RangeRead, key: &[u8]) -> bool {
     *keys.from <= *key && keys.to.as_deref().is_none_or(|to| key < to)
 }
 
-/// Converts the id of a lease, in either direction. With the highest bit flipped, every positive id
-/// is one that a client of the cluster may choose, and the order stays. 0 is no lease on both
-/// sides.
+/// Converts a lease id between etcd's form and the cluster's, in either direction. With the highest
+/// bit flipped, every positive id is one that a client of the cluster may choose, and the order
+/// stays. 0 is no lease on both sides.
 fn flip(id: u64) -> u64 {
     if id << 1 == 0 { id } else { id ^ 1 << 63 }
 }

@@ -20,17 +20,19 @@ use crate::locked;
 use crate::shares::{Account, Share};
 use crate::users::Peer;
 
-/// What all buffers of replies share, or all of events.
+/// The state shared by all buffers of one kind: those of replies, or those of events.
 pub(crate) struct Buffers {
     wait_max: Duration,
     unread_max: Duration,
+    /// The single permit that lets a response exceed its quota.
     oversize: Arc<Semaphore>,
-    /// The connection of the last complete response that kept that permit.
+    /// The id of the connection whose complete response last kept the `oversize` permit.
     oversize_peer: AtomicU64,
     /// The chunks that clients have not taken yet, the oldest first.
     unsent: Mutex<BTreeMap<u64, (Instant, Arc<Buffer>)>>,
     next_chunk: AtomicU64,
-    /// The least memory that a waiting connection has held since the last look at `unsent`.
+    /// The least memory held by any connection that has waited for more since `close_unread` last
+    /// ran.
     poorest_bytes: AtomicUsize,
 }
 
@@ -41,18 +43,19 @@ pub(crate) struct Buffer {
     len: usize,
     share: Share,
     oversize: Option<OwnedSemaphorePermit>,
-    /// What it has asked for in its last wait, in bytes.
+    /// The number of bytes that the last `wait_for` asked for.
     reserved: usize,
 }
 
-/// A response with its memory.
+/// A response together with the buffer that accounts for its memory.
 pub(crate) struct Buffered<T>(pub(crate) T, pub(crate) Arc<Buffer>);
 
-/// Lives as long as a chunk of a response is not sent.
+/// A guard that lists a chunk of a response as unsent until it is dropped.
 pub(crate) struct Unsent(Arc<Buffers>, u64);
 
 impl Buffers {
-    /// A response waits for memory for `wait_max`, and may stay unread for `unread_max` meanwhile.
+    /// Creates the state for one kind of buffers. A response waits for memory for `wait_max`, and
+    /// may stay unread for `unread_max` meanwhile.
     pub(crate) fn new(wait_max: Duration, unread_max: Duration) -> Arc<Buffers> {
         let (unsent, next_chunk, oversize_peer) = Default::default();
         let oversize = Arc::new(Semaphore::new(1));
@@ -73,7 +76,8 @@ impl Buffers {
         Buffer { all: self.clone(), peer: peer.clone(), len: 0, share, oversize: None, reserved: 0 }
     }
 
-    /// Keeps closing the connections that do not read, and hold far more than one that waits.
+    /// Periodically closes connections that leave responses unread, and hold over twice as much
+    /// memory as a connection that waits for some.
     pub(crate) async fn close_unread(&self) {
         loop {
             sleep(self.unread_max / 4).await;
@@ -92,7 +96,8 @@ impl Buffers {
 }
 
 impl Buffer {
-    /// Adds bytes. After `Error::NoRoom`, drop what was read and call `recover`.
+    /// Accounts for `len` more bytes of the response. After `Error::NoRoom`, drop what was read and
+    /// call `recover`.
     pub(crate) fn grow(&mut self, len: usize) -> Result<()> {
         self.len += len;
         if self.len > OVERSIZE_BYTES_MAX {
@@ -108,7 +113,8 @@ impl Buffer {
         Ok(())
     }
 
-    /// Waits until another attempt has more room. Any error but `NoRoom` is returned.
+    /// Handles `Error::NoRoom` by waiting until there is more memory for another attempt. Any error
+    /// but `NoRoom` is returned.
     pub(crate) async fn recover(&mut self, error: Error) -> Result<()> {
         if error != Error::NoRoom {
             return Err(error);
@@ -116,7 +122,7 @@ impl Buffer {
         self.wait_for(self.len.max(2 * self.reserved)).await
     }
 
-    /// Empties the buffer, and waits until it has room for this many bytes.
+    /// Empties the buffer, and waits until it has memory for this many bytes.
     pub(crate) async fn wait_for(&mut self, len: usize) -> Result<()> {
         (self.len, self.reserved, self.share) = (0, len, self.share.account.charge(0));
         let Buffer { all, share, oversize: oversize @ None, .. } = self else { return Ok(()) };
@@ -134,7 +140,8 @@ impl Buffer {
         Ok(())
     }
 
-    /// The response is complete. If it fits its share after all, another may exceed the limit.
+    /// Attaches the buffer to its complete response. If it fits its share after all, another may
+    /// exceed the limit.
     pub(crate) fn with<T>(mut self, response: T) -> Buffered<T> {
         self.oversize.take_if(|_| self.share.grow_to(self.len).is_ok());
         if self.oversize.is_some() {

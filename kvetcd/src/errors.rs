@@ -7,7 +7,7 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Error {
-    /// The changes after this position are kept.
+    /// The requested revision is compacted. Only the changes after this position are kept.
     Compacted(u64),
     FutureRevision,
     EmptyKey,
@@ -26,7 +26,7 @@ pub(crate) enum Error {
     /// A response must wait for memory: see `Buffer::recover`.
     NoRoom,
     NoLeader,
-    /// The only error of a write that may have taken effect.
+    /// The request has timed out. This is the only error of a write that may have taken effect.
     TimedOut,
     Stopped,
     AuthNotEnabled,
@@ -34,7 +34,7 @@ pub(crate) enum Error {
     NoUser,
     InvalidToken,
     Denied,
-    /// One for which etcd's server has no fixed text.
+    /// An error for which etcd's server has no fixed text.
     Other(Code, String),
 }
 
@@ -120,8 +120,9 @@ impl From<ClerkError> for Error {
     }
 }
 
-/// The nodes and `clerk` advise the options of `kvcli`. Those of the gateway have other names,
-/// because its `--tls` is for its own clients.
+/// Formats an error of the clerk with the option names of the gateway. The nodes and `clerk` advise
+/// the options of `kvcli`. Those of the gateway have other names, because its `--tls` is for its
+/// own clients.
 pub(crate) fn explain(error: &ClerkError) -> String {
     error.to_string().replace("--tls-", "--cluster-").replace("--tls", "--cluster-tls")
 }

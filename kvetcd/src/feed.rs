@@ -26,27 +26,29 @@ use crate::locked;
 use crate::shares::Share;
 use crate::users::{Caller, User};
 
-/// How long a node may wait for a change. One that has fallen silent is left soon after that.
+/// The shortest wait of a feed's long poll at a node. A node that has fallen silent is left soon
+/// after the wait.
 const WAIT_MS_MIN: u32 = 1_000;
-/// Many idle feeds wait longer, a millisecond for each, so that they ask no more than a few do.
+/// The longest wait of a feed's long poll. The wait is a millisecond per feed, so that many idle
+/// feeds send no more requests than a few.
 const WAIT_MS_MAX: u32 = 5_000;
 
 pub(crate) type Events = Buffered<Vec<KeyEvent>>;
 
-/// The events that a reader wants.
+/// What a watcher subscribes to: a range of keys, with or without previous values.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Topic {
     from: Vec<u8>,
     to: Option<Vec<u8>>,
-    /// Whether it needs the values that changes have replaced.
+    /// Whether events include the values that changes have replaced.
     pub(crate) prev_kv: bool,
 }
 
 pub(crate) struct Watcher {
-    /// For its owner.
+    /// The id of the watcher within the stream that owns it.
     pub(crate) id: i64,
     feed: Arc<Feed>,
-    /// Its owner has all its events up to this position.
+    /// The position up to which the watcher has returned all events.
     since: AtomicU64,
     caller: Caller,
     due: UnboundedSender<Weak<Watcher>>,
@@ -56,13 +58,14 @@ pub(crate) struct Watcher {
 /// The feeds of one user.
 pub(crate) type Feeds = Mutex<HashMap<Topic, Weak<Feed>>>;
 
-/// It is owned by its watchers, and by its task while that runs.
+/// A watch at the cluster that all of a user's watchers of one topic share. It is owned by its
+/// watchers, and by its task while that runs.
 pub(crate) struct Feed {
     topic: Topic,
     user: Arc<User>,
-    /// The last revision of the cluster that it has heard of.
+    /// The last revision of the cluster that the feed has heard of.
     revision: AtomicU64,
-    /// `None`: its task does not run.
+    /// The position and events of the feed, or `None` while its task is not running.
     state: Mutex<Option<Following>>,
     _memory: Share,
 }
@@ -70,10 +73,10 @@ pub(crate) struct Feed {
 #[derive(Default)]
 struct Following {
     position: u64,
-    /// Without gaps, up to `position`.
+    /// The most recent events, oldest first and without gaps up to `position`.
     batches: VecDeque<Batch>,
     bytes: usize,
-    /// None of them is behind `position`.
+    /// The watchers that wait for new events. None of them is behind `position`.
     parked: Vec<Weak<Watcher>>,
 }
 
@@ -99,7 +102,7 @@ impl Topic {
         EventsRead { from, to, since: Some(Index(since)), previous_values, ..Default::default() }
     }
 
-    /// The present position, if there is no event after `since`. Fails if such events are
+    /// Returns the present position, if there is no event after `since`. Fails if such events are
     /// compacted, even if a feed still has them.
     pub(crate) async fn quiet_until(&self, user: &User, since: u64) -> Result<Option<u64>> {
         let read = || user.clerk.events(EventsRead { keys_only: true, ..self.after(since) });
@@ -133,8 +136,11 @@ impl Topic {
 }
 
 impl Watcher {
-    /// A new watcher is due. Its feed runs at once, so that no compaction falls between the
-    /// position `present` and the first request.
+    /// Creates a watcher for the events after `since`, and queues it in `due`. Fails if the caller
+    /// is out of memory quota.
+    ///
+    /// Its feed runs at once, so that no compaction falls between the position `present` and the
+    /// first request.
     pub(crate) fn new(
         caller: &Caller,
         id: i64,
@@ -161,7 +167,7 @@ impl Watcher {
         self.since.load(Relaxed)
     }
 
-    /// The latest revision up to which its owner is known to have all events.
+    /// Returns the latest revision up to which the watcher is known to have returned all events.
     pub(crate) fn progress(&self) -> u64 {
         self.since().min(self.feed.revision.load(Relaxed))
     }
@@ -170,7 +176,8 @@ impl Watcher {
         let _ = self.due.send(Arc::downgrade(self)); // its owner may be ending
     }
 
-    /// For one that is due: returns its next events, if any. Then it is parked, or due again.
+    /// Returns the next events of a watcher that was woken, if any. The watcher is then parked at
+    /// its feed, or queued again if it is still behind.
     pub(crate) async fn step(self: &Arc<Watcher>) -> Result<Events> {
         let events = match self.feed.position().await? {
             position if self.since() < position => self.read(u64::MAX).await?,
@@ -186,7 +193,8 @@ impl Watcher {
         Ok(events)
     }
 
-    /// Its next events up to the position `end`, in whole revisions. It does not wait for new ones.
+    /// Returns the watcher's next events up to the position `end`, in whole revisions. It does not
+    /// wait for new ones.
     pub(crate) async fn read(&self, end: u64) -> Result<Events> {
         let mut buffer = self.caller.event_buffer();
         loop {
@@ -223,6 +231,7 @@ impl Drop for Watcher {
 }
 
 impl Feed {
+    /// Returns the caller's feed for a topic, and creates it if there is none.
     fn find(caller: &Caller, topic: Topic) -> Result<Arc<Feed>> {
         let mut feeds = locked(&caller.feeds);
         if let Some(feed) = feeds.get(&topic).and_then(Weak::upgrade) {
@@ -238,7 +247,8 @@ impl Feed {
         Ok(feed)
     }
 
-    /// After an error it starts again at the present.
+    /// Returns the position of the feed. A feed that an error has stopped is restarted at the
+    /// present.
     async fn position(self: &Arc<Feed>) -> Result<u64> {
         if let Some(feed) = &*locked(&self.state) {
             return Ok(feed.position);
@@ -247,7 +257,7 @@ impl Feed {
         Ok(self.start(patiently(|| self.user.probe(&keys)).await?.position.0))
     }
 
-    /// Starts its task at this position, unless that runs. Returns its position.
+    /// Starts the feed's task at `position` unless it is running. Returns the position of the feed.
     fn start(self: &Arc<Feed>, position: u64) -> u64 {
         let begin = || {
             tokio::spawn(self.clone().follow(position));
@@ -256,7 +266,8 @@ impl Feed {
         locked(&self.state).get_or_insert_with(begin).position
     }
 
-    /// After an error each watcher finds out whether that concerns its own position.
+    /// Polls the cluster for events for as long as the feed has watchers. After an error each
+    /// watcher finds out whether that concerns its own position.
     async fn follow(self: Arc<Feed>, mut since: u64) {
         let mut is_behind = false;
         while Arc::strong_count(&self) > 1 {
@@ -277,13 +288,16 @@ impl Feed {
         locked(&self.state).take().iter_mut().for_each(Following::wake_all);
     }
 
-    /// Takes the next page, and returns the new position.
+    /// Adds a page of events to the feed, wakes the watchers if needed, and returns the new
+    /// position.
     fn push(self: &Arc<Feed>, page: EventsPage) -> u64 {
         self.revision.fetch_max(page.revision.0, Relaxed);
         let mut state = locked(&self.state);
         let feed = state.as_mut().expect("its task runs");
         let EventsPage { position: Index(position), events, revision, .. } = page;
         let since = std::mem::replace(&mut feed.position, position);
+        // A page that makes no progress means that the next revision exceeds the feed's
+        // `bytes_max`.
         let is_too_long = position <= since && position < revision.0;
         let memory = self.user.memory.events.child("feeds").take(memory_of(&events));
         if !events.is_empty() || is_too_long {
@@ -309,13 +323,14 @@ impl Feed {
         feed.position
     }
 
-    /// Like `Topic::read`. `None`: the feed does not have the next events.
+    /// Copies the next events after `since` from the feed, with the position that they reach.
+    /// Returns `None` if the feed does not have them.
     fn copy_after(&self, since: u64, buffer: &mut Buffer) -> Option<Result<(Vec<KeyEvent>, u64)>> {
         let state = locked(&self.state);
         let batches = &state.as_ref()?.batches;
         let first = batches.partition_point(|batch| batch.position <= since);
         batches.get(first).filter(|batch| batch.since <= since)?;
-        // Short ones go together, so that a watcher that lags catches up.
+        // Short batches go together, so that a watcher that lags catches up.
         let mut events = Vec::new();
         let mut position = since;
         let mut bytes = 0;
@@ -333,7 +348,7 @@ impl Feed {
         Some(Ok((events, position)))
     }
 
-    /// Whether it has the events after this position, or is waiting for them.
+    /// Returns whether the feed has the events after this position, or is waiting for them.
     fn will_cover(&self, since: u64) -> bool {
         let start = |feed: &Following| feed.batches.front().map_or(feed.position, |one| one.since);
         locked(&self.state).as_ref().is_some_and(|feed| start(feed) <= since)
@@ -353,6 +368,7 @@ impl Following {
     }
 
     fn forget_what_all_have(&mut self, feed: &Arc<Feed>) {
+        // The feed's own task holds one reference.
         let watcher_count = Arc::strong_count(feed) - 1;
         if watcher_count <= self.parked.len() {
             self.keep_at_most(0);

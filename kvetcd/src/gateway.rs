@@ -25,15 +25,16 @@ use crate::options::Options;
 
 /// How often the nodes are asked for their status.
 const POLL: Duration = Duration::from_secs(1);
-/// For so long all nodes of the cluster may be down while a minority of the endpoints is another.
+/// How long only nodes of another cluster may answer before the gateway takes its own cluster for
+/// replaced.
 const GONE_AFTER: Duration = Duration::from_secs(10);
-/// The pause after a failure, which may have come at once.
+/// The pause before a retry, which keeps an immediate failure from causing a busy loop.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) struct Gateway {
     pub(crate) options: Options,
     pub(crate) metrics: Metrics,
-    /// It has the gateway's own credentials.
+    /// The client of the cluster that uses the gateway's own credentials.
     pub(crate) clerk: AsyncClerk,
     pub(crate) replies: Arc<Buffers>,
     pub(crate) events: Arc<Buffers>,
@@ -48,11 +49,12 @@ pub(crate) struct Gateway {
     /// Whether the last read has found no leader for the whole timeout.
     pub(crate) is_cut_off: watch::Sender<bool>,
     pub(crate) is_stopping: watch::Sender<bool>,
-    /// Another cluster has taken the place of this one.
+    /// Notified when another cluster has taken the place of this one.
     pub(crate) replaced: Notify,
 }
 
-/// Only a restart can cure this: revisions, watches and tokens all belong to the old cluster.
+/// The error with which the gateway exits when another cluster has replaced its own. Only a restart
+/// can cure this: revisions, watches and tokens all belong to the old cluster.
 #[derive(Debug)]
 pub(crate) struct Replaced;
 
@@ -75,6 +77,8 @@ impl Gateway {
             metrics: Metrics::new(),
             member_id: member_id(&name),
             revision: AtomicU64::new(0),
+            // A random start makes collisions between gateways rare. The shift keeps the ids
+            // positive.
             last_lease: AtomicU64::new(getrandom::u64().map_err(anyhow::Error::msg)? >> 2),
             node: watch::Sender::new(None),
             is_cut_off: watch::Sender::new(false),
@@ -92,15 +96,16 @@ impl Gateway {
         Some(ResponseHeader { cluster_id, member_id, revision, raft_term })
     }
 
-    /// The highest revision that a client was told.
+    /// Returns the highest revision that a client was told.
     pub(crate) fn revision(&self) -> u64 {
         self.revision.load(Relaxed)
     }
 
-    /// Waits for the first status. Clients check that all headers have the same cluster id.
+    /// Waits until a node has reported its status, and so the cluster id. Clients check that all
+    /// headers have the same cluster id.
     pub(crate) async fn ready(&self) -> Result<()> {
         let mut node = self.node.subscribe();
-        // As long as any other call would wait.
+        // Wait for as long as any other request would.
         let failed = async {
             sleep(self.options.timeout).await;
             self.interruption(true).await
@@ -111,14 +116,14 @@ impl Gateway {
         }
     }
 
-    /// The endpoints, and the members that may have replaced them.
+    /// Returns the configured endpoints and the client addresses of the current members.
     pub(crate) fn addresses(&self) -> BTreeSet<String> {
         let node = self.node.borrow();
         let members = node.iter().flat_map(|node| &node.members).map(|one| &one.client_addr);
         members.chain(&self.options.endpoints).filter(|one| !one.is_empty()).cloned().collect()
     }
 
-    /// Another client of the same cluster, with connections of its own.
+    /// Creates another client of the same cluster, with connections of its own.
     pub(crate) fn connect(&self, settings: clerk::Options) -> Result<AsyncClerk> {
         let cluster_id = self.node.borrow().as_ref().map(|node| node.cluster_id);
         let origin = self.node.borrow().as_ref().and_then(|node| node.origin());
@@ -126,7 +131,7 @@ impl Gateway {
             .map_err(|error| Error::Other(tonic::Code::Unavailable, format!("kvetcd: {error:#}")))
     }
 
-    /// Whether the cluster answers.
+    /// Returns whether the cluster answers.
     pub(crate) fn has_leader(&self) -> bool {
         self.node.borrow().is_some() && !*self.is_cut_off.borrow()
     }
@@ -143,7 +148,7 @@ impl Gateway {
 
     /// Keeps `node` up to date. Each node is asked at its own pace, so a dead one delays no other.
     pub(crate) async fn poll_nodes(&self) {
-        // Any call but a status makes the client choose a cluster. This one needs no leader.
+        // Any request but a status makes the client choose a cluster. This one needs no leader.
         let read = || Request::Read(Query::position(true));
         while self.clerk.submit(read(), self.options.timeout).await.is_err() {
             sleep(RETRY_PAUSE).await;
@@ -161,7 +166,8 @@ impl Gateway {
             } else if foreign.insert(address.clone()) {
                 log(format_args!("{address} belongs to another cluster, and is not used"));
             }
-            // It may have started while only a lone copy ran. The next start sees both clusters.
+            // The gateway may have started while only a lone copy ran. The next start sees both
+            // clusters.
             let endpoints = &self.options.endpoints;
             if endpoints.len() < 2 * endpoints.iter().filter(|one| foreign.contains(*one)).count() {
                 self.replaced.notify_one();
@@ -169,8 +175,8 @@ impl Gateway {
         }
     }
 
-    /// Asks for one status. When the next one is due, returns the address, and whether another
-    /// cluster has answered.
+    /// Asks one node for its status, and sleeps until the next poll is due. Returns the address,
+    /// and whether another cluster has answered.
     async fn poll_node(&self, address: String) -> (String, bool) {
         let rank = |node: &NodeStatus| (node.term, node.leader == Some(node.id));
         let request = Request::Status { address: address.clone() };
@@ -218,7 +224,7 @@ impl Gateway {
     }
 }
 
-/// A client of the cluster whose event loop is a task of this thread.
+/// Starts a client of the cluster whose event loop is a task of this thread.
 fn start_clerk(
     endpoints: impl IntoIterator<Item = impl AsRef<str>>,
     settings: clerk::Options,
@@ -250,14 +256,16 @@ fn start_clerk(
     Ok(clerk)
 }
 
-/// Whether a call has met another cluster, and no node of its own, not even one that hangs.
+/// Returns whether a request has met another cluster, and no node of its own, not even one that
+/// hangs.
 fn meets_only_others(error: &ClerkError) -> bool {
     let ClerkError::Refused { endpoints, .. } = error else { return false };
     endpoints.iter().any(|tried| tried.reason.is_other_cluster())
         && endpoints.iter().all(|tried| tried.reason != Reason::NoGreeting)
 }
 
-/// All gateways compute the same id for a URL. It is never 0.
+/// Derives etcd's member id from the URL of a gateway. All gateways compute the same id for a URL.
+/// It is never 0.
 pub(crate) fn member_id(url: &str) -> u64 {
     u64::from(wire::checksum(url.as_bytes())) + 1
 }

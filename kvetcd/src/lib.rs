@@ -57,7 +57,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// No client can cause a line, so there are few.
+/// Writes a log line to stderr. Clients cannot cause lines, so there is no rate limit.
 fn log(line: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "kvetcd: {line}");
 }

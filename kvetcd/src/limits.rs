@@ -8,65 +8,69 @@ pub(crate) const REQUEST_LEN_MAX: usize = wire::limits::VALUE_LEN_MAX + wire::li
 pub(crate) const MESSAGE_LEN_MAX: usize = 2 * REQUEST_LEN_MAX;
 /// Longest request that needs no credentials, in bytes. None has more than a name and a token.
 pub(crate) const OPEN_MESSAGE_LEN_MAX: usize = 4 << 10;
-/// Values in a request as JSON. Each takes up to 700 bytes when parsed. It is enough for the
-/// largest transaction with all its fields.
+/// The limit of values in a JSON request. Each takes up to 700 bytes when parsed. It is enough for
+/// the largest transaction with all its fields.
 pub(crate) const JSON_VALUES_MAX: usize = 16 * wire::limits::TXN_ITEMS_MAX;
 
-/// Connections, but no more than three quarters of the file descriptors. One address gets half.
+/// The limit of client connections, which also take no more than three quarters of the file
+/// descriptors. One address gets half.
 pub(crate) const CONNECTIONS_MAX: usize = 32_768;
-/// Connections that have made no call as a user. They end after `--client-timeout`.
+/// The limit of connections that have made no call as a user. They are closed after
+/// `--client-timeout`.
 pub(crate) const NEW_CONNECTIONS_MAX: usize = 4_096;
-/// Time for the handshake of TLS.
+/// The timeout of the TLS handshake.
 pub(crate) const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
-/// Calls in progress on one connection. A Go client makes all its calls on one.
+/// The limit of gRPC calls in progress on one connection. A Go client makes all its calls on one.
 pub(crate) const STREAMS_MAX: u32 = 10_000;
-/// What a client may send on one call of HTTP/2 before the gateway reads it, in bytes. It is the
-/// protocol's default, which clients use anyway until they hear of another.
+/// The HTTP/2 flow-control window of one stream, in bytes. It is the protocol's default, which
+/// clients use anyway until they hear of another.
 pub(crate) const STREAM_WINDOW_LEN: u32 = 65_535;
-/// The same for a connection. `h2` counts each unread short frame with up to 256 bytes, and closes
-/// the connection when these reach half of this window. That leaves room for two streams whose
-/// windows are full of cancels or renewals, of about 10 bytes each.
+/// The HTTP/2 flow-control window of a connection, in bytes. `h2` counts each unread short frame
+/// with up to 256 bytes, and closes the connection when these reach half of this window. This size
+/// suffices for two streams whose windows are full of cancels or renewals, of about 10 bytes each.
 pub(crate) const CONNECTION_WINDOW_LEN: u32 = 2 * 2 * (STREAM_WINDOW_LEN / 10) * 256;
 /// Longest head of a request, in bytes.
 pub(crate) const HEAD_LEN_MAX: u32 = 32 << 10;
-/// HTTP/1 is closed after this time without a request.
+/// The time after which an HTTP/1 connection without a request is closed.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(600);
-/// A silent client is probed after this time, to find out whether its machine is gone.
+/// The seconds after which a silent client is probed, to find out whether its machine is gone.
 pub(crate) const PROBE_AFTER_S: u32 = 60;
 
-/// What a call counts with besides long messages, in bytes.
+/// The memory charged for each gRPC call, in addition to its long messages.
 pub(crate) const CALL_BYTES: usize = 16 << 10;
-/// A message of this length is covered by `CALL_BYTES`, and so never waits for memory.
+/// The length up to which a message is covered by `CALL_BYTES`, and so never waits for memory.
 pub(crate) const SHORT_LEN_MAX: usize = 4 << 10;
-/// What a request of a stream counts with until it is served, besides its content, in bytes.
+/// The memory charged for each queued request of a stream, in addition to its content.
 pub(crate) const BACKLOG_REQUEST_BYTES: usize = 4 << 10;
-/// A long response is encoded in chunks of about this length, as its client reads them.
+/// The approximate length of the chunks in which a long response is encoded as its client reads it.
 pub(crate) const CHUNK_LEN: usize = 64 << 10;
-/// Memory of a response outside `--max-buffer-bytes`. etcd sends 2 GiB at most, which take more
-/// before they are encoded.
+/// The memory limit of the one response that may exceed `--max-buffer-bytes`. etcd sends 2 GiB at
+/// most, which take more before they are encoded.
 pub(crate) const OVERSIZE_BYTES_MAX: usize = 3 << 30;
-/// For so long events may stay unread while others wait for memory. It is short, because a client
-/// resumes its watches without loss.
+/// How long a client may leave events unread while others wait for memory. It is short, because a
+/// client resumes its watches without loss.
 pub(crate) const UNREAD_EVENTS_MAX: Duration = Duration::from_secs(1);
-/// What a feed counts with besides its keys, in bytes. So by default a token has fewer feeds than a
-/// node has places for watches.
+/// The memory charged for each feed, in addition to its keys. So by default a token has fewer feeds
+/// than a node has places for watches.
 pub(crate) const FEED_BYTES: usize = 8 << 10;
-/// What a watcher counts with besides its keys, in bytes.
+/// The memory charged for each watcher.
 pub(crate) const WATCHER_BYTES: usize = 1 << 10;
 /// Memory for all calls that need no credentials, in bytes. It is divided by address.
 pub(crate) const OPEN_BYTES_MAX: usize = 32 << 20;
-/// The latest events that a feed keeps, in bytes. Watchers further behind read from the cluster.
+/// The limit of recent events that a feed keeps, in bytes. Watchers further behind read from the
+/// cluster.
 pub(crate) const FEED_EVENTS_BYTES_MAX: usize = 1 << 20;
-/// The replies that all feeds together wait for, in bytes. They arrive whether clients read or not.
+/// The total size of the replies that all feeds together wait for, in bytes. They arrive whether
+/// clients read or not.
 pub(crate) const FEED_PAGES_BYTES_MAX: u32 = 128 << 20;
-/// Paged lists of one token whose number of remaining keys is remembered.
+/// The limit of paged lists per token whose number of remaining keys is remembered.
 pub(crate) const COUNTS_MAX: usize = 64;
-/// Snapshots that are sent at the same time. A node serves no more.
+/// The limit of snapshots that are sent at the same time. A node serves no more.
 pub(crate) const SNAPSHOTS_MAX: usize = 3;
 
-/// Tokens in use at the same time. Each needs connections to the nodes.
+/// The limit of tokens in use at the same time. Each needs connections to the nodes.
 pub(crate) const TOKENS_MAX: usize = 256;
-/// Tokens that are checked at the same time for a connection whose last one was wrong.
+/// The limit of concurrent token checks for a connection whose last token was wrong.
 pub(crate) const GUESSES_MAX: usize = 4;
 /// How often the cluster is asked whether the known tokens are still valid.
 pub(crate) const TOKEN_RECHECK: Duration = Duration::from_secs(2);

@@ -1,11 +1,13 @@
 //! The requests and responses of etcd's v3 API, with the numbers and names that their fields have
 //! on the wire. Fields that the gateway neither reads nor sets are left out.
 
-pub(crate) mod json; // the second encoding
+pub(crate) mod json; // the JSON encoding
 pub(crate) mod parts; // encodes a long response while it is sent
 
 pub use json::Json;
 
+/// Defines message structs with their protobuf and JSON encodings.
+///
 /// A field is `NAME [as NAME_IN_JSON]: TYPE = (ENCODING) [in ENUM]`. The fields that may be very
 /// long follow the name of their message in brackets, each with its number.
 macro_rules! messages {
@@ -61,7 +63,8 @@ macro_rules! first {
     };
 }
 
-/// The variants count from 0. A message has the number, which may be an unknown one.
+/// Defines protobuf enums with their names in JSON. The variants count from 0. A message has the
+/// number, which may be an unknown one.
 macro_rules! enums {
     ($($name:ident { $($variant:ident $json:literal),* })*) => {$(
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,7 +73,7 @@ macro_rules! enums {
         impl $name {
             const NAMES: &[&str] = &[$($json),*];
 
-            /// The variant with this number.
+            /// Returns the variant with this number.
             pub fn of(number: i32) -> Option<$name> {
                 [$($name::$variant),*].into_iter().find(|variant| *variant as i32 == number)
             }
@@ -173,7 +176,7 @@ messages! {
         succeeded: bool = (bool, tag = 2),
         responses: Vec<ResponseOp> = (message, repeated, tag = 3),
     }
-    /// `target` says which of the operands counts.
+    /// A condition of a transaction. `target` says which of the operands counts.
     Compare {
         result: i32 = (int32, tag = 1) in CompareResult,
         target: i32 = (int32, tag = 2) in CompareTarget,
@@ -185,21 +188,21 @@ messages! {
         lease: i64 = (int64, tag = 8),
         range_end: Vec<u8> = (bytes, tag = 64),
     }
-    /// One of its fields is present.
+    /// An operation of a transaction. Exactly one field is present.
     RequestOp {
         request_range: Option<Box<RangeRequest>> = (message, boxed, tag = 1),
         request_put: Option<Box<PutRequest>> = (message, boxed, tag = 2),
         request_delete_range: Option<Box<DeleteRangeRequest>> = (message, boxed, tag = 3),
         request_txn: Option<Box<TxnRequest>> = (message, boxed, tag = 4),
     }
-    /// One of its fields is present.
+    /// The result of an operation of a transaction. Exactly one field is present.
     ResponseOp [response_range 1, response_delete_range 3, response_txn 4] {
         response_range: Option<RangeResponse> = (message, tag = 1),
         response_put: Option<PutResponse> = (message, tag = 2),
         response_delete_range: Option<DeleteRangeResponse> = (message, tag = 3),
         response_txn: Option<TxnResponse> = (message, tag = 4),
     }
-    /// One of its fields is present.
+    /// A request on a watch stream. Exactly one field is present.
     WatchRequest {
         create_request: Option<WatchCreateRequest> = (message, tag = 1),
         cancel_request: Option<WatchCancelRequest> = (message, tag = 2),

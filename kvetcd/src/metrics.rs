@@ -34,10 +34,11 @@ impl MethodName {
     }
 }
 
-/// Counts a call when it is dropped, so also one whose client has given up.
+/// A timer that records a gRPC call in the metrics when it is dropped, so that cancelled calls
+/// count as well.
 pub(crate) struct CallTimer {
     gateway: Arc<Gateway>,
-    /// `None`: the path is no method.
+    /// The method that was called, or `None` if the path names no gRPC method.
     name: Option<MethodName>,
     start: Instant,
     code: OnceLock<Code>,
@@ -65,7 +66,8 @@ type Labels = Vec<(&'static str, String)>;
 pub(crate) struct Metrics {
     seconds: Family<Labels, Histogram>,
     handled: Family<Labels, Counter>,
-    /// The members of these two by method and code, since labels take long to make.
+    /// A cache of the series in `seconds` and `handled` by method and code, since labels take long
+    /// to make.
     series: Mutex<BTreeMap<(MethodName, i32), (Histogram, Counter)>>,
     failed: Family<Labels, Counter>,
     pub(crate) watchers: Gauge,
@@ -121,14 +123,15 @@ impl Metrics {
         handled.inc();
     }
 
-    /// A node has a leader in this term.
+    /// Counts a change of leader, if `term` is later than any term that was seen with a leader.
     pub(crate) fn count_leader(&self, term: u64) {
         if self.led_term.fetch_max(term, Relaxed) < term {
             self.leader_changes.inc();
         }
     }
 
-    /// `gauges` are further ones, each with its name, help and value.
+    /// Renders all metrics as text. `gauges` are additional gauges, each with its name, help and
+    /// value.
     pub(crate) fn encode(&self, gateway: &Gateway, gauges: &[(&str, &str, u64)]) -> String {
         let mut all = Registry::default();
         self.add_own(all.sub_registry_with_prefix("kvetcd"), gauges);
@@ -173,7 +176,8 @@ impl Metrics {
         gauge(all, "debugging_mvcc_keys_total", "Keys", node.keys);
     }
 
-    /// It reads only `/proc/self`, since the systemd unit hides the rest.
+    /// Registers the metrics of this process. It reads only `/proc/self`, since the systemd unit
+    /// hides the rest.
     fn add_process(&self, all: &mut Registry) {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let bytes = |field| {
@@ -194,7 +198,7 @@ impl Metrics {
     }
 }
 
-/// A value that is not known has no series.
+/// Registers a gauge with a fixed value, unless the value is `None`.
 fn gauge(all: &mut Registry, name: &str, help: &str, value: impl Into<Option<u64>>) {
     if let Some(value) = value.into() {
         all.register(name, help, ConstGauge::new(value.cast_signed()));

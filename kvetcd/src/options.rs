@@ -122,7 +122,8 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Refuses to expose the cluster by accident.
+    /// Fails if other machines could reach the gateway without TLS or with `--lend-to-loopback`.
+    /// `--insecure` permits the former.
     pub(crate) fn check_exposure(&self, is_loopback: bool) -> Result<()> {
         let listen = &self.listen;
         ensure!(
@@ -138,7 +139,7 @@ impl Options {
         Ok(())
     }
 
-    /// `None`: it serves without TLS.
+    /// Returns the TLS files with which clients are served, or `None` without TLS.
     pub(crate) fn served_files(&self) -> Option<tls::Files> {
         self.tls.clone().map(tls::Files::in_one).or_else(|| {
             let cert = self.tls_cert.clone()?;
@@ -147,12 +148,12 @@ impl Options {
         })
     }
 
-    /// Whether the gateway identifies itself to the nodes.
+    /// Returns whether the gateway identifies itself to the nodes.
     pub(crate) fn has_credentials(&self) -> bool {
         self.cluster_tls.is_some() || self.cluster_cert.is_some() || self.token_file.is_some()
     }
 
-    /// The settings of the gateway's own client.
+    /// Returns the settings of the gateway's own client.
     pub(crate) fn clerk(&self) -> Result<clerk::Options> {
         let [ca, cert, key] = [&self.cluster_ca, &self.cluster_cert, &self.cluster_key]
             .map(|file| file.as_deref().or(self.cluster_tls.as_deref()));

@@ -42,19 +42,19 @@ struct Server {
     http: auto::Builder<TokioExecutor>,
     connections: Arc<Account>,
     new_connections: Arc<Account>,
-    /// For calls that need no credentials.
+    /// The memory account of calls that need no credentials.
     open_memory: Arc<Account>,
 }
 
 struct Connection {
     server: Arc<Server>,
     peer: Arc<Peer>,
-    /// Its part of the memory for calls that need no credentials.
+    /// This connection's part of the memory for calls that need no credentials.
     open_memory: Arc<Account>,
     gzip_turn: Arc<tokio::sync::Mutex<()>>,
-    /// Whether the last token that was checked for it was wrong.
+    /// Whether the last token that was checked on this connection was wrong.
     is_suspect: AtomicBool,
-    /// Until its first call as a user.
+    /// The connection's share of `new_connections`, held until its first call as a user.
     as_new: Mutex<Option<Share>>,
 }
 
@@ -110,7 +110,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     end
 }
 
-/// Accepted sockets inherit its options.
+/// Opens the listening socket. Accepted sockets inherit its options.
 fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
@@ -139,6 +139,7 @@ fn http() -> auto::Builder<TokioExecutor> {
 }
 
 impl Server {
+    /// Runs the background tasks of the gateway.
     async fn keep_up(self: Arc<Server>) {
         let reload = async {
             if let Some(certificates) = &self.certificates {
@@ -155,7 +156,8 @@ impl Server {
         );
     }
 
-    /// Serves a connection until it ends. `None`: it was refused.
+    /// Serves a connection until it ends. Returns `None` if it was refused, or its certificate is
+    /// revoked.
     async fn admit(self: Arc<Server>, socket: TcpStream, id: u64) -> Option<()> {
         let ip = socket.peer_addr().ok()?.ip().to_canonical();
         let local = socket.local_addr().ok()?;
@@ -195,7 +197,7 @@ impl Server {
     }
 }
 
-/// With or without TLS.
+/// A client's byte stream, with or without TLS.
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 

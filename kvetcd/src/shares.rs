@@ -10,10 +10,11 @@ use std::sync::{Arc, Mutex, Weak};
 use crate::errors::{Error, Result};
 use crate::locked;
 
-/// A whole resource, or the part of a token, an address or a connection.
+/// A quota in a tree of quotas: a whole resource, or the part of a token, an address or a
+/// connection.
 pub(crate) struct Account {
     limit: Limit,
-    /// Including what its children hold.
+    /// The amount in use, including what the child accounts hold.
     held: AtomicUsize,
     children: Mutex<HashMap<u64, Weak<Account>>>,
 }
@@ -23,7 +24,7 @@ enum Limit {
     PartOf { parent: Arc<Account>, name: u64 },
 }
 
-/// A part of the resource. Dropping it gives it back.
+/// An amount that is charged to an account. Dropping it gives it back.
 pub(crate) struct Share {
     pub(crate) account: Arc<Account>,
     amount: usize,
@@ -38,6 +39,7 @@ impl Account {
         Arc::new(Account { limit, held: 0.into(), children: Mutex::default() })
     }
 
+    /// Returns the child account with this name, which exists for as long as it is in use.
     pub(crate) fn child(self: &Arc<Account>, name: impl Hash) -> Arc<Account> {
         let mut children = locked(&self.children);
         let name = children.hasher().hash_one(name);
@@ -52,10 +54,11 @@ impl Account {
         self.held.load(Relaxed)
     }
 
-    /// How much more it may take.
+    /// Returns how much more the account may take.
     pub(crate) fn room(&self) -> usize {
         match &self.limit {
             Limit::Total(total) => total.saturating_sub(self.held()),
+            // Taking x must keep held + x <= what the parent has left - x.
             Limit::PartOf { parent, .. } => parent.room().saturating_sub(self.held()) / 2,
         }
     }
@@ -85,7 +88,7 @@ impl Share {
         self.amount
     }
 
-    /// Makes it at least this large.
+    /// Grows the share to at least `amount`. Fails if that exceeds the account's quota.
     pub(crate) fn grow_to(&mut self, amount: usize) -> Result<()> {
         if self.amount < amount {
             self.amount += std::mem::take(&mut self.account.take(amount - self.amount)?.amount);

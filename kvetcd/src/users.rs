@@ -27,13 +27,13 @@ use crate::shares::Account;
 pub(crate) struct Peer {
     /// The number of the connection.
     pub(crate) id: u64,
-    /// Closes the connection at once.
+    /// The signal that closes the connection at once.
     pub(crate) close: Notify,
     pub(crate) ip: IpAddr,
-    /// The address of the gateway that it has reached.
+    /// The address of the gateway that the client has connected to.
     pub(crate) reached: SocketAddr,
     pub(crate) is_encrypted: bool,
-    /// The name in its certificate, which was verified.
+    /// The user name in the client's verified certificate, if it has one.
     pub(crate) name: Option<String>,
 }
 
@@ -44,10 +44,10 @@ pub(crate) struct Caller {
     pub(crate) peer: Arc<Peer>,
 }
 
-/// All callers with the same credentials.
+/// The state shared by all callers with the same credentials.
 pub(crate) struct User {
     pub(crate) gateway: Arc<Gateway>,
-    /// `token` is `None` for the gateway's own user.
+    /// The options of the user's clerk. `token` is `None` for the gateway's own user.
     pub(crate) settings: clerk::Options,
     pub(crate) clerk: AsyncClerk,
     pub(crate) memory: Memory,
@@ -56,7 +56,8 @@ pub(crate) struct User {
     is_revoked: watch::Sender<bool>,
 }
 
-/// Each purpose has its own account, so that unread events, for example, keep out no write.
+/// The memory accounts of a user. Each purpose has its own account, so that unread events, for
+/// example, keep out no write.
 pub(crate) struct Memory {
     pub(crate) calls: Arc<Account>,
     pub(crate) watchers: Arc<Account>,
@@ -68,7 +69,7 @@ pub(crate) struct Memory {
 pub(crate) struct Users {
     pub(crate) own: Arc<User>,
     pub(crate) memory: Arc<Account>,
-    /// With the time of the last call.
+    /// The users whose tokens were verified, by the hash of the token.
     known: Mutex<BTreeMap<TokenHash, (Arc<User>, Instant)>>,
 }
 
@@ -83,7 +84,7 @@ impl Users {
         locked(&self.known).len()
     }
 
-    /// The user of a token that needs no check at the cluster. `None`: see `check`.
+    /// Returns the user of an already verified token. After `None`, call `check`.
     pub(crate) fn find(&self, peer: &Peer, token: &AccessToken) -> Option<Arc<User>> {
         let mut known = locked(&self.known);
         let (user, used) = known.get_mut(&token.hash()).filter(|_| peer.is_private())?;
@@ -91,6 +92,7 @@ impl Users {
         Some(user.clone())
     }
 
+    /// Returns the gateway's own user for a caller without a token, if that caller may act as it.
     pub(crate) fn without_token(&self, peer: &Peer) -> Result<Arc<User>> {
         let options = &self.own.gateway.options;
         let is_lent = options.lend_to_loopback
@@ -169,7 +171,7 @@ impl Users {
 }
 
 impl Peer {
-    /// Whether nobody on the network can read what it sends.
+    /// Returns whether nobody on the network can read what the client sends.
     fn is_private(&self) -> bool {
         self.is_encrypted || self.ip.is_loopback()
     }
@@ -217,13 +219,13 @@ impl User {
         })
     }
 
-    /// Waits until its token is known to be revoked.
+    /// Waits until the user's token is known to be revoked.
     pub(crate) async fn revoked(&self) {
         let mut is_revoked = self.is_revoked.subscribe();
         let _ = is_revoked.wait_for(|is| *is).await; // `self` has the sender
     }
 
-    /// A caller without credentials is told that it needs some.
+    /// Replaces `Denied` by `NoUser` for an anonymous caller, to say that credentials are needed.
     pub(crate) fn explain(&self, error: Error) -> Error {
         let is_anonymous = self.settings.token.is_none() && !self.gateway.options.has_credentials();
         if is_anonymous && error == Error::Denied { Error::NoUser } else { error }
@@ -233,7 +235,8 @@ impl User {
         Ok(self.clerk.submit(request, self.gateway.options.timeout).await?)
     }
 
-    /// Unlike the methods of the clerk, it keeps no copy of a write whose outcome is unknown.
+    /// Runs a transaction at the cluster. Unlike the methods of the clerk, it keeps no copy of a
+    /// write whose outcome is unknown.
     pub(crate) async fn txn(&self, txn: &clerk::Txn<'_>) -> Result<clerk::Transacted> {
         Ok(self.call(Request::Write(txn.into())).await?.transacted()?)
     }
@@ -246,7 +249,7 @@ impl User {
         Ok(clerk::error::effective(done)?.position.0)
     }
 
-    /// A page of a range, and the request for the next one.
+    /// Returns a page of a range, and the request for the next one.
     pub(crate) async fn page(&self, request: Request) -> Result<(RangePage, Option<Request>)> {
         match self.call(request).await? {
             Answer::Range { page, next } => Ok((page, next)),
@@ -254,19 +257,20 @@ impl User {
         }
     }
 
-    /// A page without records: the present revision and position, if the user may read the keys.
+    /// Reads a page without records to learn the present revision and position. Fails unless the
+    /// user may read the keys.
     pub(crate) async fn probe(&self, keys: &RangeRead) -> Result<RangePage> {
         let read = RangeRead { limit: Some(0), ..keys.clone() };
         Ok(self.page(Request::Read(Query::range(read, false))).await?.0)
     }
 
-    /// The present revision. The user must be allowed to write some key, or to read all.
+    /// Returns the present revision. The user must be allowed to write some key, or to read all.
     pub(crate) async fn revision(&self) -> Result<u64> {
         let unused = clerk::LeaseId::granted_at(clerk::Index(1)); // the first entry grants none
         Ok(self.clerk.lease_keys(unused, None).await?.revision.0)
     }
 
-    /// The user that a `WhoAmI` or `WhoIs` finds, and whether roles are enforced.
+    /// Returns the user that a `WhoAmI` or `WhoIs` finds, and whether roles are enforced.
     async fn identity(&self, query: Query) -> Result<(Option<wire::User>, bool)> {
         match self.call(Request::Read(query)).await? {
             Answer::Caller { user, enforced } => Ok((user, enforced)),
@@ -296,7 +300,7 @@ pub(crate) mod tests {
         AccessToken(format!("u{number}"))
     }
 
-    /// A cluster with so many users, of whom the first is an admin.
+    /// Starts a cluster with `count` users, of whom the first is an admin.
     async fn start(count: usize) -> (::tests::Cluster, Users) {
         let cluster = ::tests::Cluster::start(1);
         let args =

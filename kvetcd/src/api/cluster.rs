@@ -53,17 +53,18 @@ pub(crate) async fn status(own: &User) -> Result<StatusResponse> {
     })
 }
 
-/// All gateways name the same member, though each of them takes writes.
+/// Returns the id of the gateway that is reported as etcd's leader. All gateways name the same
+/// member, though each of them takes writes.
 pub(crate) fn leading_member(gateway: &Gateway) -> u64 {
     gateway.options.advertise.iter().map(|url| member_id(url)).min().unwrap_or(gateway.member_id)
 }
 
-/// The nodes free their space by themselves, so there is nothing to do.
+/// Handles `Defragment`. The nodes free their space by themselves, so there is nothing to do.
 pub(crate) async fn defragment((): ()) -> Result<HeaderResponse> {
     Ok(HeaderResponse { header: None })
 }
 
-/// gRPC's health service. As in etcd, it only says that the process takes calls.
+/// Handles `Check` of gRPC's health service. As in etcd, it only says that the process takes calls.
 pub(crate) async fn check_health(request: HealthCheckRequest) -> Result<HealthCheckResponse> {
     if request.service.is_empty() {
         Ok(HealthCheckResponse { status: Health::Serving as i32 })
@@ -82,7 +83,8 @@ pub(crate) fn watch_health(
     requests.take(1).and_then(status).chain(stream::pending()).boxed()
 }
 
-/// The only alarm is NOSPACE. It ends when there is space again, so there is nothing to disarm.
+/// Handles `Alarm`, which lists or disarms alarms. The only alarm is NOSPACE. It ends when there is
+/// space again, so there is nothing to disarm.
 pub(crate) async fn alarm(gateway: &Gateway, request: AlarmRequest) -> Result<AlarmResponse> {
     let is_listed = match AlarmAction::of(request.action) {
         Some(AlarmAction::Get) => request.alarm != Alarm::Corrupt as i32 && has_alarm(gateway),
@@ -99,7 +101,7 @@ pub(crate) async fn auth_status(own: &User) -> Result<AuthStatusResponse> {
     Ok(AuthStatusResponse { header: own.gateway.header(own.gateway.revision()), enabled })
 }
 
-/// Whether the cluster answers a read. A denial is an answer.
+/// Checks that the cluster answers a read. A denied read counts as answered.
 pub(crate) async fn check_read(own: &User, stale: bool) -> Result<()> {
     if !stale && *own.gateway.is_cut_off.borrow() {
         return Err(Error::NoLeader);

@@ -16,7 +16,7 @@ use crate::users::User;
 /// The ranges that a user has counted lately, each at its revision. The newest comes first.
 pub(crate) type Counts = Mutex<VecDeque<(RangeRead, u64)>>;
 
-/// The number of keys in a range at a fixed position.
+/// Returns the number of keys in a range at a fixed position.
 pub(super) async fn count(user: &User, keys: RangeRead, stale: bool) -> Result<u64> {
     let known = {
         let mut counts = locked(&user.counts);
@@ -37,7 +37,8 @@ pub(super) async fn count(user: &User, keys: RangeRead, stale: bool) -> Result<u
     Ok(count)
 }
 
-/// The part of `wider` that is not in `rest`, if that is what a list in either direction leaves.
+/// Returns the range that a paged list has read while it shrank from `wider` to `rest`. Returns
+/// `None` unless `rest` is the beginning or the end of `wider`, at the same position.
 fn passed(wider: &RangeRead, rest: &RangeRead) -> Option<RangeRead> {
     if wider.at != rest.at {
         None
@@ -50,6 +51,7 @@ fn passed(wider: &RangeRead, rest: &RangeRead) -> Option<RangeRead> {
     }
 }
 
+/// Counts the keys in a range by asking the cluster, page by page.
 async fn walk(user: &User, keys: &RangeRead, stale: bool) -> Result<u64> {
     let read = RangeRead { limit: Some(0), count: true, ..keys.clone() };
     let mut next = Some(Request::Read(Query::range(read, stale)));

@@ -21,7 +21,7 @@ use crate::messages::{
 };
 use crate::users::Caller;
 
-/// A candidate without a lease gets one of this many seconds. Nobody renews it.
+/// The TTL in seconds of the lease that is granted to a candidate without one. Nobody renews it.
 const DEFAULT_TTL: i64 = 60;
 
 pub(crate) async fn lock(caller: &Caller, request: LockRequest) -> Result<LockResponse> {
@@ -47,6 +47,8 @@ pub(crate) async fn campaign(
     result.await.unwrap_or(Err(Error::TimedOut))
 }
 
+/// Writes a candidate's key and waits until it wins. If the wait fails or `hangup` completes, the
+/// key is withdrawn where that is safe.
 async fn stand(
     caller: &Caller,
     CampaignRequest { name, mut lease, value }: CampaignRequest,
@@ -80,7 +82,8 @@ async fn stand(
     Ok(CampaignResponse { header: result?, leader: Some(own) })
 }
 
-/// Keeps in `still_behind` a compare that holds while the key ahead exists.
+/// Waits until `own` is the oldest candidate of its election. Keeps in `still_behind` a compare
+/// that holds while the key ahead exists.
 async fn wait_for_turn(
     caller: &Caller,
     own: &LeaderKey,
@@ -123,7 +126,7 @@ pub(crate) async fn leader(caller: &Caller, request: LeaderRequest) -> Result<Le
     if response.kv.is_some() { Ok(response) } else { Err(failure("election: no leader")) }
 }
 
-/// The present leader, then each new one and each new value.
+/// Handles `Observe`, which streams the present leader, then each new one and each new value.
 pub(crate) fn observe(
     caller: Caller,
     requests: Messages<LeaderRequest>,
@@ -140,7 +143,7 @@ pub(crate) fn observe(
 struct Observer {
     caller: Caller,
     name: Vec<u8>,
-    /// `None`: it begins with the present.
+    /// The watch on the candidates' keys. If `None`, the observer reads the present leader next.
     changes: Option<Changes>,
     /// The revision of the last value that the client was told.
     told: i64,
@@ -173,7 +176,7 @@ impl Observer {
     }
 }
 
-/// The revisions at which some keys change.
+/// A watch on a range of keys that yields only the revisions of their changes.
 struct Changes {
     watcher: Arc<Watcher>,
     woken: mpsc::UnboundedReceiver<Weak<Watcher>>,
@@ -206,7 +209,7 @@ async fn leader_at(caller: &Caller, name: &[u8], revision: i64) -> Result<Leader
     Ok(LeaderResponse { header: first.header, kv: first.kvs.pop() })
 }
 
-/// The oldest comes first.
+/// Returns the request that lists the candidates of the election `name`, oldest first.
 fn candidates(name: &[u8]) -> RangeRequest {
     let [key, range_end] = [b'/', b'/' + 1].map(|last| [name, &[last]].concat());
     RangeRequest { key, range_end, sort_target: SortTarget::Create as i32, ..Default::default() }

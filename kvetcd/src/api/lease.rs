@@ -1,4 +1,4 @@
-//! Leases. Their times are whole seconds.
+//! The handlers of etcd's lease service. Its TTLs are whole seconds.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,12 +19,12 @@ use crate::messages::{
 };
 use crate::users::{Caller, User};
 
-/// etcd raises a shorter time to this, in seconds.
+/// The shortest TTL, in seconds. As in etcd, a shorter one is raised to this.
 const TTL_MIN: i64 = 2;
-/// etcd refuses a longer time, in seconds.
+/// The longest TTL that may be requested, in seconds, as in etcd.
 const TTL_MAX: i64 = 9_000_000_000;
-/// Renewals of one stream in flight. A client renews all its leases on one. The clerk can send
-/// this many at once, each with its read.
+/// The limit of renewals of one stream in flight. A client renews all its leases on one. The clerk
+/// can send this many at once, each with its read.
 const RENEWALS_MAX: usize = 1024;
 
 pub(crate) async fn grant(user: &User, request: LeaseGrantRequest) -> Result<LeaseResponse> {
@@ -49,8 +49,10 @@ pub(crate) async fn revoke(user: &User, Lease { id }: Lease) -> Result<HeaderRes
     Ok(HeaderResponse { header: user.gateway.header(revision) })
 }
 
-/// A Go client repeats an unanswered request twice a second, which must not add to an overload.
-/// So one renewal answers all requests for its lease that have arrived before it begins.
+/// Handles `LeaseKeepAlive`, which renews the lease of each request.
+///
+/// A Go client repeats an unanswered request twice a second, which must not add to an overload. So
+/// one renewal answers all requests for its lease that have arrived before it begins.
 pub(crate) fn keep_alive(caller: Caller, requests: Messages<Lease>) -> Messages<LeaseResponse> {
     let waiting = Arc::new(Mutex::new(BTreeMap::<i64, usize>::new()));
     let counts = waiting.clone();
@@ -71,7 +73,7 @@ pub(crate) fn keep_alive(caller: Caller, requests: Messages<Lease>) -> Messages<
     renewals.try_buffered(RENEWALS_MAX).map_ok(|(responses, _)| responses).try_flatten().boxed()
 }
 
-/// A lease that has ended gets the time 0.
+/// Renews a lease. The response has a TTL of 0 if the lease has expired or was revoked.
 async fn renew(caller: Caller, id: i64) -> Result<LeaseResponse> {
     let read = time_to_live(&caller, LeaseTimeToLiveRequest { id, keys: false });
     let keep = async { caller.apply(Op::Lease(LeaseOp::Keep { lease: existing(id)? })).await };
@@ -86,7 +88,7 @@ async fn renew(caller: Caller, id: i64) -> Result<LeaseResponse> {
     }
 }
 
-/// A lease that has ended gets the time -1.
+/// Handles `LeaseTimeToLive`. The response has a TTL of -1 if the lease has expired or was revoked.
 pub(crate) async fn time_to_live(
     caller: &Caller,
     request: LeaseTimeToLiveRequest,
@@ -126,7 +128,7 @@ async fn read_lease(
     }
 }
 
-/// Those that end first come first.
+/// Lists the leases in the order in which they expire.
 pub(crate) async fn list(user: &User) -> Result<LeaseLeasesResponse> {
     let mut leases = user.clerk.leases().await?;
     leases.sort_by_key(|one| one.remaining_ms);

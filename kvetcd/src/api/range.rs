@@ -14,8 +14,10 @@ use crate::messages::{
 };
 use crate::users::{Caller, User};
 
-/// Reads from the history, which costs the nodes nothing between pages and survives their failure.
-/// If the history moves past a read of the present, it is read again from a view.
+/// Handles `Range`, which reads a range of keys.
+///
+/// It reads from the history, which costs the nodes nothing between pages and survives their
+/// failure. If the history moves past a read of the present, it is read again from a view.
 pub(crate) async fn range(
     caller: &Caller,
     request: RangeRequest,
@@ -46,7 +48,8 @@ pub(crate) async fn range(
     Ok(buffer.with(RangeResponse { header, ..response(&request, page) }))
 }
 
-/// The keys of a range in several responses. Only the last one has the header and the count.
+/// Handles `RangeStream`, which sends the keys of a range in several responses. Only the last one
+/// has the header and the count.
 pub(crate) fn range_stream(
     caller: Caller,
     requests: Messages<RangeRequest>,
@@ -92,7 +95,8 @@ async fn next_part(
     Ok(buffer.with(part))
 }
 
-/// A client that has asked for the present must not hear of a compaction. It tries again.
+/// Turns a compaction error into a timeout if the request was for the present revision. Such a
+/// client expects no compaction error, but retries after a timeout.
 pub(super) fn overtaken(request: &RangeRequest, error: Error) -> Error {
     match error {
         Error::Compacted(_) if request.revision <= 0 => Error::TimedOut,
@@ -100,7 +104,8 @@ pub(super) fn overtaken(request: &RangeRequest, error: Error) -> Error {
     }
 }
 
-/// The present revision. The log may be further, but for a client those positions are the future.
+/// Returns the cluster's revision from `page`, or fails if the request names a later one. The log
+/// may be further, but for a client those positions are the future.
 pub(super) fn checked_revision(request: &RangeRequest, page: &RangePage) -> Result<u64> {
     let is_future = page.revision.0.cast_signed() < request.revision;
     if is_future { Err(Error::FutureRevision) } else { Ok(page.revision.0) }
@@ -108,7 +113,7 @@ pub(super) fn checked_revision(request: &RangeRequest, page: &RangePage) -> Resu
 
 /// A range that is read page by page, all at the position of the first.
 struct Pages {
-    /// `None`: all pages were read.
+    /// The part of the range that is still to be read, or `None` after the last page.
     rest: Option<RangeRead>,
     stale: bool,
     is_first: bool,
@@ -122,7 +127,8 @@ impl Pages {
         Pages { rest, stale, is_first: true, total: RangePage::default() }
     }
 
-    /// After `Error::NoRoom`, the next call reads the same page again.
+    /// Reads the next page, and charges its records to `buffer`. After `Error::NoRoom`, the next
+    /// call reads the same page again.
     async fn next(&mut self, user: &User, buffer: &mut Buffer) -> Result<Vec<KeyRecord>> {
         let Some(read) = &self.rest else { return Ok(Vec::new()) };
         let ask = |stale| user.page(Request::Read(Query::range(read.clone(), stale)));
@@ -183,12 +189,14 @@ async fn read_view(user: &User, read: RangeRead, buffer: &mut Buffer) -> Result<
     }
 }
 
-/// All keys of a read, in ascending order. `select` makes its result from them.
+/// Returns a read of the same range in ascending order and without a limit. `select` makes its
+/// result from them.
 pub(super) fn whole_range(read: &RangeRead) -> RangeRead {
     let keys_only = read.keys_only || read.limit == Some(0);
     RangeRead { keys_only, limit: None, descending: false, count: false, ..read.clone() }
 }
 
+/// Applies the order and the limit of `read` to the result of its `whole_range`.
 pub(super) fn select(read: &RangeRead, mut whole: RangePage) -> RangePage {
     if read.descending {
         whole.records.reverse();
@@ -203,7 +211,8 @@ pub(super) fn memory_of(records: &[KeyRecord]) -> usize {
     size_of_val(records) + records.iter().map(KeyRecord::encoded_len).sum::<usize>()
 }
 
-/// What to ask the cluster.
+/// Translates etcd's range request to a read of the cluster. Fails for an empty key or invalid sort
+/// options.
 pub(super) fn read_for(request: &RangeRequest) -> Result<RangeRead> {
     let keys = keys_of(&request.key, &request.range_end)?;
     let sort = SortOrder::of(request.sort_order).zip(SortTarget::of(request.sort_target));
@@ -222,7 +231,8 @@ pub(super) fn read_for(request: &RangeRequest) -> Result<RangeRead> {
     })
 }
 
-/// Whether the response has the keys just as the nodes read them.
+/// Returns whether the request sorts by key and has no filter, so that the nodes can apply its
+/// limit.
 fn is_in_key_order(request: &RangeRequest) -> bool {
     request.sort_target == SortTarget::Key as i32 && filters(request) == [[0; 2]; 2]
 }
@@ -231,7 +241,7 @@ fn positive(number: i64) -> Option<u64> {
     (number > 0).then_some(number.cast_unsigned())
 }
 
-/// The bounds of the revisions of creation and of the last write. 0 is none.
+/// Returns the bounds of the revisions of creation and of the last write. 0 is none.
 fn filters(request: &RangeRequest) -> [[i64; 2]; 2] {
     [
         [request.min_create_revision, request.max_create_revision],
@@ -239,7 +249,7 @@ fn filters(request: &RangeRequest) -> [[i64; 2]; 2] {
     ]
 }
 
-/// The response without its header, from the whole result of `read_for`.
+/// Returns the response without its header, from the whole result of `read_for`.
 pub(super) fn response(request: &RangeRequest, page: RangePage) -> RangeResponse {
     let is_cut = !request.count_only && (page.records.len() as u64) < page.count;
     let [created, modified] = filters(request);

@@ -35,7 +35,7 @@ pub(crate) fn snapshot(
         .boxed()
 }
 
-/// Sends all parts but the last, which it returns.
+/// Reads a backup from the cluster, sends all its parts but the last, and returns the last.
 async fn send(caller: &Caller, parts: mpsc::Sender<SnapshotResponse>) -> Result<SnapshotResponse> {
     let gateway = &caller.gateway;
     let _place = gateway.snapshots.try_acquire().map_err(|_| Error::TooManyRequests)?;

@@ -1,7 +1,8 @@
-//! Writes. Each is one transaction of the cluster. The record that a write replaces, and the number
-//! of keys that a delete removes, come from a read before it.
+//! The handlers of `Put`, `DeleteRange` and `Txn`. Each write is one transaction of the cluster.
+//! The record that a write replaces, and the number of keys that a delete removes, come from a read
+//! before it.
 //!
-//! The reply of a node has room for short reads only. Long ones are read from the history after the
+//! The reply of a node can hold short reads only. Long ones are read from the history after the
 //! transaction, at its position.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,7 @@ pub(crate) async fn delete(
     alone(caller, request.into(), |op| op.response_delete_range).await
 }
 
+/// Runs one operation as a transaction, and extracts its result with `response`.
 async fn alone<T>(
     caller: &Caller,
     op: RequestOp,
@@ -84,7 +86,8 @@ pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<Buffered
     Ok(buffer.with(TxnResponse { header, ..outcome.of_txn(&checked).ok_or(Error::TimedOut)? }))
 }
 
-/// Reads at one position. Unlike a transaction, that takes no entry of the log.
+/// Serves a read-only transaction by reading all its ranges at one position. Unlike a transaction,
+/// that takes no entry of the log.
 async fn read_together(
     user: &User,
     requests: Vec<&RangeRequest>,
@@ -105,7 +108,8 @@ async fn read_together(
     Ok(TxnResponse { header, succeeded: true, responses })
 }
 
-/// The transaction with reads that return nothing. They still check roles and revisions.
+/// Returns a copy of the transaction with reads that return nothing. They still check roles and
+/// revisions.
 fn without_records<'a>(txn: &Txn<'a>) -> Txn<'a> {
     let emptied = |step: &Step<'a>| match step {
         Step::Read(read) => {
@@ -119,7 +123,7 @@ fn without_records<'a>(txn: &Txn<'a>) -> Txn<'a> {
     Txn { compares: txn.compares.clone(), then, otherwise }
 }
 
-/// What the reads among these steps have seen.
+/// Returns the results of a transaction's reads, from its reply or else from the history.
 async fn reads_of(
     user: &User,
     steps: &[&Step<'_>],
@@ -140,7 +144,8 @@ async fn reads_of(
     }
 }
 
-/// A read has seen the keys after its transaction, except for what later steps have changed.
+/// Reconstructs the results of the reads of the transaction at `position` from the history. A read
+/// has seen the keys after its transaction, except for what later steps have changed.
 async fn read_from_history(
     user: &User,
     steps: &[&Step<'_>],
@@ -162,7 +167,7 @@ async fn read_from_history(
         let mut records = BTreeMap::from_iter(after.into_iter().map(|one| (one.key.clone(), one)));
         for event in topic.read(user, position.prev().0, buffer).await?.0 {
             let key = RangeRead::key(event.key());
-            // Leases end before the transaction of the same position begins.
+            // Leases expire before the transaction of the same position begins.
             let was_seen = event.kind == ChangeKind::Expire
                 || earlier.iter().any(|step| writes_in(step, &key));
             if event.position == position && !was_seen {
@@ -177,7 +182,7 @@ async fn read_from_history(
     Ok(pages)
 }
 
-/// Whether a step may change one of these keys.
+/// Returns whether a step may change one of these keys.
 fn writes_in(step: &Step<'_>, keys: &RangeRead) -> bool {
     match *step {
         Step::DeleteRange { from, to } => {
@@ -188,7 +193,7 @@ fn writes_in(step: &Step<'_>, keys: &RangeRead) -> bool {
     }
 }
 
-/// A transaction whose parts are valid, each with its keys.
+/// A validated transaction request, whose keys are converted to ranges of the cluster.
 struct Checked {
     compares: Vec<(Compare, RangeRead)>,
     then: Vec<Operation>,
@@ -202,7 +207,7 @@ enum Operation {
     Txn(Checked),
 }
 
-/// What some operations may write.
+/// The keys that a list of operations may put, and the ranges that it may delete.
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a [u8]>,
@@ -210,7 +215,8 @@ struct Writes<'a> {
 }
 
 impl Checked {
-    /// `ops_max` is the limit of each list, and `items_left` that of all together.
+    /// Validates a transaction request. `ops_max` is the limit of each list, and `items_left` that
+    /// of all together.
     fn new(request: TxnRequest, ops_max: usize, items_left: &mut usize) -> Result<Checked> {
         let lens = [request.compare.len(), request.success.len(), request.failure.len()];
         let longest = lens.into_iter().fold(0, usize::max);
@@ -240,7 +246,8 @@ impl Checked {
         })
     }
 
-    /// Fails if any choice of lists would put a key that it also puts or deletes elsewhere.
+    /// Collects the writes of both branches. Fails if any choice of branches would put a key that
+    /// it also puts or deletes elsewhere.
     fn writes(&self) -> Result<Writes<'_>> {
         let mut of_both = Writes::default();
         for list in [&self.then, &self.otherwise] {
@@ -263,7 +270,7 @@ impl Checked {
         Ok(of_both)
     }
 
-    /// Its reads, if it has some and nothing else.
+    /// Returns the range requests of a transaction that has no compares and only reads.
     fn plain_reads(&self) -> Option<Vec<&RangeRequest>> {
         let reads = self.then.iter().map(|operation| match operation {
             Operation::Range(request, _) => Some(request),
@@ -272,7 +279,8 @@ impl Checked {
         (self.compares.is_empty() && !self.then.is_empty()).then(|| reads.collect())?
     }
 
-    /// The only delete needs no read for its count, and so may have any size.
+    /// Translates the transaction to one of the cluster. If it has only one delete, that delete
+    /// needs no read for its count, and so may have any size.
     fn native(&self, has_one_delete: bool) -> Result<Txn<'_>> {
         let mut txn = Txn::default();
         for (compare, keys) in &self.compares {
@@ -352,7 +360,8 @@ fn put_step(put: &PutRequest) -> Step<'_> {
     Step::Write { key, write }
 }
 
-/// What must hold for each key. etcd's numbers have a sign, and those of the cluster have none.
+/// Translates etcd's compare to the conditions that each key in its range must meet. etcd's numbers
+/// have a sign, and those of the cluster have none.
 fn conditions<'a>(compare: &'a Compare) -> Result<Vec<(Relation, Operand<'a>)>> {
     let unknown = || Error::invalid("a compare has an unknown result or target");
     let relation = match CompareResult::of(compare.result).ok_or_else(unknown)? {
@@ -391,14 +400,15 @@ fn conditions<'a>(compare: &'a Compare) -> Result<Vec<(Relation, Operand<'a>)>> 
     })
 }
 
-/// Makes the responses, in the order of the operations. `None`: a read is missing.
+/// Builds etcd's responses from the result of a transaction, in the order of its operations. The
+/// methods return `None` if the result of a read is missing.
 struct Outcome<'a> {
     gateway: &'a Gateway,
-    /// With the branches that were not reached yet.
+    /// The result of the transaction. Its `branches` are shifted out as the responses are built.
     done: Transacted,
     pages: std::vec::IntoIter<RangePage>,
     has_one_delete: bool,
-    /// After the operations so far.
+    /// The revision as of the operations whose responses are built so far.
     revision: u64,
 }
 

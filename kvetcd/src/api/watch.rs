@@ -25,7 +25,7 @@ use crate::users::Caller;
 
 /// The id of a response that belongs to no single watcher.
 const NO_ID: i64 = -1;
-/// Watchers of one stream that ask the cluster at the same time.
+/// The limit of watchers of one stream that ask the cluster at the same time.
 const CATCHING_UP_MAX: usize = 32;
 const STALLED: &str = "kvetcd: the client did not read its events: watch again after the last one";
 
@@ -37,17 +37,18 @@ struct Stream {
     due: mpsc::UnboundedSender<Weak<Watcher>>,
 }
 
-/// A watcher, and what its client wants of it.
+/// A watcher with the options that its client has chosen.
 struct Watch {
     watcher: Arc<Watcher>,
     start_revision: u64,
-    /// All its events up to this revision were sent. The watcher may have read further.
+    /// The revision up to which all events were sent to the client. The watcher may have read
+    /// further.
     sent: u64,
     wants_puts: bool,
     wants_deletes: bool,
     fragment: bool,
     progress_notify: bool,
-    /// It has had no event in this interval.
+    /// Whether no event was sent in the current progress interval.
     is_idle: bool,
 }
 
@@ -55,7 +56,8 @@ struct Watch {
 struct Start {
     topic: Topic,
     now: RangePage,
-    /// See `Topic::quiet_until`. An error cancels the watcher once it is created.
+    /// The present position, if the keys have not changed since the requested start. An error
+    /// cancels the watcher once it is created.
     quiet_until: Result<Option<u64>>,
 }
 
@@ -79,7 +81,8 @@ pub(crate) fn watch(
 }
 
 impl Stream {
-    /// Ends when there is no watcher, and no request can come. Patroni notices no other cancel.
+    /// Serves the stream until it has no watcher and the client can send no more requests. Patroni
+    /// notices a cancelled watcher only by the end of the stream.
     async fn run(
         &mut self,
         requests: Messages<WatchRequest>,
@@ -104,7 +107,8 @@ impl Stream {
         Ok(())
     }
 
-    /// Frees the watchers at once, and tells the client whenever it reads.
+    /// Ends the stream with an error. The watchers are freed at once, even if the client is not
+    /// reading.
     async fn end(mut self, error: Error) {
         let ended: Vec<(i64, u64)> = std::mem::take(&mut self.watches)
             .into_iter()
@@ -120,7 +124,8 @@ impl Stream {
         let _ = self.responses.send(Err(error)).await;
     }
 
-    /// All that they have read is sent before the stream does anything else.
+    /// Reads and sends the next events of the watchers in `due`, before the stream does anything
+    /// else.
     async fn step_all(&mut self, due: &mut Vec<Weak<Watcher>>) -> Result<()> {
         let mut steps = FuturesUnordered::new();
         for watcher in due.drain(..).filter_map(|watcher| watcher.upgrade()) {
@@ -132,7 +137,8 @@ impl Stream {
         Ok(())
     }
 
-    /// Answers in order. Consecutive requests for new watchers ask the cluster together.
+    /// Answers a batch of requests in order. Consecutive requests for new watchers ask the cluster
+    /// together.
     async fn serve_all(&mut self, requests: Vec<Result<(WatchRequest, Share)>>) -> Result<()> {
         let mut creates = Vec::new();
         for request in requests {
@@ -268,7 +274,8 @@ impl Stream {
         Ok(())
     }
 
-    /// A cancel is final. So an error that may pass ends the stream instead: the client resumes.
+    /// Cancels a watcher after an error. A cancel is final, so a transient error ends the stream
+    /// instead, after which the client resumes.
     async fn cancel(&mut self, id: i64, error: Error) -> Result<()> {
         let Some(sent) = self.watches.remove(&id).map(|watch| watch.sent) else { return Ok(()) };
         let response = match error {
@@ -282,7 +289,8 @@ impl Stream {
         self.send(response).await
     }
 
-    /// Sends the watchers all events up to the present revision, and no later one. Returns that.
+    /// Sends the watchers all events up to the present revision, and no later one. Returns that
+    /// revision.
     async fn catch_up(&mut self) -> Result<u64> {
         let revision = self.present_revision().await?;
         let watchers = self.watches.values().map(|watch| watch.watcher.clone());
@@ -300,7 +308,8 @@ impl Stream {
         }
     }
 
-    /// The cluster tells it only with keys that the user may read.
+    /// Returns the present revision, by probing the range of a watcher. The cluster tells it only
+    /// with keys that the user may read.
     async fn present_revision(&mut self) -> Result<u64> {
         while let Some((&id, watch)) = self.watches.first_key_value() {
             let keys = watch.watcher.topic().keys();
@@ -312,7 +321,8 @@ impl Stream {
         Ok(self.caller.gateway.revision())
     }
 
-    /// Tells idle watchers how far their feeds have come. That costs the cluster nothing.
+    /// Sends a progress notification to each idle watcher that has asked for them. That costs the
+    /// cluster nothing.
     async fn notify_idle(&mut self) -> Result<()> {
         let mut idle = Vec::new();
         for (id, watch) in &mut self.watches {
@@ -349,7 +359,7 @@ impl Stream {
         WatchResponse { canceled: true, cancel_reason, ..self.response(id, revision) }
     }
 
-    /// An error as Go prints it. Clients compare this text, too.
+    /// Formats an error for `cancel_reason` as Go prints it. Clients compare this text, too.
     fn reason(&self, error: Error) -> String {
         let status = Status::from(self.caller.explain(error));
         match status.code() {
@@ -384,12 +394,13 @@ fn stalled() -> Error {
 }
 
 impl Watch {
-    /// Otherwise a client that resumed after this revision would get events before its start.
+    /// Returns whether the watch has started by `revision`, so that this may be reported as
+    /// progress. Otherwise a client that resumed from there would get events before its start.
     fn has_begun(&self, revision: u64) -> bool {
         self.start_revision <= revision + 1
     }
 
-    /// `None`: a filter drops it.
+    /// Converts a change to etcd's event, or returns `None` if the watch filters it out.
     fn event(&self, event: KeyEvent) -> Option<Event> {
         let (is_wanted, kind, kv) = match event.record {
             Some(record) => (self.wants_puts, EventKind::Put, record.into()),

@@ -5,10 +5,14 @@ use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD};
 use serde_json::Value;
 
-/// A message or one of its fields. `names` are those of an enum, by number; otherwise there are
-/// none.
+/// The JSON encoding of a message or a field. For an enum, `names` lists its variants by number,
+/// and otherwise it is empty.
 pub trait Json: Default + PartialEq {
-    /// An error says which field is wrong.
+    /// Decodes a JSON value.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the value has the wrong type or format. The message names the field.
     fn read(value: &Value, names: &[&str]) -> Result<Self, String>;
     fn write(&self, names: &[&str], out: &mut String);
 }
@@ -30,7 +34,7 @@ macro_rules! numbers {
 }
 numbers!(i64, u64);
 
-/// An enum.
+/// Encodes an enum field by the name of its variant, or as a number if that is unknown.
 impl Json for i32 {
     fn read(value: &Value, names: &[&str]) -> Result<i32, String> {
         let named = (0..).zip(names).find(|(_, name)| value == *name).map(|(number, _)| number);
@@ -117,7 +121,7 @@ impl<T: Json> Json for Box<T> {
     }
 }
 
-/// A request whose fields do not matter.
+/// Encodes a message without fields. Any input is accepted.
 impl Json for () {
     fn read(_: &Value, _: &[&str]) -> Result<(), String> {
         Ok(())
@@ -153,7 +157,7 @@ fn separate(out: &mut String) {
     }
 }
 
-/// Finds the ends of objects that follow each other. It looks at each byte once, however they
+/// Finds where each JSON object in a stream of bytes ends. It looks at each byte once, however they
 /// arrive.
 #[derive(Default)]
 pub(crate) struct Splitter {
@@ -165,7 +169,7 @@ pub(crate) struct Splitter {
 }
 
 impl Splitter {
-    /// Whether this next byte ends an object.
+    /// Consumes the next byte, and returns whether it ends a top-level object.
     pub(crate) fn is_end(&mut self, byte: u8) -> bool {
         match byte {
             _ if self.is_escaped => self.is_escaped = false,

@@ -16,13 +16,14 @@ pub(crate) enum Format {
 }
 
 pub(crate) trait Response: Send + 'static {
-    /// Its length in the binary encoding, in bytes.
+    /// Returns the length of the response in the binary encoding, in bytes.
     fn encoded_len(&self) -> usize;
     fn encode(&self, format: Format, out: &mut Vec<u8>);
-    /// Removes the field that has its records, if there are any.
+    /// Removes and returns the field that can be very long, such as a list of keys, unless it is
+    /// empty.
     fn take_long_field(&mut self) -> Option<LongField>;
 
-    /// The memory that was taken for it while it was read.
+    /// Returns the buffer that accounts for the memory of the response, if it has one.
     fn buffer(&self) -> Option<Arc<Buffer>> {
         None
     }
@@ -37,11 +38,11 @@ pub(crate) struct LongField {
     items: Box<dyn Iterator<Item = Box<dyn Response>> + Send>,
 }
 
-/// A list of messages, or a single one.
+/// The type of a long field: a list of messages, or an optional message.
 pub(super) trait Items:
     IntoIterator<Item: Response, IntoIter: Send + 'static> + Default
 {
-    /// What surrounds them in JSON.
+    /// The opening and the closing bracket of the field in JSON.
     const BRACKETS: [&'static str; 2];
 }
 
@@ -75,7 +76,7 @@ impl Format {
     }
 }
 
-/// The bytes of a response. For gRPC they include the head of its frame.
+/// An iterator over the encoded chunks of a response. For gRPC they include the head of its frame.
 pub(crate) struct Chunks {
     format: Format,
     next: Vec<u8>,
@@ -96,7 +97,7 @@ impl Chunks {
         chunks
     }
 
-    /// Whether the first chunk is the only one.
+    /// Returns whether the first chunk is the only one.
     pub(crate) fn is_whole(&self) -> bool {
         self.open.is_empty()
     }

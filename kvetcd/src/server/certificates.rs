@@ -26,14 +26,15 @@ impl Certificates {
         Ok(Certificates { files, first_versions, loaded })
     }
 
-    /// A client may have no certificate. If it shows one, that must be valid.
+    /// Returns a TLS acceptor with the current certificates. A client may have no certificate. If
+    /// it shows one, that must be valid.
     pub(super) fn acceptor(&self) -> TlsAcceptor {
         let mut config = self.loaded.borrow().http_config();
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Arc::new(config).into()
     }
 
-    /// In seconds since 1970.
+    /// Returns when the gateway's certificate expires, in seconds since 1970.
     pub(super) fn expiry_s(&self) -> u64 {
         self.loaded.borrow().expiry_s()
     }
@@ -43,7 +44,7 @@ impl Certificates {
         let _ = self.loaded.subscribe().wait_for(|loaded| loaded.revokes(chain)).await;
     }
 
-    /// Reads the files whenever they have changed.
+    /// Reloads the certificate files whenever they have changed.
     pub(super) async fn reload(&self) {
         let mut versions = self.first_versions.clone();
         loop {

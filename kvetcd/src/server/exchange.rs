@@ -32,13 +32,14 @@ pub(super) struct Exchange<'a> {
     pub(super) caller: &'a Caller,
     pub(super) timer: &'a Arc<CallTimer>,
     pub(super) requests: Requests,
-    /// The client wants an error instead of a silent stream while there is no leader.
+    /// Whether the client wants an error instead of a silent stream while there is no leader.
     pub(super) needs_leader: bool,
-    /// From `admit`. It is held until the last byte is sent.
+    /// The memory that `admit` has charged for the call. It is held until the last byte is sent.
     pub(super) call: Arc<Share>,
 }
 
-/// Takes the memory of a call. A connection may always make one, whatever the others hold.
+/// Charges the fixed memory of a call to its connection. A connection may always make one, whatever
+/// the others hold.
 pub(super) fn admit(connection: &Arc<Account>) -> Result<Share> {
     if connection.held() < CALL_BYTES {
         Ok(connection.charge(CALL_BYTES))
@@ -48,7 +49,7 @@ pub(super) fn admit(connection: &Arc<Account>) -> Result<Share> {
 }
 
 impl Exchange<'_> {
-    /// One request and one response.
+    /// Serves a unary call: reads one request, passes it to `handle`, and encodes the response.
     pub(super) async fn unary<Q: Request, R: parts::Response, F: Future<Output = Result<R>>>(
         mut self,
         handle: impl FnOnce(Q) -> F,
@@ -81,7 +82,8 @@ impl Exchange<'_> {
         })
     }
 
-    /// Any number of both.
+    /// Serves a streaming call, in which `handle` turns the stream of requests into one of
+    /// responses.
     pub(super) async fn streaming<Q: Request, R: parts::Response>(
         self,
         handle: impl FnOnce(Messages<Q>) -> Messages<R>,
@@ -117,7 +119,8 @@ impl Exchange<'_> {
     }
 }
 
-/// The clerk keeps the request of an abandoned call until its timeout, so it counts for as long.
+/// A guard that keeps the request of a cancelled call charged until the timeout, because the clerk
+/// holds the request for that long.
 struct Unanswered<'a>(Option<(&'a Share, &'a Caller)>);
 
 impl Drop for Unanswered<'_> {
@@ -134,7 +137,7 @@ impl Drop for Unanswered<'_> {
 
 type Frames = Box<dyn Iterator<Item = Frame<Bytes>> + Send>;
 
-/// A message of a stream.
+/// Encodes one response of a stream as HTTP body frames.
 fn frames_of(
     response: &mut dyn parts::Response,
     format: Format,
@@ -186,7 +189,8 @@ fn trailers(end: Result<(), Status>) -> Frame<Bytes> {
     Frame::trailers(fields)
 }
 
-/// A response that was not read in pages takes its memory only now.
+/// Returns the buffer that accounts for a response. A response that was not read in pages takes its
+/// memory only now.
 fn buffer_of(response: &dyn parts::Response, caller: &Caller) -> Result<Arc<Buffer>> {
     if let Some(buffer) = response.buffer() {
         return Ok(buffer);
@@ -200,7 +204,7 @@ fn unsent(chunk: Vec<u8>, call: &Arc<Share>, buffer: Option<&Arc<Buffer>>) -> By
     holding(chunk, (call.clone(), buffer.map(Buffer::unsent)))
 }
 
-/// Keeps `memory` until these bytes are sent.
+/// Wraps `bytes` so that `memory` is kept until these bytes are sent.
 pub(super) fn holding(bytes: Vec<u8>, memory: impl Send + 'static) -> Bytes {
     struct Holding<T>(Vec<u8>, T);
     impl<T> AsRef<[u8]> for Holding<T> {

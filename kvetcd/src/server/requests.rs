@@ -20,7 +20,8 @@ use crate::messages::parts::Format;
 use crate::messages::{Json, TxnRequest};
 use crate::shares::Share;
 
-/// A frame of gRPC begins with a byte that says whether it is compressed, and its length in four.
+/// The length of the head of a gRPC frame: a compression flag, and the message length in four
+/// bytes.
 const FRAME_HEAD_LEN: usize = 5;
 
 pub(super) trait Request: prost::Message + Json + 'static {}
@@ -33,11 +34,11 @@ pub(super) struct Requests {
     pub(super) len_max: usize,
     /// Longest request in its binary encoding, in bytes.
     pub(super) encoded_len_max: usize,
-    /// The calls of a connection take turns at decompressing.
+    /// The lock with which the calls of a connection take turns at decompressing.
     pub(super) gzip_turn: Arc<Mutex<()>>,
-    /// For the latest request.
+    /// The memory charged for the latest request.
     pub(super) memory: Share,
-    /// What has arrived after it.
+    /// The bytes that have arrived and are not decoded yet.
     pub(super) unread: Bytes,
 }
 
@@ -57,7 +58,7 @@ impl Requests {
         Ok(Some(request))
     }
 
-    /// The first request of a call that has only one. An empty body is an empty request.
+    /// Reads the request of a unary call. An empty body is an empty request.
     pub(super) async fn only<Q: Request>(&mut self) -> Result<Q> {
         let request = self.next().await?.unwrap_or_default();
         // HTTP/1 can use the connection again only after the end of the body.
@@ -67,6 +68,7 @@ impl Requests {
         Ok(request)
     }
 
+    /// Charges `len` bytes for the request, less the part that the call's fixed charge covers.
     fn hold(&mut self, len: usize) -> Result<()> {
         self.memory.grow_to(len.saturating_sub(2 * SHORT_LEN_MAX))
     }
@@ -113,7 +115,8 @@ impl Requests {
         decompress(&message, self.len_max, &self.gzip_turn).await.map(Some)
     }
 
-    /// The text of the next object, or at the end whatever else there is.
+    /// Reads the text of the next JSON object. At the end of the body it returns any incomplete
+    /// rest.
     async fn next_object(&mut self) -> Result<Option<Vec<u8>>> {
         let mut text = Vec::new();
         let mut splitter = Splitter::default();
@@ -131,6 +134,8 @@ impl Requests {
     }
 }
 
+/// Decompresses a request. Stops just after `len_max` bytes, so that a small request cannot fill
+/// the memory.
 async fn decompress(gzip: &[u8], len_max: usize, turn: &Mutex<()>) -> Result<Bytes> {
     // A few bytes may cause milliseconds of work, so other connections go first.
     let _turn = turn.lock().await;
@@ -161,7 +166,7 @@ fn malformed(why: impl std::fmt::Display) -> Error {
     Error::Other(Code::Internal, format!("kvetcd: cannot decode the request: {why}"))
 }
 
-/// Refuses an encoded transaction with too many items. One of two bytes takes 112 when decoded.
+/// Refuses an encoded transaction with too many items. An item of two bytes takes 112 when decoded.
 fn check_txn_items(txn: &[u8]) -> Result<()> {
     // Each is a `TxnRequest`, or else a `RequestOp`.
     let mut messages = vec![(txn, true)];

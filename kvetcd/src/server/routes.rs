@@ -1,4 +1,4 @@
-//! Which path does what, and who may ask.
+//! Routes each HTTP request to its handler, and authenticates the caller.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,7 +21,8 @@ use crate::messages::parts::Format;
 use crate::metrics::{CallTimer, MethodName};
 use crate::users::{Caller, User};
 
-/// Each method with its service in gRPC, its name there if that differs, and its paths for JSON.
+/// Defines the enum `Method` and its lookup by path. Each method is listed with its service in
+/// gRPC, its name there if that differs, and its paths for JSON.
 macro_rules! methods {
     ($($service:literal { $($method:ident $(as $name:ident)? $($json:literal)|*,)* })*) => {
         #[derive(Clone, Copy)]
@@ -43,7 +44,7 @@ macro_rules! methods {
 }
 
 impl Method {
-    /// Its type, as the metrics of gRPC name it.
+    /// Returns the type of the method, as the metrics of gRPC name it.
     fn kind(self) -> &'static str {
         match self {
             Method::Watch | Method::LeaseKeepAlive => "bidi_stream",
@@ -91,7 +92,7 @@ methods! {
     "etcdserverpb.Auth" { Authenticate "auth/authenticate", AuthStatus "auth/status", }
 }
 
-/// What replaces the other methods, by a word in their path. The first match counts.
+/// The advice for unimplemented methods, keyed by a word in their path. The first match counts.
 const REPLACEMENTS: [(&str, &str); 4] = [
     ("auth", "manage users and roles with `kvcli user`"),
     ("member", "change the members with `kvcli member`"),
@@ -133,7 +134,8 @@ fn is_grpc(head: &Parts) -> bool {
     field(head, "content-type").is_some_and(|kind| kind.starts_with(GRPC))
 }
 
-/// A browser lets any page post to this machine, but says that it does.
+/// Returns whether a web page has caused the request. A browser lets any page post to this machine,
+/// but says that it does.
 fn is_from_web_page(head: &Parts) -> bool {
     field(head, "origin").is_some()
         || field(head, "sec-fetch-site").is_some_and(|site| site != "none")
@@ -242,7 +244,7 @@ async fn call(
     response.await.map_err(|error| caller.explain(error))
 }
 
-/// No byte of a request is read before this.
+/// Authenticates a call by its token or certificate, before any byte of its body is read.
 async fn identify(connection: &Connection, head: &Parts) -> Result<Arc<User>> {
     let Connection { server, peer, as_new, open_memory, .. } = connection;
     // Credentials of another scheme, such as Basic, are meant for a proxy.
@@ -267,7 +269,8 @@ async fn identify(connection: &Connection, head: &Parts) -> Result<Arc<User>> {
 }
 
 impl Connection {
-    /// After a wrong token it gets few checks at a time, which leaves room for its neighbours.
+    /// Fails if the last token of this connection was wrong, and it has too many checks in
+    /// progress. That preserves the quota of other connections from its address.
     fn limit_guesses(&self) -> Result<()> {
         let is_limited =
             self.is_suspect.load(Relaxed) && self.open_memory.held() >= GUESSES_MAX * CALL_BYTES;
@@ -281,7 +284,7 @@ impl Connection {
     }
 }
 
-/// What is not a method of the API.
+/// Serves the paths outside etcd's gRPC API: `/version`, the health probes and `/metrics`.
 async fn page(
     Connection { server, open_memory, .. }: &Connection,
     head: &Parts,

@@ -1,4 +1,4 @@
-//! Users, TLS and shares.
+//! Tests of authentication, TLS and the quotas of users.
 
 use std::io::Read as _;
 
@@ -16,7 +16,7 @@ const NO_USER: &str = "3 etcdserver: user name is empty";
 const INVALID: &str = "16 etcdserver: invalid auth token";
 const FAILED: &str = "3 etcdserver: authentication failed, invalid user ID or password";
 
-/// `app` may write under `app/`, and `admin` may do everything.
+/// A script that creates two users. `app` may write under `app/`, and `admin` may do everything.
 const USERS: &str = "for user in app admin; do
         kvcli user add $user; kvcli user token $user $user.token
     done

@@ -1,4 +1,4 @@
-//! Single calls, and bad ones.
+//! Tests of individual gRPC methods, of invalid requests and of the command line.
 
 use std::io::Read as _;
 

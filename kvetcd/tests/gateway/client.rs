@@ -19,7 +19,7 @@ pub(crate) type Reply = Result<Value, String>;
 #[derive(Clone, Default)]
 pub(crate) struct Client {
     pub(crate) address: String,
-    /// More lines for the head of each request.
+    /// Additional header lines for each request.
     pub(crate) fields: String,
     pub(crate) tls: Option<tls::Client>,
 }
@@ -58,7 +58,7 @@ impl Client {
         Call { socket: BufReader::new(socket), has_head: false }
     }
 
-    /// Sends one request, and no more.
+    /// Starts a call with a single request, without waiting for the response.
     pub(crate) fn begin(&self, path: &str, request: Value) -> Call {
         let mut call = self.open(path);
         call.send(request).send_text("");
@@ -73,12 +73,12 @@ impl Client {
         Ok(self.call("kv/range", json!({ "key": key }))?["kvs"][0]["value"].clone())
     }
 
-    /// Returns the revision.
+    /// Puts a key, and returns the revision of the write.
     pub(crate) fn put(&self, key: &str, value: &str) -> Result<i64, String> {
         Ok(revision(&self.call("kv/put", json!({ "key": key, "value": value }))?))
     }
 
-    /// A stream whose first watcher was created.
+    /// Opens a watch stream, and waits until its first watcher is created.
     pub(crate) fn watch(&self, create: Value) -> Call {
         let mut call = self.open("watch");
         let created = call.send(json!({ "create_request": create })).next().unwrap();
@@ -90,7 +90,7 @@ impl Client {
         self.series(&format!("kvetcd_{name} ")).parse().unwrap()
     }
 
-    /// The value of the first series that begins so.
+    /// Returns the value of the first metric whose line begins with `name`.
     pub(crate) fn series(&self, name: &str) -> String {
         let text = self.open("/metrics").send_text("").text();
         let line = text.lines().find(|line| line.starts_with(name)).expect(name);
@@ -101,7 +101,7 @@ impl Client {
         tests::wait_until(&format!("{name} is {value}"), WAIT_MAX, || self.metric(name) == value);
     }
 
-    /// Waits until the gateway holds so many requests of streams that it has not served.
+    /// Waits until the gateway holds `count` requests of streams that it has not served.
     pub(crate) fn wait_for_backlog(&self, count: u64) {
         let is_read = || self.metric("buffer_bytes") >= count * 4096;
         tests::wait_until("the requests are read", WAIT_MAX, is_read);
@@ -117,7 +117,7 @@ impl Client {
         Ok(decoded(text.parse().unwrap()))
     }
 
-    /// All responses to one request over gRPC.
+    /// Sends one request over gRPC, and returns all responses.
     pub(crate) fn messages<Q: Message + Json, R: Message + Default>(
         &self,
         method: &str,
@@ -170,7 +170,8 @@ impl Streams {
         Streams(sender)
     }
 
-    /// Makes so many calls with an empty request, and returns the code of the first to end.
+    /// Makes `count` concurrent calls with an empty request, and returns the code of the first to
+    /// end.
     pub(crate) async fn first_of(&self, count: usize, method: &str, token: Option<&str>) -> Code {
         let call = async || {
             let head = hyper::Request::post(format!("http://h/etcdserverpb.{method}"));
@@ -195,14 +196,15 @@ impl Call {
         self.send_text(&encoded(request).to_string())
     }
 
-    /// An empty text ends the request. The server may have answered and closed before.
+    /// Sends `text` as one HTTP chunk. An empty text ends the request. The server may have answered
+    /// and closed before.
     pub(crate) fn send_text(&mut self, text: &str) -> &mut Call {
         let _ =
             self.socket.get_mut().write_all(format!("{:x}\r\n{text}\r\n", text.len()).as_bytes());
         self
     }
 
-    /// The next message. After the last one the error is `ended`.
+    /// Returns the next message. After the last one the error is `ended`.
     pub(crate) fn next(&mut self) -> Reply {
         let mut text = String::new();
         let mut value: Value = loop {
@@ -223,7 +225,7 @@ impl Call {
         }
     }
 
-    /// The events of the next message.
+    /// Returns the events of the next message.
     pub(crate) fn events(&mut self) -> Vec<Value> {
         let response = self.next().unwrap();
         response["events"].as_array().unwrap_or_else(|| panic!("no events: {response}")).clone()
@@ -236,7 +238,7 @@ impl Call {
         }
     }
 
-    /// The whole body, or its next chunk.
+    /// Returns the whole body, or its next chunk.
     fn text(&mut self) -> String {
         let mut lines = self.socket.by_ref().lines().map_while(Result::ok);
         let mut len = None;
@@ -261,7 +263,8 @@ pub(crate) fn revision(response: &Value) -> i64 {
     response["header"]["revision"].as_i64().unwrap()
 }
 
-/// Replaces each plain value, given the name of its field.
+/// Replaces each scalar in a JSON value by the result of `map`, which also gets the name of its
+/// field.
 pub(crate) fn mapped(value: Value, name: &str, map: &impl Fn(&str, Value) -> Value) -> Value {
     match value {
         Value::Array(items) => items.into_iter().map(|item| mapped(item, name, map)).collect(),

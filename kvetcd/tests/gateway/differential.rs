@@ -14,9 +14,10 @@ use test_support::{effort, host};
 use crate::client::{Client, Reply, mapped, revision};
 use crate::server::{Server, start};
 
-/// Few, so that requests meet. etcd's sort keeps the order of equal ones only in short lists.
+/// The keys of the random requests. They are few, so that requests often touch the same key. etcd's
+/// sort keeps the order of equal ones only in short lists.
 const KEYS: [&str; 6] = ["a", "a\0", "ab", "b", "c", "z"];
-/// The last is never granted.
+/// The lease ids of the random requests. The last is never granted.
 const LEASES: [i64; 4] = [-5, 1, i64::MAX, 9];
 
 #[test]
@@ -29,7 +30,7 @@ fn random_requests_get_the_same_replies_as_from_etcd() {
     // Fixed, since a new seed may also find a quirk of the installed etcd.
     let seed = std::env::var("KVETCD_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     let mut draw = Draw { random: Rng::with_seed(seed), now: 1, compacted: 1 };
-    // Ours, indexed by etcd's.
+    // The gateway's revisions, indexed by the corresponding revisions of etcd.
     let mut revisions = vec![0, 1];
     let mut errors = BTreeSet::new();
     for (path, request) in
@@ -87,7 +88,7 @@ fn send(server: &Client, path: &str, request: Value, as_grpc: bool) -> Reply {
     }
 }
 
-/// All events up to a new put, or the cancel.
+/// Creates a watch, makes a put, and returns all events up to that put or to a cancellation.
 fn watch(server: &Client, create: Value) -> Reply {
     let mut stream = server.begin("watch", json!({"create_request": create}));
     let created = stream.next()?;
@@ -103,7 +104,7 @@ fn watch(server: &Client, create: Value) -> Reply {
     Ok(json!({"header": {"revision": last}, "seen": seen}))
 }
 
-/// With etcd's revisions, and without what identifies the server.
+/// Normalises a reply for comparison: maps its revisions to etcd's, and removes the server's ids.
 fn comparable(mut reply: Value, revisions: Option<&[i64]>) -> Value {
     strip_headers(&mut reply);
     mapped(reply, "", &|name, value| match value.as_i64().zip(revisions) {
@@ -124,7 +125,7 @@ fn strip_headers(value: &mut Value) {
     }
 }
 
-/// Makes requests with etcd's revisions.
+/// A generator of random requests, which use etcd's revisions.
 struct Draw {
     random: Rng,
     now: i64,

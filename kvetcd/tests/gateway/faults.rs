@@ -1,4 +1,4 @@
-//! Nodes and gateways that fail.
+//! Tests with nodes and gateways that fail.
 
 use nix::sys::signal::Signal;
 use serde_json::json;

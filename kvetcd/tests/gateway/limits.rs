@@ -1,4 +1,4 @@
-//! What one client can take from the others.
+//! Tests of the limits that keep one client from starving the others.
 
 use std::io::{Read as _, Write as _};
 

@@ -1,4 +1,4 @@
-//! What the jobs and monitors of operators call.
+//! Tests of snapshots, health checks and metrics.
 
 use kvetcd::messages::{HealthCheckRequest, HealthCheckResponse, SnapshotResponse};
 use serde_json::json;

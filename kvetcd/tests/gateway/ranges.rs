@@ -1,4 +1,4 @@
-//! Long and paged reads.
+//! Tests of long and paged reads.
 
 use kvetcd::messages::{RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse};
 use prost::Message as _;

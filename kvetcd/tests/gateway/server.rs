@@ -9,13 +9,13 @@ use tests::{Cluster, unique, wait_until};
 
 use crate::client::Client;
 
-/// Dropping it kills the process.
+/// A running gateway or etcd, with a client for it. Dropping it kills the process.
 pub(crate) struct Server {
     pub(crate) process: Child,
     client: Client,
 }
 
-/// One node, and a gateway with these arguments.
+/// Starts one node, and a gateway with these arguments.
 pub(crate) fn start(args: &str) -> (Cluster, Server) {
     let cluster = Cluster::start(1);
     let gateway = Server::gateway(&cluster, args);
@@ -30,7 +30,7 @@ pub(crate) fn fill(cluster: &Cluster, count: usize, value_len: usize) {
     }
 }
 
-/// A request for all keys that begin with `k`, with more fields.
+/// Sets the range of `request` to all keys that begin with `k`.
 pub(crate) fn all_keys(mut request: Value) -> Value {
     (request["key"], request["range_end"]) = ("k".into(), "l".into());
     request
@@ -49,7 +49,7 @@ impl Server {
         Server::start(kvetcd(&args), host, cluster)
     }
 
-    /// Its data is in the directory of the cluster.
+    /// Starts a real etcd. Its data is in the directory of the cluster.
     pub(crate) fn etcd(beside: &Cluster) -> Server {
         let host = unique::loopback().to_string();
         let mut command = Command::new("etcd");

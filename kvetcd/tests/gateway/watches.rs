@@ -1,4 +1,4 @@
-//! Streams of changes.
+//! Tests of watch streams.
 
 use serde_json::json;
 
