@@ -126,33 +126,42 @@ impl Node {
             .or_else(|| (!has_room).then_some(Reply::Busy { reason: BusyReason::Waiting }))
     }
 
-    /// `None`: the request is pending.
+    /// Handles a request on this node. Returns its reply, or `None` if it is now pending.
     fn serve(&mut self, id: RequestId, request: Request<'_>) -> Option<AddressedReply> {
         let reply = match request {
-            Request::ChangeMembers { .. }
-            | Request::PinLevel { .. }
-            | Request::TransferLeader { .. }
-                if let Some(denied) = self.deny_change(&id, &request) =>
-            {
-                if matches!(denied, Reply::Refused { .. }) {
-                    self.audit_denied(&id, &request);
-                }
-                Some(denied)
-            }
             Request::Write { command } => self.write(id.clone(), command, None),
             Request::Read(query) => return self.start_read(id, query),
+            Request::ChangeMembers { tried_after, change, known } => self
+                .require_admin(&id, || members::operation(&change))
+                .or_else(|| self.change_members(id.clone(), tried_after, change, known)),
+            Request::PinLevel { level } => self
+                .require_admin(&id, || members::pin(level))
+                .or_else(|| self.pin_level(id.clone(), level)),
+            Request::TransferLeader { to } => self
+                .require_admin(&id, || members::transfer(to.as_deref()))
+                .or_else(|| self.transfer_leader(id.clone(), to.as_deref())),
+            // These two need no role. They say nothing of keys or users, and monitoring uses them.
             Request::Status => Some(Reply::Status(Box::new(self.status()))),
-            Request::ChangeMembers { tried_after, change, known } => {
-                self.change_members(id.clone(), tried_after, change, known)
-            }
-            Request::PinLevel { level } => self.pin_level(id.clone(), level),
-            Request::TransferLeader { to } => self.transfer_leader(id.clone(), to.as_deref()),
             Request::Members => Some(Reply::Members {
                 leader: self.replica.raft.leader(),
                 members: self.members().addresses(),
             }),
         };
         reply.map(|reply| (id, reply))
+    }
+
+    /// Returns a refusal unless the client may administer the cluster. A denial goes into the audit
+    /// log as `operation`.
+    fn require_admin(
+        &mut self,
+        id: &RequestId,
+        operation: impl FnOnce() -> audit::Operation,
+    ) -> Option<Reply> {
+        let refusal = self.deny_change(id, access::Action::Administer)?;
+        if matches!(refusal, Reply::Refused { .. }) {
+            self.audit_denied(id, operation);
+        }
+        Some(refusal)
     }
 
     /// A turn of the event loop has taken `took_us`, and ends now. Resumes queued writes, and the

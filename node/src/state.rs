@@ -27,7 +27,7 @@ use sessions::{Admission, Sessions};
 use users::Users;
 use wire::client::{WriteError, Written};
 use wire::command::{ClusterLevel, Command, Op, WriteId};
-use wire::{Author, Holder, KeyRecord, LeaseStatus, LockClaim};
+use wire::{Author, DecodedOp, Holder, KeyRecord, LeaseStatus, LockClaim};
 
 use crate::error::NodeError;
 use crate::limits::{Bounds, FREED_KEYS_PER_TICK};
@@ -214,7 +214,8 @@ impl State {
                 }
                 command @ (Command::Write { .. } | Command::WriteBy { .. }) => {
                     let (author, write_id, op) = command.into_write().expect("it is a write");
-                    let Some(result) = self.run_call(index, header.time_ms, author, &write_id, &op)
+                    let Some(result) =
+                        self.run_call(index, header.time_ms, author, &write_id, &op.decoded())
                     else {
                         return Ok(None);
                     };
@@ -229,7 +230,7 @@ impl State {
     }
 
     /// Whether the call would run, but a client has claimed a key for its cache.
-    fn is_cached(&self, user: &str, write_id: &WriteId, op: &Op<'_>) -> bool {
+    fn is_cached(&self, user: &str, write_id: &WriteId, op: &DecodedOp<'_>) -> bool {
         let claims = self.keyspace.locks.caches.against(op);
         self.keyspace.work.add(STEP_WORK * claims.len());
         !claims.is_empty() && self.sessions.check(user, write_id) == Admission::Run
@@ -237,7 +238,7 @@ impl State {
 
     /// A chosen id can get another owner after the leader has checked the write, so it is checked
     /// again here.
-    fn uses_foreign_lease(&self, user: &str, op: &Op<'_>) -> bool {
+    fn uses_foreign_lease(&self, user: &str, op: &DecodedOp<'_>) -> bool {
         let is_foreign = |lease: wire::LeaseId| {
             let holder = self.keyspace.leases.holder(lease).filter(|_| lease.position().is_none());
             holder.is_some_and(|holder| !holder.user.is_empty() && holder.user != user)
@@ -254,7 +255,7 @@ impl State {
         time_ms: u64,
         author: Author<'_>,
         write_id: &WriteId,
-        op: &Op<'_>,
+        op: &DecodedOp<'_>,
     ) -> Option<WriteResult> {
         let begun =
             if let Some(Partial::Written(written)) = self.partial { Some(written) } else { None };
@@ -265,14 +266,14 @@ impl State {
         let at_index = |outcome| Written { outcome, position: index };
         let mut written = None;
         let admission = self.sessions.admit(author.user, write_id, index, time_ms, || {
-            let so_far = begun.unwrap_or_else(|| match op {
+            let so_far = begun.unwrap_or_else(|| match op.op() {
                 _ if uses_foreign_lease => at_index(WriteError::LeaseNotFound.into()),
                 Op::User(op) => {
                     let outcome = self.users.apply(author.user, op);
                     self.keyspace.work.add(STEP_WORK * self.users.encoded_len());
                     at_index(outcome)
                 }
-                op => self.keyspace.apply(index, time_ms, op),
+                _ => self.keyspace.execute(index, time_ms, op),
             });
             self.partial = Some(Partial::Written(so_far));
             written = (self.keyspace.resume_transaction(op) && self.keyspace.remove_some())
@@ -286,7 +287,7 @@ impl State {
         if author != Author::default() && op.has_holder() {
             self.keyspace.set_holder(
                 index,
-                op,
+                op.op(),
                 Holder {
                     user: author.user.to_owned(),
                     host: author.host.to_owned(),

@@ -1,6 +1,7 @@
 //! The payloads of log entries. A client's write is copied from its request into every log. The
 //! leader may add its author.
 
+pub mod decoded_op; // an operation with its transaction, decoded once
 pub mod history; // compaction, and the size of the history
 pub(crate) mod key; // the limits of keys, and ranges of them
 pub mod lease; // leases: keys that are deleted unless the lease is renewed
@@ -22,9 +23,9 @@ use raft::{Index, NodeId};
 use user::{Author, TokenHash, UserOp};
 use write::{Condition, Write, validate_values};
 
+use crate::Txn;
 use crate::client::reasons::RejectedReason;
 use crate::codec::{DecodeError, Field, Many, Reader, newtypes, read_list, write_list};
-use crate::{LeaseId, Step, Txn};
 
 /// Version of the encoding of commands and memberships: the first byte of each.
 pub const COMMAND_VERSION: u8 = 1;
@@ -164,66 +165,17 @@ impl<'a> Op<'a> {
         if let Op::Key { key, .. } = self { Some(key) } else { None }
     }
 
-    /// The transaction of a valid `Op::Txn`.
-    pub fn txn(&self) -> Option<Txn<'a>> {
-        if let Op::Txn { encoded } = self { Txn::decode(encoded).ok() } else { None }
-    }
-
-    /// Visits each write of a single key that it may make, alone or in a transaction.
+    /// Decodes the transaction of an `Op::Txn`, which allocates. Returns `None` for other
+    /// operations, and if the bytes are malformed.
     #[inline]
-    pub fn for_each_write(&self, mut visit: impl FnMut(&'a [u8], Write<'a>)) {
-        if let Op::Key { key, write, .. } = *self {
-            return visit(key, write);
-        }
-        for step in self.txn().iter().flat_map(Txn::all_steps) {
-            if let Step::Write { key, write } = *step {
-                visit(key, write);
-            }
-        }
-    }
-
-    /// The level from which a cluster may use the operation.
-    pub fn level(&self) -> u16 {
-        let mut level = LEVEL_MIN;
-        self.for_each_write(|_, write| level = write.traits().level.max(level));
-        level
-    }
-
-    /// The number of single keys that it may write.
-    pub fn key_count(&self) -> usize {
-        if self.key().is_some() { 1 } else { self.keys().len() }
-    }
-
-    /// The existing leases that it may use, each once.
-    pub fn leases(&self) -> std::collections::BTreeSet<LeaseId> {
-        let mut leases = std::collections::BTreeSet::new();
-        match *self {
-            Op::Lock(LockOp::Claim { lease, .. }) => leases.extend(lease.existing()),
-            Op::Lease(LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }) => {
-                leases.extend([lease])
-            }
-            _ => self.for_each_write(|_, write| {
-                leases.extend(write.traits().lease.and_then(NewLease::existing))
-            }),
-        }
-        leases
-    }
-
-    /// Whether it may create a lease or a claim.
-    pub fn has_holder(&self) -> bool {
-        let is_new = |lease: NewLease| lease.existing().is_none();
-        match *self {
-            Op::Key { write, .. } => write.traits().lease.is_some_and(is_new),
-            Op::Lease(op) => matches!(op, LeaseOp::Grant { .. } | LeaseOp::GrantAs { .. }),
-            Op::Lock(op) => matches!(op, LockOp::Claim { .. } | LockOp::Cache { .. }),
-            _ => self.txn().is_some_and(|txn| txn.all_steps().filter_map(Step::lease).any(is_new)),
-        }
+    pub fn decode_txn(&self) -> Option<Txn<'a>> {
+        if let Op::Txn { encoded } = self { Txn::decode(encoded).ok() } else { None }
     }
 
     /// The single keys that it may write.
     pub fn keys(&self) -> Vec<&'a [u8]> {
         let mut keys = Vec::new();
-        self.for_each_write(|key, _| keys.push(key));
+        self.decoded().for_each_write(|key, _| keys.push(key));
         keys
     }
 

@@ -363,7 +363,7 @@ mod tests {
             .map(|input| parse(input, &namespace).expect("it is valid"));
         assert_eq!(lines.transaction, document.transaction);
         assert_eq!(
-            lines.transaction.build().borrow().unwrap().txn().unwrap().compares[0],
+            lines.transaction.build().borrow().unwrap().decode_txn().unwrap().compares[0],
             wire::Compare::Key { key: b"n/a", condition: Condition::Absent }
         );
         assert_eq!(

@@ -555,14 +555,14 @@ impl Shared {
     }
 
     fn transaction(&mut self, op: &Op<'_>) -> WriteOutcome {
-        let txn = op.txn().expect("other operations are tested with real nodes");
+        let txn = op.decode_txn().expect("other operations are tested with real nodes");
         let revision = Index(self.applied_index);
         for (check, compare) in (0..).zip(txn.compares) {
             if !matches!(compare, Compare::Key { key, condition } if self.holds(key, condition)) {
                 return WriteOutcome::CheckFailed { check, revision };
             }
         }
-        op.for_each_write(|key, write| _ = self.write_key(key, write));
+        op.decoded().for_each_write(|key, write| _ = self.write_key(key, write));
         WriteOutcome::Decided { branches: 1, deleted: 0, has_reads: false, revision }
     }
 

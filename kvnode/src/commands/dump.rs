@@ -466,7 +466,7 @@ fn operation(op: &Op<'_>) -> String {
         Op::History(HistoryOp::SetBudget { bytes }) => format!("keep {bytes} bytes of history"),
         Op::History(HistoryOp::SetAge { age_ms }) => format!("keep {age_ms} ms of history"),
         Op::Txn { .. } => {
-            let txn = op.txn().unwrap_or_default();
+            let txn = op.decode_txn().unwrap_or_default();
             match txn.deleted_prefix() {
                 Some(prefix) => format!("delete prefix={}", bytes(prefix)),
                 None => transaction(&txn),

@@ -1,14 +1,14 @@
 //! Access control. A write is checked when it is proposed, a read when it is answered, with the
 //! roles at that time. Applying an entry checks no role: its writer may have lost one since.
-//! The `authorize` methods have all rules, and no default: a new request does not compile
-//! without its own.
+//! The `authorize` methods have all rules, and no default: a new query or operation does not
+//! compile without its own.
 
 use std::rc::Rc;
 
 use raft::Index;
 use wire::{
-    BusyReason, Command, Compare, Condition, Credentials, LeaseId, LeaseOp, LockOp, Op, Query,
-    Refused, RefusedReason, Reply, Request, Role, Step, TokenHash, Txn, User, UserOp,
+    BusyReason, Command, Compare, Condition, Credentials, DecodedOp, LeaseId, LeaseOp, LockOp, Op,
+    Query, Refused, RefusedReason, Reply, Role, Step, TokenHash, Txn, User, UserOp, WriteId,
 };
 
 use super::request_id::{Caller, ClientId, RequestId};
@@ -26,6 +26,15 @@ const FORMER_USERS: &str = " ";
 
 /// Stands in for a client that is not a user: it has no roles.
 static NOBODY: User = User { name: String::new(), tokens: Vec::new(), grants: Vec::new() };
+
+/// Something that a client wants to do, and needs a role for.
+#[derive(Clone, Copy)]
+pub(super) enum Action<'a> {
+    Read(&'a Query),
+    Write(&'a WriteId, &'a DecodedOp<'a>),
+    /// A change of the members, the level or the leader.
+    Administer,
+}
 
 /// The permission that a user lacks.
 enum Missing {
@@ -98,20 +107,13 @@ impl Missing {
 impl Node {
     // The rules.
 
-    fn authorize(&self, user: &User, request: &Request<'_>) -> Check {
-        match *request {
-            // They say nothing of keys or of users, and monitoring needs them.
-            Request::Status | Request::Members => Ok(()),
-            Request::Read(ref query) => self.authorize_read(user, query),
-            Request::ChangeMembers { .. }
-            | Request::TransferLeader { .. }
-            | Request::PinLevel { .. } => need(user, Role::Admin, b""),
-            Request::Write { command } => {
-                let Ok(Command::Write { write_id, op }) = Command::decode(command) else {
-                    return need(user, Role::Admin, b"");
-                };
-                self.authorize_write(user, &op)?;
-                if self.state.sessions.check(&user.name, &write_id) == Admission::Foreign {
+    fn authorize(&self, user: &User, action: Action<'_>) -> Check {
+        match action {
+            Action::Read(query) => self.authorize_read(user, query),
+            Action::Administer => need(user, Role::Admin, b""),
+            Action::Write(write_id, op) => {
+                self.authorize_write(user, op)?;
+                if self.state.sessions.check(&user.name, write_id) == Admission::Foreign {
                     Err(Missing::Session)
                 } else {
                     Ok(())
@@ -149,8 +151,8 @@ impl Node {
         }
     }
 
-    fn authorize_write(&self, user: &User, op: &Op<'_>) -> Check {
-        match *op {
+    fn authorize_write(&self, user: &User, op: &DecodedOp<'_>) -> Check {
+        match *op.op() {
             Op::Key { key, .. } | Op::Lock(LockOp::Claim { name: key, .. }) => {
                 need(user, Role::Write, key)?;
                 op.leases().into_iter().try_for_each(|lease| self.need_lease(user, lease))
@@ -166,7 +168,8 @@ impl Node {
             Op::User(change) => need(user, Role::Admin, change.prefix()),
             Op::History(_) => need(user, Role::Admin, b""),
             Op::Txn { .. } => {
-                let txn = op.txn().unwrap_or_default();
+                let empty = Txn::default();
+                let txn = op.txn().unwrap_or(&empty);
                 txn.all_compares().try_for_each(|compare| self.authorize_compare(user, compare))?;
                 // Both lists count, whichever is taken.
                 txn.all_steps().try_for_each(|step| match *step {
@@ -179,7 +182,7 @@ impl Node {
                 })?;
                 op.leases().into_iter().try_for_each(|lease| self.need_lease(user, lease))?;
                 // Even without keys it takes a place in the log.
-                need_any(user, if txn == Txn::default() { Role::Write } else { Role::Read })
+                need_any(user, if *txn == empty { Role::Write } else { Role::Read })
             }
         }
     }
@@ -329,9 +332,9 @@ impl Node {
         !self.is_restricted() || self.authorize_read(self.user(caller), query).is_ok()
     }
 
-    fn deny(&self, caller: &Caller, request: &Request<'_>) -> Option<Reply> {
+    fn deny(&self, caller: &Caller, action: Action<'_>) -> Option<Reply> {
         let user = self.user(caller);
-        let missing = self.authorize(user, request).err()?;
+        let missing = self.authorize(user, action).err()?;
         Some(match self.state.users.are_enforced() {
             true => Reply::Refused { message: missing.explain(&user.name), denied: true },
             false => Reply::Unavailable {
@@ -347,13 +350,13 @@ impl Node {
         }
         self.refusal_if_excluded().or_else(|| match self.allows(caller, query) {
             true => None,
-            false => self.deny(caller, &Request::Read(query.clone())),
+            false => self.deny(caller, Action::Read(query)),
         })
     }
 
     /// The reply if this change is not allowed. Only a leader that has applied an entry of its own
     /// term knows all changes of roles.
-    pub(super) fn deny_change(&self, id: &RequestId, request: &Request<'_>) -> Option<Reply> {
+    pub(super) fn deny_change(&self, id: &RequestId, action: Action<'_>) -> Option<Reply> {
         let raft = &self.replica.raft;
         // After a pause another node may lead, and roles, leases and members may have changed.
         if raft.is_leader() && !raft.has_heard_majority_within(raft.election_ticks()) {
@@ -363,14 +366,14 @@ impl Node {
             return None;
         }
         if !raft.is_leader() {
-            return self.deny(&id.caller, request).map(|_| self.not_leader());
+            return self.deny(&id.caller, action).map(|_| self.not_leader());
         }
         if self.state.last_applied().term != raft.term() {
             return Some(Reply::Busy { reason: BusyReason::Applying });
         }
-        let denied = self.deny(&id.caller, request)?;
+        let denied = self.deny(&id.caller, action)?;
         // The next leader may have committed that entry, and told its owner.
-        let made = match self.authorize(self.user(&id.caller), request) {
+        let made = match self.authorize(self.user(&id.caller), action) {
             Err(Missing::Lease(lease)) => lease.position(),
             Err(Missing::Claim(token)) => Some(token),
             _ => None,

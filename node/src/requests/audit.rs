@@ -8,9 +8,8 @@
 use std::collections::BTreeMap;
 
 use raft::{EntryId, Index, Term};
-use wire::{Command, HistoryOp, LeaseOp, LockOp, Op, Request, Step, UserOp};
+use wire::{DecodedOp, HistoryOp, LeaseOp, LockOp, Op, Step, UserOp};
 
-use super::members;
 use super::request_id::RequestId;
 use super::shares::{Hold, Resource};
 use crate::limits::AUDIT_NOTES_PER_S_MAX;
@@ -126,19 +125,11 @@ impl Node {
 
     /// Records a denied change, if the client has a name. Of a transaction it has only the first
     /// key.
-    pub(super) fn audit_denied(&mut self, id: &RequestId, request: &Request<'_>) {
-        let mut operation = match request {
-            _ if !self.requests.audit.is_kept => return,
-            Request::Write { command }
-                if let Ok(Command::Write { op, .. }) = Command::decode(command) =>
-            {
-                operations(&op).swap_remove(0)
-            }
-            Request::ChangeMembers { change, .. } => members::operation(change),
-            Request::PinLevel { level } => members::pin(*level),
-            Request::TransferLeader { to } => members::transfer(to.as_deref()),
-            _ => return,
-        };
+    pub(super) fn audit_denied(&mut self, id: &RequestId, operation: impl FnOnce() -> Operation) {
+        if !self.requests.audit.is_kept {
+            return;
+        }
+        let mut operation = operation();
         operation.key = operation.key.map(|key| key[..key.len().min(DENIED_KEY_LEN_MAX)].to_vec());
         operation.what = operation.what.map(|what| what.chars().take(DENIED_KEY_LEN_MAX).collect());
         let record = self.record(id, vec![operation], None, "denied");
@@ -244,8 +235,8 @@ fn repeated() -> Vec<Operation> {
 }
 
 /// One for each key or range that a transaction may write, in either list; never none.
-pub(super) fn operations(op: &Op<'_>) -> Vec<Operation> {
-    let Some(txn) = op.txn() else { return vec![operation(op)] };
+pub(super) fn operations(op: &DecodedOp<'_>) -> Vec<Operation> {
+    let Some(txn) = op.txn() else { return vec![operation(op.op())] };
     if let Some(prefix) = txn.deleted_prefix() {
         return vec![Operation { name: DELETE_PREFIX, key: Some(prefix.to_vec()), what: None }];
     }
@@ -258,7 +249,7 @@ pub(super) fn operations(op: &Op<'_>) -> Vec<Operation> {
         Step::Read(_) | Step::Nested(_) => None,
     };
     let writes: Vec<_> = txn.all_steps().filter_map(of_step).collect();
-    if writes.is_empty() { vec![operation(op)] } else { writes }
+    if writes.is_empty() { vec![operation(op.op())] } else { writes }
 }
 
 fn operation(op: &Op<'_>) -> Operation {
@@ -311,7 +302,7 @@ mod tests {
         let record = |index| AuditRecord {
             user: None,
             from: String::new(),
-            operations: operations(&Op::put(b"a", b"")),
+            operations: operations(&Op::put(b"a", b"").decoded()),
             position: Some(Index(index)),
             outcome: "unknown",
             room: RequestId::of(1).hold,

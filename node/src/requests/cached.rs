@@ -69,7 +69,9 @@ impl Node {
         let awaited = self.notify_caches(&claims);
         // Pending claims count like waiting writes, so that a burst of them cannot go far beyond
         // their limit.
-        if since.is_none() && (awaited.is_some() || matches!(op, Op::Lock(LockOp::Cache { .. }))) {
+        if since.is_none()
+            && (awaited.is_some() || matches!(op.op(), Op::Lock(LockOp::Cache { .. })))
+        {
             let Some(hold) = request.account().try_hold(Resource::CachedWrites, command.len())
             else {
                 return Stop::busy(BusyReason::Unwanted);
@@ -91,7 +93,7 @@ impl Node {
     fn is_unwanted_cache(&self, write: &NewWrite<'_>) -> bool {
         let cached = &self.requests.cached;
         let caches = &self.state.keyspace.locks.caches;
-        match write.op {
+        match *write.op.op() {
             Op::Lease(LeaseOp::Keep { lease }) => cached.is_unwanted(Index(lease.0.get())),
             Op::Lock(LockOp::Cache { prefix, .. }) => {
                 let has_writers = |token| cached.is_unwanted(token) && cached.is_used(token);
@@ -108,7 +110,7 @@ impl Node {
     /// The claims of all caches that have keys with this prefix.
     pub(super) fn caches_of(&self, prefix: &[u8]) -> Vec<Index> {
         let exclusive = Op::Lock(LockOp::Cache { prefix, shared: false, ttl_ms: 0 });
-        self.state.keyspace.locks.caches.against(&exclusive)
+        self.state.keyspace.locks.caches.against(&exclusive.decoded())
     }
 
     /// Tells the clients of these claims of caches that they are unwanted. Returns one that a write

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use raft::Index;
 use wire::snapshot::Dated;
 use wire::{
-    At, Command, EventsRead, HistoryStatus, Op, Query, RangePage, RangeRead, RejectedReason, Reply,
-    Step, Written,
+    At, Command, DecodedOp, EventsRead, HistoryStatus, Query, RangePage, RangeRead, RejectedReason,
+    Reply, Step, Written,
 };
 
 use super::request_id::RequestId;
@@ -113,7 +113,7 @@ impl Node {
         let txn = Command::decode(command)
             .ok()
             .and_then(Command::into_write)
-            .and_then(|(_, _, op)| op.txn());
+            .and_then(|(_, _, op)| op.decode_txn());
         if request.caller.via.is_some() {
             // The follower adds the reads, as soon as it has applied the entry.
             self.replica.raft.tell_commit_index();
@@ -127,11 +127,11 @@ impl Node {
     }
 
     /// Counts the keys that every node will examine in a transaction's ranges. Returns that work.
-    pub(super) fn charge_examined(&self, account: &Rc<Account>, op: &Op<'_>) -> usize {
-        let Some(txn) = op.txn().filter(wire::Txn::has_ranges) else { return 0 };
+    pub(super) fn charge_examined(&self, account: &Rc<Account>, op: &DecodedOp<'_>) -> usize {
+        let Some(txn) = op.txn().filter(|txn| txn.has_ranges()) else { return 0 };
         let next =
             Moment { position: self.state.last_applied().index.next(), ..self.state.moment() };
-        let work = self.state.keyspace.plan_work(&txn, next);
+        let work = self.state.keyspace.plan_work(txn, next);
         self.requests.shares.charge_anyone(account, work);
         work
     }

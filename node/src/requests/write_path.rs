@@ -7,10 +7,11 @@ use std::ops::ControlFlow::{Break, Continue};
 use raft::{EntryId, ProposeError};
 use wire::limits::CHANGED_VALUES_LEN_MAX;
 use wire::{
-    Author, BusyReason, Command, LeaseOp, LockOp, Op, RejectedReason, Reply, Request, Step,
+    Author, BusyReason, Command, DecodedOp, LeaseOp, LockOp, Op, RejectedReason, Reply, Step,
     WriteId, WriteOutcome, Written,
 };
 
+use super::access::Action;
 use super::cached::Since;
 use super::queued::QueuedWrite;
 use super::reads::{WaitingRead, Wanted};
@@ -29,7 +30,7 @@ pub(super) struct NewWrite<'a> {
     /// `write_id` and `op`, encoded.
     pub(super) command: &'a [u8],
     write_id: WriteId,
-    pub(super) op: Op<'a>,
+    pub(super) op: DecodedOp<'a>,
     /// When it began to wait for claims of caches, if it has waited.
     pub(super) since: Option<Since>,
     /// What its user is charged for it, whether or not it gets an entry.
@@ -69,7 +70,7 @@ impl Node {
         let Ok(Command::Write { write_id, op }) = Command::decode(command) else {
             return Some(Reply::Rejected { reason: RejectedReason::Version });
         };
-        let mut write = NewWrite { request, command, write_id, op, since, work: 0 };
+        let mut write = NewWrite { request, command, write_id, op: op.decoded(), since, work: 0 };
         let outcome = self.try_write(&mut write);
         self.requests.shares.charge(write.request.account(), write.work);
         self.audit_write(&write, &outcome);
@@ -89,7 +90,7 @@ impl Node {
         Continue((self.propose(write)?, cost))
     }
 
-    fn admit(&self, op: &Op<'_>) -> ControlFlow<Stop> {
+    fn admit(&self, op: &DecodedOp<'_>) -> ControlFlow<Stop> {
         if let Err(reason) = op.validate() {
             return Stop::rejected(reason);
         }
@@ -110,7 +111,7 @@ impl Node {
     }
 
     fn check_roles(&self, write: &NewWrite<'_>) -> ControlFlow<Stop> {
-        match self.deny_change(&write.request, &Request::Write { command: write.command }) {
+        match self.deny_change(&write.request, Action::Write(&write.write_id, &write.op)) {
             None => Continue(()),
             Some(reply @ Reply::Refused { .. }) => Break(Stop::Denied(reply)),
             Some(reply) => Break(Stop::Declined(reply)),
@@ -132,7 +133,7 @@ impl Node {
         } else if !self.replica.raft.is_leader() {
             Some(self.not_leader())
         } else {
-            self.prevent_lockout(&write.request.caller, &write.op)
+            self.prevent_lockout(&write.request.caller, write.op.op())
         };
         refusal.map_or(Continue(()), |reply| Break(Stop::Declined(reply)))
     }
@@ -159,7 +160,7 @@ impl Node {
         if changed_len > CHANGED_VALUES_LEN_MAX {
             return Stop::rejected(RejectedReason::TooLarge);
         }
-        let work = match *op {
+        let work = match *op.op() {
             Op::Lock(LockOp::Cache { prefix, .. }) => STEP_WORK * self.caches_of(prefix).len(),
             Op::User(_) => {
                 STEP_WORK * (self.state.users.encoded_len() + self.requests.watches.len())
@@ -185,7 +186,7 @@ impl Node {
     }
 
     fn propose(&mut self, write: &NewWrite<'_>) -> ControlFlow<Stop, EntryId> {
-        let NewWrite { ref request, command, write_id, op, .. } = *write;
+        let NewWrite { ref request, command, write_id, ref op, .. } = *write;
         let authored = self.with_author(&request.caller, write_id, op);
         self.append_command(authored.as_deref().unwrap_or(command))
     }
@@ -199,10 +200,12 @@ impl Node {
     }
 
     fn audit_write(&mut self, write: &NewWrite<'_>, outcome: &ControlFlow<Stop, (EntryId, Cost)>) {
-        let NewWrite { request, command, op, .. } = write;
+        let NewWrite { request, op, .. } = write;
         match outcome {
             Continue((entry, _)) => self.audit_appended(request, *entry, || audit::operations(op)),
-            Break(Stop::Denied(_)) => self.audit_denied(request, &Request::Write { command }),
+            Break(Stop::Denied(_)) => {
+                self.audit_denied(request, || audit::operations(op).swap_remove(0))
+            }
             Break(Stop::Repeated(written)) => self.audit_repeated(request, written.position),
             Break(Stop::Declined(_) | Stop::Waiting) => {}
         }
@@ -241,7 +244,7 @@ impl Node {
     fn lacks_room(
         &mut self,
         account: &Account,
-        op: &Op<'_>,
+        op: &DecodedOp<'_>,
         command_len: usize,
     ) -> Option<BusyReason> {
         let data_bytes = self.data_bytes_after(op, command_len);
@@ -280,7 +283,7 @@ impl Node {
     }
 
     /// Memory of keys and values once this command and all proposed ones are applied.
-    fn data_bytes_after(&self, op: &Op<'_>, command_len: usize) -> u64 {
+    fn data_bytes_after(&self, op: &DecodedOp<'_>, command_len: usize) -> u64 {
         // The keys of a transaction take little space in the log.
         let pending = self.requests.writes.cost();
         let keys = (pending.transaction_keys + op.key_count()) as u64;
@@ -289,7 +292,12 @@ impl Node {
     }
 
     /// The command with its author, if the state needs that.
-    fn with_author(&self, caller: &Caller, write_id: WriteId, op: Op<'_>) -> Option<Vec<u8>> {
+    fn with_author(
+        &self,
+        caller: &Caller,
+        write_id: WriteId,
+        op: &DecodedOp<'_>,
+    ) -> Option<Vec<u8>> {
         let host = if op.has_holder() {
             caller.credentials.from.rsplit_once(':').map_or("", |(host, _)| host)
         } else {
@@ -298,7 +306,7 @@ impl Node {
         let author = Author { user: self.owner(caller), host: host.trim_matches(['[', ']']) };
         (author != Author::default()).then(|| {
             let mut command = Vec::with_capacity(256);
-            Command::WriteBy { author, write_id, op }.encode(&mut command);
+            Command::WriteBy { author, write_id, op: *op.op() }.encode(&mut command);
             command
         })
     }
@@ -342,10 +350,10 @@ impl Node {
 }
 
 /// Whether the data cannot grow. The users have a small limit of their own.
-fn only_deletes(op: &Op<'_>) -> bool {
-    match op {
+fn only_deletes(op: &DecodedOp<'_>) -> bool {
+    match op.op() {
         Op::Key { write, .. } => write.traits().deletes,
-        op if let Some(txn) = op.txn() => !txn.all_steps().any(Step::stores),
+        _ if let Some(txn) = op.txn() => !txn.all_steps().any(Step::stores),
         op => matches!(
             op,
             Op::Lease(LeaseOp::Keep { .. } | LeaseOp::Revoke { .. })

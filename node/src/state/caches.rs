@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use raft::Index;
-use wire::{Compare, Condition, LeaseOp, LockOp, Op, Step, prefixes_of};
+use wire::{Compare, Condition, DecodedOp, LeaseOp, LockOp, Op, Step, prefixes_of};
 
 use super::map::key::KeyRange;
 
@@ -63,13 +63,13 @@ impl Caches {
     /// The tokens of the claims that a write must not ignore, each once: those of the keys that it
     /// writes, except the ones that it checks. A cache, in turn, conflicts with others if one of
     /// them is exclusive; and revoking the lease of a cache conflicts with its claim.
-    pub(crate) fn against(&self, op: &Op<'_>) -> Vec<Index> {
+    pub(crate) fn against(&self, op: &DecodedOp<'_>) -> Vec<Index> {
         if self.prefixes.is_empty() {
             return Vec::new();
         }
         let mut found = BTreeMap::new();
         let mut checked = BTreeSet::new();
-        match op {
+        match op.op() {
             Op::Lock(LockOp::Cache { prefix, shared, .. }) => found
                 .extend(self.overlapping(prefix).filter(|(_, claims)| !(*shared && claims.shared))),
             Op::Lease(LeaseOp::Revoke { lease }) => {
@@ -77,7 +77,7 @@ impl Caches {
                     Some(Index(lease.0.get())).filter(|token| self.prefixes.contains_key(token)),
                 );
             }
-            op if let Some(txn) = op.txn() => {
+            _ if let Some(txn) = op.txn() => {
                 // Keys with a common prefix share the search from there on.
                 let searched = RefCell::new(BTreeSet::new());
                 let mut ranges = Vec::new();

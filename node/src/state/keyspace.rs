@@ -18,8 +18,8 @@ use wire::client::{WriteError, WriteOutcome, Written};
 use wire::limits::VALUE_LEN_MAX;
 use wire::snapshot::{Generation, SavedKey};
 use wire::{
-    ChangeKind, ClaimState, Condition, Holder, KeyRecord, LeaseId, LeaseOp, LockClaim, LockOp,
-    NewLease, Op, Role, User, Write,
+    ChangeKind, ClaimState, Condition, DecodedOp, Holder, KeyRecord, LeaseId, LeaseOp, LockClaim,
+    LockOp, NewLease, Op, Role, User, Write,
 };
 
 use crate::limits::Bounds;
@@ -76,17 +76,23 @@ impl Keyspace {
     /// value too long: that is a reply.
     ///
     /// Then call `resume_transaction` and `remove_some` until each is done, and `finished`.
-    pub(crate) fn apply(&mut self, index: Index, time_ms: u64, op: &Op<'_>) -> Written {
+    pub(crate) fn execute(&mut self, index: Index, time_ms: u64, op: &DecodedOp<'_>) -> Written {
         self.now = Moment { position: index, time_ms };
-        let outcome = match *op {
+        let outcome = match *op.op() {
             Op::Key { key, only_if, write } => self.write_if(key, only_if, &write),
-            Op::Txn { .. } => self.transaction(&op.txn().unwrap_or_default()),
+            Op::Txn { .. } => self.transaction(op.txn().unwrap_or(&wire::Txn::default())),
             Op::Lease(op) => self.change_lease(index, time_ms, op),
             Op::Lock(op) => self.change_lock(index, time_ms, op),
             Op::History(op) => self.change_history(op),
             Op::User(_) => unreachable!("users are not keys"),
         };
         Written { outcome, position: index }
+    }
+
+    /// Decodes and executes an operation.
+    #[cfg(test)]
+    pub(crate) fn apply(&mut self, index: Index, time_ms: u64, op: &Op<'_>) -> Written {
+        self.execute(index, time_ms, &op.decoded())
     }
 
     /// Names the holder of the lease and the claim that `op` has just made at `index`, if it has.
@@ -104,7 +110,7 @@ impl Keyspace {
     }
 
     /// The length of the stored values that `op` must read or may have to copy.
-    pub(crate) fn changed_len(&self, op: &Op<'_>) -> usize {
+    pub(crate) fn changed_len(&self, op: &DecodedOp<'_>) -> usize {
         let mut len = 0;
         op.for_each_write(|key, write| {
             if write.traits().reads_old {

@@ -259,7 +259,7 @@ mod tests {
             (nested(TXN_DEPTH_MAX), nested(TXN_DEPTH_MAX + 1)),
             (wide(TXN_ITEMS_MAX), wide(TXN_ITEMS_MAX + 1)),
         ] {
-            assert_eq!(OwnedOp::from(&most).borrow().unwrap().txn(), Some(most));
+            assert_eq!(OwnedOp::from(&most).borrow().unwrap().decode_txn(), Some(most));
             assert_eq!(OwnedOp::from(&more).validate(), Err(RejectedReason::TooLarge));
         }
         let endless = [0, 0, 1, 0, 4].repeat(200_000);

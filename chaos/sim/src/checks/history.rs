@@ -375,7 +375,7 @@ fn check_write(
             WriteOutcome::Failed { error: WriteError::PositionGone { .. }, .. },
         ) => false,
         (_, WriteOutcome::Failed { step: None, error: WriteError::LeaseNotFound })
-            if op.leases().iter().any(|lease| lease.position().is_none()) =>
+            if op.decoded().leases().iter().any(|lease| lease.position().is_none()) =>
         {
             false
         }
@@ -461,7 +461,7 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
         }
         (request, _) if !matches!(request, Request::Write(_)) => return None,
         (_, Some(Ok(Answer::Written(written))))
-            if let Some(txn) = write.and_then(|write| write.txn()) =>
+            if let Some(txn) = write.and_then(|write| write.decode_txn()) =>
         {
             let failed = if let WriteOutcome::CheckFailed { check, .. } = written.outcome {
                 Some(usize::from(check))
@@ -549,7 +549,7 @@ fn read<'a>(query: &Query, answer: &'a Answer) -> Option<(RecordedCall, &'a [Key
 fn asked(request: &Request, swapped: bool, ledger: Option<&Ledger>) -> RecordedCall {
     let op = request.op().unwrap_or_else(|| panic!("not a valid write: {request:?}"));
     let wire::Op::Key { key, only_if, write } = op else {
-        return transaction_asked(&op.txn().expect("it writes keys"), None, ledger);
+        return transaction_asked(&op.decode_txn().expect("it writes keys"), None, ledger);
     };
     let expect = match only_if {
         None => return write_asked(key, write),

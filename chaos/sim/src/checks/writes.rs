@@ -75,7 +75,7 @@ fn after(
 
 /// Returns the transaction that is equivalent to `op`, or `None` if `op` is not a write of keys.
 pub(crate) fn as_txn<'a>(op: &Op<'a>) -> Option<Txn<'a>> {
-    let Op::Key { key, only_if, write } = *op else { return op.txn() };
+    let Op::Key { key, only_if, write } = *op else { return op.decode_txn() };
     let compares = Vec::from_iter(only_if.map(|condition| Compare::Key { key, condition }));
     Some(Txn { compares, then: vec![Step::Write { key, write }], otherwise: Vec::new() })
 }

@@ -182,7 +182,7 @@ impl fmt::Display for ShowOp<'_> {
             Op::Lease(op) => write!(f, "lease {op:?}"),
             Op::Lock(op) => write!(f, "lock {op:?}"),
             Op::User(op) => write!(f, "user {op:?}"),
-            op @ Op::Txn { .. } => show_txn(&op.txn().unwrap_or_default(), f),
+            op @ Op::Txn { .. } => show_txn(&op.decode_txn().unwrap_or_default(), f),
             Op::History(op) => write!(f, "{op:?}"),
         }
     }

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use raft::Index;
 use wire::limits::{EXAMINED_MAX, VALUES_LEN_MAX};
 use wire::{
-    At, Compare, KeyRecord, Op, Operand, RangePage, RangeRead, Relation, Step, Txn, WriteError,
-    WriteOutcome, Written,
+    At, Compare, DecodedOp, KeyRecord, Operand, RangePage, RangeRead, Relation, Step, Txn,
+    WriteError, WriteOutcome, Written,
 };
 
 use super::Keyspace;
@@ -206,9 +206,10 @@ impl Keyspace {
     }
 
     /// Continues `op` if it is an unfinished transaction. Returns whether all its steps are done.
-    pub(crate) fn resume_transaction(&mut self, op: &Op<'_>) -> bool {
+    pub(crate) fn resume_transaction(&mut self, op: &DecodedOp<'_>) -> bool {
         if let Some(progress) = self.unfinished.take_if(|_| !self.work.is_spent()) {
-            self.take_steps(&op.txn().unwrap_or_default().taken(progress.branches), progress);
+            let steps = op.txn().map(|txn| txn.taken(progress.branches)).unwrap_or_default();
+            self.take_steps(&steps, progress);
         }
         self.unfinished.is_none()
     }

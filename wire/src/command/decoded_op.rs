@@ -1,0 +1,103 @@
+//! An operation together with its decoded transaction.
+
+use std::collections::BTreeSet;
+
+use crate::{LEVEL_MIN, LeaseId, LeaseOp, LockOp, NewLease, Op, RejectedReason, Step, Txn, Write};
+
+/// An operation whose transaction, if it has one, is decoded.
+///
+/// An [`Op::Txn`] holds only bytes, so that a follower can store it without parsing it. A leader
+/// asks many questions about each write, and uses this type to parse the bytes only once.
+#[derive(Debug)]
+pub struct DecodedOp<'a> {
+    op: Op<'a>,
+    txn: Option<Txn<'a>>,
+}
+
+impl<'a> Op<'a> {
+    /// Decodes the transaction in this operation, if there is one. A malformed transaction counts
+    /// as writing nothing, and [`DecodedOp::validate`] rejects it.
+    #[inline]
+    pub fn decoded(self) -> DecodedOp<'a> {
+        DecodedOp { txn: self.decode_txn(), op: self }
+    }
+}
+
+impl<'a> DecodedOp<'a> {
+    /// Returns the operation as the client has sent it.
+    pub fn op(&self) -> &Op<'a> {
+        &self.op
+    }
+
+    /// Returns the transaction, if the operation is a well-formed [`Op::Txn`].
+    pub fn txn(&self) -> Option<&Txn<'a>> {
+        self.txn.as_ref()
+    }
+
+    /// Checks the limits of keys and values.
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as [`Op::validate`].
+    #[inline]
+    pub fn validate(&self) -> Result<(), RejectedReason> {
+        match &self.txn {
+            Some(txn) => txn.validate(),
+            None => self.op.validate(),
+        }
+    }
+
+    /// Visits each write of a single key that the operation may make. In a transaction these are
+    /// the writes of both branches.
+    #[inline]
+    pub fn for_each_write(&self, mut visit: impl FnMut(&'a [u8], Write<'a>)) {
+        if let Op::Key { key, write, .. } = self.op {
+            return visit(key, write);
+        }
+        for step in self.txn.iter().flat_map(Txn::all_steps) {
+            if let Step::Write { key, write } = *step {
+                visit(key, write);
+            }
+        }
+    }
+
+    /// Returns the lowest level at which a cluster may use the operation.
+    pub fn level(&self) -> u16 {
+        let mut level = LEVEL_MIN;
+        self.for_each_write(|_, write| level = write.traits().level.max(level));
+        level
+    }
+
+    /// Returns the number of writes of single keys that the operation may make.
+    pub fn key_count(&self) -> usize {
+        let mut count = 0;
+        self.for_each_write(|_, _| count += 1);
+        count
+    }
+
+    /// Returns the existing leases that the operation may use.
+    pub fn leases(&self) -> BTreeSet<LeaseId> {
+        let mut leases = BTreeSet::new();
+        match self.op {
+            Op::Lock(LockOp::Claim { lease, .. }) => leases.extend(lease.existing()),
+            Op::Lease(LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }) => {
+                leases.extend([lease])
+            }
+            _ => self.for_each_write(|_, write| {
+                leases.extend(write.traits().lease.and_then(NewLease::existing))
+            }),
+        }
+        leases
+    }
+
+    /// Returns whether the operation may create a lease or a claim, which then needs a holder.
+    pub fn has_holder(&self) -> bool {
+        let is_new = |lease: NewLease| lease.existing().is_none();
+        match self.op {
+            Op::Key { write, .. } => write.traits().lease.is_some_and(is_new),
+            Op::Lease(op) => matches!(op, LeaseOp::Grant { .. } | LeaseOp::GrantAs { .. }),
+            Op::Lock(op) => matches!(op, LockOp::Claim { .. } | LockOp::Cache { .. }),
+            _ => self.txn().is_some_and(|txn| txn.all_steps().filter_map(Step::lease).any(is_new)),
+        }
+    }
+}
