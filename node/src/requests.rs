@@ -6,6 +6,7 @@ mod access; // what each client may do
 pub mod audit; // audit records
 mod backups; // backups that are being read
 mod cached; // writes of keys that clients cache
+mod callers; // who each client is
 mod forwarding; // requests that a follower passes to the leader
 mod history; // watches, and reads of the past
 mod members; // requests for the cluster itself
@@ -26,7 +27,7 @@ pub(crate) mod writes; // pending writes
 use std::rc::Rc;
 
 use queued::QueuedWrite;
-use raft::ClusterId;
+use raft::{ClusterId, Raft};
 use request_id::{AddressedReply, Caller, ClientId, RequestId, RequestKind};
 use shares::Resource;
 use wire::hello::{Origin, Refused, Welcome};
@@ -34,6 +35,7 @@ use wire::{BusyReason, Command, Credentials, LeaseOp, Op, Query, Reply, Request}
 
 use crate::limits;
 use crate::node::Node;
+use crate::state::members::Members;
 use crate::work::REQUEST_WORK;
 
 impl Node {
@@ -65,7 +67,7 @@ impl Node {
         now_us: u64,
     ) {
         self.replica.clock.read(now_us);
-        let caller = Rc::clone(self.requests.callers.entry(client).or_default());
+        let caller = self.requests.callers.get_or_add(client);
         self.handle(client, request_id, caller, request);
     }
 
@@ -157,9 +159,9 @@ impl Node {
         id: &RequestId,
         operation: impl FnOnce() -> audit::Operation,
     ) -> Option<Reply> {
-        let refusal = self.deny_change(id, access::Action::Administer)?;
+        let refusal = self.access().deny_change(id, access::Action::Administer)?;
         if matches!(refusal, Reply::Refused { .. }) {
-            self.audit_denied(id, operation);
+            self.auditor().denied(id, operation);
         }
         Some(refusal)
     }
@@ -176,7 +178,7 @@ impl Node {
             .collect();
         for (_, mut deferred) in due {
             let is_awaited = |request: &RequestId| {
-                request.caller.via.is_some() || self.requests.callers.contains_key(&request.client)
+                request.caller.via.is_some() || self.requests.callers.contains(request.client)
             };
             deferred
                 .reads
@@ -215,7 +217,7 @@ impl Node {
 
     /// The client has disconnected: drops its scans and pending requests.
     pub fn client_gone(&mut self, client: ClientId) {
-        if self.requests.callers.remove(&client).is_none() {
+        if !self.requests.callers.remove(client) {
             return;
         }
         self.requests.parked.retain(|(request, _)| request.client != client);
@@ -263,11 +265,15 @@ impl Node {
     }
 
     pub(crate) fn not_leader(&self) -> Reply {
-        let leader = self.replica.raft.leader().filter(|leader| *leader != self.replica.id());
-        let client_addr =
-            leader.map_or(String::new(), |leader| self.members().client_addr(leader).to_owned());
-        Reply::NotLeader { leader, client_addr }
+        not_leader(&self.replica.raft, self.members())
     }
+}
+
+/// Makes the reply that sends a client to the leader, with its address if `members` has one.
+fn not_leader(raft: &Raft, members: &Members) -> Reply {
+    let leader = raft.leader().filter(|leader| *leader != raft.id());
+    let client_addr = leader.map_or("", |leader| members.client_addr(leader));
+    Reply::NotLeader { leader, client_addr: client_addr.to_owned() }
 }
 
 /// What a pending request holds, and how many bytes of it.

@@ -3,26 +3,20 @@
 //! The `authorize` methods have all rules, and no default: a new query or operation does not
 //! compile without its own.
 
-use std::rc::Rc;
-
-use raft::Index;
+use raft::{Index, Raft};
 use wire::{
-    BusyReason, Command, Compare, Condition, Credentials, DecodedOp, LeaseId, LeaseOp, LockOp, Op,
-    Query, Refused, RefusedReason, Reply, Role, Step, TokenHash, Txn, User, UserOp, WriteId,
+    BusyReason, Compare, Condition, Credentials, DecodedOp, LeaseId, LeaseOp, LockOp, Op, Query,
+    Reply, Role, Step, TokenHash, Txn, User, UserOp, WriteId,
 };
 
-use super::request_id::{Caller, ClientId, RequestId};
-use super::shares::Account;
-use crate::node::Node;
+use super::request_id::{Caller, RequestId};
+use crate::replica::Replica;
+use crate::state::State;
 use crate::state::sessions::Admission;
 use crate::state::users::{FIRST_ADMIN, is_admin};
 
 /// Longer keys are cut in messages.
 const KEY_SHOWN_MAX: usize = 100;
-
-/// The account of clients with a name that is not, or no longer, that of a user. Health probes have
-/// no name, and so another account.
-const FORMER_USERS: &str = " ";
 
 /// Stands in for a client that is not a user: it has no roles.
 static NOBODY: User = User { name: String::new(), tokens: Vec::new(), grants: Vec::new() };
@@ -104,7 +98,20 @@ impl Missing {
     }
 }
 
-impl Node {
+/// The rules of access, with read-only references to the facts that they depend on.
+#[derive(Clone, Copy)]
+pub(super) struct Access<'a> {
+    state: &'a State,
+    raft: &'a Raft,
+    /// The token of `kvnode init --admin-token-file`, if that option was given.
+    first_admin: &'a Option<TokenHash>,
+}
+
+impl<'a> Access<'a> {
+    pub(super) fn new(state: &'a State, replica: &'a Replica) -> Access<'a> {
+        Access { state, raft: &replica.raft, first_admin: &replica.config.first_admin }
+    }
+
     // The rules.
 
     fn authorize(&self, user: &User, action: Action<'_>) -> Check {
@@ -243,41 +250,6 @@ impl Node {
 
     // Who a client is.
 
-    /// A client has connected, or sends the next request over HTTP. `Err`: no user has its token.
-    pub fn identify(&mut self, client: ClientId, credentials: Credentials) -> Result<(), Refused> {
-        if credentials.token.is_some() && self.replica.is_refilling() {
-            let missing =
-                self.replica.missing().map_or(String::new(), |missing| format!(". {missing}"));
-            let message = format!(
-                "this node does not know the users yet: it has lost entries, and needs a leader \
-                 that has them{missing}"
-            );
-            return Err(Refused { reason: RefusedReason::Loading, message });
-        }
-        let name = self.name_in(&credentials);
-        if name.is_none() && credentials.token.is_some() && self.takes_tokens() {
-            if !self.state.users.are_enforced() || self.is_behind() {
-                let message = "this node does not know this token, and may not have heard of it \
-                               yet"
-                .to_owned();
-                return Err(Refused { reason: RefusedReason::Loading, message });
-            }
-            let message = "no user has this token. An admin can make a new one: kvcli user token \
-                           NAME"
-                .to_owned();
-            return Err(Refused { reason: RefusedReason::NoUser, message });
-        }
-        self.requests.callers.insert(client, Rc::new(Caller { credentials, name, via: None }));
-        Ok(())
-    }
-
-    /// Whether this token may be too new for this node. After a linearizable read it would know.
-    pub fn may_lack_token(&self, token: &wire::AccessToken) -> bool {
-        self.is_restricted()
-            && !self.replica.has_applied_own_term(&self.state)
-            && self.state.users.with_token(&token.hash()).is_none()
-    }
-
     /// The name that these credentials prove. There may be no such user.
     pub(super) fn name_in(&self, credentials: &Credentials) -> Option<String> {
         match &credentials.token {
@@ -287,43 +259,18 @@ impl Node {
         }
     }
 
-    pub(super) fn user(&self, caller: &Caller) -> &User {
+    pub(super) fn user(&self, caller: &Caller) -> &'a User {
         self.state.users.with_credentials(&caller.credentials).unwrap_or(&NOBODY)
     }
 
     /// The user that owns what this client creates. Empty while there are no users.
-    pub(super) fn owner(&self, caller: &Caller) -> &str {
+    pub(super) fn owner(&self, caller: &Caller) -> &'a str {
         if self.is_restricted() { &self.user(caller).name } else { "" }
     }
 
-    pub(super) fn account_of(&mut self, caller: &Caller) -> Rc<Account> {
-        if !self.is_restricted() {
-            return Rc::clone(&self.requests.shares.common);
-        }
-        let user = self.state.users.with_credentials(&caller.credentials).unwrap_or(&NOBODY);
-        let name =
-            if user.name.is_empty() && caller.name.is_some() { FORMER_USERS } else { &user.name };
-        self.requests.shares.account(name, is_admin(user))
-    }
-
-    pub(super) fn caller(&self, client: ClientId) -> Rc<Caller> {
-        self.requests.callers.get(&client).cloned().unwrap_or_default()
-    }
-
-    /// The account of a connection.
-    pub fn account(&mut self, client: ClientId) -> Rc<Account> {
-        self.account_of(&self.caller(client))
-    }
-
-    /// Whether tokens can exist, so that clients without a certificate may connect.
-    pub fn takes_tokens(&self) -> bool {
-        let is_joining = !self.state.members.contains(self.replica.id());
-        self.is_restricted() || self.replica.is_refilling() || is_joining
-    }
-
     /// Whether access is restricted.
-    pub fn is_restricted(&self) -> bool {
-        self.state.users.are_enforced() || self.replica.config.first_admin.is_some()
+    pub(super) fn is_restricted(&self) -> bool {
+        self.state.users.are_enforced() || self.first_admin.is_some()
     }
 
     // When the rules are applied.
@@ -332,7 +279,7 @@ impl Node {
         !self.is_restricted() || self.authorize_read(self.user(caller), query).is_ok()
     }
 
-    fn deny(&self, caller: &Caller, action: Action<'_>) -> Option<Reply> {
+    pub(super) fn deny(&self, caller: &Caller, action: Action<'_>) -> Option<Reply> {
         let user = self.user(caller);
         let missing = self.authorize(user, action).err()?;
         Some(match self.state.users.are_enforced() {
@@ -343,21 +290,10 @@ impl Node {
         })
     }
 
-    /// The reply if this read is not allowed.
-    pub(super) fn deny_read(&self, caller: &Caller, query: &Query) -> Option<Reply> {
-        if self.is_before_own_entry() {
-            return Some(self.not_leader());
-        }
-        self.refusal_if_excluded().or_else(|| match self.allows(caller, query) {
-            true => None,
-            false => self.deny(caller, Action::Read(query)),
-        })
-    }
-
     /// The reply if this change is not allowed. Only a leader that has applied an entry of its own
     /// term knows all changes of roles.
     pub(super) fn deny_change(&self, id: &RequestId, action: Action<'_>) -> Option<Reply> {
-        let raft = &self.replica.raft;
+        let raft = self.raft;
         // After a pause another node may lead, and roles, leases and members may have changed.
         if raft.is_leader() && !raft.has_heard_majority_within(raft.election_ticks()) {
             return Some(Reply::Busy { reason: BusyReason::Unconfirmed });
@@ -366,7 +302,9 @@ impl Node {
             return None;
         }
         if !raft.is_leader() {
-            return self.deny(&id.caller, action).map(|_| self.not_leader());
+            return self
+                .deny(&id.caller, action)
+                .map(|_| super::not_leader(raft, &self.state.members));
         }
         if self.state.last_applied().term != raft.term() {
             return Some(Reply::Busy { reason: BusyReason::Applying });
@@ -414,41 +352,10 @@ impl Node {
         Some(Reply::Refused { message, denied: false })
     }
 
-    /// After a change of the users: ends the scans and watches that are no longer allowed.
-    pub(crate) fn end_denied_reads(&mut self) {
-        if std::mem::replace(&mut self.requests.checked_users, self.state.users.digest())
-            == self.requests.checked_users
-        {
-            return;
-        }
-        let scans =
-            self.requests.scans.iter().filter(|&(_, caller, read)| {
-                !self.allows(caller, &Query::scan(read.clone(), false))
-            });
-        for scan in scans.map(|(scan, ..)| scan).collect::<Vec<_>>() {
-            self.requests.scans.close(&mut self.state.keyspace, scan);
-        }
-        let watches = self
-            .requests
-            .watches
-            .unchanged_where(|request, wanted| !self.allows(&request.caller, wanted));
-        self.requests.watches.wake(watches);
-        self.requests.shares.retain(|name| {
-            ["", FORMER_USERS].contains(&name) || self.state.users.get(name).is_some()
-        });
-    }
-
-    /// Whether this is a new member that has not applied the entry that added it. Its state may be
-    /// older than the first admin.
-    fn is_before_own_entry(&self) -> bool {
-        let me = self.replica.id();
-        self.state.last_applied().index.0 < me.0 && !self.state.members.contains(me)
-    }
-
     /// Whether this is a new leader with an entry ahead that may make one of the users the first
     /// admin.
     fn may_get_admin(&self) -> bool {
-        let raft = &self.replica.raft;
+        let raft = self.raft;
         // The entry that adds the user is committed before that one, but may not be applied yet.
         let may_have_users =
             !self.state.users.is_empty() || self.state.last_applied().index < raft.commit_index();
@@ -458,24 +365,7 @@ impl Node {
     // The first admin.
 
     /// The token of `kvnode init --admin-token-file`, until there is an admin.
-    fn awaited_admin(&self) -> Option<TokenHash> {
-        self.replica.config.first_admin.filter(|_| !self.state.users.are_enforced())
-    }
-
-    /// Whether the file `first-admin` is still needed.
-    pub fn awaits_first_admin(&self) -> bool {
-        self.awaited_admin().is_some() && !self.replica.is_refilling()
-    }
-
-    /// Logs the admin that `kvnode init --admin-token-file` has named, once the cluster is formed.
-    pub(crate) fn add_first_admin(&mut self) {
-        let Some(token) = self.awaited_admin() else { return };
-        let raft = &self.replica.raft;
-        let is_idle = raft.log().last_index() == self.state.last_applied().index;
-        if raft.is_leader() && is_idle && self.state.members.formed() {
-            let mut payload = Vec::new();
-            Command::AddAdmin { token }.encode(&mut payload);
-            let _ = self.replica.append(&payload); // if the log is busy, the next tick tries again
-        }
+    pub(super) fn awaited_admin(&self) -> Option<TokenHash> {
+        self.first_admin.filter(|_| !self.state.users.are_enforced())
     }
 }

@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use raft::{EntryId, Index, Term};
 use wire::{DecodedOp, HistoryOp, LeaseOp, LockOp, Op, Step, UserOp};
 
+use super::access::Access;
 use super::request_id::RequestId;
-use super::shares::{Hold, Resource};
+use super::shares::{Hold, Resource, Shares};
 use crate::limits::AUDIT_NOTES_PER_S_MAX;
 use crate::node::Node;
 use crate::state::{Applied, Change, WriteResult};
@@ -74,6 +75,23 @@ impl Node {
         self.requests.audit.is_kept = true;
     }
 
+    pub(super) fn auditor(&mut self) -> Auditor<'_> {
+        Auditor {
+            audit: &mut self.requests.audit,
+            shares: &self.requests.shares,
+            access: Access::new(&self.state, &self.replica),
+        }
+    }
+}
+
+/// Makes audit records: it looks up the client's user, and charges the record to that user.
+pub(super) struct Auditor<'a> {
+    pub(super) audit: &'a mut Audit,
+    pub(super) shares: &'a Shares,
+    pub(super) access: Access<'a>,
+}
+
+impl Auditor<'_> {
     fn record(
         &self,
         request: &RequestId,
@@ -89,9 +107,9 @@ impl Node {
             Resource::Audit,
             operations.iter().map(|operation| LINE_BYTES + ESCAPED_BYTES * len(operation)).sum(),
         );
-        self.requests.shares.charge(request.account(), room.amount());
+        self.shares.charge(request.account(), room.amount());
         let caller = &request.caller;
-        let user = self.name_in(&caller.credentials).or_else(|| caller.name.clone());
+        let user = self.access.name_in(&caller.credentials).or_else(|| caller.name.clone());
         AuditRecord {
             user,
             from: caller.credentials.from.clone(),
@@ -103,30 +121,30 @@ impl Node {
     }
 
     /// The change is in the log.
-    pub(super) fn audit_appended(
+    pub(super) fn appended(
         &mut self,
         request: &RequestId,
         entry: EntryId,
         operations: impl FnOnce() -> Vec<Operation>,
     ) {
-        if self.requests.audit.is_kept {
+        if self.audit.is_kept {
             let record = self.record(request, operations(), Some(entry.index), "unknown");
-            self.requests.audit.appended.insert((entry.index, entry.term), record);
+            self.audit.appended.insert((entry.index, entry.term), record);
         }
     }
 
     /// A call gets the answer of the write at `position` again.
-    pub(super) fn audit_repeated(&mut self, request: &RequestId, position: Index) {
-        if self.requests.audit.is_kept {
+    pub(super) fn repeated(&mut self, request: &RequestId, position: Index) {
+        if self.audit.is_kept {
             let record = self.record(request, repeated(), Some(position), REPEATED);
-            self.requests.audit.note(record);
+            self.audit.note(record);
         }
     }
 
     /// Records a denied change, if the client has a name. Of a transaction it has only the first
     /// key.
-    pub(super) fn audit_denied(&mut self, id: &RequestId, operation: impl FnOnce() -> Operation) {
-        if !self.requests.audit.is_kept {
+    pub(super) fn denied(&mut self, id: &RequestId, operation: impl FnOnce() -> Operation) {
+        if !self.audit.is_kept {
             return;
         }
         let mut operation = operation();
@@ -134,7 +152,7 @@ impl Node {
         operation.what = operation.what.map(|what| what.chars().take(DENIED_KEY_LEN_MAX).collect());
         let record = self.record(id, vec![operation], None, "denied");
         if record.user.is_some() {
-            self.requests.audit.note(record);
+            self.audit.note(record);
         }
     }
 }

@@ -98,7 +98,7 @@ impl Node {
             Op::Lock(LockOp::Cache { prefix, .. }) => {
                 let has_writers = |token| cached.is_unwanted(token) && cached.is_used(token);
                 let is_at_limit = write.request.account().is_limited()
-                    && caches.count_of(self.owner(&write.request.caller))
+                    && caches.count_of(self.access().owner(&write.request.caller))
                         >= limits::USER_CACHES_MAX;
                 is_at_limit
                     || write.since.is_none() && self.caches_of(prefix).into_iter().any(has_writers)

@@ -144,7 +144,8 @@ impl Node {
         request: Request<'_>,
     ) {
         self.replica.coverage.mark("a request is forwarded");
-        let caller = Caller { name: self.name_in(&credentials), credentials, via: Some(follower) };
+        let caller =
+            Caller { name: self.access().name_in(&credentials), credentials, via: Some(follower) };
         self.handle(FORWARDED, id, Rc::new(caller), request);
     }
 

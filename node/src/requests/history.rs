@@ -107,7 +107,9 @@ impl Node {
         written: Written,
     ) -> Reply {
         let may_see = |step: &Step<'_>| match step {
-            Step::Read(read) => self.allows(&request.caller, &Query::range(read.clone(), false)),
+            Step::Read(read) => {
+                self.access().allows(&request.caller, &Query::range(read.clone(), false))
+            }
             _ => true,
         };
         let txn = Command::decode(command)

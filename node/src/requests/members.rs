@@ -128,7 +128,7 @@ impl Node {
         match self.replica.append_membership(&planned) {
             Ok(entry) => {
                 self.requests.operators.changes.insert(entry.index, request.clone());
-                self.audit_appended(request, entry, || vec![operation(change)]);
+                self.auditor().appended(request, entry, || vec![operation(change)]);
                 None
             }
             Err(MembershipError::Unsettled) => Some(Reply::Busy { reason: BusyReason::Changing }),
@@ -235,7 +235,7 @@ impl Node {
         }
         match self.replica.append_level(&ClusterLevel { pinned, ..level.clone() }) {
             Ok(entry) => {
-                self.audit_appended(&request, entry, || vec![pin(pinned)]);
+                self.auditor().appended(&request, entry, || vec![pin(pinned)]);
                 self.requests.operators.changes.insert(entry.index, request);
                 None
             }

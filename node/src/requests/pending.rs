@@ -9,11 +9,12 @@ use wire::{
 use super::audit::Audit;
 use super::backups::Backups;
 use super::cached::CachedWrites;
+use super::callers::Callers;
 use super::forwarding::Forwarding;
 use super::operators::WaitingOperators;
 use super::queued::QueuedWrites;
 use super::reads::{WaitingRead, WaitingReads, Wanted};
-use super::request_id::{AddressedReply, Caller, ClientId, RequestId};
+use super::request_id::{AddressedReply, RequestId};
 use super::scans::Scans;
 use super::shares::{Account, Resource, Shares, is_within_share};
 use super::staleness::Staleness;
@@ -41,10 +42,8 @@ pub struct Requests {
     pub(super) deferred: BTreeMap<u64, Deferred>,
     pub shares: Shares,
     pub(crate) forwarding: Forwarding,
-    /// The digest of the users when scans and watches were last checked against them.
-    pub(super) checked_users: u64,
     pub(crate) cached: CachedWrites,
-    pub(crate) callers: BTreeMap<ClientId, Rc<Caller>>,
+    pub(crate) callers: Callers,
     pub audit: Audit,
     pub(super) replies: Vec<AddressedReply>,
     /// At most one record of an earlier get, whose memory the next get reuses. A list, a key and a
@@ -74,9 +73,8 @@ impl Requests {
             deferred: BTreeMap::new(),
             shares: Shares::default(),
             forwarding: Forwarding::new(seed),
-            checked_users: 0,
             cached: CachedWrites::default(),
-            callers: BTreeMap::new(),
+            callers: Callers::default(),
             audit: Audit::default(),
             replies: Vec::new(),
             spare_records: Vec::new(),

@@ -31,7 +31,7 @@ impl Node {
         query: Query,
     ) -> Option<AddressedReply> {
         let applied = self.state.last_applied().index;
-        let may_watch = |since| since <= applied && self.allows(&request.caller, &query);
+        let may_watch = |since| since <= applied && self.access().allows(&request.caller, &query);
         let is_local = match query {
             Query::WaitLock { ref name, token, wait_ms, unused } if may_watch(token) => {
                 return self.wait_lock(request, (name[..].into(), token), wait_ms, unused);
@@ -198,7 +198,7 @@ impl Node {
 
     fn leases(&self, caller: &Caller, after: u64) -> Reply {
         let all = &self.state.keyspace.leases;
-        let user = self.user(caller);
+        let user = self.access().user(caller);
         let time_ms = self.replica.clock.now_ms();
         let (leases, last) = match self.is_restricted() && !user.may(Role::Read, b"") {
             true => all.list_of(&user.name, after, LEASES_PER_PAGE_MAX, time_ms),
@@ -228,7 +228,8 @@ impl Node {
     fn claims(&self, request: &RequestId, after: ClaimId) -> Reply {
         let keyspace = &self.state.keyspace;
         let time_ms = self.replica.clock.now_ms();
-        let granted = self.user(&request.caller).grants.iter().map(|grant| &grant.prefix[..]);
+        let granted =
+            self.access().user(&request.caller).grants.iter().map(|grant| &grant.prefix[..]);
         let mut prefixes: Vec<&[u8]> =
             if self.is_restricted() { granted.collect() } else { vec![b""] };
         self.requests

@@ -111,7 +111,7 @@ impl Node {
     }
 
     fn check_roles(&self, write: &NewWrite<'_>) -> ControlFlow<Stop> {
-        match self.deny_change(&write.request, Action::Write(&write.write_id, &write.op)) {
+        match self.access().deny_change(&write.request, Action::Write(&write.write_id, &write.op)) {
             None => Continue(()),
             Some(reply @ Reply::Refused { .. }) => Break(Stop::Denied(reply)),
             Some(reply) => Break(Stop::Declined(reply)),
@@ -121,7 +121,7 @@ impl Node {
     /// A result in the session table is valid on any node, because its entry is committed.
     fn check_session(&mut self, write: &NewWrite<'_>) -> ControlFlow<Stop> {
         let admission =
-            self.state.sessions.check(self.owner(&write.request.caller), &write.write_id);
+            self.state.sessions.check(self.access().owner(&write.request.caller), &write.write_id);
         let Admission::Repeated(written) = admission else { return Continue(()) };
         self.replica.coverage.mark("a repeated call is answered from the session table");
         Break(Stop::Repeated(written))
@@ -133,7 +133,7 @@ impl Node {
         } else if !self.replica.raft.is_leader() {
             Some(self.not_leader())
         } else {
-            self.prevent_lockout(&write.request.caller, write.op.op())
+            self.access().prevent_lockout(&write.request.caller, write.op.op())
         };
         refusal.map_or(Continue(()), |reply| Break(Stop::Declined(reply)))
     }
@@ -202,11 +202,13 @@ impl Node {
     fn audit_write(&mut self, write: &NewWrite<'_>, outcome: &ControlFlow<Stop, (EntryId, Cost)>) {
         let NewWrite { request, op, .. } = write;
         match outcome {
-            Continue((entry, _)) => self.audit_appended(request, *entry, || audit::operations(op)),
-            Break(Stop::Denied(_)) => {
-                self.audit_denied(request, || audit::operations(op).swap_remove(0))
+            Continue((entry, _)) => {
+                self.auditor().appended(request, *entry, || audit::operations(op))
             }
-            Break(Stop::Repeated(written)) => self.audit_repeated(request, written.position),
+            Break(Stop::Denied(_)) => {
+                self.auditor().denied(request, || audit::operations(op).swap_remove(0))
+            }
+            Break(Stop::Repeated(written)) => self.auditor().repeated(request, written.position),
             Break(Stop::Declined(_) | Stop::Waiting) => {}
         }
     }
@@ -303,7 +305,8 @@ impl Node {
         } else {
             ""
         };
-        let author = Author { user: self.owner(caller), host: host.trim_matches(['[', ']']) };
+        let author =
+            Author { user: self.access().owner(caller), host: host.trim_matches(['[', ']']) };
         (author != Author::default()).then(|| {
             let mut command = Vec::with_capacity(256);
             Command::WriteBy { author, write_id, op: *op.op() }.encode(&mut command);
