@@ -200,7 +200,7 @@ impl Server {
         // heartbeat interval.
         let mut network = Network::new(registry, trace, tick / 2, memory, start);
         network.audit = audit;
-        node.certificate_until_s = certificates.as_ref().map(Certificates::valid_until_s);
+        node.process.certificate_until_s = certificates.as_ref().map(Certificates::valid_until_s);
         let own = node.hello(None);
         network.http_addrs.insert(own.node, own.http_addr);
         let waker = mio::Waker::new(poll.registry(), WAKER)
@@ -498,7 +498,7 @@ impl Server {
             .iter()
             .copied()
             .filter(|voter| *voter != self.node.raft().id());
-        self.node.unreached =
+        self.node.process.unreached =
             others.filter(|voter| !self.network.is_connected(*voter, Purpose::Control)).collect();
         self.node.count_peer_bytes(std::mem::take(&mut self.network.peer_bytes));
         if self.bootstrap.take_answers(|hello| self.node.greeted(hello)) {

@@ -354,7 +354,7 @@ impl Node {
             self.requests.staleness.applied(applied.index);
         }
         self.requests.reads.applied(applied.index);
-        self.finish_forwarded();
+        self.requests.forwarding.release_applied(applied.index, &mut self.requests.reads);
         if is_removed {
             self.role_may_have_changed();
         }

@@ -44,4 +44,5 @@ pub use requests::request_id::ClientId;
 pub use requests::{audit, shares};
 pub use state::members::first_entry;
 pub use state::{Applied, Change, State, WriteResult};
+pub use status::ProcessStatus;
 pub use wire::Credentials;

@@ -21,6 +21,7 @@ use crate::state::hash::mix;
 use crate::state::members::{Members, membership_of};
 use crate::state::snapshot::Loading;
 use crate::state::{State, payload};
+use crate::status::ProcessStatus;
 use crate::work::WorkMeter;
 
 pub struct Node {
@@ -38,20 +39,8 @@ pub struct Node {
     /// The work of applying entries, and that of answering reads, with this turn's allowances.
     pub(crate) applying: WorkMeter,
     pub(crate) answering: WorkMeter,
-    /// As in `NodeSetup`.
-    pub certificate_until_s: Option<u64>,
-    /// As in `NodeSetup`.
-    pub unreached: Vec<NodeId>,
-    /// As in `NodeSetup`.
-    pub settings: Vec<String>,
-    /// As in `NodeSetup`.
-    pub service: Option<String>,
-    /// As in `NodeSetup`.
-    pub start_error: String,
-    /// As in `NodeSetup`.
-    pub warnings: String,
-    /// As in `NodeSetup`.
-    pub audit_stalled: bool,
+    /// Facts about the process, which the server keeps up to date for the status.
+    pub process: ProcessStatus,
     /// A peer has said that this node is no member any more.
     pub(crate) is_told_of_removal: bool,
     pub(crate) foreign_peers: ForeignPeers,
@@ -142,16 +131,10 @@ impl Node {
             apply_until: Index(0),
             applying: WorkMeter::default(),
             answering: WorkMeter::default(),
-            certificate_until_s: None,
-            unreached: Vec::new(),
-            service: None,
-            start_error: String::new(),
-            warnings: String::new(),
-            audit_stalled: false,
+            process: ProcessStatus::default(),
             is_told_of_removal: false,
             foreign_peers: ForeignPeers::default(),
             old_copy: None,
-            settings: Vec::new(),
         })
     }
 
@@ -179,14 +162,14 @@ impl Node {
         self.state.free_some();
         self.role_may_have_changed();
         self.replica.announce_members(&self.state.members);
-        self.promote_joined();
+        self.membership_handler().promote_joined();
         self.replica.raise_level(&self.state);
         self.add_first_admin();
         self.replica.end_leases(&self.state);
         if !self.state.is_partial() {
             self.replica.fit_history(&self.state);
         }
-        self.make_checked_changes();
+        self.membership_handler().make_checked_changes();
         self.answer_late_writes();
         self.abandon_forwarded(None);
         self.requests.audit.tick(now_us);
@@ -276,7 +259,7 @@ impl Node {
         }
         let is_elected = leading.is_some() && self.leading != leading;
         self.leading = leading;
-        self.answer_transfers();
+        self.membership_handler().answer_transfers();
         if is_elected {
             // Announcements go into the first batch of the term: followers acknowledge entries with
             // the disks that it names.

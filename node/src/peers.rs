@@ -176,7 +176,7 @@ impl Node {
     pub fn link_opened(&mut self, peer: NodeId, purpose: Purpose) {
         match purpose {
             Purpose::Control => self.replica.raft.send_heartbeats(),
-            Purpose::Entries => drop(self.requests.forwarding.links.insert(peer)),
+            Purpose::Entries => self.requests.forwarding.link_opened(peer),
             Purpose::Snapshot => self.replica.receiver.fetch_again(peer),
         }
     }
@@ -194,7 +194,7 @@ impl Node {
     /// A connection from this node has ended, or could not be opened.
     pub fn link_closed(&mut self, peer: NodeId, purpose: Purpose) {
         if purpose == Purpose::Entries {
-            self.requests.forwarding.links.remove(&peer);
+            self.requests.forwarding.link_closed(peer);
         }
         self.messages_lost(peer, purpose);
     }

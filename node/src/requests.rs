@@ -104,8 +104,13 @@ impl Node {
                 let write = QueuedWrite { request: id, command: command.to_vec(), since: None };
                 return self.requests.queued.push(write);
             }
-            _ if let Some(leader) = self.forwards_to(&id, &request) => {
-                self.forward(leader, id.clone(), request).map(|reply| (id, reply))
+            _ if let Some(leader) =
+                self.requests.forwarding.target(self.raft(), &self.state, &id, &request) =>
+            {
+                self.requests
+                    .forwarding
+                    .forward(leader, id.clone(), request, self.replica.clock.now_us)
+                    .map(|reply| (id, reply))
             }
             _ => self.serve(id, request),
         };
@@ -135,13 +140,16 @@ impl Node {
             Request::Read(query) => return self.start_read(id, query),
             Request::ChangeMembers { tried_after, change, known } => self
                 .require_admin(&id, || members::operation(&change))
-                .or_else(|| self.change_members(id.clone(), tried_after, change, known)),
+                .or_else(|| self.is_forming().then(|| self.cannot_serve()))
+                .or_else(|| {
+                    self.membership_handler().change_members(id.clone(), tried_after, change, known)
+                }),
             Request::PinLevel { level } => self
                 .require_admin(&id, || members::pin(level))
-                .or_else(|| self.pin_level(id.clone(), level)),
+                .or_else(|| self.membership_handler().pin_level(id.clone(), level)),
             Request::TransferLeader { to } => self
                 .require_admin(&id, || members::transfer(to.as_deref()))
-                .or_else(|| self.transfer_leader(id.clone(), to.as_deref())),
+                .or_else(|| self.membership_handler().transfer_leader(id.clone(), to.as_deref())),
             // These two need no role. They say nothing of keys or users, and monitoring uses them.
             Request::Status => Some(Reply::Status(Box::new(self.status()))),
             Request::Members => Some(Reply::Members {

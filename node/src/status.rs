@@ -6,6 +6,26 @@ use wire::command::MemberRole;
 
 use crate::node::Node;
 
+/// The parts of a node's status that only the surrounding server can know. The node reports them
+/// in `NodeSetup`, and decides nothing by them.
+#[derive(Default, Debug)]
+pub struct ProcessStatus {
+    /// The time at which the node's certificate expires, in seconds since 1970. `None` without TLS.
+    pub certificate_until_s: Option<u64>,
+    /// The voters to which the server has no connection.
+    pub unreached: Vec<raft::NodeId>,
+    /// The settings that the node was given, as `NAME=VALUE` or `NAME`.
+    pub settings: Vec<String>,
+    /// The name of the systemd service that runs this node, if there is one.
+    pub service: Option<String>,
+    /// The reason why a restart with the present configuration would fail, or an empty string.
+    pub start_error: String,
+    /// Warnings about the configuration, separated by semicolons.
+    pub warnings: String,
+    /// Whether lines have waited for seconds to be written to the audit log.
+    pub audit_stalled: bool,
+}
+
 impl Node {
     /// What is wrong with this node, as far as it can tell alone.
     pub fn findings(&self, now_s: u64) -> Vec<Finding> {
@@ -16,7 +36,7 @@ impl Node {
     }
 
     pub fn status(&self) -> NodeStatus {
-        let Node { state, replica, counters, certificate_until_s, .. } = self;
+        let Node { state, replica, counters, process, .. } = self;
         let config = &replica.config;
         let raft = &replica.raft;
         let store = &replica.store;
@@ -81,7 +101,7 @@ impl Node {
                 disk_free_bytes: store.free_bytes(),
                 election_us: config.election_us_min(),
                 heartbeat_us: u64::from(config.heartbeat_ticks) * config.tick_us,
-                certificate_until_s: *certificate_until_s,
+                certificate_until_s: process.certificate_until_s,
                 scrub_age_ms: replica
                     .repairs
                     .scrubbed_us
@@ -93,12 +113,12 @@ impl Node {
                 ),
                 refilling: replica.is_refilling(),
                 copy_on_write: store.is_copy_on_write(),
-                unreached: self.unreached.clone(),
-                audit_stalled: self.audit_stalled,
-                settings: self.settings.clone(),
-                service: self.service.clone(),
-                start_error: self.start_error.clone(),
-                warnings: self.warnings.clone(),
+                unreached: process.unreached.clone(),
+                audit_stalled: process.audit_stalled,
+                settings: process.settings.clone(),
+                service: process.service.clone(),
+                start_error: process.start_error.clone(),
+                warnings: process.warnings.clone(),
                 lacks_admin: !state.users.is_empty() && !state.users.are_enforced(),
                 history: self.history_status(),
                 awaited_snapshot: replica.awaited_snapshot(),

@@ -306,8 +306,8 @@ pub(crate) fn start(
     };
     let mut node =
         Node::new(config, recovered, store, 0).map_err(|error| load_failure(dir, &error))?;
-    node.settings.clone_from(&tuning.reported);
-    node.service = Service::of(dir).map(|Service(name)| name);
+    node.process.settings.clone_from(&tuning.reported);
+    node.process.service = Service::of(dir).map(|Service(name)| name);
     if audit.is_some() {
         node.keep_audit();
     }

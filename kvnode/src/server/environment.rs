@@ -128,7 +128,7 @@ impl Environment for Sockets<'_> {
         self.server.resume_replies();
         self.now = Instant::now(); // the round trip of a ping must not include the syncs before it
         self.server.serve_links(self.now);
-        self.server.node.audit_stalled =
+        self.server.node.process.audit_stalled =
             self.server.network.audit.as_mut().is_some_and(|audit| audit.release_written(self.now));
         self.times.end_step(Step::Send);
     }

@@ -69,15 +69,15 @@ impl SelfCheck {
     /// Call it once a second.
     pub(super) fn poll(&mut self, node: &mut Node, now: Instant) {
         let exposed_key = self.key.as_deref().and_then(tls::exposed_key);
-        node.warnings = [&self.warnings, exposed_key.as_slice()].concat().join("; ");
+        node.process.warnings = [&self.warnings, exposed_key.as_slice()].concat().join("; ");
         if let Some(error) = self.take_outcome() {
             if !error.is_empty() {
                 self.due = now + RETRY_INTERVAL;
-                if error != node.start_error {
+                if error != node.process.start_error {
                     tracing::error!("this node would not start again: {error}");
                 }
             }
-            node.start_error = error;
+            node.process.start_error = error;
         }
         let versions = versions(&self.watched);
         match &mut self.child {

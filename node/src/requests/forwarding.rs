@@ -9,36 +9,61 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use raft::{Index, NodeId};
+use raft::{Index, NodeId, Raft};
 use wire::{BusyReason, Command, Credentials, Op, PeerFrame, Query, Reply, Request, WriteOutcome};
 
-use super::reads::{WaitingRead, Wanted};
-use super::request_id::{Caller, ClientId, RequestId, RequestKind};
+use super::pending::Requests;
+use super::reads::{WaitingRead, WaitingReads, Wanted};
+use super::request_id::{AddressedReply, Caller, ClientId, RequestId, RequestKind};
 use super::shares::{Hold, Resource};
 use crate::limits::{FORWARDED_ELECTIONS_MAX, WATCH_WAIT_US_MAX};
 use crate::node::Node;
 use crate::outbox::Outbox;
+use crate::state::State;
 
 /// Stands for the clients of other nodes. No connection has this id.
 const FORWARDED: ClientId = ClientId(u64::MAX - 1);
 
+/// The bytes reserved in a frame besides the request, which is enough for usual credentials.
+const FRAME_OVERHEAD: usize = 256;
+
+/// The requests that this follower has passed to a leader, and has not answered yet.
 #[derive(Default)]
 pub(crate) struct Forwarding {
     /// The peers to which requests can be sent.
-    pub(crate) links: BTreeSet<NodeId>,
+    links: BTreeSet<NodeId>,
     pending: BTreeMap<u64, Forwarded>,
-    /// Encoded frames.
-    unsent: Vec<(u64, Vec<u8>)>,
+    unsent: Vec<UnsentFrame>,
     last_id: u64,
     /// The lowest id that the leader has answered since the last tick.
     answered_id: Option<u64>,
     /// Transactions that have taken effect at a position that this node has not applied, by that
     /// position and their id.
     decided: BTreeMap<(Index, u64), WaitingRead>,
-    /// The last applied entry, and since when these transactions have waited for the next.
-    applied: (Index, u64),
+    /// The last applied entry, as of the last check for timeouts.
+    last_applied: Index,
+    /// The time since which `decided` has waited without any entry being applied.
+    decided_since_us: u64,
 }
 
+/// An encoded `PeerFrame::Forward` that the next `drive` sends.
+struct UnsentFrame {
+    id: u64,
+    frame: Vec<u8>,
+}
+
+/// The facts about this node that decide whether forwarded requests have timed out.
+struct Progress {
+    now_us: u64,
+    timeout_us: u64,
+    applied: Index,
+    /// Whether committed entries wait to be applied.
+    is_applying: bool,
+    /// Whether the state has lagged behind the leader's for longer than an election takes.
+    is_far_behind: bool,
+}
+
+/// A request that waits for the leader's reply.
 struct Forwarded {
     request: RequestId,
     leader: NodeId,
@@ -46,7 +71,7 @@ struct Forwarded {
     since_us: u64,
     /// Its command, if it is a transaction.
     txn: Option<Vec<u8>>,
-    _room: Option<Hold>,
+    _hold: Option<Hold>,
 }
 
 impl Forwarding {
@@ -60,20 +85,34 @@ impl Forwarding {
     }
 
     pub(crate) fn send(&mut self, outbox: &mut impl Outbox) {
-        for (id, frame) in std::mem::take(&mut self.unsent) {
+        for UnsentFrame { id, frame } in std::mem::take(&mut self.unsent) {
             if let Some(forwarded) = self.pending.get(&id) {
                 outbox.forward(forwarded.leader, &frame);
             }
         }
     }
-}
 
-impl Node {
-    /// The node to which this request is to be forwarded.
-    pub(super) fn forwards_to(&self, id: &RequestId, request: &Request<'_>) -> Option<NodeId> {
-        let leader = self.leader().filter(|leader| {
-            id.caller.via.is_none() && self.requests.forwarding.links.contains(leader)
-        })?;
+    /// Notes that requests can be sent to `peer`.
+    pub(crate) fn link_opened(&mut self, peer: NodeId) {
+        self.links.insert(peer);
+    }
+
+    /// Notes that no requests can be sent to `peer`.
+    pub(crate) fn link_closed(&mut self, peer: NodeId) {
+        self.links.remove(&peer);
+    }
+
+    /// Returns the leader to forward a request to, or `None` if this node must answer it.
+    pub(super) fn target(
+        &self,
+        raft: &Raft,
+        state: &State,
+        id: &RequestId,
+        request: &Request<'_>,
+    ) -> Option<NodeId> {
+        let leader = raft
+            .leader()
+            .filter(|leader| id.caller.via.is_none() && self.links.contains(leader))?;
         let needs_leader = match *request {
             Request::Write { .. }
             | Request::ChangeMembers { .. }
@@ -82,23 +121,26 @@ impl Node {
             // Only the leader knows whether a cache is unwanted. A claim that is not applied here
             // yet may be that of a cache.
             Request::Read(Query::WaitLock { token, .. }) => {
-                self.state.last_applied().index < token
-                    || self.state.keyspace.locks.caches.prefix(token).is_some()
+                state.last_applied().index < token
+                    || state.keyspace.locks.caches.prefix(token).is_some()
             }
             _ => false,
         };
         needs_leader.then_some(leader)
     }
 
+    /// Queues a request for the leader. Returns a reply only if the user's quota is used up.
     pub(super) fn forward(
         &mut self,
         leader: NodeId,
         from: RequestId,
         request: Request<'_>,
+        now_us: u64,
     ) -> Option<Reply> {
         let account = from.account();
         let len = request.content_len();
-        let room = match request {
+        let hold = match request {
+            // Renewals have a quota of their own, and other writes have queued for theirs.
             _ if from.is_renewal() => None,
             Request::Write { .. } => Some(account.hold(Resource::ForwardedWrites, len)),
             _ if account.has_room(Resource::Forwarded) => {
@@ -114,27 +156,86 @@ impl Node {
             }
             _ => None,
         };
+        // The leader is expected to be silent for as long as the client has asked it to wait.
         let wait_us = if let Request::Read(Query::WaitLock { wait_ms, .. }) = request {
             WATCH_WAIT_US_MAX.min(u64::from(wait_ms) * 1000)
         } else {
             0
         };
-        let since_us = self.replica.clock.now_us + wait_us;
-        let forwarding = &mut self.requests.forwarding;
-        forwarding.last_id += 1;
-        let id = forwarding.last_id;
-        let mut frame = Vec::with_capacity(256 + len);
+        let since_us = now_us + wait_us;
+        self.last_id += 1;
+        let id = self.last_id;
+        let mut frame = Vec::with_capacity(FRAME_OVERHEAD + len);
         wire::encode_peer(
             &PeerFrame::Forward { id, credentials: from.caller.credentials.clone(), request },
             &mut frame,
         );
-        forwarding.unsent.push((id, frame));
-        forwarding
-            .pending
-            .insert(id, Forwarded { request: from, leader, since_us, txn, _room: room });
+        self.unsent.push(UnsentFrame { id, frame });
+        self.pending.insert(id, Forwarded { request: from, leader, since_us, txn, _hold: hold });
         None
     }
 
+    /// Takes the leader's reply, and returns it for the client. The reply to a transaction with
+    /// reads is kept instead, until `release_applied` passes it on.
+    fn replied(&mut self, id: u64, reply: Reply, now_us: u64) -> Option<AddressedReply> {
+        let Forwarded { request, txn, .. } = self.pending.remove(&id)?;
+        self.answered_id = Some(self.answered_id.map_or(id, |other| other.min(id)));
+        match (reply, txn) {
+            (Reply::Written(written), Some(command))
+                if matches!(written.outcome, WriteOutcome::Decided { has_reads: true, .. }) =>
+            {
+                if self.decided.is_empty() {
+                    self.decided_since_us = now_us;
+                }
+                let read = WaitingRead { request, wanted: Wanted::TxnReads(command, written) };
+                self.decided.insert((written.position, id), read);
+                None
+            }
+            (reply, _) => Some((request, reply)),
+        }
+    }
+
+    /// Turns the forwarded transactions up to the position `applied` into local reads.
+    pub(crate) fn release_applied(&mut self, applied: Index, reads: &mut WaitingReads) {
+        let last = (applied, u64::MAX);
+        for (_, read) in self.decided.extract_if(..=last, |_, _| true) {
+            reads.wait_for_room(read);
+        }
+    }
+
+    /// Removes the requests that have timed out or were sent to `lost`, and returns their replies.
+    /// They may have reached the leader, so their outcome is unknown.
+    fn abandon(&mut self, lost: Option<NodeId>, progress: Progress) -> Vec<AddressedReply> {
+        let Progress { now_us, timeout_us, applied, is_applying, is_far_behind } = progress;
+        let answered_id = self.answered_id.take();
+        let unanswered = self.pending.extract_if(.., |id, forwarded| {
+            // While this node is busy with entries, the leader is probably busy with them, too. And
+            // a reply to an earlier request shows that the queue ahead of this one moves.
+            if is_applying || answered_id.is_some_and(|answered| answered < *id) {
+                forwarded.since_us = forwarded.since_us.max(now_us);
+            }
+            Some(forwarded.leader) == lost || forwarded.since_us + timeout_us <= now_us
+        });
+        if is_applying || self.last_applied != applied {
+            self.last_applied = applied;
+            self.decided_since_us = now_us;
+        }
+        let is_stuck = is_far_behind || self.decided_since_us + timeout_us <= now_us;
+        let unapplied = self.decided.extract_if(.., |_, _| is_stuck);
+        let unanswered = unanswered.map(|(_, forwarded)| forwarded.request);
+        let mut replies = Vec::new();
+        for request in unanswered.chain(unapplied.map(|(_, read)| read.request)) {
+            let reply = match request.kind {
+                RequestKind::Watch => Reply::NotLeader { leader: None, client_addr: String::new() },
+                _ => Reply::LeadershipLost,
+            };
+            replies.push((request, reply));
+        }
+        replies
+    }
+}
+
+impl Node {
     /// Handles a request that a follower has forwarded.
     pub(crate) fn forwarded(
         &mut self,
@@ -149,65 +250,27 @@ impl Node {
         self.handle(FORWARDED, id, Rc::new(caller), request);
     }
 
-    /// The leader has answered.
+    /// Handles the leader's reply to a request that this node has forwarded.
     pub(crate) fn forward_reply(&mut self, id: u64, reply: Reply) {
-        let forwarding = &mut self.requests.forwarding;
-        let Some(Forwarded { request, txn, .. }) = forwarding.pending.remove(&id) else { return };
-        forwarding.answered_id = Some(forwarding.answered_id.map_or(id, |other| other.min(id)));
-        match (reply, txn) {
-            (Reply::Written(written), Some(command))
-                if matches!(written.outcome, WriteOutcome::Decided { has_reads: true, .. }) =>
-            {
-                if forwarding.decided.is_empty() {
-                    forwarding.applied.1 = self.replica.clock.now_us;
-                }
-                let read = WaitingRead { request, wanted: Wanted::TxnReads(command, written) };
-                forwarding.decided.insert((written.position, id), read);
-                self.finish_forwarded();
-            }
-            (reply, _) => self.requests.replies.push((request, reply)),
+        let Requests { forwarding, reads, replies, .. } = &mut self.requests;
+        match forwarding.replied(id, reply, self.replica.clock.now_us) {
+            Some(reply) => replies.push(reply),
+            None => forwarding.release_applied(self.state.last_applied().index, reads),
         }
     }
 
-    /// Turns the forwarded transactions that this node has applied into reads.
-    pub(crate) fn finish_forwarded(&mut self) {
-        let last = (self.state.last_applied().index, u64::MAX);
-        for (_, read) in self.requests.forwarding.decided.extract_if(..=last, |_, _| true) {
-            self.requests.reads.wait_for_room(read);
-        }
-    }
-
-    /// Answers the requests that make no progress, and those that were sent to `lost`. They
-    /// may have arrived, so their outcome is unknown.
+    /// Answers the forwarded requests that have timed out, and those that were sent to `lost`.
     pub(crate) fn abandon_forwarded(&mut self, lost: Option<NodeId>) {
-        let now_us = self.replica.clock.now_us;
-        let timeout_us = FORWARDED_ELECTIONS_MAX * self.replica.election_us();
-        let is_far_behind = self.is_cut_off();
-        // While this node is busy with entries, the leader is probably busy with them, too.
-        let is_applying = self.has_backlog();
-        let applied = self.state.last_applied().index;
-        let forwarding = &mut self.requests.forwarding;
-        let answered_id = forwarding.answered_id.take();
-        let unanswered = forwarding.pending.extract_if(.., |id, forwarded| {
-            // A reply to an earlier request shows that the queue ahead of this one moves.
-            if is_applying || answered_id.is_some_and(|answered| answered < *id) {
-                forwarded.since_us = forwarded.since_us.max(now_us);
-            }
-            Some(forwarded.leader) == lost || forwarded.since_us + timeout_us <= now_us
-        });
-        if is_applying || forwarding.applied.0 != applied {
-            forwarding.applied = (applied, now_us);
-        }
-        let is_stuck = is_far_behind || forwarding.applied.1 + timeout_us <= now_us;
-        let unapplied = forwarding.decided.extract_if(.., |_, _| is_stuck);
-        let unanswered = unanswered.map(|(_, forwarded)| forwarded.request);
-        for request in unanswered.chain(unapplied.map(|(_, read)| read.request)) {
+        let progress = Progress {
+            now_us: self.replica.clock.now_us,
+            timeout_us: FORWARDED_ELECTIONS_MAX * self.replica.election_us(),
+            applied: self.state.last_applied().index,
+            is_applying: self.has_backlog(),
+            is_far_behind: self.is_cut_off(),
+        };
+        for reply in self.requests.forwarding.abandon(lost, progress) {
             self.replica.coverage.mark("a forwarded request gets no reply");
-            let reply = match request.kind {
-                RequestKind::Watch => Reply::NotLeader { leader: None, client_addr: String::new() },
-                _ => Reply::LeadershipLost,
-            };
-            self.requests.replies.push((request, reply));
+            self.requests.replies.push(reply);
         }
     }
 }

@@ -6,9 +6,13 @@ use wire::{BusyReason, MemberChange, Reply};
 
 use crate::limits::SLOW_VOTER_TIMEOUTS;
 use crate::node::Node;
-use crate::requests::audit::Operation;
-use crate::requests::operators::CheckedChange;
-use crate::requests::request_id::RequestId;
+use crate::replica::Replica;
+use crate::requests::access::Access;
+use crate::requests::audit::{Audit, Auditor, Operation};
+use crate::requests::operators::{CheckedChange, WaitingOperators};
+use crate::requests::request_id::{AddressedReply, RequestId};
+use crate::requests::shares::Shares;
+use crate::state::State;
 
 /// As the audit log describes it.
 pub(super) fn operation(change: &MemberChange) -> Operation {
@@ -35,7 +39,31 @@ pub(super) fn transfer(to: Option<&str>) -> Operation {
     Operation { name: "transfer-leader", key: None, what: to.map(str::to_owned) }
 }
 
+/// Carries out the requests of admins for the cluster itself. It appends to the log and starts
+/// transfers of leadership, but cannot change the state or other pending requests.
+pub(crate) struct MembershipHandler<'a> {
+    pending: &'a mut WaitingOperators,
+    replica: &'a mut Replica,
+    state: &'a State,
+    audit: &'a mut Audit,
+    shares: &'a Shares,
+    replies: &'a mut Vec<AddressedReply>,
+}
+
 impl Node {
+    pub(crate) fn membership_handler(&mut self) -> MembershipHandler<'_> {
+        MembershipHandler {
+            pending: &mut self.requests.operators,
+            replica: &mut self.replica,
+            state: &self.state,
+            audit: &mut self.requests.audit,
+            shares: &self.requests.shares,
+            replies: &mut self.requests.replies,
+        }
+    }
+}
+
+impl MembershipHandler<'_> {
     pub(super) fn change_members(
         &mut self,
         request: RequestId,
@@ -43,14 +71,11 @@ impl Node {
         change: MemberChange,
         known: Index,
     ) -> Option<Reply> {
-        if self.is_forming() {
-            return Some(self.cannot_serve());
-        }
         if !self.replica.raft.is_leader() {
             return Some(self.not_leader());
         }
         let since_ticks = self.replica.raft.led_ticks();
-        self.requests.operators.checking.push(CheckedChange {
+        self.pending.checking.push(CheckedChange {
             request,
             tried_after,
             change,
@@ -62,13 +87,13 @@ impl Node {
 
     /// Makes the changes for which it is known by now which members answer.
     pub(crate) fn make_checked_changes(&mut self) {
-        let (due, waiting) = std::mem::take(&mut self.requests.operators.checking)
+        let (due, waiting) = std::mem::take(&mut self.pending.checking)
             .into_iter()
             .partition(|checked| self.is_checked(checked));
-        self.requests.operators.checking = waiting;
+        self.pending.checking = waiting;
         for checked in due {
             let answer = self.make_change(&checked);
-            self.requests.replies.extend(answer.map(|reply| (checked.request, reply)));
+            self.replies.extend(answer.map(|reply| (checked.request, reply)));
         }
     }
 
@@ -127,7 +152,7 @@ impl Node {
         };
         match self.replica.append_membership(&planned) {
             Ok(entry) => {
-                self.requests.operators.changes.insert(entry.index, request.clone());
+                self.pending.changes.insert(entry.index, request.clone());
                 self.auditor().appended(request, entry, || vec![operation(change)]);
                 None
             }
@@ -236,7 +261,7 @@ impl Node {
         match self.replica.append_level(&ClusterLevel { pinned, ..level.clone() }) {
             Ok(entry) => {
                 self.auditor().appended(&request, entry, || vec![pin(pinned)]);
-                self.requests.operators.changes.insert(entry.index, request);
+                self.pending.changes.insert(entry.index, request);
                 None
             }
             Err(ProposeError::Busy) => Some(Reply::Busy { reason: self.replica.why_log_is_busy() }),
@@ -260,7 +285,7 @@ impl Node {
         match self.replica.raft.transfer_leadership(to) {
             Ok(chosen) if chosen == me => Some(Reply::Transferred { leader: me }),
             Ok(_) => {
-                self.requests.operators.transfers.push(request);
+                self.pending.transfers.push(request);
                 None
             }
             Err(TransferError::NotLeader) => Some(self.not_leader()),
@@ -286,7 +311,7 @@ impl Node {
     /// Answers pending transfer requests, once there is a new leader or the transfer was abandoned.
     pub(crate) fn answer_transfers(&mut self) {
         let raft = &self.replica.raft;
-        if self.requests.operators.transfers.is_empty() || raft.transferring_to().is_some() {
+        if self.pending.transfers.is_empty() || raft.transferring_to().is_some() {
             return;
         }
         let reply = match raft.leader() {
@@ -299,7 +324,19 @@ impl Node {
                 denied: false,
             },
         };
-        let waiting = std::mem::take(&mut self.requests.operators.transfers);
-        self.requests.replies.extend(waiting.into_iter().map(|request| (request, reply.clone())));
+        let waiting = std::mem::take(&mut self.pending.transfers);
+        self.replies.extend(waiting.into_iter().map(|request| (request, reply.clone())));
+    }
+
+    fn not_leader(&self) -> Reply {
+        super::not_leader(&self.replica.raft, &self.state.members)
+    }
+
+    fn auditor(&mut self) -> Auditor<'_> {
+        Auditor {
+            audit: self.audit,
+            shares: self.shares,
+            access: Access::new(self.state, self.replica),
+        }
     }
 }

@@ -69,10 +69,16 @@ impl Node {
         {
             self.requests.shares.charge_anyone(request.account(), REQUEST_WORK + command.len());
             let write = Request::Write { command: &command };
-            let answer = match self.forwards_to(&request, &write) {
-                Some(leader) => self.forward(leader, request.clone(), write),
-                None => self.write(request.clone(), &command, since),
-            };
+            let answer =
+                match self.requests.forwarding.target(self.raft(), &self.state, &request, &write) {
+                    Some(leader) => self.requests.forwarding.forward(
+                        leader,
+                        request.clone(),
+                        write,
+                        self.replica.clock.now_us,
+                    ),
+                    None => self.write(request.clone(), &command, since),
+                };
             self.requests.replies.extend(answer.map(|reply| (request, reply)));
         }
         // Otherwise the connections of a user with a long queue, and its renewals, stay unread.

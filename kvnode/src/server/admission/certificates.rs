@@ -208,7 +208,7 @@ impl Server {
             certificates.or_plain,
         ) {
             Ok(new) => {
-                self.node.certificate_until_s = Some(new.valid_until_s());
+                self.node.process.certificate_until_s = Some(new.valid_until_s());
                 let revoked = self
                     .network
                     .iter()

@@ -97,7 +97,7 @@ impl Server {
             "Clients with a token that no user has",
             self.error_limits.wrong_tokens,
         );
-        let until_s = self.node.certificate_until_s.map(|until_s| (Vec::new(), until_s));
+        let until_s = self.node.process.certificate_until_s.map(|until_s| (Vec::new(), until_s));
         metrics.gauges(
             "certificate_expiry_timestamp_seconds",
             "When the certificate of this node expires, in seconds since 1970; 0: others refuse \
