@@ -4,21 +4,17 @@
 
 pub(crate) mod announcements; // disk ids and addresses that members announce
 mod bookkeeping; // the syncs that belong to no save
-mod catch_up; // what a leader keeps for followers that need a snapshot
 pub(crate) mod clock; // cluster time
 pub(crate) mod digests; // comparing the states of replicas
 mod disk_space; // reactions to a full disk
 mod history_limit; // fits the history to the machines
-mod incoming_snapshot; // a snapshot that is being received
 mod level; // the level of the cluster
 mod read_for_peers; // paces the reads for followers that are behind
-pub(crate) mod receive_snapshot; // receiving a snapshot from a peer
 pub(crate) mod repair; // scrubs, repairs and refills
 pub(crate) mod roster; // the members, for a node without its log
 mod samples; // the last durations of syncs or round trips
-mod send_snapshot; // sending a snapshot to a peer
+mod snapshots; // taking, sending and receiving snapshots
 mod succession; // when a leader hands over, and to whom
-mod take_snapshot; // taking snapshots of this node's own state, and compaction
 mod timing; // measured timeouts
 mod wall_clock; // the time that a majority agrees with
 
@@ -26,22 +22,22 @@ use std::collections::BTreeMap;
 
 use announcements::{AnnouncedDisk, Announcements, last_start};
 use bookkeeping::Bookkeeping;
-use catch_up::{Allowances, CatchUp};
 use clock::ClusterClock;
 use data::{Recovered, Store, StoreError};
 use digests::Digests;
 use disk_space::Space;
 use history_limit::HistoryFit;
-use incoming_snapshot::SnapshotReceiver;
 use raft::{
     CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError,
     Raft, SaveId,
 };
 use read_for_peers::PeerReads;
 use repair::Repairs;
-use send_snapshot::SnapshotSender;
+use snapshots::catch_up::{Allowances, CatchUp};
+use snapshots::incoming::SnapshotReceiver;
+use snapshots::send::SnapshotSender;
+use snapshots::take::OwnSnapshot;
 use succession::Succession;
-use take_snapshot::OwnSnapshot;
 use timing::Timing;
 use wall_clock::WallClock;
 use wire::BusyReason;

@@ -1,6 +1,6 @@
 //! When a node updates its roster and scrubs its files. `data` says how.
 //!
-//! A running node repairs damage with a snapshot of its state: see `take_snapshot`. If a start
+//! A running node repairs damage with a snapshot of its state: see `snapshots::take`. If a start
 //! finds that entries are lost, the node *refills*: raft has a floor, and the state is an old one
 //! until the leader has sent everything again. Meanwhile the node knows its peers from its roster,
 //! and serves no clients.

@@ -19,13 +19,13 @@ use crate::limits::{
 use crate::replica::Replica;
 
 /// A follower that catches up.
-pub(super) struct CatchUp {
+pub(in crate::replica) struct CatchUp {
     /// The snapshot that it is offered. `None`: it gets entries again.
-    pub(super) snapshot: Option<EntryId>,
+    pub(in crate::replica) snapshot: Option<EntryId>,
     /// The highest offset that it has requested. Starting again and again is no progress.
     offset: u64,
     /// It needs the entries after this one.
-    pub(super) needs_after: Index,
+    pub(in crate::replica) needs_after: Index,
     progress_us: u64,
     /// When part of a long frame last arrived there.
     receipt_us: u64,
@@ -47,7 +47,7 @@ impl CatchUp {
         self.has_advanced = true;
     }
 
-    pub(super) fn fetched(&mut self, offset: u64, now_us: u64) {
+    pub(in crate::replica) fn fetched(&mut self, offset: u64, now_us: u64) {
         if self.offset < offset {
             self.advance(offset - self.offset, now_us);
             self.offset = offset;
@@ -81,7 +81,7 @@ impl CatchUp {
 
 /// What each client may still write in the present interval, however slow a follower is.
 #[derive(Default)]
-pub(super) struct Allowances {
+pub(in crate::replica) struct Allowances {
     /// By the address of the client's connection.
     left_bytes: BTreeMap<String, usize>,
     until_us: u64,
@@ -136,7 +136,7 @@ impl Replica {
     }
 
     /// Whether writers wait for this follower, or soon will.
-    pub(super) fn is_short_of_credit(&self, peer: NodeId) -> bool {
+    pub(in crate::replica) fn is_short_of_credit(&self, peer: NodeId) -> bool {
         self.catch_ups.get(&peer).is_some_and(|catch_up| catch_up.credit < self.full_credit() / 2)
     }
 
@@ -148,12 +148,12 @@ impl Replica {
     }
 
     /// This snapshot cannot be sent. Its receivers are offered the newest one from now on.
-    pub(super) fn withdraw_snapshot(&mut self, last: EntryId) {
+    pub(in crate::replica) fn withdraw_snapshot(&mut self, last: EntryId) {
         self.catch_ups.retain(|_, catch_up| catch_up.snapshot != Some(last));
     }
 
     /// Follows the acknowledgements. Returns whether a catch-up has ended.
-    pub(super) fn update_catch_ups(&mut self) -> bool {
+    pub(in crate::replica) fn update_catch_ups(&mut self) -> bool {
         let now_us = self.clock.now_us;
         let tick_us = self.config.tick_us;
         let raft = &self.raft;
@@ -192,7 +192,7 @@ impl Replica {
     }
 
     /// This leader has appended an entry of this length.
-    pub(super) fn charge_catch_ups(&mut self, len: usize) {
+    pub(in crate::replica) fn charge_catch_ups(&mut self, len: usize) {
         for catch_up in self.catch_ups.values_mut() {
             catch_up.credit = catch_up.credit.saturating_sub(len as u64);
         }

@@ -106,7 +106,12 @@ impl Replica {
 
     /// Whether a snapshot of this length has more history than the peer has memory for. The limit
     /// of the history follows that peer, so a shorter one will soon be taken.
-    pub(super) fn is_too_long_for(&self, peer: NodeId, len: u64, state: &State) -> bool {
+    pub(in crate::replica) fn is_too_long_for(
+        &self,
+        peer: NodeId,
+        len: u64,
+        state: &State,
+    ) -> bool {
         let room = self.timing.history_budget(peer).unwrap_or_default();
         exceeds_history(len, room.memory_bytes.into(), state)
             && self.config.max_log_bytes != MaxLogBytes::Never
@@ -177,7 +182,7 @@ impl Replica {
     }
 
     /// Syncs the file of a written snapshot, or else its name. Returns whether there was one.
-    pub(super) fn finish_snapshot_step(&mut self) -> Result<bool, StoreError> {
+    pub(in crate::replica) fn finish_snapshot_step(&mut self) -> Result<bool, StoreError> {
         let own = &mut self.own_snapshot;
         let is_due = own.is_written && own.is_step_due() && self.store.snapshot_in_progress();
         if is_due && !self.store.end_snapshot()? {
@@ -220,7 +225,7 @@ impl Replica {
     }
 
     /// Whether the last snapshot, taken or received, had no room, and one is still needed.
-    pub(super) fn lacks_room_for_snapshot(&self, state: &State) -> bool {
+    pub(in crate::replica) fn lacks_room_for_snapshot(&self, state: &State) -> bool {
         self.own_snapshot.disk_full
             && (self.is_snapshot_due(state) || self.raft.wanted_snapshot().is_some())
     }
@@ -301,21 +306,21 @@ fn exceeds_history(len: u64, limit: u64, state: &State) -> bool {
 
 #[derive(Default)]
 pub(crate) struct OwnSnapshot {
-    pub(super) taking: Option<StateEncoder>,
+    pub(in crate::replica) taking: Option<StateEncoder>,
     /// All slices are written. `finish_snapshot_step` makes the snapshot durable.
-    pub(super) is_written: bool,
-    pub(super) is_durable: bool,
+    pub(in crate::replica) is_written: bool,
+    pub(in crate::replica) is_durable: bool,
     /// Bytes that are written. A slice that has only skipped keys counts, too.
-    pub(super) done_bytes: u64,
+    pub(in crate::replica) done_bytes: u64,
     /// Bytes that must be written by now, to keep up with the log.
-    pub(super) due_bytes: u64,
+    pub(in crate::replica) due_bytes: u64,
     /// A tick has passed since the last slice.
-    pub(super) slice_due: bool,
+    pub(in crate::replica) slice_due: bool,
     /// Pause after a full disk.
-    pub(super) pause_until_us: u64,
+    pub(in crate::replica) pause_until_us: u64,
     /// As in the last event.
-    pub(super) disk_full: bool,
-    pub(super) content: Vec<u8>,
+    pub(in crate::replica) disk_full: bool,
+    pub(in crate::replica) content: Vec<u8>,
 }
 
 impl OwnSnapshot {

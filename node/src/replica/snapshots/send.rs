@@ -104,7 +104,11 @@ impl Replica {
     }
 
     /// Reads the next chunk for one of the `waiting_peers`.
-    pub(super) fn read_chunk(&mut self, peer: NodeId, state: &State) -> Result<(), StoreError> {
+    pub(in crate::replica) fn read_chunk(
+        &mut self,
+        peer: NodeId,
+        state: &State,
+    ) -> Result<(), StoreError> {
         let Some(transfer) = self.sender.transfers.remove(&peer) else { return Ok(()) };
         let Transfer { last, next_offset: offset, .. } = transfer;
         let mut bytes = Vec::new();
@@ -128,7 +132,7 @@ impl Replica {
     }
 
     /// A new snapshot was written. If the peer cannot use this one either, the fault is the peer's.
-    pub(super) fn trust_snapshot(&mut self) {
+    pub(in crate::replica) fn trust_snapshot(&mut self) {
         if let Some(suspect) = self.sender.suspect.take() {
             self.withdraw_snapshot(suspect);
             self.sender.trusted_until_us = self.clock.now_us + SNAPSHOT_TRUSTED_US;
@@ -152,7 +156,7 @@ impl SnapshotSender {
     }
 
     /// The peers for which a chunk may be read now.
-    pub(super) fn waiting_peers(&self) -> impl Iterator<Item = NodeId> {
+    pub(in crate::replica) fn waiting_peers(&self) -> impl Iterator<Item = NodeId> {
         let may_read = self.chunks_left > 0 && self.unsent.is_none();
         let due = self.transfers.iter().filter(move |(_, transfer)| may_read && transfer.is_due());
         due.map(|(peer, _)| *peer)

@@ -16,7 +16,7 @@ use crate::event::Event;
 use crate::limits::{BEHIND_LOGGED_AFTER_US, BEHIND_LOGGED_EVERY_US, TRANSFER_PAUSE_US};
 use crate::outbox::Outbox;
 use crate::replica::Replica;
-use crate::replica::incoming_snapshot::{IncomingSnapshot, SnapshotError};
+use crate::replica::snapshots::incoming::{IncomingSnapshot, SnapshotError};
 use crate::state::State;
 
 impl Replica {
