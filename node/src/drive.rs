@@ -34,10 +34,7 @@ impl Node {
             || replica.announcements.has_new_addresses()
             || replica.announcements.own.starts.is_empty()
             || replica.digests.is_changed()
-            || replica.has_slice_to_take(state)
-            || replica.can_install()
-            || replica.sender.has_work()
-            || replica.receiver.has_work(replica.fetch_timeout_us(), replica.clock.now_us)
+            || replica.snapshot_policy().has_work(state)
     }
 
     /// One pass. Call it until `has_work` returns false, then call `maintain`. The order of its
@@ -104,7 +101,7 @@ impl Node {
             {
                 outbox.send(*to, message, &self.replica.store.entries(first.index, last.index)?);
             } else if let Message::InstallSnapshot { term, .. } = *message
-                && let Some(last_included) = self.replica.snapshot_for(*to)
+                && let Some(last_included) = self.replica.snapshots.snapshot_for(*to)
             {
                 outbox.send(*to, &Message::InstallSnapshot { term, last_included }, &[]);
             } else if let Message::Heartbeat { .. } = message {
@@ -238,8 +235,9 @@ impl Node {
 
     /// One slice or chunk of each snapshot: this node's own, one for a peer, one from a peer.
     fn advance_snapshots(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
-        self.counters.snapshots_taken += u64::from(self.replica.take_slice(&mut self.state)?);
-        self.replica.send_snapshots(&self.state, outbox)?;
+        self.counters.snapshots_taken +=
+            u64::from(self.replica.snapshot_handler().take_slice(&mut self.state)?);
+        self.replica.snapshot_handler().send_snapshots(&self.state, outbox)?;
         if self.replica.receive_snapshot(&mut self.state, outbox)? {
             self.counters.snapshots_received += 1;
             self.requests.state_replaced(self.state.last_applied().index);

@@ -110,7 +110,7 @@ impl Node {
             .for_each(|(index, announced)| replica.announcements.appended(index, announced));
         replica.disks_changed(&state.members, None);
         // Segments are deleted as a whole, so the log on disk may start earlier than needed.
-        replica.compact(&state)?;
+        replica.snapshot_handler().compact(&state)?;
         let reported = Report {
             role: replica.raft.role(),
             term: replica.raft.term(),
@@ -173,8 +173,9 @@ impl Node {
         self.answer_late_writes();
         self.abandon_forwarded(None);
         self.requests.audit.tick(now_us);
-        self.replica.report_lag(self.is_cut_off());
-        if self.is_cut_off() {
+        let is_cut_off = self.is_cut_off();
+        self.replica.snapshot_handler().report_lag(is_cut_off);
+        if is_cut_off {
             // their clients go to another node
             self.requests.watches.wake(self.requests.watches.unchanged_where(|_, _| true));
         }
@@ -476,7 +477,8 @@ impl Node {
     /// finishes a repair. Returns whether to wait and call it again after the next turn.
     pub fn hand_over(&mut self) -> bool {
         let now_us = self.replica.clock.now_us;
-        let is_repairing = self.replica.hurry_repair(&self.state);
+        let is_repairing = !self.replica.is_refilling()
+            && self.replica.snapshot_handler().hurry_repair(&self.state);
         if *self.stop_at_us.get_or_insert(now_us + 2 * self.replica.election_us()) <= now_us {
             return is_repairing;
         }
@@ -518,7 +520,8 @@ impl Node {
     /// About the memory of keys and history, which an unfinished snapshot may keep alive.
     pub fn state_bytes(&self) -> u64 {
         let keyspace = &self.state.keyspace;
-        keyspace.data_bytes() + keyspace.history.bytes().max(self.replica.frozen_history_bytes())
+        keyspace.data_bytes()
+            + keyspace.history.bytes().max(self.replica.snapshots.frozen_history_bytes())
     }
 
     /// The number of open scans, of all clients together.

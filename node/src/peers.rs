@@ -79,7 +79,7 @@ impl Node {
             self.replica.peer_reads.client_asked(self.replica.clock.now_us);
         }
         self.step(from, message, &checked);
-        self.replica.begin_catch_up(from);
+        self.replica.snapshot_handler().begin_catch_up(from);
         if let Some((term, commit_index)) = leader_commit
             && (term, Some(from)) == (self.raft().term(), self.leader())
         {
@@ -137,10 +137,10 @@ impl Node {
                 if offset > 0 {
                     self.replica.raft.part_delivered(from);
                 }
-                self.replica.chunk_requested(from, last, offset, damaged);
+                self.replica.snapshot_handler().chunk_requested(from, last, offset, damaged);
             }
             PeerFrame::SnapshotChunk { last, file_len, offset, bytes } => {
-                self.replica.receiver.chunk(last, file_len, offset, bytes)
+                self.replica.snapshots.receiver.chunk(last, file_len, offset, bytes)
             }
             PeerFrame::StateDigest { index, digest } => {
                 self.replica.digests.received(from, index, digest)
@@ -177,7 +177,7 @@ impl Node {
         match purpose {
             Purpose::Control => self.replica.raft.send_heartbeats(),
             Purpose::Entries => self.requests.forwarding.link_opened(peer),
-            Purpose::Snapshot => self.replica.receiver.fetch_again(peer),
+            Purpose::Snapshot => self.replica.snapshots.receiver.fetch_again(peer),
         }
     }
 
@@ -187,7 +187,7 @@ impl Node {
         match purpose {
             Purpose::Control => {}
             Purpose::Entries => self.abandon_forwarded(Some(peer)),
-            Purpose::Snapshot => self.replica.receiver.fetch_again(peer),
+            Purpose::Snapshot => self.replica.snapshots.receiver.fetch_again(peer),
         }
     }
 
@@ -212,7 +212,7 @@ impl Node {
     /// longer than an election timeout.
     pub fn part_arrived(&mut self, peer: NodeId, purpose: Purpose) {
         if purpose == Purpose::Snapshot {
-            self.replica.receiver.progress(peer, self.replica.clock.now_us);
+            self.replica.snapshots.receiver.progress(peer, self.replica.clock.now_us);
         }
         if purpose != Purpose::Control {
             self.replica.raft.part_arrived(peer);
@@ -222,7 +222,7 @@ impl Node {
     /// A peer has sent a receipt for part of a long frame.
     pub fn part_delivered(&mut self, peer: NodeId, purpose: Purpose) {
         if purpose != Purpose::Control {
-            self.replica.prolong_catch_up(peer);
+            self.replica.snapshot_handler().prolong_catch_up(peer);
             self.replica.raft.part_delivered(peer);
         }
     }

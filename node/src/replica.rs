@@ -18,8 +18,6 @@ mod succession; // when a leader hands over, and to whom
 mod timing; // measured timeouts
 mod wall_clock; // the time that a majority agrees with
 
-use std::collections::BTreeMap;
-
 use announcements::{AnnouncedDisk, Announcements, last_start};
 use bookkeeping::Bookkeeping;
 use clock::ClusterClock;
@@ -33,10 +31,7 @@ use raft::{
 };
 use read_for_peers::PeerReads;
 use repair::Repairs;
-use snapshots::catch_up::{Allowances, CatchUp};
-use snapshots::incoming::SnapshotReceiver;
-use snapshots::send::SnapshotSender;
-use snapshots::take::OwnSnapshot;
+use snapshots::Snapshots;
 use succession::Succession;
 use timing::Timing;
 use wall_clock::WallClock;
@@ -47,8 +42,10 @@ use wire::limits::MEMBERS_MAX;
 
 use crate::checked_entry::CheckedEntry;
 use crate::config::NodeConfig;
+use crate::error::NodeError;
 use crate::event::Event;
 use crate::limits;
+use crate::outbox::Outbox;
 use crate::state::members::{Members, membership_of};
 use crate::state::{Applied, Change, State};
 
@@ -64,13 +61,7 @@ pub struct Replica {
     pub(crate) repairs: Repairs,
     pub(crate) bookkeeping: Bookkeeping,
     pub(crate) peer_reads: PeerReads,
-    own_snapshot: OwnSnapshot,
-    catch_ups: BTreeMap<NodeId, CatchUp>,
-    allowances: Allowances,
-    pub(crate) sender: SnapshotSender,
-    pub(crate) receiver: SnapshotReceiver,
-    /// A follower that is behind at this time logs that.
-    report_lag_at_us: u64,
+    pub(crate) snapshots: Snapshots,
     /// `None`: the disk has plenty of room, or does not tell.
     space: Option<Space>,
     files_measured_us: u64,
@@ -142,12 +133,7 @@ impl Replica {
             repairs: Repairs::default(),
             bookkeeping: Bookkeeping::default(),
             peer_reads: PeerReads::default(),
-            own_snapshot: OwnSnapshot::default(),
-            catch_ups: BTreeMap::new(),
-            allowances: Allowances::default(),
-            sender: SnapshotSender::default(),
-            receiver: SnapshotReceiver::default(),
-            report_lag_at_us: now_us + limits::BEHIND_LOGGED_AFTER_US,
+            snapshots: Snapshots::new(now_us),
             space: None,
             files_measured_us: 0,
             succession: Succession::default(),
@@ -181,8 +167,7 @@ impl Replica {
         self.adapt_timeouts(ticks);
         self.run_clock_if_serving();
         self.raft.tick(ticks);
-        self.own_snapshot.tick();
-        self.sender.tick();
+        self.snapshots.tick();
         // The first ticks after a save may have passed during its sync.
         self.idle_ticks = Some(self.idle_ticks.map_or(0, |idle| idle.saturating_add(ticks)));
         self.ticks_without_leader = if self.raft.leader().is_some() {
@@ -250,6 +235,13 @@ impl Replica {
         entry.term == self.raft.term() && state.last_applied().index < entry.index
     }
 
+    /// Whether the log is too long to accept writes: most of it is not committed, so no snapshot
+    /// can shorten it yet.
+    pub(crate) fn log_is_full(&self) -> bool {
+        self.raft.uncommitted_bytes() as u64
+            > self.config.log_limit(self.store.snapshot()).saturating_mul(4)
+    }
+
     /// Appends an entry as leader.
     pub(crate) fn append(&mut self, command: &[u8]) -> Result<EntryId, ProposeError> {
         let entry = self.raft.propose(payload_len(command))?;
@@ -300,7 +292,7 @@ impl Replica {
             kind,
         };
         self.clock.entry(header.time_ms);
-        self.charge_catch_ups(raft::ENTRY_HEADER_LEN + payload.len());
+        self.snapshots.charge_catch_ups(raft::ENTRY_HEADER_LEN + payload.len());
         self.store.stage(entry.index, &[&header.encode(), payload]);
     }
 
@@ -376,11 +368,42 @@ impl Replica {
         self.ticks_without_leader > self.raft.election_ticks()
     }
 
+    // Snapshots.
+
+    /// Advances the transfer of a snapshot from the leader. Returns whether a complete snapshot has
+    /// replaced `state`.
+    pub(crate) fn receive_snapshot(
+        &mut self,
+        state: &mut State,
+        outbox: &mut impl Outbox,
+    ) -> Result<bool, NodeError> {
+        self.snapshot_handler().advance_transfer()?;
+        let is_installed = self.snapshot_policy().can_install() && self.install_snapshot(state)?;
+        self.snapshot_handler().fetch_if_due(outbox);
+        Ok(is_installed)
+    }
+
+    /// Installs a received snapshot, and resets everything that depended on the old state. Returns
+    /// false if the disk is full.
+    fn install_snapshot(&mut self, state: &mut State) -> Result<bool, StoreError> {
+        self.bookkeeping.has_synced = true;
+        let Some(event) = self.snapshot_handler().install(state)? else { return Ok(false) };
+        self.clock.entry(state.time_ms());
+        self.repairs.is_roster_due = true;
+        self.digests.restart();
+        for node in self.announcements.installed(state.last_applied().index) {
+            self.disks_changed(&state.members, Some(node));
+        }
+        self.disks_changed(&state.members, None);
+        self.events.push(event);
+        Ok(true)
+    }
+
     // Saves.
 
     pub(crate) fn saved(&mut self, id: SaveId) {
         self.idle_ticks = None;
-        self.pace_snapshot();
+        self.snapshot_handler().pace_snapshot();
         self.owe_reads_for_save();
         self.raft.saved(id);
         self.last_save_us = self.store.last_sync_us();

@@ -121,7 +121,7 @@ impl Node {
                 warnings: process.warnings.clone(),
                 lacks_admin: !state.users.is_empty() && !state.users.are_enforced(),
                 history: self.history_status(),
-                awaited_snapshot: replica.awaited_snapshot(),
+                awaited_snapshot: replica.snapshot_policy().awaited_snapshot(),
                 measured: replica.measured(),
                 origin: self.known_origin(),
                 foreign_peers: self.foreign_peers.at(replica.clock.now_us),
@@ -133,7 +133,7 @@ impl Node {
                     labels_ahead_ms: replica.labels_ahead_ms(),
                     is_time_disputed: replica.wall_clock.is_disputed,
                     avoids_leading: config.avoids_leading,
-                    slows_writers_for: replica.slows_writers_for(),
+                    slows_writers_for: replica.snapshots.slows_writers_for(),
                 }),
             },
         }

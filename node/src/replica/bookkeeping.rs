@@ -55,7 +55,7 @@ impl Replica {
 
         self.maintain_repairs(state)?;
         self.measure_space(state)?;
-        self.store.set_space_short(self.is_space_short(state));
+        self.store.set_space_short(self.snapshot_policy().is_space_short(state));
         self.ticked = false;
         Ok(())
     }
@@ -94,8 +94,8 @@ impl Replica {
         // A repair ends only when the damaged files are gone.
         let must_trim = self.store.trim_is_late() || self.store.damage().is_some();
         Ok(must_trim && self.trim_step()?
-            || self.finish_snapshot_step()?
-            || self.receiver.is_complete() && self.store.sync_incoming()?
+            || self.snapshot_handler().finish_snapshot_step()?
+            || self.snapshots.receiver.is_complete() && self.store.sync_incoming()?
             || self.store.free_space_step()?)
     }
 

@@ -25,13 +25,12 @@ impl Replica {
     /// Measures the disk: once per tick, and in every turn while it is nearly full. If space is
     /// short, gives up the files that are only kept for speed.
     pub(super) fn measure_space(&mut self, state: &State) -> Result<(), StoreError> {
-        // A failed attempt says nothing about the next snapshot that becomes due.
-        self.own_snapshot.disk_full = self.lacks_room_for_snapshot(state);
+        self.snapshot_handler().forget_failed_snapshot(state);
         if self.space.is_none() && !self.ticked || self.config.max_log_bytes == MaxLogBytes::Never {
             return Ok(());
         }
         let free = self.store.disk_free_bytes().unwrap_or(u64::MAX);
-        let snapshot = self.next_snapshot_len(state);
+        let snapshot = self.snapshot_policy().next_snapshot_len(state);
         let segment = self.segment_len();
         if !(Space { free, usable: free, segment }).is_full(snapshot) {
             self.space = None;
@@ -47,9 +46,13 @@ impl Replica {
             }
         };
         let written =
-            if self.store.snapshot_in_progress() { self.own_snapshot.done_bytes } else { 0 };
+            if self.store.snapshot_in_progress() { self.snapshots.written_bytes() } else { 0 };
         self.space = Some(Space { free: free + written, usable, segment });
-        if self.is_space_short(state) { self.compact(state) } else { Ok(()) }
+        if self.snapshot_policy().is_space_short(state) {
+            self.snapshot_handler().compact(state)
+        } else {
+            Ok(())
+        }
     }
 
     /// Tiny segments are extended for the writes of one turn.
@@ -61,15 +64,6 @@ impl Replica {
     pub(super) fn snapshot_len_max(&self, usable: u64) -> u64 {
         let with_log = (usable / 2).saturating_sub(RESERVED_SEGMENTS * self.segment_len());
         with_log / (SNAPSHOT_PACE_SHORT + 1) * SNAPSHOT_PACE_SHORT
-    }
-
-    /// An upper bound for the length of a snapshot, once the proposed entries are applied.
-    pub(super) fn next_snapshot_len(&self, state: &State) -> u64 {
-        state.snapshot_len_max() + self.raft.uncommitted_bytes() as u64
-    }
-
-    pub(super) fn is_space_short(&self, state: &State) -> bool {
-        self.space.is_some_and(|space| space.is_short(self.next_snapshot_len(state)))
     }
 
     /// Whether this node has no room for more data.
@@ -85,9 +79,12 @@ impl Replica {
     }
 
     fn finds_disk_full(&self, state: &State) -> bool {
-        let is_data_too_large =
-            self.space.is_some_and(|space| space.is_full(self.next_snapshot_len(state)));
-        is_data_too_large || self.store.no_space() || self.lacks_room_for_snapshot(state)
+        let is_data_too_large = self
+            .space
+            .is_some_and(|space| space.is_full(self.snapshot_policy().next_snapshot_len(state)));
+        is_data_too_large
+            || self.store.no_space()
+            || self.snapshot_policy().lacks_room_for_snapshot(state)
     }
 
     /// Whether the disk has become full, or has room again.

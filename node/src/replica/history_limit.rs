@@ -56,7 +56,7 @@ impl Replica {
         let any = HistoryBudget::default();
         let before = self.history.own.unwrap_or_default();
         let mut usable = self.store.disk_free_bytes().unwrap_or(u64::MAX);
-        if self.store.no_space() || self.lacks_room_for_snapshot(state) {
+        if self.store.no_space() || self.snapshot_policy().lacks_room_for_snapshot(state) {
             usable = 0;
         } else if self.room_on_disk(state, usable, 0) < any.free_space_bytes {
             usable += self.store.files_len();

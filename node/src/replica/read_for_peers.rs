@@ -7,6 +7,7 @@
 use data::{CallTotals, DiskCall, StoreError};
 use raft::{Index, NodeId};
 
+use crate::config::MaxLogBytes;
 use crate::limits::{
     BOOKKEEPING_TIME_PARTS, CATCH_UP_PACE, CLIENTS_ACTIVE_US, HURRIED_TIME_PARTS,
     OWED_READ_BYTES_MAX, PACING_SYNC_US_MAX,
@@ -58,7 +59,10 @@ impl Replica {
         let Some((peer, awaited)) = next else { return Ok(false) };
         let ((), read) = self.measure_read(|replica| match awaited {
             Awaited::EntriesFrom(index) => replica.load_entries(index, state),
-            Awaited::SnapshotChunk => replica.read_chunk(peer, state),
+            Awaited::SnapshotChunk => {
+                let history_bytes_max = replica.history_bytes_max_for(peer);
+                replica.snapshot_handler().read_chunk(peer, history_bytes_max, state)
+            }
         })?;
         self.peer_reads.last_peer = Some(peer);
         self.peer_reads.pause_after(read, now_us);
@@ -98,16 +102,25 @@ impl Replica {
             .awaited_entries()
             .filter(|(_, index)| !self.store.is_unreadable_from(*index))
             .map(|(peer, index)| (peer, Awaited::EntriesFrom(index)));
-        entries.chain(self.sender.waiting_peers().map(|peer| (peer, Awaited::SnapshotChunk)))
+        entries.chain(self.snapshots.waiting_peers().map(|peer| (peer, Awaited::SnapshotChunk)))
     }
 
     fn read_due_us(&self, peer: NodeId) -> u64 {
         let is_needed =
             self.raft.membership().voters.contains(&peer) && self.raft.commits_await_catch_up();
-        if is_needed || self.is_short_of_credit(peer) {
+        if is_needed || self.snapshot_policy().is_short_of_credit(peer) {
             return 0;
         }
         self.peer_reads.pause_until_us.min(self.peer_reads.clients_until_us)
+    }
+
+    /// Returns how much history a snapshot for `peer` may have, by that peer's memory. The limit of
+    /// the history follows the smallest member, so a shorter snapshot will soon be taken. Returns
+    /// `None` if this node cannot take another snapshot.
+    fn history_bytes_max_for(&self, peer: NodeId) -> Option<u64> {
+        let budget = self.timing.history_budget(peer).unwrap_or_default();
+        let can_retake = self.config.max_log_bytes != MaxLogBytes::Never && !self.is_disk_full();
+        can_retake.then_some(budget.memory_bytes.into())
     }
 
     fn load_entries(&mut self, first: Index, state: &State) -> Result<(), StoreError> {

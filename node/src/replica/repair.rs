@@ -91,7 +91,7 @@ impl Replica {
             self.store.release_set_aside();
         }
         if self.raft.log().base().index < self.store.repair_index(self.raft.snapshot().index) {
-            self.compact(state)?;
+            self.snapshot_handler().compact(state)?;
         }
         self.store.advance_repairs()?;
         self.take_notices();
@@ -181,7 +181,7 @@ mod tests {
                 (0..9).try_for_each(|_| put(&mut leader, b"other")),
                 Err(NodeError::Memory)
             ));
-            while leader.node.replica.finish_snapshot_step().unwrap() {}
+            while leader.node.replica.snapshot_handler().finish_snapshot_step().unwrap() {}
             assert_eq!(leader.node.store().snapshot(), before);
         }
     }

@@ -1,5 +1,109 @@
-pub(super) mod catch_up;
-pub(super) mod incoming;
-pub(super) mod receive;
-pub(super) mod send;
-pub(super) mod take;
+//! Everything that a replica does with snapshots: taking, sending and receiving them, and letting
+//! a follower catch up afterwards.
+//!
+//! `Snapshots` owns the progress of these tasks. `SnapshotPolicy` decides what is due, and changes
+//! nothing. `SnapshotHandler` does the work, for which it may also change raft and the store.
+
+mod catch_up; // what a leader keeps for followers that need a snapshot
+mod incoming; // a snapshot that is being received
+mod receive; // receiving a snapshot from a peer
+mod send; // sending a snapshot to a peer
+mod take; // taking snapshots of this node's own state, and compaction
+
+use std::collections::BTreeMap;
+
+use catch_up::{Allowances, CatchUp};
+use data::Store;
+use incoming::SnapshotReceiver;
+use raft::{CoverageMarks, NodeId, Raft};
+use send::SnapshotSender;
+use take::OwnSnapshot;
+
+use super::Replica;
+use super::clock::ClusterClock;
+use super::disk_space::Space;
+use crate::config::NodeConfig;
+use crate::event::Event;
+use crate::limits::BEHIND_LOGGED_AFTER_US;
+use crate::state::State;
+
+/// The progress of the snapshots that this node takes, sends and receives.
+#[derive(Default)]
+pub(crate) struct Snapshots {
+    own: OwnSnapshot,
+    sender: SnapshotSender,
+    pub(crate) receiver: SnapshotReceiver,
+    /// The followers for which this leader keeps a snapshot or old entries.
+    catch_ups: BTreeMap<NodeId, CatchUp>,
+    allowances: Allowances,
+    /// The time at which this follower next logs that it is behind, if it still is.
+    report_lag_at_us: u64,
+}
+
+/// Decides when snapshots are taken, fetched and installed, from read-only parts of the replica.
+pub(crate) struct SnapshotPolicy<'a> {
+    snapshots: &'a Snapshots,
+    raft: &'a Raft,
+    store: &'a Store,
+    config: &'a NodeConfig,
+    clock: &'a ClusterClock,
+    space: &'a Option<Space>,
+}
+
+/// Takes, sends and receives snapshots, with the parts of the replica that this needs.
+pub(crate) struct SnapshotHandler<'a> {
+    snapshots: &'a mut Snapshots,
+    raft: &'a mut Raft,
+    store: &'a mut Store,
+    events: &'a mut Vec<Event>,
+    coverage: &'a mut CoverageMarks,
+    config: &'a NodeConfig,
+    clock: &'a ClusterClock,
+    space: &'a Option<Space>,
+}
+
+impl Replica {
+    pub(crate) fn snapshot_policy(&self) -> SnapshotPolicy<'_> {
+        let Replica { snapshots, raft, store, config, clock, space, .. } = self;
+        SnapshotPolicy { snapshots, raft, store, config, clock, space }
+    }
+
+    pub(crate) fn snapshot_handler(&mut self) -> SnapshotHandler<'_> {
+        let Replica { snapshots, raft, store, events, coverage, config, clock, space, .. } = self;
+        SnapshotHandler { snapshots, raft, store, events, coverage, config, clock, space }
+    }
+}
+
+impl Snapshots {
+    pub(super) fn new(now_us: u64) -> Snapshots {
+        Snapshots { report_lag_at_us: now_us + BEHIND_LOGGED_AFTER_US, ..Snapshots::default() }
+    }
+
+    /// Allows the slices and chunks of another tick.
+    pub(super) fn tick(&mut self) {
+        self.own.tick();
+        self.sender.tick();
+    }
+
+    /// Returns the peers for which a chunk may be read now.
+    pub(super) fn waiting_peers(&self) -> impl Iterator<Item = NodeId> {
+        self.sender.waiting_peers()
+    }
+}
+
+impl SnapshotPolicy<'_> {
+    /// Returns whether any snapshot can advance now.
+    pub(crate) fn has_work(&self, state: &State) -> bool {
+        self.has_slice_to_take(state)
+            || self.can_install()
+            || self.snapshots.sender.has_work()
+            || self.snapshots.receiver.has_work(self.fetch_timeout_us(), self.clock.now_us)
+    }
+}
+
+impl SnapshotHandler<'_> {
+    fn policy(&self) -> SnapshotPolicy<'_> {
+        let SnapshotHandler { snapshots, raft, store, config, clock, space, .. } = self;
+        SnapshotPolicy { snapshots, raft, store, config, clock, space }
+    }
+}

@@ -176,7 +176,10 @@ impl Node {
         } else if self.replica.log_is_full() && !write.request.is_renewal() {
             Stop::busy(BusyReason::Log)
         } else if !only_deletes(op)
-            && self.replica.pace_write(&write.request.caller.credentials.from, bytes)
+            && self
+                .replica
+                .snapshot_handler()
+                .pace_write(&write.request.caller.credentials.from, bytes)
         {
             Stop::busy(BusyReason::CatchingUp)
         } else {

@@ -10,22 +10,22 @@ use std::collections::BTreeMap;
 
 use raft::{EntryId, Index, LogPositions, NodeId};
 
+use super::{SnapshotHandler, SnapshotPolicy, Snapshots};
 use crate::event::Event;
 use crate::limits::{
     CATCH_UP_PACE, LIGHT_WRITER_BYTES, LIGHT_WRITER_BYTES_MIN, LIGHT_WRITER_EVERY_US,
     PACED_AFTER_PROGRESS_US, TRANSFER_FRAME_US_MAX, TRANSFER_SILENT_ELECTIONS,
     TRANSFER_SILENT_US_MIN,
 };
-use crate::replica::Replica;
 
 /// A follower that catches up.
-pub(in crate::replica) struct CatchUp {
+pub(super) struct CatchUp {
     /// The snapshot that it is offered. `None`: it gets entries again.
-    pub(in crate::replica) snapshot: Option<EntryId>,
+    pub(super) snapshot: Option<EntryId>,
     /// The highest offset that it has requested. Starting again and again is no progress.
     offset: u64,
     /// It needs the entries after this one.
-    pub(in crate::replica) needs_after: Index,
+    pub(super) needs_after: Index,
     progress_us: u64,
     /// When part of a long frame last arrived there.
     receipt_us: u64,
@@ -47,7 +47,7 @@ impl CatchUp {
         self.has_advanced = true;
     }
 
-    pub(in crate::replica) fn fetched(&mut self, offset: u64, now_us: u64) {
+    pub(super) fn fetched(&mut self, offset: u64, now_us: u64) {
         if self.offset < offset {
             self.advance(offset - self.offset, now_us);
             self.offset = offset;
@@ -81,7 +81,7 @@ impl CatchUp {
 
 /// What each client may still write in the present interval, however slow a follower is.
 #[derive(Default)]
-pub(in crate::replica) struct Allowances {
+pub(super) struct Allowances {
     /// By the address of the client's connection.
     left_bytes: BTreeMap<String, usize>,
     until_us: u64,
@@ -104,27 +104,7 @@ impl Allowances {
     }
 }
 
-impl Replica {
-    /// Call it after each message from `peer`: nothing is kept for a follower that is down.
-    pub(crate) fn begin_catch_up(&mut self, peer: NodeId) {
-        if self.raft.peers_in_snapshot().any(|other| other == peer)
-            && self.snapshot_for(peer).is_none()
-        {
-            let catch_up = CatchUp {
-                snapshot: Some(self.raft.snapshot()),
-                offset: 0,
-                needs_after: self.raft.snapshot().index,
-                progress_us: self.clock.now_us,
-                receipt_us: 0,
-                credit: self.full_credit(),
-                excess_bytes: 0,
-                has_advanced: false,
-                is_reported: false,
-            };
-            self.catch_ups.insert(peer, catch_up);
-        }
-    }
-
+impl Snapshots {
     /// The snapshot to offer to `peer` instead of the newest.
     pub(crate) fn snapshot_for(&self, peer: NodeId) -> Option<EntryId> {
         self.catch_ups.get(&peer)?.snapshot
@@ -135,31 +115,71 @@ impl Replica {
         self.catch_ups.iter().find(|(_, catch_up)| catch_up.is_reported).map(|(peer, _)| *peer)
     }
 
+    /// This snapshot cannot be sent. Its receivers are offered the newest one from now on.
+    pub(super) fn withdraw_snapshot(&mut self, last: EntryId) {
+        self.catch_ups.retain(|_, catch_up| catch_up.snapshot != Some(last));
+    }
+
+    /// This leader has appended an entry of this length.
+    pub(crate) fn charge_catch_ups(&mut self, len: usize) {
+        for catch_up in self.catch_ups.values_mut() {
+            catch_up.credit = catch_up.credit.saturating_sub(len as u64);
+        }
+    }
+}
+
+impl SnapshotPolicy<'_> {
+    /// The log may grow by its limit, and at least by the default one, before anybody is slowed.
+    fn full_credit(&self) -> u64 {
+        let limit = self.config.log_limit(self.store.snapshot());
+        limit.max(self.config.bounds.log_bytes_default)
+    }
+
     /// Whether writers wait for this follower, or soon will.
-    pub(in crate::replica) fn is_short_of_credit(&self, peer: NodeId) -> bool {
-        self.catch_ups.get(&peer).is_some_and(|catch_up| catch_up.credit < self.full_credit() / 2)
+    pub(crate) fn is_short_of_credit(&self, peer: NodeId) -> bool {
+        self.snapshots
+            .catch_ups
+            .get(&peer)
+            .is_some_and(|catch_up| catch_up.credit < self.full_credit() / 2)
+    }
+}
+
+impl SnapshotHandler<'_> {
+    /// Call it after each message from `peer`: nothing is kept for a follower that is down.
+    pub(crate) fn begin_catch_up(&mut self, peer: NodeId) {
+        if self.raft.peers_in_snapshot().any(|other| other == peer)
+            && self.snapshots.snapshot_for(peer).is_none()
+        {
+            let catch_up = CatchUp {
+                snapshot: Some(self.raft.snapshot()),
+                offset: 0,
+                needs_after: self.raft.snapshot().index,
+                progress_us: self.clock.now_us,
+                receipt_us: 0,
+                credit: self.policy().full_credit(),
+                excess_bytes: 0,
+                has_advanced: false,
+                is_reported: false,
+            };
+            self.snapshots.catch_ups.insert(peer, catch_up);
+        }
     }
 
     /// Part of a long frame has arrived at `peer`.
     pub(crate) fn prolong_catch_up(&mut self, peer: NodeId) {
-        if let Some(catch_up) = self.catch_ups.get_mut(&peer) {
+        if let Some(catch_up) = self.snapshots.catch_ups.get_mut(&peer) {
             catch_up.receipt_us = self.clock.now_us;
         }
     }
 
-    /// This snapshot cannot be sent. Its receivers are offered the newest one from now on.
-    pub(in crate::replica) fn withdraw_snapshot(&mut self, last: EntryId) {
-        self.catch_ups.retain(|_, catch_up| catch_up.snapshot != Some(last));
-    }
-
     /// Follows the acknowledgements. Returns whether a catch-up has ended.
-    pub(in crate::replica) fn update_catch_ups(&mut self) -> bool {
+    pub(super) fn update_catch_ups(&mut self) -> bool {
         let now_us = self.clock.now_us;
         let tick_us = self.config.tick_us;
-        let raft = &self.raft;
-        let count = self.catch_ups.len();
-        let full_credit = self.full_credit();
-        self.catch_ups.retain(|peer, catch_up| {
+        let raft = &*self.raft;
+        let count = self.snapshots.catch_ups.len();
+        let full_credit = self.policy().full_credit();
+        self.snapshots.catch_ups.retain(|peer, catch_up| {
             let progress =
                 raft.progress().find_map(|(other, progress)| (other == *peer).then_some(progress));
             if let Some(progress) = progress.filter(|progress| progress.is_replicating()) {
@@ -181,21 +201,10 @@ impl Replica {
             (progress.is_some() || raft.leader().is_none())
                 && !catch_up.is_stalled(now_us, timeout_us)
         });
-        self.store.pin_snapshots(self.catch_ups.values().filter_map(|catch_up| catch_up.snapshot));
-        self.catch_ups.len() < count
-    }
-
-    /// The log may grow by its limit, and at least by the default one, before anybody is slowed.
-    fn full_credit(&self) -> u64 {
-        let limit = self.config.log_limit(self.store.snapshot());
-        limit.max(self.config.bounds.log_bytes_default)
-    }
-
-    /// This leader has appended an entry of this length.
-    pub(in crate::replica) fn charge_catch_ups(&mut self, len: usize) {
-        for catch_up in self.catch_ups.values_mut() {
-            catch_up.credit = catch_up.credit.saturating_sub(len as u64);
-        }
+        self.store.pin_snapshots(
+            self.snapshots.catch_ups.values().filter_map(|catch_up| catch_up.snapshot),
+        );
+        self.snapshots.catch_ups.len() < count
     }
 
     /// Whether to answer a write with *busy*, so that a follower gains on the log. `client` is the
@@ -203,8 +212,9 @@ impl Replica {
     pub(crate) fn pace_write(&mut self, client: &str, len: usize) -> bool {
         let now_us = self.clock.now_us;
         // One client may have many connections, so ask more of each before a follower is given up.
-        let is_losing = |catch_up: &CatchUp| self.full_credit() / 4 < catch_up.excess_bytes;
-        let allowed_bytes = if self.catch_ups.values().any(is_losing) {
+        let is_losing =
+            |catch_up: &CatchUp| self.policy().full_credit() / 4 < catch_up.excess_bytes;
+        let allowed_bytes = if self.snapshots.catch_ups.values().any(is_losing) {
             LIGHT_WRITER_BYTES_MIN
         } else {
             LIGHT_WRITER_BYTES
@@ -215,14 +225,15 @@ impl Replica {
             catch_up.has_advanced && now_us < catch_up.alive_us() + step_us
         };
         let mut outrun = self
+            .snapshots
             .catch_ups
             .iter_mut()
             .filter(|(peer, catch_up)| {
                 !catch_up.has_credit_for(len) && is_advancing(**peer, catch_up)
             })
             .peekable();
-        let must_wait =
-            outrun.peek().is_some() && !self.allowances.take(client, len, allowed_bytes, now_us);
+        let must_wait = outrun.peek().is_some()
+            && !self.snapshots.allowances.take(client, len, allowed_bytes, now_us);
         for (peer, catch_up) in outrun {
             if !must_wait {
                 catch_up.excess_bytes += len as u64;

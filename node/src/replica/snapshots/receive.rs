@@ -11,26 +11,46 @@ use raft::HardState;
 use wire::AwaitedSnapshot;
 use wire::peer::PeerFrame;
 
+use super::{SnapshotHandler, SnapshotPolicy};
 use crate::error::{NodeError, SnapshotContentError};
 use crate::event::Event;
 use crate::limits::{BEHIND_LOGGED_AFTER_US, BEHIND_LOGGED_EVERY_US, TRANSFER_PAUSE_US};
 use crate::outbox::Outbox;
-use crate::replica::Replica;
 use crate::replica::snapshots::incoming::{IncomingSnapshot, SnapshotError};
 use crate::state::State;
 
-impl Replica {
-    /// Starts a transfer, processes the next chunk, requests more. Returns true if a complete
-    /// snapshot has replaced `state`.
-    pub(crate) fn receive_snapshot(
-        &mut self,
-        state: &mut State,
-        outbox: &mut impl Outbox,
-    ) -> Result<bool, NodeError> {
+impl SnapshotPolicy<'_> {
+    /// How long the peer that offers a snapshot may take to answer. `None`: there is no offer.
+    pub(crate) fn fetch_timeout_us(&self) -> Option<u64> {
+        let (from, _) = self.raft.wanted_snapshot()?;
+        Some(u64::from(self.raft.peer_timeout_ticks(from)) * self.config.tick_us)
+    }
+
+    pub(crate) fn awaited_snapshot(&self) -> Option<AwaitedSnapshot> {
+        self.raft.wanted_snapshot()?;
+        let progress = self.snapshots.receiver.incoming.as_ref().map(|incoming| AwaitedSnapshot {
+            received_bytes: incoming.received,
+            total_bytes: incoming.file_len,
+            idle_ms: self.clock.now_us.saturating_sub(incoming.arrived_us) / 1000,
+        });
+        Some(progress.unwrap_or_default())
+    }
+
+    pub(crate) fn can_install(&self) -> bool {
+        self.snapshots.receiver.is_complete()
+            && !self.raft.has_outstanding_save()
+            && self.store.is_ready_to_install()
+    }
+}
+
+impl SnapshotHandler<'_> {
+    /// Starts or aborts a transfer as the leader's offer demands, and stores the chunks that have
+    /// arrived.
+    pub(crate) fn advance_transfer(&mut self) -> Result<(), NodeError> {
         let now_us = self.clock.now_us;
         let wanted = self.raft.wanted_snapshot();
         // A leader offers the same snapshot for as long as it has the entries after it.
-        if let Some(incoming) = &self.receiver.incoming
+        if let Some(incoming) = &self.snapshots.receiver.incoming
             && let is_other = wanted.is_some_and(|(_, last)| last != incoming.last)
             && (!self.raft.needs_snapshot(incoming.last) || is_other)
         {
@@ -40,76 +60,69 @@ impl Replica {
             self.abort_transfer()?;
         }
         if let Some((from, last)) = wanted {
-            match &mut self.receiver.incoming {
+            match &mut self.snapshots.receiver.incoming {
                 Some(incoming) => {
                     if incoming.from != from && incoming.received > 0 {
                         self.coverage.mark("a snapshot transfer continues with another leader");
                     }
                     incoming.from = from;
                 }
-                None if now_us < self.receiver.pause_until_us => {}
+                None if now_us < self.snapshots.receiver.pause_until_us => {}
                 None => {
                     self.store.begin_incoming(last)?;
                     let cluster_id = self.config.identity.cluster_id;
                     let level_max = self.config.level_max;
-                    self.receiver.incoming =
+                    self.snapshots.receiver.incoming =
                         Some(IncomingSnapshot::new(last, from, cluster_id, level_max, now_us));
                 }
             }
         }
-        if let Some(chunk) = self.receiver.chunk.take() {
+        if let Some(chunk) = self.snapshots.receiver.chunk.take() {
             self.take_chunk(&chunk)?;
         }
-        let is_installed = self.install_complete(state)?;
-        if let Some(timeout_us) = self.fetch_timeout_us()
-            && let Some(incoming) = &mut self.receiver.incoming
+        if self.snapshots.receiver.is_complete() && self.raft.has_outstanding_save() {
+            self.coverage.mark("the installation of a snapshot waits for a save");
+        }
+        Ok(())
+    }
+
+    /// Asks the sender for the next chunk, unless an earlier request may still be answered.
+    pub(crate) fn fetch_if_due(&mut self, outbox: &mut impl Outbox) {
+        let now_us = self.clock.now_us;
+        if let Some(timeout_us) = self.policy().fetch_timeout_us()
+            && let Some(incoming) = &mut self.snapshots.receiver.incoming
             && incoming.is_fetch_due(now_us, timeout_us)
         {
             incoming.unanswered += u32::from(incoming.asked_us.is_some());
             incoming.asked_us = Some(now_us);
             let last = incoming.last;
             let offset = incoming.received;
-            let damaged = self.receiver.damaged == Some(incoming.last);
+            let damaged = self.snapshots.receiver.damaged == Some(incoming.last);
             outbox
                 .send_auxiliary(incoming.from, &PeerFrame::SnapshotFetch { last, offset, damaged });
         }
-        Ok(is_installed)
-    }
-
-    /// How long the peer that offers a snapshot may take to answer. `None`: there is no offer.
-    pub(crate) fn fetch_timeout_us(&self) -> Option<u64> {
-        self.raft.wanted_snapshot().map(|(from, _)| self.peer_timeout_us(from))
-    }
-
-    pub(crate) fn awaited_snapshot(&self) -> Option<AwaitedSnapshot> {
-        self.raft.wanted_snapshot()?;
-        let progress = self.receiver.incoming.as_ref().map(|incoming| AwaitedSnapshot {
-            received_bytes: incoming.received,
-            total_bytes: incoming.file_len,
-            idle_ms: self.clock.now_us.saturating_sub(incoming.arrived_us) / 1000,
-        });
-        Some(progress.unwrap_or_default())
     }
 
     /// Logs now and then that this follower waits for a snapshot, or that its state `is_old`.
     pub(crate) fn report_lag(&mut self, is_old: bool) {
         let now_us = self.clock.now_us;
-        let snapshot = self.awaited_snapshot();
+        let snapshot = self.policy().awaited_snapshot();
         let lags = !self.raft.is_leader() && (is_old || snapshot.is_some());
         match self.raft.leader().filter(|_| lags) {
-            Some(leader) if self.report_lag_at_us <= now_us => {
-                self.report_lag_at_us = now_us + BEHIND_LOGGED_EVERY_US;
+            Some(leader) if self.snapshots.report_lag_at_us <= now_us => {
+                self.snapshots.report_lag_at_us = now_us + BEHIND_LOGGED_EVERY_US;
                 self.events.push(Event::Behind { leader, snapshot });
             }
             Some(_) => {}
             None => {
-                self.report_lag_at_us = self.report_lag_at_us.max(now_us + BEHIND_LOGGED_AFTER_US)
+                self.snapshots.report_lag_at_us =
+                    self.snapshots.report_lag_at_us.max(now_us + BEHIND_LOGGED_AFTER_US)
             }
         }
     }
 
     fn take_chunk(&mut self, chunk: &[u8]) -> Result<(), NodeError> {
-        let Some(incoming) = &mut self.receiver.incoming else { return Ok(()) };
+        let Some(incoming) = &mut self.snapshots.receiver.incoming else { return Ok(()) };
         self.store.write_incoming(chunk)?;
         if self.store.incoming_len().is_none() {
             return Ok(self.transfer_had_no_room()?);
@@ -120,7 +133,7 @@ impl Replica {
         incoming.arrived_us = self.clock.now_us;
         incoming.received += chunk.len() as u64;
         (incoming.asked_us, incoming.unanswered) = (None, 0);
-        self.receiver.damaged = None; // the sender has been told
+        self.snapshots.receiver.damaged = None; // the sender has been told
         match incoming.check(chunk) {
             Ok(()) => Ok(()),
             // The level has risen since the greeting. Another transfer would not help.
@@ -133,66 +146,48 @@ impl Replica {
                     last,
                     reason: unusable.to_string(),
                 });
-                self.receiver.damaged = Some(last);
-                self.receiver.pause_until_us = self.clock.now_us + TRANSFER_PAUSE_US;
+                self.snapshots.receiver.damaged = Some(last);
+                self.snapshots.receiver.pause_until_us = self.clock.now_us + TRANSFER_PAUSE_US;
                 Ok(self.abort_transfer()?)
             }
         }
     }
 
-    pub(crate) fn can_install(&self) -> bool {
-        self.receiver.is_complete()
-            && !self.raft.has_outstanding_save()
-            && self.store.is_ready_to_install()
-    }
-
     /// Installs the file, then the log, then raft and the state. No save may come between these, so
     /// the batch that restarts the log takes the place of one.
-    fn install_complete(&mut self, state: &mut State) -> Result<bool, StoreError> {
-        if self.receiver.is_complete() && self.raft.has_outstanding_save() {
-            self.coverage.mark("the installation of a snapshot waits for a save");
-        }
-        if !self.can_install() {
-            return Ok(false);
-        }
-        self.bookkeeping.has_synced = true;
+    ///
+    /// Call it only if `can_install` holds. Returns the event to log, or `None` if the disk is
+    /// full.
+    pub(crate) fn install(&mut self, state: &mut State) -> Result<Option<Event>, StoreError> {
         if self.store.finish_incoming()?.is_none() {
-            return self.transfer_had_no_room().map(|()| false);
+            return self.transfer_had_no_room().map(|()| None);
         }
         self.snapshot_had_room();
         let Some(IncomingSnapshot { last, from, received, complete: Some(installed), .. }) =
-            self.receiver.incoming.take()
+            self.snapshots.receiver.incoming.take()
         else {
-            return Ok(false);
+            return Ok(None);
         };
         self.abort_snapshot(state)?;
         self.store.install(
             last,
             HardState { term: self.raft.term(), voted_for: self.raft.voted_for() },
         )?;
-        self.catch_ups.clear(); // from a time when this node led
+        self.snapshots.catch_ups.clear(); // from a time when this node led
         self.raft.install(last, installed.members.membership());
-        self.clock.entry(installed.position.time_ms);
-        self.repairs.is_roster_due = true;
-        self.digests.restart();
         state.replace(installed, self.config.bounds);
-        for node in self.announcements.installed(last.index) {
-            self.disks_changed(&state.members, Some(node));
-        }
-        self.disks_changed(&state.members, None);
-        self.events.push(Event::Installed { from, last, bytes: received });
-        Ok(true)
+        Ok(Some(Event::Installed { from, last, bytes: received }))
     }
 
     fn transfer_had_no_room(&mut self) -> Result<(), StoreError> {
         self.snapshot_had_no_room();
-        self.receiver.pause_until_us = self.clock.now_us + TRANSFER_PAUSE_US;
+        self.snapshots.receiver.pause_until_us = self.clock.now_us + TRANSFER_PAUSE_US;
         self.abort_transfer()
     }
 
     fn abort_transfer(&mut self) -> Result<(), StoreError> {
-        self.receiver.incoming = None;
-        self.receiver.chunk = None;
+        self.snapshots.receiver.incoming = None;
+        self.snapshots.receiver.chunk = None;
         self.store.abort_incoming()
     }
 }
@@ -281,7 +276,8 @@ mod tests {
         member.drive();
         for (peer, is_repeated) in [(3, false), (2, true)] {
             member.node.link_accepted(NodeId(peer), wire::Purpose::Snapshot);
-            let incoming = member.node.replica.receiver.incoming.as_ref().expect("it was offered");
+            let incoming =
+                member.node.replica.snapshots.receiver.incoming.as_ref().expect("it was offered");
             assert_eq!(incoming.is_fetch_due(member.now_us, 1_000_000), is_repeated);
         }
     }
@@ -290,6 +286,6 @@ mod tests {
     fn the_level_in_a_damaged_chunk_does_not_stop_the_node() {
         let mut member = with_later_snapshot(|file| file[file.len() - 1] ^= 1);
         member.drive();
-        assert_eq!(member.node.replica.receiver.damaged, Some(LAST));
+        assert_eq!(member.node.replica.snapshots.receiver.damaged, Some(LAST));
     }
 }

@@ -8,9 +8,10 @@ use data::StoreError;
 use raft::{EntryId, NodeId};
 use wire::PeerFrame;
 
+use super::SnapshotHandler;
+use super::take::exceeds_history;
 use crate::limits::{CHUNKS_PER_TICK_MAX, SNAPSHOT_TRUSTED_US};
 use crate::outbox::Outbox;
-use crate::replica::Replica;
 use crate::state::State;
 
 /// Transfers to peers.
@@ -53,7 +54,7 @@ impl Transfer {
     }
 }
 
-impl Replica {
+impl SnapshotHandler<'_> {
     /// A peer requests the bytes of a snapshot from `offset` on.
     pub(crate) fn chunk_requested(
         &mut self,
@@ -62,7 +63,7 @@ impl Replica {
         offset: u64,
         damaged: bool,
     ) {
-        let sender = &mut self.sender;
+        let sender = &mut self.snapshots.sender;
         let now_us = self.clock.now_us;
         // A request that is no further than the last one means that chunks were lost.
         let earlier = sender.transfers.remove(&peer);
@@ -77,12 +78,12 @@ impl Replica {
         if damaged && sender.trusted_until_us <= now_us {
             sender.suspect = Some(last);
         }
-        if let Some(catch_up) = self.catch_ups.get_mut(&peer)
+        if let Some(catch_up) = self.snapshots.catch_ups.get_mut(&peer)
             && catch_up.snapshot == Some(last)
         {
             catch_up.fetched(offset, now_us);
             if damaged {
-                self.catch_ups.remove(&peer);
+                self.snapshots.catch_ups.remove(&peer);
             }
         }
     }
@@ -96,46 +97,55 @@ impl Replica {
         if self.update_catch_ups() {
             self.compact(state)?;
         }
-        if let Some(Chunk { peer, last, file_len, offset, bytes }) = self.sender.unsent.take() {
+        if let Some(Chunk { peer, last, file_len, offset, bytes }) =
+            self.snapshots.sender.unsent.take()
+        {
             let frame = PeerFrame::SnapshotChunk { last, file_len, offset, bytes: &bytes };
             outbox.send_auxiliary(peer, &frame);
         }
         Ok(())
     }
 
-    /// Reads the next chunk for one of the `waiting_peers`.
-    pub(in crate::replica) fn read_chunk(
+    /// Reads the next chunk for one of the `waiting_peers`. A snapshot with clearly more history
+    /// than `history_bytes_max` is withdrawn instead.
+    pub(crate) fn read_chunk(
         &mut self,
         peer: NodeId,
+        history_bytes_max: Option<u64>,
         state: &State,
     ) -> Result<(), StoreError> {
-        let Some(transfer) = self.sender.transfers.remove(&peer) else { return Ok(()) };
+        let Some(transfer) = self.snapshots.sender.transfers.remove(&peer) else { return Ok(()) };
         let Transfer { last, next_offset: offset, .. } = transfer;
         let mut bytes = Vec::new();
         let len_max = self.config.bounds.chunk_bytes_max;
         let file_len = self.store.read_snapshot(last, offset, len_max, &mut bytes)?;
+        let is_too_long =
+            |len| history_bytes_max.is_some_and(|max| exceeds_history(len, max, state));
         // If the snapshot is gone or too long, send nothing: a heartbeat offers a newer one.
-        let Some(file_len) = file_len.filter(|len| !self.is_too_long_for(peer, *len, state)) else {
+        let Some(file_len) = file_len.filter(|len| !is_too_long(*len)) else {
             self.coverage.mark("a requested snapshot no longer exists");
-            self.withdraw_snapshot(last);
+            self.snapshots.withdraw_snapshot(last);
             return Ok(());
         };
-        self.sender.chunks_left -= 1;
+        self.snapshots.sender.chunks_left -= 1;
         let next_offset = offset + bytes.len() as u64;
         let is_at_end = bytes.is_empty() || file_len <= next_offset;
-        self.sender.transfers.insert(peer, Transfer { next_offset, is_at_end, ..transfer });
+        self.snapshots
+            .sender
+            .transfers
+            .insert(peer, Transfer { next_offset, is_at_end, ..transfer });
         // For an offset after the end, send the end. The peer has bytes of another file, and will
         // start again.
         let offset = offset.min(file_len);
-        self.sender.unsent = Some(Chunk { peer, last, file_len, offset, bytes });
+        self.snapshots.sender.unsent = Some(Chunk { peer, last, file_len, offset, bytes });
         Ok(())
     }
 
     /// A new snapshot was written. If the peer cannot use this one either, the fault is the peer's.
-    pub(in crate::replica) fn trust_snapshot(&mut self) {
-        if let Some(suspect) = self.sender.suspect.take() {
-            self.withdraw_snapshot(suspect);
-            self.sender.trusted_until_us = self.clock.now_us + SNAPSHOT_TRUSTED_US;
+    pub(super) fn trust_snapshot(&mut self) {
+        if let Some(suspect) = self.snapshots.sender.suspect.take() {
+            self.snapshots.withdraw_snapshot(suspect);
+            self.snapshots.sender.trusted_until_us = self.clock.now_us + SNAPSHOT_TRUSTED_US;
         }
     }
 }
@@ -156,7 +166,7 @@ impl SnapshotSender {
     }
 
     /// The peers for which a chunk may be read now.
-    pub(in crate::replica) fn waiting_peers(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn waiting_peers(&self) -> impl Iterator<Item = NodeId> {
         let may_read = self.chunks_left > 0 && self.unsent.is_none();
         let due = self.transfers.iter().filter(move |(_, transfer)| may_read && transfer.is_due());
         due.map(|(peer, _)| *peer)

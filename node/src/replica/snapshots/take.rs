@@ -5,8 +5,9 @@
 //! instead of refused.
 
 use data::StoreError;
-use raft::{Index, NodeId};
+use raft::Index;
 
+use super::{SnapshotHandler, SnapshotPolicy, Snapshots};
 use crate::config::MaxLogBytes;
 use crate::error::NodeError;
 use crate::event::Event;
@@ -14,40 +15,22 @@ use crate::limits::{
     LOG_ENTRIES_PER_KEYS, LONG_SLICE_SLICES, SMALL_STATE_SLICES, SNAPSHOT_PACE,
     SNAPSHOT_PACE_SHORT, SNAPSHOT_PAUSE_US, STRICT_LOG_BYTES,
 };
-use crate::replica::Replica;
 use crate::state::State;
 use crate::state::snapshot::{SliceStatus, StateEncoder};
 
-impl Replica {
-    /// Whether the log is too long to accept writes: most of it is not committed, so no snapshot
-    /// can shorten it yet.
-    pub(crate) fn log_is_full(&self) -> bool {
-        self.raft.uncommitted_bytes() as u64
-            > self.config.log_limit(self.store.snapshot()).saturating_mul(4)
-    }
-
+impl Snapshots {
     /// The changes that the unfinished snapshot has still to write.
     pub(crate) fn frozen_history_bytes(&self) -> u64 {
-        self.own_snapshot.taking.as_ref().map_or(0, StateEncoder::history_bytes)
+        self.own.taking.as_ref().map_or(0, StateEncoder::history_bytes)
     }
 
-    /// A save has finished: the snapshot must keep up with it.
-    pub(crate) fn pace_snapshot(&mut self) {
-        let pace = if self.store.is_space_short() { SNAPSHOT_PACE_SHORT } else { SNAPSHOT_PACE };
-        self.own_snapshot.due_bytes += pace * self.store.last_batch_len();
+    /// Returns the bytes that the snapshot in progress, or else the last one, has written.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.own.done_bytes
     }
+}
 
-    /// Before a stop: the state in memory may be the only good copy. Returns whether a snapshot
-    /// must repair damage first, and lets it run at full speed.
-    pub(crate) fn hurry_repair(&mut self, state: &State) -> bool {
-        let can_repair =
-            self.store.damage().is_some() && !self.is_refilling() && !self.own_snapshot.disk_full;
-        let must_wait =
-            can_repair && (self.own_snapshot.taking.is_some() || self.is_snapshot_due(state));
-        self.own_snapshot.slice_due |= must_wait;
-        must_wait
-    }
-
+impl SnapshotPolicy<'_> {
     fn is_log_above_limit(&self, state: &State) -> bool {
         let entries_max = self.config.max_log_entries.or_else(|| self.default_entries_max(state));
         let limit = self.config.log_limit(self.store.snapshot());
@@ -82,7 +65,7 @@ impl Replica {
         let is_worth_it = gained > 0 && 2 * gained >= self.store.log_entries();
         let needs_space =
             self.space.is_some_and(|space| space.wants_snapshot(self.next_snapshot_len(state)));
-        let repairs = self.sender.suspects(newest)
+        let repairs = self.snapshots.sender.suspects(newest)
             || self.store.is_snapshot_damaged()
             || newest.index < self.store.repair_index(applied);
         is_worth_it && (needs_space || self.has_shrunk(state) || self.is_log_above_limit(state))
@@ -104,66 +87,98 @@ impl Replica {
             && !history.needs_trim(self.clock.now_ms())
     }
 
-    /// Whether a snapshot of this length has more history than the peer has memory for. The limit
-    /// of the history follows that peer, so a shorter one will soon be taken.
-    pub(in crate::replica) fn is_too_long_for(
-        &self,
-        peer: NodeId,
-        len: u64,
-        state: &State,
-    ) -> bool {
-        let room = self.timing.history_budget(peer).unwrap_or_default();
-        exceeds_history(len, room.memory_bytes.into(), state)
-            && self.config.max_log_bytes != MaxLogBytes::Never
-            && !self.is_disk_full()
-    }
-
     /// Whether `take_slice` has something to do.
     pub(crate) fn has_slice_to_take(&self, state: &State) -> bool {
-        match self.own_snapshot.taking {
-            Some(_) if self.own_snapshot.is_written => !self.store.snapshot_in_progress(),
-            Some(_) => self.own_snapshot.is_step_due(),
+        match self.snapshots.own.taking {
+            Some(_) if self.snapshots.own.is_written => !self.store.snapshot_in_progress(),
+            Some(_) => self.snapshots.own.is_step_due(),
             // they go first
             None if self.is_space_short(state) && self.store.has_unneeded_files() => false,
             None => {
-                self.own_snapshot.pause_until_us <= self.clock.now_us && self.is_snapshot_due(state)
+                self.snapshots.own.pause_until_us <= self.clock.now_us
+                    && self.is_snapshot_due(state)
             }
         }
+    }
+
+    /// Whether the last snapshot, taken or received, had no room, and one is still needed.
+    pub(crate) fn lacks_room_for_snapshot(&self, state: &State) -> bool {
+        self.snapshots.own.disk_full
+            && (self.is_snapshot_due(state) || self.raft.wanted_snapshot().is_some())
+    }
+
+    /// A follower that needs older entries than these must start again with the newest snapshot.
+    fn lowest_base_for_catch_up(&self, state: &State, limit: u64) -> Index {
+        let snapshot_len = self.store.snapshot().map_or(0, |snapshot| snapshot.len);
+        let is_strict =
+            limit < STRICT_LOG_BYTES && snapshot_len <= self.config.bounds.chunk_bytes_max as u64;
+        if is_strict || self.is_space_short(state) {
+            self.store.tail_start(limit)
+        } else {
+            Index(0)
+        }
+    }
+
+    /// An upper bound for the length of a snapshot, once the proposed entries are applied.
+    pub(crate) fn next_snapshot_len(&self, state: &State) -> u64 {
+        state.snapshot_len_max() + self.raft.uncommitted_bytes() as u64
+    }
+
+    pub(crate) fn is_space_short(&self, state: &State) -> bool {
+        self.space.is_some_and(|space| space.is_short(self.next_snapshot_len(state)))
+    }
+}
+
+impl SnapshotHandler<'_> {
+    /// A save has finished: the snapshot must keep up with it.
+    pub(crate) fn pace_snapshot(&mut self) {
+        let pace = if self.store.is_space_short() { SNAPSHOT_PACE_SHORT } else { SNAPSHOT_PACE };
+        self.snapshots.own.due_bytes += pace * self.store.last_batch_len();
+    }
+
+    /// Before a stop: the state in memory may be the only good copy. Returns whether a snapshot
+    /// must repair damage first, and lets it run at full speed.
+    pub(crate) fn hurry_repair(&mut self, state: &State) -> bool {
+        let can_repair = self.store.damage().is_some() && !self.snapshots.own.disk_full;
+        let must_wait = can_repair
+            && (self.snapshots.own.taking.is_some() || self.policy().is_snapshot_due(state));
+        self.snapshots.own.slice_due |= must_wait;
+        must_wait
     }
 
     /// Writes the next slice of the snapshot, or starts one that is due. Returns whether it is
     /// complete.
     pub(crate) fn take_slice(&mut self, state: &mut State) -> Result<bool, NodeError> {
         self.use_newest_snapshot();
-        if !self.has_slice_to_take(state) {
+        if !self.policy().has_slice_to_take(state) {
             return Ok(false);
         }
-        self.own_snapshot.slice_due = false;
-        let mut taking = match self.own_snapshot.taking.take() {
+        self.snapshots.own.slice_due = false;
+        let mut taking = match self.snapshots.own.taking.take() {
             Some(taking) => taking,
             // An attempt would take the room that the log needs for deletes.
             None if self.space.is_some_and(|space| space.free < state.snapshot_len_max()) => {
                 self.snapshot_had_no_room();
-                self.own_snapshot.pause_until_us = self.clock.now_us + SNAPSHOT_PAUSE_US;
+                self.snapshots.own.pause_until_us = self.clock.now_us + SNAPSHOT_PAUSE_US;
                 return Ok(false);
             }
             None => {
                 self.store.begin_snapshot(state.position)?;
-                (self.own_snapshot.is_written, self.own_snapshot.is_durable) = (false, false);
-                (self.own_snapshot.done_bytes, self.own_snapshot.due_bytes) = (0, 0);
+                (self.snapshots.own.is_written, self.snapshots.own.is_durable) = (false, false);
+                (self.snapshots.own.done_bytes, self.snapshots.own.due_bytes) = (0, 0);
                 StateEncoder::begin(state)
             }
         };
         let is_small = state.keyspace.data_bytes() + state.history_bytes()
             < (SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64;
-        if !self.own_snapshot.is_written {
+        if !self.snapshots.own.is_written {
             let sliced = self.write_slice(state, &mut taking, is_small)?;
             state.check_memory()?;
-            self.own_snapshot.is_written = sliced == SliceStatus::End;
+            self.snapshots.own.is_written = sliced == SliceStatus::End;
             // A large one is synced instead of its next slice: by then the disk has most of it.
-            self.own_snapshot.slice_due = is_small && self.own_snapshot.is_written;
+            self.snapshots.own.slice_due = is_small && self.snapshots.own.is_written;
         }
-        if self.own_snapshot.is_durable {
+        if self.snapshots.own.is_durable {
             if self.raft.wanted_snapshot().is_none() {
                 self.snapshot_had_room(); // that of the leader may be much larger
             }
@@ -172,18 +187,18 @@ impl Replica {
             self.compact(state)?;
             return Ok(true);
         }
-        self.own_snapshot.taking = Some(taking);
+        self.snapshots.own.taking = Some(taking);
         if !self.store.snapshot_in_progress() {
             self.snapshot_had_no_room();
-            self.own_snapshot.pause_until_us = self.clock.now_us + SNAPSHOT_PAUSE_US;
+            self.snapshots.own.pause_until_us = self.clock.now_us + SNAPSHOT_PAUSE_US;
             self.abort_snapshot(state)?;
         }
         Ok(false)
     }
 
     /// Syncs the file of a written snapshot, or else its name. Returns whether there was one.
-    pub(in crate::replica) fn finish_snapshot_step(&mut self) -> Result<bool, StoreError> {
-        let own = &mut self.own_snapshot;
+    pub(crate) fn finish_snapshot_step(&mut self) -> Result<bool, StoreError> {
+        let own = &mut self.snapshots.own;
         let is_due = own.is_written && own.is_step_due() && self.store.snapshot_in_progress();
         if is_due && !self.store.end_snapshot()? {
             own.is_durable = self.store.finish_snapshot()?.is_some();
@@ -209,7 +224,7 @@ impl Replica {
         taking: &mut StateEncoder,
         is_small: bool,
     ) -> Result<SliceStatus, StoreError> {
-        let own = &mut self.own_snapshot;
+        let own = &mut self.snapshots.own;
         let ordinary = self.config.bounds.slice_bytes;
         // Short entries can replace long values. Then the view grows faster than the log.
         let behind = taking
@@ -224,28 +239,28 @@ impl Replica {
         Ok(sliced)
     }
 
-    /// Whether the last snapshot, taken or received, had no room, and one is still needed.
-    pub(in crate::replica) fn lacks_room_for_snapshot(&self, state: &State) -> bool {
-        self.own_snapshot.disk_full
-            && (self.is_snapshot_due(state) || self.raft.wanted_snapshot().is_some())
+    /// Forgets that the last snapshot has found the disk full, once no snapshot is needed any more.
+    /// A failed attempt says nothing about the next snapshot that becomes due.
+    pub(crate) fn forget_failed_snapshot(&mut self, state: &State) {
+        self.snapshots.own.disk_full = self.policy().lacks_room_for_snapshot(state);
     }
 
     /// Logs it once, until a snapshot has succeeded again.
     pub(crate) fn snapshot_had_no_room(&mut self) {
-        if !std::mem::replace(&mut self.own_snapshot.disk_full, true) {
+        if !std::mem::replace(&mut self.snapshots.own.disk_full, true) {
             self.events.push(Event::NoRoomForSnapshot);
         }
     }
 
     /// Logs it if the last attempt had no room.
     pub(crate) fn snapshot_had_room(&mut self) {
-        if std::mem::take(&mut self.own_snapshot.disk_full) {
+        if std::mem::take(&mut self.snapshots.own.disk_full) {
             self.events.push(Event::RoomForSnapshot);
         }
     }
 
     pub(crate) fn abort_snapshot(&mut self, state: &mut State) -> Result<(), StoreError> {
-        if let Some(taking) = self.own_snapshot.taking.take() {
+        if let Some(taking) = self.snapshots.own.taking.take() {
             taking.close(state);
             self.store.abort_snapshot()?;
         }
@@ -257,13 +272,13 @@ impl Replica {
     /// entries that a follower needs after its snapshot stay, too, even beyond the limit. If disk
     /// space is short, nothing stays.
     pub(crate) fn compact(&mut self, state: &State) -> Result<(), StoreError> {
-        let limit = if self.is_space_short(state) {
+        let limit = if self.policy().is_space_short(state) {
             0
         } else {
             self.config.log_limit(self.store.snapshot())
         };
-        let mut to = self.store.tail_start(limit / 2).max(self.base_for_space(limit));
-        if self.default_entries_max(state).is_some() {
+        let mut to = self.store.tail_start(limit / 2).max(self.policy().base_for_space(limit));
+        if self.policy().default_entries_max(state).is_some() {
             let bounds = &self.config.bounds;
             to = to.max(self.store.tail_start(2 * bounds.log_bytes_default));
             // Each entry needs 24 bytes of memory, and time at a start.
@@ -271,8 +286,8 @@ impl Replica {
                 self.raft.snapshot().index.0.saturating_sub(bounds.log_entries_default / 2),
             ));
         }
-        let kept_from = self.lowest_base_for_catch_up(state, limit);
-        let needed = self.catch_ups.values().map(|catch_up| catch_up.needs_after);
+        let kept_from = self.policy().lowest_base_for_catch_up(state, limit);
+        let needed = self.snapshots.catch_ups.values().map(|catch_up| catch_up.needs_after);
         to = needed.filter(|index| kept_from <= *index).fold(to, Index::min);
         let to = to
             .min(self.raft.snapshot().index)
@@ -280,47 +295,35 @@ impl Replica {
         if self.raft.log().base().index < to {
             self.store.compact(to)?;
             self.raft.compact(to);
-            self.catch_ups.retain(|_, catch_up| to <= catch_up.needs_after);
+            self.snapshots.catch_ups.retain(|_, catch_up| to <= catch_up.needs_after);
         }
         Ok(())
-    }
-
-    /// A follower that needs older entries than these must start again with the newest snapshot.
-    fn lowest_base_for_catch_up(&self, state: &State, limit: u64) -> Index {
-        let snapshot_len = self.store.snapshot().map_or(0, |snapshot| snapshot.len);
-        let is_strict =
-            limit < STRICT_LOG_BYTES && snapshot_len <= self.config.bounds.chunk_bytes_max as u64;
-        if is_strict || self.is_space_short(state) {
-            self.store.tail_start(limit)
-        } else {
-            Index(0)
-        }
     }
 }
 
 /// Whether a snapshot is clearly longer than the present data and a history of `limit` bytes.
-fn exceeds_history(len: u64, limit: u64, state: &State) -> bool {
+pub(super) fn exceeds_history(len: u64, limit: u64, state: &State) -> bool {
     len.checked_sub(limit + wire::limits::HISTORY_BYTES_MIN)
         .is_some_and(|rest| 2 * (state.snapshot_len_max() - state.history_bytes()) < rest)
 }
 
 #[derive(Default)]
 pub(crate) struct OwnSnapshot {
-    pub(in crate::replica) taking: Option<StateEncoder>,
+    taking: Option<StateEncoder>,
     /// All slices are written. `finish_snapshot_step` makes the snapshot durable.
-    pub(in crate::replica) is_written: bool,
-    pub(in crate::replica) is_durable: bool,
+    is_written: bool,
+    is_durable: bool,
     /// Bytes that are written. A slice that has only skipped keys counts, too.
-    pub(in crate::replica) done_bytes: u64,
+    done_bytes: u64,
     /// Bytes that must be written by now, to keep up with the log.
-    pub(in crate::replica) due_bytes: u64,
+    due_bytes: u64,
     /// A tick has passed since the last slice.
-    pub(in crate::replica) slice_due: bool,
+    slice_due: bool,
     /// Pause after a full disk.
-    pub(in crate::replica) pause_until_us: u64,
+    pause_until_us: u64,
     /// As in the last event.
-    pub(in crate::replica) disk_full: bool,
-    pub(in crate::replica) content: Vec<u8>,
+    disk_full: bool,
+    content: Vec<u8>,
 }
 
 impl OwnSnapshot {
