@@ -166,6 +166,7 @@ impl Node {
         self.replica.raise_level(&self.state);
         self.add_first_admin();
         self.replica.end_leases(&self.state);
+        // In the middle of an entry the size of the history is not final.
         if !self.state.is_partial() {
             self.replica.fit_history(&self.state);
         }

@@ -3,6 +3,9 @@
 //!
 //! Applying never fails: a compare-and-swap that does not find what it expects is a result, the
 //! same on every node.
+//!
+//! A large entry is applied over several turns, and nobody may see the state in between. Every
+//! read whose result can leave the node therefore begins with `Keyspace::assert_between_entries`.
 
 mod caches; // finds the claims of caches that a write concerns
 pub(crate) mod hash; // the hash function of the digest
@@ -42,8 +45,6 @@ pub struct State {
     pub(crate) level: ClusterLevel,
     /// The last applied entry, and its cluster time.
     pub(crate) position: SnapshotMeta,
-    /// The next entry is applied in part.
-    partial: Option<Partial>,
     /// Keys of a replaced state, to be freed.
     retired: Option<Keyspace>,
 }
@@ -145,7 +146,7 @@ impl State {
 
     /// Whether the next entry is applied in part. Then nothing may be read.
     pub fn is_partial(&self) -> bool {
-        self.partial.is_some()
+        self.keyspace.partial.is_some()
     }
 
     /// Applies the next entry. `entry` is its header and payload. `None`: the keyspace's allowance
@@ -167,7 +168,7 @@ impl State {
             self.keyspace.history.begin_entry(header.wall_ms);
             self.keyspace.end_leases(index, header.time_ms);
         }
-        if matches!(self.partial.get_or_insert(Partial::Begun), Partial::Begun)
+        if matches!(self.keyspace.partial.get_or_insert(Partial::Begun), Partial::Begun)
             && !self.keyspace.remove_some()
         {
             return Ok(None);
@@ -194,7 +195,7 @@ impl State {
                     Change::Level
                 }
                 Command::TrimHistory { room } => {
-                    if let Some(Partial::Begun) = self.partial.replace(Partial::Trimming) {
+                    if let Some(Partial::Begun) = self.keyspace.partial.replace(Partial::Trimming) {
                         self.keyspace.history.set_room(room);
                         self.keyspace.trim_history();
                     }
@@ -223,7 +224,7 @@ impl State {
                 }
             },
         };
-        self.partial = None;
+        self.keyspace.partial = None;
         let entry = EntryId { index, term: header.term };
         self.position = SnapshotMeta { last: entry, time_ms: header.time_ms };
         Ok(Some(Applied { entry, change }))
@@ -257,8 +258,11 @@ impl State {
         write_id: &WriteId,
         op: &DecodedOp<'_>,
     ) -> Option<WriteResult> {
-        let begun =
-            if let Some(Partial::Written(written)) = self.partial { Some(written) } else { None };
+        let begun = if let Some(Partial::Written(written)) = self.keyspace.partial {
+            Some(written)
+        } else {
+            None
+        };
         if begun.is_none() && self.is_cached(author.user, write_id, op) {
             return Some(WriteResult::Cached);
         }
@@ -275,7 +279,7 @@ impl State {
                 }
                 _ => self.keyspace.execute(index, time_ms, op),
             });
-            self.partial = Some(Partial::Written(so_far));
+            self.keyspace.partial = Some(Partial::Written(so_far));
             written = (self.keyspace.resume_transaction(op) && self.keyspace.remove_some())
                 .then(|| self.keyspace.finished(so_far));
             written
@@ -359,6 +363,7 @@ impl State {
 
     /// All leases, by id.
     pub fn leases(&self) -> Vec<LeaseStatus> {
+        self.keyspace.assert_between_entries();
         self.keyspace.leases.list(0, usize::MAX, self.time_ms()).0
     }
 
@@ -390,6 +395,23 @@ mod tests {
     use super::*;
     use crate::state::members::tests::{announce, three};
 
+    /// Asserts that an entry is half applied, and that each way to read the state refuses that.
+    fn assert_reads_panic(state: &mut State) {
+        assert!(state.is_partial());
+        let reads: [fn(&mut State); 6] = [
+            |state| _ = state.get(b"many0"),
+            |state| _ = state.leases(),
+            |state| _ = state.claims(),
+            |state| _ = state.digest(),
+            |state| _ = state.keyspace.open_view(Index(1), b"", None),
+            |state| _ = state.keyspace.open_whole(Index(1)),
+        ];
+        for (number, read) in reads.into_iter().enumerate() {
+            let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| read(state)));
+            assert!(result.is_err(), "read {number} has seen half of an entry");
+        }
+    }
+
     #[test]
     fn many_keys_are_deleted_in_slices_by_one_entry() {
         const COUNT: usize = 250;
@@ -419,7 +441,7 @@ mod tests {
                 state.keyspace.work.allow(100 * CHANGE_WORK);
                 match state.apply(index, &entry).unwrap() {
                     Some(applied) => return (slices, applied.change, state.keyspace.key_count()),
-                    None => assert!(state.is_partial()),
+                    None => assert_reads_panic(&mut state),
                 }
                 slices += 1;
             }

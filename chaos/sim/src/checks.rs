@@ -89,7 +89,7 @@ impl Checker {
         if raft.is_leader() && self.leads(id, raft.term()) {
             self.logs.elected(raft);
         }
-        let (at, digest) = node.state().digest();
+        let at = node.state().last_applied();
         let applied_before = before.as_ref().map_or(Index(0), |before| before.applied_index);
         must!(
             applied_before <= at.index,
@@ -97,6 +97,7 @@ impl Checker {
             "{id} went back from {applied_before} to {at}"
         );
         if applied_before < at.index && !node.state().is_partial() {
+            let (_, digest) = node.state().digest();
             self.reaches(id, at, digest);
         }
         let is_cut = before

@@ -128,6 +128,7 @@ impl Node {
         read: WaitingRead,
         room: impl FnOnce(ClientId) -> usize,
     ) -> Option<AddressedReply> {
+        self.state.keyspace.assert_between_entries();
         if !read.request.account().may_work() {
             self.requests.deferred_of(read.request.account()).reads.push(read);
             return None;

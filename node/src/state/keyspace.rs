@@ -50,6 +50,8 @@ pub(crate) struct Keyspace {
     deleted: u64,
     removals: VecDeque<removal::Removal>,
     unfinished: Option<txn::Progress>,
+    /// The progress of the entry that is being applied. `None` between entries.
+    pub(super) partial: Option<super::Partial>,
     /// The reads of the last transaction that had any, and of a few earlier ones whose own changes
     /// were too many for the history, each with its position.
     planned_reads: VecDeque<(Index, txn::Reads)>,
@@ -71,6 +73,19 @@ pub(crate) struct Keyspace {
 }
 
 impl Keyspace {
+    /// Enforces the rule that no reply, snapshot or digest shows half of an entry.
+    ///
+    /// `Node::drive` postpones all of these until the entry is finished. Admitting a new request
+    /// does not wait, and may look at sizes, owners and sessions meanwhile.
+    ///
+    /// # Panics
+    ///
+    /// Panics if an entry is applied only in part. Stopping is safer than showing such a state.
+    #[inline]
+    pub(crate) fn assert_between_entries(&self) {
+        assert!(self.partial.is_none(), "the state was read in the middle of an entry");
+    }
+
     /// Executes `op` at log position `index` and cluster time `time_ms`. Keys and values were
     /// checked before they entered the log. Only the state can decide whether an append makes a
     /// value too long: that is a reply.
@@ -122,6 +137,7 @@ impl Keyspace {
 
     /// `now_ms` is the cluster time, for the remaining time of its lease.
     pub(crate) fn get(&self, key: &[u8], now_ms: u64) -> Option<KeyRecord> {
+        self.assert_between_entries();
         let mut record = KeyRecord::default();
         self.get_into(&mut record, key, now_ms).then_some(record)
     }
@@ -179,6 +195,7 @@ impl Keyspace {
 
     /// Opens a view of a range of keys as they are now, at `position`.
     pub(crate) fn open_view(&mut self, position: Index, from: &[u8], to: Option<&[u8]>) -> ViewId {
+        self.assert_between_entries();
         self.views.open(
             position,
             from.into(),
@@ -189,6 +206,7 @@ impl Keyspace {
 
     /// Opens a view of all keys, for a snapshot.
     pub(crate) fn open_whole(&mut self, position: Index) -> ViewId {
+        self.assert_between_entries();
         let id = self.views.open_whole(position);
         self.check_view(id, true);
         id
@@ -201,6 +219,7 @@ impl Keyspace {
         any: bool,
         mut take: impl FnMut(&[u8], Slot<&[u8]>, &Leases) -> bool,
     ) -> Option<Slice> {
+        self.assert_between_entries();
         let mut check = self.checked_views.remove(&id);
         let is_rotten = self.is_rotten.get_mut();
         let slice = self.views.read(id, &self.map, any, |key, slot| {
@@ -236,6 +255,7 @@ impl Keyspace {
 
     /// The claims of locks after this one, by name, those of a lock in order.
     pub(crate) fn claims(&self, after: ClaimId, now_ms: u64) -> impl Iterator<Item = LockClaim> {
+        self.assert_between_entries();
         self.locks.list(after).map(move |Listed { name, token, lease, shared, held, cache }| {
             LockClaim {
                 name: name.to_vec(),
@@ -284,6 +304,7 @@ impl Keyspace {
     /// Covers every key with its value, version, position and lease, every lease and lock, and
     /// `deleted_version_max`. Equal states have equal digests, in whatever order they were built.
     pub(crate) fn digest(&self) -> u64 {
+        self.assert_between_entries();
         self.slots_digest
             .wrapping_add(mix(self.deleted_version_max))
             .wrapping_add(self.leases.digest())

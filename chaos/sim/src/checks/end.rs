@@ -35,7 +35,7 @@ pub(crate) fn has_converged(world: &World) -> bool {
     let everywhere = |host: &Host| {
         // A leader may begin to trim the history although no client writes.
         let whole = host.process.as_ref().filter(|node| !node.state().is_partial());
-        let applied = whole.map(|node| node.state().digest().0.index);
+        let applied = whole.map(|node| node.state().last_applied().index);
         applied == Some(world.checker.applied_index()) && host.damage.is_none()
     };
     world.member_change.is_none()
@@ -87,7 +87,7 @@ pub(crate) fn judge(world: &mut World) {
         .map(|(at, digest)| (at.index, at.term, digest))
         .collect();
     for host in world.hosts.iter().filter(|host| host.refused) {
-        let applied = host.process.as_ref().map(|node| node.state().digest().0.index);
+        let applied = host.process.as_ref().map(|node| node.state().last_applied().index);
         let name = &host.identity.name;
         must!(
             applied <= Some(Index(1)),

@@ -154,6 +154,11 @@ fn state(world: &World, node: usize, before: State, counted: &mut u64) -> State 
             log.push((entry.index.0, entry.term.0));
         }
     }
+    let value = if running.state().is_partial() {
+        before.value
+    } else {
+        running.state().get(KEY).map(|record| shown(&record.value).into())
+    };
     let place = |id| peers::place_of(world, node, id);
     State {
         role: role(raft),
@@ -164,7 +169,7 @@ fn state(world: &World, node: usize, before: State, counted: &mut u64) -> State 
         base,
         log,
         timer,
-        value: running.state().get(KEY).map(|record| shown(&record.value).into()),
+        value,
         paused: world.now_us + PAUSE_US_MIN < host.paused_until_us
             || before.paused && process::is_paused(world, node),
     }
