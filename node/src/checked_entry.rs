@@ -11,9 +11,9 @@ use crate::state::payload;
 pub(crate) struct CheckedEntry<'a> {
     pub(crate) encoded: &'a [u8],
     pub(crate) time_ms: u64,
-    /// The disk that it announces.
+    /// The announced disk, if the entry is an announcement.
     pub(crate) announced: Option<AnnouncedDisk>,
-    /// The membership that it holds.
+    /// The new membership, if the entry is one.
     pub(crate) membership: Option<Membership>,
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+/// A counter of the ticks that have passed on a monotonic clock.
 #[derive(Debug)]
 pub struct Clock {
     start: Instant,
@@ -10,7 +11,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// The first tick is due one tick after `now`.
+    /// Creates a clock whose first tick is due one `tick` after `now`.
     pub fn new(tick: Duration, now: Instant) -> Clock {
         Clock { start: now, tick, last_tick: now }
     }

@@ -7,19 +7,20 @@ use wire::hello::PeerHello;
 
 use crate::limits::Bounds;
 
+/// The settings of a node, which are fixed at its start.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// From its data directory.
+    /// The ids of the cluster, the member and its disk, from the data directory.
     pub identity: Identity,
-    /// Drawn at random at every start.
+    /// The id of this process, drawn at random at every start.
     pub incarnation: Incarnation,
-    /// For the random part of election timeouts. It is never sent.
+    /// The seed for election timeouts and unpredictable ids. It is never sent.
     pub seed: u64,
-    /// Announced to clients.
+    /// The address that clients are told to connect to.
     pub client_addr: String,
-    /// Announced to peers.
+    /// The address that peers are told to connect to.
     pub peer_addr: String,
-    /// Announced to peers, which send clients of HTTP there. Empty: this node serves none.
+    /// The address to which peers send HTTP clients. It is empty if this node serves no HTTP.
     pub http_addr: String,
     pub version: String,
     /// The token of the first admin, if `kvnode init` was given one.
@@ -40,11 +41,11 @@ pub struct NodeConfig {
     pub memory_bytes: Option<u64>,
     /// The size of the file system with its data, in bytes. `None`: unknown.
     pub disk_bytes: Option<u64>,
-    /// A snapshot is due when the log after the last one is longer than this.
+    /// The length of the log since the last snapshot above which the next is due.
     pub max_log_bytes: MaxLogBytes,
-    /// A snapshot is due when the log after the last one has this many entries.
+    /// The number of entries since the last snapshot at which the next is due.
     pub max_log_entries: Option<u64>,
-    /// `Bounds::default()`, except in simulation and tests.
+    /// The internal limits, which only the simulator and tests change.
     pub bounds: Bounds,
 }
 
@@ -90,21 +91,25 @@ impl NodeConfig {
     }
 }
 
-/// `--max-log-bytes`.
+/// The limit on the length of the log, as set by `--max-log-bytes`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MaxLogBytes {
-    /// `default_log_bytes`; or as many entries as a restart applies in about half a second, or,
-    /// with very many keys, in the time that it takes to load those.
+    /// The limit follows the size of the snapshot. The log is also limited to the entries that a
+    /// restart applies in about half a second, or in the time that loading the keys takes if that
+    /// is longer.
     Default,
     /// The log is never compacted.
     Never,
-    /// Bytes.
+    /// A snapshot is due above this many bytes.
     Above(u64),
 }
 
-/// With a log of four snapshots these are only a fifth of all written bytes (dissertation 5.1.2).
-/// The lower bound spares a small state many snapshots. The upper one saves disk space and time at
-/// a start, but a log shorter than the snapshot would make the node write mostly snapshots.
+/// Returns the default limit of the log for a snapshot of this length.
+///
+/// With a log of four times that length, snapshots are only a fifth of all written bytes
+/// (dissertation 5.1.2). The lower bound spares a small state many snapshots. The upper one saves
+/// disk space and time at a start, but a log shorter than the snapshot would make the node write
+/// mostly snapshots.
 fn default_log_bytes(snapshot_len: u64, min: u64) -> u64 {
     snapshot_len.saturating_mul(4).clamp(min, 4 * min).max(snapshot_len)
 }

@@ -7,12 +7,14 @@ use wire::{BusyReason, Reply};
 
 use crate::requests::request_id::{RequestId, RequestKind};
 
+/// The statistics of a node since its start.
 pub struct Counters {
     pub(crate) started_us: u64,
     pub(crate) peer_messages_received: u64,
     pub(crate) peer_bytes: u64,
-    /// The latest syncs, and those before them.
+    /// The durations of the syncs in the current interval of `SYNCS_COUNTED_US`.
     sync_us: Histogram<u32>,
+    /// The durations of the syncs in the previous interval.
     older_sync_us: Histogram<u32>,
     syncs_since_us: u64,
     pub(crate) syncs: Buckets,
@@ -26,11 +28,11 @@ pub struct Counters {
     pub(crate) latencies: [Buckets; RequestKind::ALL.len()],
     /// How often this node has asked for votes, by `ElectionReason`.
     pub(crate) elections: [u64; 3],
-    /// The last for which it has asked.
+    /// The last election in which this node was a candidate.
     pub(crate) last_election: Option<Election>,
-    /// The last that it has won.
+    /// The last election that this node has won.
     pub(crate) last_won: Option<Election>,
-    /// How often it has got a new leader, which may be itself.
+    /// The number of times that this node has seen a new leader, which may be itself.
     pub(crate) leader_changes: u64,
     pub(crate) snapshots_taken: u64,
     pub(crate) snapshots_received: u64,
@@ -43,7 +45,7 @@ pub(crate) struct Election {
     pub(crate) at_us: u64,
 }
 
-/// The 99th percentile is that of the syncs of so much time at least, and of twice as much at most.
+/// The interval of one histogram of syncs. The 99th percentile covers one to two such intervals.
 const SYNCS_COUNTED_US: u64 = 300_000_000;
 
 impl Counters {
@@ -82,7 +84,7 @@ impl Counters {
         self.syncs.add(sync_us);
     }
 
-    /// One of a hundred syncs of the last minutes has taken so many microseconds, or more.
+    /// Returns the 99th percentile of the syncs of the last minutes.
     pub(crate) fn sync_us_p99(&self) -> u64 {
         self.sync_us.value_at_quantile(0.99).max(self.older_sync_us.value_at_quantile(0.99))
     }
@@ -102,7 +104,8 @@ pub(crate) struct Buckets {
     sum: u64,
 }
 
-/// The last bucket has everything above 2^25: half a minute, in microseconds.
+/// The number of buckets. The last has everything above 2^25, which is half a minute in
+/// microseconds.
 const BUCKETS_LEN: usize = 27;
 
 impl Buckets {
@@ -125,15 +128,15 @@ impl Buckets {
     }
 }
 
-/// What a reply means to its client.
+/// The class of a reply, used as a label of metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Outcome {
     /// The request was carried out. Its result may be *no*, for example: no such key.
     Done,
     NotLeader,
-    /// Too many requests at once.
+    /// The request was refused because of a passing overload.
     Busy,
-    /// Writes are refused: `--max-data-bytes`.
+    /// A write was refused because the data has reached `--max-data-bytes`.
     MemoryFull,
     DiskFull,
     LogFull,
@@ -141,7 +144,7 @@ pub(crate) enum Outcome {
     NotDone,
     /// A write that may have happened.
     Unknown,
-    /// Repeating it is useless.
+    /// The request is invalid or not allowed, so repeating it is useless.
     Rejected,
 }
 

@@ -37,8 +37,14 @@ impl Node {
             || replica.snapshot_policy().has_work(state)
     }
 
-    /// One pass. Call it until `has_work` returns false, then call `maintain`. The order of its
-    /// steps is what makes a node safe.
+    /// Makes one pass over the pending work: sends, saves, applies and replies. The order of these
+    /// steps is what makes a node safe. Call it until `has_work` returns false, and then call
+    /// `maintain`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk fails, if an entry or snapshot needs a newer program, or if the state is
+    /// found to be corrupt. The node must then stop.
     pub fn drive(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         let ready = self.take_ready()?;
         self.send_appends(&ready, outbox)?;
@@ -60,7 +66,7 @@ impl Node {
         self.applying.done() + self.answering.done()
     }
 
-    /// Sets the allowances of the next turn.
+    /// Sets how much work the next turn may spend on applying entries, and again on reads.
     pub(crate) fn allow_work(&mut self, work: usize) {
         self.applying.allow(work);
         self.answering.allow(work);
@@ -72,11 +78,20 @@ impl Node {
     }
 
     /// Works on the files of the node, with one sync or read at most. Call it after each turn.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk fails or an unapplied entry is damaged. The node must then stop.
     pub fn maintain(&mut self) -> Result<(), NodeError> {
         Ok(self.replica.maintain(&self.state)?)
     }
 
-    /// Before a clean stop: marks the whole log as synced, for the next start.
+    /// Marks the whole log as synced before a clean stop, so that the next start can tell damage
+    /// from an interrupted write.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a write or sync fails.
     pub fn seal(&mut self) -> Result<(), NodeError> {
         Ok(self.replica.store.close()?)
     }
@@ -92,8 +107,8 @@ impl Node {
         Ok(self.replica.raft.take_ready())
     }
 
-    /// A leader's entries travel while its own disk syncs (dissertation 10.2.1). It counts itself
-    /// only after that sync.
+    /// Sends a leader's entries, heartbeats and offers of snapshots. A leader's entries travel
+    /// while its own disk syncs (dissertation 10.2.1). It counts itself only after that sync.
     fn send_appends(&mut self, ready: &Ready, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         for (to, message) in &ready.appends {
             if let Message::Append { entries: metas, .. } = message
@@ -155,6 +170,7 @@ impl Node {
         }
     }
 
+    /// Returns whether so many committed entries wait to be applied that the leader must pause.
     fn is_backlog_full(&self) -> bool {
         let unapplied = self.raft().log().from(self.state.last_applied().index.next());
         unapplied
@@ -221,7 +237,7 @@ impl Node {
         !self.applying.is_spent()
     }
 
-    /// Does what follows from the applied state: for leases, reads and peers.
+    /// Acts on the newly applied state: expires leases, releases reads, and informs peers.
     fn react_to_state(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.replica.end_leases(&self.state);
         self.replica.fit_history(&self.state);
@@ -233,7 +249,7 @@ impl Node {
         Ok(())
     }
 
-    /// One slice or chunk of each snapshot: this node's own, one for a peer, one from a peer.
+    /// Advances the snapshots that this node takes, sends and receives, each by one slice or chunk.
     fn advance_snapshots(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.counters.snapshots_taken +=
             u64::from(self.replica.snapshot_handler().take_slice(&mut self.state)?);
@@ -276,7 +292,7 @@ impl Node {
         Ok(())
     }
 
-    /// Sends the replies that need no look at the state any more.
+    /// Sends the replies and audit records that are complete, without reading the state.
     fn send_finished_replies(
         &mut self,
         sync_us: u64,
@@ -328,7 +344,8 @@ impl Node {
         }
     }
 
-    /// Raft knows at which index these reads can be answered, or that it cannot find out.
+    /// Passes on the read indexes that raft has confirmed, and fails the reads that it cannot
+    /// confirm.
     fn confirm_reads(&mut self, reads: Vec<(ReadId, Index)>, reads_failed: Vec<ReadId>) {
         if !reads.is_empty() || !reads_failed.is_empty() {
             let not_leader = self.not_leader();
@@ -336,7 +353,8 @@ impl Node {
         }
     }
 
-    /// The entries of this pass are applied: tells raft, and answers reads.
+    /// Tells raft how far this pass has applied the log, and releases the reads that waited for
+    /// that.
     fn all_applied(&mut self) {
         let raft = &mut self.replica.raft;
         let applied = self.state.last_applied();

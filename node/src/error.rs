@@ -3,7 +3,7 @@
 use raft::Index;
 use wire::command::ClusterLevel;
 
-/// After one of these a node must not continue.
+/// An error after which a node must stop.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// The disk failed. What it holds is known only after a restart.
@@ -39,7 +39,7 @@ pub enum NodeError {
         /// The digest of the majority.
         theirs: u64,
     },
-    /// The files are not affected, so a restart repairs it.
+    /// A key or value was corrupted in memory. The files are not affected, so a restart repairs it.
     #[error("a key or a value has changed in memory: test the memory of this machine")]
     Memory,
     /// An entry with an invalid header, though the checksum of its batch is right.

@@ -3,6 +3,7 @@
 use raft::{ElectionReason, EntryId, Index, NodeId, RoleName, Term};
 use wire::hello::Refused;
 
+/// Something that has happened in a node, and that the server logs or acts on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
     /// The role, the term or the leader has changed.
@@ -10,7 +11,7 @@ pub enum Event {
         role: RoleName,
         term: Term,
         leader: Option<NodeId>,
-        /// Of the election for which it stands.
+        /// The cause of the election in which this node is a candidate.
         reason: Option<ElectionReason>,
     },
     /// All first members have announced themselves: the cluster is formed, and serves.
@@ -48,21 +49,21 @@ pub enum Event {
     AvoidsLeading {
         to: NodeId,
     },
-    /// A tail was cut, or damage was found or repaired.
+    /// The store has truncated an interrupted write, or has found or repaired damage.
     Disk(data::Notice),
-    /// The node starts without entries that it had.
+    /// The node has started without some entries that it once had, and must fetch them again.
     Refilling(data::Missing),
-    /// It has them again, and serves.
+    /// The node has fetched its lost entries, and serves clients again.
     Refilled,
-    /// The disk has no room for a snapshot. It is tried again.
+    /// The disk has no space for a snapshot. It is tried again.
     NoRoomForSnapshot,
-    /// A snapshot was written after there had been no room for one.
+    /// A snapshot was written after there had been no space for one.
     RoomForSnapshot,
-    /// The disk is full. A leader refuses writes; entries that the log has no room for stay
+    /// The disk is full. A leader refuses writes; entries that the log has no space for stay
     /// unsaved.
     DiskFull,
     DiskHasRoom,
-    /// The history may take another size from now on.
+    /// The limit on the size of the history has changed.
     HistoryLimit {
         bytes: u64,
         reason: wire::HistoryLimit,

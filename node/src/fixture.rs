@@ -11,14 +11,15 @@ use crate::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, NodeError, Outbox};
 
 pub(crate) const INCARNATION: Incarnation = Incarnation(11);
 
-/// n1 of three members. The others have greeted it; the test sends frames in their names.
+/// A test's node, which is n1 of three members. The others have greeted it, and the test sends
+/// frames in their names.
 pub(crate) struct Member {
     pub(crate) node: Node,
     pub(crate) disk: FakeDisk,
     pub(crate) now_us: u64,
 }
 
-/// The frames of a node that are no Raft messages, encoded.
+/// An outbox that keeps only the encoded frames that are not Raft messages.
 pub(crate) struct Auxiliary(pub(crate) Vec<Vec<u8>>);
 
 impl Outbox for Auxiliary {
@@ -197,7 +198,7 @@ pub(crate) fn append(
     )
 }
 
-/// A client asks to delete a key.
+/// Sends the node a client's request to delete a key.
 pub(crate) fn request_write(node: &mut Node) {
     let write_id = wire::WriteId {
         session: wire::SessionId(1),

@@ -21,7 +21,7 @@ pub mod metrics; // for Prometheus
 pub mod names; // the addresses of host names
 mod new_cluster; // the data of one member, or of a backup, as the beginning of a new cluster
 mod node; // the whole node, without sockets
-mod other_clusters; // whom a node believes
+mod other_clusters; // nodes of other clusters
 mod outbox; // where a node sends messages and replies
 mod peers; // frames from peers
 mod replica; // one member of a Raft group

@@ -5,29 +5,30 @@ use std::time::Duration;
 
 use wire::limits::{MEMBERS_MAX, SESSIONS_MAX, SNAPSHOT_CHUNK_LEN_MAX};
 
-/// Pending writes and reads. Above it, new ones are answered *busy*. This and the other limits of a
-/// `Resource` are divided among the users.
+/// The maximum number of pending writes and reads. Further ones are answered *busy*. This and the
+/// other limits of a `Resource` are divided among the users.
 pub const WAITING_MAX: usize = 65_536;
 
 /// Claims of caches that a user may have, unless it is an admin. A write looks at all that conflict
 /// with it.
 pub const USER_CACHES_MAX: usize = 4_096;
 
-/// Pending renewals of leases. They have a limit of their own, so that other writes cannot keep
-/// them out.
+/// The maximum number of pending renewals of leases. They have a limit of their own, so that other
+/// writes cannot keep them out.
 pub(crate) const RENEWALS_MAX: usize = 16_384;
 
-/// Unanswered writes that a follower has forwarded. Further ones wait at the follower.
+/// The maximum number of unanswered writes that a follower has forwarded. Further ones wait at the
+/// follower.
 pub(crate) const FORWARDED_WRITES_MAX: usize = 8_192;
 
-/// Other unanswered requests that it has forwarded, apart from renewals. Most wait for a lock.
+/// The maximum number of forwarded requests other than writes and renewals. Most wait for a lock.
 pub(crate) const FORWARDED_MAX: usize = 32_768;
 
-/// The bytes of each of these two groups. Together they fit into the output buffer of a link.
+/// The maximum bytes of forwarded writes, and again of other forwarded requests. Both together fit
+/// into the output buffer of a link.
 pub(crate) const FORWARDED_BYTES_MAX: usize = 4 << 20;
 
-/// A follower gives up a forwarded request that has made no progress for this many election
-/// timeouts.
+/// The timeout of a forwarded request that makes no progress, in election timeouts.
 pub(crate) const FORWARDED_ELECTIONS_MAX: u64 = 10;
 
 /// Memory for lines of the audit log, from the moment when their write is accepted until they are
@@ -38,34 +39,34 @@ pub(crate) const AUDIT_BYTES_MAX: usize = 32 << 20;
 /// repeated. Further ones are counted.
 pub(crate) const AUDIT_NOTES_PER_S_MAX: u64 = 50;
 
-/// Writes that wait for the end of clients' caches, and their memory in bytes. They have limits of
-/// their own, so that a dead client does not keep out the writers of other keys.
+/// The maximum number of writes that wait for the caches of clients. They have a limit of their
+/// own, so that a dead client does not keep out the writers of other keys.
 pub const CACHED_WRITES_MAX: usize = 4_096;
-/// See `CACHED_WRITES_MAX`.
+/// The memory for writes that wait for the caches of clients.
 pub const CACHED_BYTES_MAX: usize = 16 << 20;
 
-/// Such a write is answered *busy* after this time, in microseconds: a client that heard nothing
-/// for longer would go to other nodes.
+/// The longest time that a write waits for a cache before it is answered *busy*. A client that
+/// heard nothing for longer would go to other nodes.
 pub const CACHED_WAIT_US_MAX: u64 = 300_000;
 
-/// A client that has stopped using its cache and waits for the end of its claim is answered after
-/// this time at the earliest, in microseconds. So the reply to the writer does not compete with one
-/// to every cache.
+/// The least delay before a client that has stopped using its cache learns that its claim has
+/// ended. So the reply to the writer does not compete with a reply to every cache.
 pub const UNUSED_CLAIM_PACE_US: u64 = 10_000;
 
-/// Caches that one entry ends.
+/// The maximum number of claims of caches that one entry ends.
 pub const ENDED_CACHES_MAX: usize = 1_024;
 
-/// Memory for pending writes and reads: their keys may be 64 KiB each, which times the limit above
-/// would be 4 GiB. Stale reads have a limit of their own, of the same size: they must work when
-/// reads that need a leader wait.
+/// The memory for pending writes and reads. Keys may be 64 KiB each, so `WAITING_MAX` alone would
+/// allow 4 GiB. Stale reads have a separate limit of the same size, because they must work while
+/// other reads wait for a leader.
 pub const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// Bytes of writes that a leader has proposed and not applied. Further ones are queued, so this is
 /// what a renewal waits for. More would not reach the followers sooner.
 pub const PROPOSED_BYTES_MAX: usize = INFLIGHT_BYTES_MAX;
 
-/// The expected work of applying these writes, since a short one may cause much.
+/// The maximum expected work of the writes that are proposed and not applied. A short write may
+/// cause much.
 pub(crate) const PROPOSED_WORK_MAX: usize = 8 * TURN_WORK_MAX;
 
 /// Bytes proposed by this leader and not yet committed. Without a quorum they must not fill its
@@ -96,7 +97,7 @@ pub const INFLIGHT_BYTES_MAX: usize = 2 << 20;
 /// memory below them.
 pub const QUEUE_CAPACITY_KEPT: usize = 1024;
 
-/// A session without a write for this long, in cluster time, may be evicted: an hour.
+/// The cluster time without a write after which a session may be evicted: an hour.
 pub const SESSION_IDLE_MS_MAX: u64 = 3_600_000;
 
 /// Limits that simulation and tests lower, to reach them often. They are not settings: the first
@@ -104,23 +105,23 @@ pub const SESSION_IDLE_MS_MAX: u64 = 3_600_000;
 /// same log. Every real node uses the defaults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bounds {
-    /// For one more session the one that has been idle for longest is evicted.
+    /// The maximum number of sessions. A further one evicts the session that has been idle longest.
     pub sessions_max: usize,
-    /// A session without a write for longer than this, in cluster time, is evicted.
+    /// The cluster time without a write after which a session is evicted.
     pub session_idle_ms_max: u64,
     /// Bytes of keys and values in one page of a scan, unless a single item is larger.
     pub page_bytes_max: usize,
-    /// See `VIEW_BYTES_MAX`.
+    /// The bytes of old values that a stalled scan may keep.
     pub view_bytes_max: usize,
     /// The default budget of the history. All nodes must have the same.
     pub history_bytes_max: usize,
     /// For how long changes are kept by default, in cluster time.
     pub history_age_ms: u64,
-    /// Older changes may take this much of the budget.
+    /// The part of the budget that changes older than `history_age_ms` may take.
     pub old_history_bytes: u64,
     /// Bytes of a snapshot in one message.
     pub chunk_bytes_max: usize,
-    /// See `TURN_WORK_MAX`.
+    /// The work that one turn may spend on applying entries, and again on reads.
     pub turn_work_max: usize,
     /// The default limit of the log for a small state, in bytes.
     pub log_bytes_default: u64,
@@ -128,7 +129,7 @@ pub struct Bounds {
     pub log_entries_default: u64,
     /// Bytes in an ordinary slice of a snapshot.
     pub slice_bytes: usize,
-    /// A scan counts as stalled if its client requests no page for this long.
+    /// The time without a request for a page after which a scan counts as stalled.
     pub scan_stall_us: u64,
     /// Ticks between two slices of the scrub. By default it reads 1 GiB in seven minutes.
     pub scrub_ticks: u32,
@@ -163,9 +164,9 @@ impl Default for Bounds {
 /// than the size of the data.
 pub const VIEW_BYTES_MAX: usize = 64 << 20;
 
-/// A write saves its old value once for each scan that needs it. So that many scans cannot multiply
-/// that work, those of a user after the first `CLIENT_SCANS_MAX` are dropped if they need more old
-/// values than this between two pages.
+/// The number of old values that a user's further scans, after the first `CLIENT_SCANS_MAX`, may
+/// need between two pages before they are dropped. A write saves its old value once for each scan,
+/// and many scans must not multiply that work.
 pub(crate) const EXTRA_SAVES_MAX: usize = 1_024;
 
 /// Newer keys that one slice of a view may skip, at some 50 ns each.
@@ -174,14 +175,15 @@ pub const VIEW_STEPS_MAX: usize = 16_384;
 /// The budget of the history until an admin sets another: some three million small changes.
 pub const HISTORY_BYTES_DEFAULT: usize = 1 << 30;
 
-/// A history of this size is not trimmed when disks are full.
+/// The size of history that is kept even when disks are full.
 pub(crate) const HISTORY_BYTES_ON_FULL_DISK: u64 = 256 << 10;
 
-/// The history takes at most one of this many parts of a member's memory. It needs as much again
+/// The divisor that gives the history's largest share of a member's memory. It needs as much again
 /// while a snapshot is written or received.
 pub(crate) const HISTORY_MEMORY_PARTS: u64 = 8;
 
-/// Steps for one page of keys or changes, at some 20 ns each.
+/// The maximum number of items that are examined for one page of keys or changes, at some 20 ns
+/// each.
 pub(crate) const PAGE_STEPS_MAX: usize = 65_536;
 
 /// Waiting watches of all clients. Each needs some 500 bytes, and its keys.
@@ -194,26 +196,26 @@ pub const WATCHES_BYTES_MAX: usize = 64 << 20;
 /// then.
 pub const WATCH_WAIT_US_MAX: u64 = 60_000_000;
 
-/// While there are leases and nobody writes, a leader logs the time at this interval.
+/// The interval at which an idle leader logs the cluster time, as long as there are leases.
 pub(crate) const LEASE_CLOCK_MS: u64 = 10_000;
 
-/// A node that lags behind its leader for longer sends clients that watch to another one.
+/// The lag behind the leader from which a node sends watching clients to another node.
 pub(crate) const BEHIND_MS: u64 = 2_000;
 
-/// A follower logs that it is behind after this time, so a short transfer adds no line.
+/// The delay before a follower logs that it is behind, so that a short transfer adds no line.
 pub(crate) const BEHIND_LOGGED_AFTER_US: u64 = 1_000_000;
-/// It repeats the line at this interval.
+/// The interval at which a follower logs again that it is behind.
 pub(crate) const BEHIND_LOGGED_EVERY_US: u64 = 10_000_000;
 
-/// A watch is answered this long after its arrival or later. So a client that watches a busy key
-/// gets several changes in a reply.
+/// The least time between the arrival of a watch and its reply. So a client that watches a busy key
+/// gets several changes in one reply.
 pub const WATCH_PACE_US: u64 = 2_000;
 
-/// With many watchers of busy keys it is longer: this time for each reply with changes in the last
-/// `WATCH_COUNTED_US`. Otherwise a writer would have to share the processor with a hundred clients
-/// that each want to know of every write at once.
+/// The delay of a watch for each reply with changes in the last `WATCH_COUNTED_US`. Otherwise a
+/// writer would share the processor with a hundred clients that each want to know of every write at
+/// once.
 pub const WATCH_PACE_PER_REPLY_US: u64 = 500;
-/// See `WATCH_PACE_PER_REPLY_US`. It is also the longest pace.
+/// The interval in which replies to watches are counted. It is also their longest delay.
 pub const WATCH_COUNTED_US: u64 = 100_000;
 
 /// Bytes of keys and values in one page of a scan, unless a single item is larger. Small enough to
@@ -226,21 +228,21 @@ pub const BACKUPS_MAX: usize = 3;
 /// Open scans of all clients.
 pub const SCANS_MAX: usize = 256;
 
-/// Open scans of one client, so that it leaves room for others.
+/// The maximum number of open scans of one client, so that it leaves some for others.
 pub const CLIENT_SCANS_MAX: usize = 8;
 
-/// A scan is closed if its client requests no page for this long.
+/// The time without a request for a page after which a scan is closed.
 pub const SCAN_IDLE_US_MAX: u64 = 30_000_000;
 
-/// A scan that keeps more than `VIEW_BYTES_MAX` of old values is closed after this idle time.
+/// The idle time after which a scan is closed if it keeps more than `VIEW_BYTES_MAX` of old values.
 pub const SCAN_STALL_US: u64 = 10_000_000;
 
 /// Default number of log entries above which a snapshot is taken. With a million keys a restart
 /// applies them at some 2 us each.
 pub const LOG_ENTRIES_DEFAULT: u64 = 200_000;
 
-/// With many keys, the limit is one entry per this many keys if that is more, since the cost of a
-/// snapshot grows with the keys.
+/// The number of keys for which a large state allows one more entry between snapshots, since the
+/// cost of a snapshot grows with the keys.
 pub const LOG_ENTRIES_PER_KEYS: u64 = 2;
 
 /// Bytes of a snapshot that are written for each byte of log. So meanwhile the log grows by half of
@@ -253,16 +255,16 @@ pub const SNAPSHOT_PACE_SHORT: u64 = 8;
 /// one or two to write.
 pub const SLICE_BYTES_MAX: usize = 256 << 10;
 
-/// A state smaller than this many slices is written in one long slice.
+/// The size, in ordinary slices, below which a snapshot is written in one long slice.
 pub const SMALL_STATE_SLICES: usize = 4;
 
-/// A long slice has the length of this many ordinary ones at most.
+/// The maximum length of a long slice of a snapshot, in ordinary slices.
 pub const LONG_SLICE_SLICES: usize = 16;
 
 /// Pause before the next snapshot, after one that found the disk full.
 pub const SNAPSHOT_PAUSE_US: u64 = 1_000_000;
 
-/// Chunks of a snapshot that are under way to a slow peer, and their bytes. Others get one.
+/// The maximum number of snapshot chunks in flight to a slow peer. Other peers get one at a time.
 pub(crate) const SNAPSHOT_WINDOW_CHUNKS_MAX: usize = 16;
 pub(crate) const SNAPSHOT_WINDOW_BYTES_MAX: usize =
     SNAPSHOT_WINDOW_CHUNKS_MAX * SNAPSHOT_CHUNK_LEN_MAX;
@@ -271,41 +273,42 @@ pub(crate) const SNAPSHOT_WINDOW_BYTES_MAX: usize =
 /// delay entries.
 pub const CHUNKS_PER_TICK_MAX: u32 = 2;
 
-/// A leader stops keeping a snapshot and entries for a follower that makes no progress for this
-/// long, or for `TRANSFER_SILENT_ELECTIONS` election timeouts. An installation takes about ten
-/// syncs, which may take a second each.
+/// The least time without progress after which a leader stops keeping a snapshot and entries for a
+/// follower. An installation takes about ten syncs, which may take a second each.
 pub const TRANSFER_SILENT_US_MIN: u64 = 20_000_000;
-/// See `TRANSFER_SILENT_US_MIN`.
+/// The timeout of a catch-up in election timeouts, if that is longer than `TRANSFER_SILENT_US_MIN`.
 pub const TRANSFER_SILENT_ELECTIONS: u64 = 20;
 
-/// Parts of a frame count as progress for this long: enough for an append of 1 MiB at 4 KiB/s.
+/// The longest time for which parts of one frame count as progress: enough for an append of 1 MiB
+/// at 4 KiB/s.
 pub(crate) const TRANSFER_FRAME_US_MAX: u64 = 300_000_000;
 
-/// While commits are slow but go on, leases run for so many election timeouts of each. With fewer,
-/// a dead holder keeps its lease for long. With more, short leases end while their renewals queue.
+/// The number of election timeouts for which leases keep running during each slow commit. With
+/// fewer, a dead holder keeps its lease for long. With more, short leases expire while their
+/// renewals queue.
 pub(crate) const SLOW_COMMIT_TIMEOUTS: u64 = 4;
 
-/// While writers are slowed for a follower, it receives this many bytes for each new byte of log.
+/// The bytes that a follower receives for each new byte of log, while writers are slowed for it.
 pub(crate) const CATCH_UP_PACE: u64 = 2;
 
-/// Writers are slowed for this long after the follower's last progress: more than a round trip and
-/// a sync of a second each.
+/// The time after a follower's last progress for which writers are still slowed: more than a round
+/// trip and a sync of a second each.
 pub(crate) const PACED_AFTER_PROGRESS_US: u64 = 2_500_000;
 
-/// A client may write this much in `LIGHT_WRITER_EVERY_US` without waiting for a follower.
+/// The bytes that a client may write in `LIGHT_WRITER_EVERY_US` without waiting for a follower.
 /// That is enough for some two thousand short writes a second.
 pub(crate) const LIGHT_WRITER_BYTES: usize = 64 << 10;
-/// The same, once such writers together have clearly outrun the follower.
+/// The allowance that replaces `LIGHT_WRITER_BYTES` once light writers together clearly outrun a
+/// follower.
 pub(crate) const LIGHT_WRITER_BYTES_MIN: usize = 8 << 10;
-/// See `LIGHT_WRITER_BYTES`.
+/// The interval at which each client gets a new allowance of `LIGHT_WRITER_BYTES`.
 pub(crate) const LIGHT_WRITER_EVERY_US: u64 = 250_000;
 
-/// A limit of the log below this, as the teaching labs set it, also holds while a follower catches
-/// up, provided that a snapshot is only one chunk. Sending another one then costs little.
+/// The size below which a limit of the log also holds while a follower catches up, as the teaching
+/// labs demand. That needs a snapshot of only one chunk, which costs little to send again.
 pub(crate) const STRICT_LOG_BYTES: u64 = 16 << 10;
 
-/// A snapshot that was taken again because a peer could not use it is not taken once more within
-/// this time.
+/// The least time between two snapshots that are retaken because a peer has reported damage.
 pub const SNAPSHOT_TRUSTED_US: u64 = 60_000_000;
 
 /// How far a peer's term may be above this node's. At ten elections a second a cluster gets there
@@ -323,69 +326,69 @@ pub const FREED_KEYS_PER_TICK: usize = 10_000;
 /// reads: some 8 ms, or 8,000 keys.
 pub const TURN_WORK_MAX: usize = 8 << 20;
 
-/// A follower acknowledges nothing while more committed entries than this wait to be applied, each
-/// counted with its bytes and `CHANGE_WORK`. Its leader then stops sending.
+/// The backlog of committed, unapplied entries above which a follower stops acknowledging, so that
+/// its leader stops sending. Each entry counts with its bytes and `CHANGE_WORK`.
 pub(crate) const BACKLOG_WORK_MAX: usize = 64 << 20;
 
-/// A leader tells the others its commit index after this time, unless an append has done so:
-/// watchers there wait for it. With a busy client the next append comes sooner, and nothing more is
-/// sent.
+/// The delay after which a leader sends a new commit index, for which watchers at followers wait.
+/// Under load the next append carries it sooner, and nothing more is sent.
 pub const TELL_COMMIT_AFTER_US: u64 = 1_000;
 
-/// Replicas compare their states after every multiple of this many entries.
+/// The number of entries between two comparisons of the replicas' states.
 pub const DIGEST_EVERY: u64 = 1024;
 
 /// Indexes whose digests are kept: how far apart two replicas may be and still compare.
 pub const DIGESTS_KEPT_MAX: usize = 64;
 
-/// A leader tries to hand over once in this many timeouts of its successor, because writes have to
-/// wait during an attempt.
+/// The pause between two attempts to hand over, in timeouts of the successor. Writes have to wait
+/// during an attempt.
 pub(crate) const HAND_OVER_EVERY_ELECTIONS: u64 = 4;
 
-/// Segments of the log for which there must be room beside a snapshot: the current one, the next
+/// Segments of the log for which there must be space beside a snapshot: the current one, the next
 /// one, and one that the snapshot covers in part.
 pub(crate) const RESERVED_SEGMENTS: u64 = 3;
 
-/// Segments are chosen for a log of this part of the file system at most.
+/// The divisor of the file system's size that limits the log for which the length of segments is
+/// chosen.
 pub const DISK_PARTS: u64 = 16;
 
-/// On a nearly full disk a node adds up the lengths of its files this often.
+/// The interval at which a node on a nearly full disk adds up the lengths of its files.
 pub(crate) const FILES_MEASURED_EVERY_US: u64 = 100_000;
 
 /// The pause between two greetings to an address of `--peer`, in microseconds. An operator who
 /// starts the nodes one by one hardly waits.
 pub const BOOTSTRAP_RETRY_US: u64 = 1_000_000;
 
-/// Syncs that can wait take at most one of this many parts of a node's time. So do the scrub, and
-/// reads for followers.
+/// The divisor that gives background work its share of a node's time. It applies separately to
+/// deferrable syncs, the scrub, and reads for followers.
 pub(crate) const BOOKKEEPING_TIME_PARTS: u64 = 10;
 
-/// Reads for a follower take one of this many parts of a node's time while that is not enough to
-/// gain on the log.
+/// The divisor that replaces `BOOKKEEPING_TIME_PARTS` while the reads for a follower do not gain on
+/// the log.
 pub(crate) const HURRIED_TIME_PARTS: u64 = 2;
 
-/// Reads hurry for this many bytes at most after the writers have slowed down.
+/// The most bytes that are still read at the hurried pace after the writers have slowed down.
 pub(crate) const OWED_READ_BYTES_MAX: u64 = 2 << 20;
 
-/// After this time without a request, reads for followers may use the disk fully.
+/// The time without a request after which reads for followers may use the disk fully.
 pub(crate) const CLIENTS_ACTIVE_US: u64 = 1_000_000;
 
-/// A longer sync or read counts as this long for the pause after it. Otherwise one stall of the
-/// disk would stop paced work for minutes.
+/// The longest duration with which a sync or read counts for the pause after it. Otherwise one
+/// stall of the disk would stop paced work for minutes.
 pub(crate) const PACING_SYNC_US_MAX: u64 = 2_000_000;
 
-/// After this time without a save the log is idle, and its reach is recorded.
+/// The time without a save after which the log is idle, and its reach is recorded.
 pub(crate) const IDLE_US: u64 = 100_000;
 
-/// A slow disk is idle only after the time of this many syncs. A steady writer pauses for up to
-/// three, while it waits for the other nodes.
+/// The number of sync durations without a save after which a slow disk is idle. A steady writer
+/// pauses for up to three, while it waits for the other nodes.
 pub(crate) const IDLE_SYNCS: u64 = 4;
 
-/// Time between two records of the reach while saves follow each other.
+/// The interval at which a node under load records how far its log is synced.
 pub(crate) const RECORD_BUSY_US: u64 = 1_000_000;
 
-/// A slow disk records the reach of a busy log after the time of this many syncs. That leaves half
-/// of the time for bookkeeping to other work.
+/// The interval that replaces `RECORD_BUSY_US` on a slow disk, in sync durations. It leaves half of
+/// the time for bookkeeping to other work.
 pub(crate) const RECORD_BUSY_SYNCS: u64 = 2 * BOOKKEEPING_TIME_PARTS;
 
 /// The longest pause of the scrub, and the time for which repairs count against a disk.
@@ -396,40 +399,42 @@ pub(crate) const DAY_US: u64 = 24 * 3600 * 1_000_000;
 /// has stopped reading.
 pub const LINK_OUTPUT_BYTES_MAX: usize = 16 << 20;
 
-/// Measurements raise no timeout above this, whatever a peer reports.
+/// The longest timeout that measurements can cause, whatever a peer reports.
 pub const TIMEOUT_US_MAX: u64 = 10_000_000;
 
-/// A change of the members waits for a voter that is behind for this many of its timeouts. A new
+/// The time that a change of members waits for a lagging voter, in timeouts of that voter. A new
 /// segment of the log alone costs it a whole timeout.
 pub(crate) const SLOW_VOTER_TIMEOUTS: u64 = 3;
 
-/// Slow reads are reported for this long, because the scrub of a slow disk pauses for minutes.
+/// The time for which the status reports slow reads. The scrub of a slow disk pauses for minutes.
 pub(crate) const READS_REPORTED_US: u64 = 600_000_000;
 
-/// Wall clocks agree if they differ by this much at most. A question by time may be off by as much.
+/// The largest difference at which two wall clocks still agree. A read by time may be off by as
+/// much.
 pub(crate) const CLOCK_TOLERANCE_MS: u64 = 1_000;
 
-/// Cluster time may run faster than wall time by one part in this many. That is twice the rate at
-/// which NTP corrects a clock.
+/// The tolerated drift of cluster time against wall time, as one part in this many. That is twice
+/// the rate at which NTP corrects a clock.
 pub(crate) const CLOCK_DRIFT_PARTS: u64 = 1_000;
 
-/// A leader hands over once another voter has been faster for this long.
+/// The time for which another voter must have been faster before a leader hands over.
 pub(crate) const SLOW_LEADER_US: u64 = 2_000_000;
 
-/// It also waits for this many of its turns, because the figures of peers are a few turns old.
+/// The least number of turns before a slow leader hands over, because the figures of peers are a
+/// few turns old.
 pub(crate) const SLOW_LEADER_TURNS: u64 = 8;
 
-/// Smaller differences between the commits of two leaders are not worth an election.
+/// The least gain in commit time that is worth a change of the leader.
 pub(crate) const SLOW_LEADER_MARGIN_US: u64 = 20_000;
 
-/// A node that has not handed over for this long is as quick to do so as the first time.
+/// The time after which earlier hand-overs no longer delay the next one.
 pub(crate) const SLOW_LEADER_FORGOTTEN_US: u64 = 600_000_000;
 
-/// Long frames extend the timeout of a link to this many configured election timeouts at most.
+/// The longest timeout of a link that long frames can cause, in configured election timeouts.
 pub const SILENT_ELECTIONS_MAX: u32 = 10;
 
-/// Measurements raise the timeout for connecting to this at most. It waits for no disk, and the
-/// kernel repeats an old attempt ever more rarely.
+/// The longest timeout for connecting that measurements can cause. Connecting waits for no disk,
+/// and the kernel repeats an old attempt ever more rarely.
 pub(crate) const CONNECT_MAX: Duration = Duration::from_millis(2_500);
 
 /// Lookups of names that may run at once, each on a thread. That is enough for the present and one
@@ -442,6 +447,6 @@ pub(crate) const REDIAL_MIN: Duration = Duration::from_millis(20);
 /// Pause after a refusal, which will hardly change within milliseconds.
 pub(crate) const REDIAL_REFUSED: Duration = Duration::from_secs(1);
 
-/// A node of another cluster is reported for this long after the last contact, which is several
+/// The time after its last contact for which a node of another cluster is reported. It is several
 /// times `REDIAL_REFUSED`.
 pub(crate) const FOREIGN_PEER_US: u64 = 4_000_000;

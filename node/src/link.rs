@@ -21,7 +21,7 @@ pub struct LinkTimeouts {
     pub election: Duration,
 }
 
-/// What the caller must do.
+/// An operation on a socket that a link asks its caller to carry out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LinkAction {
     /// Connect; then call `connected` or `ended`.
@@ -70,6 +70,7 @@ enum State {
     },
 }
 
+/// The state and timers of one outgoing connection to a peer.
 #[derive(Clone, Debug)]
 pub struct Link {
     timeouts: LinkTimeouts,
@@ -78,15 +79,15 @@ pub struct Link {
     polled: Instant,
     /// Time that the last ping or greeting took.
     round_trip: Duration,
-    /// Of the process that answered last.
+    /// The incarnation of the peer's process that answered last.
     incarnation: Option<Incarnation>,
-    /// The peer ended an established connection, and no dial has shown yet whether its process
-    /// lives.
+    /// Whether the peer has closed an established connection, and no dial has yet shown if its
+    /// process is alive.
     ended_by_peer: bool,
 }
 
 impl Link {
-    /// Dials at once.
+    /// Creates a link that dials at its first poll.
     pub(super) fn new(timeouts: LinkTimeouts, now: Instant) -> Link {
         let state = State::Waiting { until: now };
         Link {
@@ -145,12 +146,12 @@ impl Link {
         }
     }
 
-    /// The connection is established, and our `Hello` is sent now.
+    /// Notes that the connection is established, and that our `Hello` is being sent.
     pub fn connected(&mut self, now: Instant) {
         self.state = State::Greeting { since: now };
     }
 
-    /// The peer answered our `Hello`.
+    /// Notes that the peer has answered our `Hello`. Returns an event if its process has restarted.
     pub fn greeted(&mut self, incarnation: Incarnation, now: Instant) -> Option<PeerEvent> {
         if let State::Greeting { since } = self.state {
             self.round_trip = now.duration_since(since);
@@ -162,6 +163,7 @@ impl Link {
         before.is_some_and(|before| before != incarnation).then_some(PeerEvent::ProcessGone)
     }
 
+    /// Restarts the timeout, because bytes have arrived from the peer.
     pub fn heard(&mut self, now: Instant) {
         if let State::Up { heard, .. } = &mut self.state {
             *heard = now;
@@ -195,9 +197,9 @@ impl Link {
         }
     }
 
-    /// The connection has ended or could not be made. If the peer ended an established connection,
-    /// the next dial is due at once: if it is refused, the process is gone; otherwise only the
-    /// connection was lost.
+    /// Schedules the next dial after a connection has closed or failed. If the peer closed an
+    /// established connection, that dial is due at once, because its refusal proves that the
+    /// process is gone.
     pub fn ended(&mut self, end: Disconnect, now: Instant, jitter: f64) -> Option<PeerEvent> {
         let was_up = self.is_up();
         if !was_up {
@@ -223,7 +225,7 @@ impl Link {
         None
     }
 
-    /// Whether it is connected, and the peer has not answered yet.
+    /// Returns whether the link is connected, and waits for the answer to its `Hello`.
     pub fn is_greeting(&self) -> bool {
         matches!(self.state, State::Greeting { .. })
     }
@@ -234,17 +236,18 @@ impl Link {
     }
 }
 
+/// The links to one peer, one for each `Purpose`.
 #[derive(Clone, Debug)]
 pub struct PeerLinks([Link; 3]);
 
 impl PeerLinks {
-    /// All dial at once.
+    /// Creates links that all dial at their first poll.
     pub fn new(timeouts: LinkTimeouts, now: Instant) -> PeerLinks {
         PeerLinks(Purpose::ALL.map(|_| Link::new(timeouts, now)))
     }
 
-    /// Part of a long frame has arrived at the peer. Other messages may wait behind it, so this
-    /// counts for all links.
+    /// Restarts the timeouts of all links, because the peer has received part of a long frame.
+    /// Other messages may be waiting behind that frame.
     pub fn progress(&mut self, now: Instant) {
         self.0.iter_mut().for_each(|link| link.heard(now));
     }
@@ -277,7 +280,7 @@ impl PeerLinks {
         !matches!(control, State::Up { heard, .. } if now < heard + timeout / 2)
     }
 
-    /// A ping was answered. Returns how long that took, for `Node::ponged`, unless the ping may
+    /// Notes a pong, and returns its round trip for `Node::ponged`. Returns `None` if the ping may
     /// have waited behind entries or a snapshot.
     pub fn ponged(&mut self, purpose: Purpose, now: Instant) -> Option<Duration> {
         let measuring =

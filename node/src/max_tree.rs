@@ -14,9 +14,9 @@ struct Node<K, V> {
     key: K,
     value: V,
     priority: u64,
-    /// Of this node and all below it.
+    /// The greatest value in this node and its subtrees.
     greatest: V,
-    /// The smaller keys, and the greater ones.
+    /// The subtrees with the smaller and with the greater keys.
     children: [MaxTree<K, V>; 2],
 }
 
@@ -116,7 +116,7 @@ impl<K: Ord, V: Ord + Clone> MaxTree<K, V> {
 }
 
 impl<K, V: Ord + Clone> Node<K, V> {
-    /// The tree with this root, whose children have changed.
+    /// Makes this node the root of a tree, and recomputes `greatest` from its children.
     fn tree(mut self: Box<Self>) -> MaxTree<K, V> {
         let below = self.children.iter().filter_map(|child| Some(&child.0.as_ref()?.greatest));
         self.greatest = below.fold(&self.value, Ord::max).clone();

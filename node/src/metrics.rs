@@ -35,7 +35,7 @@ impl Metrics {
         self.0.register(name, help, ConstGauge::new(value));
     }
 
-    /// The name gets the suffix `_total`.
+    /// Adds a counter, whose name gets the suffix `_total`.
     pub fn counter<N: EncodeCounterValue + fmt::Debug + Send + Sync + 'static>(
         &mut self,
         name: &str,
@@ -53,7 +53,7 @@ impl Metrics {
         );
     }
 
-    /// Gauges, in seconds.
+    /// Adds a labelled gauge of durations, in seconds.
     pub fn times(
         &mut self,
         name: &str,
@@ -105,7 +105,7 @@ impl<M: EncodeMetric + TypedMetric> EncodeMetric for Samples<M> {
     }
 }
 
-/// Buckets, and the unit of their numbers: microseconds are 1e-6.
+/// A histogram to export, with the factor that converts its numbers: 1e-6 for microseconds.
 #[derive(Debug)]
 struct Histogram(Buckets, f64);
 
@@ -130,7 +130,7 @@ impl EncodeMetric for Histogram {
 }
 
 impl Node {
-    /// Adds everything that the node itself knows.
+    /// Adds the node's own metrics. The server adds those of its sockets and process.
     pub fn add_metrics(&self, metrics: &mut Metrics) {
         let Node { state, replica, requests, counters, .. } = self;
         let raft = &replica.raft;

@@ -19,7 +19,7 @@ use crate::state::members::Members;
 use crate::state::snapshot::{Loading, SliceStatus, StateEncoder};
 use crate::state::{Applied, State};
 
-/// The state after the last entry of a log, or that of a backup.
+/// The remaining state of a lost cluster, read from one member's directory or from a backup.
 pub struct Survivor {
     pub state: State,
     hard_state: HardState,
@@ -28,6 +28,10 @@ pub struct Survivor {
 impl Survivor {
     /// Reads the directory of a stopped node. All entries count as committed: the lost members may
     /// have acknowledged them. `applied` is called after each entry that is not in its snapshot.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file is damaged or cannot be read, or if the data needs a newer program.
     pub fn read(
         mut disk: impl Disk + 'static,
         identity: &Identity,
@@ -53,6 +57,10 @@ impl Survivor {
     }
 
     /// Reads a backup. `progress` gets the number of bytes that were read so far.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be read, is not a backup, or is damaged or incomplete.
     pub fn restored(
         file: impl Read,
         progress: impl FnMut(u64),
@@ -67,17 +75,21 @@ impl Survivor {
         Ok((Survivor { state, hard_state: HardState::default() }, summary))
     }
 
-    /// Whether it can hold data: its cluster was complete once, or it was restored and has never
-    /// run.
+    /// Returns whether the state may hold data, because its cluster has formed or it comes from a
+    /// backup.
     pub fn has_data(&self) -> bool {
         self.state.members.formed()
             || 0 < self.state.keyspace.key_count()
             || !self.state.users.is_empty()
     }
 
-    /// Replaces everything in the directory. `new` names one member, this one. Returns the last
-    /// entry that the new cluster has. `progress` gets the number of bytes that were written so
-    /// far, and an estimate of all.
+    /// Replaces the directory with that of a new cluster, whose only member is `new`. Returns the
+    /// last entry of that cluster. `progress` gets the bytes written so far, and an estimate of the
+    /// total.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be written or synced.
     pub fn found_cluster(
         self,
         disk: &mut dyn Disk,

@@ -24,30 +24,35 @@ use crate::state::{State, payload};
 use crate::status::ProcessStatus;
 use crate::work::WorkMeter;
 
+/// One replica of the store, without sockets or a clock. It joins the replicated `State`, the
+/// `Replica` that agrees with its peers on the log, and the pending `Requests` of clients.
 pub struct Node {
     pub(crate) state: State,
     pub replica: Replica,
     pub requests: Requests,
     /// The term in which this node leads, as its clients know it.
     leading: Option<Term>,
+    /// The facts that the last events have reported, so that only changes are logged.
     reported: Report,
-    /// A stop waits for the next leader until then.
+    /// The time until which a stopping node waits for another leader to take over.
     stop_at_us: Option<u64>,
     pub counters: Counters,
-    /// Entries up to here are committed and saved.
+    /// The last entry that may be applied, because it is both committed and saved.
     pub(crate) apply_until: Index,
-    /// The work of applying entries, and that of answering reads, with this turn's allowances.
+    /// The work spent on applying entries, with this turn's allowance.
     pub(crate) applying: WorkMeter,
+    /// The work spent on answering reads, with this turn's allowance.
     pub(crate) answering: WorkMeter,
     /// Facts about the process, which the server keeps up to date for the status.
     pub process: ProcessStatus,
-    /// A peer has said that this node is no member any more.
+    /// Whether a peer has said that this node is no longer a member.
     pub(crate) is_told_of_removal: bool,
     pub(crate) foreign_peers: ForeignPeers,
     /// The message for clients, once a peer has shown that this directory is an old copy.
     pub(crate) old_copy: Option<String>,
 }
 
+/// The facts about a node whose changes are logged as events.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Report {
     role: RoleName,
@@ -58,8 +63,13 @@ struct Report {
 }
 
 impl Node {
-    /// Starts from what `Store::open` returned. The first turn applies the entries known to be
-    /// committed.
+    /// Creates a node from the result of `Store::open`. The first turn applies the entries that are
+    /// known to be committed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the snapshot, the roster or an entry cannot be read, if the cluster's level is too
+    /// high for this program, or if the disk fails.
     pub fn new(
         config: NodeConfig,
         mut recovered: Recovered,
@@ -70,11 +80,13 @@ impl Node {
         let roster = Roster::decode(&store.promised().roster).ok_or(OpenError::Promised)?;
         TooOld::check(&roster.level, config.level_max)?;
         if floor.is_none() {
-            // it was applied before
+            // The roster was made from an applied state, so its entries are committed.
             recovered.commit_index = recovered.commit_index.max(roster.index);
         }
         let mut state = load(&mut store, config.level_max)?.bounded(config.bounds);
         let applied = state.last_applied().index;
+        // Memberships and announced disks count as soon as they are in the log, so collect those
+        // that the snapshot lacks.
         let mut memberships = Vec::new();
         for meta in recovered
             .entries
@@ -86,7 +98,8 @@ impl Node {
                 members.map_err(|error| NodeError::Command { index: meta.index, error })?;
             memberships.push((meta.index, membership_of(&members)));
             if state.members.count() == 0 {
-                // the first ones: this node needs their addresses before it has applied anything
+                // These are the first members. The node needs their addresses before it has applied
+                // anything.
                 state.members.set(members);
             }
         }
@@ -145,8 +158,8 @@ impl Node {
         ticks > self.replica.config.heartbeat_ticks
     }
 
-    /// `ticks` have passed. After a gap this may be more than one; pass in all received messages
-    /// first.
+    /// Advances all timers by `ticks`, and does the periodic work. After a pause of the process,
+    /// pass in all received messages first, or an unread heartbeat could cause an election.
     pub fn tick(&mut self, ticks: u32, now_us: u64) {
         self.replica.tick(ticks, now_us);
         self.replica.consider_succession(ticks, self.state.keyspace.data_bytes());
@@ -177,17 +190,17 @@ impl Node {
         let is_cut_off = self.is_cut_off();
         self.replica.snapshot_handler().report_lag(is_cut_off);
         if is_cut_off {
-            // their clients go to another node
+            // Answer all watches, so that their clients move to a node that hears of changes.
             self.requests.watches.wake(self.requests.watches.unchanged_where(|_, _| true));
         }
     }
 
-    /// Less than a tick may have passed.
+    /// Updates the node's monotonic time, for timers that are shorter than a tick.
     pub(crate) fn pass_time(&mut self, now_us: u64) {
         self.replica.pass_time(now_us);
     }
 
-    /// When the next turn is due at the latest, apart from ticks. The time may be in the past.
+    /// Returns the time at which the next turn is due, apart from ticks. It may be in the past.
     pub fn next_turn_us(&self) -> Option<u64> {
         if self.has_work() || self.replica.bookkeeping.wants_turn {
             Some(0)
@@ -201,15 +214,20 @@ impl Node {
         }
     }
 
-    /// Group commit: how long to wait for more writes before the next `drive`. `None`: no more are
-    /// expected.
+    /// Returns how long to wait for more writes before the next `drive`, so that they share one
+    /// sync (group commit). Returns `None` if no more are expected.
     pub fn gather_us(&self) -> Option<u64> {
         self.replica.expects_more_writes().then(|| self.replica.gather_us())
     }
 
-    /// A peer has greeted, whichever side dialled. `Err`: close the connection, and send the
-    /// refusal if the peer dialled. Call it only after the first turn has applied the committed
-    /// part of the log.
+    /// Accepts the greeting of a peer, whichever side dialled. Call it only after the first turn
+    /// has applied the committed part of the log.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the peer is too old for the cluster's level, is not a member, or contradicts what
+    /// the log says about its disk; or if this node is an old copy. Then close the connection, and
+    /// send the refusal if the peer dialled.
     pub fn greeted(&mut self, hello: &PeerHello) -> Result<(), Refused> {
         self.check_own_age(hello)?;
         let ClusterLevel { level, version, .. } = self.level();
@@ -239,8 +257,8 @@ impl Node {
 
     // Effects of inputs.
 
-    /// Call it after every input to raft. An election may have appended an entry that must be
-    /// encoded; leadership may be lost.
+    /// Reacts to a new role or leader: encodes a new leader's first entry, and answers the requests
+    /// that a former leader can no longer finish. Call it after every input to raft.
     pub(crate) fn role_may_have_changed(&mut self) {
         self.replica.encode_first_entry();
         let raft = &self.replica.raft;
@@ -270,6 +288,7 @@ impl Node {
         self.report();
     }
 
+    /// Logs and counts the changes of role, term and leader since the last call.
     pub(crate) fn report(&mut self) {
         let raft = &self.replica.raft;
         let formed = self.state.members.formed();
@@ -311,19 +330,21 @@ impl Node {
 
     // Queries.
 
-    /// The members. While this node refills, its state may have older ones, or none.
+    /// Returns the newest members that this node knows. While it refills its log they come from the
+    /// roster, because its state may have older members, or none.
     pub fn members(&self) -> &Members {
         self.replica.announcements.known(&self.state.members)
     }
 
-    /// The id of a member is the index of the entry that added it.
+    /// Returns whether the state shows that this node was removed. The id of a member is the index
+    /// of the entry that added it, which tells a removed member from one that is not added yet.
     fn has_applied_own_removal(&self) -> bool {
         let me = self.replica.id();
         !self.members().contains(me) && me.0 <= self.state.last_applied().index.0
     }
 
-    /// The reply of a node that knows of its removal. It serves nothing, since it will never hear
-    /// that a user has lost a role. Neither does an old copy.
+    /// Returns the reply to every request if this node was removed, or runs on an old copy of its
+    /// data. Such a node must serve nothing, since it would never hear that a user has lost a role.
     pub(crate) fn refusal_if_excluded(&self) -> Option<Reply> {
         if let Some(message) = self.old_copy.clone() {
             return Some(Reply::Unavailable { message });
@@ -336,12 +357,12 @@ impl Node {
         })
     }
 
-    /// The level of the cluster, likewise.
+    /// Returns the newest level of the cluster that this node knows, from its roster or its state.
     pub(crate) fn level(&self) -> &ClusterLevel {
         self.replica.announcements.newer_roster().map_or(&self.state.level, |roster| &roster.level)
     }
 
-    /// Events since the last call.
+    /// Removes and returns the events that are waiting to be logged.
     pub fn take_events(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.replica.events)
     }
@@ -405,7 +426,12 @@ impl Node {
             .collect()
     }
 
-    /// The answer to a machine that wants to become the member of this name.
+    /// Invites a machine that wants to become the member `name`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is no such member, if that member has joined before with another disk, or if
+    /// this node cannot tell because it has just joined or the cluster has never formed.
     pub fn invite(&self, name: &str) -> Result<Invitation, Refused> {
         let members = self.members();
         let cluster_id = self.replica.config.identity.cluster_id;
@@ -504,8 +530,8 @@ impl Node {
         self.replica.raft.leader()
     }
 
-    /// By how much slow disks and links have raised the election timeout. Add it to fixed limits
-    /// that should leave a slow cluster the time to answer.
+    /// Returns by how much slow disks and links have raised the election timeout. Add this to fixed
+    /// timeouts that should leave a slow cluster enough time to answer.
     pub fn extra_timeout_us(&self) -> u64 {
         self.replica.election_us() - self.replica.config.election_us_min()
     }
@@ -518,7 +544,8 @@ impl Node {
         &self.state
     }
 
-    /// About the memory of keys and history, which an unfinished snapshot may keep alive.
+    /// Estimates the memory of keys and history, including changes that an unfinished snapshot
+    /// keeps alive.
     pub fn state_bytes(&self) -> u64 {
         let keyspace = &self.state.keyspace;
         keyspace.data_bytes()

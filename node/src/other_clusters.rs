@@ -14,7 +14,8 @@ use crate::limits::FOREIGN_PEER_US;
 use crate::node::Node;
 use crate::replica::announcements::remembers_start;
 
-/// `NAME=HOST:PORT` of each, and until when it is reported.
+/// The nodes of other clusters that this node has met, as `NAME=HOST:PORT`, and until when each is
+/// reported.
 #[derive(Default)]
 pub(crate) struct ForeignPeers(BTreeMap<String, u64>);
 
@@ -26,8 +27,8 @@ impl ForeignPeers {
 }
 
 impl Node {
-    /// `None`: this is one of the first members, and has not seen the cluster form. So it has no
-    /// acknowledged writes.
+    /// Returns the origin of this node's cluster. It is `None` on a first member that has not seen
+    /// the cluster form, and so has no acknowledged writes.
     pub fn known_origin(&self) -> Option<u64> {
         self.replica.announcements.origin(&self.state.members)
     }
@@ -42,7 +43,11 @@ impl Node {
         Err(Refused { reason: RefusedReason::WrongCluster, message })
     }
 
-    /// Refuses a dialling peer of another cluster. Call it before `greeted`.
+    /// Checks that a dialling peer belongs to this cluster. Call it before `greeted`.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `WrongCluster` if the peer has another cluster id or origin.
     pub fn check_peer(&mut self, cluster_id: ClusterId, hello: &PeerHello) -> Result<(), Refused> {
         let checked = self
             .check_cluster("node", cluster_id)
@@ -53,8 +58,9 @@ impl Node {
         checked
     }
 
-    /// A sole voter knows every member that its cluster ever had. If another one greets it, its
-    /// directory was put back to an earlier day. Call it once the peer is authenticated.
+    /// Fails if an authenticated peer's greeting shows that this node runs on an old copy of its
+    /// data. A sole voter knows every member that its cluster ever had, so an unknown one proves
+    /// that.
     pub(crate) fn check_own_age(&mut self, hello: &PeerHello) -> Result<(), Refused> {
         let members = self.members();
         let me = &self.replica.announcements.own;
@@ -77,14 +83,15 @@ impl Node {
         Err(Refused { reason: RefusedReason::WrongCluster, message })
     }
 
-    /// What this node adds when it refuses a peer.
+    /// Returns the identity that this node sends with a refusal, so that the peer can judge whether
+    /// to believe it.
     pub fn refuser(&self) -> Refuser {
         let PeerHello { node, starts, .. } = &self.replica.announcements.own;
         Refuser { node: *node, origin: self.known_origin(), starts: starts.clone() }
     }
 
-    /// The node at the address of `peer` refuses this one. Returns the refusal as it is to be
-    /// logged and acted on: what a stranger says about this node's data is left out.
+    /// Handles a refusal from the node at the address of `peer`. Returns it as it is to be logged
+    /// and acted on, without what a node of another cluster says about this node's data.
     pub fn refused(&mut self, peer: NodeId, refused: Refused, by: Option<&Refuser>) -> Refused {
         use RefusedReason::{Invited, NotAMember, OldCopy, Other, WrongCluster, WrongDisk};
         let is_own = by.is_some_and(|by| self.is_of_this_cluster(by));

@@ -20,20 +20,20 @@ pub trait Outbox {
     /// Sends buffered output now, because the node is about to wait for its disk, or has just done
     /// so.
     fn flush(&mut self);
-    /// Bytes that a reply to this client may have now. If this is less than `usize::MAX`, call
-    /// `Node::client_drained` when it has changed.
+    /// Returns the free capacity of a client's output buffer, in bytes. If this is less than
+    /// `usize::MAX`, call `Node::client_drained` when it has changed.
     fn room(&mut self, _client: ClientId) -> usize {
         usize::MAX
     }
-    /// The node has applied an entry, perhaps once more after a restart. `state` is the state after
-    /// it.
+    /// Observes an applied entry, and the state after it. After a restart, entries may be applied
+    /// again.
     fn applied(&mut self, _state: &State, _entry: &[u8], _applied: &Applied) {}
-    /// The entries of this pass are applied. Clients get their replies next, and a snapshot may
-    /// cover the entries.
+    /// Observes that this pass has applied all its entries. Clients get their replies next, and a
+    /// snapshot may cover the entries.
     fn all_applied(&mut self) {}
-    /// It is known what has become of a change, and its client is answered next. Only after
-    /// `Node::keep_audit`. Keep the record until it is written: while too many exist, the node
-    /// takes no more writes.
+    /// Takes the audit record of a change, just before its client is answered. It is called only
+    /// after `Node::keep_audit`. Keep the record until it is written, because the node refuses
+    /// writes while too many exist.
     fn audited(&mut self, _record: AuditRecord) {}
     /// Sends a reply, unless the client is gone.
     fn reply(&mut self, client: ClientId, request_id: u64, reply: &Reply);

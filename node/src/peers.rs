@@ -16,8 +16,12 @@ use crate::node::Node;
 use crate::replica::announcements::Location;
 
 impl Node {
-    /// Handles a frame from a greeted peer, which had been received at `now_us`. `Err`: close the
-    /// connection, and send the refusal.
+    /// Handles a frame from a greeted peer, which was received at `now_us`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the frame has an impossible term, or an entry that this version cannot read. Then
+    /// send the refusal, and close the connection.
     pub fn peer_frame(
         &mut self,
         from: NodeId,
@@ -56,7 +60,10 @@ impl Node {
     }
 
     /// Handles a Raft message from a greeted peer. `entries` are as in `PeerFrame::Raft`.
-    /// `Err`: an entry is invalid, and nothing has changed.
+    ///
+    /// # Errors
+    ///
+    /// Fails without any effect if an entry cannot be decoded.
     pub fn peer_message(
         &mut self,
         from: NodeId,
@@ -91,7 +98,7 @@ impl Node {
         Ok(())
     }
 
-    /// Takes the times in a heartbeat of the leader.
+    /// Adopts the cluster time and notes the wall time from a heartbeat of the leader.
     fn follow_clocks(&mut self, leader: NodeId, time_ms: u64, wall_ms: u64) {
         let replica = &mut self.replica;
         replica.follow_clock(time_ms);
@@ -102,6 +109,7 @@ impl Node {
         }
     }
 
+    /// Passes a message to raft, and stores the bytes of the entries that raft has accepted.
     fn step(&mut self, from: NodeId, message: Message, entries: &[CheckedEntry<'_>]) {
         let raft = &mut self.replica.raft;
         // Raft takes all entries from the first one that it does not have, or none. The bytes from
@@ -163,16 +171,17 @@ impl Node {
         }
     }
 
-    /// The process of a peer, which may be the leader, has ended: it closed the connection, and a
-    /// new dial was refused or reached a new incarnation.
+    /// Notes that the process of a peer has exited, which hastens the election if it was the
+    /// leader. The proof is a closed connection, and a new dial that was refused or reached a new
+    /// incarnation.
     pub fn leader_lost(&mut self, node: NodeId) {
         self.replica.timing.peer_ended(node);
         self.replica.raft.leader_lost(node);
         self.role_may_have_changed();
     }
 
-    /// A peer has accepted a connection from this node. If it has just started, it cannot serve
-    /// until it hears from the leader.
+    /// Notes that a peer has accepted a connection from this node. A leader sends heartbeats at
+    /// once, because a peer that has just started cannot serve without them.
     pub fn link_opened(&mut self, peer: NodeId, purpose: Purpose) {
         match purpose {
             Purpose::Control => self.replica.raft.send_heartbeats(),
@@ -181,8 +190,8 @@ impl Node {
         }
     }
 
-    /// This node has accepted a connection from a peer. Replies that the peer had for it while
-    /// there was none are lost.
+    /// Notes that this node has accepted a connection from a peer. Replies that the peer had for it
+    /// while there was none are lost.
     pub fn link_accepted(&mut self, peer: NodeId, purpose: Purpose) {
         match purpose {
             Purpose::Control => {}
@@ -191,7 +200,7 @@ impl Node {
         }
     }
 
-    /// A connection from this node has ended, or could not be opened.
+    /// Notes that a connection from this node has closed, or could not be opened.
     pub fn link_closed(&mut self, peer: NodeId, purpose: Purpose) {
         if purpose == Purpose::Entries {
             self.requests.forwarding.link_closed(peer);
@@ -199,8 +208,7 @@ impl Node {
         self.messages_lost(peer, purpose);
     }
 
-    /// Messages on this link may be lost: it was closed, could not be opened, or had no room for
-    /// one.
+    /// Notes that messages to a peer may be lost, because the link was down or its buffer was full.
     pub fn messages_lost(&mut self, peer: NodeId, purpose: Purpose) {
         if purpose == Purpose::Entries {
             self.replica.raft.peer_unreachable(peer);
@@ -208,8 +216,8 @@ impl Node {
         }
     }
 
-    /// Part of a long frame from a peer has arrived. Over a slow link the whole frame may take
-    /// longer than an election timeout.
+    /// Counts part of a long frame as a sign that the peer is alive. Over a slow link the whole
+    /// frame may take longer than an election timeout.
     pub fn part_arrived(&mut self, peer: NodeId, purpose: Purpose) {
         if purpose == Purpose::Snapshot {
             self.replica.snapshots.receiver.progress(peer, self.replica.clock.now_us);
@@ -219,7 +227,7 @@ impl Node {
         }
     }
 
-    /// A peer has sent a receipt for part of a long frame.
+    /// Counts a peer's receipt for part of a long frame as progress.
     pub fn part_delivered(&mut self, peer: NodeId, purpose: Purpose) {
         if purpose != Purpose::Control {
             self.replica.snapshot_handler().prolong_catch_up(peer);
@@ -227,14 +235,14 @@ impl Node {
         }
     }
 
-    /// What this node says in a pong to this peer.
+    /// Returns the measurements that this node sends to `to` in a pong.
     pub fn timings(&self, to: NodeId) -> Timings {
         let replica = &self.replica;
         let wall_ms = replica.announcements.has_details(to).then(|| replica.own_wall_ms());
         replica.timing.own(replica.history.own, wall_ms)
     }
 
-    /// A peer has answered a ping after the time that `PeerLinks::ponged` has returned.
+    /// Records a peer's pong. `took` is the time that `PeerLinks::ponged` has returned.
     pub fn ponged(&mut self, peer: NodeId, took: Duration, timings: Timings, now_us: u64) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.replica.timing.ponged(peer, took_us, timings, now_us);
@@ -248,8 +256,13 @@ impl Node {
         Duration::from_micros(self.replica.peer_timeout_us(peer))
     }
 
-    /// Whether the holder of a certificate for `name` may greet as `node`. `is_node`: the
-    /// operator's rule says that the certificate is one of a node.
+    /// Checks that the holder of a certificate for `name` may greet as `node`. `is_node` says
+    /// whether the operator's rule marks the certificate as that of a node.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message for the peer if no known member has that name, and the name was removed or
+    /// is not marked as a node's.
     pub fn check_peer_name(&self, node: NodeId, name: &str, is_node: bool) -> Result<(), String> {
         let members = self.members();
         // The id of a member is the index of the entry that added it. `greeted` refuses those that

@@ -49,6 +49,7 @@ use crate::outbox::Outbox;
 use crate::state::members::{Members, membership_of};
 use crate::state::{Applied, Change, State};
 
+/// One member of a Raft group: the algorithm, its files, and what it knows about its peers.
 pub struct Replica {
     pub(crate) config: NodeConfig,
     pub(crate) raft: Raft,
@@ -62,11 +63,12 @@ pub struct Replica {
     pub(crate) bookkeeping: Bookkeeping,
     pub(crate) peer_reads: PeerReads,
     pub(crate) snapshots: Snapshots,
-    /// `None`: the disk has plenty of room, or does not tell.
+    /// The last measurement of a nearly full disk. `None` if there is plenty of space, or it is
+    /// unknown.
     space: Option<Space>,
     files_measured_us: u64,
     succession: Succession,
-    /// As in the last event.
+    /// Whether the last event has reported the disk as full.
     disk_full: bool,
     /// Ticks since the last save began or ended. `None` until the first tick after that.
     idle_ticks: Option<u32>,
@@ -77,18 +79,21 @@ pub struct Replica {
     /// The last entry in which this leader has raised the level.
     level_raised: EntryId,
     pub(crate) history: HistoryFit,
-    /// The commit index that this leader has last seen, since when, and when to tell the others.
+    /// The commit index that this leader has last seen.
     committed: Index,
+    /// The time at which `committed` last advanced.
     committed_us: u64,
+    /// The time at which followers are sent the commit index, unless an append has carried it by
+    /// then.
     pub(crate) tell_commit_at_us: Option<u64>,
-    /// At least one tick has passed since the last `maintain`.
+    /// Whether a tick has passed since the last `maintain`.
     ticked: bool,
     pub(crate) events: Vec<Event>,
     pub(crate) coverage: CoverageMarks,
 }
 
 impl Replica {
-    /// `state` is the state in the node's snapshot.
+    /// Creates a replica from its recovered log. `state` is the state in the node's snapshot.
     pub(crate) fn new(
         config: NodeConfig,
         recovered: Recovered,
@@ -178,7 +183,7 @@ impl Replica {
         self.ticked = true;
     }
 
-    /// Time has passed, perhaps less than a tick.
+    /// Updates the monotonic time, and sends the commit index if that is due.
     pub(crate) fn pass_time(&mut self, now_us: u64) {
         self.clock.read(now_us);
         if self.tell_commit_at_us.take_if(|at_us| *at_us <= now_us).is_some() {
@@ -198,8 +203,8 @@ impl Replica {
 
     // The log.
 
-    /// Logs an entry without effects of its own if a lease is due and no other entry is on its way:
-    /// leases end with entries.
+    /// Appends an otherwise empty entry if a lease is due to expire and no other entry is on its
+    /// way. Leases expire only when an entry is applied.
     pub(crate) fn end_leases(&mut self, state: &State) {
         let leases = &state.keyspace.leases;
         let now_ms = self.clock.now_ms();
@@ -336,8 +341,8 @@ impl Replica {
         self.store.evict(sent.fold(applied, Index::min));
     }
 
-    /// The log has changed which disks members use, that of `node` among others. Greeted peers with
-    /// another disk are refused from now on.
+    /// Reacts to a change of the disk ids in the log, and refuses the peer `node` if it has greeted
+    /// with another disk.
     pub(crate) fn disks_changed(&mut self, members: &Members, node: Option<NodeId>) {
         self.raft.require_every_vote(!self.announcements.knows_every_disk(members));
         if let Some(node) = node
@@ -347,7 +352,7 @@ impl Replica {
         }
     }
 
-    /// The last entry in the state. Raft learns it only after the whole batch.
+    /// Returns the index of the last applied entry. Raft learns it only at the end of a pass.
     fn applied_index(&self) -> Index {
         self.raft.applied_index().max(self.announcements.applied_index)
     }
@@ -420,8 +425,8 @@ impl Replica {
         self.raft.is_leader() && !self.raft.has_outstanding_save() && self.last_batch_count > 1
     }
 
-    /// If this leader has some writes, but fewer than its last save had: half the time of that
-    /// save. Otherwise 0.
+    /// Returns how long this leader should wait for more writes before it saves. That is half the
+    /// time of the last save if it has some writes but fewer than then, and otherwise 0.
     pub fn gather_us(&self) -> u64 {
         let count = self.raft.log().last_index().next().0 - self.raft.log().first_unsaved().0;
         let is_short = self.expects_more_writes() && (1..self.last_batch_count).contains(&count);
@@ -430,7 +435,7 @@ impl Replica {
 
     // Peers.
 
-    /// A peer has greeted, whichever side dialled.
+    /// Checks the greeting of a peer against the log, and remembers it if the peer is accepted.
     pub(crate) fn greeted(&mut self, members: &Members, hello: &PeerHello) -> Result<(), Refused> {
         let me = self.id();
         // First, because a wiped node that was initialised anew has the first ids of all members.
@@ -525,8 +530,8 @@ impl Replica {
         }
     }
 
-    /// Logs that all members refuse the start that has greeted. If the log takes no entry now, the
-    /// peer greets again.
+    /// Appends an entry by which all members refuse the process that has sent this greeting. If the
+    /// log is busy, the peer's next greeting tries again.
     fn refuse_start(&mut self, members: &Members, hello: &PeerHello) {
         let Some(known) =
             self.announcements.announcing.get(&hello.node).or(members.announced(hello.node))

@@ -39,7 +39,12 @@ use crate::state::members::Members;
 use crate::work::REQUEST_WORK;
 
 impl Node {
-    /// A client has greeted. It may name the cluster that it expects.
+    /// Accepts the greeting of a client, which may name the cluster that it expects.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client expects another cluster, if this node runs on an old copy of its data,
+    /// or if [`Node::identify`] refuses the credentials.
     pub fn client_greeted(
         &mut self,
         client: ClientId,
@@ -94,6 +99,7 @@ impl Node {
             self.replica.peer_reads.client_asked(id.received_us);
         }
         let answer = match request {
+            // Monitoring must work on an overloaded or excluded node, too.
             Request::Status | Request::Members => self.serve(id, request),
             _ if let Some(refusal) = self.refusal(&request, has_room) => Some((id, refusal)),
             Request::Write { command } if self.must_queue(&id) => {
@@ -120,7 +126,7 @@ impl Node {
         }
     }
 
-    /// The reply if this node cannot accept the request.
+    /// Returns a refusal if the request is invalid, or this node cannot accept it now.
     fn refusal(&self, request: &Request<'_>, has_room: bool) -> Option<Reply> {
         if let Err(reason) = request.validate() {
             return Some(Reply::Rejected { reason });
@@ -174,8 +180,8 @@ impl Node {
         Some(refusal)
     }
 
-    /// A turn of the event loop has taken `took_us`, and ends now. Resumes queued writes, and the
-    /// reads of users who had used their share of it.
+    /// Ends a turn of the event loop that has taken `took_us`. Resumes queued writes, and the reads
+    /// of users who had used up their share of the turn.
     pub fn end_turn(&mut self, took_us: u64, now_us: u64) {
         self.allow_work(self.replica.config.bounds.turn_work_max);
         self.requests.shares.end_turn(took_us, now_us);
@@ -197,7 +203,8 @@ impl Node {
         self.start_queued_writes();
     }
 
-    /// Whether the leader may have committed more than this node has applied, for some time.
+    /// Returns whether this node has no leader, or has lagged behind the leader's commits for a
+    /// while.
     pub(crate) fn is_behind(&self) -> bool {
         let age_ms = self.requests.staleness.ms(self.replica.clock.now_us);
         self.replica.raft.leader().is_none()
@@ -208,7 +215,7 @@ impl Node {
         limits::BEHIND_MS + self.extra_timeout_us() / 1_000
     }
 
-    /// Whether that has lasted for longer than an election usually does.
+    /// Returns whether the state has been out of date for longer than an election usually takes.
     pub(crate) fn is_cut_off(&self) -> bool {
         let now_us = self.replica.clock.now_us;
         self.requests
@@ -218,12 +225,12 @@ impl Node {
             > self.behind_ms()
     }
 
-    /// The client has read its output, so parked replies may fit now.
+    /// Retries the parked reads of a client whose output buffer has drained.
     pub fn client_drained(&mut self, client: ClientId) {
         self.requests.reads.unpark(client);
     }
 
-    /// The client has disconnected: drops its scans and pending requests.
+    /// Drops the scans and pending requests of a client that has disconnected.
     pub fn client_gone(&mut self, client: ClientId) {
         if !self.requests.callers.remove(client) {
             return;
@@ -243,7 +250,7 @@ impl Node {
             && self.replica.raft.leader().is_none_or(|leader| leader == self.replica.id())
     }
 
-    /// For the greeting of a client.
+    /// Returns the cluster's origin for the greeting of a client, or the reason why it is unknown.
     pub(crate) fn origin(&self) -> Origin {
         if self.members().formed()
             && let Some(origin) = self.members().origin()
@@ -259,6 +266,7 @@ impl Node {
         }
     }
 
+    /// Makes the reply of a node whose cluster has not formed yet, or whose peers refuse it.
     fn cannot_serve(&self) -> Reply {
         if let Some(message) = self.replica.announcements.refused.clone() {
             return Reply::Unavailable { message };
@@ -284,10 +292,10 @@ fn not_leader(raft: &Raft, members: &Members) -> Reply {
     Reply::NotLeader { leader, client_addr: client_addr.to_owned() }
 }
 
-/// What a pending request holds, and how many bytes of it.
+/// Returns the quota that a pending request counts against, and its size in bytes.
 fn memory_of(request: &Request<'_>) -> (Resource, usize) {
     match request {
-        // its keys are also in a tree
+        // The keys of a watch are stored twice: in the request, and in a search tree.
         Request::Read(Query::Events(_) | Query::WaitLock { .. }) => {
             (Resource::Watches, 2 * request.content_len())
         }

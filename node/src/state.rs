@@ -16,7 +16,7 @@ pub(crate) mod locks; // named locks and their queues
 pub(crate) mod map; // the ordered map of keys
 mod member_change; // the members after a change
 pub(crate) mod members; // members, and what they have announced
-pub(crate) mod sessions; // makes a repeated call run only once
+pub(crate) mod sessions; // makes a repeated write run only once
 pub(crate) mod snapshot; // conversion to and from the content of a snapshot
 pub(crate) mod users; // users and their roles
 pub(crate) mod views; // a map as of one position, read in slices
@@ -36,6 +36,7 @@ use crate::error::NodeError;
 use crate::limits::{Bounds, FREED_KEYS_PER_TICK};
 use crate::work::{CHANGE_WORK, STEP_WORK};
 
+/// The state machine that the log builds: keys, sessions, members, users and the level.
 #[derive(Default)]
 pub struct State {
     pub(crate) keyspace: Keyspace,
@@ -49,10 +50,10 @@ pub struct State {
     retired: Option<Keyspace>,
 }
 
-/// How far an entry has come that needs more than one turn.
+/// The progress of an entry that needs more than one turn.
 #[derive(Clone, Copy, Debug)]
 enum Partial {
-    /// Leases end. The command has not run yet.
+    /// The keys of expired leases are being deleted. The entry's command has not run yet.
     Begun,
     /// The history is being trimmed.
     Trimming,
@@ -84,23 +85,25 @@ pub enum Change {
     Write(WriteId, WriteResult),
 }
 
+/// The result of applying the entry of a client's write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WriteResult {
+    /// The write has run now.
     Executed(Written),
-    /// It had run before, with this result.
+    /// The write is a retry. It has run before, with this result.
     Repeated(Written),
-    /// A client has claimed a key for its cache, so it did not run. The same call may run later.
+    /// The write did not run, because a client caches one of its keys. A retry may run later.
     Cached,
-    /// Its session was evicted, so it did not run.
+    /// The write did not run, because its session was evicted.
     SessionExpired,
-    /// Its number was answered long ago, or is too far ahead, or its session is another user's, so
-    /// it did not run.
+    /// The write did not run, because its sequence number is too old or too far ahead, or its
+    /// session belongs to another user.
     OutOfWindow,
 }
 
 impl State {
-    /// Continues at a position that is above all positions and versions so far. Sessions, locks and
-    /// the claims of caches end.
+    /// Moves a restored state to `position`, which must be above all positions and versions so far.
+    /// Sessions, locks and the claims of caches are dropped.
     pub fn renumber(&mut self, position: Index) {
         self.keyspace.renumber(position);
         // Sessions of the old cluster are refused. Those of new clients are born at `position` or
@@ -110,12 +113,12 @@ impl State {
         self.keyspace.history = self.keyspace.history.restarted(position);
     }
 
-    /// The last applied entry.
+    /// Returns the position and cluster time of the last applied entry.
     pub(crate) fn moment(&self) -> Moment {
         Moment { position: self.position.last.index, time_ms: self.position.time_ms }
     }
 
-    /// With these limits.
+    /// Applies the configured limits to the keyspace and the session table.
     pub(crate) fn bounded(self, bounds: Bounds) -> State {
         let keyspace = self.keyspace.bounded(self.position.last.index, bounds);
         State { keyspace, sessions: self.sessions.bounded(bounds), ..self }
@@ -138,7 +141,7 @@ impl State {
         self.retired.take_if(|retired| !retired.drop_some(FREED_KEYS_PER_TICK));
     }
 
-    /// Fails once a read has found that memory has changed by itself. Call it before anything that
+    /// Fails if a read has found a key or value corrupted in memory. Call it before anything that
     /// was read leaves the node.
     pub(crate) fn check_memory(&self) -> Result<(), NodeError> {
         if self.keyspace.is_rotten() { Err(NodeError::Memory) } else { Ok(()) }
@@ -230,15 +233,15 @@ impl State {
         Ok(Some(Applied { entry, change }))
     }
 
-    /// Whether the call would run, but a client has claimed a key for its cache.
+    /// Returns whether a write that would otherwise run is blocked by the cache of a client.
     fn is_cached(&self, user: &str, write_id: &WriteId, op: &DecodedOp<'_>) -> bool {
         let claims = self.keyspace.locks.caches.against(op);
         self.keyspace.work.add(STEP_WORK * claims.len());
         !claims.is_empty() && self.sessions.check(user, write_id) == Admission::Run
     }
 
-    /// A chosen id can get another owner after the leader has checked the write, so it is checked
-    /// again here.
+    /// Returns whether an operation uses a lease of another user, by an id that a client has
+    /// chosen. Such an id can get a new owner after the leader has authorized the write.
     fn uses_foreign_lease(&self, user: &str, op: &DecodedOp<'_>) -> bool {
         let is_foreign = |lease: wire::LeaseId| {
             let holder = self.keyspace.leases.holder(lease).filter(|_| lease.position().is_none());
@@ -249,7 +252,8 @@ impl State {
             && !self.users.get(user).is_some_and(users::is_admin)
     }
 
-    /// Runs a call, unless its session forbids that. `None`: it is unfinished; call it again.
+    /// Executes a write, unless its session shows that it must not run. Returns `None` if the
+    /// turn's allowance is spent; the next call then continues the write.
     fn run_call(
         &mut self,
         index: Index,
@@ -331,12 +335,16 @@ impl State {
         self.position.time_ms
     }
 
-    /// The last applied entry, and a digest of the state, equal on every node.
+    /// Returns the last applied entry and a digest of the state, which is equal on every node.
+    ///
+    /// # Panics
+    ///
+    /// Panics while the state [is partial](State::is_partial).
     pub fn digest(&self) -> (EntryId, u64) {
         (self.last_applied(), self.content_digest())
     }
 
-    /// Covers everything that decides what a write does, the users, and the history.
+    /// Returns a digest of keys, leases, locks, sessions, users and the history.
     pub(crate) fn content_digest(&self) -> u64 {
         self.digest_with(self.keyspace.history.digest())
     }
@@ -357,17 +365,30 @@ impl State {
         }
     }
 
+    /// Returns the record of a key, if it exists.
+    ///
+    /// # Panics
+    ///
+    /// Panics while the state [is partial](State::is_partial).
     pub fn get(&self, key: &[u8]) -> Option<KeyRecord> {
         self.keyspace.get(key, self.time_ms())
     }
 
-    /// All leases, by id.
+    /// Returns all leases, ordered by id.
+    ///
+    /// # Panics
+    ///
+    /// Panics while the state [is partial](State::is_partial).
     pub fn leases(&self) -> Vec<LeaseStatus> {
         self.keyspace.assert_between_entries();
         self.keyspace.leases.list(0, usize::MAX, self.time_ms()).0
     }
 
-    /// The claims of all locks, by name, those of a lock in order.
+    /// Returns the claims of all locks, ordered by name and then by their place in the queue.
+    ///
+    /// # Panics
+    ///
+    /// Panics while the state [is partial](State::is_partial).
     pub fn claims(&self) -> Vec<LockClaim> {
         self.keyspace.claims(locks::ClaimId::default(), self.time_ms()).collect()
     }

@@ -27,7 +27,7 @@ pub struct ProcessStatus {
 }
 
 impl Node {
-    /// What is wrong with this node, as far as it can tell alone.
+    /// Returns the problems that this node can diagnose without asking the others.
     pub fn findings(&self, now_s: u64) -> Vec<Finding> {
         findings(
             &self.status(),

@@ -4,21 +4,22 @@
 use crate::error::NodeError;
 use crate::node::Node;
 
-/// What surrounds a node during a turn: sockets and a clock in the server, events in the simulator.
+/// The surroundings of a node during a turn: sockets and a clock in the server, or events in the
+/// simulator.
 pub trait Environment {
     type Error: From<NodeError>;
 
     fn node(&mut self) -> &mut Node;
-    /// Monotonic time.
+    /// Returns the monotonic time.
     fn now_us(&self) -> u64;
-    /// Wall time at that moment, since 1970.
+    /// Returns the wall-clock time since 1970, read at the same moment as `now_us`.
     fn wall_us(&self) -> u64;
     /// Ticks that have passed since the last call.
     fn take_ticks(&mut self) -> u32;
     /// Passes the messages of peers to the node.
     fn read_peers(&mut self);
-    /// This process has been paused, or has waited for a slow sync: reads everything that peers
-    /// have sent meanwhile.
+    /// Reads everything that peers have sent while this process was paused, or waited for a slow
+    /// sync. An error ends the turn.
     fn catch_up(&mut self) -> Result<(), Self::Error>;
     /// Passes the requests of clients to the node.
     fn read_clients(&mut self) -> Result<(), Self::Error>;
@@ -36,6 +37,11 @@ pub trait Environment {
 
 /// Runs one turn. The next is due when an input arrives, at the next tick, or at
 /// `Node::next_turn_us`.
+///
+/// # Errors
+///
+/// Passes on the errors of `Node::drive`, `Node::maintain` and the environment. The node must then
+/// stop.
 pub fn turn<E: Environment>(environment: &mut E) -> Result<(), E::Error> {
     let began_us = environment.now_us();
     read_wall_clock(environment);
@@ -62,6 +68,10 @@ pub fn turn<E: Environment>(environment: &mut E) -> Result<(), E::Error> {
 
 /// Drives the node until it has no work left and no entry is half applied. For the start and the
 /// stop of a process, when there are no inputs.
+///
+/// # Errors
+///
+/// Fails in the same cases as `Node::drive`.
 pub fn finish_work(environment: &mut impl Environment) -> Result<(), NodeError> {
     read_wall_clock(environment);
     environment.node().allow_work(usize::MAX);

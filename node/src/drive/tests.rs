@@ -28,7 +28,7 @@ impl Outbox for Acknowledgements {
     fn reply(&mut self, _: ClientId, _: u64, _: &Reply) {}
 }
 
-/// The leader sends `count` entries, and says that all earlier ones are committed.
+/// Gives the follower an append of `count` entries, which also commits all earlier ones.
 fn receive(follower: &mut Member, count: usize) {
     let last = follower.node.raft().log().last();
     let (message, entries) =

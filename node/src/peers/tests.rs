@@ -210,7 +210,7 @@ fn a_term_that_no_cluster_reaches_is_refused_in_every_frame_and_changes_nothing(
     }
 }
 
-/// Such an entry would be committed later, and stop every node that has it.
+/// An unreadable entry must stay out of the log, because once committed it would stop every node.
 #[test]
 fn an_entry_that_this_version_cannot_read_is_not_appended() {
     let mut member = Member::new();

@@ -25,7 +25,8 @@ use crate::replica::roster::Roster;
 use crate::state::members::{Members, when_data_is_lost};
 use crate::state::payload;
 
-/// What peers check: the disk of a member, and the last start on it.
+/// The part of an announcement that greetings are checked against: a member's disk, and the last
+/// start on it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct AnnouncedDisk {
     pub(crate) node: NodeId,
@@ -33,9 +34,12 @@ pub(crate) struct AnnouncedDisk {
     pub(crate) start: Start,
 }
 
+/// The disks and addresses of the members, as this node knows them from greetings and from the log.
 pub(crate) struct Announcements {
+    /// This node's own greeting.
     pub(crate) own: PeerHello,
-    /// What this node knew before it lost entries, until it has them again.
+    /// The members that this node knew before it lost entries. `None` unless it is refilling its
+    /// log.
     pub(crate) roster: Option<Roster>,
     /// The last greeting of each peer.
     pub(crate) heard: BTreeMap<NodeId, PeerHello>,
@@ -45,20 +49,20 @@ pub(crate) struct Announcements {
     pub(crate) applied_index: Index,
     /// Disks in announcements that are not applied yet.
     in_log: BTreeMap<Index, AnnouncedDisk>,
-    /// Addresses for peers of later starts than those in the log.
+    /// The addresses of members that have restarted since their last announcement in the log.
     moved: BTreeMap<NodeId, Location>,
-    /// Why a peer refuses this node, since it has last accepted it.
+    /// The message with which a peer has refused this node, until a greeting succeeds again.
     pub(crate) refused: Option<String>,
-    /// The known addresses are due to be sent to all peers.
+    /// Whether the known addresses are due to be sent to all peers.
     has_new_addresses: bool,
     ticks_since_news: u32,
 }
 
-/// Where a member is since a start of its process.
+/// The address that a member has had since one start of its process.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Location {
     pub(crate) disk_id: DiskId,
-    /// Each disk counts its own starts.
+    /// The number of that start, counted separately for each disk.
     pub(crate) start_number: u32,
     pub(crate) peer_addr: String,
 }
@@ -118,15 +122,15 @@ impl Announcements {
         self.moved.get(&node).map_or(logged, |moved| &moved.peer_addr).to_owned()
     }
 
-    /// A member has greeted. If it has another disk than before, which can happen until the cluster
-    /// is formed, the address of the old disk is void.
+    /// Notes the address in a member's greeting. If the member has a new disk, which can happen
+    /// until the cluster is formed, the address of the old disk is forgotten.
     pub(crate) fn greeted_from(&mut self, members: &Members, hello: &PeerHello) {
         self.moved.retain(|node, moved| *node != hello.node || moved.disk_id == hello.disk_id);
         self.moved(members, hello.node, Location::of(hello));
     }
 
-    /// A member is at this address. A new member that has received nothing yet knows no members,
-    /// and believes every peer: it may be the only one that two others can reach.
+    /// Notes the address of a member, unless a newer one is known. A new member that has received
+    /// nothing yet believes every peer, because it may be the only node that two others can reach.
     pub(crate) fn moved(&mut self, members: &Members, node: NodeId, location: Location) {
         self.forget_logged(members);
         let is_newer = |known: &Location| {
@@ -148,9 +152,9 @@ impl Announcements {
         self.moved = moved;
     }
 
-    /// Whether the log has neither this start of the member nor a later one, and no other disk of
-    /// it. The address may be the one in the log: entries that this node has not applied yet may
-    /// name another one, at which the member was in between.
+    /// Returns whether a location is newer than the member's announcement in the log, and of the
+    /// same disk. The address itself may be unchanged, because unapplied entries may name another
+    /// one that the member had in between.
     fn is_new_address(&self, members: &Members, node: NodeId, location: &Location) -> bool {
         let members = self.known(members);
         let may_be_member = members.contains(node) || members.count() == 0;
@@ -162,10 +166,12 @@ impl Announcements {
             && self.disk_id(members, node).is_none_or(|disk_id| disk_id == location.disk_id)
     }
 
-    /// A leader logs new addresses. But it may not have been reached by a member that has moved, if
-    /// it has moved itself. And without a leader, members whose logs differ may have old addresses
-    /// of each other. So all members tell each other, once per election timeout, until there is a
-    /// leader and the log has all addresses.
+    /// Schedules an exchange of addresses once per election timeout, until there is a leader and
+    /// the log has all addresses.
+    ///
+    /// Usually the leader logs new addresses. But a member that has moved cannot reach a leader
+    /// that has moved, too. And without a leader, members whose logs differ may have old addresses
+    /// of each other.
     pub(crate) fn tick(
         &mut self,
         members: &Members,
@@ -254,8 +260,8 @@ impl Announcements {
                 && members.iter().all(|(node, ..)| self.disk_id(members, node).is_some()))
     }
 
-    /// The last entry of the log is now the one at `index`; `announced` is its announcement, if it
-    /// is one.
+    /// Notes that the log now ends at `index`, and forgets truncated announcements. `announced` is
+    /// set if that entry is an announcement.
     pub(crate) fn appended(&mut self, index: Index, announced: Option<AnnouncedDisk>) {
         if self.in_log.last_key_value().is_some_and(|(last, _)| index <= *last) {
             self.in_log.split_off(&index);
@@ -265,7 +271,7 @@ impl Announcements {
         }
     }
 
-    /// Entries up to `index` are applied, so the state has their announcements.
+    /// Forgets the announcements up to `index`, which are now in the state.
     pub(crate) fn applied(&mut self, index: Index) {
         self.applied_index = index;
         if self.in_log.first_key_value().is_some_and(|(first, _)| *first <= index) {
@@ -273,12 +279,13 @@ impl Announcements {
         }
     }
 
-    /// The announcement of this member is applied.
+    /// Notes that the announcement of this member has been applied.
     pub(crate) fn announced(&mut self, node: NodeId) {
         self.announcing.remove(&node);
     }
 
-    /// This node no longer leads. The next leader appends missing announcements.
+    /// Forgets the announcements that this node has appended as leader. The next leader appends
+    /// those that are missing.
     pub(crate) fn leadership_lost(&mut self) {
         self.announcing.clear();
     }
@@ -368,7 +375,8 @@ impl Announcements {
         Some(refused)
     }
 
-    /// A snapshot has replaced the state: returns the greeted peers, to be checked again.
+    /// Forgets the old log after a snapshot was installed, and returns the peers that must be
+    /// checked again.
     pub(crate) fn installed(&mut self, last: Index) -> Vec<NodeId> {
         self.applied_index = last;
         self.in_log.clear();
@@ -441,8 +449,8 @@ pub(crate) fn last_start(hello: &PeerHello) -> Start {
     hello.starts.last().copied().unwrap_or(Start { number: 0, incarnation: hello.incarnation })
 }
 
-/// Whether a disk with these starts has had the committed one. It does not keep those before its
-/// first one here.
+/// Returns whether a disk's list of starts includes the committed one. A start that is older than
+/// the whole list counts as included, because the list has a limited length.
 pub(crate) fn remembers_start(starts: &[Start], committed: Start) -> bool {
     starts.contains(&committed)
         || starts.first().is_some_and(|first| committed.number < first.number)
@@ -658,9 +666,8 @@ mod tests {
         );
     }
 
-    /// Found by seed 1871235441 (five nodes): members had moved and come back. The one that could
-    /// reach two others had missed the entries with the addresses in between, so it saw no news;
-    /// those two had them, and did not find each other.
+    /// Members that have moved and come back must find each other, even if the only node that
+    /// reaches both has missed the entries with their addresses in between.
     #[test]
     fn members_tell_each_other_an_address_that_only_the_logs_of_others_lack() {
         let mut members = three();

@@ -17,14 +17,16 @@ use crate::limits::{
 use crate::replica::Replica;
 use crate::state::State;
 
+/// The schedule of the syncs that belong to no save.
 #[derive(Default)]
 pub(crate) struct Bookkeeping {
-    /// This turn has made its sync already, to install a snapshot.
+    /// Whether this turn has made its extra sync already, to install a snapshot.
     pub(super) has_synced: bool,
-    /// The last turn has made a sync or a read. The next is due at once, because steps may be left.
+    /// Whether the next turn is due at once, because the last has made a sync or read and more may
+    /// follow.
     pub(crate) wants_turn: bool,
     pause_until_us: u64,
-    /// Since when `promised` has been behind the log, without being written.
+    /// The time since which the file `promised` has been behind the log.
     unrecorded_since_us: Option<u64>,
 }
 
@@ -60,6 +62,7 @@ impl Replica {
         Ok(())
     }
 
+    /// Runs a step unless the pause after the last one still lasts. Returns whether it has synced.
     fn paced(
         &mut self,
         step: fn(&mut Replica) -> Result<bool, StoreError>,
@@ -73,7 +76,7 @@ impl Replica {
         Ok(true)
     }
 
-    /// Leaves a proof that the last save was synced: see `data::recovery`.
+    /// Records on disk how far the log is synced, if that is due: see `data::recovery`.
     fn reach_step(&mut self) -> Result<bool, StoreError> {
         let Some(since_us) = self.bookkeeping.unrecorded_since_us else { return Ok(false) };
         let is_due = self.is_log_idle() && self.store.has_unrecorded_reach()
@@ -85,8 +88,9 @@ impl Replica {
         self.store.record_step().map(|()| true)
     }
 
-    /// The next segment comes last: heavy writers could need one in every turn, but the other work
-    /// ends while their save waits.
+    /// Makes one sync that cannot wait, and returns whether there was one. The next segment comes
+    /// last: heavy writers could need one in every turn, but the other work finishes while their
+    /// save waits.
     fn urgent_step(&mut self) -> Result<bool, StoreError> {
         if self.store.has_unrecorded_roster() {
             return self.store.record_step().map(|()| true);
@@ -99,7 +103,7 @@ impl Replica {
             || self.store.free_space_step()?)
     }
 
-    /// Does in advance what would become urgent later.
+    /// Makes one sync in advance that would become urgent later, and returns whether there was one.
     fn deferrable_step(&mut self) -> Result<bool, StoreError> {
         if self.is_log_idle() && self.store.sync_snapshot_part()? || self.trim_step()? {
             return Ok(true);
@@ -120,7 +124,8 @@ impl Replica {
         self.store.trim_slice().map(|()| true)
     }
 
-    /// Once per tick, or at once if many are waiting: freeing a file delays every sync.
+    /// Returns whether to free part of an old file now. That delays every sync, so it happens once
+    /// per tick unless many files are waiting.
     fn is_trim_due(&self) -> bool {
         self.store.needs_trim() && (self.ticked || self.store.trim_is_late())
     }

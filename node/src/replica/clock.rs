@@ -8,13 +8,14 @@ use super::Replica;
 use crate::limits::SLOW_COMMIT_TIMEOUTS;
 use crate::state::history::labels::SAME_LABEL_MS_MAX;
 
+/// A node's monotonic time, and its estimate of the cluster time.
 pub(crate) struct ClusterClock {
     /// This node's monotonic clock.
     pub(crate) now_us: u64,
     pub(crate) last_entry_ms: u64,
     /// Cluster time since the last entry.
     passed_us: u64,
-    /// How much longer it runs.
+    /// The time for which the cluster clock keeps running without another sign of a leader.
     left_us: u64,
 }
 
@@ -30,9 +31,11 @@ impl ClusterClock {
         ClusterClock { left_us, ..ClusterClock::stopped(last_entry_ms, now_us) }
     }
 
-    /// This node's clock was read after it had received the bytes that it handles next. An earlier
-    /// reading would date a leader's entry, which came after a pause of this node, before that
-    /// pause; then this node would count the pause twice, and leases would end early if it led.
+    /// Advances the clock to the monotonic time `now_us`.
+    ///
+    /// That time must be read after receiving the bytes that are handled next. Otherwise an entry
+    /// that came after a pause of this node would be dated before the pause. The node would count
+    /// the pause twice, and leases would expire early if it led.
     pub(crate) fn read(&mut self, now_us: u64) {
         let counted_us = now_us.saturating_sub(self.now_us).min(self.left_us);
         self.left_us -= counted_us;
@@ -44,7 +47,7 @@ impl ClusterClock {
         self.last_entry_ms.saturating_add(self.passed_us / 1000)
     }
 
-    /// The last entry of the log now has this time.
+    /// Sets the clock to the time of a new last entry of the log.
     pub(crate) fn entry(&mut self, time_ms: u64) {
         // After an entry of this node, keep the fraction of a millisecond for the next one.
         // Otherwise more than a thousand entries a second would stop the clock.
@@ -70,8 +73,8 @@ impl Replica {
         self.clock.left_us = if serves { silence_us } else { 0 };
     }
 
-    /// A heartbeat of the present leader has this time. A follower continues from there if it is
-    /// elected, so an election does not restart leases.
+    /// Adopts the cluster time in a heartbeat of the leader. A follower continues from there if it
+    /// is elected, so an election does not restart leases.
     pub(crate) fn follow_clock(&mut self, time_ms: u64) {
         // Otherwise this log may have a renewal that the leader lacks, from a slower clock.
         if self.raft.log().last().term == self.raft.term() {

@@ -8,11 +8,11 @@ use raft::{Index, NodeId};
 
 use crate::limits::{DIGEST_EVERY, DIGESTS_KEPT_MAX};
 
-/// Digests of this node and its peers at recent multiples.
+/// The recent digests of this node and its peers, by the index of their state.
 #[derive(Default)]
 pub(crate) struct Digests {
     at: BTreeMap<Index, IndexDigests>,
-    /// Something was added since the last verdict.
+    /// Whether a digest was added since the last `verdict`.
     is_changed: bool,
     /// This node's last digest, not sent yet.
     unsent: Option<(Index, u64)>,
@@ -24,7 +24,7 @@ struct IndexDigests {
     peers: BTreeMap<NodeId, u64>,
 }
 
-/// This node's state differs from that of a majority.
+/// The evidence that this node's state differs from that of a majority.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Diverged {
     /// The last entry applied to both states.
@@ -39,7 +39,7 @@ impl Digests {
         index.0.is_multiple_of(DIGEST_EVERY)
     }
 
-    /// This node has applied `index`.
+    /// Stores this node's digest after `index`, and schedules it to be sent.
     pub(crate) fn set_own(&mut self, index: Index, digest: u64) {
         self.entry(index).own = Some(digest);
         self.unsent = Some((index, digest));
@@ -51,7 +51,7 @@ impl Digests {
         self.unsent.take()
     }
 
-    /// A peer has sent its digest.
+    /// Stores the digest of a peer.
     pub(crate) fn received(&mut self, from: NodeId, index: Index, digest: u64) {
         if Digests::is_due(index) {
             self.entry(index).peers.insert(from, digest);
@@ -64,7 +64,7 @@ impl Digests {
         self.is_changed
     }
 
-    /// A snapshot has replaced the state, so the old digests mean nothing.
+    /// Forgets this node's own digests, after a snapshot has replaced its state.
     pub(crate) fn restart(&mut self) {
         self.at.values_mut().for_each(|at| at.own = None);
     }

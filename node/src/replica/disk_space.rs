@@ -1,13 +1,13 @@
 //! Reactions to a full disk.
 //!
-//! A node measures its disk, and calls it full while there is still room for deletes and for a
+//! A node measures its disk, and calls it full while there is still space for deletes and for a
 //! snapshot: see `space`. If the measurement was too late or wrong, it notices that it cannot write
 //! a snapshot, or create the next segment. From then on a leader refuses writes, and a follower
-//! tells its leader. A leader hands over if a majority of the others has room. If too many disks
-//! are full, it stays leader and answers reads. It accepts deletes as long as its log has room.
+//! tells its leader. A leader hands over if a majority of the others has space. If too many disks
+//! are full, it stays leader and answers reads. It accepts deletes as long as its log has space.
 //!
-//! It is worse when a save waits for room: the node can neither vote nor acknowledge, and applies
-//! only what was saved before. If the others commit more than that, they have room, and the leader
+//! It is worse when a save waits for space: the node can neither vote nor acknowledge, and applies
+//! only what was saved before. If the others commit more than that, they have space, and the leader
 //! steps down at once. Otherwise their saves may be waiting too. Then no vote could be saved
 //! anywhere, and the cluster would have no leader at all.
 
@@ -55,7 +55,8 @@ impl Replica {
         }
     }
 
-    /// Tiny segments are extended for the writes of one turn.
+    /// Returns the unit in which the log takes disk space. Tiny segments count as larger, because
+    /// they are extended for the writes of one turn.
     fn segment_len(&self) -> u64 {
         self.store.segment_len().max((SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64)
     }
@@ -66,12 +67,12 @@ impl Replica {
         with_log / (SNAPSHOT_PACE_SHORT + 1) * SNAPSHOT_PACE_SHORT
     }
 
-    /// Whether this node has no room for more data.
+    /// Whether this node has no space for more data.
     pub(crate) fn is_disk_full(&self) -> bool {
         self.disk_full || self.store.no_space()
     }
 
-    /// Whether this leader accepts writes that add no data. They need room only in the logs. If
+    /// Whether this leader accepts writes that add no data. They need space only in the logs. If
     /// followers with full disks save nothing any more, it adds no further entries whose outcome
     /// would stay unknown.
     pub(crate) fn has_room_for_deletes(&self) -> bool {
@@ -87,7 +88,7 @@ impl Replica {
             || self.snapshot_policy().lacks_room_for_snapshot(state)
     }
 
-    /// Whether the disk has become full, or has room again.
+    /// Whether the disk has become full, or has space again.
     pub(crate) fn must_check_disk_space(&self, state: &State) -> bool {
         self.disk_full != self.finds_disk_full(state)
     }
@@ -121,24 +122,27 @@ impl Replica {
 /// A measurement of a disk. All numbers are bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Space {
-    /// Free, or taken by the unfinished snapshot.
+    /// The space that is free, or taken by the unfinished snapshot.
     pub(crate) free: u64,
-    /// Free, or taken by any file of this node.
+    /// The space that is free, or taken by any file of this node.
     pub(crate) usable: u64,
     /// The unit in which the log takes space.
     pub(crate) segment: u64,
 }
 
 impl Space {
-    /// Room for a snapshot of this length, and for the log that is written meanwhile.
+    /// Returns the space for a snapshot of this length, and for the log that is written meanwhile.
     fn needed(&self, snapshot: u64) -> u64 {
         snapshot + snapshot / SNAPSHOT_PACE_SHORT + RESERVED_SEGMENTS * self.segment
     }
 
+    /// Returns whether the free space is too little for another snapshot of this length.
     pub(crate) fn is_short(&self, snapshot: u64) -> bool {
         self.free < self.needed(snapshot)
     }
 
+    /// Returns whether the disk cannot hold two such snapshots, as it must while one replaces the
+    /// other.
     pub(crate) fn is_full(&self, snapshot: u64) -> bool {
         self.usable < 2 * self.needed(snapshot)
     }

@@ -1,5 +1,5 @@
 //! Fits the history to the machines. All nodes must drop the same changes, so each works out how
-//! much history it has room for, and tells its peers in its pongs. The leader logs the result.
+//! much history it can afford, and tells its peers in its pongs. The leader logs the result.
 //!
 //! Memory and the size of a disk do not change by themselves, so the smallest member decides.
 //! Free space comes and goes with other programs, and what is dropped never comes back. So it
@@ -13,16 +13,17 @@ use crate::event::Event;
 use crate::limits::{FILES_MEASURED_EVERY_US, HISTORY_BYTES_ON_FULL_DISK, HISTORY_MEMORY_PARTS};
 use crate::state::State;
 
+/// The state of fitting the history's size to the memory and disks of the members.
 #[derive(Default)]
 pub(crate) struct HistoryFit {
-    /// What this node has room for. `None`: it has not measured yet.
+    /// The size of history that this node can afford, or `None` before its first measurement.
     pub(crate) own: Option<HistoryBudget>,
     measure_at_us: u64,
-    /// Whether it has measured since it last compared the members with the log.
+    /// Whether `own` was measured after the members' budgets were last compared with the log.
     is_new: bool,
     /// The last entry with which this node has trimmed the history.
     trimmed: EntryId,
-    /// The limit in the last event.
+    /// The limit of the history that the last event has reported.
     reported_bytes: Option<u64>,
 }
 
@@ -52,6 +53,7 @@ impl Replica {
         }
     }
 
+    /// Measures how much history this node's memory and disk allow.
     fn own_room(&mut self, state: &State) -> HistoryBudget {
         let any = HistoryBudget::default();
         let before = self.history.own.unwrap_or_default();
@@ -70,8 +72,9 @@ impl Replica {
         }
     }
 
-    /// Half of what the data leaves of the longest snapshot. So that it changes rarely, it is a
-    /// power of two, and rises above the value `before` only with a margin.
+    /// Returns the history that `usable` bytes of disk allow: half of what the data leaves of the
+    /// longest snapshot. So that it changes rarely, it is a power of two, and rises above `before`
+    /// only with a margin.
     fn room_on_disk(&self, state: &State, usable: u64, before: u32) -> u32 {
         let data = state.snapshot_len_max() - state.history_bytes();
         let room = self.snapshot_len_max(usable).saturating_sub(data) / 2;
@@ -80,7 +83,8 @@ impl Replica {
         before.clamp(rounded(room - room / 4), rounded(room))
     }
 
-    /// A member that is down counts with the room in the log, which its own has helped to set.
+    /// Combines the budgets of all members into that of the cluster. A member that is down counts
+    /// with the budget in the log, which its own has helped to set.
     fn common_room(&self, state: &State) -> HistoryBudget {
         let logged = state.keyspace.history.room();
         let room_of = |id: NodeId| {

@@ -15,15 +15,16 @@ use crate::limits::{
 use crate::replica::Replica;
 use crate::state::State;
 
+/// The pacing of a leader's disk reads for followers that are behind.
 #[derive(Default)]
 pub(crate) struct PeerReads {
-    /// Clients count as active until then.
+    /// The time until which clients count as active.
     clients_until_us: u64,
     /// The end of the pause after the last read.
     pause_until_us: u64,
     /// The bytes that must be read for the followers to gain on the log.
     owed_bytes: u64,
-    /// Followers take turns, and this one has had the last read.
+    /// The follower that has had the last read. Followers take turns.
     last_peer: Option<NodeId>,
 }
 
@@ -40,7 +41,7 @@ impl PeerReads {
     }
 }
 
-/// What a follower waits for.
+/// The data that a follower needs from the leader's disk.
 #[derive(Clone, Copy)]
 enum Awaited {
     EntriesFrom(Index),
@@ -70,7 +71,7 @@ impl Replica {
         Ok(true)
     }
 
-    /// Notes that the last save has made the log longer, for each follower that is behind.
+    /// Adds the last save to the bytes that must be read for followers that are behind.
     pub(super) fn owe_reads_for_save(&mut self) {
         let follower_count = self.awaited_reads().count().max(1) as u64;
         let bytes = follower_count * CATCH_UP_PACE * self.store.last_batch_len();

@@ -16,9 +16,10 @@ use crate::replica::Replica;
 use crate::replica::roster::Roster;
 use crate::state::State;
 
+/// The schedule of the scrub, and the count of repairs.
 #[derive(Default)]
 pub(crate) struct Repairs {
-    /// Members or level have changed since the roster was recorded.
+    /// Whether the members or the level have changed since the roster was recorded.
     pub(super) is_roster_due: bool,
     scrub_at_us: u64,
     pass_began_us: Option<u64>,
@@ -31,7 +32,7 @@ pub(crate) struct Repairs {
 }
 
 impl Replica {
-    /// Call it at the start, if the log is below a floor.
+    /// Puts a starting node into refill, because its log has lost entries up to `floor`.
     pub(crate) fn begin_refill(&mut self, floor: EntryId, roster: Roster) {
         self.raft.set_floor(Some(floor));
         self.announcements.roster = Some(roster);
@@ -46,6 +47,7 @@ impl Replica {
         self.announcements.roster.is_some()
     }
 
+    /// Returns the entries that a refilling node still lacks.
     pub(crate) fn missing(&self) -> Option<Missing> {
         self.raft
             .floor()
@@ -77,7 +79,7 @@ impl Replica {
         }
     }
 
-    /// Call it at the end of each turn.
+    /// Advances the repair of damaged files, once per tick. Call it at the end of each turn.
     pub(super) fn maintain_repairs(&mut self, state: &State) -> Result<(), StoreError> {
         if !self.ticked {
             return Ok(());
@@ -141,7 +143,7 @@ mod tests {
     use crate::fixture::Member;
     use crate::{ClientId, Credentials, NodeError};
 
-    /// The value is longer than the log may be, so a snapshot follows.
+    /// Commits a put whose value exceeds the limit of the log, so that a snapshot follows.
     fn put(leader: &mut Member, key: &[u8]) -> Result<(), NodeError> {
         write(leader, &Op::put(key, &[1; 200]))
     }

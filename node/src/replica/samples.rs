@@ -2,17 +2,18 @@
 
 use std::collections::VecDeque;
 
-/// Samples that are kept. Under load new ones replace them within moments after trouble has ended.
+/// The number of samples that are kept. Under load, new ones replace them soon after trouble has
+/// ended.
 const SAMPLES_MAX: usize = 64;
 
-/// A sample counts as recent for this long, so that timeouts also fall while nothing happens.
+/// The time for which a sample counts as recent, so that timeouts also fall on an idle node.
 const RECENT_US: u64 = 15_000_000;
 
-/// So many of the longest samples are ignored. A process that is paused in a sync measures the
+/// The number of longest samples that are ignored. A process that is paused in a sync measures the
 /// pause, which says nothing about its next sync.
 const OUTLIERS: usize = 2;
 
-/// The median is that of so many of the last samples.
+/// The number of latest samples of which the median is taken.
 const MEDIAN_OF: usize = 7;
 
 #[derive(Default)]
@@ -21,14 +22,14 @@ pub(super) struct Samples {
     samples: VecDeque<(u64, u64)>,
 }
 
-/// Three answers to the question how long it takes, in microseconds.
+/// Three estimates of a duration, from pessimistic to optimistic.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) struct Estimate {
-    /// The last sample or a longer one, if they are recent.
+    /// The longest recent sample apart from outliers, and at least the last. 0 if none is recent.
     pub(super) recent_us: u64,
     /// The last sample or the median, whichever is longer, and however old.
     pub(super) next_us: u64,
-    /// It has taken at least this long lately: both last time, and most of the times before.
+    /// The last sample or the median, whichever is shorter. 0 if none is recent.
     pub(super) steady_us: u64,
 }
 

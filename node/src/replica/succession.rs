@@ -1,8 +1,8 @@
 //! When a leader hands over, and to whom.
 //!
-//! There is one order of successors, whether the leader stops, lacks room, is slow, or avoids
-//! leading. With an order for each reason, one could undo what another has done, and leadership
-//! would circle.
+//! There is one order of successors, whether the leader stops, lacks disk space or memory, is slow,
+//! or avoids leading. With an order for each reason, one could undo what another has done, and
+//! leadership would circle.
 
 use std::cmp::Reverse;
 
@@ -16,13 +16,15 @@ use crate::limits::{
     SLOW_LEADER_TURNS, SLOW_LEADER_US,
 };
 
+/// The timers that keep a leader from handing over too soon or too often.
 #[derive(Default)]
 pub(super) struct Succession {
-    /// The leader makes no attempt to hand over before this time.
+    /// The earliest time of the next attempt to hand over.
     next_attempt_us: u64,
-    /// Grows while another leader would be faster, and shrinks otherwise.
+    /// The time for which another voter would have been a faster leader. It shrinks while none
+    /// would.
     outrun_us: u64,
-    /// How often this node has handed over for that reason lately, and when it did so last.
+    /// The number of recent hand-overs because this node was slow.
     hand_overs: u32,
     handed_over_us: u64,
 }
@@ -33,10 +35,10 @@ impl Succession {
     }
 }
 
-/// What speaks against a member as the leader, apart from its speed. The first field weighs most.
+/// The reasons against a member as the leader, apart from its speed. The first field weighs most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Drawbacks {
-    /// By how much its limit of memory is too low for the data and the next writes.
+    /// The memory that the member lacks for the data and the next writes.
     lacking_bytes: u64,
     avoids_leading: bool,
 }
@@ -62,8 +64,8 @@ impl Replica {
         }
     }
 
-    /// The data would take more memory than this leader may use. Hands over if a majority may use
-    /// that much, and returns whether a leader with more memory is about to follow.
+    /// Hands over if `data_bytes` exceed this leader's memory, but not that of a majority. Returns
+    /// whether a leader with more memory is about to follow.
     pub(crate) fn hand_over_for_memory(&mut self, data_bytes: u64) -> bool {
         if self.is_standing_in(data_bytes) {
             return true;
@@ -81,7 +83,8 @@ impl Replica {
         true
     }
 
-    /// Whether this new leader still expects to `give_way` to a voter with room for the data.
+    /// Returns whether this new leader avoids leading, and expects to hand over to a voter with
+    /// enough memory.
     fn is_standing_in(&self, data_bytes: u64) -> bool {
         let is_new = self.raft.led_ticks() < 2 * u64::from(self.raft.election_ticks());
         let is_better = |voter: &NodeId| {
@@ -90,7 +93,8 @@ impl Replica {
         self.config.avoids_leading && is_new && self.raft.membership().voters.iter().any(is_better)
     }
 
-    /// Returns whether a transfer to the successor has begun.
+    /// Starts a transfer to the successor, unless one was tried recently. Returns whether it has
+    /// begun.
     pub(super) fn try_hand_over(&mut self) -> bool {
         let now_us = self.clock.now_us;
         if now_us < self.succession.next_attempt_us || self.raft.transferring_to().is_some() {

@@ -18,19 +18,20 @@ use super::samples::{Estimate, Samples};
 use crate::event::Event;
 use crate::limits::{READS_REPORTED_US, TIMEOUT_US_MAX};
 
+/// The measured speeds of this node's disk, and of its peers and the links to them.
 #[derive(Default)]
 pub(crate) struct Timing {
     syncs: Samples,
-    /// As of the last tick or slower sync.
+    /// The estimate from `syncs`, updated at each tick and after a slower sync.
     sync: Estimate,
-    /// Reads in the background, which stall the node as syncs do.
+    /// The durations of background reads, which stall the node as syncs do.
     reads: Samples,
-    /// As of the last tick or read.
+    /// The estimate from `reads`, updated at each tick and read.
     read: Estimate,
     peers: BTreeMap<NodeId, Peer>,
-    /// What a commit would take with this node as the leader. `None`: it hears no majority.
+    /// The time that a commit would take if this node led, or `None` if it hears no majority.
     commit_us: Option<u64>,
-    /// The last tick. Frames that came later may have waited for this node.
+    /// The time of the last tick. Frames that came later may have waited for this node.
     listened_us: u64,
     /// The election timeout in the last event, and the time of that.
     logged: Option<(u64, u64)>,
@@ -39,12 +40,12 @@ pub(crate) struct Timing {
 #[derive(Default)]
 struct Peer {
     round_trips: Samples,
-    /// As of its last pong.
+    /// The estimate from `round_trips`, as of the peer's last pong.
     round_trip: Estimate,
     timings: Timings,
-    /// Ticks since its last pong in which this node has listened.
+    /// The ticks since the peer's last pong, not counting pauses of this node.
     silent_ticks: u32,
-    /// Its process has ended since its last pong.
+    /// Whether the peer's process has exited since its last pong.
     has_ended: bool,
 }
 
@@ -81,12 +82,12 @@ impl Timing {
         self.read = self.reads.estimate(now_us);
     }
 
-    /// A long recent wait for the disk, in a sync or in a read.
+    /// Returns the longest recent wait for the disk, in a sync or a read, apart from outliers.
     fn stall_us(&self) -> u64 {
         self.sync.recent_us.max(self.read.recent_us)
     }
 
-    /// A ping was answered after `took_us`.
+    /// Records a pong that has arrived `took_us` after its ping.
     pub(crate) fn ponged(&mut self, peer: NodeId, took_us: u64, timings: Timings, now_us: u64) {
         // The ping may have waited for two syncs of the peer, and the pong for this node.
         let waited_us =
@@ -106,12 +107,12 @@ impl Timing {
         }
     }
 
-    /// What the peer has said in a pong of the last seconds.
+    /// Returns the size of history that a peer can afford, if it has sent a pong recently.
     pub(super) fn history_budget(&self, peer: NodeId) -> Option<HistoryBudget> {
         self.peers.get(&peer)?.timings.history_budget
     }
 
-    /// What this node says in its pongs.
+    /// Returns the figures that this node sends in its pongs.
     pub(crate) fn own(
         &self,
         history_budget: Option<HistoryBudget>,
@@ -129,7 +130,7 @@ impl Timing {
 }
 
 impl Replica {
-    /// For status and metrics.
+    /// Returns the current measurements and timeouts, for the status and the metrics.
     pub(crate) fn measured(&self) -> Measured {
         let peers = self.timing.peers.iter().filter(|(_, peer)| self.answers(peer));
         let round_trips = peers.map(|(id, peer)| RoundTrip {
@@ -144,7 +145,7 @@ impl Replica {
         }
     }
 
-    /// What reads have steadily taken, for the status.
+    /// Returns the typical duration of recent disk reads, for the status.
     pub(crate) fn steady_read_us(&self) -> u64 {
         self.timing.reads.steady_within_us(READS_REPORTED_US, self.clock.now_us)
     }
@@ -207,8 +208,8 @@ impl Replica {
         peers.filter(|(id, _)| voters.is_empty() || voters.contains(id)).map(|(_, peer)| peer)
     }
 
-    /// The slowest of this node and of the fastest voters that make a majority with it. `None`: too
-    /// few voters answer.
+    /// Returns the longest duration in the fastest majority that includes this node, or `None` if
+    /// too few voters answer.
     fn majority_us(&self, own_us: u64, duration_us: fn(&Peer) -> u64) -> Option<u64> {
         if self.is_sole_voter() {
             return Some(own_us);
@@ -232,13 +233,15 @@ impl Replica {
         }
     }
 
-    /// What a commit would take if this peer led. `None`: it does not answer, or hears no majority.
+    /// Returns how long a commit would take if this peer led, or `None` if it is silent or hears no
+    /// majority.
     pub(super) fn commit_us_of(&self, peer: NodeId) -> Option<u64> {
         let peer = self.timing.peers.get(&peer).filter(|peer| self.answers(peer))?;
         Some(peer.timings.commit_ms).filter(|ms| *ms < u16::MAX).map(micros)
     }
 
-    /// What the commits of this node have taken at least, lately. `None`: it hears no majority.
+    /// Returns the least time that this node's commits have lately taken, or `None` if it hears no
+    /// majority.
     pub(super) fn steady_commit_us(&self) -> Option<u64> {
         self.majority_us(self.timing.sync.steady_us, Peer::steady_us)
     }

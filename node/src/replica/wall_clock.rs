@@ -11,6 +11,7 @@ use super::Replica;
 use crate::limits::{CLOCK_TOLERANCE_MS, TIMEOUT_US_MAX};
 use crate::state::State;
 
+/// The wall clocks of all members, and the time that this node has chosen from them.
 #[derive(Default)]
 pub(crate) struct WallClock {
     /// This node's wall time minus its monotonic time, wrapping around.
@@ -18,15 +19,15 @@ pub(crate) struct WallClock {
     readings: BTreeMap<NodeId, Reading>,
     /// The chosen time minus that of this node's clock, wrapping around.
     correction_ms: u64,
-    /// The label of the last change.
+    /// The wall time with which the last change of a key is labelled.
     last_label_ms: u64,
-    /// No majority agrees with the clock that would label new entries.
+    /// Whether the clock that would label new entries lacks the agreement of a majority.
     pub(crate) is_disputed: bool,
-    /// As in `NodeDetails::clock_ahead_ms`.
+    /// How far this node's clock is ahead of the others. It is 0 while they agree.
     pub(crate) ahead_ms: i64,
 }
 
-/// What a clock has shown, and when this node has learned that.
+/// One reading of a member's wall clock, and the time at which this node received it.
 #[derive(Clone, Copy)]
 struct Reading {
     wall_ms: u64,
@@ -36,8 +37,8 @@ struct Reading {
 }
 
 impl Reading {
-    /// Whether it can vouch for a time. An older one has advanced with this node's clock for long,
-    /// and is only a reason for doubt.
+    /// Returns whether the reading is fresh enough to confirm a time. An older one has long
+    /// advanced with this node's clock, and can only raise doubt.
     fn is_recent(&self, now_us: u64) -> bool {
         now_us < self.received_us + TIMEOUT_US_MAX
     }
@@ -73,8 +74,8 @@ impl WallClock {
 }
 
 impl Replica {
-    /// The wall clock has shown `wall_us` at the monotonic time `now_us`. Compares it with the
-    /// other clocks, so that a jump is noticed before it labels anything.
+    /// Takes a reading of this node's wall clock, and compares it with the other clocks. So a jump
+    /// is noticed before it labels an entry.
     pub(crate) fn read_wall_clock(&mut self, wall_us: u64, now_us: u64, state: &State) {
         let own = Reading { wall_ms: wall_us / 1000, received_us: now_us, delay_ms: 0 };
         self.wall_clock.offset_us = wall_us.wrapping_sub(now_us);
@@ -100,13 +101,15 @@ impl Replica {
         self.clock.now_us.wrapping_add(self.wall_clock.offset_us) / 1000
     }
 
-    /// The label for a new entry. While the time is disputed, it repeats the last one, because
-    /// `History::is_mislabelled` recognises that later. A wrong guess could go unnoticed.
+    /// Returns the wall time with which a new entry is labelled. While the time is disputed, this
+    /// repeats the last label, which `History::is_mislabelled` recognises later. A wrong guess
+    /// could go unnoticed.
     pub(super) fn label_ms(&self) -> u64 {
         if self.wall_clock.is_disputed { self.wall_clock.last_label_ms } else { self.wall_ms() }
     }
 
-    /// As in `NodeDetails::labels_ahead_ms`.
+    /// Returns how far the last label in the history is in the future, or 0 if it is within the
+    /// tolerance.
     pub(crate) fn labels_ahead_ms(&self) -> u64 {
         let ahead_ms = self.wall_clock.last_label_ms.saturating_sub(self.wall_ms());
         if ahead_ms <= CLOCK_TOLERANCE_MS || self.wall_clock.is_disputed { 0 } else { ahead_ms }

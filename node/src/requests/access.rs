@@ -15,7 +15,7 @@ use crate::state::State;
 use crate::state::sessions::Admission;
 use crate::state::users::{FIRST_ADMIN, is_admin};
 
-/// Longer keys are cut in messages.
+/// The number of bytes of a key that an error message shows.
 const KEY_SHOWN_MAX: usize = 100;
 
 /// Stands in for a client that is not a user: it has no roles.
@@ -34,13 +34,14 @@ pub(super) enum Action<'a> {
 enum Missing {
     /// A role, for the keys with this prefix.
     Role(Role, Vec<u8>),
-    /// This role for any keys.
+    /// A role for at least one prefix.
     AnyRole(Role),
-    /// It does not own the lease, or may not write something that belongs to it. It may not know
-    /// what.
+    /// The right to use a lease. The user does not own it, or may not write one of its keys or
+    /// locks. The error must not reveal which key.
     Lease(LeaseId),
-    /// It does not own the claim with this token.
+    /// Ownership of the claim with this token.
     Claim(Index),
+    /// Ownership of the session that has begun the write.
     Session,
 }
 
@@ -59,6 +60,7 @@ fn need_any(user: &User, role: Role) -> Check {
 }
 
 impl Missing {
+    /// Makes the error message for the user `name`, with the command that would help.
     fn explain(self, name: &str) -> String {
         let (role, keys, prefix) = match self {
             Missing::Role(role, key) if key.is_empty() => (role, "all keys".to_owned(), "--all"),
@@ -215,13 +217,14 @@ impl<'a> Access<'a> {
         self.state.last_applied().index < index
     }
 
-    /// Whether the user may use what the entry at `made` has created. `owner` is `None` if that
-    /// does not exist, and empty if it is older than the users.
+    /// Returns whether the user may use the lease or claim that the entry at `made` has created.
+    /// `owner` is `None` if that no longer exists, and empty if it is older than the users.
     fn owns(&self, user: &User, made: Index, owner: Option<&str>) -> bool {
         !self.is_ahead(made) && owner.is_none_or(|owner| owner.is_empty() || owner == user.name)
     }
 
-    /// A client that uses a lease can end it, and so delete all its keys and locks.
+    /// Checks that the user owns a lease, and may write all its keys and locks. A client that can
+    /// use a lease can also revoke it, which deletes them.
     fn need_lease(&self, user: &User, lease: LeaseId) -> Check {
         need_any(user, Role::Write)?;
         let keyspace = &self.state.keyspace;
@@ -279,6 +282,7 @@ impl<'a> Access<'a> {
         !self.is_restricted() || self.authorize_read(self.user(caller), query).is_ok()
     }
 
+    /// Returns the refusal for an action, or `None` if the caller's roles allow it.
     pub(super) fn deny(&self, caller: &Caller, action: Action<'_>) -> Option<Reply> {
         let user = self.user(caller);
         let missing = self.authorize(user, action).err()?;
@@ -290,8 +294,8 @@ impl<'a> Access<'a> {
         })
     }
 
-    /// The reply if this change is not allowed. Only a leader that has applied an entry of its own
-    /// term knows all changes of roles.
+    /// Returns a refusal if a write or an admin's change is not allowed, or cannot be judged yet.
+    /// Only a leader that has applied an entry of its own term knows all changes of roles.
     pub(super) fn deny_change(&self, id: &RequestId, action: Action<'_>) -> Option<Reply> {
         let raft = self.raft;
         // After a pause another node may lead, and roles, leases and members may have changed.
@@ -321,7 +325,7 @@ impl<'a> Access<'a> {
         Some(if is_open { Reply::Busy { reason: BusyReason::Applying } } else { denied })
     }
 
-    /// The reply if nobody might be able to act as an admin after this write.
+    /// Returns a refusal if this change of a user could leave nobody able to log in as an admin.
     pub(super) fn prevent_lockout(&self, caller: &Caller, op: &Op<'_>) -> Option<Reply> {
         let Op::User(change) = op else { return None };
         let name = change.name();
@@ -352,8 +356,8 @@ impl<'a> Access<'a> {
         Some(Reply::Refused { message, denied: false })
     }
 
-    /// Whether this is a new leader with an entry ahead that may make one of the users the first
-    /// admin.
+    /// Returns whether this is a new leader whose unapplied entries may create the first admin, and
+    /// so turn access control on.
     fn may_get_admin(&self) -> bool {
         let raft = self.raft;
         // The entry that adds the user is committed before that one, but may not be applied yet.

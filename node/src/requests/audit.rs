@@ -1,7 +1,7 @@
 //! Audit records: one for each change that a client has requested, once its outcome is known.
 //! Changes that nodes make by themselves are in their log.
 //!
-//! Room for the record is taken before the change enters the log, so none is dropped. Denied and
+//! Memory for the record is taken before the change enters the log, so none is dropped. Denied and
 //! repeated requests change nothing and cost a client little, so only some of them get a record,
 //! and the others are counted.
 
@@ -17,25 +17,25 @@ use crate::limits::AUDIT_NOTES_PER_S_MAX;
 use crate::node::Node;
 use crate::state::{Applied, Change, WriteResult};
 
-/// The most that a line needs besides its key.
+/// The maximum length of a line in the audit log, not counting its key.
 const LINE_BYTES: usize = 384;
-/// JSON needs up to this many bytes for one, and the record has it, too.
+/// The memory for each byte of a key: up to six bytes as escaped JSON, and one in the record.
 const ESCAPED_BYTES: usize = 7;
-/// Longer keys of denied requests are cut.
+/// The length to which the key of a denied request is truncated.
 const DENIED_KEY_LEN_MAX: usize = 256;
 
-/// What was changed.
+/// One change that a request makes, as a line of the audit log describes it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Operation {
-    /// Such as `put` or `member add`.
+    /// The name of the operation, such as `put` or `member add`.
     pub name: &'static str,
     /// The key, the prefix, or the name of a lock.
     pub key: Option<Vec<u8>>,
-    /// The member, the user with its role, the lease or the level.
+    /// The subject of an operation without a key: a member, a user and role, a lease or a level.
     pub what: Option<String>,
 }
 
-/// One request. Each of its operations gets a line.
+/// The record of one request in the audit log. Each of its operations becomes a line.
 #[derive(Debug)]
 pub struct AuditRecord {
     /// The name in the client's certificate, or that of the user with its token.
@@ -43,18 +43,20 @@ pub struct AuditRecord {
     /// The client's address.
     pub from: String,
     pub operations: Vec<Operation>,
-    /// `None`: it is not in the log.
+    /// The position of the request's entry, or `None` if it has none in the Raft log.
     pub position: Option<Index>,
     pub outcome: &'static str,
+    /// The record's memory, which counts against its user's quota until the record is dropped.
     pub room: Hold,
 }
 
+/// The audit records that wait for their outcome, or for the outbox.
 #[derive(Default)]
 pub struct Audit {
     /// Whether there is an audit log.
     pub(crate) is_kept: bool,
-    /// Entries that this node has appended. It learns their outcome even after it has lost its
-    /// leadership.
+    /// The records of entries that this node has appended and not yet applied. It learns their
+    /// outcome even after it has lost its leadership.
     appended: BTreeMap<(Index, Term), AuditRecord>,
     records: Vec<AuditRecord>,
     /// The denied and repeated requests of this second, by account and outcome.
@@ -62,15 +64,16 @@ pub struct Audit {
     second: u64,
 }
 
+/// The denied or repeated requests of one account in the current second.
 #[derive(Default)]
 struct Notes {
     recorded: u64,
-    /// The number of the others, and the last of them.
+    /// The number of requests that got no record of their own, and the last of them.
     omitted: Option<(u64, AuditRecord)>,
 }
 
 impl Node {
-    /// From now on the outbox gets a record of each change.
+    /// Turns auditing on, so that the outbox gets a record of each change.
     pub fn keep_audit(&mut self) {
         self.requests.audit.is_kept = true;
     }
@@ -120,7 +123,7 @@ impl Auditor<'_> {
         }
     }
 
-    /// The change is in the log.
+    /// Begins the record of a change that has just got its entry in the log.
     pub(super) fn appended(
         &mut self,
         request: &RequestId,
@@ -133,7 +136,7 @@ impl Auditor<'_> {
         }
     }
 
-    /// A call gets the answer of the write at `position` again.
+    /// Records a retry that was answered with the result of the write at `position`.
     pub(super) fn repeated(&mut self, request: &RequestId, position: Index) {
         if self.audit.is_kept {
             let record = self.record(request, repeated(), Some(position), REPEATED);
@@ -158,6 +161,7 @@ impl Auditor<'_> {
 }
 
 impl Audit {
+    /// Keeps the record of a denied or repeated request, or only counts it if there are too many.
     fn note(&mut self, record: AuditRecord) {
         let account = &record.room.account;
         let notes = self.notes.entry((account.id, record.outcome)).or_default();
@@ -191,8 +195,8 @@ impl Audit {
         }
     }
 
-    /// An entry was applied. If it has replaced one that this node had appended, that one has not
-    /// happened.
+    /// Completes the record of an applied entry. If another leader has replaced the entry, the
+    /// change has not happened, and its record is dropped.
     pub(crate) fn applied(&mut self, applied: &Applied) {
         while let Some(first) =
             self.appended.first_entry().filter(|first| first.key().0 <= applied.entry.index)
@@ -224,8 +228,8 @@ impl Audit {
         }
     }
 
-    /// This node will not apply the entries up to `last`, because of a snapshot or a stop. So their
-    /// outcome is unknown.
+    /// Completes the records up to `last` with an unknown outcome. This node will not apply their
+    /// entries, because it has installed a snapshot or is stopping.
     pub fn skip_to(&mut self, last: Index) {
         self.records.extend(
             self.appended
@@ -246,13 +250,14 @@ impl Audit {
 const DELETE_PREFIX: &str = "delete prefix";
 const REPEATED: &str = "repeated";
 
-/// The operation of a repeated call is not recorded: it has not run, and may differ from the one
-/// that has.
+/// Returns the placeholder that a retry is logged with. The retry's own operation has not run, and
+/// may differ from the one that has.
 fn repeated() -> Vec<Operation> {
     vec![Operation { name: "retry", ..Operation::default() }]
 }
 
-/// One for each key or range that a transaction may write, in either list; never none.
+/// Describes a write for the audit log, with at least one operation. A transaction gets one for
+/// each key or range that either branch may write.
 pub(super) fn operations(op: &DecodedOp<'_>) -> Vec<Operation> {
     let Some(txn) = op.txn() else { return vec![operation(op.op())] };
     if let Some(prefix) = txn.deleted_prefix() {
@@ -315,7 +320,7 @@ mod tests {
 
     use super::*;
 
-    /// With a put at each of these indexes of term 2.
+    /// Returns an `Audit` that waits for a put at each of these indexes of term 2.
     fn audit(indexes: &[u64]) -> Audit {
         let record = |index| AuditRecord {
             user: None,

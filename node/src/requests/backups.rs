@@ -11,6 +11,7 @@ use crate::requests::request_id::ClientId;
 use crate::state::State;
 use crate::state::snapshot::{SliceStatus, StateEncoder};
 
+/// The backups in progress, at most one for each client.
 #[derive(Default)]
 pub(crate) struct Backups(BTreeMap<ClientId, Backup>);
 
@@ -23,7 +24,8 @@ struct Backup {
 }
 
 impl Backups {
-    /// Part 0 begins a backup of the state as it is now. The others must be requested in order.
+    /// Returns part `number` of a client's backup. Part 0 begins a backup of the state as it is
+    /// now. The others must be requested in order.
     pub(crate) fn part(
         &mut self,
         state: &mut State,
@@ -77,7 +79,7 @@ impl Backups {
         }
     }
 
-    /// Ends backups that are not read, after the same times as scans.
+    /// Closes the backups whose clients have stopped reading, after the same timeouts as for scans.
     pub(crate) fn close_idle(&mut self, state: &mut State, bounds: &Bounds, now_us: u64) {
         let is_idle = |_: &ClientId, backup: &mut Backup| {
             let keeps_much = backup.image.kept_bytes(state) > bounds.view_bytes_max;

@@ -22,16 +22,18 @@ use crate::work::STEP_WORK;
 
 type Write = (RequestId, Vec<u8>);
 
-/// When a write began to wait. The one that has waited for longest goes first.
+/// The moment at which a write began to wait for a cache. The write that has waited longest goes
+/// first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct Since {
     number: u64,
     at_us: u64,
 }
 
+/// The writes that a leader holds back until clients have stopped using their caches.
 #[derive(Default)]
 pub(crate) struct CachedWrites {
-    /// The claims that others want to end, by token.
+    /// The claims of caches that are in the way of a write, by token.
     claims: BTreeMap<Index, Claim>,
     /// Writes that had no effect: a claim came first in the log.
     refused: Vec<Write>,
@@ -42,18 +44,20 @@ pub(crate) struct CachedWrites {
 #[derive(Default)]
 struct Claim {
     state: ClaimUse,
-    /// They wait for the end of this claim first, and perhaps for others. Longest first.
+    /// The writes that wait for this claim, oldest first. They may have to wait for others
+    /// afterwards.
     writes: Vec<(Since, Write)>,
 }
 
+/// The progress of withdrawing the claim of a cache.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum ClaimUse {
-    /// Its client may still read from memory.
+    /// The client may still read from its cache.
     #[default]
     Used,
-    /// Its client has stopped reading from memory.
+    /// The client has confirmed that it no longer reads from its cache.
     Unused,
-    /// Its end is in the log, so later entries need not wait.
+    /// The entry that ends the claim is in the log, so later entries need not wait.
     Ending,
 }
 
@@ -141,7 +145,8 @@ impl Node {
         Continue(())
     }
 
-    /// These claims have ended, or have got their lock.
+    /// Resumes the writes that have waited for these claims, which have ended or acquired their
+    /// lock.
     pub(crate) fn claims_changed(&mut self, claims: &[ClaimId]) {
         let refused = self.requests.cached.take_refused(self.replica.clock.now_us);
         self.write_again(refused);
@@ -169,7 +174,7 @@ impl Node {
 }
 
 impl CachedWrites {
-    /// Others want this claim to end. Returns whether that is new.
+    /// Marks a claim as unwanted, and returns whether it was not marked before.
     pub(crate) fn want_end(&mut self, token: Index) -> bool {
         let is_new = !self.claims.contains_key(&token);
         self.claims.entry(token).or_default();
@@ -189,7 +194,8 @@ impl CachedWrites {
         self.claims.get(&token).is_some_and(|claim| claim.state == ClaimUse::Ending)
     }
 
-    /// The write waits for the end of this claim. `since`: it has waited for others before.
+    /// Holds a write until the claim `token` ends. `since` is set if it has waited for other claims
+    /// before.
     pub(crate) fn wait(
         &mut self,
         token: Index,
@@ -208,12 +214,12 @@ impl CachedWrites {
         writes.insert(place, (since, (request, command.to_vec())));
     }
 
-    /// The entry of this write had no effect.
+    /// Keeps a write for another attempt, because a new cache has made its entry ineffective.
     pub(crate) fn refused(&mut self, request: RequestId, command: Vec<u8>) {
         self.refused.push((request, command));
     }
 
-    /// They have waited before, so they go first.
+    /// Removes the writes that need another attempt. They have waited before, so they go first.
     pub(crate) fn take_refused(&mut self, now_us: u64) -> Vec<(Since, Write)> {
         std::mem::take(&mut self.refused)
             .into_iter()
@@ -221,8 +227,8 @@ impl CachedWrites {
             .collect()
     }
 
-    /// Writes that have waited for so long that their clients would treat this node as dead. The
-    /// claims stay unwanted.
+    /// Removes the writes that have waited so long that their clients would treat this node as
+    /// dead. The claims stay unwanted.
     pub(crate) fn take_late(&mut self, now_us: u64) -> Vec<RequestId> {
         if self.count == 0 {
             return Vec::new();
@@ -236,8 +242,8 @@ impl CachedWrites {
         self.taken(late).into_iter().map(|(_, (request, _))| request).collect()
     }
 
-    /// The client of the claim has stopped reading from memory. Returns the writes that have waited
-    /// for it.
+    /// Notes that a client no longer reads from its cache, and returns the writes that waited for
+    /// that.
     pub(crate) fn unused(&mut self, token: Index) -> Vec<(Since, Write)> {
         let claim = self.claims.entry(token).or_default();
         if claim.state == ClaimUse::Used {
@@ -247,12 +253,12 @@ impl CachedWrites {
         self.taken(writes)
     }
 
-    /// The end of the claim is in the log.
+    /// Notes that the entry which ends a claim is in the log.
     pub(crate) fn ending(&mut self, token: Index) {
         self.claims.entry(token).or_default().state = ClaimUse::Ending;
     }
 
-    /// The claim has ended. Returns the writes that have waited for it.
+    /// Forgets a claim that has ended, and returns the writes that waited for it.
     pub(crate) fn ended(&mut self, token: Index) -> Vec<(Since, Write)> {
         let writes = self.claims.remove(&token).map(|claim| claim.writes).unwrap_or_default();
         self.taken(writes)
@@ -263,7 +269,7 @@ impl CachedWrites {
         writes
     }
 
-    /// The client has disconnected. Its writes are not in the log, and are dropped.
+    /// Drops the held writes of a client that has disconnected. None of them is in the log.
     pub(crate) fn client_gone(&mut self, client: ClientId) {
         if self.count > 0 {
             let is_of = |(_, (request, _)): &(Since, Write)| request.client == client;
@@ -276,8 +282,8 @@ impl CachedWrites {
         }
     }
 
-    /// This node no longer leads, and what it knows of the claims may be wrong. Returns the
-    /// requests of all writes; none of them can take effect.
+    /// Forgets all claims after this node has lost its leadership, and returns the requests of the
+    /// held writes. None of them can take effect.
     pub(crate) fn leadership_lost(&mut self) -> impl Iterator<Item = RequestId> {
         let CachedWrites { claims, refused, .. } = std::mem::take(self);
         let waiting = claims.into_values().flat_map(|claim| claim.writes).map(|(_, write)| write);

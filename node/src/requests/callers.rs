@@ -54,7 +54,12 @@ impl Node {
         self.access().is_restricted()
     }
 
-    /// A client has connected, or sends the next request over HTTP. `Err`: no user has its token.
+    /// Authenticates a client that has connected, or sends its next request over HTTP.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `NoUser` if no user has the client's token, and with `Loading` if this node is
+    /// too far behind to tell.
     pub fn identify(&mut self, client: ClientId, credentials: Credentials) -> Result<(), Refused> {
         if credentials.token.is_some() && self.replica.is_refilling() {
             let missing =
@@ -92,6 +97,7 @@ impl Node {
             && self.state.users.with_token(&token.hash()).is_none()
     }
 
+    /// Returns the account that is charged for the requests of a caller.
     pub(super) fn account_of(&mut self, caller: &Caller) -> Rc<Account> {
         if !self.is_restricted() {
             return Rc::clone(&self.requests.shares.common);
@@ -114,7 +120,7 @@ impl Node {
         self.is_restricted() || self.replica.is_refilling() || is_joining
     }
 
-    /// The reply if this read is not allowed.
+    /// Returns a refusal if the caller may not make this read, or this node may not answer it.
     pub(super) fn deny_read(&self, caller: &Caller, query: &Query) -> Option<Reply> {
         if self.is_before_own_entry() {
             return Some(self.not_leader());
@@ -132,7 +138,7 @@ impl Node {
         self.state.last_applied().index.0 < me.0 && !self.state.members.contains(me)
     }
 
-    /// After a change of the users: ends the scans and watches that are no longer allowed.
+    /// Closes the scans and watches that are no longer allowed, if the users have changed.
     pub(crate) fn end_denied_reads(&mut self) {
         let users_digest = self.state.users.digest();
         if self.requests.callers.checked_users == users_digest {

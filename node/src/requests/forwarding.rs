@@ -4,7 +4,7 @@
 //!
 //! Neither direction can fill a link. A follower has few bytes of requests under way, and queues
 //! further writes. Replies are short, because the follower takes the reads of a transaction from
-//! its own history, when its client has room for them.
+//! its own history, when its client can take them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -21,7 +21,7 @@ use crate::node::Node;
 use crate::outbox::Outbox;
 use crate::state::State;
 
-/// Stands for the clients of other nodes. No connection has this id.
+/// The client id of all requests that followers have forwarded. No connection has this id.
 const FORWARDED: ClientId = ClientId(u64::MAX - 1);
 
 /// The bytes reserved in a frame besides the request, which is enough for usual credentials.
@@ -67,15 +67,17 @@ struct Progress {
 struct Forwarded {
     request: RequestId,
     leader: NodeId,
-    /// When it last made progress, or when the wait that it has asked for ends.
+    /// The start of the request's timeout: its last progress, or the end of the wait that it asks
+    /// for.
     since_us: u64,
-    /// Its command, if it is a transaction.
+    /// The encoded command, if the request is a transaction, whose reads this node must add.
     txn: Option<Vec<u8>>,
     _hold: Option<Hold>,
 }
 
 impl Forwarding {
-    /// `first_id` is random, so that a reply to an earlier process matches no request.
+    /// Creates an empty set of requests. `first_id` must be random, so that a reply to an earlier
+    /// process matches no request.
     pub(crate) fn new(first_id: u64) -> Forwarding {
         Forwarding { last_id: first_id >> 1, ..Forwarding::default() }
     }

@@ -20,7 +20,8 @@ use crate::state::keyspace::past::Allowance;
 use crate::state::map::key::KeyRange;
 use crate::work::STEP_WORK;
 
-/// A time counts as the future only if it is further ahead, since the clocks of clients differ.
+/// How far a requested time may be ahead before it is rejected as the future. The clocks of clients
+/// differ.
 const CLOCK_SKEW_MS_MAX: u64 = 5_000;
 
 const FUTURE: Reply = Reply::Rejected { reason: RejectedReason::NoSuchPosition };
@@ -42,6 +43,7 @@ impl Node {
         })
     }
 
+    /// Answers a watch with a page of the changes after its position.
     pub(super) fn events(&self, account: &Rc<Account>, read: &EventsRead) -> Reply {
         let now = Dated { position: self.state.last_applied().index, wall_ms: self.wall_ms() };
         if Some(now.position) < read.since {
@@ -59,6 +61,7 @@ impl Node {
         })
     }
 
+    /// Answers a read of a range with one page, as of the requested position or time.
     pub(super) fn range(
         &self,
         account: &Rc<Account>,
@@ -90,7 +93,8 @@ impl Node {
         })
     }
 
-    /// A position at which these keys were as at this time. `None`: the labels there are wrong.
+    /// Returns the position that shows these keys as they were at `wall_ms`, or `None` if the
+    /// timestamps around it are unreliable.
     fn position_at(&self, range: KeyRange<'_>, wall_ms: u64) -> Result<Option<Index>, Gone> {
         let keyspace = &self.state.keyspace;
         let position = keyspace.position_at(range, wall_ms)?;
@@ -98,8 +102,8 @@ impl Node {
         Ok((!keyspace.history.is_mislabelled(range, position, wall_ms, now)).then_some(position))
     }
 
-    /// The transaction has taken effect, and the reply says so even if the user has lost the roles
-    /// for its reads since.
+    /// Makes the reply to a transaction that has taken effect, with its reads. If the user has
+    /// since lost the roles for those, the reply reports the outcome without them.
     pub(super) fn transacted(
         &mut self,
         request: &RequestId,
@@ -138,8 +142,8 @@ impl Node {
         work
     }
 
-    /// About the length of the reply to a watch, if it is short. A short one is made even if the
-    /// output of all clients is at its limit.
+    /// Estimates the length of the reply to a watch. A short reply is made even if the output of
+    /// all clients is at its limit.
     pub(super) fn changes_len(&self, read: &EventsRead) -> usize {
         let page_bytes = self.replica.config.bounds.page_bytes_max;
         let len = read
@@ -162,7 +166,7 @@ impl Node {
         self.replica.wall_ms().max(self.state.keyspace.history.wall_ms())
     }
 
-    /// Makes one page, and counts its work.
+    /// Runs `read` within the limits of one page, and charges its work to the account.
     fn page(
         &self,
         account: &Rc<Account>,

@@ -14,7 +14,7 @@ use crate::requests::request_id::{AddressedReply, RequestId};
 use crate::requests::shares::Shares;
 use crate::state::State;
 
-/// As the audit log describes it.
+/// Describes a change of the members for the audit log.
 pub(super) fn operation(change: &MemberChange) -> Operation {
     let (name, what) = match change {
         MemberChange::Add { name, peer_addr, .. } => ("member add", format!("{name}={peer_addr}")),
@@ -27,6 +27,7 @@ pub(super) fn operation(change: &MemberChange) -> Operation {
     Operation { name, key: None, what: Some(what) }
 }
 
+/// Describes pinning or unpinning the level for the audit log.
 pub(super) fn pin(level: Option<u16>) -> Operation {
     Operation {
         name: "pin-level",
@@ -35,6 +36,7 @@ pub(super) fn pin(level: Option<u16>) -> Operation {
     }
 }
 
+/// Describes a transfer of leadership for the audit log.
 pub(super) fn transfer(to: Option<&str>) -> Operation {
     Operation { name: "transfer-leader", key: None, what: to.map(str::to_owned) }
 }
@@ -64,6 +66,8 @@ impl Node {
 }
 
 impl MembershipHandler<'_> {
+    /// Accepts a change of the members, which first waits until it is known which members answer.
+    /// Returns a reply only if this node does not lead.
     pub(super) fn change_members(
         &mut self,
         request: RequestId,
@@ -85,7 +89,7 @@ impl MembershipHandler<'_> {
         None
     }
 
-    /// Makes the changes for which it is known by now which members answer.
+    /// Proposes or refuses the changes that have waited long enough to tell which members answer.
     pub(crate) fn make_checked_changes(&mut self) {
         let (due, waiting) = std::mem::take(&mut self.pending.checking)
             .into_iter()
@@ -124,6 +128,8 @@ impl MembershipHandler<'_> {
         !(lacks_members && raft.progress().any(|(peer, _)| may_answer(peer) || may_catch_up(peer)))
     }
 
+    /// Proposes a change of the members. Returns its reply, or `None` if it now waits for its
+    /// entry.
     fn make_change(&mut self, checked: &CheckedChange) -> Option<Reply> {
         let CheckedChange { request, tried_after, change, known, since_ticks } = checked;
         let raft = &self.replica.raft;
@@ -242,6 +248,8 @@ impl MembershipHandler<'_> {
         }
     }
 
+    /// Proposes to pin or unpin the level. Returns the reply, or `None` if it now waits for its
+    /// entry.
     pub(super) fn pin_level(&mut self, request: RequestId, pinned: Option<u16>) -> Option<Reply> {
         if !self.replica.raft.is_leader() {
             return Some(self.not_leader());
@@ -269,6 +277,8 @@ impl MembershipHandler<'_> {
         }
     }
 
+    /// Starts a transfer of leadership. Returns the reply, or `None` if it now waits for the
+    /// outcome.
     pub(super) fn transfer_leader(
         &mut self,
         request: RequestId,

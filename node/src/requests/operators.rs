@@ -8,17 +8,18 @@ use wire::client::{MemberChange, Reply};
 
 use crate::requests::request_id::{AddressedReply, RequestId};
 
-/// Requests for the cluster itself that are not answered yet.
+/// The pending requests of admins to change the members, the level or the leader.
 #[derive(Default)]
 pub(crate) struct WaitingOperators {
     /// Changes that wait until it is known which members answer.
     pub(super) checking: Vec<CheckedChange>,
-    /// Changes, by the log index of the membership.
+    /// The changes that are in the log, by the index of their entry.
     pub(super) changes: BTreeMap<Index, RequestId>,
-    /// They wait for another leader.
+    /// The requests that wait for a transfer of leadership to finish.
     pub(super) transfers: Vec<RequestId>,
 }
 
+/// A `Request::ChangeMembers` that waits while the leader finds out which members answer.
 pub(super) struct CheckedChange {
     pub(super) request: RequestId,
     pub(super) tried_after: Option<Index>,
@@ -30,8 +31,8 @@ pub(super) struct CheckedChange {
 }
 
 impl WaitingOperators {
-    /// An entry was applied. `is_change`: it holds a membership or a level. Otherwise another
-    /// leader has replaced the awaited entry.
+    /// Returns the reply to the request that waited for the entry at `index`, if any. If the entry
+    /// changes neither members nor level, another leader has replaced the awaited one.
     pub(crate) fn applied(&mut self, index: Index, is_change: bool) -> Option<AddressedReply> {
         let request = self.changes.remove(&index)?;
         Some((
@@ -40,7 +41,7 @@ impl WaitingOperators {
         ))
     }
 
-    /// This node no longer leads.
+    /// Answers all pending changes, after this node has lost its leadership.
     pub(crate) fn leadership_lost(&mut self) -> impl Iterator<Item = AddressedReply> {
         // Nothing was appended for these.
         let not_leader = || Reply::NotLeader { leader: None, client_addr: String::new() };

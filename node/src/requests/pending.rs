@@ -1,3 +1,5 @@
+//! All pending requests of a node, and what happens to them when the state or the leader changes.
+
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -52,6 +54,7 @@ pub struct Requests {
     page_bytes_max: usize,
 }
 
+/// The reads of one user that wait for a later turn.
 #[derive(Default)]
 pub(super) struct Deferred {
     pub(super) account: Rc<Account>,
@@ -91,7 +94,7 @@ impl Requests {
             || self.audit.has_records()
     }
 
-    /// This reply was sent.
+    /// Keeps the buffers of a sent reply for the next get.
     #[inline]
     pub(crate) fn recycle(&mut self, reply: Reply) {
         if let Reply::Records { records, .. } = reply
@@ -129,8 +132,8 @@ impl Requests {
         ));
     }
 
-    /// Entries up to `applied` are applied, or a snapshot has replaced the state: makes reads of
-    /// the watches that are due. `claims` have got their lock or ended.
+    /// Turns the watches that are due into ready reads, after the state has advanced to `applied`.
+    /// `claims` are those that have acquired their lock or ended.
     pub(crate) fn serve_watches(
         &mut self,
         history: &History,
@@ -145,8 +148,7 @@ impl Requests {
         }
     }
 
-    /// This node no longer leads. Clients with pending writes are told at once, not only when the
-    /// next entry comes.
+    /// Answers the requests that only a leader could finish, so that their clients retry at once.
     pub(crate) fn leadership_lost(&mut self, not_leader: &Reply) {
         self.watches.leadership_lost();
         self.replies
@@ -155,14 +157,16 @@ impl Requests {
         self.replies.extend(self.operators.leadership_lost());
     }
 
-    /// The confirmed indexes may never be applied here.
+    /// Fails the reads whose index an earlier leader has confirmed. This node may never apply that
+    /// index.
     pub(crate) fn leader_changed(&mut self, not_leader: &Reply) {
         self.replies.extend(
             self.reads.fail_confirmed().into_iter().map(|request| (request, not_leader.clone())),
         );
     }
 
-    /// Raft has determined the indexes of some reads, and cannot confirm others.
+    /// Stores the read indexes that raft has confirmed, and answers the `failed` reads with
+    /// `not_leader`.
     pub(crate) fn confirmed(
         &mut self,
         reads: Vec<(ReadId, Index)>,
@@ -180,7 +184,8 @@ impl Requests {
             .extend(self.reads.failed(batch).into_iter().map(|request| (request, reply.clone())));
     }
 
-    /// A snapshot has replaced the state, so scans of the old one cannot continue.
+    /// Closes all scans and backups, after a snapshot has replaced the state that they were
+    /// reading.
     pub(crate) fn state_replaced(&mut self, applied: Index) {
         self.audit.skip_to(applied);
         self.scans = Scans::new(self.page_bytes_max);
@@ -193,8 +198,7 @@ impl Requests {
             .or_insert_with(|| Deferred { account: Rc::clone(account), ..Deferred::default() })
     }
 
-    /// The entry at `index` has changed the size of the data. That counts for its user while memory
-    /// is short.
+    /// Charges the growth of the data by the entry at `index` to its user, while memory is short.
     pub(crate) fn count_growth(&self, index: Index, [before, after]: [u64; 2], max: u64) {
         if let Some(account) = self.writes.account_at(index) {
             let shared = after.saturating_sub(unshared_bytes(max));
@@ -212,13 +216,13 @@ fn reply_to(result: WriteResult) -> Reply {
     }
 }
 
-/// Keys have no owner, so most of the memory for data is first come, first served. Only the rest is
-/// divided like any other resource.
+/// Returns the part of the memory for data that is first come, first served. Keys have no owner, so
+/// only the last eighth is divided among users.
 fn unshared_bytes(max: u64) -> u64 {
     max - max / 8
 }
 
-/// Whether a write of this user may take the data to `data_bytes`, of `max`.
+/// Returns whether a write of this user may grow the data to `data_bytes`, given the limit `max`.
 pub(super) fn may_grow(account: &Account, data_bytes: u64, max: u64) -> bool {
     let shared = data_bytes.saturating_sub(unshared_bytes(max));
     let own = (account.growth_bytes.get() + account.held(Resource::Requests) as u64).min(shared);
@@ -229,7 +233,7 @@ pub(super) fn may_grow(account: &Account, data_bytes: u64, max: u64) -> bool {
     }
 }
 
-/// The write in an entry, as its client has sent it.
+/// Encodes the write in an entry as its client has sent it, without the author.
 fn as_requested(entry: &[u8]) -> Vec<u8> {
     let (_, write_id, op) = Command::decode(payload(entry))
         .ok()

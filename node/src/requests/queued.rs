@@ -15,23 +15,25 @@ use super::shares::{Account, Resource};
 use crate::node::Node;
 use crate::work::REQUEST_WORK;
 
+/// A write that waits in front of the log.
 pub(super) struct QueuedWrite {
     pub(super) request: RequestId,
     pub(super) command: Vec<u8>,
-    /// When it began to wait for claims of caches, if it has.
+    /// The moment at which the write began to wait for a cache, if it has waited for one.
     pub(super) since: Option<Since>,
 }
 
-/// The id of an account, and the follower that has forwarded its writes.
+/// The key of a queue: the id of an account, and the follower that has forwarded the writes, if
+/// any.
 type Source = (u64, Option<NodeId>);
 
 #[derive(Default)]
 pub(super) struct QueuedWrites(BTreeMap<Source, Queue>);
 
 struct Queue {
-    /// Never empty.
+    /// The waiting writes, oldest first. An empty queue is removed.
     writes: VecDeque<QueuedWrite>,
-    /// The queue with the least goes next.
+    /// The work that this queue has been granted so far. The queue with the least goes next.
     served_work: usize,
 }
 
@@ -56,13 +58,13 @@ impl QueuedWrites {
 }
 
 impl Node {
-    /// Whether a write must wait for room, or for the writes that are waiting already.
+    /// Returns whether a write must wait for capacity, or behind writes that are waiting already.
     pub(super) fn must_queue(&self, write: &RequestId) -> bool {
         !write.is_renewal()
             && (!self.may_start_write(write.account()) || self.next_queue().is_some())
     }
 
-    /// Proposes or forwards the queued writes for which there is room.
+    /// Proposes or forwards queued writes, for as long as there is capacity.
     pub(super) fn start_queued_writes(&mut self) {
         while let Some(source) = self.next_queue()
             && let Some(QueuedWrite { request, command, since }) = self.requests.queued.pop(source)
@@ -85,6 +87,7 @@ impl Node {
         self.requests.shares.restart_turn_limits();
     }
 
+    /// Returns the least served queue whose first write may start.
     fn next_queue(&self) -> Option<Source> {
         let queues = self.requests.queued.0.iter();
         queues
@@ -93,7 +96,8 @@ impl Node {
             .map(|(source, _)| *source)
     }
 
-    /// The length of the write does not matter, so short writes cannot starve long ones.
+    /// Returns whether another write of this user may be proposed or forwarded now. The length of
+    /// the write does not matter, so short writes cannot starve long ones.
     fn may_start_write(&self, account: &Account) -> bool {
         let raft = &self.replica.raft;
         let has_room = match raft.is_leader() {

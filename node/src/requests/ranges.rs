@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::max_tree::MaxTree;
 use crate::state::hash::mix;
 
-/// The end of each range, by its start and its id.
+/// A set of key ranges, stored as the end of each range by its start and id.
 #[derive(Default)]
 pub(crate) struct Ranges(MaxTree<(Box<[u8]>, u64), End>);
 
@@ -27,7 +27,8 @@ impl End {
 }
 
 impl Ranges {
-    /// No other range has this id, and clients cannot predict it.
+    /// Adds a range. Its id must be unique, and unpredictable for clients, because it balances the
+    /// tree.
     pub(crate) fn insert(&mut self, from: &[u8], to: Option<&[u8]>, id: u64) {
         self.0.insert((from.into(), id), to.map_or(End::Never, |to| End::Key(to.into())), mix(id));
     }

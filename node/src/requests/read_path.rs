@@ -1,5 +1,5 @@
-//! The path of a read: it waits for an index or a change, then for room for its reply. It is
-//! authorized last, so that the roles at the time of the answer decide.
+//! The path of a read: it waits for an index or a change, then for buffer capacity for its reply.
+//! It is authorized last, so that the roles at the time of the answer decide.
 
 use raft::{Index, ReadError};
 use wire::limits::{LEASES_PER_PAGE_MAX, USERS_LEN_MAX, VALUES_LEN_MAX};
@@ -21,7 +21,8 @@ use crate::work::REQUEST_WORK;
 const HOLDER_LEN_MAX: usize = 2 * wire::limits::NAME_LEN_MAX + 12;
 
 impl Node {
-    /// Decides what a read waits for: a change, only room for its reply, or an index from raft.
+    /// Decides what a read waits for: a change, only buffer capacity for its reply, or an index
+    /// from raft.
     ///
     /// If a read names a position or needs a role that this node does not know, the node may be
     /// behind. Such a read is linearizable, like one that continues within a position.
@@ -65,9 +66,10 @@ impl Node {
         None
     }
 
-    /// Answers when the claim holds its lock, has ended, or has waited for long enough. The claim
-    /// of a cache holds from the beginning: its client waits until it is unwanted, which only the
-    /// leader knows, and then, `unused`, until it has ended.
+    /// Makes a request wait until a claim holds its lock, has ended, or times out.
+    ///
+    /// The claim of a cache holds from the beginning. Its client waits until the claim is unwanted,
+    /// which only the leader knows, and then again with `unused` until it has ended.
     fn wait_lock(
         &mut self,
         request: RequestId,
@@ -121,8 +123,8 @@ impl Node {
         self.requests.fail_reads(batch, &reply);
     }
 
-    /// Makes the reply to a read. Reads of a client with a full output buffer stay parked:
-    /// requests of a few bytes must not fill the memory with values.
+    /// Makes the reply to a read, or returns `None` if the read must wait. Reads of a client with a
+    /// full output buffer are parked, because short requests must not fill the memory with values.
     pub(crate) fn answer(
         &mut self,
         read: WaitingRead,
@@ -225,7 +227,7 @@ impl Node {
         Reply::LeaseKeys(wire::LeaseKeys { revision: self.revision(), status, rest, keys })
     }
 
-    /// The claims that the user may read. It does not look at the others.
+    /// Returns a page of the claims that the user may read, without spending work on the others.
     fn claims(&self, request: &RequestId, after: ClaimId) -> Reply {
         let keyspace = &self.state.keyspace;
         let time_ms = self.replica.clock.now_ms();
@@ -262,8 +264,8 @@ impl Node {
         }
     }
 
-    /// Those of the keys that exist. They must fit into one reply, since they are read at one
-    /// position.
+    /// Answers a get with the keys that exist. They must fit into one reply, since they are read at
+    /// one position.
     fn records(&mut self, keys: &Keys, age_ms: Option<u64>) -> Reply {
         let keyspace = &self.state.keyspace;
         let now_ms = self.replica.clock.now_ms();

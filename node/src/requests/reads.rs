@@ -1,5 +1,5 @@
 //! Pending reads: each waits until raft has determined its index, until that index is applied, and
-//! until the client has room for the reply.
+//! until the client can take the reply.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,17 +9,19 @@ use wire::Query;
 use crate::limits::QUEUE_CAPACITY_KEPT;
 use crate::requests::request_id::{ClientId, RequestId};
 
+/// A read that has not been answered yet.
 pub(crate) struct WaitingRead {
     pub(crate) request: RequestId,
     pub(crate) wanted: Wanted,
 }
 
-/// What to read.
+/// The content that the reply to a pending read will have.
 pub(crate) enum Wanted {
     Query(Query),
     /// The reads of the transaction in this command, which has taken effect.
     TxnReads(Vec<u8>, wire::Written),
-    /// Nothing but the proof that this node still led in this term when it denied a write.
+    /// The denial of a write, which is sent once a majority has confirmed that this node still led
+    /// in this term.
     Denial(Box<wire::Reply>, raft::Term),
 }
 
@@ -29,19 +31,21 @@ impl WaitingRead {
     }
 }
 
-/// The reads that arrive together are one read for raft. Such a batch is stored by its id until
-/// raft determines its index, then by index until that is applied. Then its reads are ready, but a
-/// reply is made only when there is room for it: a read needs a few bytes, its reply perhaps a
-/// megabyte.
+/// The pending reads, in the stages that they pass.
+///
+/// Reads that arrive together are one read for raft. Such a batch is stored by its id until raft
+/// determines its index, and then by index until that is applied. Then its reads are ready, but a
+/// reply is made only when the client's output buffer can take it: a read needs a few bytes, its
+/// reply perhaps a megabyte.
 #[derive(Default)]
 pub(crate) struct WaitingReads {
-    /// Raft does not know of these yet.
+    /// The reads that will form the next batch.
     new: Vec<WaitingRead>,
     last_batch: u64,
     unconfirmed: BTreeMap<ReadId, Vec<WaitingRead>>,
     confirmed: BTreeMap<(Index, ReadId), Vec<WaitingRead>>,
     ready: VecDeque<WaitingRead>,
-    /// Ready reads of clients without room for the reply.
+    /// The ready reads of clients whose output buffer is full.
     parked: BTreeMap<ClientId, Vec<WaitingRead>>,
     /// Disconnected clients whose reads are still stored above. They are removed together, since
     /// many may disconnect at once.
@@ -70,7 +74,7 @@ impl WaitingReads {
         Some(ReadId(self.last_batch))
     }
 
-    /// Raft has determined the index to read at.
+    /// Stores the index that raft has determined for a batch.
     pub(crate) fn confirmed(&mut self, batch: ReadId, index: Index) {
         self.confirmed.extend(self.unconfirmed.remove(&batch).map(|reads| ((index, batch), reads)));
     }
@@ -90,7 +94,7 @@ impl WaitingReads {
             .collect()
     }
 
-    /// Everything up to `applied` is applied.
+    /// Makes the reads ready whose index is at most `applied`.
     pub(crate) fn applied(&mut self, applied: Index) {
         while let Some(batch) =
             self.confirmed.first_entry().filter(|batch| batch.key().0 <= applied)
@@ -119,17 +123,17 @@ impl WaitingReads {
         Some(read)
     }
 
-    /// Stores a read whose client has no room for the reply.
+    /// Sets a read aside until its client's output buffer has drained.
     pub(crate) fn park(&mut self, read: WaitingRead) {
         self.parked.entry(read.request.client).or_default().push(read);
     }
 
-    /// The client may have room again.
+    /// Makes the parked reads of a client ready again.
     pub(crate) fn unpark(&mut self, client: ClientId) {
         self.ready.extend(self.parked.remove(&client).unwrap_or_default());
     }
 
-    /// The client has disconnected.
+    /// Marks the reads of a disconnected client for removal.
     pub(crate) fn client_gone(&mut self, client: ClientId) {
         self.unpark(client);
         self.gone.insert(client);

@@ -1,3 +1,5 @@
+//! Identifies a pending request, its connection and its sender.
+
 use std::rc::Rc;
 
 use raft::NodeId;
@@ -9,27 +11,29 @@ use super::shares::{Account, Hold, Resource};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ClientId(pub u64);
 
-/// Who has sent a request. Its user and the roles are looked up each time that they are needed.
+/// The sender of a request. Its user and roles are looked up whenever they are needed, since they
+/// may change.
 #[derive(Default, Debug)]
 pub(crate) struct Caller {
     pub(crate) credentials: Credentials,
-    /// The user that it was when it connected. The audit log still names it after its removal.
+    /// The name of the client's user when it connected. The audit log needs it after that user is
+    /// removed.
     pub(crate) name: Option<String>,
     /// The follower that has forwarded the request.
     pub(crate) via: Option<NodeId>,
 }
 
-/// A pending request of a client, which its reply is sent to.
+/// The handle of a pending request: where to send its reply, and whom to charge for it.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestId {
     pub(crate) client: ClientId,
-    /// Chosen by the client, or by the follower that has forwarded it.
+    /// The number by which the client, or the forwarding follower, recognises the reply.
     pub(crate) request_id: u64,
-    /// This and the time are for the metrics.
+    /// The label under which the metrics count the request.
     pub(crate) kind: RequestKind,
     pub(crate) received_us: u64,
     pub(crate) caller: Rc<Caller>,
-    /// Its memory, in the account of its user.
+    /// The request's memory, which counts against its user's quota.
     pub(crate) hold: Hold,
 }
 
@@ -38,12 +42,12 @@ impl RequestId {
         &self.hold.account
     }
 
-    /// Whether it renews a lease, or reads its TTL.
+    /// Returns whether the request renews a lease, or reads its TTL.
     pub(crate) fn is_renewal(&self) -> bool {
         self.hold.resource == Resource::Renewals
     }
 
-    /// A request of this client of a cluster without users.
+    /// Makes a request of this client, as in a cluster without users.
     #[cfg(test)]
     pub(crate) fn of(client: u64) -> RequestId {
         let hold = Rc::<Account>::default().hold(Resource::Requests, 0);
@@ -60,13 +64,13 @@ impl RequestId {
 
 pub(crate) type AddressedReply = (RequestId, Reply);
 
-/// Requests that take about equally long for the same reasons.
+/// A class of requests with comparable latencies, used as a label of metrics.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum RequestKind {
     Write,
     Get,
     Scan,
-    /// It is answered when something has changed.
+    /// A request that waits for a change, so that its latency says nothing about the node.
     Watch,
     Other,
 }

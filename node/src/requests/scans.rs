@@ -14,7 +14,7 @@ use crate::requests::shares::{Hold, Resource};
 use crate::state::keyspace::Keyspace;
 use crate::state::views::ViewId;
 
-/// Scans by the id of their view.
+/// The open scans, by the id of their view.
 pub(crate) struct Scans {
     open: BTreeMap<ViewId, Scan>,
     page_bytes_max: usize,
@@ -89,7 +89,7 @@ impl Scans {
         self.open.iter().map(|(id, scan)| (*id, &*scan.caller, &scan.range))
     }
 
-    /// The next page. A scan can only be read by the client that opened it.
+    /// Returns the next page of a scan, or `ScanLost` if it is closed or belongs to another client.
     pub(crate) fn next(
         &mut self,
         keyspace: &mut Keyspace,
@@ -141,7 +141,7 @@ impl Scans {
         self.coverage.take(out);
     }
 
-    /// The client has disconnected.
+    /// Closes the scans of a client that has disconnected.
     pub(crate) fn client_gone(&mut self, keyspace: &mut Keyspace, client: ClientId) {
         self.close_all(keyspace, |scan| scan.client == client);
     }

@@ -22,21 +22,22 @@ use crate::limits::{
 };
 use crate::work::WorkMeter;
 
-/// A user's work in a turn: some milliseconds.
+/// The most work that one user may cause in a turn, which takes some milliseconds.
 const TURN_WORK_MAX: usize = 1 << 20;
-/// A heavy user's work in a turn. A turn with half of this is a busy one.
+/// The most work that a heavy user may cause in a turn. After half of this it has to rest.
 const HEAVY_TURN_WORK_MAX: usize = 32 << 10;
-/// A user is active for this long after a request or a reply.
+/// The time for which a user counts as active after a request or a reply.
 const ACTIVE_US: u64 = 2_000;
-/// Recent work counts half after this time. It is also the longest rest, and the longest time that
-/// a pending request makes its user active.
+/// The half-life of a user's recent work. It is also the longest rest, and the longest time for
+/// which a pending request keeps its user active.
 const RECENT_US: u64 = 50_000;
 
+/// Something that a node has a limited amount of, and of which each user has a quota.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Resource {
     /// Pending requests that need a leader.
     Requests,
-    /// Those that need none. They must work while the others wait.
+    /// Pending reads that need no leader. They must work while other requests wait for one.
     LocalReads,
     Watches,
     /// Writes that wait for the end of a cache.
@@ -44,7 +45,7 @@ pub enum Resource {
     /// Pending renewals of leases.
     Renewals,
     ForwardedWrites,
-    /// Forwarded requests that are no writes.
+    /// Forwarded requests other than writes.
     Forwarded,
     Scans,
     /// Lines for the audit log.
@@ -78,31 +79,34 @@ impl Resource {
     }
 }
 
-/// The rule for a user who is not an admin. `total` includes `own`.
+/// Returns whether a user who is not an admin may take more of a resource: see the module's rule.
+/// `total` is what all users hold, including `own`.
 pub(crate) fn is_within_share(own: u64, total: u64, max: u64) -> bool {
     own + total < max - max / 8
 }
 
-/// What one user holds and has done.
+/// The resources that one user holds, and the work that it has recently caused.
 #[derive(Default)]
 pub struct Account {
-    /// 0 for the account of a cluster without users.
+    /// The account's number, which is 0 for the common account of a cluster without users.
     pub id: u64,
     is_limited: Cell<bool>,
     held: Amounts,
+    /// The amounts that all accounts together hold.
     totals: Rc<Amounts>,
-    /// By how many bytes its writes have grown the data since memory became short.
+    /// The bytes by which the user's writes have grown the data since memory became short.
     pub(crate) growth_bytes: Cell<u64>,
     pace: RefCell<Pace>,
 }
 
+/// A user's recent work, which decides whether it has to rest.
 #[derive(Default)]
 struct Pace {
     turn_work: usize,
-    /// The part of it that does not count against the limit of the turn.
+    /// The part of `turn_work` that does not count against the limit of the turn.
     exempt_work: usize,
     recent_work: usize,
-    /// When it last caused work.
+    /// The time at which the user last caused work.
     worked_us: u64,
     is_active: bool,
     is_heavy: bool,
@@ -110,7 +114,7 @@ struct Pace {
 }
 
 impl Account {
-    /// Whether it is not an admin.
+    /// Returns whether quotas apply to this user, which they do unless it is an admin.
     pub fn is_limited(&self) -> bool {
         self.is_limited.get()
     }
@@ -119,12 +123,12 @@ impl Account {
         self.held[resource as usize].get()
     }
 
-    /// Whether it may take more.
+    /// Returns whether the user may take more of a resource.
     pub(crate) fn has_room(&self, resource: Resource) -> bool {
         self.has_room_of(resource, resource.limits().0)
     }
 
-    /// Whether it may take more, if there is `max` for all users together.
+    /// Returns whether the user may take more of a resource of which there is `max` in all.
     pub fn has_room_of(&self, resource: Resource, max: usize) -> bool {
         let total = self.totals[resource as usize].get();
         if self.is_limited() {
@@ -134,7 +138,7 @@ impl Account {
         }
     }
 
-    /// Takes an amount, whether there is room or not.
+    /// Takes an amount of a resource, even if that exceeds the quota.
     pub fn hold(self: &Rc<Self>, resource: Resource, amount: usize) -> Hold {
         let mut hold = Hold { account: Rc::clone(self), resource, amount: 0 };
         hold.resize(amount.max(resource.limits().1));
@@ -145,8 +149,8 @@ impl Account {
         self.has_room(resource).then(|| self.hold(resource, amount))
     }
 
-    /// Whether more of its requests are handled in this turn. Once false, it stays so until the
-    /// turn ends.
+    /// Returns whether more of the user's requests may be handled in this turn. Once false, it
+    /// stays so until the turn ends.
     pub fn may_work(&self) -> bool {
         let pace = self.pace.borrow();
         pace.rests_until_us.is_none()
@@ -196,7 +200,7 @@ impl fmt::Debug for Hold {
 /// The accounts of all users.
 #[derive(Default)]
 pub struct Shares {
-    /// For all clients while there are no users.
+    /// The account that all clients share while there are no users.
     pub common: Rc<Account>,
     by_name: BTreeMap<String, Rc<Account>>,
     last_id: u64,
@@ -246,7 +250,7 @@ impl Shares {
         }
     }
 
-    /// A turn that has taken `took_us` ends now. Decides who may work in the next.
+    /// Decides which users may work in the next turn, after one that has taken `took_us`.
     pub(crate) fn end_turn(&mut self, took_us: u64, now_us: u64) {
         let active = self.active.get_mut();
         active.retain(|account| {
@@ -278,7 +282,8 @@ impl Shares {
         }
     }
 
-    /// Gives each user its whole limit again. Its work so far still counts for being heavy.
+    /// Gives each user its whole allowance for the turn again. The work so far still counts towards
+    /// being heavy.
     pub(super) fn restart_turn_limits(&mut self) {
         for account in self.active.get_mut() {
             let pace = &mut *account.pace.borrow_mut();
@@ -286,7 +291,7 @@ impl Shares {
         }
     }
 
-    /// When the next rest ends.
+    /// Returns the earliest time at which a resting user may work again.
     pub(crate) fn next_us(&self) -> Option<u64> {
         self.active.borrow().iter().filter_map(|account| account.pace.borrow().rests_until_us).min()
     }

@@ -13,6 +13,7 @@ struct CommitMark {
     heard_us: u64,
 }
 
+/// Tracks how long ago the applied state was last up to date.
 #[derive(Default)]
 pub(crate) struct Staleness {
     /// When the state last contained everything committed.
@@ -23,13 +24,13 @@ pub(crate) struct Staleness {
 }
 
 impl Staleness {
-    /// The leader has committed everything up to `commit_index`.
+    /// Notes that the leader has committed everything up to `commit_index`.
     pub(crate) fn heard(&mut self, commit_index: Index, now_us: u64) {
         let newest = CommitMark { commit_index, heard_us: now_us };
         self.awaited = Some((self.awaited.map_or(newest, |(oldest, _)| oldest), newest));
     }
 
-    /// Everything up to `applied_index` is applied.
+    /// Notes that this node has applied everything up to `applied_index`.
     pub(crate) fn applied(&mut self, applied_index: Index) {
         while let Some((oldest, newest)) = self.awaited
             && oldest.commit_index <= applied_index
@@ -39,7 +40,8 @@ impl Staleness {
         }
     }
 
-    /// `None` if this node has heard no leader, or has not yet applied what that had committed.
+    /// Returns the age of the state, or `None` if it has not been up to date since the node
+    /// started.
     pub(crate) fn ms(&self, now_us: u64) -> Option<u64> {
         self.complete_us.map(|complete_us| now_us.saturating_sub(complete_us) / 1000)
     }

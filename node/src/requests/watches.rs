@@ -17,10 +17,11 @@ use crate::state::history::History;
 use crate::state::locks::ClaimId;
 use crate::state::map::key::KeyRange;
 
-/// Only a snapshot brings more entries at once. Matching all its changes would stall the node, so
-/// each watch then looks for its own.
+/// The most entries whose changes are matched against the watches at once. Only a snapshot brings
+/// more. Matching those would stall the node, so each watch then looks for its own changes.
 const UNMATCHED_ENTRIES_MAX: u64 = 16_384;
 
+/// The waiting watches, with indexes by key range, claim, deadline and client.
 #[derive(Default)]
 pub(crate) struct Watches {
     waiting: BTreeMap<u64, Watch>,
@@ -29,16 +30,17 @@ pub(crate) struct Watches {
     unchanged: Ranges,
     /// The watches that wait for a change of a claim.
     claims: BTreeSet<(ClaimId, u64)>,
-    /// When to answer each.
+    /// The time at which each watch is answered, with its id.
     timers: BTreeSet<(u64, u64)>,
     by_client: BTreeSet<(ClientId, u64)>,
-    /// The changes up to here were matched against the watches.
+    /// The position up to which changes have been matched against the watches.
     seen: Index,
-    /// By account: the busy watchers of one user do not slow those of another.
+    /// The recent replies of each account, so that the busy watchers of one user do not slow those
+    /// of another.
     replies: BTreeMap<u64, ReplyCount>,
 }
 
-/// Replies with changes: since `since_us`, and in an interval before that.
+/// Counts a user's replies with changes, in the interval since `since_us` and in earlier ones.
 #[derive(Default)]
 struct ReplyCount {
     since_us: u64,
@@ -61,18 +63,18 @@ impl ReplyCount {
 
 struct Watch {
     request: RequestId,
-    /// `Events`, after a position up to which there is no change that its client does not know, or
-    /// `WaitLock`.
+    /// The query, which is `Events` or `WaitLock`. The position of `Events` advances while its keys
+    /// do not change.
     wanted: Query,
     is_changed: bool,
-    /// It is answered at this time or later.
+    /// The earliest time at which a change is reported.
     paced_us: u64,
     due_us: u64,
 }
 
 impl Watches {
-    /// `seed` is unknown to clients. The ids are counted from there, and keep the tree of ranges
-    /// balanced.
+    /// Creates an empty set of watches. Their ids are counted from `seed`, which clients must not
+    /// know, because the ids balance the tree of ranges.
     pub(crate) fn new(seed: u64) -> Watches {
         Watches { last_id: seed >> 1, ..Watches::default() }
     }
@@ -126,8 +128,7 @@ impl Watches {
         self.waiting.insert(id, Watch { request, wanted, is_changed, paced_us, due_us });
     }
 
-    /// Entries up to `applied` are applied, or a snapshot has replaced the state: finds the watches
-    /// whose keys have changed.
+    /// Finds the watches whose keys have changed, after the state has advanced to `applied`.
     pub(crate) fn applied(&mut self, history: &History, applied: Index) {
         let seen = std::mem::replace(&mut self.seen, applied);
         if self.waiting.is_empty() || seen == applied {
@@ -169,7 +170,7 @@ impl Watches {
         ids.into_iter().for_each(|id| self.changed(id, self.seen));
     }
 
-    /// The claim holds its lock now, or has ended.
+    /// Wakes the watches of a claim whose state has changed.
     pub(crate) fn claim_changed(&mut self, claim: &ClaimId) {
         while let Some(&(_, id)) =
             self.claims.range((claim.clone(), 0)..=(claim.clone(), u64::MAX)).next()
@@ -178,15 +179,15 @@ impl Watches {
         }
     }
 
-    /// This node no longer leads. Clients that watch the claim of their cache ask the next leader;
-    /// the others may ask again.
+    /// Wakes all watches of claims, after this node has lost its leadership. Clients with a cache
+    /// must ask the next leader, and the others may ask here again.
     pub(crate) fn leadership_lost(&mut self) {
         for (_, id) in std::mem::take(&mut self.claims) {
             self.changed(id, Index(0));
         }
     }
 
-    /// The watched keys or claim have changed for the first time, after the position `unchanged`.
+    /// Schedules the reply to a watch, whose first change comes after the position `unchanged`.
     fn changed(&mut self, id: u64, unchanged: Index) {
         let Some(watch) = self.waiting.get_mut(&id) else { return };
         watch.is_changed = true;
@@ -214,7 +215,7 @@ impl Watches {
         Some(WaitingRead::new(request, wanted))
     }
 
-    /// The client has disconnected.
+    /// Removes the watches of a client that has disconnected.
     pub(crate) fn client_gone(&mut self, client: ClientId) {
         while let Some(&(_, id)) = self.by_client.range((client, 0)..=(client, u64::MAX)).next() {
             self.remove(id);
@@ -251,7 +252,7 @@ fn range(wanted: &Query) -> KeyRange<'_> {
     KeyRange::of_events(read)
 }
 
-/// The watched keys have no new changes up to here.
+/// Advances a watch to `position`, up to which its keys have not changed.
 fn skip_to(wanted: &mut Query, position: Index) {
     if let Query::Events(read) = wanted {
         read.since = read.since.max(Some(position));
@@ -290,7 +291,7 @@ mod tests {
         RequestId::of(client)
     }
 
-    /// Changes of the keys from `from` to `to`.
+    /// Makes a watch of the keys from `from` to `to`.
     fn keys(from: &[u8], to: &[u8], since: u64) -> Query {
         let keys = RangeRead { from: from.into(), to: Some(to.into()), ..RangeRead::default() };
         Query::Events(EventsRead::watch(keys, Index(since), 0))

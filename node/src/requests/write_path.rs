@@ -27,25 +27,25 @@ use crate::work::{REQUEST_WORK, STEP_WORK};
 /// A write on its way to the log.
 pub(super) struct NewWrite<'a> {
     pub(super) request: RequestId,
-    /// `write_id` and `op`, encoded.
+    /// The encoded form of `write_id` and `op`.
     pub(super) command: &'a [u8],
     write_id: WriteId,
     pub(super) op: DecodedOp<'a>,
-    /// When it began to wait for claims of caches, if it has waited.
+    /// The moment at which the write began to wait for a cache, if it has waited for one.
     pub(super) since: Option<Since>,
-    /// What its user is charged for it, whether or not it gets an entry.
+    /// The work that the user is charged, whether or not the write gets an entry.
     pub(super) work: usize,
 }
 
 /// Why a write does not get an entry now.
 pub(super) enum Stop {
-    /// Its user lacks a role.
+    /// The user lacks a role.
     Denied(Reply),
-    /// It is invalid, or this node cannot take it.
+    /// The write is invalid, or this node cannot take it now.
     Declined(Reply),
-    /// It has run before, with this result.
+    /// The write has run before, with this result.
     Repeated(Written),
-    /// It waits, and is handled again or answered later.
+    /// The write waits, and is handled again or answered later.
     Waiting,
 }
 
@@ -60,7 +60,7 @@ impl Stop {
 }
 
 impl Node {
-    /// Handles a write. `None`: it is pending.
+    /// Handles a write. Returns its reply, or `None` if it is now pending.
     pub(super) fn write(
         &mut self,
         request: RequestId,
@@ -77,8 +77,12 @@ impl Node {
         self.answer_write(write, outcome)
     }
 
-    /// The order matters. A denied user must not learn an earlier result. A repeated call needs
-    /// neither the leader nor room. And only a write that has room may end the caches of others.
+    /// Takes a write through all checks, and appends it to the log. docs/design/overload.md
+    /// explains the steps.
+    ///
+    /// Their order matters. A denied user must not learn an earlier result. A retry needs neither
+    /// the leader nor any quota. And only a write that is within all limits may end the caches of
+    /// others.
     fn try_write(&mut self, write: &mut NewWrite<'_>) -> ControlFlow<Stop, (EntryId, Cost)> {
         self.admit(&write.op)?;
         self.check_roles(write)?;
@@ -90,6 +94,7 @@ impl Node {
         Continue((self.propose(write)?, cost))
     }
 
+    /// Rejects an operation that is invalid, or above the level of the cluster.
     fn admit(&self, op: &DecodedOp<'_>) -> ControlFlow<Stop> {
         if let Err(reason) = op.validate() {
             return Stop::rejected(reason);
@@ -118,7 +123,8 @@ impl Node {
         }
     }
 
-    /// A result in the session table is valid on any node, because its entry is committed.
+    /// Stops a write that has run before. A result in the session table is valid on any node,
+    /// because its entry is committed.
     fn check_session(&mut self, write: &NewWrite<'_>) -> ControlFlow<Stop> {
         let admission =
             self.state.sessions.check(self.access().owner(&write.request.caller), &write.write_id);
@@ -138,7 +144,8 @@ impl Node {
         refusal.map_or(Continue(()), |reply| Break(Stop::Declined(reply)))
     }
 
-    /// A write waits if an earlier attempt of it is in the log, and while this leader hands over.
+    /// Makes a write wait if an earlier attempt of it is in the log, or while this leader hands
+    /// over.
     fn wait_for_attempt_or_transfer(&mut self, write: &NewWrite<'_>) -> ControlFlow<Stop> {
         if self.requests.writes.join(&write.request, &write.write_id) {
             return Break(Stop::Waiting);
@@ -150,7 +157,7 @@ impl Node {
         Continue(())
     }
 
-    /// Counts the work that a write will cause, and checks that there is room for it.
+    /// Counts the work that a write will cause, and checks it against the node's limits.
     fn take_share(&mut self, write: &mut NewWrite<'_>) -> ControlFlow<Stop, Cost> {
         let account = write.request.account();
         let op = &write.op;
@@ -244,8 +251,8 @@ impl Node {
         None
     }
 
-    /// Why this leader has no room for a write. If it is about to hand over to a node that has
-    /// room, the reason is one after which clients try again.
+    /// Returns a reason for *busy* if this leader lacks the disk space or memory for a write. If it
+    /// is about to hand over to a node that has enough, the reason makes clients try again.
     fn lacks_room(
         &mut self,
         account: &Account,
@@ -296,7 +303,8 @@ impl Node {
         self.state.keyspace.data_bytes() + proposed
     }
 
-    /// The command with its author, if the state needs that.
+    /// Encodes the command again with its user and host, or returns `None` if the state needs
+    /// neither.
     fn with_author(
         &self,
         caller: &Caller,
@@ -317,6 +325,7 @@ impl Node {
         })
     }
 
+    /// Handles a write again that has waited for a cache or for a transfer of leadership.
     pub(super) fn resume_write(
         &mut self,
         request: RequestId,
@@ -344,7 +353,7 @@ impl Node {
             && (raft.leader().is_some() || self.replica.is_long_without_leader())
     }
 
-    /// Handles the parked writes like new ones.
+    /// Resumes the writes that have awaited a transfer of leadership, once that is over.
     pub(crate) fn release_parked(&mut self) {
         if !self.can_release_parked() {
             return;
@@ -355,7 +364,8 @@ impl Node {
     }
 }
 
-/// Whether the data cannot grow. The users have a small limit of their own.
+/// Returns whether an operation cannot grow the data. Changes of users count as such, because they
+/// have a small limit of their own.
 fn only_deletes(op: &DecodedOp<'_>) -> bool {
     match op.op() {
         Op::Key { write, .. } => write.traits().deletes,

@@ -10,19 +10,20 @@ use crate::limits::{PROPOSED_BYTES_MAX, PROPOSED_WORK_MAX, QUEUE_CAPACITY_KEPT};
 use crate::requests::request_id::{AddressedReply, RequestId};
 use crate::requests::shares::Account;
 
-/// Repeated calls are recognised from this length of command on. For shorter ones that would cost
-/// more than a second entry.
+/// The length from which a retry waits for the entry of its first attempt. For shorter commands,
+/// finding that entry would cost more than appending a second one.
 const LONG_COMMAND_LEN: usize = 64 << 10;
 
+/// The writes that this leader has appended, and not yet applied.
 #[derive(Default)]
 pub(crate) struct WaitingWrites {
     queue: VecDeque<WaitingWrite>,
-    /// Calls with long commands, by account. Over a slow link these take longer than the client's
-    /// timeout, so clients repeat them.
+    /// The entries of long commands, by account, session and sequence number. Over a slow link
+    /// these take longer than the client's timeout, so clients repeat them.
     long: BTreeMap<(u64, SessionId, u64), Index>,
-    /// Requests that repeat one of these.
+    /// The retries that wait for the entry of a long command.
     joined: BTreeMap<Index, Vec<RequestId>>,
-    /// The sum over `queue`.
+    /// The total cost of the writes in `queue`.
     cost: Cost,
 }
 
@@ -33,14 +34,14 @@ struct WaitingWrite {
     cost: Cost,
 }
 
-/// What a proposed write is expected to need.
+/// The memory and work that a proposed write is expected to need.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Cost {
-    /// The length of its command.
+    /// The length of the encoded command.
     pub(crate) bytes: usize,
-    /// The work of applying it.
+    /// The work of applying the write.
     pub(crate) work: usize,
-    /// The number of keys that it writes, if there are several.
+    /// The number of written keys if there are several, and otherwise 0.
     pub(crate) transaction_keys: usize,
 }
 
@@ -83,7 +84,8 @@ impl WaitingWrites {
         self.cost.bytes >= PROPOSED_BYTES_MAX || self.cost.work >= PROPOSED_WORK_MAX
     }
 
-    /// If `request` repeats a long command that is in the log already, it waits for the same entry.
+    /// Lets the retry of a long command wait for the entry of its first attempt. Returns whether
+    /// there is such an entry.
     pub(crate) fn join(&mut self, request: &RequestId, write_id: &WriteId) -> bool {
         let Some(index) = self.long.get(&(request.account().id, write_id.session, write_id.seq))
         else {
@@ -93,8 +95,8 @@ impl WaitingWrites {
         true
     }
 
-    /// The entry at `index` was applied: calls `answer` for each request that waited for it. If a
-    /// new leader has replaced the entry, their own writes will never take effect.
+    /// Calls `answer` for each request that waited for the entry at `index`. If a new leader has
+    /// replaced that entry, the reply says that their write has not taken effect.
     pub(crate) fn applied(
         &mut self,
         index: Index,
@@ -129,7 +131,7 @@ impl WaitingWrites {
         answer(request, reply);
     }
 
-    /// This node no longer leads. All clients are told at once, not only when the next entry comes.
+    /// Answers all pending writes with an unknown outcome, after this node has lost its leadership.
     pub(crate) fn leadership_lost(&mut self) -> impl Iterator<Item = AddressedReply> {
         let WaitingWrites { queue, joined, .. } = std::mem::take(self);
         let first = queue.into_iter().map(|write| write.request);

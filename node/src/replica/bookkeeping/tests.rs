@@ -21,7 +21,8 @@ impl Leader {
         Leader { member, sync_us, extra_syncs: 0 }
     }
 
-    /// It takes no snapshots, and has room for a dozen saves in its segment.
+    /// Returns an idle leader that takes no snapshots, and has space for a dozen saves in its
+    /// segment.
     fn settled(sync_us: u64) -> Leader {
         let mut leader = Leader::new(sync_us);
         leader.member.node.replica.config.max_log_bytes = MaxLogBytes::Never;

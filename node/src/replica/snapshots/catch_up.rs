@@ -18,24 +18,25 @@ use crate::limits::{
     TRANSFER_SILENT_US_MIN,
 };
 
-/// A follower that catches up.
+/// The progress of a follower that catches up, from the offer of a snapshot on.
 pub(super) struct CatchUp {
-    /// The snapshot that it is offered. `None`: it gets entries again.
+    /// The snapshot that the follower is offered, or `None` once it receives entries again.
     pub(super) snapshot: Option<EntryId>,
-    /// The highest offset that it has requested. Starting again and again is no progress.
+    /// The highest offset that the follower has requested. Starting over does not count as
+    /// progress.
     offset: u64,
-    /// It needs the entries after this one.
+    /// The index after which the follower still needs all entries.
     pub(super) needs_after: Index,
     progress_us: u64,
-    /// When part of a long frame last arrived there.
+    /// The time at which the follower last confirmed part of a long frame.
     receipt_us: u64,
     /// Bytes that may be appended before writers are slowed.
     credit: u64,
-    /// By how many bytes the light writers, who are never slowed, have outrun it.
+    /// The bytes by which light writers, who are never slowed, have outrun the follower.
     excess_bytes: u64,
-    /// It has made progress at all.
+    /// Whether the follower has made any progress yet.
     has_advanced: bool,
-    /// The log has said that writers are slowed.
+    /// Whether an event has reported that writers are slowed for this follower.
     is_reported: bool,
 }
 
@@ -68,7 +69,7 @@ impl CatchUp {
         len as u64 <= self.credit / 2
     }
 
-    /// When bytes last arrived there.
+    /// Returns the time at which the follower last received any bytes.
     fn alive_us(&self) -> u64 {
         self.receipt_us.clamp(self.progress_us, self.progress_us + TRANSFER_FRAME_US_MAX)
     }
@@ -79,10 +80,10 @@ impl CatchUp {
     }
 }
 
-/// What each client may still write in the present interval, however slow a follower is.
+/// The bytes that each client may still write in the current interval, however slow a follower is.
 #[derive(Default)]
 pub(super) struct Allowances {
-    /// By the address of the client's connection.
+    /// The remaining allowance of each connection, by the client's address.
     left_bytes: BTreeMap<String, usize>,
     until_us: u64,
 }
@@ -115,12 +116,13 @@ impl Snapshots {
         self.catch_ups.iter().find(|(_, catch_up)| catch_up.is_reported).map(|(peer, _)| *peer)
     }
 
-    /// This snapshot cannot be sent. Its receivers are offered the newest one from now on.
+    /// Stops offering a snapshot that cannot be sent. Its receivers are offered the newest one
+    /// instead.
     pub(super) fn withdraw_snapshot(&mut self, last: EntryId) {
         self.catch_ups.retain(|_, catch_up| catch_up.snapshot != Some(last));
     }
 
-    /// This leader has appended an entry of this length.
+    /// Deducts a new entry of `len` bytes from the credit of each follower that catches up.
     pub(crate) fn charge_catch_ups(&mut self, len: usize) {
         for catch_up in self.catch_ups.values_mut() {
             catch_up.credit = catch_up.credit.saturating_sub(len as u64);
@@ -129,7 +131,8 @@ impl Snapshots {
 }
 
 impl SnapshotPolicy<'_> {
-    /// The log may grow by its limit, and at least by the default one, before anybody is slowed.
+    /// Returns by how many bytes the log may grow before writers are slowed: its limit, or at least
+    /// the default limit.
     fn full_credit(&self) -> u64 {
         let limit = self.config.log_limit(self.store.snapshot());
         limit.max(self.config.bounds.log_bytes_default)
@@ -145,7 +148,8 @@ impl SnapshotPolicy<'_> {
 }
 
 impl SnapshotHandler<'_> {
-    /// Call it after each message from `peer`: nothing is kept for a follower that is down.
+    /// Starts to keep a snapshot and later entries for `peer`, if it needs them. Call it after each
+    /// message from that peer, so that nothing is kept for a follower that is down.
     pub(crate) fn begin_catch_up(&mut self, peer: NodeId) {
         if self.raft.peers_in_snapshot().any(|other| other == peer)
             && self.snapshots.snapshot_for(peer).is_none()
@@ -165,14 +169,15 @@ impl SnapshotHandler<'_> {
         }
     }
 
-    /// Part of a long frame has arrived at `peer`.
+    /// Restarts the timeout of a catch-up, because `peer` has received part of a long frame.
     pub(crate) fn prolong_catch_up(&mut self, peer: NodeId) {
         if let Some(catch_up) = self.snapshots.catch_ups.get_mut(&peer) {
             catch_up.receipt_us = self.clock.now_us;
         }
     }
 
-    /// Follows the acknowledgements. Returns whether a catch-up has ended.
+    /// Updates the catch-ups from the followers' acknowledgements, and returns whether one has
+    /// ended.
     pub(super) fn update_catch_ups(&mut self) -> bool {
         let now_us = self.clock.now_us;
         let tick_us = self.config.tick_us;
@@ -211,7 +216,7 @@ impl SnapshotHandler<'_> {
     /// address of the writer's connection.
     pub(crate) fn pace_write(&mut self, client: &str, len: usize) -> bool {
         let now_us = self.clock.now_us;
-        // One client may have many connections, so ask more of each before a follower is given up.
+        // One client may have many connections, so ask more of each before a follower is abandoned.
         let is_losing =
             |catch_up: &CatchUp| self.policy().full_credit() / 4 < catch_up.excess_bytes;
         let allowed_bytes = if self.snapshots.catch_ups.values().any(is_losing) {

@@ -16,17 +16,18 @@ pub(crate) struct SnapshotReceiver {
     pub(crate) incoming: Option<IncomingSnapshot>,
     /// The next chunks, not processed yet.
     pub(crate) chunk: Option<Vec<u8>>,
-    /// This snapshot was damaged when it last came.
+    /// The snapshot whose last transfer has brought damaged bytes.
     pub(crate) damaged: Option<EntryId>,
-    /// Pause after damaged bytes or a full disk.
+    /// The end of the pause that follows damaged bytes or a full disk.
     pub(crate) pause_until_us: u64,
 }
 
+/// A snapshot that is being received, and the state that is built from it.
 pub(crate) struct IncomingSnapshot {
     pub(crate) last: EntryId,
     pub(crate) from: NodeId,
     pub(crate) received: u64,
-    /// As the sender said.
+    /// The length of the whole file, according to the sender.
     pub(crate) file_len: u64,
     /// When bytes last arrived, or the transfer began.
     pub(crate) arrived_us: u64,
@@ -108,14 +109,15 @@ impl SnapshotReceiver {
         self.incoming.as_ref().is_some_and(|incoming| incoming.complete.is_some())
     }
 
-    /// A connection with this peer is new, so the last request or its answer may have been lost.
+    /// Repeats the last request to a peer after a reconnection, which may have lost it or its
+    /// answer.
     pub(crate) fn fetch_again(&mut self, from: NodeId) {
         if let Some(incoming) = self.incoming.as_mut().filter(|incoming| incoming.from == from) {
             incoming.unanswered += u32::from(incoming.asked_us.take().is_some());
         }
     }
 
-    /// Part of a chunk has arrived.
+    /// Restarts the timeout of the last request, because part of a chunk has arrived.
     pub(crate) fn progress(&mut self, from: NodeId, now_us: u64) {
         if let Some(IncomingSnapshot { asked_us: Some(asked_us), arrived_us, .. }) =
             self.incoming.as_mut().filter(|incoming| incoming.from == from)
@@ -124,7 +126,7 @@ impl SnapshotReceiver {
         }
     }
 
-    /// A chunk has arrived. Repeated ones are dropped, and so is more than a window.
+    /// Buffers a chunk that has arrived. Duplicates are dropped, and so is more than one window.
     pub(crate) fn chunk(&mut self, last: EntryId, file_len: u64, offset: u64, bytes: &[u8]) {
         let Some(incoming) = self
             .incoming
@@ -205,8 +207,8 @@ mod tests {
         assert!(fetch_is_due_after(&receiver, 200_000 + 4 * ELECTION_US));
     }
 
-    /// The sender has another file of this name, for example from another version, so the transfer
-    /// can never be completed.
+    /// A transfer can never finish if the sender has another file of the same name, for example
+    /// from another version.
     #[test]
     fn a_file_that_ends_before_the_received_bytes_is_refused() {
         let mut receiver = receiving(3000);

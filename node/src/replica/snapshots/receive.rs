@@ -153,8 +153,8 @@ impl SnapshotHandler<'_> {
         }
     }
 
-    /// Installs the file, then the log, then raft and the state. No save may come between these, so
-    /// the batch that restarts the log takes the place of one.
+    /// Installs a received snapshot: first its file, then the log, then raft and the state. No save
+    /// may come between these, so the batch that restarts the log takes the place of one.
     ///
     /// Call it only if `can_install` holds. Returns the event to log, or `None` if the disk is
     /// full.
@@ -243,8 +243,7 @@ mod tests {
         member
     }
 
-    /// Found by seed 3790003453 (three nodes, profile `snapshots`): the node fetched the snapshot
-    /// forever.
+    /// A node that is too old for a snapshot must stop, instead of fetching it again for ever.
     #[test]
     fn a_snapshot_of_a_later_level_stops_the_node_and_names_the_version() {
         let error = with_later_snapshot(|_| {}).try_drive().expect_err("this program is too old");

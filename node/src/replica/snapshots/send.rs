@@ -14,15 +14,16 @@ use crate::limits::{CHUNKS_PER_TICK_MAX, SNAPSHOT_TRUSTED_US};
 use crate::outbox::Outbox;
 use crate::state::State;
 
-/// Transfers to peers.
+/// The snapshots that this node is sending to peers.
 #[derive(Default)]
 pub(crate) struct SnapshotSender {
     transfers: BTreeMap<NodeId, Transfer>,
     /// The chunk that the last turn has read.
     unsent: Option<Chunk>,
-    /// A peer has reported this snapshot as damaged.
+    /// The snapshot that a peer has reported as damaged.
     suspect: Option<EntryId>,
-    /// Such reports are ignored until then: the snapshot has just been taken again.
+    /// The time until which reports of damage are ignored, because the snapshot has just been
+    /// retaken.
     trusted_until_us: u64,
     /// Chunks that may still be sent in this tick.
     chunks_left: u32,
@@ -39,9 +40,9 @@ struct Chunk {
 
 struct Transfer {
     last: EntryId,
-    /// That of its last request.
+    /// The offset in the peer's last request.
     asked_offset: u64,
-    /// That of the next chunk. It is never before the request.
+    /// The offset of the next chunk to read, which is never below `asked_offset`.
     next_offset: u64,
     is_at_end: bool,
     /// How far chunks may be ahead of the request.
@@ -55,7 +56,7 @@ impl Transfer {
 }
 
 impl SnapshotHandler<'_> {
-    /// A peer requests the bytes of a snapshot from `offset` on.
+    /// Handles a peer's request for the bytes of a snapshot from `offset` on.
     pub(crate) fn chunk_requested(
         &mut self,
         peer: NodeId,
@@ -141,7 +142,8 @@ impl SnapshotHandler<'_> {
         Ok(())
     }
 
-    /// A new snapshot was written. If the peer cannot use this one either, the fault is the peer's.
+    /// Clears a report of damage, after a new snapshot was written. If the peer cannot use this one
+    /// either, the fault is the peer's.
     pub(super) fn trust_snapshot(&mut self) {
         if let Some(suspect) = self.snapshots.sender.suspect.take() {
             self.snapshots.withdraw_snapshot(suspect);

@@ -19,7 +19,7 @@ use crate::state::State;
 use crate::state::snapshot::{SliceStatus, StateEncoder};
 
 impl Snapshots {
-    /// The changes that the unfinished snapshot has still to write.
+    /// Returns the size of the history that the unfinished snapshot has still to write.
     pub(crate) fn frozen_history_bytes(&self) -> u64 {
         self.own.taking.as_ref().map_or(0, StateEncoder::history_bytes)
     }
@@ -39,8 +39,9 @@ impl SnapshotPolicy<'_> {
             || entries_max.is_some_and(|max| self.store.log_entries() >= max)
     }
 
-    /// The limit also holds for the files of the log, in which each batch takes a block. They may
-    /// take the default size even if the limit is less.
+    /// Returns the index up to which the log must be compacted for its files to fit into `limit`.
+    /// Each batch takes a whole block there. The files may take the default size even if the limit
+    /// is less.
     fn base_for_space(&self, limit: u64) -> Index {
         self.store.base_for_space(limit.max(self.config.bounds.log_bytes_default))
     }
@@ -92,7 +93,7 @@ impl SnapshotPolicy<'_> {
         match self.snapshots.own.taking {
             Some(_) if self.snapshots.own.is_written => !self.store.snapshot_in_progress(),
             Some(_) => self.snapshots.own.is_step_due(),
-            // they go first
+            // Delete unneeded files first, since the snapshot needs their space.
             None if self.is_space_short(state) && self.store.has_unneeded_files() => false,
             None => {
                 self.snapshots.own.pause_until_us <= self.clock.now_us
@@ -101,13 +102,14 @@ impl SnapshotPolicy<'_> {
         }
     }
 
-    /// Whether the last snapshot, taken or received, had no room, and one is still needed.
+    /// Whether the last snapshot, taken or received, had no space, and one is still needed.
     pub(crate) fn lacks_room_for_snapshot(&self, state: &State) -> bool {
         self.snapshots.own.disk_full
             && (self.is_snapshot_due(state) || self.raft.wanted_snapshot().is_some())
     }
 
-    /// A follower that needs older entries than these must start again with the newest snapshot.
+    /// Returns how far back the log may be kept for a follower that catches up. One that needs
+    /// older entries must start again with the newest snapshot.
     fn lowest_base_for_catch_up(&self, state: &State, limit: u64) -> Index {
         let snapshot_len = self.store.snapshot().map_or(0, |snapshot| snapshot.len);
         let is_strict =
@@ -130,14 +132,14 @@ impl SnapshotPolicy<'_> {
 }
 
 impl SnapshotHandler<'_> {
-    /// A save has finished: the snapshot must keep up with it.
+    /// Makes more of the snapshot due after a save, so that it keeps up with the log.
     pub(crate) fn pace_snapshot(&mut self) {
         let pace = if self.store.is_space_short() { SNAPSHOT_PACE_SHORT } else { SNAPSHOT_PACE };
         self.snapshots.own.due_bytes += pace * self.store.last_batch_len();
     }
 
-    /// Before a stop: the state in memory may be the only good copy. Returns whether a snapshot
-    /// must repair damage first, and lets it run at full speed.
+    /// Lets a snapshot that repairs damage run at full speed, and returns whether a stop must wait
+    /// for it. The state in memory may be the only good copy.
     pub(crate) fn hurry_repair(&mut self, state: &State) -> bool {
         let can_repair = self.store.damage().is_some() && !self.snapshots.own.disk_full;
         let must_wait = can_repair
@@ -156,7 +158,7 @@ impl SnapshotHandler<'_> {
         self.snapshots.own.slice_due = false;
         let mut taking = match self.snapshots.own.taking.take() {
             Some(taking) => taking,
-            // An attempt would take the room that the log needs for deletes.
+            // An attempt would take the space that the log needs for deletes.
             None if self.space.is_some_and(|space| space.free < state.snapshot_len_max()) => {
                 self.snapshot_had_no_room();
                 self.snapshots.own.pause_until_us = self.clock.now_us + SNAPSHOT_PAUSE_US;
@@ -245,14 +247,14 @@ impl SnapshotHandler<'_> {
         self.snapshots.own.disk_full = self.policy().lacks_room_for_snapshot(state);
     }
 
-    /// Logs it once, until a snapshot has succeeded again.
+    /// Notes that a snapshot has found the disk full, and logs that once until one succeeds.
     pub(crate) fn snapshot_had_no_room(&mut self) {
         if !std::mem::replace(&mut self.snapshots.own.disk_full, true) {
             self.events.push(Event::NoRoomForSnapshot);
         }
     }
 
-    /// Logs it if the last attempt had no room.
+    /// Notes that a snapshot was written, and logs that if the last attempt found the disk full.
     pub(crate) fn snapshot_had_room(&mut self) {
         if std::mem::take(&mut self.snapshots.own.disk_full) {
             self.events.push(Event::RoomForSnapshot);
@@ -307,21 +309,22 @@ pub(super) fn exceeds_history(len: u64, limit: u64, state: &State) -> bool {
         .is_some_and(|rest| 2 * (state.snapshot_len_max() - state.history_bytes()) < rest)
 }
 
+/// The progress of the snapshot that this node takes of its own state.
 #[derive(Default)]
 pub(crate) struct OwnSnapshot {
     taking: Option<StateEncoder>,
-    /// All slices are written. `finish_snapshot_step` makes the snapshot durable.
+    /// Whether all slices are written. `finish_snapshot_step` then makes the snapshot durable.
     is_written: bool,
     is_durable: bool,
     /// Bytes that are written. A slice that has only skipped keys counts, too.
     done_bytes: u64,
     /// Bytes that must be written by now, to keep up with the log.
     due_bytes: u64,
-    /// A tick has passed since the last slice.
+    /// Whether the next slice is due regardless of the log, as it is after each tick.
     slice_due: bool,
-    /// Pause after a full disk.
+    /// The end of the pause after an attempt that found the disk full.
     pause_until_us: u64,
-    /// As in the last event.
+    /// Whether the last snapshot, taken or received, has found the disk full.
     disk_full: bool,
     content: Vec<u8>,
 }
