@@ -3,6 +3,7 @@
 
 use hdrhistogram::Histogram;
 use raft::{ElectionReason, Term};
+use strum::{Display, EnumCount, EnumIter};
 use wire::{BusyReason, Reply};
 
 use crate::requests::request_id::{RequestId, RequestKind};
@@ -23,9 +24,9 @@ pub struct Counters {
     /// Entries in each save.
     pub(crate) batches: Buckets,
     /// Answered requests, by `RequestKind` and `Outcome`.
-    pub(crate) requests: [[u64; Outcome::ALL.len()]; RequestKind::ALL.len()],
+    pub(crate) requests: [[u64; Outcome::COUNT]; RequestKind::COUNT],
     /// Microseconds from a request to its reply, by `RequestKind`.
-    pub(crate) latencies: [Buckets; RequestKind::ALL.len()],
+    pub(crate) latencies: [Buckets; RequestKind::COUNT],
     /// How often this node has asked for votes, by `ElectionReason`.
     pub(crate) elections: [u64; 3],
     /// The last election in which this node was a candidate.
@@ -129,7 +130,8 @@ impl Buckets {
 }
 
 /// The class of a reply, used as a label of metrics.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Display, EnumCount, EnumIter)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum Outcome {
     /// The request was carried out. Its result may be *no*, for example: no such key.
     Done,
@@ -149,18 +151,6 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    pub(crate) const ALL: [(Outcome, &str); 9] = [
-        (Outcome::Done, "done"),
-        (Outcome::NotLeader, "not_leader"),
-        (Outcome::Busy, "busy"),
-        (Outcome::MemoryFull, "memory_full"),
-        (Outcome::DiskFull, "disk_full"),
-        (Outcome::LogFull, "log_full"),
-        (Outcome::NotDone, "not_done"),
-        (Outcome::Unknown, "unknown"),
-        (Outcome::Rejected, "rejected"),
-    ];
-
     fn of(reply: &Reply) -> Outcome {
         match reply {
             Reply::NotLeader { .. } => Outcome::NotLeader,
@@ -198,6 +188,8 @@ impl Outcome {
 
 #[cfg(test)]
 mod tests {
+    use strum::IntoEnumIterator;
+
     use super::*;
 
     #[test]
@@ -223,11 +215,7 @@ mod tests {
 
     #[test]
     fn kinds_and_outcomes_are_listed_at_their_places() {
-        assert!(
-            RequestKind::ALL.iter().enumerate().all(|(place, (kind, _))| *kind as usize == place)
-        );
-        assert!(
-            Outcome::ALL.iter().enumerate().all(|(place, (outcome, _))| *outcome as usize == place)
-        );
+        assert!(RequestKind::iter().enumerate().all(|(place, kind)| kind as usize == place));
+        assert!(Outcome::iter().enumerate().all(|(place, outcome)| outcome as usize == place));
     }
 }

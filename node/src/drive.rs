@@ -210,7 +210,8 @@ impl Node {
             if let Some(max) = self.replica.config.max_data_bytes {
                 self.requests.count_growth(
                     index,
-                    [data_bytes, self.state.keyspace.data_bytes()],
+                    data_bytes,
+                    self.state.keyspace.data_bytes(),
                     max,
                 );
             }
@@ -383,9 +384,9 @@ impl Node {
         if let Some((index, digest)) = self.replica.digests.take_unsent() {
             let others =
                 self.state.members.iter().map(|(id, ..)| id).filter(|id| *id != self.replica.id());
-            others.for_each(|peer| {
-                outbox.send_auxiliary(peer, &PeerFrame::StateDigest { index, digest })
-            });
+            for peer in others {
+                outbox.send_auxiliary(peer, &PeerFrame::StateDigest { index, digest });
+            }
         }
         let voters = &self.replica.raft.membership().voters;
         match self.replica.digests.verdict(voters.len() / 2 + 1, |peer| voters.contains(&peer)) {

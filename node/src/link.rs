@@ -139,7 +139,8 @@ impl Link {
             State::Up { pinged, awaits_pong, .. }
                 if !*awaits_pong && now.duration_since(*pinged) >= self.timeouts.heartbeat =>
             {
-                (*pinged, *awaits_pong) = (now, true);
+                *pinged = now;
+                *awaits_pong = true;
                 Some(LinkAction::Ping)
             }
             _ => None,
@@ -175,7 +176,8 @@ impl Link {
         let State::Up { heard, pinged, awaits_pong: awaits_pong @ true } = &mut self.state else {
             return None;
         };
-        (*heard, *awaits_pong) = (now, false);
+        *heard = now;
+        *awaits_pong = false;
         self.round_trip = now.duration_since(*pinged);
         Some(self.round_trip)
     }
@@ -249,12 +251,16 @@ impl PeerLinks {
     /// Restarts the timeouts of all links, because the peer has received part of a long frame.
     /// Other messages may be waiting behind that frame.
     pub fn progress(&mut self, now: Instant) {
-        self.0.iter_mut().for_each(|link| link.heard(now));
+        for link in &mut self.0 {
+            link.heard(now);
+        }
     }
 
     /// Dials without waiting, because the peer has dialled this node, or has got an address.
     pub fn dial_now(&mut self, now: Instant) {
-        self.0.iter_mut().for_each(|link| link.dial_now(now));
+        for link in &mut self.0 {
+            link.dial_now(now);
+        }
     }
 
     /// The next action that is due. Call it for the links in the order of `Purpose::ALL`, and again

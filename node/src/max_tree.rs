@@ -134,7 +134,9 @@ mod tests {
     #[test]
     fn few_of_many_keys_are_looked_at() {
         let mut tree = MaxTree::default();
-        (0..10_000).for_each(|key| tree.insert(key, key % 2, mix(key)));
+        for key in 0..10_000 {
+            tree.insert(key, key % 2, mix(key));
+        }
         for key in (1..10_000).step_by(2).filter(|key| key % 2_000 != 1) {
             assert_eq!(tree.remove(&|other| other.cmp(&key)), Some(1));
         }

@@ -14,6 +14,7 @@ use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
 pub use prometheus_text::CONTENT_TYPE;
 use raft::{ElectionReason, RoleName};
+use strum::IntoEnumIterator;
 
 use crate::counters::{Buckets, Election, Outcome};
 use crate::node::Node;
@@ -132,9 +133,7 @@ impl EncodeMetric for Histogram {
 impl Node {
     /// Adds the node's own metrics. The server adds those of its sockets and process.
     pub fn add_metrics(&self, metrics: &mut Metrics) {
-        let Node { state, replica, requests, counters, .. } = self;
-        let raft = &replica.raft;
-        let store = &replica.store;
+        let Node { replica, counters, .. } = self;
         let identity = &replica.config.identity;
         let now_us = replica.clock.now_us;
 
@@ -150,8 +149,16 @@ impl Node {
             "Time since the start",
             now_us.saturating_sub(counters.started_us) / 1_000_000,
         );
+        self.add_raft_metrics(metrics);
+        self.add_disk_metrics(metrics);
+        self.add_state_metrics(metrics);
+        self.add_request_metrics(metrics);
+    }
 
-        // The replica.
+    fn add_raft_metrics(&self, metrics: &mut Metrics) {
+        let Node { state, replica, requests, counters, .. } = self;
+        let raft = &replica.raft;
+        let now_us = replica.clock.now_us;
         metrics.gauge(
             "has_leader",
             "1 if this node knows a leader, which may be itself",
@@ -236,8 +243,12 @@ impl Node {
                 )
             }),
         );
+    }
 
-        // The disk.
+    fn add_disk_metrics(&self, metrics: &mut Metrics) {
+        let Node { replica, counters, .. } = self;
+        let store = &replica.store;
+        let now_us = replica.clock.now_us;
         add_disk_usage(metrics, &store.disk_usage());
         metrics.0.register(
             "sync_seconds",
@@ -290,8 +301,10 @@ impl Node {
             "Snapshots that this node has taken, or received from its leader",
             snapshots.into_iter(),
         );
+    }
 
-        // The state.
+    fn add_state_metrics(&self, metrics: &mut Metrics) {
+        let Node { state, replica, .. } = self;
         metrics.gauge("keys", "Keys", state.keyspace.key_count());
         let history = self.history_status();
         metrics.gauge("history_bytes", "Memory for past values", history.bytes);
@@ -313,24 +326,21 @@ impl Node {
         let [locks, caches] = state.keyspace.locks.counts();
         metrics.gauge("lock_claims", "Clients that hold a lock or wait for one", locks);
         metrics.gauge("caches", "Clients that read keys from their own memory", caches);
+    }
 
-        // Requests.
+    fn add_request_metrics(&self, metrics: &mut Metrics) {
+        let Node { requests, counters, .. } = self;
         metrics.gauge("watchers", "Requests that wait for a change", requests.watches.len() as u64);
-        let answered = RequestKind::ALL.iter().flat_map(|(kind, kind_name)| {
-            let labels = |outcome: &str| {
-                vec![("kind", (*kind_name).to_owned()), ("outcome", outcome.to_owned())]
-            };
-            Outcome::ALL.iter().map(move |(outcome, name)| {
-                (labels(name), counters.requests[*kind as usize][*outcome as usize])
+        let answered = RequestKind::iter().flat_map(|kind| {
+            Outcome::iter().map(move |outcome| {
+                let labels = vec![("kind", kind.to_string()), ("outcome", outcome.to_string())];
+                (labels, counters.requests[kind as usize][outcome as usize])
             })
         });
         metrics.counters("requests", "Answered requests", answered);
-        let measured = RequestKind::ALL.iter().filter(|(kind, _)| *kind != RequestKind::Watch);
-        let latencies = measured.map(|(kind, name)| {
-            (
-                vec![("kind", (*name).to_owned())],
-                Histogram(counters.latencies[*kind as usize], 1e-6),
-            )
+        let measured = RequestKind::iter().filter(|kind| *kind != RequestKind::Watch);
+        let latencies = measured.map(|kind| {
+            (vec![("kind", kind.to_string())], Histogram(counters.latencies[kind as usize], 1e-6))
         });
         metrics.0.register(
             "request_seconds",

@@ -115,12 +115,12 @@ impl Node {
         if let Some(floor) = floor {
             replica.begin_refill(floor, roster);
         }
-        memberships
-            .into_iter()
-            .for_each(|(index, membership)| replica.raft.membership_appended(index, membership));
-        uncommitted
-            .into_iter()
-            .for_each(|(index, announced)| replica.announcements.appended(index, announced));
+        for (index, membership) in memberships {
+            replica.raft.membership_appended(index, membership);
+        }
+        for (index, announced) in uncommitted {
+            replica.announcements.appended(index, announced);
+        }
         replica.disks_changed(&state.members, None);
         // Segments are deleted as a whole, so the log on disk may start earlier than needed.
         replica.snapshot_handler().compact(&state)?;

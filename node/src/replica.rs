@@ -365,7 +365,9 @@ impl Replica {
         };
         let heard = self.announcements.heard.values();
         let removed: Vec<NodeId> = heard.filter(is_removed).map(|hello| hello.node).collect();
-        removed.into_iter().for_each(|node| self.disks_changed(members, Some(node)));
+        for node in removed {
+            self.disks_changed(members, Some(node));
+        }
     }
 
     /// Whether there has been no leader for longer than a transfer of leadership may take.

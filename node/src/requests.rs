@@ -84,7 +84,8 @@ impl Node {
         caller: Rc<Caller>,
         request: Request<'_>,
     ) {
-        let (account, (resource, bytes)) = (self.account_of(&caller), memory_of(&request));
+        let account = self.account_of(&caller);
+        let (resource, bytes) = memory_of(&request);
         let has_room = account.has_room(resource);
         let hold = account.hold(resource, bytes);
         let id = RequestId {
@@ -194,11 +195,9 @@ impl Node {
             let is_awaited = |request: &RequestId| {
                 request.caller.via.is_some() || self.requests.callers.contains(request.client)
             };
-            deferred
-                .reads
-                .drain(..)
-                .filter(|read| is_awaited(&read.request))
-                .for_each(|read| self.requests.reads.wait_for_room(read));
+            for read in deferred.reads.drain(..).filter(|read| is_awaited(&read.request)) {
+                self.requests.reads.wait_for_room(read);
+            }
         }
         self.start_queued_writes();
     }
@@ -235,7 +234,7 @@ impl Node {
         if !self.requests.callers.remove(client) {
             return;
         }
-        self.requests.parked.retain(|(request, _)| request.client != client);
+        self.requests.parked.retain(|write| write.request.client != client);
         self.requests.watches.client_gone(client);
         self.requests.cached.client_gone(client);
         self.requests.backups.close(&mut self.state, client);

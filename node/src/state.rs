@@ -209,7 +209,9 @@ impl State {
                 }
                 Command::Expire => Change::Nothing,
                 Command::EndCaches { tokens } => {
-                    tokens.into_iter().for_each(|token| self.keyspace.end_cache(token));
+                    for token in tokens {
+                        self.keyspace.end_cache(token);
+                    }
                     Change::Nothing
                 }
                 Command::AddAdmin { token } => {
@@ -508,7 +510,9 @@ mod tests {
         let old = wire::LEVEL_MIN;
         let new = wire::LEVEL_MIN + 1;
         let raised = Command::SetLevel(ClusterLevel { level: new, ..ClusterLevel::default() });
-        (1..=3).for_each(|id| assert_eq!(apply(&announced(id, new)), old));
+        for id in 1..=3 {
+            assert_eq!(apply(&announced(id, new)), old);
+        }
         apply(&announced(3, old)); // an older program was installed since the leader has looked
         assert_eq!(apply(&raised), old);
         apply(&announced(3, new));

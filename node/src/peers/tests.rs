@@ -255,7 +255,9 @@ fn any_frame(random: &mut fastrand::Rng, to: &raft::Raft) -> (Kind, Vec<u8>) {
     };
     let mut body = Vec::new();
     let put = |body: &mut Vec<u8>, numbers: &[u64]| {
-        numbers.iter().for_each(|number| body.extend(number.to_le_bytes()))
+        for number in numbers {
+            body.extend(number.to_le_bytes());
+        }
     };
     let kind = match random.u32(0..20) {
         0 => Kind::SnapshotFetch,
@@ -414,7 +416,9 @@ fn a_leader_does_not_hand_over_on_figures_that_are_only_a_few_slow_turns_old() {
     let hands_over_in_turn = (1..20).find(|_| {
         member.drive();
         member.both_accept();
-        (0..4).for_each(|_| member.node.replica.timing.synced(1_000_000, 0));
+        for _ in 0..4 {
+            member.node.replica.timing.synced(1_000_000, 0);
+        }
         for peer in [2, 3] {
             member.node.ponged(NodeId(peer), Duration::ZERO, Timings::default(), 0);
         }

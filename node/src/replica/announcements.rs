@@ -186,7 +186,9 @@ impl Announcements {
             // nobody else knows.
             let greeted: Vec<(NodeId, Location)> =
                 self.heard.iter().map(|(node, hello)| (*node, Location::of(hello))).collect();
-            greeted.into_iter().for_each(|(node, location)| self.moved(members, node, location));
+            for (node, location) in greeted {
+                self.moved(members, node, location);
+            }
             self.forget_logged(members);
             self.has_new_addresses = !has_leader || !self.moved.is_empty();
         }
@@ -203,10 +205,9 @@ impl Announcements {
         }
         for (node, Location { disk_id, start_number, peer_addr }) in self.locations(members) {
             let frame = PeerFrame::Moved { node, disk_id, start_number, peer_addr };
-            self.heard
-                .keys()
-                .filter(|peer| **peer != node)
-                .for_each(|peer| outbox.send_auxiliary(*peer, &frame));
+            for peer in self.heard.keys().filter(|peer| **peer != node) {
+                outbox.send_auxiliary(*peer, &frame);
+            }
         }
     }
 
@@ -672,7 +673,9 @@ mod tests {
     fn members_tell_each_other_an_address_that_only_the_logs_of_others_lack() {
         let mut members = three();
         let mut announcements = Announcements::new(hello(1, 11));
-        (1..=3).for_each(|id| members.announce(announce(id, 10 + u128::from(id))));
+        for id in 1..=3 {
+            members.announce(announce(id, 10 + u128::from(id)));
+        }
         announcements.tick(&members, 9, 9, true);
         assert!(!announcements.has_new_addresses(), "the leader brings the logs up to date");
         announcements.tick(&members, 9, 9, false);

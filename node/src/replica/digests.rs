@@ -66,7 +66,9 @@ impl Digests {
 
     /// Forgets this node's own digests, after a snapshot has replaced its state.
     pub(crate) fn restart(&mut self) {
-        self.at.values_mut().for_each(|at| at.own = None);
+        for at in self.at.values_mut() {
+            at.own = None;
+        }
     }
 
     /// Returns an index at which `quorum` voters agree on a digest other than this node's.

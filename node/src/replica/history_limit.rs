@@ -33,7 +33,8 @@ impl Replica {
         let history = &state.keyspace.history;
         if self.history.measure_at_us <= self.clock.now_us {
             self.history.measure_at_us = self.clock.now_us + FILES_MEASURED_EVERY_US;
-            (self.history.own, self.history.is_new) = (Some(self.own_room(state)), true);
+            self.history.own = Some(self.own_room(state));
+            self.history.is_new = true;
         }
         let (bytes, reason) = history.limit();
         let default = self.config.bounds.history_bytes_max as u64;

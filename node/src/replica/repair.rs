@@ -117,7 +117,8 @@ impl Replica {
         repairs.scrub_at_us = now_us + interval_us.max(paced_us);
         if is_at_end {
             repairs.scrub_at_us += (bounds.scrub_pause_factor * (took_us + 1_000_000)).min(DAY_US);
-            (repairs.pass_began_us, repairs.scrubbed_us) = (None, Some(now_us));
+            repairs.pass_began_us = None;
+            repairs.scrubbed_us = Some(now_us);
             repairs.scrub_count += 1;
         }
         Ok(true)
@@ -218,12 +219,18 @@ mod tests {
     #[test]
     fn a_stop_waits_for_the_snapshot_that_repairs_damage() {
         let mut leader = Member::leader();
-        (0..9).for_each(|_| put(&mut leader, b"k").unwrap());
+        for _ in 0..9 {
+            put(&mut leader, b"k").unwrap();
+        }
         leader.node.hand_over();
-        (0..70).for_each(|_| leader.tick(0));
+        for _ in 0..70 {
+            leader.tick(0);
+        }
         assert!(!leader.node.hand_over(), "nobody has taken over in time");
         leader.disk.delete(&data::snapshot_path(leader.node.raft().snapshot()));
-        (0..2).for_each(|_| while !leader.node.replica.store.scrub_slice().unwrap() {});
+        for _ in 0..2 {
+            while !leader.node.replica.store.scrub_slice().unwrap() {}
+        }
         assert!(leader.node.hand_over());
         leader.drive();
         assert!(!leader.node.hand_over() && !leader.node.store().is_snapshot_damaged());

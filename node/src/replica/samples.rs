@@ -18,8 +18,13 @@ const MEDIAN_OF: usize = 7;
 
 #[derive(Default)]
 pub(super) struct Samples {
-    /// When each was taken, and its duration, in microseconds. The newest is first.
-    samples: VecDeque<(u64, u64)>,
+    /// The measurements, newest first.
+    samples: VecDeque<Sample>,
+}
+
+struct Sample {
+    at_us: u64,
+    duration_us: u64,
 }
 
 /// Three estimates of a duration, from pessimistic to optimistic.
@@ -36,19 +41,21 @@ pub(super) struct Estimate {
 impl Samples {
     pub(super) fn add(&mut self, duration_us: u64, now_us: u64) {
         self.samples.truncate(SAMPLES_MAX - 1);
-        self.samples.push_front((now_us, duration_us));
+        self.samples.push_front(Sample { at_us: now_us, duration_us });
     }
 
     /// Like `Estimate::steady_us`, for rare samples: they count until the last is `age_us` old.
     pub(super) fn steady_within_us(&self, age_us: u64, now_us: u64) -> u64 {
-        let last = self.samples.front().filter(|(at_us, _)| now_us < at_us + age_us);
-        last.map_or(0, |(at_us, _)| self.estimate(*at_us).steady_us)
+        let last = self.samples.front().filter(|last| now_us < last.at_us + age_us);
+        last.map_or(0, |last| self.estimate(last.at_us).steady_us)
     }
 
     pub(super) fn estimate(&self, now_us: u64) -> Estimate {
-        let Some(&(last_at_us, last_us)) = self.samples.front() else { return Estimate::default() };
+        let Some(&Sample { at_us: last_at_us, duration_us: last_us }) = self.samples.front() else {
+            return Estimate::default();
+        };
         let mut latest: [u64; MEDIAN_OF] =
-            std::array::from_fn(|age| self.samples.get(age).map_or(0, |(_, us)| *us));
+            std::array::from_fn(|age| self.samples.get(age).map_or(0, |sample| sample.duration_us));
         latest.sort_unstable();
         let median_us = latest[MEDIAN_OF / 2];
         let next_us = last_us.max(median_us);
@@ -57,7 +64,7 @@ impl Samples {
             return Estimate { next_us, ..Estimate::default() };
         }
         let mut longest = [last_us; OUTLIERS + 1];
-        for &(at_us, duration_us) in &self.samples {
+        for &Sample { at_us, duration_us } in &self.samples {
             if longest[0] < duration_us && is_recent(at_us) {
                 longest[0] = duration_us;
                 longest.sort_unstable();
@@ -73,7 +80,9 @@ mod tests {
 
     fn estimate(durations: &[u64], now_us: u64) -> [u64; 3] {
         let mut samples = Samples::default();
-        durations.iter().for_each(|duration| samples.add(*duration, 0));
+        for duration in durations {
+            samples.add(*duration, 0);
+        }
         let Estimate { recent_us, next_us, steady_us } = samples.estimate(now_us);
         [recent_us, next_us, steady_us]
     }

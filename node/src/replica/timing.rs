@@ -33,8 +33,9 @@ pub(crate) struct Timing {
     commit_us: Option<u64>,
     /// The time of the last tick. Frames that came later may have waited for this node.
     listened_us: u64,
-    /// The election timeout in the last event, and the time of that.
-    logged: Option<(u64, u64)>,
+    /// The election timeout that the last event has reported.
+    logged_timeout_us: Option<u64>,
+    logged_at_us: u64,
 }
 
 #[derive(Default)]
@@ -225,10 +226,12 @@ impl Replica {
     fn log_timeout(&mut self) {
         let timeout_us = self.election_us();
         let now_us = self.clock.now_us;
-        let (logged_us, at_us) = self.timing.logged.unwrap_or((self.config.election_us_min(), 0));
-        let has_fallen = 2 * timeout_us <= logged_us && at_us + TIMEOUT_US_MAX <= now_us;
+        let logged_us = self.timing.logged_timeout_us.unwrap_or(self.config.election_us_min());
+        let has_fallen =
+            2 * timeout_us <= logged_us && self.timing.logged_at_us + TIMEOUT_US_MAX <= now_us;
         if (2 * logged_us <= timeout_us || has_fallen) && !self.is_sole_voter() {
-            self.timing.logged = Some((timeout_us, now_us));
+            self.timing.logged_timeout_us = Some(timeout_us);
+            self.timing.logged_at_us = now_us;
             self.events.push(Event::Timeout { timeout_us, sync_us: self.timing.sync.recent_us });
         }
     }

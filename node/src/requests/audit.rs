@@ -175,9 +175,11 @@ impl Audit {
 
     /// Once a second, records how many requests were only counted.
     pub(crate) fn tick(&mut self, now_us: u64) {
-        if std::mem::replace(&mut self.second, now_us / 1_000_000) == self.second {
+        let second = now_us / 1_000_000;
+        if self.second == second {
             return;
         }
+        self.second = second;
         let has_room = |notes: &Notes| {
             notes
                 .omitted

@@ -62,7 +62,8 @@ impl Backups {
         else {
             return Reply::ScanLost;
         };
-        (backup.next_part, backup.last_used_us) = (number + 1, clock.now_us);
+        backup.next_part = number + 1;
+        backup.last_used_us = clock.now_us;
         let mut part = backup.empty_part.clone();
         part.last =
             backup.image.slice(state, PAGE_BYTES_MAX, &mut part.records) == SliceStatus::End;

@@ -20,7 +20,12 @@ use crate::node::Node;
 use crate::state::locks::ClaimId;
 use crate::work::STEP_WORK;
 
-type Write = (RequestId, Vec<u8>);
+/// A write that is held back until the claim of a cache has ended.
+pub(crate) struct HeldWrite {
+    request: RequestId,
+    command: Vec<u8>,
+    since: Since,
+}
 
 /// The moment at which a write began to wait for a cache. The write that has waited longest goes
 /// first.
@@ -36,7 +41,7 @@ pub(crate) struct CachedWrites {
     /// The claims of caches that are in the way of a write, by token.
     claims: BTreeMap<Index, Claim>,
     /// Writes that had no effect: a claim came first in the log.
-    refused: Vec<Write>,
+    refused: Vec<HeldWrite>,
     last_number: u64,
     count: usize,
 }
@@ -46,7 +51,7 @@ struct Claim {
     state: ClaimUse,
     /// The writes that wait for this claim, oldest first. They may have to wait for others
     /// afterwards.
-    writes: Vec<(Since, Write)>,
+    writes: Vec<HeldWrite>,
 }
 
 /// The progress of withdrawing the claim of a cache.
@@ -140,7 +145,9 @@ impl Node {
             let mut payload = Vec::new();
             Command::EndCaches { tokens: tokens.to_vec() }.encode(&mut payload);
             self.append_command(&payload)?;
-            tokens.iter().for_each(|token| self.requests.cached.ending(*token));
+            for token in tokens {
+                self.requests.cached.ending(*token);
+            }
         }
         Continue(())
     }
@@ -166,8 +173,8 @@ impl Node {
     }
 
     /// Handles writes that have waited for the end of a claim.
-    pub(super) fn write_again(&mut self, writes: Vec<(Since, (RequestId, Vec<u8>))>) {
-        for (since, (request, command)) in writes {
+    pub(super) fn write_again(&mut self, writes: Vec<HeldWrite>) {
+        for HeldWrite { request, command, since } in writes {
             self.resume_write(request, &command, Some(since));
         }
     }
@@ -210,20 +217,20 @@ impl CachedWrites {
             Since { number: self.last_number, at_us: now_us }
         });
         let writes = &mut self.claims.entry(token).or_default().writes;
-        let place = writes.partition_point(|(earlier, _)| *earlier <= since);
-        writes.insert(place, (since, (request, command.to_vec())));
+        let place = writes.partition_point(|earlier| earlier.since <= since);
+        writes.insert(place, HeldWrite { request, command: command.to_vec(), since });
     }
 
     /// Keeps a write for another attempt, because a new cache has made its entry ineffective.
     pub(crate) fn refused(&mut self, request: RequestId, command: Vec<u8>) {
-        self.refused.push((request, command));
+        self.refused.push(HeldWrite { request, command, since: Since::default() });
     }
 
     /// Removes the writes that need another attempt. They have waited before, so they go first.
-    pub(crate) fn take_refused(&mut self, now_us: u64) -> Vec<(Since, Write)> {
+    pub(crate) fn take_refused(&mut self, now_us: u64) -> Vec<HeldWrite> {
         std::mem::take(&mut self.refused)
             .into_iter()
-            .map(|write| (Since { number: 0, at_us: now_us }, write))
+            .map(|write| HeldWrite { since: Since { number: 0, at_us: now_us }, ..write })
             .collect()
     }
 
@@ -233,18 +240,18 @@ impl CachedWrites {
         if self.count == 0 {
             return Vec::new();
         }
-        let is_late = |(since, _): &(Since, Write)| since.at_us + CACHED_WAIT_US_MAX <= now_us;
+        let is_late = |write: &HeldWrite| write.since.at_us + CACHED_WAIT_US_MAX <= now_us;
         let late = self
             .claims
             .values_mut()
             .flat_map(|claim| claim.writes.extract_if(.., |write| is_late(write)))
             .collect();
-        self.taken(late).into_iter().map(|(_, (request, _))| request).collect()
+        self.taken(late).into_iter().map(|write| write.request).collect()
     }
 
     /// Notes that a client no longer reads from its cache, and returns the writes that waited for
     /// that.
-    pub(crate) fn unused(&mut self, token: Index) -> Vec<(Since, Write)> {
+    pub(crate) fn unused(&mut self, token: Index) -> Vec<HeldWrite> {
         let claim = self.claims.entry(token).or_default();
         if claim.state == ClaimUse::Used {
             claim.state = ClaimUse::Unused;
@@ -259,12 +266,12 @@ impl CachedWrites {
     }
 
     /// Forgets a claim that has ended, and returns the writes that waited for it.
-    pub(crate) fn ended(&mut self, token: Index) -> Vec<(Since, Write)> {
+    pub(crate) fn ended(&mut self, token: Index) -> Vec<HeldWrite> {
         let writes = self.claims.remove(&token).map(|claim| claim.writes).unwrap_or_default();
         self.taken(writes)
     }
 
-    fn taken(&mut self, writes: Vec<(Since, Write)>) -> Vec<(Since, Write)> {
+    fn taken(&mut self, writes: Vec<HeldWrite>) -> Vec<HeldWrite> {
         self.count -= writes.len();
         writes
     }
@@ -272,7 +279,7 @@ impl CachedWrites {
     /// Drops the held writes of a client that has disconnected. None of them is in the log.
     pub(crate) fn client_gone(&mut self, client: ClientId) {
         if self.count > 0 {
-            let is_of = |(_, (request, _)): &(Since, Write)| request.client == client;
+            let is_of = |write: &HeldWrite| write.request.client == client;
             let gone = self
                 .claims
                 .values_mut()
@@ -286,7 +293,7 @@ impl CachedWrites {
     /// held writes. None of them can take effect.
     pub(crate) fn leadership_lost(&mut self) -> impl Iterator<Item = RequestId> {
         let CachedWrites { claims, refused, .. } = std::mem::take(self);
-        let waiting = claims.into_values().flat_map(|claim| claim.writes).map(|(_, write)| write);
-        waiting.chain(refused).map(|(request, _)| request)
+        let waiting = claims.into_values().flat_map(|claim| claim.writes);
+        waiting.chain(refused).map(|write| write.request)
     }
 }

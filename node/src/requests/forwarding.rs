@@ -322,7 +322,9 @@ mod tests {
     #[test]
     fn a_request_is_given_up_only_when_no_earlier_one_is_answered() {
         let mut node = follower();
-        (0..4).for_each(|_| request_write(&mut node));
+        for _ in 0..4 {
+            request_write(&mut node);
+        }
         let last_id = node.requests.forwarding.last_id;
         for (seconds, id, left) in [(2, last_id - 3, 3), (4, last_id - 2, 2), (8, last_id, 0)] {
             node.pass_time(seconds * 1_000_000);

@@ -9,6 +9,7 @@ use wire::{
     Reply, Step, Written,
 };
 
+use super::read_path::REPLY_OVERHEAD;
 use super::request_id::RequestId;
 use super::shares::Account;
 use crate::limits::{CLOCK_TOLERANCE_MS, PAGE_STEPS_MAX};
@@ -149,7 +150,7 @@ impl Node {
         let len = read
             .since
             .and_then(|since| self.state.keyspace.changes_len(KeyRange::of_events(read), since));
-        64 + len.map_or(page_bytes, |len| len.min(page_bytes))
+        REPLY_OVERHEAD + len.map_or(page_bytes, |len| len.min(page_bytes))
     }
 
     /// The position of the last change of any key.

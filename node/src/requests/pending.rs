@@ -14,9 +14,9 @@ use super::cached::CachedWrites;
 use super::callers::Callers;
 use super::forwarding::Forwarding;
 use super::operators::WaitingOperators;
-use super::queued::QueuedWrites;
+use super::queued::{QueuedWrite, QueuedWrites};
 use super::reads::{WaitingRead, WaitingReads, Wanted};
-use super::request_id::{AddressedReply, RequestId};
+use super::request_id::AddressedReply;
 use super::scans::Scans;
 use super::shares::{Account, Resource, Shares, is_within_share};
 use super::staleness::Staleness;
@@ -38,7 +38,7 @@ pub struct Requests {
     pub(crate) operators: WaitingOperators,
     /// Writes that have arrived while this leader hands over. They wait for the outcome, so that
     /// their clients go straight to the next leader.
-    pub(crate) parked: Vec<(RequestId, Vec<u8>)>,
+    pub(crate) parked: Vec<QueuedWrite>,
     pub(super) queued: QueuedWrites,
     /// Reads of users who have had their share of a turn, by account.
     pub(super) deferred: BTreeMap<u64, Deferred>,
@@ -142,7 +142,9 @@ impl Requests {
         now_us: u64,
     ) {
         self.watches.applied(history, applied);
-        claims.iter().for_each(|claim| self.watches.claim_changed(claim));
+        for claim in claims {
+            self.watches.claim_changed(claim);
+        }
         while let Some(read) = self.watches.pop_due(now_us) {
             self.reads.wait_for_room(read);
         }
@@ -176,7 +178,9 @@ impl Requests {
         for (batch, index) in reads {
             self.reads.confirmed(batch, index);
         }
-        failed.into_iter().for_each(|batch| self.fail_reads(batch, not_leader));
+        for batch in failed {
+            self.fail_reads(batch, not_leader);
+        }
     }
 
     pub(super) fn fail_reads(&mut self, batch: ReadId, reply: &Reply) {
@@ -199,7 +203,7 @@ impl Requests {
     }
 
     /// Charges the growth of the data by the entry at `index` to its user, while memory is short.
-    pub(crate) fn count_growth(&self, index: Index, [before, after]: [u64; 2], max: u64) {
+    pub(crate) fn count_growth(&self, index: Index, before: u64, after: u64, max: u64) {
         if let Some(account) = self.writes.account_at(index) {
             let shared = after.saturating_sub(unshared_bytes(max));
             account.growth_bytes.update(|own| (own + after).saturating_sub(before).min(shared));

@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::work::REQUEST_WORK;
 
 /// A write that waits in front of the log.
-pub(super) struct QueuedWrite {
+pub(crate) struct QueuedWrite {
     pub(super) request: RequestId,
     pub(super) command: Vec<u8>,
     /// The moment at which the write began to wait for a cache, if it has waited for one.

@@ -39,13 +39,15 @@ impl Ranges {
 
     /// Calls `found` with the id of every range that contains `key`.
     pub(crate) fn find(&self, key: &[u8], found: &mut impl FnMut(u64)) {
-        self.0
-            .select(
-                |(from, _)| (**from).cmp(key).max(Ordering::Equal),
-                |to| to.is_after(key),
-                false,
-            )
-            .for_each(|(_, id)| found(*id));
+        // Select the ranges that begin at or before the key, and end after it.
+        let containing = self.0.select(
+            |(from, _)| (**from).cmp(key).max(Ordering::Equal),
+            |to| to.is_after(key),
+            false,
+        );
+        for (_, id) in containing {
+            found(*id);
+        }
     }
 }
 

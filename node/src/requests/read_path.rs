@@ -20,6 +20,9 @@ use crate::work::REQUEST_WORK;
 /// The longest encoded `Holder`.
 const HOLDER_LEN_MAX: usize = 2 * wire::limits::NAME_LEN_MAX + 12;
 
+/// The length of a reply without its keys and values, generously rounded up.
+pub(super) const REPLY_OVERHEAD: usize = 64;
+
 impl Node {
     /// Decides what a read waits for: a change, only buffer capacity for its reply, or an index
     /// from raft.
@@ -313,10 +316,10 @@ impl Node {
         match query {
             Query::Get { keys, .. } => {
                 let keys_len: usize = keys.iter().map(|key| KeyRecord::OVERHEAD + key.len()).sum();
-                64 + keys_len + self.values_len(keys).min(VALUES_LEN_MAX)
+                REPLY_OVERHEAD + keys_len + self.values_len(keys).min(VALUES_LEN_MAX)
             }
-            Query::WaitLock { .. } | Query::WhoAmI | Query::WhoIs { .. } => 64,
-            Query::LeaseKeys { from: None, .. } => 64 + size_of::<LeaseStatus>(),
+            Query::WaitLock { .. } | Query::WhoAmI | Query::WhoIs { .. } => REPLY_OVERHEAD,
+            Query::LeaseKeys { from: None, .. } => REPLY_OVERHEAD + size_of::<LeaseStatus>(),
             Query::Backup { .. } => limits::PAGE_BYTES_MAX,
             Query::Range { .. }
             | Query::ScanNext { .. }

@@ -174,7 +174,9 @@ mod tests {
 
     /// A batch with a read of this key for each client.
     fn batch(waiting: &mut WaitingReads, clients: &[u64], key: &[u8]) -> ReadId {
-        clients.iter().for_each(|client| waiting.wait(read(*client, key)));
+        for client in clients {
+            waiting.wait(read(*client, key));
+        }
         waiting.close_batch().unwrap()
     }
 

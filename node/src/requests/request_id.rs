@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use raft::NodeId;
+use strum::{Display, EnumCount, EnumIter};
 use wire::{Credentials, Query, Reply, Request};
 
 use super::shares::{Account, Hold, Resource};
@@ -65,7 +66,10 @@ impl RequestId {
 pub(crate) type AddressedReply = (RequestId, Reply);
 
 /// A class of requests with comparable latencies, used as a label of metrics.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Display, EnumCount, EnumIter,
+)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum RequestKind {
     Write,
     Get,
@@ -76,14 +80,6 @@ pub(crate) enum RequestKind {
 }
 
 impl RequestKind {
-    pub(crate) const ALL: [(RequestKind, &str); 5] = [
-        (RequestKind::Write, "write"),
-        (RequestKind::Get, "get"),
-        (RequestKind::Scan, "scan"),
-        (RequestKind::Watch, "watch"),
-        (RequestKind::Other, "other"),
-    ];
-
     pub(crate) fn of(request: &Request<'_>) -> RequestKind {
         match request {
             Request::Write { .. } => RequestKind::Write,

@@ -311,8 +311,8 @@ mod tests {
             page(scans.open(&mut old, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK))
                 .scan
                 .unwrap();
-        let (mut new, mut scans) =
-            (keyspace(1000, &[8; 1000]).replacing(&old), Scans::new(PAGE_BYTES_MAX));
+        let mut new = keyspace(1000, &[8; 1000]).replacing(&old);
+        let mut scans = Scans::new(PAGE_BYTES_MAX);
         let later =
             page(scans.open(&mut new, Index(1001), &RequestId::of(ME.0), &all(None), None, &CLOCK))
                 .scan

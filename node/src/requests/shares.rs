@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 
+use strum::EnumCount;
+
 use crate::limits::{
     AUDIT_BYTES_MAX, CACHED_BYTES_MAX, CACHED_WRITES_MAX, FORWARDED_BYTES_MAX, FORWARDED_MAX,
     FORWARDED_WRITES_MAX, RENEWALS_MAX, SCANS_MAX, WAITING_BYTES_MAX, WAITING_MAX,
@@ -33,7 +35,7 @@ const ACTIVE_US: u64 = 2_000;
 const RECENT_US: u64 = 50_000;
 
 /// Something that a node has a limited amount of, and of which each user has a quota.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, EnumCount)]
 pub enum Resource {
     /// Pending requests that need a leader.
     Requests,
@@ -57,24 +59,32 @@ pub enum Resource {
     Output,
 }
 
-type Amounts = [Cell<usize>; Resource::Output as usize + 1];
+type Amounts = [Cell<usize>; Resource::COUNT];
+
+/// The limit of a resource. It covers both the memory of the holders and their number.
+struct Limit {
+    /// The amount that all users together may hold.
+    total: usize,
+    /// The least amount that one holder is counted with.
+    hold_min: usize,
+}
 
 impl Resource {
-    /// The amount that there is, and the least that one holder is counted with. So one limit covers
-    /// both their memory and their number.
-    fn limits(self) -> (usize, usize) {
-        let of = |bytes_max, count_max| (bytes_max, bytes_max / count_max);
+    fn limits(self) -> Limit {
+        let of = |bytes_max, count_max| Limit { total: bytes_max, hold_min: bytes_max / count_max };
         match self {
             Resource::Requests | Resource::LocalReads => of(WAITING_BYTES_MAX, WAITING_MAX),
             Resource::Watches => of(WATCHES_BYTES_MAX, WATCHES_MAX),
             Resource::CachedWrites => of(CACHED_BYTES_MAX, CACHED_WRITES_MAX),
             Resource::Forwarded => of(FORWARDED_BYTES_MAX, FORWARDED_MAX),
             Resource::ForwardedWrites => of(FORWARDED_BYTES_MAX, FORWARDED_WRITES_MAX),
-            Resource::Renewals => (RENEWALS_MAX, 1),
-            Resource::Scans => (SCANS_MAX, 1),
-            Resource::Audit => (AUDIT_BYTES_MAX, 0),
-            // the server knows how much there is
-            Resource::Connections | Resource::Input | Resource::Output => (usize::MAX, 0),
+            Resource::Renewals => Limit { total: RENEWALS_MAX, hold_min: 1 },
+            Resource::Scans => Limit { total: SCANS_MAX, hold_min: 1 },
+            Resource::Audit => Limit { total: AUDIT_BYTES_MAX, hold_min: 0 },
+            // The server knows these limits, and passes them to `has_room_of`.
+            Resource::Connections | Resource::Input | Resource::Output => {
+                Limit { total: usize::MAX, hold_min: 0 }
+            }
         }
     }
 }
@@ -125,7 +135,7 @@ impl Account {
 
     /// Returns whether the user may take more of a resource.
     pub(crate) fn has_room(&self, resource: Resource) -> bool {
-        self.has_room_of(resource, resource.limits().0)
+        self.has_room_of(resource, resource.limits().total)
     }
 
     /// Returns whether the user may take more of a resource of which there is `max` in all.
@@ -141,7 +151,7 @@ impl Account {
     /// Takes an amount of a resource, even if that exceeds the quota.
     pub fn hold(self: &Rc<Self>, resource: Resource, amount: usize) -> Hold {
         let mut hold = Hold { account: Rc::clone(self), resource, amount: 0 };
-        hold.resize(amount.max(resource.limits().1));
+        hold.resize(amount.max(resource.limits().hold_min));
         hold
     }
 
@@ -253,20 +263,23 @@ impl Shares {
     /// Decides which users may work in the next turn, after one that has taken `took_us`.
     pub(crate) fn end_turn(&mut self, took_us: u64, now_us: u64) {
         let active = self.active.get_mut();
+        // Let each user's recent work decay, add this turn's, and drop the users that have gone
+        // idle.
         active.retain(|account| {
             let pace = &mut *account.pace.borrow_mut();
             pace.exempt_work = 0;
             if pace.turn_work > 0 || pace.rests_until_us.is_some() {
                 let halvings =
                     (now_us / RECENT_US).saturating_sub(pace.worked_us / RECENT_US).min(31);
-                (pace.recent_work, pace.worked_us) =
-                    ((pace.recent_work >> halvings) + pace.turn_work, now_us);
+                pace.recent_work = (pace.recent_work >> halvings) + pace.turn_work;
+                pace.worked_us = now_us;
             }
-            pace.is_active = now_us
-                <= pace.worked_us
-                    + if account.held(Resource::Requests) > 0 { RECENT_US } else { ACTIVE_US };
+            let active_us =
+                if account.held(Resource::Requests) > 0 { RECENT_US } else { ACTIVE_US };
+            pace.is_active = now_us <= pace.worked_us + active_us;
             pace.is_active
         });
+        // A heavy user rests for twice as long as its busy turn took.
         let lightest =
             active.iter().map(|account| account.pace.borrow().recent_work).min().unwrap_or(0);
         for account in active {

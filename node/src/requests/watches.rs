@@ -137,19 +137,26 @@ impl Watches {
         let is_lost = |range: KeyRange<'_>| seen < history.oldest(range).position;
         if seen.0 + UNMATCHED_ENTRIES_MAX < applied.0 {
             let all = self.unchanged_where(|_, wanted| matches!(wanted, Query::Events(_)));
-            return all.into_iter().for_each(|id| self.changed(id, seen));
+            for id in all {
+                self.changed(id, seen);
+            }
+            return;
         }
         if is_lost(KeyRange::ALL) {
             // The history does not go back to `seen` for these keys, so the replies will say that.
             let lost = self.unchanged_where(|_, wanted| {
                 matches!(wanted, Query::Events(_)) && is_lost(range(wanted))
             });
-            lost.into_iter().for_each(|id| self.changed(id, seen));
+            for id in lost {
+                self.changed(id, seen);
+            }
         }
         let mut changed = Vec::new();
         for change in history.after(KeyRange::ALL, seen, 0) {
             self.unchanged.find(&change.key, &mut |id| changed.push(id));
-            changed.drain(..).for_each(|id| self.changed(id, change.at.position.prev()));
+            for id in changed.drain(..) {
+                self.changed(id, change.at.position.prev());
+            }
         }
     }
 
@@ -167,7 +174,9 @@ impl Watches {
 
     /// Answers these watches without waiting for a change.
     pub(crate) fn wake(&mut self, ids: Vec<u64>) {
-        ids.into_iter().for_each(|id| self.changed(id, self.seen));
+        for id in ids {
+            self.changed(id, self.seen);
+        }
     }
 
     /// Wakes the watches of a claim whose state has changed.
@@ -275,8 +284,8 @@ mod tests {
 
     #[test]
     fn the_end_of_a_claim_is_reported_after_its_pace() {
-        let (mut watches, claim): (_, ClaimId) =
-            (Watches::default(), (b"app/"[..].into(), Index(7)));
+        let mut watches = Watches::default();
+        let claim: ClaimId = (b"app/"[..].into(), Index(7));
         watches.wait_at_least(100, request(1), wait_for(claim.clone()), false, WAIT_US, 0);
         assert!(!watches.is_due(100));
         watches.claim_changed(&claim);
@@ -368,7 +377,9 @@ mod tests {
         }
         watches.wait(request(4), wait_for(claim(7)), true, WAIT_US, 0);
         let mut answered = |changed: Option<u64>, now_us| {
-            changed.into_iter().for_each(|token| watches.claim_changed(&claim(token)));
+            if let Some(token) = changed {
+                watches.claim_changed(&claim(token));
+            }
             std::iter::from_fn(|| watches.pop_due(now_us))
                 .map(|read| read.request.client.0)
                 .collect::<Vec<_>>()

@@ -151,7 +151,11 @@ impl Node {
             return Break(Stop::Waiting);
         }
         if self.replica.raft.transferring_to().is_some() {
-            self.requests.parked.push((write.request.clone(), write.command.to_vec()));
+            self.requests.parked.push(QueuedWrite {
+                request: write.request.clone(),
+                command: write.command.to_vec(),
+                since: None,
+            });
             return Break(Stop::Waiting);
         }
         Continue(())
@@ -358,8 +362,8 @@ impl Node {
         if !self.can_release_parked() {
             return;
         }
-        for (request, command) in std::mem::take(&mut self.requests.parked) {
-            self.resume_write(request, &command, None);
+        for QueuedWrite { request, command, since } in std::mem::take(&mut self.requests.parked) {
+            self.resume_write(request, &command, since);
         }
     }
 }

@@ -77,7 +77,9 @@ impl Leader {
 fn segments_and_snapshots_advance_by_one_sync_per_turn_and_none_starves() {
     for value_len in [200, 70_000] {
         let mut leader = Leader::new(1_000_000);
-        (0..150).for_each(|_| leader.put(value_len));
+        for _ in 0..150 {
+            leader.put(value_len);
+        }
         let Member { node, disk, .. } = &leader.member;
         assert!(node.raft().snapshot().index > Index(60), "{}", node.raft().snapshot());
         assert!(disk.files().len() < 25, "{:?}", disk.files());

@@ -122,7 +122,8 @@ impl SnapshotReceiver {
         if let Some(IncomingSnapshot { asked_us: Some(asked_us), arrived_us, .. }) =
             self.incoming.as_mut().filter(|incoming| incoming.from == from)
         {
-            (*asked_us, *arrived_us) = (now_us, now_us);
+            *asked_us = now_us;
+            *arrived_us = now_us;
         }
     }
 

@@ -132,7 +132,8 @@ impl SnapshotHandler<'_> {
         }
         incoming.arrived_us = self.clock.now_us;
         incoming.received += chunk.len() as u64;
-        (incoming.asked_us, incoming.unanswered) = (None, 0);
+        incoming.asked_us = None;
+        incoming.unanswered = 0;
         self.snapshots.receiver.damaged = None; // the sender has been told
         match incoming.check(chunk) {
             Ok(()) => Ok(()),

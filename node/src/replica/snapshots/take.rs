@@ -166,8 +166,10 @@ impl SnapshotHandler<'_> {
             }
             None => {
                 self.store.begin_snapshot(state.position)?;
-                (self.snapshots.own.is_written, self.snapshots.own.is_durable) = (false, false);
-                (self.snapshots.own.done_bytes, self.snapshots.own.due_bytes) = (0, 0);
+                self.snapshots.own.is_written = false;
+                self.snapshots.own.is_durable = false;
+                self.snapshots.own.done_bytes = 0;
+                self.snapshots.own.due_bytes = 0;
                 StateEncoder::begin(state)
             }
         };
