@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_and_outcomes_are_listed_at_their_places() {
+    fn request_kinds_and_outcomes_iterate_in_the_order_of_their_counters() {
         assert!(RequestKind::iter().enumerate().all(|(place, kind)| kind as usize == place));
         assert!(Outcome::iter().enumerate().all(|(place, outcome)| outcome as usize == place));
     }

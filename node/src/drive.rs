@@ -30,7 +30,7 @@ impl Node {
             || replica.must_check_disk_space(state)
             || replica.store.has_space_again()
             || requests.has_work(replica.clock.now_us)
-            || self.can_release_parked()
+            || self.is_transfer_over()
             || replica.announcements.has_new_addresses()
             || replica.announcements.own.starts.is_empty()
             || replica.digests.is_changed()
@@ -101,7 +101,7 @@ impl Node {
         if let Some(id) = self.replica.store.poll_saved()? {
             self.saved(id);
         }
-        self.release_parked();
+        self.resume_after_transfer();
         self.start_reads();
         self.replica.raft.set_in_memory(self.replica.store.in_memory());
         Ok(self.replica.raft.take_ready())
@@ -240,7 +240,7 @@ impl Node {
 
     /// Acts on the newly applied state: expires leases, releases reads, and informs peers.
     fn react_to_state(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
-        self.replica.end_leases(&self.state);
+        self.replica.expire_leases(&self.state);
         self.replica.fit_history(&self.state);
         self.replica.record_start(&self.state.members)?;
         self.replica.update_roster(&self.state);

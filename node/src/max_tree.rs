@@ -132,7 +132,7 @@ mod tests {
     use crate::state::hash::mix;
 
     #[test]
-    fn few_of_many_keys_are_looked_at() {
+    fn select_skips_subtrees_without_a_matching_value() {
         let mut tree = MaxTree::default();
         for key in 0..10_000 {
             tree.insert(key, key % 2, mix(key));

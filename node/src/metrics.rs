@@ -358,9 +358,8 @@ impl Node {
 
 fn add_disk_usage(metrics: &mut Metrics, usage: &DiskUsage) {
     let by_kind = |figure: fn(CallTotals) -> u64| {
-        let sample = |write_id: DiskCall| {
-            (vec![("kind", write_id.name().to_owned())], figure(usage.of(write_id)))
-        };
+        let sample =
+            |call: DiskCall| (vec![("kind", call.name().to_owned())], figure(usage.of(call)));
         DiskCall::ALL.map(sample).into_iter()
     };
     metrics.counters("disk_calls", "Calls to the disk", by_kind(|totals| totals.count));

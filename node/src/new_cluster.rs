@@ -99,11 +99,11 @@ impl Survivor {
         let Survivor { mut state, hard_state } = self;
         state.members = only_member(&state.members, new);
         let position = state.position;
-        let mut image = StateEncoder::begin(&mut state);
+        let mut encoder = StateEncoder::begin(&mut state);
         let mut done = 0;
         let total = state.snapshot_len_max();
         let content = |out: &mut Vec<u8>| {
-            let status = image.slice(&mut state, SLICE_BYTES_MAX, out);
+            let status = encoder.slice(&mut state, SLICE_BYTES_MAX, out);
             done += out.len() as u64;
             progress(done, total);
             status == SliceStatus::More

@@ -178,13 +178,13 @@ impl Node {
         self.membership_handler().promote_joined();
         self.replica.raise_level(&self.state);
         self.add_first_admin();
-        self.replica.end_leases(&self.state);
+        self.replica.expire_leases(&self.state);
         // In the middle of an entry the size of the history is not final.
         if !self.state.is_partial() {
             self.replica.fit_history(&self.state);
         }
         self.membership_handler().make_checked_changes();
-        self.answer_late_writes();
+        self.time_out_held_writes();
         self.abandon_forwarded(None);
         self.requests.audit.tick(now_us);
         let is_cut_off = self.is_cut_off();
@@ -512,7 +512,7 @@ impl Node {
         let raft = &mut self.replica.raft;
         raft.transferring_to().is_some()
             || raft.transfer_leadership(None).is_ok()
-            || !self.requests.parked.is_empty()
+            || !self.requests.awaiting_transfer.is_empty()
             || is_repairing
     }
 

@@ -205,7 +205,7 @@ impl Replica {
 
     /// Appends an otherwise empty entry if a lease is due to expire and no other entry is on its
     /// way. Leases expire only when an entry is applied.
-    pub(crate) fn end_leases(&mut self, state: &State) {
+    pub(crate) fn expire_leases(&mut self, state: &State) {
         let leases = &state.keyspace.leases;
         let now_ms = self.clock.now_ms();
         let is_due = leases.has_ended(now_ms);
@@ -227,7 +227,7 @@ impl Replica {
     }
 
     fn accepts_renewals(&self) -> bool {
-        self.has_room_for_deletes()
+        self.has_space_for_deletes()
     }
 
     /// Whether this node leads, and has applied all entries of earlier leaders.

@@ -86,7 +86,7 @@ impl Node {
     ) {
         let account = self.account_of(&caller);
         let (resource, bytes) = memory_of(&request);
-        let has_room = account.has_room(resource);
+        let has_quota = account.has_quota(resource);
         let hold = account.hold(resource, bytes);
         let id = RequestId {
             client,
@@ -102,7 +102,7 @@ impl Node {
         let answer = match request {
             // Monitoring must work on an overloaded or excluded node, too.
             Request::Status | Request::Members => self.serve(id, request),
-            _ if let Some(refusal) = self.refusal(&request, has_room) => Some((id, refusal)),
+            _ if let Some(refusal) = self.refusal(&request, has_quota) => Some((id, refusal)),
             Request::Write { command } if self.must_queue(&id) => {
                 // A follower limits by itself what it forwards.
                 if id.caller.via.is_none() {
@@ -128,7 +128,7 @@ impl Node {
     }
 
     /// Returns a refusal if the request is invalid, or this node cannot accept it now.
-    fn refusal(&self, request: &Request<'_>, has_room: bool) -> Option<Reply> {
+    fn refusal(&self, request: &Request<'_>, has_quota: bool) -> Option<Reply> {
         if let Err(reason) = request.validate() {
             return Some(Reply::Rejected { reason });
         }
@@ -137,7 +137,7 @@ impl Node {
             return Some(self.not_leader());
         }
         self.refusal_if_excluded()
-            .or_else(|| (!has_room).then_some(Reply::Busy { reason: BusyReason::Waiting }))
+            .or_else(|| (!has_quota).then_some(Reply::Busy { reason: BusyReason::Waiting }))
     }
 
     /// Handles a request on this node. Returns its reply, or `None` if it is now pending.
@@ -196,7 +196,7 @@ impl Node {
                 request.caller.via.is_some() || self.requests.callers.contains(request.client)
             };
             for read in deferred.reads.drain(..).filter(|read| is_awaited(&read.request)) {
-                self.requests.reads.wait_for_room(read);
+                self.requests.reads.push_ready(read);
             }
         }
         self.start_queued_writes();
@@ -234,7 +234,7 @@ impl Node {
         if !self.requests.callers.remove(client) {
             return;
         }
-        self.requests.parked.retain(|write| write.request.client != client);
+        self.requests.awaiting_transfer.retain(|write| write.request.client != client);
         self.requests.watches.client_gone(client);
         self.requests.cached.client_gone(client);
         self.requests.backups.close(&mut self.state, client);

@@ -221,7 +221,7 @@ impl State {
                 command @ (Command::Write { .. } | Command::WriteBy { .. }) => {
                     let (author, write_id, op) = command.into_write().expect("it is a write");
                     let Some(result) =
-                        self.run_call(index, header.time_ms, author, &write_id, &op.decoded())
+                        self.run_write(index, header.time_ms, author, &write_id, &op.decoded())
                     else {
                         return Ok(None);
                     };
@@ -256,7 +256,7 @@ impl State {
 
     /// Executes a write, unless its session shows that it must not run. Returns `None` if the
     /// turn's allowance is spent; the next call then continues the write.
-    fn run_call(
+    fn run_write(
         &mut self,
         index: Index,
         time_ms: u64,
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn many_keys_are_deleted_in_slices_by_one_entry() {
+    fn a_large_delete_is_applied_in_slices_between_which_reads_panic() {
         const COUNT: usize = 250;
         let mut state = State::default();
         let mut apply = |seq: u64, op: Op<'_>| {

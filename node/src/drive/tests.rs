@@ -61,7 +61,7 @@ fn an_entry_is_acknowledged_only_after_its_save() {
 }
 
 #[test]
-fn followers_are_due_to_learn_of_a_commit_while_its_deletion_is_unfinished() {
+fn the_commit_update_is_scheduled_while_an_entry_is_still_half_applied() {
     let Member { mut node, .. } = Member::leader();
     let mut outbox = Acknowledgements { sent: Vec::new() };
     for (seq, op) in (1..).zip([

@@ -29,7 +29,7 @@ fn a_follower_whose_log_may_differ_does_not_adopt_the_leaders_time() {
 }
 
 #[test]
-fn an_entry_that_came_after_a_pause_is_not_older_than_that() {
+fn a_pause_before_an_append_does_not_advance_the_cluster_time() {
     let mut member = Member::new(); // at 0 us on its clock
     let (message, entries) = append(
         Term(5),
@@ -411,7 +411,7 @@ fn absurd_timings_count_only_if_the_peer_is_needed_and_only_up_to_the_maximum() 
 }
 
 #[test]
-fn a_leader_does_not_hand_over_on_figures_that_are_only_a_few_slow_turns_old() {
+fn a_slow_leader_waits_for_eight_turns_before_it_hands_over() {
     let mut member = Member::leader();
     let hands_over_in_turn = (1..20).find(|_| {
         member.drive();
@@ -448,7 +448,7 @@ fn a_follower_of_version_0_3_gets_only_pongs_and_reasons_that_it_knows() {
 }
 
 #[test]
-fn pongs_that_have_waited_for_long_say_nothing_about_the_time() {
+fn the_wall_clock_in_a_long_delayed_pong_is_ignored() {
     let Member { mut node, now_us, .. } = Member::leader();
     let timings = Timings { wall_ms: Some(3_600_000), ..Timings::default() };
     for peer in [2, 3] {

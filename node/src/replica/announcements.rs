@@ -136,9 +136,9 @@ impl Announcements {
         let is_newer = |known: &Location| {
             known.disk_id == location.disk_id && known.start_number < location.start_number
         };
-        let has_room = members.count() > 0 || self.moved.len() < MEMBERS_MAX;
+        let has_capacity = members.count() > 0 || self.moved.len() < MEMBERS_MAX;
         if node != self.own.node
-            && has_room
+            && has_capacity
             && self.is_new_address(members, node, &location)
             && self.moved.get(&node).is_none_or(is_newer)
         {
@@ -535,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_greeted_before_it_was_one_is_found_at_its_address() {
+    fn the_address_in_a_greeting_is_used_once_its_sender_becomes_a_member() {
         let mut announcements = Announcements::new(hello(1, 1));
         let mut members = three();
         let new = PeerHello { peer_addr: "new:1".into(), ..hello(4, 4) };
@@ -637,7 +637,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_of_the_last_start_counts_even_if_the_log_names_an_earlier_one_later() {
+    fn a_late_announcement_of_an_old_address_does_not_replace_a_newer_address() {
         let mut members = three();
         let mut announcements = Announcements::new(hello(1, 11));
         let started = |number| Start { number, incarnation: Incarnation(number.into()) };
@@ -670,7 +670,7 @@ mod tests {
     /// Members that have moved and come back must find each other, even if the only node that
     /// reaches both has missed the entries with their addresses in between.
     #[test]
-    fn members_tell_each_other_an_address_that_only_the_logs_of_others_lack() {
+    fn members_exchange_addresses_without_a_leader_and_after_a_restart() {
         let mut members = three();
         let mut announcements = Announcements::new(hello(1, 11));
         for id in 1..=3 {

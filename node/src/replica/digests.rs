@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_differs_from_a_majority_finds_the_index() {
+    fn a_digest_that_differs_from_the_majority_is_reported_with_its_index() {
         let mut digests = Digests::default();
         digests.set_own(at(1), 7);
         digests.set_own(at(2), 8);

@@ -75,7 +75,7 @@ impl Replica {
     /// Whether this leader accepts writes that add no data. They need space only in the logs. If
     /// followers with full disks save nothing any more, it adds no further entries whose outcome
     /// would stay unknown.
-    pub(crate) fn has_room_for_deletes(&self) -> bool {
+    pub(crate) fn has_space_for_deletes(&self) -> bool {
         !self.store.no_space() && (self.raft.majority_has_space() || self.raft.majority_keeps_up())
     }
 
@@ -85,7 +85,7 @@ impl Replica {
             .is_some_and(|space| space.is_full(self.snapshot_policy().next_snapshot_len(state)));
         is_data_too_large
             || self.store.no_space()
-            || self.snapshot_policy().lacks_room_for_snapshot(state)
+            || self.snapshot_policy().lacks_space_for_snapshot(state)
     }
 
     /// Whether the disk has become full, or has space again.

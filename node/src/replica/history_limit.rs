@@ -33,7 +33,7 @@ impl Replica {
         let history = &state.keyspace.history;
         if self.history.measure_at_us <= self.clock.now_us {
             self.history.measure_at_us = self.clock.now_us + FILES_MEASURED_EVERY_US;
-            self.history.own = Some(self.own_room(state));
+            self.history.own = Some(self.own_budget(state));
             self.history.is_new = true;
         }
         let (bytes, reason) = history.limit();
@@ -45,9 +45,9 @@ impl Replica {
             return;
         }
         let is_outdated = std::mem::take(&mut self.history.is_new) && history.is_replicated();
-        let room = if is_outdated { self.common_room(state) } else { history.room() };
+        let room = if is_outdated { self.common_budget(state) } else { history.room() };
         let is_due = room != history.room() || history.needs_trim(self.clock.now_ms());
-        if is_due && self.has_room_for_deletes() {
+        if is_due && self.has_space_for_deletes() {
             let mut payload = Vec::new();
             Command::TrimHistory { room }.encode(&mut payload);
             self.history.trimmed = self.append(&payload).unwrap_or_default();
@@ -55,28 +55,28 @@ impl Replica {
     }
 
     /// Measures how much history this node's memory and disk allow.
-    fn own_room(&mut self, state: &State) -> HistoryBudget {
+    fn own_budget(&mut self, state: &State) -> HistoryBudget {
         let any = HistoryBudget::default();
         let before = self.history.own.unwrap_or_default();
         let mut usable = self.store.disk_free_bytes().unwrap_or(u64::MAX);
-        if self.store.no_space() || self.snapshot_policy().lacks_room_for_snapshot(state) {
+        if self.store.no_space() || self.snapshot_policy().lacks_space_for_snapshot(state) {
             usable = 0;
-        } else if self.room_on_disk(state, usable, 0) < any.free_space_bytes {
+        } else if self.budget_on_disk(state, usable, 0) < any.free_space_bytes {
             usable += self.store.files_len();
         }
         let memory = self.config.memory_bytes.unwrap_or(u64::MAX);
         let disk = self.config.disk_bytes.unwrap_or(u64::MAX);
         HistoryBudget {
             memory_bytes: HistoryBudget::clamp(memory / HISTORY_MEMORY_PARTS),
-            disk_bytes: self.room_on_disk(state, disk, before.disk_bytes),
-            free_space_bytes: self.room_on_disk(state, usable, before.free_space_bytes),
+            disk_bytes: self.budget_on_disk(state, disk, before.disk_bytes),
+            free_space_bytes: self.budget_on_disk(state, usable, before.free_space_bytes),
         }
     }
 
     /// Returns the history that `usable` bytes of disk allow: half of what the data leaves of the
     /// longest snapshot. So that it changes rarely, it is a power of two, and rises above `before`
     /// only with a margin.
-    fn room_on_disk(&self, state: &State, usable: u64, before: u32) -> u32 {
+    fn budget_on_disk(&self, state: &State, usable: u64, before: u32) -> u32 {
         let data = state.snapshot_len_max() - state.history_bytes();
         let room = self.snapshot_len_max(usable).saturating_sub(data) / 2;
         let least = HISTORY_BYTES_ON_FULL_DISK.min(self.config.bounds.old_history_bytes / 2).max(1);
@@ -86,16 +86,16 @@ impl Replica {
 
     /// Combines the budgets of all members into that of the cluster. A member that is down counts
     /// with the budget in the log, which its own has helped to set.
-    fn common_room(&self, state: &State) -> HistoryBudget {
+    fn common_budget(&self, state: &State) -> HistoryBudget {
         let logged = state.keyspace.history.room();
-        let room_of = |id: NodeId| {
+        let budget_of = |id: NodeId| {
             let told =
                 if id == self.id() { self.history.own } else { self.timing.history_budget(id) };
             told.unwrap_or(logged)
         };
-        let all = || state.members.iter().map(|(id, ..)| room_of(id));
+        let all = || state.members.iter().map(|(id, ..)| budget_of(id));
         let of_majority = all().map(|room| room.free_space_bytes).filter(|bytes| {
-            self.raft.membership().is_quorum(|id| *bytes <= room_of(id).free_space_bytes)
+            self.raft.membership().is_quorum(|id| *bytes <= budget_of(id).free_space_bytes)
         });
         HistoryBudget {
             memory_bytes: all().map(|room| room.memory_bytes).min().unwrap_or(logged.memory_bytes),

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_rotted_in_memory_enters_no_snapshot() {
+    fn memory_corruption_stops_the_node_before_it_reaches_a_snapshot() {
         for mut leader in [rotten(&[3; 200], 0), rotten(&[1; 200], 4)] {
             let before = leader.node.store().snapshot();
             assert!(matches!(
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_rotted_in_memory_reaches_no_client() {
+    fn memory_corruption_stops_the_node_before_it_reaches_a_client() {
         let scan = |from: &[u8]| {
             Request::Read(Query::scan(
                 RangeRead { from: from.into(), ..RangeRead::default() },
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_rotted_in_memory_decides_no_cas() {
+    fn memory_corruption_stops_the_node_before_it_decides_a_cas() {
         let cas = Op::cas(b"k", wire::Condition::Value(&[3; 200]), b"");
         assert!(matches!(write(&mut rotten(&[3; 200], 0), &cas), Err(NodeError::Memory)));
         // The comparison itself notices it, not only the next snapshot.
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_refills_judges_no_token_and_answers_no_read() {
+    fn a_node_that_refills_its_log_refuses_logins_and_stale_reads() {
         let Member { mut node, .. } = Member::leader();
         let roster = Roster::decode(&Roster::encode(&node.state, node.replica.id())).unwrap();
         node.replica.begin_refill(EntryId::end_of(raft::Term(1)), roster);

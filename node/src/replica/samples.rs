@@ -88,20 +88,20 @@ mod tests {
     }
 
     #[test]
-    fn one_long_sample_counts_at_once_and_only_until_the_next() {
+    fn a_single_slow_sample_raises_the_estimate_only_until_the_next_sample() {
         assert_eq!(estimate(&[1, 1, 1, 1, 900], 0), [900, 900, 1]);
         assert_eq!(estimate(&[1, 1, 1, 1, 900, 1], 0), [1, 1, 1]);
     }
 
     #[test]
-    fn long_samples_that_recur_count_until_many_short_ones_have_followed() {
+    fn recurring_slow_samples_raise_the_estimate_until_fast_ones_replace_them() {
         let stalls = [900, 1, 1, 800, 1, 1, 700, 1, 1];
         assert_eq!(estimate(&stalls, 0), [700, 1, 1]);
         assert_eq!(estimate(&[&stalls[..], &[1; SAMPLES_MAX]].concat(), 0), [1, 1, 1]);
     }
 
     #[test]
-    fn old_samples_only_predict_the_next_one() {
+    fn expired_samples_count_only_for_the_estimate_of_the_next_duration() {
         assert_eq!(estimate(&[900; 4], RECENT_US - 1), [900, 900, 900]);
         assert_eq!(estimate(&[900; 4], RECENT_US), [0, 900, 0]);
     }

@@ -165,7 +165,7 @@ impl Audit {
     fn note(&mut self, record: AuditRecord) {
         let account = &record.room.account;
         let notes = self.notes.entry((account.id, record.outcome)).or_default();
-        if notes.recorded < AUDIT_NOTES_PER_S_MAX && account.has_room(Resource::Audit) {
+        if notes.recorded < AUDIT_NOTES_PER_S_MAX && account.has_quota(Resource::Audit) {
             notes.recorded += 1;
             self.records.push(record);
         } else {
@@ -180,15 +180,15 @@ impl Audit {
             return;
         }
         self.second = second;
-        let has_room = |notes: &Notes| {
+        let has_quota = |notes: &Notes| {
             notes
                 .omitted
                 .as_ref()
-                .is_none_or(|(_, last)| last.room.account.has_room(Resource::Audit))
+                .is_none_or(|(_, last)| last.room.account.has_quota(Resource::Audit))
         };
         for (count, last) in self
             .notes
-            .extract_if(.., |_, notes| has_room(notes))
+            .extract_if(.., |_, notes| has_quota(notes))
             .filter_map(|(_, notes)| notes.omitted)
         {
             let operations =
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_recorded_when_its_own_entry_has_run() {
+    fn a_change_is_audited_only_when_its_own_entry_is_applied() {
         let mut audit = audit(&[6, 7, 8, 9]);
         let write_id =
             WriteId { session: SessionId(1), birth_index: Index(1), seq: 1, first_unanswered: 1 };
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_snapshot_has_skipped_is_unknown() {
+    fn changes_that_a_snapshot_skips_are_audited_with_an_unknown_outcome() {
         let mut audit = audit(&[6, 7]);
         audit.skip_to(Index(6));
         assert_eq!((taken(&mut audit), audit.appended.len()), (vec![("put", "unknown")], 1));

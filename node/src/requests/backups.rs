@@ -16,7 +16,7 @@ use crate::state::snapshot::{SliceStatus, StateEncoder};
 pub(crate) struct Backups(BTreeMap<ClientId, Backup>);
 
 struct Backup {
-    image: StateEncoder,
+    encoder: StateEncoder,
     /// The fields that all parts share.
     empty_part: BackupPart,
     next_part: u64,
@@ -51,7 +51,7 @@ impl Backups {
             self.0.insert(
                 client,
                 Backup {
-                    image: StateEncoder::begin_backup(state),
+                    encoder: StateEncoder::begin_backup(state),
                     empty_part,
                     next_part: 0,
                     last_used_us: 0,
@@ -66,7 +66,7 @@ impl Backups {
         backup.last_used_us = clock.now_us;
         let mut part = backup.empty_part.clone();
         part.last =
-            backup.image.slice(state, PAGE_BYTES_MAX, &mut part.records) == SliceStatus::End;
+            backup.encoder.slice(state, PAGE_BYTES_MAX, &mut part.records) == SliceStatus::End;
         if part.last {
             self.close(state, client);
         }
@@ -76,19 +76,19 @@ impl Backups {
     /// Ends the backup of this client, if it has one.
     pub(crate) fn close(&mut self, state: &mut State, client: ClientId) {
         if let Some(backup) = self.0.remove(&client) {
-            backup.image.close(state);
+            backup.encoder.close(state);
         }
     }
 
     /// Closes the backups whose clients have stopped reading, after the same timeouts as for scans.
     pub(crate) fn close_idle(&mut self, state: &mut State, bounds: &Bounds, now_us: u64) {
         let is_idle = |_: &ClientId, backup: &mut Backup| {
-            let keeps_much = backup.image.kept_bytes(state) > bounds.view_bytes_max;
+            let keeps_much = backup.encoder.kept_bytes(state) > bounds.view_bytes_max;
             now_us.saturating_sub(backup.last_used_us)
                 > if keeps_much { bounds.scan_stall_us } else { SCAN_IDLE_US_MAX }
         };
         for (_, backup) in self.0.extract_if(.., is_idle).collect::<Vec<_>>() {
-            backup.image.close(state);
+            backup.encoder.close(state);
         }
     }
 }

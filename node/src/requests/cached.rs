@@ -165,10 +165,12 @@ impl Node {
 
     /// Answers writes that have waited for long, so that their clients retry instead of treating
     /// this node as dead.
-    pub(crate) fn answer_late_writes(&mut self) {
-        let late = self.requests.cached.take_late(self.replica.clock.now_us);
+    pub(crate) fn time_out_held_writes(&mut self) {
+        let timed_out = self.requests.cached.take_timed_out(self.replica.clock.now_us);
         self.requests.replies.extend(
-            late.into_iter().map(|request| (request, Reply::Busy { reason: BusyReason::Unwanted })),
+            timed_out
+                .into_iter()
+                .map(|request| (request, Reply::Busy { reason: BusyReason::Unwanted })),
         );
     }
 
@@ -236,17 +238,17 @@ impl CachedWrites {
 
     /// Removes the writes that have waited so long that their clients would treat this node as
     /// dead. The claims stay unwanted.
-    pub(crate) fn take_late(&mut self, now_us: u64) -> Vec<RequestId> {
+    pub(crate) fn take_timed_out(&mut self, now_us: u64) -> Vec<RequestId> {
         if self.count == 0 {
             return Vec::new();
         }
-        let is_late = |write: &HeldWrite| write.since.at_us + CACHED_WAIT_US_MAX <= now_us;
-        let late = self
+        let has_timed_out = |write: &HeldWrite| write.since.at_us + CACHED_WAIT_US_MAX <= now_us;
+        let timed_out = self
             .claims
             .values_mut()
-            .flat_map(|claim| claim.writes.extract_if(.., |write| is_late(write)))
+            .flat_map(|claim| claim.writes.extract_if(.., |write| has_timed_out(write)))
             .collect();
-        self.taken(late).into_iter().map(|write| write.request).collect()
+        self.taken(timed_out).into_iter().map(|write| write.request).collect()
     }
 
     /// Notes that a client no longer reads from its cache, and returns the writes that waited for

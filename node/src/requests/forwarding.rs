@@ -145,7 +145,7 @@ impl Forwarding {
             // Renewals have a quota of their own, and other writes have queued for theirs.
             _ if from.is_renewal() => None,
             Request::Write { .. } => Some(account.hold(Resource::ForwardedWrites, len)),
-            _ if account.has_room(Resource::Forwarded) => {
+            _ if account.has_quota(Resource::Forwarded) => {
                 Some(account.hold(Resource::Forwarded, len))
             }
             _ => return Some(Reply::Busy { reason: BusyReason::Waiting }),
@@ -201,7 +201,7 @@ impl Forwarding {
     pub(crate) fn release_applied(&mut self, applied: Index, reads: &mut WaitingReads) {
         let last = (applied, u64::MAX);
         for (_, read) in self.decided.extract_if(..=last, |_, _| true) {
-            reads.wait_for_room(read);
+            reads.push_ready(read);
         }
     }
 
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_unknown_if_its_link_breaks_and_not_done_if_there_is_none() {
+    fn a_forwarded_write_is_unknown_if_its_link_breaks_and_refused_without_a_link() {
         let mut node = follower();
         request_write(&mut node);
         node.link_closed(LEADER, Purpose::Entries);
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_given_up_only_when_no_earlier_one_is_answered() {
+    fn a_forwarded_request_times_out_only_while_no_earlier_one_is_answered() {
         let mut node = follower();
         for _ in 0..4 {
             request_write(&mut node);

@@ -38,7 +38,7 @@ pub struct Requests {
     pub(crate) operators: WaitingOperators,
     /// Writes that have arrived while this leader hands over. They wait for the outcome, so that
     /// their clients go straight to the next leader.
-    pub(crate) parked: Vec<QueuedWrite>,
+    pub(crate) awaiting_transfer: Vec<QueuedWrite>,
     pub(super) queued: QueuedWrites,
     /// Reads of users who have had their share of a turn, by account.
     pub(super) deferred: BTreeMap<u64, Deferred>,
@@ -71,7 +71,7 @@ impl Requests {
             watches: Watches::new(seed),
             staleness: Staleness::default(),
             operators: WaitingOperators::default(),
-            parked: Vec::new(),
+            awaiting_transfer: Vec::new(),
             queued: QueuedWrites::default(),
             deferred: BTreeMap::new(),
             shares: Shares::default(),
@@ -122,7 +122,7 @@ impl Requests {
                 written @ Written { outcome: WriteOutcome::Decided { has_reads: true, .. }, .. },
             ) => {
                 let wanted = Wanted::TxnReads(as_requested(entry), written);
-                self.reads.wait_for_room(WaitingRead { request, wanted });
+                self.reads.push_ready(WaitingRead { request, wanted });
             }
             reply => self.replies.push((request, reply)),
         });
@@ -146,7 +146,7 @@ impl Requests {
             self.watches.claim_changed(claim);
         }
         while let Some(read) = self.watches.pop_due(now_us) {
-            self.reads.wait_for_room(read);
+            self.reads.push_ready(read);
         }
     }
 

@@ -100,11 +100,11 @@ impl Node {
     /// the write does not matter, so short writes cannot starve long ones.
     fn may_start_write(&self, account: &Account) -> bool {
         let raft = &self.replica.raft;
-        let has_room = match raft.is_leader() {
+        let has_capacity = match raft.is_leader() {
             // On full disks the proposed writes may wait for ever. Later ones must learn why.
             true => !self.requests.writes.is_full() || !raft.majority_has_space(),
-            false => account.has_room(Resource::ForwardedWrites),
+            false => account.has_quota(Resource::ForwardedWrites),
         };
-        has_room && account.may_work()
+        has_capacity && account.may_work()
     }
 }

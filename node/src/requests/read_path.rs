@@ -60,7 +60,7 @@ impl Node {
             _ => false,
         };
         if is_local {
-            self.requests.reads.wait_for_room(WaitingRead::new(request, query));
+            self.requests.reads.push_ready(WaitingRead::new(request, query));
         } else if self.is_forming() {
             return Some((request, self.cannot_serve()));
         } else {
@@ -293,7 +293,7 @@ impl Node {
 
     fn open_scan(&mut self, request: &RequestId, range: &RangeRead, age_ms: Option<u64>) -> Reply {
         if !self.requests.scans.may_open(request.client)
-            || !request.account().has_room(Resource::Scans)
+            || !request.account().has_quota(Resource::Scans)
         {
             return Reply::Busy { reason: BusyReason::Waiting };
         }

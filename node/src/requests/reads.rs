@@ -59,7 +59,7 @@ impl WaitingReads {
     }
 
     /// Adds a read that needs no index.
-    pub(crate) fn wait_for_room(&mut self, read: WaitingRead) {
+    pub(crate) fn push_ready(&mut self, read: WaitingRead) {
         self.ready.push_back(read);
     }
 
@@ -213,7 +213,7 @@ mod tests {
     fn a_read_waits_until_the_output_buffer_of_its_client_has_space() {
         let mut waiting = WaitingReads::default();
         for (client, key) in [(1, b"a"), (1, b"b"), (2, b"c")] {
-            waiting.wait_for_room(read(client, key));
+            waiting.push_ready(read(client, key));
         }
         while let Some(read) = waiting.pop_ready() {
             waiting.park(read);
@@ -238,7 +238,7 @@ mod tests {
         for client in [1, 2] {
             waiting.wait(read(client, b"new"));
             waiting.park(read(client, b"parked"));
-            waiting.wait_for_room(read(client, b"ready"));
+            waiting.push_ready(read(client, b"ready"));
         }
         waiting.client_gone(ClientId(1));
         assert_eq!(next_key(&mut waiting), Some(b"ready"[..].into()));

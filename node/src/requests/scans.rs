@@ -24,7 +24,7 @@ pub(crate) struct Scans {
 struct Scan {
     client: ClientId,
     caller: Rc<Caller>,
-    _place: Hold,
+    _hold: Hold,
     range: RangeRead,
     /// Keys still to return; `None`: no limit.
     left: Option<u64>,
@@ -62,7 +62,7 @@ impl Scans {
         }
         let client = request.client;
         let caller = Rc::clone(&request.caller);
-        let place = request.account().hold(Resource::Scans, 1);
+        let hold = request.account().hold(Resource::Scans, 1);
         if !range.keys_only {
             keyspace.check_view(
                 id,
@@ -74,7 +74,7 @@ impl Scans {
             Scan {
                 client,
                 caller,
-                _place: place,
+                _hold: hold,
                 range: range.clone(),
                 left: range.limit,
                 age_ms,

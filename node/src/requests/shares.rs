@@ -134,7 +134,7 @@ impl Account {
     }
 
     /// Returns whether the user may take more of a resource.
-    pub(crate) fn has_room(&self, resource: Resource) -> bool {
+    pub(crate) fn has_quota(&self, resource: Resource) -> bool {
         self.has_room_of(resource, resource.limits().total)
     }
 
@@ -156,7 +156,7 @@ impl Account {
     }
 
     pub(crate) fn try_hold(self: &Rc<Self>, resource: Resource, amount: usize) -> Option<Hold> {
-        self.has_room(resource).then(|| self.hold(resource, amount))
+        self.has_quota(resource).then(|| self.hold(resource, amount))
     }
 
     /// Returns whether more of the user's requests may be handled in this turn. Once false, it
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_heavy_user_rests_only_while_another_is_active() {
+    fn a_heavy_user_is_throttled_only_while_another_user_is_active() {
         let mut shares = Shares::default();
         let [heavy, light] = ["heavy", "light"].map(|name| shares.account(name, false));
         shares.charge(&heavy, TURN_WORK_MAX);

@@ -283,7 +283,7 @@ mod tests {
     const WAIT_US: u64 = 1_000_000;
 
     #[test]
-    fn the_end_of_a_claim_is_reported_after_its_pace() {
+    fn a_watch_of_a_claim_is_not_answered_before_its_minimum_delay() {
         let mut watches = Watches::default();
         let claim: ClaimId = (b"app/"[..].into(), Index(7));
         watches.wait_at_least(100, request(1), wait_for(claim.clone()), false, WAIT_US, 0);
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_due_at_once_for_the_clients_that_watch_its_key() {
+    fn a_change_wakes_only_the_watches_whose_range_contains_its_key() {
         let mut watches = Watches::default();
         let mut history = History::default();
         watches.applied(&history, Index(4));
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_soon_after_the_request_wait_for_more() {
+    fn a_watch_delays_an_early_change_to_batch_it_with_later_ones() {
         let mut watches = Watches::default();
         let mut history = History::default();
         let all = || keys(b"", b"z", 0);
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn many_busy_watchers_wait_longer_for_more_changes_until_they_are_idle() {
+    fn the_batching_delay_of_watches_grows_under_load_and_resets_when_idle() {
         let mut replies = ReplyCount::default();
         assert_eq!(replies.pace_us(0), WATCH_PACE_US);
         replies.count = 200;
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_may_have_changed_every_key() {
+    fn installing_a_snapshot_without_history_wakes_waiting_watches() {
         let mut watches = Watches::default();
         watches.applied(&History::default(), Index(5));
         watches.wait(request(1), keys(b"a", b"b", 2), false, WAIT_US, 0);

@@ -89,7 +89,7 @@ impl Node {
         self.check_session(write)?;
         self.check_as_leader(write)?;
         self.wait_for_attempt_or_transfer(write)?;
-        let cost = self.take_share(write)?;
+        let cost = self.check_limits(write)?;
         self.pass_caches(write)?;
         Continue((self.propose(write)?, cost))
     }
@@ -151,7 +151,7 @@ impl Node {
             return Break(Stop::Waiting);
         }
         if self.replica.raft.transferring_to().is_some() {
-            self.requests.parked.push(QueuedWrite {
+            self.requests.awaiting_transfer.push(QueuedWrite {
                 request: write.request.clone(),
                 command: write.command.to_vec(),
                 since: None,
@@ -162,7 +162,7 @@ impl Node {
     }
 
     /// Counts the work that a write will cause, and checks it against the node's limits.
-    fn take_share(&mut self, write: &mut NewWrite<'_>) -> ControlFlow<Stop, Cost> {
+    fn check_limits(&mut self, write: &mut NewWrite<'_>) -> ControlFlow<Stop, Cost> {
         let account = write.request.account();
         let op = &write.op;
         let bytes = write.command.len();
@@ -180,9 +180,9 @@ impl Node {
         };
         write.work += work;
         let work = work + self.charge_examined(account, op);
-        if !account.has_room(Resource::Audit) {
+        if !account.has_quota(Resource::Audit) {
             Stop::busy(BusyReason::Audit)
-        } else if let Some(reason) = self.lacks_room(account, op, bytes) {
+        } else if let Some(reason) = self.lacks_space_or_memory(account, op, bytes) {
             Stop::busy(reason)
         } else if self.replica.log_is_full() && !write.request.is_renewal() {
             Stop::busy(BusyReason::Log)
@@ -241,7 +241,7 @@ impl Node {
                 if matches!(written.outcome, WriteOutcome::Decided { has_reads: true, .. }) =>
             {
                 let wanted = Wanted::TxnReads(command.to_vec(), written);
-                self.requests.reads.wait_for_room(WaitingRead { request, wanted });
+                self.requests.reads.push_ready(WaitingRead { request, wanted });
             }
             Break(Stop::Repeated(written)) => return Some(Reply::Written(written)),
             // A denial is final. The next leader may have granted the role or the lease already.
@@ -257,7 +257,7 @@ impl Node {
 
     /// Returns a reason for *busy* if this leader lacks the disk space or memory for a write. If it
     /// is about to hand over to a node that has enough, the reason makes clients try again.
-    fn lacks_room(
+    fn lacks_space_or_memory(
         &mut self,
         account: &Account,
         op: &DecodedOp<'_>,
@@ -270,7 +270,7 @@ impl Node {
         let has_space = if adds_data {
             majority_has_space && !replica.is_disk_full()
         } else {
-            replica.has_room_for_deletes()
+            replica.has_space_for_deletes()
         };
         if !has_space {
             return Some(if majority_has_space {
@@ -350,19 +350,21 @@ impl Node {
 
     /// Whether the transfer is over: this node is still the leader, knows the next leader, or has
     /// waited for one as long as a transfer may take.
-    pub(crate) fn can_release_parked(&self) -> bool {
+    pub(crate) fn is_transfer_over(&self) -> bool {
         let raft = &self.replica.raft;
-        !self.requests.parked.is_empty()
+        !self.requests.awaiting_transfer.is_empty()
             && raft.transferring_to().is_none()
             && (raft.leader().is_some() || self.replica.is_long_without_leader())
     }
 
     /// Resumes the writes that have awaited a transfer of leadership, once that is over.
-    pub(crate) fn release_parked(&mut self) {
-        if !self.can_release_parked() {
+    pub(crate) fn resume_after_transfer(&mut self) {
+        if !self.is_transfer_over() {
             return;
         }
-        for QueuedWrite { request, command, since } in std::mem::take(&mut self.requests.parked) {
+        for QueuedWrite { request, command, since } in
+            std::mem::take(&mut self.requests.awaiting_transfer)
+        {
             self.resume_write(request, &command, since);
         }
     }

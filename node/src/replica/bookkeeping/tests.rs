@@ -87,7 +87,7 @@ fn segments_and_snapshots_advance_by_one_sync_per_turn_and_none_starves() {
 }
 
 #[test]
-fn a_lone_write_is_recorded_with_one_sync_and_the_copy_follows_later() {
+fn a_single_write_updates_the_promised_file_once_and_its_copy_later() {
     let mut leader = Leader::settled(1_000);
     leader.put(500);
     leader.idle(120_000);
@@ -100,7 +100,7 @@ fn a_lone_write_is_recorded_with_one_sync_and_the_copy_follows_later() {
 }
 
 #[test]
-fn a_steady_writer_on_a_slow_disk_waits_for_one_record_in_twenty_syncs() {
+fn steady_writes_on_a_slow_disk_cause_one_extra_sync_in_twenty() {
     let mut leader = Leader::settled(400_000);
     for _ in 0..10 {
         leader.put(1);
@@ -110,7 +110,7 @@ fn a_steady_writer_on_a_slow_disk_waits_for_one_record_in_twenty_syncs() {
 }
 
 #[test]
-fn records_after_lone_writes_take_a_tenth_of_the_time() {
+fn extra_syncs_after_sparse_writes_take_at_most_a_tenth_of_the_time() {
     let mut leader = Leader::settled(100_000);
     let began_us = leader.member.now_us;
     for _ in 0..12 {

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_is_requested_again_when_no_part_of_it_comes_and_then_less_often() {
+    fn an_unanswered_chunk_request_is_retried_with_exponential_backoff() {
         let mut receiver = receiving(0);
         let fetch_is_due_after = |receiver: &SnapshotReceiver, us| {
             let is_due = |now_us| receiver.has_work(Some(ELECTION_US), now_us);

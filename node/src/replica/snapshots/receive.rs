@@ -125,7 +125,7 @@ impl SnapshotHandler<'_> {
         let Some(incoming) = &mut self.snapshots.receiver.incoming else { return Ok(()) };
         self.store.write_incoming(chunk)?;
         if self.store.incoming_len().is_none() {
-            return Ok(self.transfer_had_no_room()?);
+            return Ok(self.transfer_lacked_space()?);
         }
         if incoming.unanswered > 0 && incoming.received > 0 {
             self.coverage.mark("an interrupted snapshot transfer is resumed");
@@ -161,9 +161,9 @@ impl SnapshotHandler<'_> {
     /// full.
     pub(crate) fn install(&mut self, state: &mut State) -> Result<Option<Event>, StoreError> {
         if self.store.finish_incoming()?.is_none() {
-            return self.transfer_had_no_room().map(|()| None);
+            return self.transfer_lacked_space().map(|()| None);
         }
-        self.snapshot_had_room();
+        self.snapshot_had_space();
         let Some(IncomingSnapshot { last, from, received, complete: Some(installed), .. }) =
             self.snapshots.receiver.incoming.take()
         else {
@@ -180,8 +180,8 @@ impl SnapshotHandler<'_> {
         Ok(Some(Event::Installed { from, last, bytes: received }))
     }
 
-    fn transfer_had_no_room(&mut self) -> Result<(), StoreError> {
-        self.snapshot_had_no_room();
+    fn transfer_lacked_space(&mut self) -> Result<(), StoreError> {
+        self.snapshot_lacked_space();
         self.snapshots.receiver.pause_until_us = self.clock.now_us + TRANSFER_PAUSE_US;
         self.abort_transfer()
     }

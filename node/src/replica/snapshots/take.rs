@@ -103,7 +103,7 @@ impl SnapshotPolicy<'_> {
     }
 
     /// Whether the last snapshot, taken or received, had no space, and one is still needed.
-    pub(crate) fn lacks_room_for_snapshot(&self, state: &State) -> bool {
+    pub(crate) fn lacks_space_for_snapshot(&self, state: &State) -> bool {
         self.snapshots.own.disk_full
             && (self.is_snapshot_due(state) || self.raft.wanted_snapshot().is_some())
     }
@@ -160,7 +160,7 @@ impl SnapshotHandler<'_> {
             Some(taking) => taking,
             // An attempt would take the space that the log needs for deletes.
             None if self.space.is_some_and(|space| space.free < state.snapshot_len_max()) => {
-                self.snapshot_had_no_room();
+                self.snapshot_lacked_space();
                 self.snapshots.own.pause_until_us = self.clock.now_us + SNAPSHOT_PAUSE_US;
                 return Ok(false);
             }
@@ -184,7 +184,7 @@ impl SnapshotHandler<'_> {
         }
         if self.snapshots.own.is_durable {
             if self.raft.wanted_snapshot().is_none() {
-                self.snapshot_had_room(); // that of the leader may be much larger
+                self.snapshot_had_space(); // that of the leader may be much larger
             }
             self.trust_snapshot();
             self.use_newest_snapshot();
@@ -193,7 +193,7 @@ impl SnapshotHandler<'_> {
         }
         self.snapshots.own.taking = Some(taking);
         if !self.store.snapshot_in_progress() {
-            self.snapshot_had_no_room();
+            self.snapshot_lacked_space();
             self.snapshots.own.pause_until_us = self.clock.now_us + SNAPSHOT_PAUSE_US;
             self.abort_snapshot(state)?;
         }
@@ -246,18 +246,18 @@ impl SnapshotHandler<'_> {
     /// Forgets that the last snapshot has found the disk full, once no snapshot is needed any more.
     /// A failed attempt says nothing about the next snapshot that becomes due.
     pub(crate) fn forget_failed_snapshot(&mut self, state: &State) {
-        self.snapshots.own.disk_full = self.policy().lacks_room_for_snapshot(state);
+        self.snapshots.own.disk_full = self.policy().lacks_space_for_snapshot(state);
     }
 
     /// Notes that a snapshot has found the disk full, and logs that once until one succeeds.
-    pub(crate) fn snapshot_had_no_room(&mut self) {
+    pub(crate) fn snapshot_lacked_space(&mut self) {
         if !std::mem::replace(&mut self.snapshots.own.disk_full, true) {
             self.events.push(Event::NoRoomForSnapshot);
         }
     }
 
     /// Notes that a snapshot was written, and logs that if the last attempt found the disk full.
-    pub(crate) fn snapshot_had_room(&mut self) {
+    pub(crate) fn snapshot_had_space(&mut self) {
         if std::mem::take(&mut self.snapshots.own.disk_full) {
             self.events.push(Event::RoomForSnapshot);
         }
