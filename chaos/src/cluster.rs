@@ -28,7 +28,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use active::ActiveFault;
-use clerk::{Driver, Options as ClerkOptions, Overview, Verdict};
+use clerk::Options as ClerkOptions;
+use clerk::internal::{Driver, Overview, Verdict};
 use cli::words::quote;
 use fastrand::Rng;
 
@@ -265,8 +266,7 @@ impl Cluster {
     /// A new clerk with this timeout.
     fn clerk_for(&self, timeout: Duration) -> Result<Driver, Failure> {
         let endpoints = self.nodes.iter().map(|node| node.client_addr.as_str());
-        let options =
-            ClerkOptions { timeout: self.slowdown.extend(timeout), ..ClerkOptions::default() };
+        let options = ClerkOptions::default().with_timeout(self.slowdown.extend(timeout));
         Driver::new(endpoints, options).map_err(cannot_ask)
     }
 

@@ -14,7 +14,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use clerk::{Driver, Options, Tls};
+use clerk::internal::Driver;
+use clerk::{Options, Tls};
 use fastrand::Rng;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
@@ -226,7 +227,7 @@ impl ExternalCluster {
         let tls =
             self.nodes.tls.as_deref().map(|file| Tls::load(file, Some((file, file)))).transpose();
         let tls = tls.map_err(|error| Exit::Usage.with_message(error.to_string()))?;
-        let options = Options { timeout: STATUS_TIMEOUT, tls, ..Options::default() };
+        let options = Options::default().with_timeout(STATUS_TIMEOUT).with_tls(tls);
         let overview = Driver::new(endpoints, options)
             .and_then(|mut clerk| clerk.overview())
             .map_err(cannot)?;

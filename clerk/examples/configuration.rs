@@ -1,6 +1,9 @@
 //! A service whose settings follow the keys under `config/`, while an operator changes them. The
 //! argument names the nodes.
 
+// Within kvraft's own workspace the enums are exhaustive. Your program needs the `_` arms.
+#![allow(unreachable_patterns)]
+
 use std::collections::BTreeMap;
 
 use clerk::{ChangeKind, Clerk, ClerkError, Options, Update, WatchOptions};
@@ -33,9 +36,11 @@ fn main() -> Result<(), ClerkError> {
                         ChangeKind::Delete | ChangeKind::Expire => {
                             drop(settings.remove(&change.key))
                         }
+                        other => eprintln!("ignoring a change of a newer kind: {other:?}"),
                     }
                 }
             }
+            Ok(_) => continue,
             // keep the settings until the cluster is back
             Err(ClerkError::NotDone { .. }) => continue,
             Err(error) => return Err(error),

@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 /// Works until the queue is empty.
 async fn work(clerk: AsyncClerk) -> Result<(), ClerkError> {
-    let range = Range { keys_only: true, limit: Some(100), ..Range::prefix(JOBS) };
+    let range = Range::prefix(JOBS).with_keys_only(true).with_limit(100);
     loop {
         let mut jobs = clerk.scan(range.clone()).await?;
         let mut is_empty = true;
@@ -40,11 +40,8 @@ async fn work(clerk: AsyncClerk) -> Result<(), ClerkError> {
             return Ok(());
         }
         // The lock of a dead worker expires without a change of the queue.
-        let mut changes = clerk.watch(WatchOptions {
-            range: range.clone(),
-            since: Some(jobs.position()),
-            with_state: true,
-        });
+        let mut changes = clerk
+            .watch(WatchOptions::new(range.clone()).with_since(jobs.position()).with_state(true));
         tokio::time::timeout(Duration::from_secs(1), changes.update()).await.ok().transpose()?;
     }
 }

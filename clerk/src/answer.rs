@@ -1,137 +1,88 @@
-//! The results of calls.
+//! The reply that has completed a request, and its conversion to the request's result type.
+
+use std::io;
 
 use raft::{Index, NodeId};
 use wire::{
-    ClaimState, KeyRecord, LeaseStatus, LockClaim, NodeStatus, Query, RangePage, User,
-    WriteOutcome, Written,
+    BackupPart, EventsPage, KeyRecord, LeaseKeys, LeaseStatus, LockClaim, NodeStatus, Query,
+    RangePage, Reply, User, WriteOutcome, Written,
 };
 
-use crate::cache::Listing;
 use crate::core::ConnectionId;
-use crate::error::{ClerkError, effective};
+use crate::error::{ClerkError, local};
 use crate::lists::Listed;
-use crate::request::Request;
+use crate::request::{Request, TypedRequest};
+use crate::results::{Listing, Reading, StaleReading, Transacted};
 
-/// The result of a call that succeeded.
+/// The reply that has completed a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Answer {
-    /// The result of a write.
-    Written(Written),
-    /// The result of a `Get`.
-    Records {
-        /// The log index at which they were read.
-        position: Index,
-        /// For a stale read: milliseconds since the node was up to date with its leader, if it has
-        /// been since its start.
-        age_ms: Option<u64>,
-        /// The keys that exist, in the order of the request.
-        records: Vec<KeyRecord>,
-    },
-    /// The result of a `Range`, or a later page of it.
-    Range {
-        /// The keys and their position.
-        page: RangePage,
-        /// Requests the next page. `None`: this is the last.
-        next: Option<Request>,
-    },
-    /// The result of a `Backup`.
-    Backup {
-        /// The records and their position.
-        part: wire::BackupPart,
-        /// Requests the next part. `None`: this is the last.
-        next: Option<Request>,
-    },
-    /// The result of an `Events`.
-    Events(wire::EventsPage),
-    /// The result of a `LeaseKeys`.
-    LeaseKeys(wire::LeaseKeys),
-    /// The result of a transaction that has read keys. Any other gives `Written`.
-    Transacted(Transacted),
-    /// The result of a `Leases`.
-    Leases {
-        /// The log index at which they were read.
-        position: Index,
-        /// By id.
-        leases: Vec<Listed<LeaseStatus>>,
-        /// Whether there are no more.
-        last: bool,
-    },
-    /// The result of a `Users`, by name.
-    Users(Vec<User>),
-    /// The result of a `WhoAmI` or `WhoIs`.
-    Caller {
-        /// `None`: this client is not a user.
-        user: Option<User>,
-        /// Whether roles are enforced. Otherwise every client may do everything.
-        enforced: bool,
-    },
-    /// The result of a `WaitLock`.
-    Claim(ClaimState),
-    /// The result of a `Locks`.
-    Locks {
-        /// The log index at which they were read.
-        position: Index,
-        /// By name, those of a lock by token.
-        claims: Vec<Listed<LockClaim>>,
-        /// Whether there are no more.
-        last: bool,
-    },
-    /// The result of a `Status`.
-    Status(Box<NodeStatus>),
-    /// The result of a `ChangeMembers` or `PinLevel`.
-    Changed {
-        /// The log index of the change.
-        position: Index,
-    },
-    /// The result of a `TransferLeader`.
-    Transferred {
-        /// The new leader.
-        leader: NodeId,
-    },
+pub struct Answer {
+    /// The node's reply. The core has checked that its kind fits the request.
+    pub reply: Reply,
+    /// The request for the next page, if the reply is a part of a range or backup and more follows.
+    pub next: Option<Request>,
 }
 
 impl Answer {
-    /// The result of a transaction, with or without reads. Fails if a chosen step was impossible.
-    ///
-    /// # Panics
-    /// If the call was no write.
-    pub fn transacted(self) -> Result<Transacted, ClerkError> {
-        if let Answer::Transacted(done) = self {
-            return Ok(done);
-        }
-        let written = self.written();
-        let unknown = || ClerkError::Unknown { resume: None, endpoints: Vec::new() };
-        Transacted::of(written).ok_or_else(|| effective(written).err().unwrap_or_else(unknown))
-    }
-
-    pub(crate) fn written(self) -> Written {
-        match self {
-            Answer::Written(written) => written,
-            Answer::Transacted(done) => done.written(),
-            _ => unreachable!("the core answers what was asked"),
-        }
-    }
-
-    pub(crate) fn reading(self) -> Reading {
-        let Listing { mut items, position } = self.listing();
-        Reading { value: items.pop(), position }
-    }
-
-    pub(crate) fn listing(self) -> Listing {
-        match self {
-            Answer::Records { position, records, .. }
-            | Answer::Range { page: RangePage { position, records, .. }, .. } => {
-                Listing { items: records, position }
+    /// Wraps the reply to `request` that has arrived on `connection`.
+    pub(crate) fn new(request: &Request, reply: Reply, connection: Option<ConnectionId>) -> Answer {
+        let next_here = |query| Some(Request::Next(Cursor { connection: connection?, query }));
+        let next = match (request.query(), &reply) {
+            (_, Reply::Range(RangePage { scan: Some(scan), .. })) => {
+                next_here(Query::ScanNext { scan: *scan })
             }
-            _ => unreachable!("the core answers what was asked"),
-        }
+            (Some(Query::Range { read, stale, .. }), Reply::Range(page)) => {
+                read.after(page).map(|rest| Request::Read(Query::range(rest, *stale)))
+            }
+            (Some(Query::Backup { part }), Reply::Backup(BackupPart { last: false, .. })) => {
+                next_here(Query::Backup { part: part + 1 })
+            }
+            _ => None,
+        };
+        Answer { reply, next }
     }
 
-    pub(crate) fn page(self) -> (RangePage, Option<Request>) {
-        let Answer::Range { page, next } = self else {
-            unreachable!("the core answers what was asked")
-        };
-        (page, next)
+    /// Converts the answer to the result type of its request.
+    ///
+    /// # Errors
+    /// As for [`FromAnswer::from_answer`].
+    pub fn decode<T: FromAnswer>(self) -> Result<T, ClerkError> {
+        T::from_answer(self)
+    }
+}
+
+impl From<Reply> for Answer {
+    fn from(reply: Reply) -> Answer {
+        Answer { reply, next: None }
+    }
+}
+
+/// Returns whether `reply` is the kind of result that `request` asks for.
+pub(crate) fn is_result_of(request: &Request, reply: &Reply) -> bool {
+    match request {
+        Request::Write(_) => match reply {
+            Reply::Transacted { written, .. } => {
+                matches!(written.outcome, WriteOutcome::Decided { .. })
+            }
+            _ => matches!(reply, Reply::Written(_)),
+        },
+        Request::Read(query) | Request::Next(Cursor { query, .. }) => match query {
+            Query::Get { .. } => matches!(reply, Reply::Records { .. }),
+            Query::Range { .. } | Query::ScanNext { .. } => matches!(reply, Reply::Range(_)),
+            Query::Events(_) => matches!(reply, Reply::Events(_)),
+            Query::Leases { .. } => matches!(reply, Reply::Leases { .. }),
+            Query::LeaseKeys { .. } => matches!(reply, Reply::LeaseKeys(_)),
+            Query::WaitLock { .. } => matches!(reply, Reply::Claim { .. }),
+            Query::Locks { .. } => matches!(reply, Reply::Locks { .. }),
+            Query::Users => matches!(reply, Reply::Users { .. }),
+            Query::WhoAmI | Query::WhoIs { .. } => matches!(reply, Reply::Caller { .. }),
+            Query::Backup { .. } => matches!(reply, Reply::Backup(_)),
+        },
+        Request::Status { .. } => matches!(reply, Reply::Status(_)),
+        Request::ChangeMembers(_) | Request::PinLevel { .. } => {
+            matches!(reply, Reply::Changed { .. })
+        }
+        Request::TransferLeader { .. } => matches!(reply, Reply::Transferred { .. }),
     }
 }
 
@@ -142,104 +93,248 @@ pub struct Cursor {
     pub(crate) query: Query,
 }
 
-/// The result of [`Clerk::get`](crate::Clerk::get).
+/// The result of a read of several keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Reading {
-    /// `None`: the key does not exist.
-    pub value: Option<KeyRecord>,
-    /// The log index at which it was read.
+pub struct Records {
+    /// The log index at which the keys were read.
     pub position: Index,
-}
-
-/// The result of [`Clerk::get_stale`](crate::Clerk::get_stale).
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct StaleReading {
-    /// `None`: the key does not exist.
-    pub value: Option<KeyRecord>,
-    /// The log index at which it was read. Later writes are not included.
-    pub position: Index,
-    /// Milliseconds since the node was up to date with its leader. `None`: not since it started.
+    /// The age of a stale read, as in [`StaleReading::age_ms`].
     pub age_ms: Option<u64>,
+    /// The keys that exist, in the order of the request.
+    pub records: Vec<KeyRecord>,
 }
 
-/// A value was written.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Stored {
-    /// The key's new version.
-    pub version: u64,
-    /// The log index of the write.
-    pub position: Index,
-}
-
-impl Stored {
-    pub(crate) fn of(written: Written) -> Stored {
-        Stored { version: written.version().unwrap_or(0), position: written.position }
-    }
-}
-
-/// Keys were deleted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Deleted {
-    /// The number of keys.
-    pub count: u64,
-    /// The log index of the write.
-    pub position: Index,
-}
-
-/// A number was changed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Incremented {
-    /// The sum.
-    pub value: i64,
-    /// The key's new version.
-    pub version: u64,
-    /// The log index of the write.
-    pub position: Index,
-}
-
-/// A transaction has taken effect.
+/// One page of a range, with the request for the next.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Transacted {
-    /// Its log index.
-    pub position: Index,
-    /// The log index of the last change of any key: `position` if it has changed one.
-    pub revision: Index,
-    /// A bit for each transaction that was reached, in order from the lowest: whether its compares
-    /// held. See [`wire::Txn::taken`].
-    pub branches: u64,
-    /// The number of keys that it has deleted.
-    pub deleted: u32,
-    /// A page for each read that was taken, in order. `None`: they are gone from the history, as
-    /// after a late retry.
-    pub reads: Option<Vec<RangePage>>,
+pub struct Page {
+    /// The keys and their position.
+    pub page: RangePage,
+    /// The request for the next page, or `None` if this is the last.
+    pub next: Option<TypedRequest<Page>>,
 }
 
-impl Transacted {
-    /// From a reply without reads. `None`: the transaction has failed.
-    fn of(written: Written) -> Option<Transacted> {
-        let (branches, deleted, has_reads, revision) = match written.outcome {
-            WriteOutcome::Decided { branches, deleted, has_reads, revision } => {
-                (branches, deleted, has_reads, revision)
-            }
-            WriteOutcome::CheckFailed { revision, .. } => (0, 0, false, revision),
-            _ => return None,
-        };
-        let reads = (!has_reads).then(Vec::new);
-        Some(Transacted { position: written.position, revision, branches, deleted, reads })
-    }
+/// One part of a backup, with the request for the next.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BackupPage {
+    /// The records and their position.
+    pub part: BackupPart,
+    /// The request for the next part, or `None` if this is the last.
+    pub next: Option<TypedRequest<BackupPage>>,
+}
 
-    /// Whether the outermost compares held.
-    pub fn succeeded(&self) -> bool {
-        self.branches & 1 == 1
-    }
+/// One page of the list of leases, or of the claims of locks.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ListPage<T> {
+    /// The leases sorted by id, or the claims sorted by name and token.
+    pub items: Vec<Listed<T>>,
+    /// Whether this is the last page.
+    pub last: bool,
+}
 
-    /// The result as a `Decided` outcome, without the reads.
-    pub fn written(&self) -> Written {
-        let Transacted { position, revision, branches, deleted, ref reads } = *self;
-        let has_reads = reads.as_ref().is_none_or(|pages| !pages.is_empty());
-        Written {
-            outcome: WriteOutcome::Decided { branches, deleted, has_reads, revision },
-            position,
+/// The user that a client's credentials belong to.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Identity {
+    /// The user, or `None` if the credentials belong to no user.
+    pub user: Option<User>,
+    /// Whether roles are enforced. Otherwise every client may do everything.
+    pub enforced: bool,
+}
+
+/// The result type of some kind of request.
+pub trait FromAnswer: Sized {
+    /// Extracts the result from an answer.
+    ///
+    /// # Errors
+    /// If the answer belongs to another kind of request: [`ClerkError::Unknown`] for the result of
+    /// a write, and otherwise [`ClerkError::Local`]. [`Transacted`] also fails with the error of an
+    /// impossible step.
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError>;
+}
+
+impl FromAnswer for Written {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Written(written) | Reply::Transacted { written, .. } => Ok(written),
+            _ => Err(ClerkError::unknown_for_good()),
         }
+    }
+}
+
+impl FromAnswer for Transacted {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Written(written) => written.try_into(),
+            Reply::Transacted { written, reads } => Ok(Transacted { reads, ..written.try_into()? }),
+            _ => Err(ClerkError::unknown_for_good()),
+        }
+    }
+}
+
+impl FromAnswer for Records {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Records { position, age_ms, records } => {
+                Ok(Records { position, age_ms, records })
+            }
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+impl FromAnswer for Reading {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Records { position, mut records, .. } => {
+                Ok(Reading { value: records.pop(), position })
+            }
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+impl FromAnswer for StaleReading {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Records { position, age_ms, mut records } => {
+                Ok(StaleReading { value: records.pop(), position, age_ms })
+            }
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+impl FromAnswer for Listing {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Records { position, records, .. }
+            | Reply::Range(RangePage { position, records, .. }) => {
+                Ok(Listing { items: records, position })
+            }
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+impl FromAnswer for Page {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Range(page) => Ok(Page { page, next: answer.next.map(TypedRequest::new) }),
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+impl FromAnswer for BackupPage {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Backup(part) => {
+                Ok(BackupPage { part, next: answer.next.map(TypedRequest::new) })
+            }
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+impl FromAnswer for EventsPage {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Events(page) => Ok(page),
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+impl FromAnswer for LeaseKeys {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::LeaseKeys(keys) => Ok(keys),
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+impl FromAnswer for ListPage<LeaseStatus> {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Leases { leases, holders, time_ms, last, .. } => {
+                Ok(ListPage { items: Listed::all(leases, holders, time_ms), last })
+            }
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+impl FromAnswer for ListPage<LockClaim> {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Locks { claims, holders, time_ms, last, .. } => {
+                Ok(ListPage { items: Listed::all(claims, holders, time_ms), last })
+            }
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+impl FromAnswer for Vec<User> {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Users { users, .. } => Ok(users),
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+impl FromAnswer for Identity {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Caller { user, enforced } => Ok(Identity { user, enforced }),
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+impl FromAnswer for Box<NodeStatus> {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Status(status) => Ok(status),
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+impl FromAnswer for Index {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Changed { position } => Ok(position),
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+impl FromAnswer for NodeId {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Transferred { leader } => Ok(leader),
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+fn wrong_kind() -> ClerkError {
+    let why = "it belongs to another kind of request";
+    local("reading a reply")(io::Error::new(io::ErrorKind::InvalidData, why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decoding_a_reply_of_the_wrong_kind_fails_without_a_panic() {
+        let answer = || Answer::from(Reply::Changed { position: Index(3) });
+        assert!(matches!(answer().decode::<Reading>(), Err(ClerkError::Local { .. })));
+        assert!(matches!(answer().decode::<Written>(), Err(ClerkError::Unknown { .. })));
+        let delete = Written { outcome: WriteOutcome::Deleted, position: Index(3) };
+        assert!(matches!(Transacted::try_from(delete), Err(ClerkError::Unknown { .. })));
     }
 }

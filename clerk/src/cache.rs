@@ -13,5 +13,6 @@ mod thread; // makes the calls of a cache
 mod upkeep; // renews the claim, and fetches missed changes
 
 pub use self::buffered::Buffered;
-pub use self::cached::{CacheOptions, Cached, Listing};
+pub use self::cached::{CacheOptions, Cached};
+#[cfg(feature = "internals")]
 pub use self::upkeep::{Job, Upkeep};

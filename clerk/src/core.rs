@@ -65,11 +65,13 @@ use self::servers::{Link, PendingConnection, ServerId, Servers};
 use self::sessions::{CallSlot, Sessions};
 pub use self::timeouts::Timeouts;
 use self::timers::Timers;
-pub use crate::answer::{Answer, Cursor};
+use crate::answer::Answer;
 use crate::error::ClerkError;
 use crate::reason::{Reason, Tried};
 use crate::request::Request;
 use crate::resume_token::{Purpose, ResumeToken};
+use crate::timeout::Timeout;
+use crate::transport::micros;
 
 /// Further writes wait in the client while those in flight have so many bytes. More would only wait
 /// in the connection, where nothing can overtake them, and be sent again after each failure.
@@ -131,8 +133,6 @@ pub struct CoreConfig {
 #[derive(Debug)]
 pub struct Core {
     timeouts: Timeouts,
-    /// Calls with the first timeout may last up to the second while the cluster is slow.
-    extension_us: Option<(u64, u64)>,
     /// Of all servers together.
     latency: Latency,
     /// The sum of `Call::sent_len`.
@@ -164,7 +164,6 @@ impl Core {
     pub fn new(config: CoreConfig) -> Core {
         Core {
             timeouts: config.timeouts,
-            extension_us: None,
             latency: Latency::default(),
             window_len: 0,
             credentials: Credentials { token: config.token, source: None },
@@ -186,14 +185,8 @@ impl Core {
         }
     }
 
-    /// Lets calls with the timeout `default_us` last up to `max_us` while the cluster is slow.
-    pub(crate) fn extend_default_timeout(&mut self, default_us: u64, max_us: u64) {
-        self.extension_us = Some((default_us, max_us));
-    }
-
-    /// Starts a call. It finishes within `timeout_us`, unless that is the
-    /// [default](crate::DEFAULT_TIMEOUT) of a core from [`new_core`](crate::new_core).
-    pub fn submit(&mut self, now_us: u64, request: Request, timeout_us: u64) -> CallNumber {
+    /// Starts a request, which finishes within `timeout`.
+    pub fn submit(&mut self, now_us: u64, request: Request, timeout: Timeout) -> CallNumber {
         let now_us = self.passed(now_us);
         let checked = request.check();
         let target = if let Request::Status { address } = &request {
@@ -201,7 +194,7 @@ impl Core {
         } else {
             None
         };
-        let number = self.enter(Call::new(request, now_us, timeout_us));
+        let number = self.enter(Call::new(request, now_us, timeout));
         match (checked, target) {
             (Err(reason), _) => self.finish(number, Err(ClerkError::Rejected { reason })),
             // no room for its address
@@ -223,11 +216,11 @@ impl Core {
         now_us: u64,
         request: Request,
         token: ResumeToken,
-        timeout_us: u64,
+        timeout: Timeout,
     ) -> CallNumber {
         assert!(token.is_of(&request), "a resume token of another write");
         let now_us = self.passed(now_us);
-        let mut call = Call::new(request, now_us, timeout_us);
+        let mut call = Call::new(request, now_us, timeout);
         call.slot = Some(CallSlot {
             session: token.session,
             birth_index: token.birth_index,
@@ -377,24 +370,19 @@ impl Core {
 
     /// Moves the default deadline of a call if the cluster is slow. Returns whether it did.
     fn extend(&mut self, number: CallNumber) -> bool {
-        let Some(&Call { began_us, timeout_us, .. }) = self.calls.get(&number) else {
+        let Some(&Call { began_us, timeout, .. }) = self.calls.get(&number) else {
             return false;
         };
-        let deadline_us = began_us.saturating_add(self.extended_timeout_us(began_us, timeout_us));
+        let deadline_us = began_us.saturating_add(self.extended_timeout_us(began_us, timeout));
         self.with_call(number, |call| call.deadline_us = deadline_us);
         self.set_timer(number);
         self.now_us < deadline_us
     }
 
     /// How long a call with this timeout may take.
-    pub(crate) fn extended_timeout_us(&self, began_us: u64, timeout_us: u64) -> u64 {
+    pub(crate) fn extended_timeout_us(&self, began_us: u64, timeout: Timeout) -> u64 {
         let measured_us = ATTEMPTS_PER_CALL * self.latency.timeout_us(began_us, 0);
-        match self.extension_us {
-            Some((default_us, max_us)) if timeout_us == default_us => {
-                measured_us.min(max_us).max(timeout_us)
-            }
-            _ => timeout_us,
-        }
+        measured_us.clamp(micros(timeout.shortest()), micros(timeout.longest()))
     }
 
     /// When `tick` must be called, if nothing else happens before.

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use raft::{ClusterId, Index, NodeId};
 use wire::{LeaseStatus, LockClaim, MemberChange, NodeStatus, Query};
 
-use crate::core::{ATTEMPT_US_MAX, Answer, CallNumber, Core};
+use crate::answer::{Answer, FromAnswer};
+use crate::core::{ATTEMPT_US_MAX, CallNumber, Core};
 use crate::error::{ClerkError, effective, local};
 use crate::handle::blocking::block_on;
 use crate::keep_alive::{KeepAlive, Step, since_boot};
@@ -17,9 +18,11 @@ use crate::lists::Listed;
 use crate::options::{Options, new_core};
 use crate::overview::{Answers, Overview, Verdict};
 use crate::reason::{Reason, Tried};
-use crate::request::Request;
+use crate::request::{Request, TypedRequest};
+use crate::requests;
 use crate::resume_token::ResumeToken;
-use crate::transport::{Finished, Transport, micros};
+use crate::timeout::Timeout;
+use crate::transport::{Finished, Transport};
 
 /// Longest wait of one turn. Waking up once an hour costs nothing.
 const TURN: Duration = Duration::from_secs(3600);
@@ -39,12 +42,6 @@ const BALANCER_TRIES: u32 = 12;
 ///
 /// It has no thread, so it works only while one of its methods runs. It sends any [`Request`], and
 /// returns the outcome of a write as data, even if that has changed nothing.
-///
-/// ```no_run
-/// # let clerk = clerk::Clerk::new(["127.0.0.1:7117"], Default::default())?;
-/// println!("{}", clerk.driver()?.health()?.headline());
-/// # Ok::<(), clerk::ClerkError>(())
-/// ```
 ///
 /// # Errors
 /// The cluster can answer an operator's request with [`ClerkError::Declined`]. Other errors are
@@ -67,7 +64,7 @@ impl Driver {
         options: Options,
     ) -> Result<Driver, ClerkError> {
         let endpoints: Vec<String> = endpoints.into_iter().map(Into::into).collect();
-        let options = options.with_token()?;
+        let options = options.read_token_file()?;
         let mut transport = Transport::new([new_core(&endpoints, &options)?], options.tls.clone())
             .map_err(local("making a poll"))?;
         transport.excluded.clone_from(&options.excluded);
@@ -81,9 +78,9 @@ impl Driver {
     }
 
     /// Makes a call, and waits for its answer.
-    pub fn call(&mut self, request: Request) -> Result<Answer, ClerkError> {
-        let call = self.submit(request, self.options.timeout);
-        self.wait(call)
+    pub fn call<T: FromAnswer>(&mut self, request: TypedRequest<T>) -> Result<T, ClerkError> {
+        let call = self.submit(request.into(), self.options.timeout);
+        self.wait(call)?.decode()
     }
 
     /// The leases that this user may see, by id.
@@ -127,40 +124,28 @@ impl Driver {
     pub fn release(&mut self, kept: &KeepAlive) -> Result<(), ClerkError> {
         let Some((request, timeout)) = kept.release(self.options.timeout) else { return Ok(()) };
         let call = self.submit(request, timeout);
-        effective(self.wait(call)?.written()).map(drop)
+        effective(self.wait(call)?.decode()?).map(drop)
     }
 
     /// Changes the membership of the cluster. Returns the log index of the new one.
     pub fn change_members(&mut self, change: MemberChange) -> Result<Index, ClerkError> {
-        match self.call(Request::ChangeMembers(change))? {
-            Answer::Changed { position } => Ok(position),
-            _ => unreachable!("the core answers what was asked"),
-        }
+        self.call(requests::change_members(change))
     }
 
     /// Sets the highest level that the cluster may have; `None`: the highest that all members
     /// support. Returns the log index of the change.
     pub fn pin_level(&mut self, level: Option<u16>) -> Result<Index, ClerkError> {
-        match self.call(Request::PinLevel { level })? {
-            Answer::Changed { position } => Ok(position),
-            _ => unreachable!("the core answers what was asked"),
-        }
+        self.call(requests::pin_level(level))
     }
 
     /// Hands leadership to the voter with this name, or to any. Returns the new leader.
     pub fn transfer_leader(&mut self, to: Option<&str>) -> Result<NodeId, ClerkError> {
-        match self.call(Request::TransferLeader { to: to.map(str::to_owned) })? {
-            Answer::Transferred { leader } => Ok(leader),
-            _ => unreachable!("the core answers what was asked"),
-        }
+        self.call(requests::transfer_leader(to.map(str::to_owned)))
     }
 
     /// The status of the node at this address.
     pub fn status(&mut self, address: &str) -> Result<NodeStatus, ClerkError> {
-        match self.call(Request::Status { address: address.into() })? {
-            Answer::Status(status) => Ok(*status),
-            _ => unreachable!("the core answers what was asked"),
-        }
+        self.call(requests::status(address.into())).map(|status| *status)
     }
 
     /// The status of the cluster. Asks all endpoints, and all members that they know, at the same
@@ -177,8 +162,8 @@ impl Driver {
         let mut answers = Answers::new();
         let grace = self.ask_status(self.endpoints.iter().cloned().collect(), &mut answers)?;
         let goal = Overview::behind(&self.endpoints, answers.clone(), None).committed();
-        let timeout = CATCH_UP_MAX.max(grace).min(self.options.timeout);
-        let until = Instant::now() + timeout;
+        let timeout = self.options.timeout.shortened_to(CATCH_UP_MAX.max(grace));
+        let until = Instant::now() + timeout.shortest();
         loop {
             let is_behind =
                 |status: &NodeStatus| goal.is_some_and(|goal| status.applied_index < goal);
@@ -215,23 +200,20 @@ impl Driver {
                 calls.values().for_each(|call| self.give_up(*call));
             }
             for (address, call) in calls.clone() {
-                let answer = match self.finished.remove(&call) {
-                    None => continue,
-                    Some(Ok(Answer::Status(status))) => {
+                let Some(outcome) = self.finished.remove(&call) else { continue };
+                let answer = match outcome.and_then(Box::<NodeStatus>::from_answer) {
+                    Ok(status) => {
                         let usual = Duration::from_micros(self.options.timeouts.reply_us);
                         let measured = grace.unwrap_or(usual.max(3 * began.elapsed()));
                         grace = Some(measured.max(reported_delay(&status)));
                         unasked.extend(Overview::known_addresses(&status).map(str::to_string));
                         Ok(status)
                     }
-                    Some(Ok(_)) => unreachable!("the core answers what was asked"),
-                    Some(Err(error @ ClerkError::Rejected { .. })) => Err(Some(Reason::Refused(
+                    Err(error @ ClerkError::Rejected { .. }) => Err(Some(Reason::Refused(
                         wire::RefusedReason::WrongVersion,
                         error.to_string(),
                     ))),
-                    Some(Err(error)) => {
-                        Err(error.endpoints().last().map(|tried| tried.reason.clone()))
-                    }
+                    Err(error) => Err(error.endpoints().last().map(|tried| tried.reason.clone())),
                 };
                 calls.remove(&address);
                 answers.insert(address, answer);
@@ -279,7 +261,7 @@ impl Driver {
 
     /// Members that this client cannot reach may still follow a leader. A linearizable read proves
     /// that a majority does.
-    fn confirm(&mut self, mut overview: Overview, timeout: Duration) -> Overview {
+    fn confirm(&mut self, mut overview: Overview, timeout: Timeout) -> Overview {
         let (voters, answering) = overview.voters();
         let leader = overview.rows.iter().find_map(|row| row.status()?.leader);
         if overview.verdict == Verdict::NoQuorum && answering < voters && leader.is_some() {
@@ -293,9 +275,9 @@ impl Driver {
 
     /// Starts a call without waiting for it. Any number may be in flight; a session sends 64 writes
     /// at a time.
-    pub fn submit(&mut self, request: Request, timeout: Duration) -> CallNumber {
+    pub fn submit(&mut self, request: Request, timeout: impl Into<Timeout>) -> CallNumber {
         let now_us = self.transport.now_us();
-        self.transport.core_mut(0).submit(now_us, request, micros(timeout))
+        self.transport.core_mut(0).submit(now_us, request, timeout.into())
     }
 
     /// Like `submit`, for a write of unknown outcome.
@@ -306,10 +288,10 @@ impl Driver {
         &mut self,
         token: ResumeToken,
         request: Request,
-        timeout: Duration,
+        timeout: impl Into<Timeout>,
     ) -> CallNumber {
         let now_us = self.transport.now_us();
-        self.transport.core_mut(0).resume(now_us, request, token, micros(timeout))
+        self.transport.core_mut(0).resume(now_us, request, token, timeout.into())
     }
 
     /// Uses one session for all writes until [`leave_session`](Driver::leave_session), even if the
@@ -398,7 +380,7 @@ impl Driver {
                 return Ok(None);
             }
             let timeout_us =
-                self.transport.core(0).extended_timeout_us(began_us, micros(self.options.timeout));
+                self.transport.core(0).extended_timeout_us(began_us, self.options.timeout);
             let left = Duration::from_micros(
                 timeout_us.saturating_sub(self.transport.now_us() - began_us),
             );

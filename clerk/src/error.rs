@@ -19,12 +19,14 @@ use crate::resume_token::ResumeToken;
 pub enum ClerkError {
     /// It did not take effect and never will. It is safe to try again.
     #[error("not done: {}", last_reasons(endpoints))]
+    #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     NotDone {
         /// Every endpoint tried, and why it did not help.
         endpoints: Vec<Tried>,
     },
     /// It may have taken effect, or may yet.
     #[error("unknown, it may have happened: {}", last_reasons(endpoints))]
+    #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Unknown {
         /// Settles the call; it takes effect at most once. `None`: its session is gone, so only a
         /// read of the key can tell.
@@ -35,6 +37,7 @@ pub enum ClerkError {
     /// The node that kept the open scan does not continue it. The pages so far are valid; the rest
     /// needs a new scan.
     #[error("the scan is lost: {}", last_reasons(endpoints))]
+    #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     ScanLost {
         /// The node, and the reason. Empty: the connection had ended when the next page was
         /// requested.
@@ -43,6 +46,7 @@ pub enum ClerkError {
     /// The history does not go back to the position. To watch, read the keys again, and continue
     /// from there.
     #[error("the changes since then are no longer kept, only those after position {}", oldest.0)]
+    #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     PositionGone {
         /// The oldest position from which a node can continue.
         oldest: Index,
@@ -50,6 +54,7 @@ pub enum ClerkError {
     /// Every endpoint that answered has refused the connection: it is of another cluster, or not a
     /// port for clients.
     #[error("refused: {message}")]
+    #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Refused {
         /// The last refusal.
         message: String,
@@ -60,18 +65,21 @@ pub enum ClerkError {
     },
     /// The cluster has declined the request, such as a change of its members. Nothing was changed.
     #[error("{message}")]
+    #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Declined {
         /// Why, and what to do.
         message: String,
     },
     /// No role of the user allows it. Nothing was changed.
     #[error("{message}")]
+    #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Denied {
         /// What is not allowed, and who can change that.
         message: String,
     },
     /// The call is invalid and will never be executed.
     #[error("{}", rejected(*reason))]
+    #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Rejected {
         /// The reason.
         reason: RejectedReason,
@@ -79,6 +87,7 @@ pub enum ClerkError {
     /// In every attempt, other clients changed keys that the transaction had read. Nothing was
     /// changed.
     #[error("not done: conflicts with other clients in {attempts} attempts")]
+    #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Conflict {
         /// How often it was tried.
         attempts: u32,
@@ -86,6 +95,7 @@ pub enum ClerkError {
     /// The buffered writes of a [`Buffered`](crate::Buffered) are lost: its claim has ended, or the
     /// cluster could not be reached.
     #[error("{}", buffer_lost(*unknown))]
+    #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     BufferLost {
         /// The last transactions may still have been committed, all of them or none.
         unknown: bool,
@@ -95,6 +105,7 @@ pub enum ClerkError {
     KeyNotFound,
     /// The key is not as expected. Nothing was changed.
     #[error("not swapped: the key is at version {version}")]
+    #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     NotSwapped {
         /// Its version; 0 if it does not exist.
         version: u64,
@@ -119,6 +130,7 @@ pub enum ClerkError {
     LockLost,
     /// An error of this machine.
     #[error("{doing}: {source}")]
+    #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Local {
         /// What was attempted.
         doing: &'static str,
@@ -128,6 +140,11 @@ pub enum ClerkError {
 }
 
 impl ClerkError {
+    /// Returns the error for a write whose outcome is unknown, and that no token can settle.
+    pub(crate) fn unknown_for_good() -> ClerkError {
+        ClerkError::Unknown { resume: None, endpoints: Vec::new() }
+    }
+
     /// The reasons say which endpoint belongs to which cluster.
     pub(crate) fn two_clusters(endpoints: Vec<Tried>) -> ClerkError {
         let message = "these endpoints belong to two clusters. Name only those of one, or see \
@@ -272,5 +289,7 @@ fn rejected(reason: RejectedReason) -> String {
                                        grant a lease for each TTL first, and name it"
             .into(),
         RejectedReason::Sequence => "rejected: the session has moved past this call".into(),
+        #[cfg(not(feature = "internals"))]
+        _ => rejected(RejectedReason::Other),
     }
 }

@@ -15,21 +15,25 @@ use std::time::Duration;
 
 use blocking::block_on;
 use wire::{
-    Condition, LeaseId, LeaseOp, LeaseStatus, LockClaim, NewLease, Op, OwnedOp, Query, TxnBuilder,
+    Condition, LeaseId, LeaseOp, LeaseStatus, LockClaim, NewLease, Op, OwnedOp, TxnBuilder,
     WriteOutcome, Written,
 };
 use worker::{EventLoop, Order, Pending, Worker, locked};
 
-use crate::answer::{Answer, Deleted, Incremented, Reading, StaleReading, Stored};
-use crate::cache::Listing;
+use crate::answer::FromAnswer;
 use crate::driver::Driver;
 use crate::endpoint::parse_endpoint;
 use crate::error::{ClerkError, effective, local};
 use crate::lists;
 use crate::lists::Listed;
 use crate::options::Options;
-use crate::request::Request;
+use crate::request::{Request, TypedRequest};
+use crate::requests;
+use crate::results::{
+    Deleted, Incremented, Listing, Reading, Settled, StaleReading, Stored, Transacted,
+};
 use crate::resume_token::ResumeToken;
+use crate::timeout::Timeout;
 use crate::transport::micros;
 
 /// Writes of unknown outcome that are kept for `settle`.
@@ -71,7 +75,7 @@ pub struct Clerk(pub(crate) AsyncClerk);
 #[derive(Clone, Debug)]
 pub struct AsyncClerk {
     pub(crate) worker: Arc<Worker>,
-    pub(crate) timeout: Duration,
+    pub(crate) timeout: Timeout,
     unsettled: Arc<Mutex<VecDeque<(ResumeToken, Request)>>>,
 }
 
@@ -89,30 +93,13 @@ impl Clerk {
     }
 
     /// A clone whose calls have another timeout.
-    pub fn with_timeout(&self, timeout: Duration) -> Clerk {
+    pub fn with_timeout(&self, timeout: impl Into<Timeout>) -> Clerk {
         Clerk(self.0.with_timeout(timeout))
-    }
-
-    /// Starts any call without waiting for it. Calls in flight together take effect in any order.
-    /// The answer to a write is `Ok` even if it has changed nothing: see [`Written::outcome`].
-    pub fn submit(&self, request: Request, timeout: Duration) -> Pending {
-        self.0.submit(request, timeout)
-    }
-
-    /// Like `submit`, for a write of unknown outcome, perhaps of another process. It takes effect
-    /// at most once. [`ClerkError::Declined`]: the token belongs to another write.
-    pub fn submit_resumed(
-        &self,
-        token: ResumeToken,
-        request: Request,
-        timeout: Duration,
-    ) -> Pending {
-        self.0.submit_resumed(token, request, timeout)
     }
 
     /// A client of the same cluster with its own connections, for the status and for changes of the
     /// members.
-    pub fn driver(&self) -> Result<Driver, ClerkError> {
+    pub(crate) fn new_driver(&self) -> Result<Driver, ClerkError> {
         let mut driver = self.0.worker.order(Order::Fork).wait()?;
         driver.options.timeout = self.0.timeout;
         Ok(driver)
@@ -146,7 +133,7 @@ impl AsyncClerk {
             return Err(invalid("there is none: name a node, as in 127.0.0.1:7117".into()));
         }
         let timeout = options.timeout;
-        let (worker, event_loop) = Worker::new(endpoints, options.with_token()?)?;
+        let (worker, event_loop) = Worker::new(endpoints, options.read_token_file()?)?;
         Ok((
             AsyncClerk { worker: Arc::new(worker), timeout, unsettled: Arc::default() },
             event_loop,
@@ -159,27 +146,25 @@ impl AsyncClerk {
     }
 
     /// A clone whose calls have another timeout.
-    pub fn with_timeout(&self, timeout: Duration) -> AsyncClerk {
-        AsyncClerk { timeout, ..self.clone() }
+    pub fn with_timeout(&self, timeout: impl Into<Timeout>) -> AsyncClerk {
+        AsyncClerk { timeout: timeout.into(), ..self.clone() }
     }
 
-    /// See [`Clerk::submit`].
-    pub fn submit(&self, request: Request, timeout: Duration) -> Pending {
-        self.worker.order(|reply| Order::Call { request, resumed: None, timeout, reply })
-    }
-
-    /// See [`Clerk::submit_resumed`].
-    pub fn submit_resumed(
+    /// Passes a request to the event loop. With `resumed`, it repeats a write of unknown outcome.
+    pub(crate) fn start(
         &self,
-        token: ResumeToken,
         request: Request,
-        timeout: Duration,
+        resumed: Option<ResumeToken>,
+        timeout: Timeout,
     ) -> Pending {
-        self.worker.order(|reply| Order::Call { request, resumed: Some(token), timeout, reply })
+        self.worker.order(|reply| Order::Call { request, resumed, timeout, reply })
     }
 
-    pub(crate) fn call(&self, request: Request) -> Pending {
-        self.submit(request, self.timeout)
+    pub(crate) async fn call<T: FromAnswer>(
+        &self,
+        request: TypedRequest<T>,
+    ) -> Result<T, ClerkError> {
+        self.start(request.into(), None, self.timeout).await?.decode()
     }
 
     pub(crate) fn sleep(&self, time: Duration) -> Pending<()> {
@@ -187,20 +172,25 @@ impl AsyncClerk {
     }
 
     pub(crate) async fn attempt(&self, transaction: TxnBuilder) -> Result<Written, ClerkError> {
-        self.call_write(|| transaction.build().into()).await.map(Answer::written)
+        self.call_write(|| transaction.build().into()).await
     }
 
     /// Keeps the write for `settle` if its outcome is unknown.
-    async fn call_write(&self, request: impl Fn() -> Request) -> Result<Answer, ClerkError> {
+    async fn call_write<T: FromAnswer>(
+        &self,
+        request: impl Fn() -> TypedRequest<T>,
+    ) -> Result<T, ClerkError> {
         self.call(request()).await.inspect_err(|error| {
             let mut unsettled = locked(&self.unsettled);
-            error.resume().into_iter().for_each(|token| unsettled.push_front((*token, request())));
+            if let Some(token) = error.resume() {
+                unsettled.push_front((*token, request().into()));
+            }
             unsettled.truncate(UNSETTLED_MAX);
         })
     }
 
     async fn write(&self, op: Op<'_>) -> Result<Written, ClerkError> {
-        effective(self.call_write(|| op.into()).await?.written())
+        effective(self.call_write(|| op.into()).await?)
     }
 }
 
@@ -235,23 +225,20 @@ use operations;
 operations! {
     /// Reads `key`, with the effects of all calls that finished before this one began.
     async fn get(&self, key: impl AsRef<[u8]>) -> Reading {
-        self.call(Request::Read(Query::get(key))).await.map(Answer::reading)
+        self.call(requests::get(key)).await
     }
 
     /// Reads what any one node has applied under `key`, even without a leader. The result says how
     /// old it may be.
     async fn get_stale(&self, key: impl AsRef<[u8]>) -> StaleReading {
-        match self.call(Request::Read(Query::get_stale(key))).await? {
-            Answer::Records { position, age_ms, mut records } =>
-                Ok(StaleReading { value: records.pop(), position, age_ms }),
-            _ => unreachable!("the core answers what was asked"),
-        }
+        self.call(requests::get_stale(key)).await
     }
 
     /// Reads up to 1,024 keys at one position. Returns those that exist, in the order of the
     /// request.
     async fn get_many(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Listing {
-        self.call(Request::Read(Query::get_many(keys, false))).await.map(Answer::listing)
+        let found = self.call(requests::get_many(keys, false)).await?;
+        Ok(Listing { items: found.records, position: found.position })
     }
 
     /// Sets the value of `key`.
@@ -290,7 +277,7 @@ operations! {
         match self.write(Op::incr(key.as_ref(), amount)).await? {
             Written { outcome: WriteOutcome::Incremented { sum: value, version }, position } =>
                 Ok(Incremented { value, version, position }),
-            _ => unreachable!("the core answers what was asked"),
+            _ => Err(ClerkError::unknown_for_good()),
         }
     }
 
@@ -306,7 +293,8 @@ operations! {
     /// Deletes all keys that begin with `prefix`, at one position. Their number may be 0.
     async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Deleted {
         let op = OwnedOp::delete_prefix(prefix.as_ref());
-        let done = self.call_write(|| op.clone().into()).await?.transacted()?;
+        let written: Written = self.call_write(|| op.clone().into()).await?;
+        let done = Transacted::try_from(written)?;
         Ok(Deleted { count: done.deleted.into(), position: done.position })
     }
 
@@ -348,13 +336,12 @@ operations! {
     /// Finishes a write or transaction of this clerk that failed with [`ClerkError::Unknown`]. It
     /// takes effect at most once, and fails if it has changed nothing. The last 512 such writes are
     /// kept; any other stays `Unknown`, without a token.
-    async fn settle(&self, token: &ResumeToken) -> Written {
+    async fn settle(&self, token: &ResumeToken) -> Settled {
         let kept = locked(&self.unsettled).iter().find(|(kept, _)| kept == token).cloned();
-        let (token, request) =
-            kept.ok_or(ClerkError::Unknown { resume: None, endpoints: Vec::new() })?;
-        let written = self.submit_resumed(token, request, self.timeout).await?.written();
+        let (token, request) = kept.ok_or_else(ClerkError::unknown_for_good)?;
+        let written = self.start(request, Some(token), self.timeout).await?.decode()?;
         locked(&self.unsettled).retain(|(kept, _)| *kept != token);
-        effective(written)
+        effective(written).map(Settled::of)
     }
 }
 

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
 use raft::Index;
-use wire::{ClaimState, LeaseId, LeaseOp, LeaseStatus, LockOp, Op, Query, WriteOutcome};
+use wire::{ClaimState, LeaseId, LeaseOp, LeaseStatus, LockOp, Op, Query, Reply, WriteOutcome};
 
 use crate::answer::Answer;
 use crate::backoff::Backoff;
 use crate::error::{ClerkError, effective};
-use crate::options::{DEFAULT_TIMEOUT, DEFAULT_TIMEOUT_MAX};
 use crate::request::Request;
+use crate::timeout::Timeout;
 use crate::transport::micros;
 
 /// A node replies after this time, even if others still hold the lock.
@@ -26,8 +26,8 @@ pub fn since_boot() -> Duration {
     clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).expect("every Linux has this clock")
 }
 
-/// The state of a lock or lease for [`Driver::keep_alive`](crate::Driver::keep_alive). Applications
-/// use guards, which do that in the background.
+/// The client-side state of a lock or lease: when it expires, and which request is due next.
+/// Applications use guards, which drive this in the background.
 #[derive(Clone, Debug)]
 pub struct KeepAlive {
     /// The name of the lock, and whether it is shared. `None`: a lease.
@@ -64,7 +64,7 @@ enum Job {
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     /// Make this call with this timeout, and pass its outcome to `finished`.
-    Call(Request, Duration),
+    Call(Request, Timeout),
     Sleep(Duration),
 }
 
@@ -161,7 +161,7 @@ impl KeepAlive {
 
     /// `timeout` is that of the client's calls. `wait` limits sleeps, renewals and the wait at a
     /// node.
-    pub(crate) fn next(&mut self, now: Duration, timeout: Duration, wait: Duration) -> Step {
+    pub(crate) fn next(&mut self, now: Duration, timeout: Timeout, wait: Duration) -> Step {
         let sleep =
             |until: Duration| Step::Sleep(until.saturating_sub(now).min(wait).min(SLEEP_MAX));
         let is_over = self.expires <= now && !self.outlasts_outages();
@@ -194,18 +194,17 @@ impl KeepAlive {
                         wait_ms,
                         unused: false,
                     }),
-                    wait + timeout.min(self.interval),
+                    Timeout::Exact(wait + timeout.shortest().min(self.interval)),
                 )
             }
             _ => {
                 let left = if now < self.expires { self.expires - now } else { self.ttl };
                 // The default timeout could grow beyond the expiry.
-                let timeout =
-                    if timeout == DEFAULT_TIMEOUT { DEFAULT_TIMEOUT_MAX } else { timeout };
+                let timeout = timeout.longest();
                 (
                     Job::Renew,
                     Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(self.token) }).into(),
-                    timeout.min(left).min(wait),
+                    Timeout::Exact(timeout.min(left).min(wait)),
                 )
             }
         };
@@ -221,7 +220,7 @@ impl KeepAlive {
     ) -> Result<(), ClerkError> {
         let (job, began) = self.call;
         self.paused_until = began + self.backoff.after(&outcome).min(self.ttl / 10);
-        match (job, outcome) {
+        match (job, outcome.map(|answer| answer.reply)) {
             (Job::Acquire, Err(error)) => {
                 let error = match error {
                     // nobody uses it, and it expires
@@ -242,9 +241,11 @@ impl KeepAlive {
                 return Err(error);
             }
             _ if self.has_ended_at(now) && !self.outlasts_outages() => {}
-            (Job::Acquire, Ok(answer)) => {
-                let written =
-                    effective(answer.written()).inspect_err(|_| self.state = State::Failed)?;
+            (Job::Acquire, Ok(reply)) => {
+                let written = Answer::from(reply)
+                    .decode()
+                    .and_then(effective)
+                    .inspect_err(|_| self.state = State::Failed)?;
                 self.token = written.position;
                 self.renewed(began);
                 self.state = if written.outcome == WriteOutcome::Done && now < self.expires {
@@ -253,14 +254,15 @@ impl KeepAlive {
                     State::Waiting
                 };
             }
-            (Job::Renew, Ok(Answer::Written(written))) if written.outcome == WriteOutcome::Done => {
+            (Job::Renew, Ok(Reply::Written(written))) if written.outcome == WriteOutcome::Done => {
                 self.renewed(began)
             }
-            (Job::Renew, Ok(_)) | (Job::Wait, Ok(Answer::Claim(ClaimState::Ended))) => {
+            (Job::Renew, Ok(_))
+            | (Job::Wait, Ok(Reply::Claim { state: ClaimState::Ended, .. })) => {
                 self.expires = Duration::ZERO;
                 return Err(self.loss());
             }
-            (Job::Wait, Ok(Answer::Claim(ClaimState::Held))) if now < self.expires => {
+            (Job::Wait, Ok(Reply::Claim { state: ClaimState::Held, .. })) if now < self.expires => {
                 self.state = State::Acquired
             }
             (Job::Wait, Ok(_)) => {}
@@ -274,14 +276,14 @@ impl KeepAlive {
     }
 
     /// The call that ends it, and its timeout. `None`: there is nothing to end.
-    pub(crate) fn release(&self, timeout: Duration) -> Option<(Request, Duration)> {
+    pub(crate) fn release(&self, timeout: Timeout) -> Option<(Request, Timeout)> {
         let op = match &self.lock {
             _ if self.token == Index(0) => return None,
             Some((name, _)) => Op::Lock(LockOp::Release { name, token: self.token }),
             None => Op::Lease(LeaseOp::Revoke { lease: LeaseId::granted_at(self.token) }),
         };
         // after that it has ended anyway
-        Some((op.into(), timeout.min(self.remaining().max(SLEEP_MAX))))
+        Some((op.into(), timeout.shortened_to(self.remaining().max(SLEEP_MAX))))
     }
 }
 
@@ -293,10 +295,13 @@ mod tests {
 
     /// Makes the next call, which is answered so. The times are in seconds.
     fn answer(kept: &mut KeepAlive, (began, ended): (u32, u32), outcome: WriteOutcome) {
-        assert!(matches!(kept.next(began * SECOND, Duration::MAX, Duration::MAX), Step::Call(..)));
+        assert!(matches!(
+            kept.next(began * SECOND, Duration::MAX.into(), Duration::MAX),
+            Step::Call(..)
+        ));
         kept.finished(
             ended * SECOND,
-            Ok(Answer::Written(wire::Written { outcome, position: Index(ended.into()) })),
+            Ok(Reply::Written(wire::Written { outcome, position: Index(ended.into()) }).into()),
         )
         .unwrap();
     }
@@ -322,8 +327,9 @@ mod tests {
         let mut kept = claimed(WriteOutcome::Waiting);
         answer(&mut kept, (130, 131), WriteOutcome::Done);
         assert_eq!((kept.token(), kept.state), (Index(105), State::Waiting));
-        kept.next(131 * SECOND, SECOND, SECOND);
-        kept.finished(132 * SECOND, Ok(Answer::Claim(ClaimState::Ended))).unwrap_err();
+        kept.next(131 * SECOND, SECOND.into(), SECOND);
+        let ended = Reply::Claim { position: Index(132), state: ClaimState::Ended };
+        kept.finished(132 * SECOND, Ok(ended.into())).unwrap_err();
         answer(&mut kept, (132, 133), WriteOutcome::Done);
         assert_eq!((kept.token(), kept.state), (Index(133), State::Acquired));
     }
@@ -343,7 +349,7 @@ mod tests {
         let mut now = 105 * SECOND;
         let mut calls = 0;
         while !kept.has_ended_at(now) && calls < 100 {
-            match kept.next(now, SECOND, Duration::MAX) {
+            match kept.next(now, SECOND.into(), Duration::MAX) {
                 Step::Sleep(time) => now += time,
                 Step::Call(..) => {
                     kept.finished(now, Err(ClerkError::Denied { message: String::new() }))

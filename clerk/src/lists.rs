@@ -4,23 +4,20 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use raft::Index;
-use wire::{Holder, LeaseStatus, LockClaim, Query};
+use wire::{Holder, LeaseStatus, LockClaim};
 
-use crate::answer::Answer;
+use crate::answer::ListPage;
 use crate::error::ClerkError;
-use crate::request::Request;
+use crate::request::TypedRequest;
+use crate::requests;
 
-pub(crate) async fn leases<F: Future<Output = Result<Answer, ClerkError>>>(
-    mut call: impl FnMut(Request) -> F,
+pub(crate) async fn leases<F: Future<Output = Result<ListPage<LeaseStatus>, ClerkError>>>(
+    mut call: impl FnMut(TypedRequest<ListPage<LeaseStatus>>) -> F,
 ) -> Result<Vec<Listed<LeaseStatus>>, ClerkError> {
     let mut all: Vec<Listed<LeaseStatus>> = Vec::new();
     loop {
         let after = all.last().map_or(0, |last| last.lease.0.get());
-        let Answer::Leases { leases, last, .. } =
-            call(Request::Read(Query::Leases { after })).await?
-        else {
-            unreachable!("the core answers what was asked")
-        };
+        let ListPage { items: leases, last } = call(requests::leases(after)).await?;
         all.extend(leases);
         if last {
             return Ok(all);
@@ -28,19 +25,15 @@ pub(crate) async fn leases<F: Future<Output = Result<Answer, ClerkError>>>(
     }
 }
 
-pub(crate) async fn locks<F: Future<Output = Result<Answer, ClerkError>>>(
+pub(crate) async fn locks<F: Future<Output = Result<ListPage<LockClaim>, ClerkError>>>(
     prefix: &[u8],
-    mut call: impl FnMut(Request) -> F,
+    mut call: impl FnMut(TypedRequest<ListPage<LockClaim>>) -> F,
 ) -> Result<Vec<Listed<LockClaim>>, ClerkError> {
     let mut all = Vec::<Listed<LockClaim>>::new();
     let mut from = prefix.to_vec();
     let mut after = Index(0);
     loop {
-        let Answer::Locks { claims, last, .. } =
-            call(Request::Read(Query::Locks { from, after })).await?
-        else {
-            unreachable!("the core answers what was asked")
-        };
+        let ListPage { items: claims, last } = call(requests::locks(from, after)).await?;
         let Some(end) = claims.last().filter(|end| !last && end.name.starts_with(prefix)) else {
             all.extend(claims.into_iter().filter(|claim| claim.name.starts_with(prefix)));
             return Ok(all);
@@ -52,6 +45,7 @@ pub(crate) async fn locks<F: Future<Output = Result<Answer, ClerkError>>>(
 
 /// A lease or a claim, and who has made it. It dereferences to the former.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Listed<T> {
     /// The lease or the claim.
     pub item: T,

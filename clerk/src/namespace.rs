@@ -108,7 +108,8 @@ mod tests {
             prop_assert_eq!(
                 contains(&one.range(range.clone()), &one.key(&key)), contains(&range, &key)
             );
-            let mut items = [KeyRecord { key: one.key(&key), ..KeyRecord::default() }];
+            let mut items = [KeyRecord::default()];
+            items[0].key = one.key(&key);
             one.strip(&mut items);
             prop_assert_eq!(&items[0].key, &key);
         }

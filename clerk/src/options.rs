@@ -2,7 +2,6 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use raft::ClusterId;
 use tls::Client as Tls;
@@ -11,20 +10,14 @@ use wire::{AccessToken, SessionId};
 
 use crate::core::{Core, CoreConfig, Timeouts};
 use crate::error::{ClerkError, local};
-use crate::transport::micros;
-
-/// The default timeout of a call. While the cluster answers slowly, a call with this timeout
-/// gets more time, up to [`Options::default_timeout_max`]. Any other timeout is exact.
-pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
-pub(crate) const DEFAULT_TIMEOUT_MAX: Duration = Duration::from_secs(30);
+use crate::timeout::Timeout;
 
 /// Settings of a clerk.
-#[derive(Clone, Debug)]
+#[derive(Clone, Default, Debug)]
+#[non_exhaustive]
 pub struct Options {
-    /// For a whole call, with all retries. The default is [`DEFAULT_TIMEOUT`].
-    pub timeout: Duration,
-    /// How far the default timeout may grow: 30 seconds. Zero makes it exact.
-    pub default_timeout_max: Duration,
+    /// The time limit of a request, including all its retries.
+    pub timeout: Timeout,
     /// Timeouts after which another server is tried.
     pub timeouts: Timeouts,
     /// The expected cluster. Nodes of another one refuse the connection.
@@ -44,25 +37,51 @@ pub struct Options {
     pub excluded: Vec<String>,
 }
 
-impl Default for Options {
-    fn default() -> Options {
-        Options {
-            timeout: DEFAULT_TIMEOUT,
-            default_timeout_max: DEFAULT_TIMEOUT_MAX,
-            timeouts: Timeouts::default(),
-            cluster_id: None,
-            origin: None,
-            tls: None,
-            token: None,
-            token_file: None,
-            excluded: Vec::new(),
-        }
-    }
-}
-
 impl Options {
+    /// Sets the time limit of a request. A `Duration` is exact.
+    #[must_use]
+    pub fn with_timeout(self, timeout: impl Into<Timeout>) -> Self {
+        Self { timeout: timeout.into(), ..self }
+    }
+
+    /// Sets the certificates for TLS.
+    #[must_use]
+    pub fn with_tls(self, tls: impl Into<Option<Tls>>) -> Self {
+        Self { tls: tls.into(), ..self }
+    }
+
+    /// Sets the user's access token.
+    #[must_use]
+    pub fn with_token(self, token: impl Into<Option<AccessToken>>) -> Self {
+        Self { token: token.into(), ..self }
+    }
+
+    /// Sets the file from which the user's access token is read.
+    #[must_use]
+    pub fn with_token_file(self, token_file: impl Into<Option<PathBuf>>) -> Self {
+        Self { token_file: token_file.into(), ..self }
+    }
+
+    /// Sets the id of the expected cluster.
+    #[must_use]
+    pub fn with_cluster_id(self, cluster_id: impl Into<Option<ClusterId>>) -> Self {
+        Self { cluster_id: cluster_id.into(), ..self }
+    }
+
+    /// Sets the origin of the expected cluster.
+    #[must_use]
+    pub fn with_origin(self, origin: impl Into<Option<u64>>) -> Self {
+        Self { origin: origin.into(), ..self }
+    }
+
+    /// Sets the addresses that are never dialled.
+    #[must_use]
+    pub fn with_excluded(self, excluded: Vec<String>) -> Self {
+        Self { excluded, ..self }
+    }
+
     /// Reads `token_file` for the first time. Later failures to read it are not errors.
-    pub(crate) fn with_token(mut self) -> Result<Options, ClerkError> {
+    pub(crate) fn read_token_file(mut self) -> Result<Options, ClerkError> {
         if let Some(path) = self.token_file.as_ref().filter(|_| self.token.is_none()) {
             let named = |error: std::io::Error| {
                 std::io::Error::new(error.kind(), format!("{}: {error}", path.display()))
@@ -90,7 +109,6 @@ pub fn new_core(endpoints: &[String], options: &Options) -> Result<Core, ClerkEr
     });
     core.origin = options.origin;
     core.refresh_while_idle();
-    core.extend_default_timeout(micros(DEFAULT_TIMEOUT), micros(options.default_timeout_max));
     if let Some(path) = options.token_file.clone() {
         core.set_token_source(move || read_token(&path).ok());
     }

@@ -15,7 +15,8 @@ pub(crate) struct PartialPosition {
 impl PartialPosition {
     /// The request for the next changes. `since` is the last whole position.
     pub(crate) fn watch(&self, keys: RangeRead, since: Index, wait_ms: u32) -> Request {
-        let read = EventsRead { cursor: self.cursor, ..EventsRead::watch(keys, since, wait_ms) };
+        let mut read = EventsRead::watch(keys, since, wait_ms);
+        read.cursor = self.cursor;
         Request::Read(Query::Events(read))
     }
 

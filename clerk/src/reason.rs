@@ -8,6 +8,7 @@ use wire::hello::RefusedReason;
 
 /// Why a server did not help.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub enum Reason {
     /// Its name has no address.
     Unresolvable(String),
@@ -151,6 +152,8 @@ impl fmt::Display for Reason {
                      writes need free space"
                 )
             }
+            #[cfg(not(feature = "internals"))]
+            Reason::Busy(_) => f.write_str("busy"),
             Reason::Forming(missing) if missing.is_empty() => {
                 write!(f, "the cluster is still forming")
             }
@@ -172,6 +175,7 @@ impl fmt::Display for Reason {
 
 /// A server that was tried, and why it did not help.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Tried {
     /// `HOST:PORT`.
     pub address: String,

@@ -1,8 +1,10 @@
 //! The calls that a clerk can make, and the checks of their limits.
 
-use wire::{LeaseOp, MemberChange, Op, OwnedOp, Query, RangeRead, RejectedReason};
+use std::marker::PhantomData;
 
-use crate::answer::Cursor;
+use wire::{LeaseOp, MemberChange, Op, OwnedOp, Query, RangeRead, RejectedReason, Written};
+
+use crate::answer::{Cursor, Page};
 
 /// A call: a write, a read, or a request to a single node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -96,8 +98,51 @@ impl Request {
     }
 }
 
+/// A request whose result has the type `T`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TypedRequest<T> {
+    request: Request,
+    result: PhantomData<fn() -> T>,
+}
+
+impl<T> TypedRequest<T> {
+    pub(crate) fn new(request: Request) -> TypedRequest<T> {
+        TypedRequest { request, result: PhantomData }
+    }
+
+    /// Returns the request without the type of its result.
+    pub fn untyped(&self) -> &Request {
+        &self.request
+    }
+}
+
+impl<T> From<TypedRequest<T>> for Request {
+    fn from(typed: TypedRequest<T>) -> Request {
+        typed.request
+    }
+}
+
+impl From<Op<'_>> for TypedRequest<Written> {
+    fn from(op: Op<'_>) -> Self {
+        TypedRequest::new(op.into())
+    }
+}
+
+impl From<OwnedOp> for TypedRequest<Written> {
+    fn from(op: OwnedOp) -> Self {
+        TypedRequest::new(op.into())
+    }
+}
+
+impl From<Range> for TypedRequest<Page> {
+    fn from(range: Range) -> Self {
+        TypedRequest::new(range.into())
+    }
+}
+
 /// The keys of a scan, in byte order. The default is all keys, linearizable.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
 pub struct Range {
     /// The start of the range, included.
     pub from: Vec<u8>,
@@ -117,11 +162,39 @@ impl Range {
         let from = prefix.as_ref().to_vec();
         Range { to: wire::prefix_end(&from), from, ..Range::default() }
     }
+
+    /// Selects the keys from `from`, included, up to `to`, excluded. With `None` there is no end.
+    pub fn new(from: impl Into<Vec<u8>>, to: Option<Vec<u8>>) -> Range {
+        Range { from: from.into(), to, ..Range::default() }
+    }
+
+    /// Sets the maximum number of keys.
+    #[must_use]
+    pub fn with_limit(self, limit: impl Into<Option<u64>>) -> Self {
+        Self { limit: limit.into(), ..self }
+    }
+
+    /// Sets whether the values are left out.
+    #[must_use]
+    pub fn with_keys_only(self, keys_only: bool) -> Self {
+        Self { keys_only, ..self }
+    }
+
+    /// Sets whether any node may reply from its own state, which may be old.
+    #[must_use]
+    pub fn with_stale(self, stale: bool) -> Self {
+        Self { stale, ..self }
+    }
 }
 
 impl From<Range> for RangeRead {
     fn from(Range { from, to, limit, keys_only, stale: _ }: Range) -> RangeRead {
-        RangeRead { from, to, limit, keys_only, ..RangeRead::default() }
+        let mut read = RangeRead::default();
+        read.from = from;
+        read.to = to;
+        read.limit = limit;
+        read.keys_only = keys_only;
+        read
     }
 }
 

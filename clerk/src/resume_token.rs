@@ -44,31 +44,41 @@ pub enum Purpose {
 
 /// The identity of one write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct ResumeToken {
     /// What it settles.
+    #[doc(hidden)]
     pub purpose: Purpose,
     /// The cluster of the write.
+    #[doc(hidden)]
     pub cluster_id: ClusterId,
     /// The [origin](wire::Origin) of that cluster, if it is known.
+    #[doc(hidden)]
     pub origin: Option<u64>,
     /// The session of the write.
+    #[doc(hidden)]
     pub session: SessionId,
     /// An applied index that the client knew when it drew the session.
+    #[doc(hidden)]
     pub birth_index: Index,
     /// The number of the write in its session.
+    #[doc(hidden)]
     pub seq: u64,
     /// A checksum of the write.
+    #[doc(hidden)]
     pub op_digest: u32,
 }
 
 impl ResumeToken {
     /// Whether the token belongs to this call.
+    #[doc(hidden)]
     pub fn is_of(&self, request: &Request) -> bool {
         ResumeToken::digest_of(request) == Some(self.op_digest)
     }
 
     /// A checksum of the write: see [`Driver::leave_session`](crate::Driver::leave_session).
     /// `None`: it is a read.
+    #[doc(hidden)]
     pub fn digest_of(request: &Request) -> Option<u32> {
         if let Request::Write(op) = request { Some(op.checksum()) } else { None }
     }
@@ -76,6 +86,7 @@ impl ResumeToken {
 
 /// Why a text is not a valid token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub enum ResumeTokenError {
     /// It has wrong characters or a wrong length.
     #[error("not a resume token (it is `kv` and {} letters and digits, as printed)", text_len())]

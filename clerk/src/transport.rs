@@ -17,7 +17,8 @@ use tls::Refusal;
 use wire::address::Address;
 use wire::hello::RefusedReason;
 
-use crate::core::{Action, Answer, CallNumber, ConnectionId, Core};
+use crate::answer::Answer;
+use crate::core::{Action, CallNumber, ConnectionId, Core};
 use crate::error::ClerkError;
 use crate::reason::Reason;
 

@@ -7,10 +7,10 @@ pub(crate) mod shared_clerk; // one clerk for many commands
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use clerk::{
-    Answer, CallNumber, ClerkError, Driver, Overview, Request, ResumeToken, Tried, Written,
-};
+use clerk::internal::{CallNumber, Driver, FromAnswer, Overview, TypedRequest};
+use clerk::{ClerkError, ResumeToken, Tried};
 use interrupts::Interrupts;
+use wire::Written;
 
 use crate::command_line::settings::{Settings, clerk, finish_line};
 use crate::failure::Failure;
@@ -20,11 +20,11 @@ use crate::output::escape::escape;
 const QUIET: Duration = Duration::from_secs(1);
 
 /// Runs a request that never needs `--resume`, such as a read. Fails like [`run_write`].
-pub(crate) fn run(
+pub(crate) fn run<T: FromAnswer>(
     clerk: &mut Driver,
-    request: Request,
+    request: TypedRequest<T>,
     settings: &Settings,
-) -> Result<Answer, Failure> {
+) -> Result<T, Failure> {
     run_write(clerk, request, settings, |_| String::new())
 }
 
@@ -35,12 +35,12 @@ pub(crate) fn run(
 ///
 /// `Failure::Interrupted` if a signal arrives before the reply, and `Failure::Clerk` if the request
 /// fails.
-pub(crate) fn run_write(
+pub(crate) fn run_write<T: FromAnswer>(
     clerk: &mut Driver,
-    request: Request,
+    request: TypedRequest<T>,
     settings: &Settings,
     finish: impl Fn(&ResumeToken) -> String,
-) -> Result<Answer, Failure> {
+) -> Result<T, Failure> {
     let interrupts = Interrupts::catch()?;
     let hint = |error: &ClerkError| hint(error, settings);
     let wrap = |error: ClerkError| Failure::Clerk {
@@ -51,8 +51,8 @@ pub(crate) fn run_write(
     clerk.watch_descriptor(&interrupts).map_err(wrap)?;
     let began = Instant::now();
     let call = match settings.resume {
-        Some(token) => clerk.submit_resumed(token, request, settings.timeout),
-        None => clerk.submit(request, settings.timeout),
+        Some(token) => clerk.submit_resumed(token, request.into(), settings.request_timeout()),
+        None => clerk.submit(request.into(), settings.request_timeout()),
     };
     let mut told = !io::stderr().is_terminal();
     let mut interrupted = false;
@@ -78,7 +78,7 @@ pub(crate) fn run_write(
         }
     };
     clerk.unwatch_descriptor(&interrupts).map_err(wrap)?;
-    outcome.map_err(|error| match interrupted {
+    outcome.and_then(T::from_answer).map_err(|error| match interrupted {
         true => Failure::Interrupted {
             signal: interrupts.last(),
             finish: error.resume().map(&finish),
@@ -96,13 +96,13 @@ pub(crate) fn run_write(
 /// `Failure::Usage` if the resume token belongs to another write. Otherwise like [`run_write`].
 pub(crate) fn settle(
     settings: &Settings,
-    op: impl Into<Request>,
+    op: impl Into<TypedRequest<Written>>,
     name: &str,
     arguments: &str,
 ) -> Result<Written, Failure> {
     let request = op.into();
     if let Some(token) = settings.resume
-        && !token.is_of(&request)
+        && !token.is_of(request.untyped())
     {
         return Err(Failure::Usage(
             "--resume: the token was made for another command, key or value".into(),
@@ -110,10 +110,7 @@ pub(crate) fn settle(
     }
     let finish = |token: &ResumeToken| finish_line(settings, token, &format!("{name} {arguments}"));
     let mut clerk = clerk(settings)?;
-    match run_write(&mut clerk, request, settings, finish)? {
-        Answer::Written(written) => Ok(written),
-        _ => unreachable!("a write is answered by what it did"),
-    }
+    run_write(&mut clerk, request, settings, finish)
 }
 
 /// Returns the message for a slow request, with the nodes that were tried so far.

@@ -23,12 +23,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant};
 
 use bench::{BenchArgs, BenchError, BenchOp};
-use clerk::overview::Row;
-use clerk::{
-    Answer, ClerkError, Condition, Query, Reading, Request, Verdict, WriteOutcome, Written,
-};
+use clerk::internal::{Records, Row, Verdict, requests};
+use clerk::{ClerkError, Condition, Reading};
 use cli::words::quote;
-use wire::{MemberRole, Op, WriteError};
+use wire::{MemberRole, Op, WriteError, WriteOutcome, Written};
 
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
@@ -195,11 +193,8 @@ fn incr(key: &OsStr, amount: i64, settings: &Settings) -> Result<(), Failure> {
 /// Prints the value of one key, or several keys like a scan does. All must exist.
 fn get(keys: &[OsString], stale: bool, settings: &Settings) -> Result<(), Failure> {
     let stored = keys.iter().map(|key| stored_key(settings, key)).collect::<Result<Vec<_>, _>>()?;
-    let Answer::Records { position, age_ms, mut records } =
-        history::reads::ask(Request::Read(Query::get_many(stored, stale)), settings)?
-    else {
-        unreachable!("the core answers what was asked")
-    };
+    let Records { position, age_ms, mut records } =
+        history::reads::ask(requests::get_many(stored, stale), settings)?;
     if stale {
         output::age(&mut io::stderr(), settings.mode, position, age_ms)?;
     }
@@ -244,7 +239,7 @@ fn status(settings: &Settings) -> Result<(), Failure> {
 fn wait(all: bool, settings: &Settings) -> Result<(), Failure> {
     let began = Instant::now();
     let mut clerk = clerk(settings)?;
-    calls::run(&mut clerk, Request::Read(Query::position(false)), settings)?;
+    calls::run(&mut clerk, requests::position(false), settings)?;
     let interrupts = Interrupts::catch()?;
     loop {
         let overview = clerk.health().map_err(plainly)?;

@@ -9,14 +9,14 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::builder::styling::AnsiColor;
-use clerk::overview::Row;
-use clerk::{KeyRecord, Overview, Reading, Verdict, WriteOutcome, Written};
+use clerk::internal::{Overview, Row, Verdict};
+use clerk::{KeyRecord, Reading};
 use escape::escape;
 use raft::Index;
 use serde::Serialize;
 use terminal::Terminal;
 use wire::client::health::{Finding, OTHER_CLUSTER, Severity};
-use wire::{HistoryStatus, NodeStatus};
+use wire::{HistoryStatus, NodeStatus, WriteOutcome, Written};
 
 use crate::command_line::Mode;
 use crate::commands::bench::{BenchArgs, BenchOp, Report};

@@ -8,12 +8,14 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, AsyncClerk, ClerkError, NodeStatus, Query, Reason, Request};
+use clerk::internal::requests;
+use clerk::{AsyncClerk, ClerkError, Reason};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::net::unix::pipe;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::sleep;
+use wire::NodeStatus;
 
 use crate::buffers::Buffers;
 use crate::errors::{Error, Result, explain};
@@ -127,7 +129,7 @@ impl Gateway {
     pub(crate) fn connect(&self, settings: clerk::Options) -> Result<AsyncClerk> {
         let cluster_id = self.node.borrow().as_ref().map(|node| node.cluster_id);
         let origin = self.node.borrow().as_ref().and_then(|node| node.origin());
-        start_clerk(self.addresses(), clerk::Options { cluster_id, origin, ..settings })
+        start_clerk(self.addresses(), settings.with_cluster_id(cluster_id).with_origin(origin))
             .map_err(|error| Error::Other(tonic::Code::Unavailable, format!("kvetcd: {error:#}")))
     }
 
@@ -149,8 +151,8 @@ impl Gateway {
     /// Keeps `node` up to date. Each node is asked at its own pace, so a dead one delays no other.
     pub(crate) async fn poll_nodes(&self) {
         // Any request but a status makes the client choose a cluster. This one needs no leader.
-        let read = || Request::Read(Query::position(true));
-        while self.clerk.submit(read(), self.options.timeout).await.is_err() {
+        let read = || requests::position(true);
+        while self.clerk.execute(read()).await.is_err() {
             sleep(RETRY_PAUSE).await;
         }
         let mut asked = BTreeSet::new();
@@ -179,10 +181,10 @@ impl Gateway {
     /// and whether another cluster has answered.
     async fn poll_node(&self, address: String) -> (String, bool) {
         let rank = |node: &NodeStatus| (node.term, node.leader == Some(node.id));
-        let request = Request::Status { address: address.clone() };
-        let answer = self.clerk.submit(request, self.options.timeout).await;
+        let request = requests::status(address.clone());
+        let answer = self.clerk.execute(request).await;
         let is_foreign = answer.as_ref().is_err_and(meets_only_others);
-        if let Ok(Answer::Status(new)) = answer
+        if let Ok(new) = answer
             && new.formed
             && self.node.borrow().as_ref().is_none_or(|old| rank(old) <= rank(&new))
         {
@@ -202,8 +204,7 @@ impl Gateway {
         let mut last_seen = Instant::now();
         loop {
             let has_cluster = self.node.borrow().is_some();
-            let error =
-                self.clerk.submit(Request::Read(Query::WhoAmI), self.options.timeout).await.err();
+            let error = self.clerk.execute(requests::who_am_i()).await.err();
             let meets_others = error.as_ref().map(meets_only_others);
             if std::mem::replace(&mut logged, meets_others) != meets_others {
                 self.is_cut_off.send_replace(error.is_some());

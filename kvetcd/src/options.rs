@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
 use clap::{ArgGroup, Parser};
+use clerk::internal::adaptive_if_default;
 use hyper::Uri;
 use wire::address::{Address, AddressError};
 use wire::limits::TXN_ITEMS_MAX;
@@ -157,12 +158,10 @@ impl Options {
     pub(crate) fn clerk(&self) -> Result<clerk::Options> {
         let [ca, cert, key] = [&self.cluster_ca, &self.cluster_cert, &self.cluster_key]
             .map(|file| file.as_deref().or(self.cluster_tls.as_deref()));
-        Ok(clerk::Options {
-            timeout: self.timeout,
-            tls: ca.map(|ca| tls::Client::load(ca, cert.zip(key))).transpose()?,
-            token_file: self.token_file.clone(),
-            ..clerk::Options::default()
-        })
+        Ok(clerk::Options::default()
+            .with_timeout(adaptive_if_default(self.timeout))
+            .with_tls(ca.map(|ca| tls::Client::load(ca, cert.zip(key))).transpose()?)
+            .with_token_file(self.token_file.clone()))
     }
 }
 

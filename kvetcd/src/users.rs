@@ -8,10 +8,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use clerk::{AccessToken, Answer, AsyncClerk, Op, Query, RangePage, RangeRead, Request};
+use clerk::internal::{Identity, Page, TypedRequest, requests};
+use clerk::{AccessToken, AsyncClerk, RangePage, RangeRead};
 use futures_util::future::join_all;
 use tokio::sync::{Notify, watch};
-use wire::TokenHash;
+use wire::{Op, TokenHash};
 
 use crate::api::counts::Counts;
 use crate::buffers::Buffer;
@@ -118,20 +119,20 @@ impl Users {
         }
         // A token takes precedence over the gateway's certificate.
         let (hash, User { gateway, settings, .. }) = (token.hash(), &*self.own);
-        let settings = clerk::Options { token: Some(token), token_file: None, ..settings.clone() };
+        let settings = settings.clone().with_token(token).with_token_file(None);
         let user = User::new(gateway, settings.clone(), gateway.connect(settings)?, &self.memory);
         known.insert(hash, (user.clone(), Instant::now()));
         Ok(user)
     }
 
     async fn name_of(&self, peer: &Peer, token: &AccessToken) -> Result<String> {
-        match self.own.identity(Query::WhoIs { token: token.hash() }).await? {
-            (_, false) => Err(Error::AuthNotEnabled),
+        match self.own.identity(requests::who_is(token.hash())).await? {
+            Identity { enforced: false, .. } => Err(Error::AuthNotEnabled),
             _ if !peer.is_private() => Err(Error::invalid(
                 "a token came without TLS, so others may know it now. Start the gateway with \
                  --tls, and make a new one: kvcli user token NAME",
             )),
-            (user, true) => Ok(user.ok_or(Error::InvalidToken)?.name),
+            Identity { user, .. } => Ok(user.ok_or(Error::InvalidToken)?.name),
         }
     }
 
@@ -148,7 +149,10 @@ impl Users {
     }
 
     async fn recheck(&self, hash: TokenHash, user: Arc<User>) {
-        if matches!(user.identity(Query::WhoAmI).await, Ok((None, _)) | Err(Error::InvalidToken)) {
+        if matches!(
+            user.identity(requests::who_am_i()).await,
+            Ok(Identity { user: None, .. }) | Err(Error::InvalidToken)
+        ) {
             locked(&self.known).remove(&hash);
             user.is_revoked.send_replace(true);
         }
@@ -231,37 +235,28 @@ impl User {
         if is_anonymous && error == Error::Denied { Error::NoUser } else { error }
     }
 
-    async fn call(&self, request: Request) -> Result<Answer> {
-        Ok(self.clerk.submit(request, self.gateway.options.timeout).await?)
-    }
-
     /// Runs a transaction at the cluster. Unlike the methods of the clerk, it keeps no copy of a
     /// write whose outcome is unknown.
     pub(crate) async fn txn(&self, txn: &clerk::Txn<'_>) -> Result<clerk::Transacted> {
-        Ok(self.call(Request::Write(txn.into())).await?.transacted()?)
+        Ok(self.clerk.execute(requests::txn(txn)).await?)
     }
 
     /// Makes a write that is no transaction, and returns its position.
     pub(crate) async fn apply(&self, op: Op<'_>) -> Result<u64> {
-        let Answer::Written(done) = self.call(op.into()).await? else {
-            return Err(Error::TimedOut);
-        };
-        Ok(clerk::error::effective(done)?.position.0)
+        let done = self.clerk.execute(op.into()).await?;
+        Ok(clerk::internal::effective(done)?.position.0)
     }
 
     /// Returns a page of a range, and the request for the next one.
-    pub(crate) async fn page(&self, request: Request) -> Result<(RangePage, Option<Request>)> {
-        match self.call(request).await? {
-            Answer::Range { page, next } => Ok((page, next)),
-            _ => unreachable!("the clerk answers what was asked"),
-        }
+    pub(crate) async fn page(&self, request: TypedRequest<Page>) -> Result<Page> {
+        Ok(self.clerk.execute(request).await?)
     }
 
     /// Reads a page without records to learn the present revision and position. Fails unless the
     /// user may read the keys.
     pub(crate) async fn probe(&self, keys: &RangeRead) -> Result<RangePage> {
         let read = RangeRead { limit: Some(0), ..keys.clone() };
-        Ok(self.page(Request::Read(Query::range(read, false))).await?.0)
+        Ok(self.page(requests::range(read, false)).await?.page)
     }
 
     /// Returns the present revision. The user must be allowed to write some key, or to read all.
@@ -271,15 +266,12 @@ impl User {
     }
 
     /// Returns the user that a `WhoAmI` or `WhoIs` finds, and whether roles are enforced.
-    async fn identity(&self, query: Query) -> Result<(Option<wire::User>, bool)> {
-        match self.call(Request::Read(query)).await? {
-            Answer::Caller { user, enforced } => Ok((user, enforced)),
-            _ => unreachable!("the clerk answers what was asked"),
-        }
+    async fn identity(&self, request: TypedRequest<Identity>) -> Result<Identity> {
+        Ok(self.clerk.execute(request).await?)
     }
 
     pub(crate) async fn are_users_enforced(&self) -> Result<bool> {
-        Ok(self.identity(Query::WhoAmI).await?.1)
+        Ok(self.identity(requests::who_am_i()).await?.enforced)
     }
 }
 

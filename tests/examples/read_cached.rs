@@ -13,7 +13,7 @@ fn main() {
     let clerk = Clerk::new(endpoints.split(','), Options::default()).expect("valid endpoints");
     let ttl = Duration::from_millis(ttl_ms.parse().expect("a number"));
     let cached = clerk
-        .cached(&**key, CacheOptions { ttl, ..CacheOptions::default() })
+        .cached(&**key, CacheOptions::default().with_ttl(ttl))
         .expect("a thread can be started");
     for line in std::io::stdin().lines() {
         line.expect("input can be read");

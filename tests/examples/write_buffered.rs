@@ -16,7 +16,7 @@ fn main() {
     let clerk = Clerk::new(endpoints.split(','), Options::default()).expect("valid endpoints");
     let ttl = Duration::from_millis(ttl_ms.parse().expect("a number"));
     let buffered = clerk
-        .buffered(&**prefix, CacheOptions { ttl, ..CacheOptions::default() })
+        .buffered(&**prefix, CacheOptions::default().with_ttl(ttl))
         .expect("a thread can be started");
     for line in std::io::stdin().lines() {
         let outcome = buffered.transaction(|keys| -> Result<(), ClerkError> {

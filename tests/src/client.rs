@@ -23,7 +23,7 @@ impl Client {
     ///
     /// Panics if an endpoint is invalid.
     pub fn new(endpoints: &str, timeout: Duration) -> Client {
-        Client::with_options(endpoints, Options { timeout, ..Options::default() })
+        Client::with_options(endpoints, Options::default().with_timeout(timeout))
     }
 
     /// Creates a client with `options` for the comma-separated `endpoints`.

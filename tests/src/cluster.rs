@@ -350,7 +350,7 @@ impl Cluster {
     ///
     /// Panics if the cluster has no valid endpoints.
     pub fn clerk(&self) -> Clerk {
-        Clerk::new(self.endpoints().split(','), Options { timeout: WAIT_MAX, ..Options::default() })
+        Clerk::new(self.endpoints().split(','), Options::default().with_timeout(WAIT_MAX))
             .expect("valid endpoints")
     }
 

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use clerk::{Clerk, Op, Options};
+use clerk::{Clerk, Options};
+use wire::Op;
 
 use crate::Cluster;
 use crate::wait::WAIT_MAX;
@@ -114,6 +115,6 @@ impl Drop for Stop<'_> {
 }
 
 fn clerk(cluster: &Cluster) -> Clerk {
-    let options = Options { timeout: WAIT_MAX, ..Options::default() };
+    let options = Options::default().with_timeout(WAIT_MAX);
     Clerk::new(cluster.endpoints().split(','), options).expect("a clerk")
 }

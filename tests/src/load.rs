@@ -101,7 +101,7 @@ impl Load {
     fn spawn(endpoints: &str, clients: usize, tls: Option<clerk::Tls>, pause: Duration) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
         let done = Arc::new(AtomicUsize::new(0));
-        let options = Options { timeout: Duration::from_secs(20), tls, ..Options::default() };
+        let options = Options::default().with_timeout(Duration::from_secs(20)).with_tls(tls);
         let clients = (0..clients).map(|client| {
             let stop = stop.clone();
             let done = done.clone();

@@ -6,18 +6,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, CacheOptions, Cached, Clerk, Op, Query, Range, Request};
+use clerk::internal::Request;
+use clerk::{CacheOptions, Cached, Clerk, Range};
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use test_support::effort;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, process, programs};
+use wire::{Op, Query, Reply};
 
 fn cached(cluster: &Cluster, ttl: Duration) -> Cached {
     cluster
         .clerk()
-        .cached("app/", CacheOptions { ttl, ..CacheOptions::default() })
+        .cached("app/", CacheOptions::default().with_ttl(ttl))
         .expect("threads can be started")
 }
 
@@ -100,7 +102,7 @@ fn number(value: Option<Vec<u8>>) -> u64 {
 /// Reads the counters `app/a` and `app/b` atomically.
 fn both(clerk: &Clerk) -> [u64; 2] {
     let call = clerk.submit(Request::Read(Query::get_many(["app/a", "app/b"], false)), WAIT_MAX);
-    let Answer::Records { records, .. } = call.wait().expect("it serves") else {
+    let Reply::Records { records, .. } = call.wait().expect("it serves").reply else {
         panic!("a page answers it")
     };
     ["app/a", "app/b"].map(|key| {
@@ -114,7 +116,7 @@ fn both(clerk: &Clerk) -> [u64; 2] {
 fn concurrent_buffered_transactions_are_atomic_and_lose_no_update() {
     let (buffered, plain): (u64, u64) = (effort::share(500), effort::share(100));
     let cluster = Cluster::start(3);
-    let options = CacheOptions { ttl: Duration::from_secs(12), ..CacheOptions::default() };
+    let options = CacheOptions::default().with_ttl(Duration::from_secs(12));
     let clients = [(); 2]
         .map(|()| cluster.clerk().buffered("app/", options).expect("threads can be started"));
     let reader = cluster.clerk();
@@ -314,7 +316,7 @@ fn buffered_transactions_are_written_whole_and_once_though_leaders_are_killed() 
         let mut certain = 0;
         let mut possible = 0;
         while !ends.load(Ordering::Relaxed) {
-            let options = CacheOptions { ttl: Duration::from_secs(1), ..CacheOptions::default() };
+            let options = CacheOptions::default().with_ttl(Duration::from_secs(1));
             let buffered = client().buffered("app/", options).expect("threads can be started");
             loop {
                 let results: Vec<Result<(), clerk::ClerkError>> =
@@ -376,7 +378,7 @@ fn a_cache_whose_prefix_has_no_upper_bound_scans_from_memory() {
 fn flushing_buffered_writes_keeps_the_claim_of_the_cache() {
     let cluster = Cluster::start(1);
     let other = cluster.clerk();
-    let options = CacheOptions { ttl: Duration::from_secs(30), ..CacheOptions::default() };
+    let options = CacheOptions::default().with_ttl(Duration::from_secs(30));
     let buffered = other.buffered("app/", options).expect("threads can be started");
     wait_until("a read comes from memory", WAIT_MAX, || {
         let latest = other.put("elsewhere", "v").expect("it serves").position;

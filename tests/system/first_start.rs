@@ -1,16 +1,17 @@
 //! Tests that the same start command is safe for a new, wiped or recovered node, and that clients
 //! notice when their cluster was replaced.
 
-use clerk::{ClerkError, Driver, Op, Options, Purpose, ResumeToken};
+use clerk::internal::{Driver, Purpose};
+use clerk::{ClerkError, Options, ResumeToken};
 use tests::raw::Raw;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, wait_until};
-use wire::{Origin, SessionId};
+use wire::{Op, Origin, SessionId};
 
 use crate::members::{join, wait_for_voters};
 
 fn driver(cluster: &Cluster) -> Driver {
-    Driver::new(cluster.endpoints().split(','), Options { timeout: WAIT_MAX, ..Options::default() })
+    Driver::new(cluster.endpoints().split(','), Options::default().with_timeout(WAIT_MAX))
         .expect("valid endpoints")
 }
 

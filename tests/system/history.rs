@@ -345,9 +345,9 @@ fn memory_and_disk_stay_bounded_under_overwrites_and_appends() {
 
 /// Starts a watch of the prefix `n` after position `since`, with `node` as its only endpoint.
 fn watch_at(cluster: &Cluster, node: usize, since: Index) -> Watch {
-    let options = Options { timeout: WAIT_MAX, ..Options::default() };
+    let options = Options::default().with_timeout(WAIT_MAX);
     let clerk = Clerk::new([cluster.endpoints_of([node])], options).expect("an endpoint");
-    clerk.watch(WatchOptions { range: Range::prefix("n"), since: Some(since), with_state: false })
+    clerk.watch(WatchOptions::new(Range::prefix("n")).with_since(since).with_state(false))
 }
 
 fn expect_sums(watch: &mut Watch, sums: std::ops::RangeInclusive<i64>) {

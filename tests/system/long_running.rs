@@ -69,12 +69,7 @@ fn clients_keep_working_while_all_members_and_credentials_are_replaced() -> Resu
     let tls = Some(Tls::load(&pem, None).expect("a CA"));
     let clerk = Clerk::new(
         [&endpoint],
-        Options {
-            timeout: WAIT_MAX,
-            tls,
-            token_file: Some(dir.join("token")),
-            ..Options::default()
-        },
+        Options::default().with_timeout(WAIT_MAX).with_tls(tls).with_token_file(dir.join("token")),
     )?;
     let lock = clerk.lock("app/lock").ttl(TTL).acquire(WAIT_MAX)?;
     let lease = clerk.lease(TTL)?;

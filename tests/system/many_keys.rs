@@ -5,16 +5,16 @@ use std::io::Write;
 use std::process::Stdio;
 use std::thread;
 
-use clerk::{Clerk, ClerkError, Condition, Op, Options, Range};
+use clerk::{Clerk, ClerkError, Condition, Options, Range};
 use test_support::effort;
 use tests::dumps::Dumps;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, host, process, wait_until};
+use wire::Op;
 
 fn clerk(cluster: &Cluster) -> Clerk {
     let endpoints = cluster.endpoints();
-    Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() })
-        .expect("a clerk")
+    Clerk::new(endpoints.split(','), Options::default().with_timeout(WAIT_MAX)).expect("a clerk")
 }
 
 /// Writes all items, with as many pending writes as a session may have.
@@ -339,7 +339,7 @@ fn a_scan_whose_node_dies_midway_returns_the_error_scan_lost() {
     assert!(matches!(error, Some(ClerkError::ScanLost { .. })), "{error:?}");
     drop(scan);
     cluster.start_all();
-    let again = clerk.scan(Range { keys_only: true, ..Range::default() }).expect("a new leader");
+    let again = clerk.scan(Range::default().with_keys_only(true)).expect("a new leader");
     assert_eq!(again.filter(|item| item.is_ok()).count(), 10_001, "the same clerk begins again");
     clerk.cas("z", Condition::Value(b"last"), "over").expect("a cas");
 }
@@ -353,7 +353,7 @@ fn the_keys_of_a_prefix_are_deleted_at_one_position() {
     put_all(&cluster, pairs.chain([(b"older".to_vec(), b"stays".to_vec())]));
     cluster.wait_equal(); // or a stale read may miss the last puts
     let count = |clerk: &Clerk, stale| {
-        let range = Range { keys_only: true, stale, ..Range::prefix("old/") };
+        let range = Range::prefix("old/").with_keys_only(true).with_stale(stale);
         clerk
             .scan(range)
             .expect("it serves")

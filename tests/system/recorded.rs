@@ -3,7 +3,8 @@
 
 use std::path::Path;
 
-use clerk::{Clerk, Options, Purpose, ResumeToken};
+use clerk::internal::Purpose;
+use clerk::{Clerk, Options, ResumeToken};
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, CommandOutput, programs};
@@ -87,7 +88,7 @@ fn write_all_kinds(cluster: &Cluster, version: &Path, name: &str) {
         otherwise: Vec::new(),
     };
     let token = clerk::read_token(&version.join("root.token")).ok();
-    let options = Options { token, ..Options::default() };
+    let options = Options::default().with_token(token);
     let clerk = Clerk::new([cluster.endpoints()], options).expect("an endpoint");
     clerk.txn(&txn).expect("it is done");
     let lease = NewLease::Ttl { ttl_ms: 1 << 32 };

@@ -22,10 +22,8 @@ fn on_tokio<F: Future<Output = Done> + Send + 'static>(
     cluster: &Cluster,
     test: impl FnOnce(AsyncClerk) -> F,
 ) -> Done {
-    let clerk = AsyncClerk::new(
-        cluster.endpoints().split(','),
-        Options { timeout: WAIT_MAX, ..Options::default() },
-    )?;
+    let clerk =
+        AsyncClerk::new(cluster.endpoints().split(','), Options::default().with_timeout(WAIT_MAX))?;
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
     runtime.block_on(runtime.spawn(test(clerk))).expect("it does not panic")
@@ -88,9 +86,7 @@ fn lock_and_lease_guards_renew_despite_many_watches_and_report_expiry() -> Done 
     let (lock, lease) = repeat("the guards outlast their TTL", || {
         let guards = (clerk.lock("l").ttl(ttl).acquire(WAIT_MAX)?, clerk.lease(ttl)?);
         for _ in 0..200 {
-            clerk
-                .watch(WatchOptions { since, ..WatchOptions::default() })
-                .next_within(Duration::ZERO)?;
+            clerk.watch(WatchOptions::default().with_since(since)).next_within(Duration::ZERO)?;
         }
         let_pass(2 * ttl);
         if guards.0.is_held() && guards.1.is_held() {

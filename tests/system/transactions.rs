@@ -14,7 +14,7 @@ const CLIENTS: usize = 6;
 const TRANSFERS: usize = 40;
 
 fn clerk(endpoints: &str) -> Clerk {
-    Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() })
+    Clerk::new(endpoints.split(','), Options::default().with_timeout(WAIT_MAX))
         .expect("valid endpoints")
 }
 

@@ -8,10 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fs, thread};
 
-use clerk::{Op, Range};
+use clerk::Range;
 use nix::sys::signal::Signal;
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, process, unique, wait_for};
+use wire::Op;
 
 /// Returns the files below a directory, with their contents, except for `kvcli`'s own
 /// `.kvcli-watch`.

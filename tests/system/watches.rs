@@ -17,12 +17,12 @@ const KEYS: usize = 5;
 const WRITES: usize = 400;
 
 fn clerk(endpoints: &str) -> Clerk {
-    Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() })
+    Clerk::new(endpoints.split(','), Options::default().with_timeout(WAIT_MAX))
         .expect("valid endpoints")
 }
 
 fn watched(since: Option<u64>, with_state: bool) -> WatchOptions {
-    WatchOptions { range: Range::prefix("watched/"), since: since.map(Index), with_state }
+    WatchOptions::new(Range::prefix("watched/")).with_since(since.map(Index)).with_state(with_state)
 }
 
 /// Makes `writes` mixed writes to watched and other keys, and then puts the marker `watched/end`.

@@ -219,6 +219,7 @@ encoded! {
 
     /// Why a connection is refused.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum RefusedReason {
         /// A reason that this version does not know. The message explains it.
         #[default]

@@ -22,7 +22,7 @@ mod requests; // requests to a chosen node
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use clerk::core::Timeouts;
+use clerk::Timeouts;
 use node::{Bounds, ClientId, MaxLogBytes};
 use raft::{EntryId, Index, Term};
 use wire::command::{Op, SessionId};

@@ -207,7 +207,7 @@ impl Plan {
                 calls_per_s: rng.u64(40..=120),
                 weights: Weights { lease: 40, ..workload.weights },
                 write_us_max: kinds.is_empty().then_some(3_000_000),
-                timeouts: clerk::core::Timeouts::default(),
+                timeouts: clerk::Timeouts::default(),
                 ..workload.calm()
             },
             Profile::Sizes => workload.of_every_size(),

@@ -10,9 +10,10 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use clerk::{ClerkError, MemberChange};
+use clerk::ClerkError;
 use launcher::ProcessState;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use wire::MemberChange;
 
 use super::damage::{Damage, DamageKind};
 use super::{Cluster, POLL_INTERVAL};

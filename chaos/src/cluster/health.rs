@@ -6,7 +6,8 @@ use std::process::{Child, Command};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use clerk::{Driver, Options, Overview};
+use clerk::Options;
+use clerk::internal::{Driver, Overview};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
@@ -91,7 +92,7 @@ impl Monitor {
 /// Always a new one: `recover` may have made another cluster, which refuses an old clerk.
 fn driver(endpoints: &[String], slowdown: &Slowdown) -> Result<Driver, Failure> {
     let timeout = slowdown.extend(super::STATUS_TIMEOUT);
-    Driver::new(endpoints, Options { timeout, ..Options::default() }).map_err(cannot_ask)
+    Driver::new(endpoints, Options::default().with_timeout(timeout)).map_err(cannot_ask)
 }
 
 impl Health {

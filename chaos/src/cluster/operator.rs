@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use clerk::{ClerkError, MemberChange};
+use clerk::ClerkError;
+use wire::MemberChange;
 
 use super::Cluster;
 use super::damage::{Damage, DamageKind};

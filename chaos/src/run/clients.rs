@@ -20,7 +20,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use checker::{Op, Outcome};
-use clerk::{Clerk, ClerkError, Options, Request, ResumeToken};
+use clerk::internal::{Request, adaptive_if_default};
+use clerk::{Clerk, ClerkError, Options, ResumeToken};
 use fastrand::Rng;
 
 use super::events::{Event, EventKind};
@@ -167,7 +168,7 @@ struct Unsettled {
 fn leader_among(endpoints: &[String], call_timeout: Duration) -> Option<String> {
     let timeout = (call_timeout / 10).max(Duration::from_millis(100));
     let mut driver =
-        clerk::Driver::new(endpoints, Options { timeout, ..Options::default() }).ok()?;
+        clerk::internal::Driver::new(endpoints, Options::default().with_timeout(timeout)).ok()?;
     endpoints
         .iter()
         .find(|address| driver.status(address).is_ok_and(|status| status.leader == Some(status.id)))
@@ -296,7 +297,9 @@ impl Client {
                 .then(|| leader_among(&endpoints, self.options.timeout))
                 .flatten(),
         );
-        let options = Options { timeout: self.options.timeout, excluded, ..Options::default() };
+        let options = Options::default()
+            .with_timeout(adaptive_if_default(self.options.timeout))
+            .with_excluded(excluded);
         Clerk::new(endpoints, options).map_err(|error: ClerkError| error.to_string())
     }
 

@@ -159,7 +159,7 @@ type Items = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// All keys and values of `source`: the cluster, or one node.
 fn state(source: &str, endpoints: &[String], stale: bool) -> Result<Items, Failure> {
-    let read = || scan(&clerk(endpoints)?, Range { stale, ..Range::default() });
+    let read = || scan(&clerk(endpoints)?, Range::default().with_stale(stale));
     let (_, state) = read().map_err(|error| {
         Exit::Late
             .with_message(format!("all faults are healed, but a scan of {source} fails: {error}"))
@@ -168,7 +168,7 @@ fn state(source: &str, endpoints: &[String], stale: bool) -> Result<Items, Failu
 }
 
 fn clerk(endpoints: &[String]) -> Result<Clerk, ClerkError> {
-    Clerk::new(endpoints, Options { timeout: TIMEOUT, ..Options::default() })
+    Clerk::new(endpoints, Options::default().with_timeout(TIMEOUT))
 }
 
 #[cfg(test)]

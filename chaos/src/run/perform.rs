@@ -4,9 +4,10 @@
 use std::time::{Duration, Instant};
 
 use checker::{Answer, Call, Op, Outcome};
-use clerk::{Clerk, ClerkError, Query, Range, Request, ResumeToken, WriteOutcome, Written};
+use clerk::internal::{Page, Request, adaptive_if_default};
+use clerk::{Clerk, ClerkError, Range, ResumeToken};
 use sim::{STROKE, as_read, lengthen, shorten};
-use wire::{Condition, TxnBuilder};
+use wire::{Condition, Query, Reply, TxnBuilder, WriteOutcome, Written};
 
 use super::applied::session_name;
 
@@ -85,10 +86,10 @@ impl Ended {
         self
     }
 
-    pub(crate) fn answered(answer: Result<clerk::Answer, ClerkError>) -> Ended {
+    pub(crate) fn answered(answer: Result<Reply, ClerkError>) -> Ended {
         match answer {
-            Ok(clerk::Answer::Written(written)) => Ended::written(&written),
-            Ok(clerk::Answer::Records { position, records, .. }) => {
+            Ok(Reply::Written(written)) => Ended::written(&written),
+            Ok(Reply::Records { position, records, .. }) => {
                 let versions = records.iter().map(|item| item.version).collect();
                 let items = records
                     .into_iter()
@@ -100,13 +101,16 @@ impl Ended {
                     ..Ended::of(Outcome::Ok(Answer::List(items)))
                 }
             }
-            Ok(clerk::Answer::Transacted(done)) => {
-                let read = done.reads.iter().flatten().next();
+            Ok(Reply::Transacted { written, reads }) => {
+                let read = reads.iter().flatten().next();
                 let version =
                     read.map(|page| page.records.first().map_or(0, |record| record.version));
-                Ended { version, ..Ended::written(&done.written()) }
+                Ended { version, ..Ended::written(&written) }
             }
-            Ok(other) => unreachable!("nobody asked for {other:?}"),
+            Ok(other) => Ended {
+                local: Some(format!("an unexpected reply: {other:?}")),
+                ..Ended::of(Outcome::Unknown)
+            },
             Err(error) => Ended::failed(&error),
         }
     }
@@ -147,32 +151,27 @@ pub(crate) fn perform_request(
 ) -> Ended {
     let answer = match request {
         Request::Read(Query::Range { .. }) => all_pages(clerk, request, timeout),
-        _ => clerk.submit(request, timeout).wait(),
+        _ => clerk.submit(request, adaptive_if_default(timeout)).wait().map(|answer| answer.reply),
     };
     Ended::answered(answer).for_call(call)
 }
 
 /// The records of a range, in ascending order.
-fn all_pages(
-    clerk: &Clerk,
-    mut request: Request,
-    timeout: Duration,
-) -> Result<clerk::Answer, ClerkError> {
+fn all_pages(clerk: &Clerk, mut request: Request, timeout: Duration) -> Result<Reply, ClerkError> {
     let mut records = Vec::new();
     let is_descending =
         matches!(request.query(), Some(Query::Range { read, .. }) if read.descending);
     loop {
-        let clerk::Answer::Range { page, next } = clerk.submit(request, timeout).wait()? else {
-            unreachable!("the clerk answers what was asked")
-        };
+        let Page { page, next } =
+            clerk.submit(request, adaptive_if_default(timeout)).wait()?.decode()?;
         records.extend(page.records);
         let Some(next) = next else {
             if is_descending {
                 records.reverse();
             }
-            return Ok(clerk::Answer::Records { position: page.position, age_ms: None, records });
+            return Ok(Reply::Records { position: page.position, age_ms: None, records });
         };
-        request = next;
+        request = next.into();
     }
 }
 
@@ -183,7 +182,12 @@ pub(crate) fn settle(
     request: Request,
     timeout: Duration,
 ) -> Ended {
-    Ended::answered(clerk.submit_resumed(token, request, timeout).wait())
+    Ended::answered(
+        clerk
+            .submit_resumed(token, request, adaptive_if_default(timeout))
+            .wait()
+            .map(|answer| answer.reply),
+    )
 }
 
 type Items = Vec<(Vec<u8>, Vec<u8>)>;
@@ -219,12 +223,7 @@ pub(crate) fn request_for(call: &Call) -> Request {
         Call::Transaction { checks, writes } => transaction(checks, writes).build().into(),
         Call::Scan { from, to, limit } => {
             let from = from.as_ref().map(long).unwrap_or_default();
-            Request::from(Range {
-                from,
-                to: to.as_ref().map(long),
-                limit: *limit,
-                ..Range::default()
-            })
+            Request::from(Range::new(from, to.as_ref().map(long)).with_limit(*limit))
         }
     }
 }
@@ -248,7 +247,7 @@ fn transaction(checks: &[(Vec<u8>, Option<Vec<u8>>)], writes: &[Call]) -> TxnBui
 #[cfg(test)]
 mod tests {
     use checker::{Limits, Recording, Verdict, check};
-    use clerk::WriteOutcome;
+    use wire::WriteOutcome;
 
     use super::*;
 

@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use checker::{Answer, Call};
 use clap::ValueEnum;
-use clerk::{Condition, Op, Query, Range, Request};
+use clerk::internal::Request;
+use clerk::{Condition, Range};
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 use sim::{
     Account, COUNTER, Change, KEY_LEN_MAX, STROKE, VALUE_LEN_MAX, accounts, long_len, shorten, word,
 };
+use wire::{Op, Query};
 
 use super::perform::request_for;
 

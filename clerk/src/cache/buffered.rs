@@ -7,15 +7,16 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use raft::Index;
-use wire::{KeyRecord, TxnBuilder, Write, WriteOutcome, Written, limits};
+use wire::{KeyRecord, Reply, TxnBuilder, Write, WriteOutcome, Written, limits};
 
 use super::cached::{CacheOptions, Cached};
 use super::fair_lock::FairLock;
 use super::thread::{BufferEvent, Call, now_us};
-use crate::answer::{Answer, Reading};
+use crate::answer::Answer;
 use crate::error::{ClerkError, local};
 use crate::handle::Clerk;
 use crate::handle::transaction::{Keys, Transaction, Writes};
+use crate::results::Reading;
 
 /// The longest time that a write stays in the buffer.
 const FLUSH_AFTER: Duration = Duration::from_millis(50);
@@ -82,7 +83,7 @@ impl Clerk {
         options: CacheOptions,
     ) -> Result<Buffered, ClerkError> {
         let (events, received) = channel();
-        let clerk = self.driver()?;
+        let clerk = self.new_driver()?;
         let cached = Cached::new(clerk, prefix.as_ref().to_vec(), options, Some(events.clone()))?;
         let mut buffered =
             Buffered { cached: cached.clone(), buffer: Arc::default(), events, thread: None };
@@ -208,7 +209,7 @@ impl Buffer {
             transaction,
             written.into_keys().collect(),
         )) {
-            Ok(Answer::Written(written))
+            Ok(Answer { reply: Reply::Written(written), .. })
                 if matches!(written.outcome, WriteOutcome::Decided { .. }) =>
             {
                 return Ok(());
@@ -258,9 +259,12 @@ impl Keys for InMemory<'_> {
     fn read(&mut self, key: Vec<u8>) -> Result<Option<KeyRecord>, ClerkError> {
         self.is_elsewhere |= !self.cached.has(&key);
         match self.written.get(&key) {
-            Some(value) => {
-                Ok(value.clone().map(|value| KeyRecord { key, value, ..KeyRecord::default() }))
-            }
+            Some(value) => Ok(value.clone().map(|value| {
+                let mut record = KeyRecord::default();
+                record.key = key;
+                record.value = value;
+                record
+            })),
             None => {
                 let value = self.cached.get(key)?.value;
                 // it may end at any moment

@@ -14,16 +14,18 @@ use wire::{KeyRecord, LockOp, Op, Query, TxnBuilder, Write, Written, limits};
 use super::content::Memory;
 use super::thread::{BufferEvent, CacheCall, Call, Thread, now_us};
 use super::upkeep::Upkeep;
-use crate::answer::{Answer, Reading};
+use crate::answer::Answer;
 use crate::driver::Driver;
 use crate::error::{ClerkError, local};
 use crate::handle::Clerk;
 use crate::handle::transaction::{Keys, Transaction, run_until_done};
 use crate::request::{Range, Request};
+use crate::results::{Listing, Reading};
 use crate::transport::micros;
 
 /// Settings of a cache.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct CacheOptions {
     /// If this client cannot be reached, writers of its keys wait for at most this long. The
     /// default is 5 seconds.
@@ -33,19 +35,24 @@ pub struct CacheOptions {
     pub bytes_max: usize,
 }
 
+impl CacheOptions {
+    /// Sets how long writers wait at most for a cache that cannot be reached.
+    #[must_use]
+    pub fn with_ttl(self, ttl: Duration) -> Self {
+        Self { ttl, ..self }
+    }
+
+    /// Sets the memory limit for keys and values, in bytes.
+    #[must_use]
+    pub fn with_bytes_max(self, bytes_max: usize) -> Self {
+        Self { bytes_max, ..self }
+    }
+}
+
 impl Default for CacheOptions {
     fn default() -> CacheOptions {
         CacheOptions { ttl: Duration::from_secs(5), bytes_max: 64 << 20 }
     }
-}
-
-/// Keys that were read at one position.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Listing {
-    /// Those of a range are in byte order.
-    pub items: Vec<KeyRecord>,
-    /// The log index at which they were read.
-    pub position: Index,
 }
 
 /// Keys with a prefix, read from memory when possible. A read sees every write, by any client, that
@@ -90,7 +97,7 @@ impl Clerk {
         prefix: impl AsRef<[u8]>,
         options: CacheOptions,
     ) -> Result<Cached, ClerkError> {
-        Cached::new(self.driver()?, prefix.as_ref().to_vec(), options, None)
+        Cached::new(self.new_driver()?, prefix.as_ref().to_vec(), options, None)
     }
 }
 
@@ -112,7 +119,7 @@ impl Cached {
         let upkeep =
             Upkeep::new(prefix.clone(), buffer.is_none(), micros(options.ttl), options.bytes_max);
         let memory = upkeep.memory.clone();
-        let timeout = clerk.options.timeout;
+        let timeout = clerk.options.timeout.shortest();
         let (requests, received) = channel();
         let shared_prefix = prefix.as_slice().into();
         let thread = Thread {
@@ -160,7 +167,7 @@ impl Cached {
 
     #[cold]
     fn get_from_cluster(&self, key: &[u8]) -> Result<Reading, ClerkError> {
-        self.call(Call::Plain(Request::Read(Query::get(key)))).map(Answer::reading)
+        self.call(Call::Plain(Request::Read(Query::get(key))))?.decode()
     }
 
     /// Reads a range of keys. From memory, if all keys with the prefix were read before, and fit.
@@ -177,7 +184,7 @@ impl Cached {
         {
             return Ok(Listing { items, position });
         }
-        self.call(Call::Scan(range)).map(Answer::listing)
+        self.call(Call::Scan(range))?.decode()
     }
 
     /// Sets the value of a key. Returns the position of the write.
@@ -198,10 +205,7 @@ impl Cached {
         } else {
             Call::Write(transaction, vec![key.to_vec()])
         };
-        match self.call(call)? {
-            Answer::Written(written) => Ok(written.position),
-            _ => unreachable!("the core answers what was asked"),
-        }
+        Ok(self.call(call)?.decode::<Written>()?.position)
     }
 
     /// Like [`Clerk::transaction`], with reads from memory.
@@ -261,13 +265,15 @@ impl Keys for Cached {
                 .filter_map(|(key, reading)| Some((key, reading.value?.version)))
                 .collect());
         }
-        let found = self.call(Call::Plain(Request::Read(Query::get_many(keys, false))))?.listing();
+        let found = self
+            .call(Call::Plain(Request::Read(Query::get_many(keys, false))))?
+            .decode::<Listing>()?;
         Ok(found.items.into_iter().map(|item| (item.key, item.version)).collect())
     }
 
     fn commit(&mut self, transaction: TxnBuilder) -> Result<Written, ClerkError> {
         let keys = transaction.build().borrow().iter().flat_map(Op::keys).map(Vec::from).collect();
-        self.call(Call::Write(transaction, keys)).map(Answer::written)
+        self.call(Call::Write(transaction, keys))?.decode()
     }
 }
 

@@ -11,7 +11,7 @@ use imbl::{GenericHashMap, OrdSet};
 use raft::Index;
 use wire::{ChangeKind, KeyEvent, KeyRecord};
 
-use crate::answer::Reading;
+use crate::results::Reading;
 
 /// Memory of a key besides its own bytes and its value.
 const KEY_BYTES: usize = 300;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use nix::sys::eventfd::EventFd;
 use raft::Index;
-use wire::{Condition, KeyRecord, Query, RangePage, TxnBuilder, WriteOutcome, limits};
+use wire::{Condition, KeyRecord, Query, Reply, TxnBuilder, WriteOutcome, limits};
 
 use super::upkeep::{Job, Upkeep};
-use crate::answer::{Answer, Reading};
+use crate::answer::Answer;
 use crate::core::CallNumber;
 use crate::driver::Driver;
 use crate::error::ClerkError;
@@ -189,28 +189,30 @@ impl Thread {
     fn finished(&mut self, pending: PendingCall, outcome: Result<Answer, ClerkError>) {
         // A caller that does not wait any more needs no answer.
         match (pending, outcome) {
-            (PendingCall::Job(job), outcome) => self.upkeep.finished(now_us(), job, &outcome),
-            (PendingCall::Scan(range, mut items, answer), Ok(Answer::Range { page, next })) => {
-                items.extend(page.records);
+            (PendingCall::Job(job), outcome) => {
+                self.upkeep.finished(now_us(), job, &outcome.map(|answer| answer.reply))
+            }
+            (
+                PendingCall::Scan(range, mut items, answer),
+                Ok(Answer { reply: Reply::Range(mut page), next }),
+            ) => {
+                items.append(&mut page.records);
                 if let Some(request) = next {
                     return self.submit(request, PendingCall::Scan(range, items, answer));
                 }
                 if range == Range::prefix(&self.prefix[..]) {
                     self.upkeep.has_read_all(page.position, items.clone());
                 }
-                drop(
-                    answer.send(Ok(Answer::Range {
-                        page: RangePage { records: items, ..page },
-                        next,
-                    })),
-                );
+                page.records = items;
+                drop(answer.send(Ok(Reply::Range(page).into())));
             }
             (
                 PendingCall::Plain(Request::Read(Query::Get { ref keys, stale: false }), answer),
                 Ok(read),
             ) if let Some(key) = keys.single() => {
-                let Reading { value, position } = read.clone().reading();
-                self.upkeep.has_read(position, key.to_vec(), value);
+                if let Reply::Records { position, records, .. } = &read.reply {
+                    self.upkeep.has_read(*position, key.to_vec(), records.last().cloned());
+                }
                 drop(answer.send(Ok(read)));
             }
             (PendingCall::Plain(_, answer) | PendingCall::Scan(_, _, answer), outcome) => {
@@ -218,7 +220,7 @@ impl Thread {
             }
             (PendingCall::Write(OwnWrite { token, keys, own_check, again }, answer), outcome) => {
                 let written = match &outcome {
-                    Ok(Answer::Written(written)) => match written.outcome {
+                    Ok(Answer { reply: Reply::Written(written), .. }) => match written.outcome {
                         WriteOutcome::Decided { .. } => Ok(Some(written.position)),
                         WriteOutcome::CheckFailed { check, .. }
                             if usize::from(check) == own_check =>

@@ -7,14 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use raft::Index;
-use wire::{ClaimState, KeyRecord, LeaseId, LeaseOp, LockOp, Op, Query, RangeRead, WriteOutcome};
+use wire::{
+    ClaimState, KeyRecord, LeaseId, LeaseOp, LockOp, Op, Query, RangeRead, Reply, WriteOutcome,
+};
 
 use super::content::{Claim, Content, Memory};
-use crate::answer::{Answer, Reading};
 use crate::backoff::Backoff;
 use crate::error::ClerkError;
 use crate::partial::PartialPosition;
 use crate::request::Request;
+use crate::results::Reading;
 use crate::transport::micros;
 
 /// The shortest pause before an unwanted claim is made again: the writer may write several keys. If
@@ -220,7 +222,7 @@ impl Upkeep {
     }
 
     /// A call has finished.
-    pub fn finished(&mut self, now_us: u64, job: Job, outcome: &Result<Answer, ClerkError>) {
+    pub fn finished(&mut self, now_us: u64, job: Job, outcome: &Result<Reply, ClerkError>) {
         let Some(began_us) = self.jobs.remove(&job) else { return };
         let until_us = began_us + self.ttl_us - self.ttl_us / MARGIN;
         let claim = self.content.claim.clone();
@@ -228,7 +230,7 @@ impl Upkeep {
         match (job, outcome) {
             // The cluster counts the time from the claim's entry, which came later than the first
             // request.
-            (Job::Claim, Ok(Answer::Written(written))) if written.outcome == WriteOutcome::Done => {
+            (Job::Claim, Ok(Reply::Written(written))) if written.outcome == WriteOutcome::Done => {
                 self.content.claim = Some(Arc::new(Claim {
                     token: written.position,
                     until_us: AtomicU64::new(until_us),
@@ -241,7 +243,7 @@ impl Upkeep {
                 }
                 self.publish();
             }
-            (Job::Renew(token), Ok(Answer::Written(written))) if is_of(token) => {
+            (Job::Renew(token), Ok(Reply::Written(written))) if is_of(token) => {
                 if written.outcome == WriteOutcome::Done {
                     claim
                         .iter()
@@ -250,7 +252,9 @@ impl Upkeep {
                     self.end_claim();
                 }
             }
-            (Job::Wait(token), Ok(Answer::Claim(ClaimState::Unwanted))) if is_of(token) => {
+            (Job::Wait(token), Ok(Reply::Claim { state: ClaimState::Unwanted, .. }))
+                if is_of(token) =>
+            {
                 self.is_unwanted = true;
                 if self.shared {
                     self.leave(now_us);
@@ -259,13 +263,15 @@ impl Upkeep {
                     self.left.insert(token, now_us + self.ttl_us);
                 }
             }
-            (Job::Wait(token), Ok(Answer::Claim(ClaimState::Ended))) if is_of(token) => {
+            (Job::Wait(token), Ok(Reply::Claim { state: ClaimState::Ended, .. }))
+                if is_of(token) =>
+            {
                 self.end_claim()
             }
-            (Job::Leave(token), Ok(Answer::Claim(ClaimState::Ended))) => {
+            (Job::Leave(token), Ok(Reply::Claim { state: ClaimState::Ended, .. })) => {
                 self.left.remove(&token);
             }
-            (Job::Refresh, Ok(Answer::Events(page))) if self.partial.bytes() <= self.bytes_max => {
+            (Job::Refresh, Ok(Reply::Events(page))) if self.partial.bytes() <= self.bytes_max => {
                 self.content.change(page.position, self.partial.complete(page.clone()));
                 self.writing.retain(|_, (count, until)| *count > 0 || page.position < *until);
                 self.publish();
@@ -435,17 +441,43 @@ mod tests {
         std::iter::from_fn(|| upkeep.next(now_us)).map(|(job, ..)| job).collect()
     }
 
-    fn written(outcome: WriteOutcome, position: u64) -> Result<Answer, ClerkError> {
-        Ok(Answer::Written(Written { outcome, position: Index(position) }))
+    fn written(outcome: WriteOutcome, position: u64) -> Result<Reply, ClerkError> {
+        Ok(Reply::Written(Written { outcome, position: Index(position) }))
     }
 
     fn value(text: &str, version: u64) -> Option<KeyRecord> {
-        Some(KeyRecord {
-            version,
-            modified: Index(version),
-            value: text.into(),
-            ..KeyRecord::default()
-        })
+        let mut record = KeyRecord::default();
+        record.version = version;
+        record.modified = Index(version);
+        record.value = text.into();
+        Some(record)
+    }
+
+    fn record(key: &str, text: &str, version: u64) -> KeyRecord {
+        let mut record = value(text, version).unwrap();
+        record.key = key.into();
+        record
+    }
+
+    /// Returns a change of the key `a/k`.
+    fn event(position: u64, kind: ChangeKind, text: &str, version: u64) -> KeyEvent {
+        let mut event = KeyEvent::default();
+        event.position = Index(position);
+        event.kind = kind;
+        let record = Some(record("a/k", text, version));
+        if kind == ChangeKind::Expire {
+            event.previous = record;
+        } else {
+            event.record = record;
+        }
+        event
+    }
+
+    fn page(position: u64, events: Vec<KeyEvent>) -> EventsPage {
+        let mut page = EventsPage::default();
+        page.position = Index(position);
+        page.events = events;
+        page
     }
 
     /// What may be read of a key: its value, or that it does not exist.
@@ -465,18 +497,10 @@ mod tests {
     }
 
     fn changes(upkeep: &mut Upkeep, position: u64, changes: &[(ChangeKind, &str, u64)]) {
-        let position = Index(position);
-        let change = |(kind, text, version): &(ChangeKind, &str, u64)| {
-            let key = b"a/k".to_vec();
-            let value = text.as_bytes().to_vec();
-            let record = Some(KeyRecord { key, value, version: *version, ..KeyRecord::default() });
-            let is_gone = *kind == ChangeKind::Expire;
-            let (previous, record) = if is_gone { (record, None) } else { (None, record) };
-            KeyEvent { wall_ms: 0, position, age_ms: 0, kind: *kind, kept_len: 0, previous, record }
-        };
-        let events = changes.iter().map(change).collect();
-        let page = EventsPage { position, events, ..EventsPage::default() };
-        upkeep.finished(0, Job::Refresh, &Ok(Answer::Events(page)));
+        let events =
+            changes.iter().map(|&(kind, text, version)| event(position, kind, text, version));
+        let page = page(position, events.collect());
+        upkeep.finished(0, Job::Refresh, &Ok(Reply::Events(page)));
     }
 
     #[test]
@@ -484,15 +508,10 @@ mod tests {
         let mut upkeep = upkeep();
         claim(&mut upkeep, 5, 0);
         upkeep.has_read(Index(5), b"a/k".to_vec(), value("old", 2));
-        let kind = ChangeKind::Put;
-        let record = value(&"x".repeat(20_000), 3);
-        let position = Index(6);
-        let event =
-            KeyEvent { position, wall_ms: 0, age_ms: 0, kind, kept_len: 0, previous: None, record };
-        let page = EventsPage { position: Index(5), events: vec![event], ..EventsPage::default() };
+        let page = page(5, vec![event(6, ChangeKind::Put, &"x".repeat(20_000), 3)]);
         for expected in [text("old"), None] {
             upkeep.jobs.insert(Job::Refresh, 0);
-            upkeep.finished(0, Job::Refresh, &Ok(Answer::Events(page.clone())));
+            upkeep.finished(0, Job::Refresh, &Ok(Reply::Events(page.clone())));
             assert_eq!(read(&upkeep, b"a/k", 0), expected);
         }
         assert_eq!(upkeep.partial.bytes(), 0);
@@ -528,7 +547,8 @@ mod tests {
         assert_eq!(read(&upkeep, b"a/k", 0), None);
         upkeep.has_read(Index(5), b"a/k".to_vec(), value("old", 2));
         assert_eq!(jobs(&mut upkeep, 0), [Job::Wait(Index(5))]);
-        upkeep.finished(0, Job::Wait(Index(5)), &Ok(Answer::Claim(ClaimState::Unwanted)));
+        let unwanted = Reply::Claim { position: Index(5), state: ClaimState::Unwanted };
+        upkeep.finished(0, Job::Wait(Index(5)), &Ok(unwanted));
         assert_eq!(read(&upkeep, b"a/k", 0), None);
         assert_eq!(jobs(&mut upkeep, 0), [Job::Leave(Index(5))]);
         upkeep.set_used();
@@ -597,13 +617,7 @@ mod tests {
     fn after_a_scan_of_all_keys_the_others_do_not_exist_until_memory_is_short() {
         let mut upkeep = upkeep();
         claim(&mut upkeep, 5, 0);
-        let item = |number: u64| KeyRecord {
-            key: format!("a/{number}").into_bytes(),
-            value: vec![7; 100],
-            version: 1,
-            modified: Index(1),
-            ..KeyRecord::default()
-        };
+        let item = |number: u64| record(&format!("a/{number}"), &"x".repeat(100), 1);
         upkeep.has_read_all(Index(5), (0..3).map(item).collect());
         assert_eq!(read(&upkeep, b"a/none", 0), Some(None));
         let scanned = upkeep.memory.scan(b"a/1", None, || 0).expect("all is known");
@@ -642,12 +656,9 @@ mod tests {
     fn a_key_with_a_lease_is_not_read_from_memory() {
         let mut upkeep = upkeep();
         claim(&mut upkeep, 5, 0);
-        let lease = Some(LeaseId::granted_at(Index(2)));
-        upkeep.has_read(
-            Index(5),
-            b"a/k".to_vec(),
-            value("v", 1).map(|value| KeyRecord { lease, ..value }),
-        );
+        let mut leased = record("a/k", "v", 1);
+        leased.lease = Some(LeaseId::granted_at(Index(2)));
+        upkeep.has_read(Index(5), b"a/k".to_vec(), Some(leased));
         upkeep.has_read(Index(5), b"a/l".to_vec(), value("v", 1));
         assert_eq!((read(&upkeep, b"a/k", 0), read(&upkeep, b"a/l", 0)), (None, text("v")));
     }

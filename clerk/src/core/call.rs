@@ -11,12 +11,14 @@ use crate::core::RequestId;
 use crate::reason::Reason;
 use crate::request::Request;
 use crate::resume_token::Purpose;
+use crate::timeout::Timeout;
+use crate::transport::micros;
 
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) request: Request,
     pub(super) began_us: u64,
-    pub(super) timeout_us: u64,
+    pub(super) timeout: Timeout,
     /// It may move while the cluster is slow.
     pub(super) deadline_us: u64,
     /// The bytes that a write takes in the window, once it was sent.
@@ -81,12 +83,12 @@ pub(super) enum AttemptKind {
 }
 
 impl Call {
-    pub(super) fn new(request: Request, began_us: u64, timeout_us: u64) -> Call {
+    pub(super) fn new(request: Request, began_us: u64, timeout: Timeout) -> Call {
         Call {
             request,
             began_us,
-            timeout_us,
-            deadline_us: began_us.saturating_add(timeout_us),
+            timeout,
+            deadline_us: began_us.saturating_add(micros(timeout.shortest())),
             sent_len: 0,
             timer_us: None,
             slot: None,

@@ -12,6 +12,7 @@ use wire::{BusyReason, Query, RangePage, Reply, WriteId, WriteOutcome};
 
 use super::script::*;
 use super::*;
+use crate::answer::Cursor;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -125,12 +126,12 @@ impl Walk {
         assert_eq!(walk.script.finished.len(), walk.calls.len());
         for (call, key, kind) in &walk.calls {
             let truth = walk.truth.get(key);
-            match (&walk.script.finished[call], truth) {
-                (Ok(Answer::Written(_)), Some(truth)) => assert!(truth.done, "a false success"),
-                (Ok(Answer::Records { .. }), None) => {
+            match (walk.script.finished[call].as_ref().map(|answer| &answer.reply), truth) {
+                (Ok(Reply::Written(_)), Some(truth)) => assert!(truth.done, "a false success"),
+                (Ok(Reply::Records { .. }), None) => {
                     assert!(matches!(kind, Kind::Get | Kind::GetStale))
                 }
-                (Ok(Answer::Range { .. }), None) => {
+                (Ok(Reply::Range(_)), None) => {
                     assert!(matches!(kind, Kind::Scan | Kind::ScanNext))
                 }
                 (Err(ClerkError::ScanLost { .. }), None) => {
@@ -212,7 +213,7 @@ impl Walk {
 
     fn cursor(&self) -> Option<Cursor> {
         self.script.finished.values().rev().find_map(|outcome| match outcome {
-            Ok(Answer::Range { next: Some(Request::Next(cursor)), .. }) => Some(cursor.clone()),
+            Ok(Answer { next: Some(Request::Next(cursor)), .. }) => Some(cursor.clone()),
             _ => None,
         })
     }
@@ -248,7 +249,10 @@ impl Walk {
             RequestKind::Read(Query::ScanNext { scan }) => scan,
             _ => return no_such_key(self.position),
         };
-        Reply::Range(RangePage { scan: Some(scan), position, ..RangePage::default() })
+        let mut page = RangePage::default();
+        page.scan = Some(scan);
+        page.position = position;
+        Reply::Range(page)
     }
 
     fn answer(&mut self, seen: &Seen, how: Behaviour) -> Reply {

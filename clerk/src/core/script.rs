@@ -2,6 +2,7 @@
 //! `n1:1`, `n2:1`, `n3:1`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use raft::{ClusterId, Index, NodeId};
 use wire::limits::FRAME_BODY_LEN_MAX;
@@ -72,9 +73,13 @@ pub(super) fn written(position: u64) -> Reply {
 
 /// A page of scan 7 with this key.
 pub(super) fn page(key: &str, last: bool) -> Reply {
-    let records = vec![KeyRecord { key: key.into(), ..KeyRecord::default() }];
-    let scan = (!last).then_some(7);
-    Reply::Range(RangePage { scan, position: Index(20), records, ..RangePage::default() })
+    let mut record = KeyRecord::default();
+    record.key = key.into();
+    let mut page = RangePage::default();
+    page.scan = (!last).then_some(7);
+    page.position = Index(20);
+    page.records.push(record);
+    Reply::Range(page)
 }
 
 pub(super) fn no_such_key(position: u64) -> Reply {
@@ -124,13 +129,17 @@ impl Script {
     }
 
     pub(super) fn submit_for(&mut self, request: Request, timeout_us: u64) -> CallNumber {
-        let call = self.core.submit(self.now_us, request, timeout_us);
+        self.submit_with(request, Duration::from_micros(timeout_us).into())
+    }
+
+    pub(super) fn submit_with(&mut self, request: Request, timeout: Timeout) -> CallNumber {
+        let call = self.core.submit(self.now_us, request, timeout);
         self.pump();
         call
     }
 
     pub(super) fn resume(&mut self, request: Request, token: ResumeToken) -> CallNumber {
-        let call = self.core.resume(self.now_us, request, token, 5_000 * MS);
+        let call = self.core.resume(self.now_us, request, token, Duration::from_secs(5).into());
         self.pump();
         call
     }

@@ -8,9 +8,9 @@ use super::latency::Latency;
 use super::refresh::{MEMBERS_REQUEST, SLOW_READ_US};
 use super::servers::ServerId;
 use super::sessions::CallSlot;
-use super::{Action, Answer, CallNumber, Core, Cursor, RequestId};
+use super::{Action, Answer, CallNumber, Core, RequestId};
+use crate::answer::is_result_of;
 use crate::error::ClerkError;
-use crate::lists::Listed;
 use crate::reason::Reason;
 use crate::request::Request;
 use crate::resume_token::{Purpose, ResumeToken};
@@ -48,41 +48,13 @@ impl Core {
         if attempt.kind == AttemptKind::News {
             return self.news_came(number, request, id, reply);
         }
-        let connection = server.link.connection();
-        let next_here = |query| Some(Request::Next(Cursor { connection: connection?, query }));
-        let query = call.request.query();
+        if is_result_of(&call.request, &reply) {
+            let answer = Answer::new(&call.request, reply, server.link.connection());
+            return self.complete(number, id, answer);
+        }
         match (&call.request, reply) {
-            (Request::Read(Query::Get { .. }), Reply::Records { position, age_ms, records }) => {
-                self.sessions.learn(position);
-                self.finish(number, Ok(Answer::Records { position, age_ms, records }));
-            }
-            (_, Reply::Range(page))
-                if let Some(query @ (Query::Range { .. } | Query::ScanNext { .. })) = query =>
-            {
-                self.sessions.learn(page.position);
-                let next = match (page.scan, query) {
-                    (Some(scan), _) => next_here(Query::ScanNext { scan }),
-                    (None, Query::Range { read, stale, .. }) => {
-                        read.after(&page).map(|rest| Request::Read(Query::range(rest, *stale)))
-                    }
-                    (None, _) => None,
-                };
-                self.finish(number, Ok(Answer::Range { page, next }));
-            }
-            (_, Reply::Backup(part)) if let Some(Query::Backup { part: asked }) = query => {
-                let next = next_here(Query::Backup { part: asked + 1 }).filter(|_| !part.last);
-                self.finish(number, Ok(Answer::Backup { part, next }));
-            }
             (Request::Read(_) | Request::Next(_), Reply::ScanLost) => {
                 self.go_on(number, request, id, Reason::ScanLost)
-            }
-            (Request::Read(Query::Events(_)), Reply::Events(page)) => {
-                self.sessions.learn(page.position);
-                self.servers.watched = Some(id);
-                self.finish(number, Ok(Answer::Events(page)));
-            }
-            (Request::Read(Query::LeaseKeys { .. }), Reply::LeaseKeys(keys)) => {
-                self.finish(number, Ok(Answer::LeaseKeys(keys)))
             }
             (read, Reply::PositionGone { oldest, everywhere: true }) if !read.is_write() => {
                 self.finish(number, Err(ClerkError::PositionGone { oldest }));
@@ -91,55 +63,9 @@ impl Core {
                 Request::Read(Query::Events(_) | Query::Range { .. }),
                 Reply::PositionGone { oldest, .. },
             ) => self.go_on(number, request, id, Reason::PositionGone(oldest)),
-            (Request::Read(Query::WaitLock { .. }), Reply::Claim { position, state }) => {
-                self.sessions.learn(position);
-                self.finish(number, Ok(Answer::Claim(state)));
-            }
-            (
-                Request::Read(Query::Locks { .. }),
-                Reply::Locks { position, last, claims, holders, time_ms },
-            ) => {
-                self.sessions.learn(position);
-                self.finish(
-                    number,
-                    Ok(Answer::Locks {
-                        position,
-                        claims: Listed::all(claims, holders, time_ms),
-                        last,
-                    }),
-                );
-            }
-            // Other nodes may have room for another watch.
+            // Other nodes may have capacity for another watch.
             (Request::Read(Query::Events(_) | Query::WaitLock { .. }), Reply::Busy { reason }) => {
                 self.go_on(number, request, id, Reason::Busy(reason))
-            }
-            (
-                Request::Read(Query::Leases { .. }),
-                Reply::Leases { position, last, leases, holders, time_ms },
-            ) => {
-                self.sessions.learn(position);
-                self.finish(
-                    number,
-                    Ok(Answer::Leases {
-                        position,
-                        leases: Listed::all(leases, holders, time_ms),
-                        last,
-                    }),
-                );
-            }
-            (
-                Request::Read(Query::WhoAmI | Query::WhoIs { .. }),
-                Reply::Caller { user, enforced },
-            ) => self.finish(number, Ok(Answer::Caller { user, enforced })),
-            (Request::Read(Query::Users), Reply::Users { position, users }) => {
-                self.sessions.learn(position);
-                self.finish(number, Ok(Answer::Users(users)));
-            }
-            (Request::Status { .. }, Reply::Status(status)) => {
-                self.finish(number, Ok(Answer::Status(status)))
-            }
-            (Request::ChangeMembers(_) | Request::PinLevel { .. }, Reply::Changed { position }) => {
-                self.finish(number, Ok(Answer::Changed { position }))
             }
             (Request::ChangeMembers(_), Reply::PositionGone { oldest, .. }) => {
                 self.sessions.learn(oldest);
@@ -147,10 +73,6 @@ impl Core {
                 if call.waits_for(request) {
                     self.pause(number, 1);
                 }
-            }
-            (Request::TransferLeader { .. }, Reply::Transferred { leader }) => {
-                self.servers.leader = None;
-                self.finish(number, Ok(Answer::Transferred { leader }));
             }
             (_, Reply::Refused { denied: true, .. })
                 if *self.credentials.current() != self.servers.get(id).token =>
@@ -169,27 +91,6 @@ impl Core {
                         self.finish_unknown(number, resume);
                     }
                 }
-            }
-            (Request::Write(_), Reply::Transacted { written, reads })
-                if let WriteOutcome::Decided { branches, deleted, revision, .. } =
-                    written.outcome =>
-            {
-                let position = written.position;
-                self.sessions.learn(position);
-                self.servers.leader.get_or_insert(id);
-                let done = crate::Transacted { position, revision, branches, deleted, reads };
-                self.finish(number, Ok(Answer::Transacted(done)));
-            }
-            (Request::Write(_), Reply::Written(written)) => {
-                self.sessions.learn(written.position);
-                self.servers.leader.get_or_insert(id); // it leads, or forwards to the leader
-                let outcome = match written.outcome {
-                    WriteOutcome::Failed { step: None, error: WriteError::ValueTooLong } => {
-                        Err(ClerkError::Rejected { reason: RejectedReason::ValueTooLong })
-                    }
-                    _ => Ok(Answer::Written(written)),
-                };
-                self.finish(number, outcome);
             }
             (_, Reply::NotLeader { leader, client_addr }) => {
                 let hint = self.servers.resolve(leader, &client_addr).filter(|hint| *hint != id);
@@ -261,6 +162,33 @@ impl Core {
                 );
             }
         }
+    }
+
+    /// Finishes a request with the result from server `id`, and notes what it says of the cluster.
+    fn complete(&mut self, number: CallNumber, id: ServerId, answer: Answer) {
+        match &answer.reply {
+            Reply::Written(written) | Reply::Transacted { written, .. } => {
+                self.sessions.learn(written.position);
+                self.servers.leader.get_or_insert(id); // it leads, or forwards to the leader
+                if written.outcome == WriteOutcome::from(WriteError::ValueTooLong) {
+                    let reason = RejectedReason::ValueTooLong;
+                    return self.finish(number, Err(ClerkError::Rejected { reason }));
+                }
+            }
+            Reply::Records { position, .. }
+            | Reply::Claim { position, .. }
+            | Reply::Locks { position, .. }
+            | Reply::Leases { position, .. }
+            | Reply::Users { position, .. } => self.sessions.learn(*position),
+            Reply::Range(page) => self.sessions.learn(page.position),
+            Reply::Events(page) => {
+                self.sessions.learn(page.position);
+                self.servers.watched = Some(id);
+            }
+            Reply::Transferred { .. } => self.servers.leader = None,
+            _ => {}
+        }
+        self.finish(number, Ok(answer));
     }
 
     /// All servers were tried in this sweep.

@@ -1,6 +1,7 @@
 /// When to try another server, in microseconds. The first two are minimums: they rise to twice the
 /// longest recent latency of a server, up to 10 seconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Timeouts {
     /// For a connection, and again for its greeting.
     pub connect_us: u64,

@@ -23,11 +23,19 @@ pub type LeaseGuard = Guard<LeaseId>;
 /// One tenure of a lock. A transaction can [require](crate::Transaction::require) it, also in
 /// another process.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub struct Fence {
     /// The name of the lock.
     pub name: Vec<u8>,
     /// Later holders have higher tokens.
     pub token: Index,
+}
+
+impl Fence {
+    /// Creates the fence for a lock's name and token, for example from another process.
+    pub fn new(name: impl AsRef<[u8]>, token: Index) -> Fence {
+        Fence { name: name.as_ref().to_vec(), token }
+    }
 }
 
 /// A lock or lease that is renewed after each third of its TTL. It is lost if no renewal
@@ -108,7 +116,7 @@ impl AsyncClerk {
 
     /// See [`Clerk::lease`].
     pub async fn lease(&self, ttl: Duration) -> Result<LeaseGuard, ClerkError> {
-        self.acquire(KeepAlive::lease(ttl), self.timeout, LeaseId::granted_at).await
+        self.acquire(KeepAlive::lease(ttl), self.timeout.shortest(), LeaseId::granted_at).await
     }
 
     async fn acquire<T>(

@@ -5,12 +5,12 @@ use std::time::Duration;
 use raft::Index;
 use wire::{
     At, EventsPage, EventsRead, HistoryOp, KeyEvent, KeyRecord, LeaseId, LeaseKeys, LeaseOp, Op,
-    Query, RangePage, RangeRead, Txn,
+    RangePage, RangeRead, Txn,
 };
 
 use super::blocking::block_on;
 use super::{AsyncClerk, Clerk, operations};
-use crate::{Answer, ClerkError, Request, Transacted};
+use crate::{ClerkError, Transacted, requests};
 
 operations! {
     /// Reads `key` as it was at a position (an [`Index`]) or some time ago (a `Duration`). `None`:
@@ -36,7 +36,7 @@ operations! {
     /// Reads the first page of a range, some 256 KiB. It may be empty although more keys follow:
     /// continue with [`RangeRead::after`].
     async fn range_page(&self, read: RangeRead) -> RangePage {
-        Ok(self.call(Request::Read(Query::range(read, false))).await?.page().0)
+        Ok(self.call(requests::range(read, false)).await?.page)
     }
 
     /// Reads or awaits a page of changes with their records. Continue with [`EventsRead::after`].
@@ -44,19 +44,19 @@ operations! {
     /// Fails with [`ClerkError::PositionGone`] if some of them are no longer kept.
     async fn events(&self, read: EventsRead) -> EventsPage {
         let wait = Duration::from_millis(read.wait_ms.unwrap_or(0).into());
-        let timeout = self.timeout.saturating_add(wait);
-        match self.submit(Request::Read(Query::Events(read)), timeout).await? {
-            Answer::Events(page) => Ok(page),
-            _ => unreachable!("the core answers what was asked"),
-        }
+        let timeout = self.timeout.plus_wait(wait);
+        self.start(requests::events(read).into(), None, timeout).await?.decode()
     }
 
     /// All changes of `key` that are kept, the oldest first. They are [brief](EventsRead::brief),
     /// so an append has only the added bytes. [`events`](Self::events) can return whole records.
     async fn history(&self, key: impl AsRef<[u8]>) -> Vec<KeyEvent> {
         let RangeRead { from, to, .. } = RangeRead::key(key);
-        let first =
-            EventsRead { from, to, previous_values: true, brief: true, ..EventsRead::default() };
+        let mut first = EventsRead::default();
+        first.from = from;
+        first.to = to;
+        first.previous_values = true;
+        first.brief = true;
         let mut read = first.clone();
         let mut events = Vec::new();
         let mut end = None;
@@ -84,7 +84,7 @@ operations! {
     ///
     /// If a chosen step is impossible, it fails with the error of that step, and changes nothing.
     async fn txn(&self, txn: &Txn<'_>) -> Transacted {
-        self.call_write(|| Request::Write(txn.into())).await?.transacted()
+        self.call_write(|| requests::txn(txn)).await
     }
 
     /// Drops the history before `position`. Only an admin of all keys may do that.
@@ -104,9 +104,6 @@ operations! {
 
     /// A lease, and a page of its keys from `from` on. Without `from` there are no keys.
     async fn lease_keys(&self, lease: LeaseId, from: Option<Vec<u8>>) -> LeaseKeys {
-        match self.call(Request::Read(Query::LeaseKeys { lease, from })).await? {
-            Answer::LeaseKeys(keys) => Ok(keys),
-            _ => unreachable!("the core answers what was asked"),
-        }
+        self.call(requests::lease_keys(lease, from)).await
     }
 }

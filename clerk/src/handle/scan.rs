@@ -8,11 +8,12 @@ use std::task::{Context, Poll, ready};
 use raft::Index;
 use wire::{KeyRecord, RangePage};
 
+use crate::answer::Page;
 use crate::error::ClerkError;
 use crate::handle::blocking::block_on;
 use crate::handle::worker::Pending;
 use crate::handle::{AsyncClerk, Clerk};
-use crate::request::{Range, Request};
+use crate::request::{Range, TypedRequest};
 
 /// Iterates over keys and values in byte order, all as of one point in time.
 ///
@@ -57,8 +58,8 @@ impl Clerk {
 impl AsyncClerk {
     /// See [`Clerk::scan`].
     pub async fn scan(&self, range: Range) -> Result<AsyncScan, ClerkError> {
-        let (RangePage { position, age_ms, records, .. }, next) =
-            self.call(Request::from(range)).await?.page();
+        let Page { page, next } = self.call(range.into()).await?;
+        let RangePage { position, age_ms, records, .. } = page;
         Ok(AsyncScan {
             clerk: self.clone(),
             position,
@@ -68,8 +69,8 @@ impl AsyncClerk {
         })
     }
 
-    fn prefetch(&self, next: Option<Request>) -> Option<Pending> {
-        next.map(|request| self.call(request))
+    fn prefetch(&self, next: Option<TypedRequest<Page>>) -> Option<Pending> {
+        next.map(|request| self.start(request.into(), None, self.timeout))
     }
 }
 
@@ -118,7 +119,7 @@ impl AsyncScan {
         while let Some(next) = self.next.as_mut().filter(|_| self.items.is_empty()) {
             let answer = ready!(Pin::new(next).poll(context));
             self.next = None;
-            let (page, next) = answer?.page();
+            let Page { page, next } = answer?.decode()?;
             (self.items, self.next) = (page.records.into(), self.clerk.prefetch(next));
         }
         Poll::Ready(self.items.pop_front().map(Ok))

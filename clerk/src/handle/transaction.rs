@@ -144,7 +144,7 @@ impl AsyncClerk {
         &self,
         mut run: impl FnMut(AsyncTransaction) -> F,
     ) -> Result<T, E> {
-        let mut retries = Retries::new(self.timeout);
+        let mut retries = Retries::new(self.timeout.shortest());
         loop {
             let shared = Arc::<Mutex<Draft>>::default();
             let result =
@@ -219,7 +219,7 @@ impl Clerk {
         &self,
         run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
-        run_until_done(&mut self.clone(), self.0.timeout, run)
+        run_until_done(&mut self.clone(), self.0.timeout.shortest(), run)
     }
 }
 

@@ -6,22 +6,24 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use raft::Index;
-use wire::{Change, KeyRecord, RangePage};
+use wire::{Change, EventsPage, KeyRecord, RangePage, Reply};
 
+use crate::answer::Answer;
 use crate::backoff::Backoff;
-use crate::core::Answer;
 use crate::error::ClerkError;
 use crate::handle::blocking::{block_on, block_within};
 use crate::handle::worker::Pending;
 use crate::handle::{AsyncClerk, Clerk};
 use crate::partial::PartialPosition;
 use crate::request::{Range, Request};
+use crate::timeout::Timeout;
 
 /// A node replies after this time, even if nothing has changed. A lost node is noticed by then.
 const IDLE_MS: u32 = 5_000;
 
 /// The keys to watch, and the position to start from.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
 pub struct WatchOptions {
     /// The keys. With `keys_only` there are no values. `limit` has no effect.
     pub range: Range,
@@ -38,12 +40,31 @@ impl WatchOptions {
     pub fn prefix(prefix: impl AsRef<[u8]>) -> WatchOptions {
         WatchOptions { range: Range::prefix(prefix), since: None, with_state: true }
     }
+
+    /// Watches the changes of a range from now on, without reading its keys first.
+    pub fn new(range: Range) -> WatchOptions {
+        WatchOptions { range, since: None, with_state: false }
+    }
+
+    /// Sets the position after which changes are reported.
+    #[must_use]
+    pub fn with_since(self, since: impl Into<Option<Index>>) -> Self {
+        Self { since: since.into(), ..self }
+    }
+
+    /// Sets whether the watch reads the current keys when it has no position to continue from.
+    #[must_use]
+    pub fn with_state(self, with_state: bool) -> Self {
+        Self { with_state, ..self }
+    }
 }
 
 /// An update of the watched keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub enum Update {
     /// The keys as they are at one position, in pages. The changes after that position follow.
+    #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     State {
         /// The position of the keys, which all pages share.
         position: Index,
@@ -56,6 +77,7 @@ pub enum Update {
     },
     /// All changes after the last update, up to this position. If a watch from now on begins
     /// without the state, its first update has no changes, only the position.
+    #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Changes {
         /// There are no others up to here.
         position: Index,
@@ -97,8 +119,8 @@ impl WatchState {
     }
 
     /// The timeout for its calls, which may wait at the node, if that of other calls is `usual`.
-    pub fn timeout(usual: Duration) -> Duration {
-        usual.saturating_add(Duration::from_millis(IDLE_MS.into()))
+    pub fn timeout(usual: Timeout) -> Timeout {
+        usual.plus_wait(Duration::from_millis(IDLE_MS.into()))
     }
 
     /// The next call. Pass its answer to `take`.
@@ -121,7 +143,8 @@ impl WatchState {
         answer: Result<Answer, ClerkError>,
     ) -> Result<Option<Update>, ClerkError> {
         match answer {
-            Ok(Answer::Range { page: RangePage { records: items, position, .. }, next }) => {
+            Ok(Answer { reply: Reply::Range(page), next }) => {
+                let RangePage { records: items, position, .. } = page;
                 let first = self.next_page.is_none();
                 let last = next.is_none();
                 self.next_page = next;
@@ -131,14 +154,14 @@ impl WatchState {
                     false => Update::Changes { position, changes: Vec::new() },
                 }))
             }
-            Ok(Answer::Events(page)) => {
+            Ok(answer) => {
+                let page: EventsPage = answer.decode()?;
                 let position = page.position;
                 let changes: Vec<_> =
                     self.partial.complete(page).into_iter().map(Change::from).collect();
                 self.position = Some(position);
                 Ok((!changes.is_empty()).then_some(Update::Changes { position, changes }))
             }
-            Ok(_) => unreachable!("the core answers what was asked"),
             Err(ClerkError::ScanLost { .. } | ClerkError::PositionGone { .. })
                 if self.options.with_state =>
             {
@@ -250,7 +273,7 @@ impl AsyncWatch {
                 self.pause = None;
             }
             let call = self.call.get_or_insert_with(|| {
-                self.clerk.submit(self.follow.ask(), WatchState::timeout(self.clerk.timeout))
+                self.clerk.start(self.follow.ask(), None, WatchState::timeout(self.clerk.timeout))
             });
             let taken = self.follow.take(ready!(Pin::new(call).poll(context)));
             self.call = None;

@@ -25,6 +25,7 @@ use crate::keep_alive::{KeepAlive, SLEEP_MAX, Step, since_boot};
 use crate::options::Options;
 use crate::request::Request;
 use crate::resume_token::ResumeToken;
+use crate::timeout::Timeout;
 
 /// How long the last clone of a clerk waits for the release of dropped guards.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
@@ -61,7 +62,7 @@ pub(crate) enum Order {
     Call {
         request: Request,
         resumed: Option<ResumeToken>,
-        timeout: Duration,
+        timeout: Timeout,
         reply: Reply<Answer>,
     },
     Sleep(Duration, Reply<()>),
@@ -231,7 +232,7 @@ impl EventLoop {
                 Caller::User(reply) => drop(reply.send(outcome)),
                 Caller::Guard(id) => self.advance(id, Some(outcome)),
                 Caller::Release(reply) => drop(
-                    reply.send(outcome.and_then(|answer| effective(answer.written())).map(drop)),
+                    reply.send(outcome.and_then(|answer| effective(answer.decode()?)).map(drop)),
                 ),
             }
         }

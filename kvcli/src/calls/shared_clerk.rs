@@ -6,7 +6,7 @@ use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
 use std::time::Duration;
 
-use clerk::{Driver, Options};
+use clerk::internal::Driver;
 
 use crate::command_line::settings::Settings;
 use crate::command_line::tls_files::TlsFiles;
@@ -49,10 +49,7 @@ impl SharedClerk {
         let kept = match self.0.take().filter(fits) {
             Some(kept) => kept,
             None => {
-                let mut options = Options { timeout, ..tls.options()? };
-                if timeout_given {
-                    options.default_timeout_max = Duration::ZERO;
-                }
+                let options = tls.options()?.with_timeout(settings.request_timeout());
                 let clerk = Driver::new(endpoints.iter().cloned(), options).map_err(plainly)?;
                 StoredClerk {
                     clerk,

@@ -221,7 +221,7 @@ mod tests {
         }
         let token = clerk::ResumeToken {
             origin: None,
-            purpose: clerk::Purpose::Write,
+            purpose: clerk::internal::Purpose::Write,
             cluster_id: raft::ClusterId(1),
             session: wire::SessionId(2),
             birth_index: raft::Index(3),

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use clerk::{DEFAULT_TIMEOUT, Namespace, Purpose, ResumeToken, parse_endpoints};
+use clerk::internal::{Purpose, adaptive_if_default};
+use clerk::{Namespace, ResumeToken, Timeout, parse_endpoints};
 use cli::words::quote;
 
 use crate::calls::shared_clerk::{ClerkGuard, SharedClerk};
@@ -72,7 +73,7 @@ impl Settings {
         let default_timeout = if matches!(command, Command::Wait { .. }) {
             DEFAULT_WAIT_TIMEOUT
         } else {
-            DEFAULT_TIMEOUT
+            Timeout::Adaptive.shortest()
         };
         let mode = match output {
             Some(given) => {
@@ -120,6 +121,15 @@ impl Settings {
             resume: global.resume,
             shared_clerk: SharedClerk::default(),
         })
+    }
+
+    /// Returns the timeout of each request, which is exact if the user has set it.
+    pub(crate) fn request_timeout(&self) -> Timeout {
+        if self.timeout_given {
+            Timeout::Exact(self.timeout)
+        } else {
+            adaptive_if_default(self.timeout)
+        }
     }
 }
 

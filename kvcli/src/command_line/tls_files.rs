@@ -160,12 +160,10 @@ impl TlsFiles {
     pub(crate) fn options(&self) -> Result<Options, Failure> {
         // The clerk may read this file again for a new token, but a pipe can be read only once.
         let token_file = self.token.clone().filter(|path| path.is_file());
-        Ok(Options {
-            tls: self.tls()?,
-            token: self.token.as_deref().map(read_token).transpose()?,
-            token_file,
-            ..Options::default()
-        })
+        Ok(Options::default()
+            .with_tls(self.tls()?)
+            .with_token(self.token.as_deref().map(read_token).transpose()?)
+            .with_token_file(token_file))
     }
 
     /// Returns the name of the option with which `path` was given, for error messages.

@@ -11,11 +11,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::Context as _;
 use backup::{Summary, Writer};
 use clap::{Args, Subcommand};
-use clerk::{Answer, Driver, Query, Request};
+use clerk::internal::{Answer, BackupPage, Driver, requests};
 use cli::Progress;
 use serde::Serialize;
 use tempfile::NamedTempFile;
-use wire::BackupPart;
 
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
@@ -152,7 +151,7 @@ fn fetch(
     mut out: impl FnMut(&[u8], &Interrupts) -> Result<(), Failure>,
 ) -> Result<Summary, Failure> {
     let mut clerk = clerk(settings)?;
-    let first = calls::run(&mut clerk, Request::Read(Query::Backup { part: 0 }), settings)?;
+    let first = calls::run(&mut clerk, requests::backup(), settings)?;
     let interrupts = Interrupts::catch()?;
     let mut progress = Progress::begin();
     let mut done = 0;
@@ -171,7 +170,7 @@ fn fetch(
 /// `out`. `out` also gets the expected length of the file.
 fn encode(
     clerk: &mut Driver,
-    first: Answer,
+    first: BackupPage,
     settings: &Settings,
     interrupts: &Interrupts,
     mut out: impl FnMut(&[u8], u64) -> Result<(), Failure>,
@@ -181,7 +180,7 @@ fn encode(
             anyhow::Error::new(error).context("cannot use the backup that the node sends"),
         )
     };
-    let (mut part, mut next) = part_of(first);
+    let BackupPage { mut part, mut next } = first;
     let now_ms =
         u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(TIME_MS_MAX);
     let cluster_id = clerk.cluster_id().expect("a server has answered");
@@ -192,29 +191,21 @@ fn encode(
         let Some(request) = next else { break };
         out(&bytes, part.total_len)?;
         bytes.clear();
-        let call = clerk.submit(request, settings.timeout);
-        (part, next) = loop {
+        let call = clerk.submit(request.into(), settings.request_timeout());
+        BackupPage { part, next } = loop {
             let finished = clerk.turn(settings.timeout).map_err(plainly)?;
             if interrupts.came() {
                 clerk.give_up(call);
                 return Err(Failure::Stopped(interrupts.last()));
             }
             if let Some((_, answer)) = finished.into_iter().find(|(number, _)| *number == call) {
-                break part_of(answer.map_err(plainly)?);
+                break answer.and_then(Answer::decode).map_err(plainly)?;
             }
         };
     }
     let summary = writer.finish(&mut bytes).map_err(unusable)?;
     out(&bytes, part.total_len)?;
     Ok(summary)
-}
-
-/// Returns the backup part in a reply, and the request for the next part.
-fn part_of(answer: Answer) -> (BackupPart, Option<Request>) {
-    match answer {
-        Answer::Backup { part, next } => (part, next),
-        _ => unreachable!("the core answers what was asked"),
-    }
 }
 
 /// Creates a temporary file in the directory of `path`, which only this user can read.

@@ -14,11 +14,8 @@ mod meter; // the statistics
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::time::Duration;
 
-use clerk::core::Core;
-use clerk::error::{ClerkError, local};
-use clerk::namespace::Namespace;
-use clerk::transport::{Finished, Transport};
-use clerk::{Options, new_core};
+use clerk::internal::{Core, Finished, Transport, local, new_core};
+use clerk::{ClerkError, Namespace, Options};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 pub(crate) use self::args::{BenchArgs, BenchOp};

@@ -4,8 +4,8 @@
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use clerk::overview::{Problem, Row};
-use clerk::{Driver, Overview, Reason, Verdict};
+use clerk::Reason;
+use clerk::internal::{Driver, Overview, Problem, Row, Verdict};
 use serde::Serialize;
 use wire::client::health::{NO_LEADER, OTHER_CLUSTER, Rule, SHARED_SETTINGS};
 use wire::client::status::NodeSetup;

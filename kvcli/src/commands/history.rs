@@ -9,7 +9,8 @@ pub(crate) mod revert; // `kvcli revert`
 use std::io::{self, Write as _};
 use std::time::Duration;
 
-use clerk::{Answer, At, ClerkError, Index, Query, RangeRead, Request};
+use clerk::internal::requests;
+use clerk::{At, ClerkError, Index, RangeRead};
 use wire::{HistoryOp, HistoryStatus, Op, RejectedReason, WriteError, WriteOutcome, Written};
 
 use self::reads::Records;
@@ -93,10 +94,7 @@ pub(crate) fn limits(
 /// unknown outcome the user is told to run `command` again.
 fn change(op: HistoryOp, command: &str, settings: &Settings) -> Result<Written, Failure> {
     let again = |_: &_| command_line(settings, command);
-    match calls::run_write(&mut *clerk(settings)?, Op::History(op).into(), settings, again)? {
-        Answer::Written(written) => Ok(written),
-        _ => unreachable!("the core answers what was asked"),
-    }
+    calls::run_write(&mut *clerk(settings)?, Op::History(op).into(), settings, again)
 }
 
 fn status(settings: &Settings) -> Result<HistoryStatus, Failure> {
@@ -137,7 +135,7 @@ fn fits(keys: RangeRead, settings: &Settings) -> Result<bool, Failure> {
 pub(crate) fn can_undo(prefix: &[u8], position: Index, settings: &Settings) -> Option<bool> {
     let keys = RangeRead::prefix(settings.namespace.key(prefix)).at(position.prev());
     let read = RangeRead { limit: Some(0), ..keys };
-    match clerk(settings).ok()?.call(Request::Read(Query::range(read, false))) {
+    match clerk(settings).ok()?.call(requests::range(read, false)) {
         Ok(_) => Some(true),
         Err(ClerkError::PositionGone { .. }) => Some(false),
         Err(_) => None,

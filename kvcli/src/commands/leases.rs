@@ -4,7 +4,8 @@
 use std::io::Write;
 use std::time::Duration;
 
-use clerk::{Answer, ClerkError, KeepAlive, Query, Request, since_boot};
+use clerk::ClerkError;
+use clerk::internal::{KeepAlive, ListPage, requests, since_boot};
 use serde::Serialize;
 use wire::{LeaseId, LeaseOp, LeaseStatus, Op, WriteError};
 
@@ -70,14 +71,8 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
     }
     let mut clerk = clerk(settings)?;
     let asked = since_boot();
-    let Answer::Leases { leases, .. } = calls::run(
-        &mut clerk,
-        Request::Read(Query::Leases { after: lease.0.get() - 1 }),
-        settings,
-    )?
-    else {
-        unreachable!("a request for leases is answered by leases")
-    };
+    let ListPage { items: leases, .. } =
+        calls::run(&mut clerk, requests::leases(lease.0.get() - 1), settings)?;
     let status =
         leases.first().filter(|status| status.lease == lease).ok_or_else(|| not_found(lease))?;
     let mut kept = KeepAlive::existing(status, asked, every);
@@ -130,11 +125,7 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
 fn keys(lease: LeaseId, settings: &Settings) -> Result<(), Failure> {
     let mut from = Some(Vec::new());
     while from.is_some() {
-        let Answer::LeaseKeys(page) =
-            ask(Request::Read(Query::LeaseKeys { lease, from }), settings)?
-        else {
-            unreachable!("the core answers what was asked")
-        };
+        let page = ask(requests::lease_keys(lease, from), settings)?;
         page.status.ok_or_else(|| not_found(lease))?;
         say(|out| {
             page.keys.iter().try_for_each(|key| match settings.mode {

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use clerk::{Answer, Overview, Request};
+use clerk::internal::{Overview, requests};
 use serde::Serialize;
 
 use crate::calls;
@@ -25,10 +25,7 @@ pub(crate) fn run(command: &ClusterCommand, settings: &Settings) -> Result<(), F
     let mut clerk = clerk(settings)?;
     if let ClusterCommand::PinLevel { level } = command {
         let level = if let Pin::At(level) = level { Some(*level) } else { None };
-        match calls::run(&mut clerk, Request::PinLevel { level }, settings)? {
-            Answer::Changed { .. } => {}
-            _ => unreachable!("the core answers what was asked"),
-        }
+        calls::run(&mut clerk, requests::pin_level(level), settings)?;
     }
     let overview = clerk.overview().map_err(plainly)?;
     let found = level_of(&overview).ok_or_else(|| calls::unreachable(settings, &overview))?;

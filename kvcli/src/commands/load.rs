@@ -12,9 +12,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 
 use anyhow::Context;
-use clerk::{Answer, CallNumber, ClerkError, Driver, Index, Request, ResumeToken};
+use clerk::internal::{Answer, CallNumber, Driver, Request};
+use clerk::{ClerkError, Index, ResumeToken};
 use cli::Progress;
 use nix::sys::signal::Signal;
+use wire::Written;
 use wire::limits::SESSION_WINDOW;
 
 pub(crate) use self::args::LoadArgs;
@@ -247,9 +249,13 @@ impl Load<'_> {
         let request = Request::from(pair.put(&self.settings.namespace.key(&pair.key)));
         let digest = ResumeToken::digest_of(&request).unwrap_or_default();
         let call = match &mut self.fence {
-            None => self.clerk.submit(request, self.settings.timeout),
+            None => self.clerk.submit(request, self.settings.request_timeout()),
             Some(fence) if fence.token.is_of(&request) => {
-                let call = self.clerk.submit_resumed(fence.token, request, self.settings.timeout);
+                let call = self.clerk.submit_resumed(
+                    fence.token,
+                    request,
+                    self.settings.request_timeout(),
+                );
                 fence.first = first.map(|pair| (call, pair));
                 call
             }
@@ -365,8 +371,8 @@ impl LineOutcomes {
     fn settle(&mut self, call: CallNumber, outcome: Result<Answer, ClerkError>) {
         let Some(sent) = self.in_flight.remove(&call) else { return };
         self.busy.remove(&sent.key);
-        match outcome {
-            Ok(Answer::Written(written)) => {
+        match outcome.and_then(Answer::decode::<Written>) {
+            Ok(written) => {
                 self.acknowledged += 1;
                 self.position = self.position.max(Some(written.position.0));
                 let (first, prefix) =
@@ -374,7 +380,6 @@ impl LineOutcomes {
                 *first = written.position.min(*first);
                 prefix.truncate(prefix.iter().zip(&sent.key).take_while(|(a, b)| a == b).count());
             }
-            Ok(_) => unreachable!("a write is answered by what it did"),
             Err(error) => drop(self.failed.insert(sent.number, (sent, error))),
         }
     }

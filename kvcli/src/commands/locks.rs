@@ -5,7 +5,8 @@ use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
 
-use clerk::{ClerkError, Driver, KeepAlive, LockClaim};
+use clerk::internal::{Driver, KeepAlive};
+use clerk::{ClerkError, LockClaim};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use serde::Serialize;

@@ -2,13 +2,12 @@
 
 use std::io::Write;
 
-use clerk::overview::Row;
-use clerk::{Answer, MemberChange, MemberRole, Overview, Request, Verdict};
+use clerk::internal::{Overview, Row, Verdict, requests};
 use cli::Service;
 use cli::words::quote;
 use serde::Serialize;
-use wire::NodeStatus;
 use wire::address::Address;
+use wire::{MemberChange, MemberRole, NodeStatus};
 
 use crate::calls;
 use crate::command_line::settings::{Settings, clerk};
@@ -60,10 +59,7 @@ pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Fai
         MemberChange::Promote { .. } | MemberChange::Remove { .. } => None,
     };
     let mut clerk = clerk(settings)?;
-    let position = match calls::run(&mut clerk, Request::ChangeMembers(change), settings)? {
-        Answer::Changed { position } => position.0,
-        _ => unreachable!("the core answers what was asked"),
-    };
+    let position = calls::run(&mut clerk, requests::change_members(change), settings)?.0;
     let start = match new {
         Some((name, peer_addr)) => Some(start_line(
             &clerk.overview().map_err(plainly)?,
@@ -88,10 +84,7 @@ pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Fai
 
 pub(crate) fn transfer(to: Option<String>, settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
-    let leader = match calls::run(&mut clerk, Request::TransferLeader { to }, settings)? {
-        Answer::Transferred { leader } => leader,
-        _ => unreachable!("the core answers what was asked"),
-    };
+    let leader = calls::run(&mut clerk, requests::transfer_leader(to), settings)?;
     let overview = clerk.overview().map_err(plainly)?;
     let leader = overview.name_of(leader);
     if overview.rows.iter().any(|row| row.name() == leader && output::avoids_leading(row)) {

@@ -3,16 +3,18 @@
 use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
 
-use clerk::{OwnedOp, Query, RangeRead, WriteOutcome};
+use clerk::internal::requests;
+use clerk::{RangeRead, Transacted};
 use cli::words::quote;
 use serde::Serialize;
+use wire::OwnedOp;
 
 use crate::calls;
 use crate::command_line::settings::Settings;
 use crate::command_line::{DeleteArgs, Mode};
 use crate::commands::history;
 use crate::commands::scans::{self, Streamed};
-use crate::failure::Failure;
+use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
 use crate::output::{document, key_count, say, warn};
 
@@ -32,8 +34,8 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
     let named = option(prefix.as_bytes(), args.all, "delete")?;
     let ((keys, position), done) = if args.dry_run {
         let keys = RangeRead::prefix(settings.namespace.key(prefix.as_bytes()));
-        let query = Query::scan(RangeRead { keys_only: true, ..keys }, false);
-        let Streamed { count, position } = scans::stream(query, settings, |_, _| Ok(()))?;
+        let request = requests::scan(RangeRead { keys_only: true, ..keys }, false);
+        let Streamed { count, position } = scans::stream(request, settings, |_, _| Ok(()))?;
         history::before_delete(prefix.as_bytes(), settings)?;
         ((count, position), "would be deleted")
     } else {
@@ -44,9 +46,7 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
         let stored = settings.namespace.key(prefix.as_bytes());
         let written =
             calls::settle(settings, OwnedOp::delete_prefix(&stored), "delete", &arguments)?;
-        let WriteOutcome::Decided { deleted, .. } = written.outcome else {
-            unreachable!("the core answers what was asked")
-        };
+        let deleted = Transacted::try_from(written).map_err(plainly)?.deleted;
         ((deleted.into(), written.position), "deleted")
     };
     if keys == 0 {

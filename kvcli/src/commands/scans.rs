@@ -6,7 +6,9 @@ mod pages; // fetches the pages
 use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStringExt;
 
-use clerk::{Answer, At, ClerkError, KeyRecord, Query, Range, RangeRead, Request};
+use clerk::internal::{Page, TypedRequest, requests};
+use clerk::{At, ClerkError, KeyRecord, Range, RangeRead};
+use wire::Query;
 
 use self::pages::Scan;
 use crate::calls;
@@ -29,8 +31,9 @@ pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {
         ..settings.namespace.range(range(args.range)).into()
     };
     let view = args.at.is_none() && read.can_use_view();
-    let query = Query::Range { stale: args.stale, view, read };
-    let Streamed { position, count } = stream(query, settings, |out, page| {
+    let request =
+        if view { requests::scan(read, args.stale) } else { requests::range(read, args.stale) };
+    let Streamed { position, count } = stream(request, settings, |out, page| {
         if view { items.write(out, page) } else { items.write_records(out, page) }
     })?;
     say(|out| match settings.mode {
@@ -48,18 +51,19 @@ pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(
     let mut items = Items::new(settings.mode, false);
     let is_plain = matches!(settings.mode, Mode::Plain | Mode::Raw);
     let read = RangeRead::prefix(settings.namespace.prefix()).at(at.unwrap_or_default());
+    let request =
+        if at.is_none() { requests::scan(read, stale) } else { requests::range(read, stale) };
     let omits_leases = is_plain || at.is_some();
     let mut leased = 0;
-    let dumped =
-        stream(Query::Range { stale, view: at.is_none(), read }, settings, |out, page| {
-            leased += page.iter().filter(|item| omits_leases && item.lease.is_some()).count();
-            match is_plain {
-                true => {
-                    page.iter().try_for_each(|item| lines::write(out, &item.key, &item.value, None))
-                }
-                false => items.write(out, page),
+    let dumped = stream(request, settings, |out, page| {
+        leased += page.iter().filter(|item| omits_leases && item.lease.is_some()).count();
+        match is_plain {
+            true => {
+                page.iter().try_for_each(|item| lines::write(out, &item.key, &item.value, None))
             }
-        })?;
+            false => items.write(out, page),
+        }
+    })?;
     if leased > 0 {
         let advice = if at.is_none() { ". To load them with it: kvcli dump -o jsonl" } else { "" };
         output::warn(
@@ -82,7 +86,7 @@ pub(crate) fn range(args: RangeArgs) -> Range {
         (one, other) => one.or(other),
     };
     let from = from.max(bytes(args.from).unwrap_or_default());
-    Range { from, to, keys_only: args.keys_only, ..Range::default() }
+    Range::new(from, to).with_keys_only(args.keys_only)
 }
 
 /// The result of a complete scan.
@@ -97,16 +101,15 @@ pub(crate) struct Streamed {
 ///
 /// If the scan fails midway, the error says how many keys were printed.
 pub(crate) fn stream(
-    query: Query,
+    request: TypedRequest<Page>,
     settings: &Settings,
     write: impl FnMut(&mut Vec<u8>, &[KeyRecord]) -> io::Result<()>,
 ) -> Result<Streamed, Failure> {
-    let tells_age = matches!(query, Query::Range { stale: true, view: true, .. });
+    let tells_age =
+        matches!(request.untyped().query(), Some(Query::Range { stale: true, view: true, .. }));
     let mut clerk = clerk(settings)?;
-    let first = calls::run(&mut clerk, Request::Read(query), settings);
-    let Answer::Range { page, next } = first.map_err(reads::explain)? else {
-        unreachable!("the core answers what was asked")
-    };
+    let first = calls::run(&mut clerk, request, settings);
+    let Page { page, next } = first.map_err(reads::explain)?;
     let position = page.position;
     if tells_age {
         output::age(&mut io::stderr(), settings.mode, position, page.age_ms)?;

@@ -8,11 +8,11 @@ use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::Path;
 
 use anyhow::Context as _;
-use clerk::{ClerkError, Namespace, WriteOutcome};
+use clerk::{ClerkError, Namespace};
 use cli::words;
 use raft::Index;
 use serde::Deserialize;
-use wire::{Condition, LeaseId, NewLease, TxnBuilder, Write, WriteError};
+use wire::{Condition, LeaseId, NewLease, TxnBuilder, Write, WriteError, WriteOutcome};
 
 use crate::calls::settle;
 use crate::command_line::settings::Settings;

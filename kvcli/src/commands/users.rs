@@ -8,14 +8,15 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand, ValueEnum};
-use clerk::{AccessToken, Answer, ClerkError, Query, Request, WriteOutcome};
+use clerk::internal::{Identity, requests};
+use clerk::{AccessToken, ClerkError};
 use cli::text_or_base64;
 use cli::words::quote;
 use data_encoding::HEXLOWER;
 use serde::Serialize;
 use tempfile::NamedTempFile;
 use wire::limits::NAME_LEN_MAX;
-use wire::{Grant, Op, Role, User, UserError, UserOp};
+use wire::{Grant, Op, Role, User, UserError, UserOp, WriteOutcome};
 
 use crate::calls;
 use crate::command_line::Mode;
@@ -154,8 +155,7 @@ fn grant(args: &RoleArgs, settings: &Settings) -> Result<(), Failure> {
     change(UserOp::Grant { name: &args.name, role, prefix }, "grant", settings)?;
     prefixes::warn_of_wildcard(prefix, settings);
     if !(role == Role::Admin && args.all)
-        && let Ok(Answer::Caller { enforced: false, .. }) =
-            clerk(settings)?.call(Request::Read(Query::WhoAmI))
+        && let Ok(Identity { enforced: false, .. }) = clerk(settings)?.call(requests::who_am_i())
     {
         warn(
             settings.mode,
@@ -254,12 +254,12 @@ fn remove_with_leases(name: &str, settings: &Settings) -> Result<(), Failure> {
 
 fn whoami(settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
-    match calls::run(&mut clerk, Request::Read(Query::WhoAmI), settings)? {
-        Answer::Caller { user: Some(user), .. } if settings.mode == Mode::Json => {
+    match calls::run(&mut clerk, requests::who_am_i(), settings)? {
+        Identity { user: Some(user), .. } if settings.mode == Mode::Json => {
             say(|out| document(out, &Listed::new(&user)))
         }
-        Answer::Caller { user: Some(user), .. } => show(&[user], settings),
-        Answer::Caller { enforced: false, .. } => Err(Failure::No(
+        Identity { user: Some(user), .. } => show(&[user], settings),
+        Identity { enforced: false, .. } => Err(Failure::No(
             "not a user. There is no admin yet, so every client may do everything".to_owned(),
         )),
         _ => Err(Failure::No(
@@ -319,11 +319,7 @@ fn make(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failu
     let again = |_: &clerk::ResumeToken| {
         format!("kvcli user {command} {} ... (the same again)", quote(name.as_bytes()))
     };
-    let Answer::Written(written) =
-        calls::run_write(&mut clerk, Op::User(op).into(), settings, again)?
-    else {
-        unreachable!("a write is answered by what it did")
-    };
+    let written = calls::run_write(&mut clerk, Op::User(op).into(), settings, again)?;
     let shown = escape(name.as_bytes());
     let why = match written.outcome {
         WriteOutcome::UserUnchanged(error) => error,
@@ -347,11 +343,7 @@ fn make(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failu
 
 fn users(settings: &Settings) -> Result<Vec<User>, Failure> {
     let mut clerk = clerk(settings)?;
-    let Answer::Users(users) = calls::run(&mut clerk, Request::Read(Query::Users), settings)?
-    else {
-        return Err(plainly(ClerkError::NotDone { endpoints: Vec::new() }));
-    };
-    Ok(users)
+    calls::run(&mut clerk, requests::users(), settings)
 }
 
 fn show(users: &[User], settings: &Settings) -> Result<(), Failure> {

@@ -12,7 +12,8 @@ mod printer; // lines of output
 mod signals; // what ends a watch
 mod updates; // the stream from the cluster
 
-use clerk::{Answer, Driver, Query, Request, Update, WatchOptions};
+use clerk::internal::{Driver, Records, requests};
+use clerk::{Update, WatchOptions};
 use raft::Index;
 
 use self::event::Event;
@@ -34,10 +35,8 @@ pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
     let mirror = args.into.as_deref().map(|dir| into::open(dir, &args, settings)).transpose()?;
     let mut clerk = clerk(settings)?;
     // The timeout is for this request. After that a watch goes on even if no node answers.
-    let no_keys = Request::Read(Query::position(false));
-    let Answer::Records { position, .. } = calls::run(&mut clerk, no_keys, settings)? else {
-        unreachable!("the core answers what was asked")
-    };
+    let no_keys = requests::position(false);
+    let Records { position, .. } = calls::run(&mut clerk, no_keys, settings)?;
     let signals = Signals::catch(args.exec.is_none() && mirror.is_none())?;
     signals.attach(&mut clerk).map_err(plainly)?;
     let watched = match mirror {
@@ -58,11 +57,9 @@ fn report(
     signals: &Signals,
 ) -> Result<(), Failure> {
     let since = args.since.map(Index).or((!args.with_state).then_some(now));
-    let options = WatchOptions {
-        range: settings.namespace.range(scans::range(args.range.clone())),
-        since,
-        with_state: args.with_state,
-    };
+    let options = WatchOptions::new(settings.namespace.range(scans::range(args.range.clone())))
+        .with_since(since)
+        .with_state(args.with_state);
     let mut updates =
         Updates::start(clerk, options, settings.namespace.prefix().len(), settings, signals);
     let mut printer = Printer::new(settings.mode);

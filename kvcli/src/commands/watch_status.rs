@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
-use clerk::{Overview, Verdict};
+use clerk::internal::{Overview, Verdict};
 
 use crate::calls::interrupts::Interrupts;
 use crate::calls::shared_clerk::ClerkGuard;

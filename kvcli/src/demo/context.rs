@@ -7,7 +7,8 @@ use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use clerk::{Driver, Options};
+use clerk::Options;
+use clerk::internal::Driver;
 use cli::words;
 use launcher::{Cluster, ProcessState};
 use wire::{NodeStatus, RoleName};
@@ -55,7 +56,7 @@ fn start_cluster(kvnode: &Path, dir: &Path) -> anyhow::Result<Cluster> {
 }
 
 fn status_clerk(cluster: &Cluster) -> anyhow::Result<Driver> {
-    let options = Options { timeout: ANSWER_WAIT_MAX, ..Options::default() };
+    let options = Options::default().with_timeout(ANSWER_WAIT_MAX);
     Ok(Driver::new(cluster.nodes.iter().map(|node| &node.client_addr), options)?)
 }
 

@@ -63,7 +63,7 @@ pub(super) fn failover(demo: &mut DemoContext) -> anyhow::Result<()> {
 }
 
 fn clerk(demo: &DemoContext) -> Result<Clerk, ClerkError> {
-    let options = Options { timeout: STUCK_AFTER, ..Options::default() };
+    let options = Options::default().with_timeout(STUCK_AFTER);
     Clerk::new(demo.cluster.nodes.iter().map(|node| &node.client_addr), options)
 }
 

@@ -1,12 +1,12 @@
 //! The JSON output for scripts, one document per line. Errors go to standard error. Fields keep
 //! their order; new ones may be added, but none removed.
 
-use clerk::overview::role_name;
-use clerk::{Overview, Tried, WriteOutcome};
+use clerk::Tried;
+use clerk::internal::{Overview, role_name};
 use cli::text_or_base64;
 use data_encoding::BASE64_NOPAD;
 use serde::Serialize;
-use wire::{HistoryStatus, MemberRole, NodeStatus};
+use wire::{HistoryStatus, MemberRole, NodeStatus, WriteOutcome};
 
 /// The result of a write. Which fields exist depends on the command.
 #[derive(Default, Serialize)]
@@ -33,7 +33,7 @@ pub(crate) struct Written {
 }
 
 impl Written {
-    pub(crate) fn new(written: &clerk::Written) -> Written {
+    pub(crate) fn new(written: &wire::Written) -> Written {
         let document = Written {
             version: Some(written.version().unwrap_or(0)),
             position: written.position.0,
@@ -373,7 +373,7 @@ impl<'a> Status<'a> {
 }
 
 impl<'a> Node<'a> {
-    fn new(row: &'a clerk::overview::Row) -> Node<'a> {
+    fn new(row: &'a clerk::internal::Row) -> Node<'a> {
         let member = row.member.as_ref();
         let status = row.status();
         let number = |field: fn(&NodeStatus) -> u64| status.map(field);

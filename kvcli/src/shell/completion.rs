@@ -103,16 +103,11 @@ fn keys(
     prefix: &str,
     typed: &str,
 ) -> Vec<Pair> {
-    let range = Range {
-        limit: Some(KEYS_MAX as u64 + 1),
-        keys_only: true,
-        stale: true,
-        ..Range::prefix(prefix)
-    };
-    let Ok(clerk) = Clerk::new(
-        endpoints.iter().cloned(),
-        Options { timeout: KEYS_WAIT_MAX, ..options.clone() },
-    ) else {
+    let range =
+        Range::prefix(prefix).with_limit(KEYS_MAX as u64 + 1).with_keys_only(true).with_stale(true);
+    let Ok(clerk) =
+        Clerk::new(endpoints.iter().cloned(), options.clone().with_timeout(KEYS_WAIT_MAX))
+    else {
         return Vec::new();
     };
     let Ok(scan) = clerk.scan(namespace.range(range)) else { return Vec::new() };

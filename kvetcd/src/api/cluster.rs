@@ -2,8 +2,10 @@
 //!
 //! Clients connect to the members, so the members are the gateways. The figures are the leader's.
 
-use clerk::{NodeStatus, Query, RangeRead, Request};
+use clerk::RangeRead;
+use clerk::internal::requests;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use wire::NodeStatus;
 use wire::client::health::{self, DISK_FULL, MEMORY_FULL};
 
 use super::Messages;
@@ -107,7 +109,7 @@ pub(crate) async fn check_read(own: &User, stale: bool) -> Result<()> {
         return Err(Error::NoLeader);
     }
     let read = RangeRead { limit: Some(0), ..RangeRead::key([0]) };
-    match own.page(Request::Read(Query::range(read, stale))).await {
+    match own.page(requests::range(read, stale)).await {
         Ok(_) | Err(Error::Denied) => Ok(()),
         Err(error) => Err(error),
     }

@@ -6,7 +6,8 @@
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
-use clerk::{Query, RangeRead, Request};
+use clerk::RangeRead;
+use clerk::internal::{Page, requests};
 
 use crate::errors::Result;
 use crate::limits::{COUNTS_MAX, SHORT_LEN_MAX};
@@ -54,11 +55,11 @@ fn passed(wider: &RangeRead, rest: &RangeRead) -> Option<RangeRead> {
 /// Counts the keys in a range by asking the cluster, page by page.
 async fn walk(user: &User, keys: &RangeRead, stale: bool) -> Result<u64> {
     let read = RangeRead { limit: Some(0), count: true, ..keys.clone() };
-    let mut next = Some(Request::Read(Query::range(read, stale)));
+    let mut next = Some(requests::range(read, stale));
     let mut count = 0;
     while let Some(request) = next {
         let page;
-        (page, next) = user.page(request).await?;
+        Page { page, next } = user.page(request).await?;
         count += page.count;
     }
     user.gateway.metrics.counted.inc_by(count);

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
-use clerk::{LeaseId, Op};
+use clerk::LeaseId;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use wire::LeaseOp;
 use wire::limits::TTL_MS_MAX;
+use wire::{LeaseOp, Op};
 
 use super::{Messages, etcd_lease, native_lease, read_ahead};
 use crate::buffers::{Buffer, Buffered};

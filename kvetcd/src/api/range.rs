@@ -1,9 +1,10 @@
 //! Reads of ranges, and compaction. The nodes read in the order of the keys; other orders and the
 //! filters need the whole range here.
 
-use clerk::{At, KeyRecord, Op, Query, RangePage, RangeRead, Request};
+use clerk::internal::{Page, requests};
+use clerk::{At, KeyRecord, RangePage, RangeRead};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use wire::HistoryOp;
+use wire::{HistoryOp, Op};
 
 use super::{Messages, counts, keys_of};
 use crate::buffers::{Buffer, Buffered};
@@ -131,12 +132,12 @@ impl Pages {
     /// call reads the same page again.
     async fn next(&mut self, user: &User, buffer: &mut Buffer) -> Result<Vec<KeyRecord>> {
         let Some(read) = &self.rest else { return Ok(Vec::new()) };
-        let ask = |stale| user.page(Request::Read(Query::range(read.clone(), stale)));
+        let ask = |stale| user.page(requests::range(read.clone(), stale));
         let told = user.gateway.revision();
-        let mut page = ask(self.stale).await?.0;
+        let mut page = ask(self.stale).await?.page;
         // A member of etcd never goes back in time, so its clients read their own writes.
         if self.is_first && self.stale && page.revision.0 < told {
-            page = ask(false).await?.0;
+            page = ask(false).await?.page;
         }
         buffer.grow(memory_of(&page.records))?;
         if std::mem::take(&mut self.is_first) {
@@ -176,7 +177,7 @@ async fn read_view(user: &User, read: RangeRead, buffer: &mut Buffer) -> Result<
     // It is too late to wait for memory once the node keeps the view.
     buffer.wait_for(usize::MAX).await?;
     let whole = whole_range(&read);
-    let (mut page, mut next) = user.page(Request::Read(Query::scan(whole, false))).await?;
+    let Page { mut page, mut next } = user.page(requests::scan(whole, false)).await?;
     let mut all = RangePage { revision: page.revision.min(page.position), ..RangePage::default() };
     loop {
         if read.descending || all.count < read.limit.unwrap_or(u64::MAX) {
@@ -185,7 +186,7 @@ async fn read_view(user: &User, read: RangeRead, buffer: &mut Buffer) -> Result<
         }
         all.count += page.count;
         let Some(request) = next else { return Ok(select(&read, all)) };
-        (page, next) = user.page(request).await?;
+        Page { page, next } = user.page(request).await?;
     }
 }
 

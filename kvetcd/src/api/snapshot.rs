@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use backup::Writer;
-use clerk::{Answer, AsyncClerk, Query, Request};
+use clerk::internal::{BackupPage, requests};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 use tonic::Code;
@@ -42,8 +42,7 @@ async fn send(caller: &Caller, parts: mpsc::Sender<SnapshotResponse>) -> Result<
     let header = gateway.header(caller.revision().await?);
     // A node keeps one backup for each connection, until that is closed.
     let clerk = gateway.connect(caller.settings.clone())?;
-    let (mut part, mut next) =
-        read(caller, &clerk, Request::Read(Query::Backup { part: 0 })).await?;
+    let BackupPage { mut part, mut next } = clerk.execute(requests::backup()).await?;
     let cluster_id = gateway.node.borrow().as_ref().ok_or(Error::NoLeader)?.cluster_id;
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(0);
     let mut writer = Writer::new(cluster_id, part.position, now_ms, part.time_ms);
@@ -62,17 +61,6 @@ async fn send(caller: &Caller, parts: mpsc::Sender<SnapshotResponse>) -> Result<
         let response = SnapshotResponse { header: header.clone(), remaining_bytes, blob };
         let sent = parts.send_timeout(response, gateway.options.client_timeout).await;
         sent.map_err(|_| Error::TimedOut)?;
-        (part, next) = read(caller, &clerk, request).await?;
-    }
-}
-
-async fn read(
-    caller: &Caller,
-    clerk: &AsyncClerk,
-    request: Request,
-) -> Result<(wire::BackupPart, Option<Request>)> {
-    match clerk.submit(request, caller.gateway.options.timeout).await? {
-        Answer::Backup { part, next } => Ok((part, next)),
-        _ => unreachable!("the clerk answers what was asked"),
+        BackupPage { part, next } = clerk.execute(request).await?;
     }
 }

@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clerk::{
-    At, ChangeKind, Index, Op, Operand, RangePage, RangeRead, Relation, Step, Transacted, Txn,
-    Write,
+    At, ChangeKind, Index, Operand, RangePage, RangeRead, Relation, Step, Transacted, Txn, Write,
 };
+use wire::Op;
 use wire::limits::TXN_ITEMS_MAX;
 
 use super::{contains, flip, keys_of, native_lease, range};

@@ -6,10 +6,10 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 use std::time::Instant;
 
-use clerk::Op;
 use tests::process::{memory_kib, spawn};
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput};
+use wire::Op;
 
 const VALUE_LEN: usize = 2048;
 const WRITERS: usize = 4;

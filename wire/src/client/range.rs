@@ -13,6 +13,7 @@ use crate::{LeaseId, RejectedReason, prefix_end};
 encoded! {
     /// A point in time.
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum At {
         /// The present.
         #[default]
@@ -27,6 +28,7 @@ encoded! {
 
     /// The keys to read, and how. The default is all keys as they are now.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct RangeRead {
         /// The start of the range, included.
         pub from: Vec<u8>,
@@ -46,6 +48,7 @@ encoded! {
 
     /// The result of a `RangeRead`, or its first part.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct RangePage {
         /// The log index at which the keys were like this.
         pub position: Index,
@@ -67,6 +70,7 @@ encoded! {
 
     /// A key with everything that is stored for it.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct KeyRecord {
         /// The key.
         pub key: Vec<u8>,

@@ -3,6 +3,7 @@
 encoded! {
     /// Why a request is refused for now.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum BusyReason {
         /// A reason that this version does not know.
         #[default]
@@ -38,6 +39,7 @@ encoded! {
 
     /// Why a request is refused for ever.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum RejectedReason {
         /// A reason that this version does not know.
         #[default]

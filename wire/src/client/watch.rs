@@ -7,9 +7,11 @@ use crate::{KeyRecord, RangeRead};
 
 encoded! {
     /// What has happened to a key.
-    #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum ChangeKind {
         /// It has a new value, also by a cas or incr.
+        #[default]
         Put = 1,
         /// Bytes were appended to its value. If it did not exist, they are its value.
         Append = 2,
@@ -21,6 +23,7 @@ encoded! {
 
     /// The changes to read or to wait for. Those of one position may take several replies.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct EventsRead {
         /// The start of the range, included.
         pub from: Vec<u8>,
@@ -47,6 +50,7 @@ encoded! {
 
     /// The result of an `EventsRead`.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct EventsPage {
         /// There are no other changes up to here.
         pub position: Index,
@@ -61,7 +65,8 @@ encoded! {
     }
 
     /// A change of a key, with the records before and after it. At least one of them is present.
-    #[derive(Clone, PartialEq, Eq, Debug)]
+    #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct KeyEvent {
         /// The log index of the change.
         pub position: Index,
@@ -81,7 +86,8 @@ encoded! {
 }
 
 /// What a [`KeyEvent`] has changed, as watches report it.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Change {
     /// The log index of the change. Those of a transaction have the same.
     pub position: Index,

@@ -84,6 +84,7 @@ encoded! {
 
     /// The lease for a key that is written.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum NewLease {
         /// A lease of its own, granted in the same entry.
         Ttl {
@@ -99,6 +100,7 @@ encoded! {
 
     /// The lease of a key.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct KeyLease {
         /// Its id.
         pub lease: LeaseId,
@@ -108,6 +110,7 @@ encoded! {
 
     /// A lease with some of its keys.
     #[derive(Clone, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct LeaseKeys {
         /// The log index of the last change of any key.
         pub revision: Index,
@@ -121,6 +124,7 @@ encoded! {
 
     /// A lease in a list.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct LeaseStatus {
         /// Its id.
         pub lease: LeaseId,

@@ -61,6 +61,7 @@ encoded! {
 
     /// A claim in a list.
     #[derive(Clone, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct LockClaim {
         /// The name of the lock.
         pub name: Vec<u8>,

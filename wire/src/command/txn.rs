@@ -15,6 +15,7 @@ encoded! {
     /// before them. The steps that are taken may write a key only once, but delete it any number of
     /// times.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct Txn<'a> {
         /// What decides between the lists.
         pub compares: Vec<Compare<'a>> as Items,
@@ -26,6 +27,7 @@ encoded! {
 
     /// A condition of a `Txn`.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum Compare<'a> {
         /// A check of one key or lock.
         Key {
@@ -50,6 +52,7 @@ encoded! {
 
     /// How a field of a key relates to an operand.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum Relation {
         /// The field is equal to it.
         Equal = 0,
@@ -63,6 +66,7 @@ encoded! {
 
     /// A field of a `KeyRecord`, with something to compare it with.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum Operand<'a> {
         /// The writes since the key was created.
         Writes(u64) = 0,
@@ -78,6 +82,7 @@ encoded! {
 
     /// What a `Txn` does. To get the record that a write replaces, read it before.
     #[derive(Clone, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum Step<'a> {
         /// Writes or deletes a key.
         Write {

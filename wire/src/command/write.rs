@@ -11,6 +11,7 @@ use crate::{LEVEL_MIN, LeaseId, NewLease, RejectedReason};
 encoded! {
     /// What to do to a key.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum Write<'a> {
         /// Sets the value and the lease.
         Put {
@@ -46,6 +47,7 @@ encoded! {
 
     /// What a write or a transaction expects of a key.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum Condition<'a> {
         /// It does not exist.
         Absent = 0,

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use checker::{Answer, Call, Limits, Op, Outcome, Recording, Verdict};
-use clerk::{ClerkError, Range, Request};
+use clerk::internal::Request;
+use clerk::{ClerkError, Range};
 use node::limits::{CLIENT_SCANS_MAX, SCAN_IDLE_US_MAX};
 use raft::{Index, Term};
 

@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 
 use checker::{Answer as RecordedAnswer, Call as RecordedCall, Op, Recording};
-use clerk::{Answer, At, ClerkError, KeyRecord, Query, Reason, Request};
+use clerk::internal::Request;
+use clerk::{At, ClerkError, KeyRecord, Reason};
 use raft::Index;
 use wire::client::{WriteOutcome, Written};
 use wire::command::Command;
 use wire::limits::{VALUE_LEN_MAX, VALUES_LEN_MAX};
 use wire::{
-    ClaimState, Compare, Condition, LeaseId, LeaseOp, LockOp, RejectedReason, Step, Txn, Write,
-    WriteError,
+    ClaimState, Compare, Condition, LeaseId, LeaseOp, LockOp, Query, RejectedReason, Reply, Step,
+    Txn, Write, WriteError,
 };
 
 use crate::checks::ledger::{Identity, Ledger, own_ttl_ms};
@@ -53,8 +54,8 @@ pub(crate) fn note_request(world: &mut World, request: &wire::Request<'_>) {
 pub(crate) fn note_outcome(world: &mut World, place: usize) {
     let call = &mut world.clerks.calls[place];
     call.fenced_at = match &call.outcome {
-        Some(Ok(Answer::Written(written))) => Some(written.position),
-        Some(Ok(Answer::Transacted(done))) => Some(done.position),
+        Some(Ok(Reply::Written(written))) => Some(written.position),
+        Some(Ok(Reply::Transacted { written, .. })) => Some(written.position),
         // Its session has been evicted, so no earlier write of the session can take effect any
         // more.
         Some(Err(ClerkError::Unknown { resume: None, .. })) => {
@@ -83,13 +84,14 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
         };
     report.calls += 1;
     match call.outcome.as_ref().expect("it is over") {
-        Ok(Answer::Written(written)) => {
+        Ok(Reply::Written(written)) => {
             report.acknowledged += 1;
             check_write(call, written, None, may_be_cut, ledger);
             report.committed += u64::from(matches!(written.outcome, WriteOutcome::Decided { .. }));
             report.checks_failed +=
                 u64::from(matches!(written.outcome, WriteOutcome::CheckFailed { .. }));
-            if granted_ttl_ms(&call.request).is_some() && clerk::error::effective(*written).is_ok()
+            if granted_ttl_ms(&call.request).is_some()
+                && clerk::internal::effective(*written).is_ok()
             {
                 world.clerks.asks.granted(LeaseId::granted_at(written.position));
             }
@@ -109,7 +111,7 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
                 world.clerks.asks.saw(key, value);
             }
         }
-        Ok(Answer::Records { position, records, .. }) => {
+        Ok(Reply::Records { position, records, .. }) => {
             report.reads += 1;
             pages::check_get(call, *position, records, ledger);
             let Some(Query::Get { keys, .. }) = call.request.query() else { panic!("{call}") };
@@ -128,23 +130,23 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
                 wrong.unwrap_or_default()
             );
         }
-        Ok(Answer::Transacted(done)) => {
+        Ok(Reply::Transacted { written, reads }) => {
             report.acknowledged += 1;
             report.full_transactions += 1;
-            check_write(call, &done.written(), done.reads.as_deref(), may_be_cut, ledger);
+            check_write(call, written, reads.as_deref(), may_be_cut, ledger);
             must!(
-                done.reads.is_some() || may_be_cut,
+                reads.is_some() || may_be_cut,
                 "key history must keep what fits its budget",
                 "{call}: its reads are gone"
             );
         }
-        Ok(Answer::Range { page, .. }) => {
+        Ok(Reply::Range(page)) => {
             report.scans += 1;
             report.old_reads +=
                 u64::from(matches!(call.request.query(), Some(Query::Range { view: false, .. })));
             pages::check_range(call, page, ledger);
         }
-        Ok(Answer::LeaseKeys(page)) => {
+        Ok(Reply::LeaseKeys(page)) => {
             let lease = page.status.as_ref().map(|status| status.lease);
             let records = ledger
                 .records_at(page.revision)
@@ -161,11 +163,11 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
         }
         Err(ClerkError::Denied { .. })
             if matches!(call.request.op(), Some(wire::Op::History(_))) => {}
-        Ok(Answer::Transferred { .. }) => report.effects[Effect::LeaderTransferred] += 1,
-        Ok(Answer::Changed { .. }) if matches!(call.request, Request::PinLevel { .. }) => {
+        Ok(Reply::Transferred { .. }) => report.effects[Effect::LeaderTransferred] += 1,
+        Ok(Reply::Changed { .. }) if matches!(call.request, Request::PinLevel { .. }) => {
             report.effects[Effect::LevelPinned] += 1
         }
-        Ok(Answer::Changed { .. }) => must!(
+        Ok(Reply::Changed { .. }) => must!(
             !is_impossible(&call.request),
             "an impossible membership change must be refused",
             "{call}"
@@ -173,7 +175,7 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
         Err(ClerkError::Declined { .. }) => {
             report.effects[Effect::ChangeRefused] += u64::from(is_impossible(&call.request))
         }
-        Ok(Answer::Events(page)) => {
+        Ok(Reply::Events(page)) => {
             report.changes += page.events.len() as u64;
             watches::check(call, page, ledger);
         }
@@ -197,7 +199,7 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
         Err(ClerkError::Rejected { reason: RejectedReason::NoSuchPosition })
             if let Some(Query::Range { read, .. }) = call.request.query()
                 && let At::WallMs(_) = read.at => {}
-        Ok(Answer::Claim(state)) => {
+        Ok(Reply::Claim { state, .. }) => {
             let Request::Read(Query::WaitLock { name, token, .. }) = &call.request else {
                 panic!("the state of a lock is no answer to {:?}", call.request)
             };
@@ -214,13 +216,14 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
                 "{call} was told {state:?}, but in the model, holding the lock is {holds:?}"
             );
         }
-        Ok(answer @ (Answer::Leases { .. } | Answer::Locks { .. } | Answer::Backup { .. })) => {
+        Ok(answer @ (Reply::Leases { .. } | Reply::Locks { .. } | Reply::Backup(_))) => {
             report.lists += 1;
             lists::check(call, answer, ledger);
         }
         Err(ClerkError::Denied { .. })
             if matches!(call.request.query(), Some(Query::Backup { .. })) => {}
-        Ok(Answer::Status(_) | Answer::Users(_) | Answer::Caller { .. }) => {}
+        Ok(Reply::Status(_) | Reply::Users { .. } | Reply::Caller { .. }) => {}
+        Ok(other) => panic!("{call} has finished with {other:?}, which is no result"),
         Err(ClerkError::Unknown { .. }) => {
             report.unknown += 1;
             // The operator may switch off a removed node that has just taken the write. A session
@@ -276,7 +279,7 @@ pub(crate) fn check_timed_out(world: &World, lease: LeaseId) {
     let fastest_permille =
         world.plan.clocks.iter().map(|clock| clock.rate_permille).max().unwrap_or(1_000);
     for call in &world.clerks.calls {
-        let Some(Ok(Answer::Written(written))) = &call.outcome else { continue };
+        let Some(Ok(Reply::Written(written))) = &call.outcome else { continue };
         let grants = LeaseId::granted_at(written.position) == lease;
         let ttl_ms = match call.request.op() {
             _ if grants => granted_ttl_ms(&call.request),
@@ -304,7 +307,7 @@ pub(crate) fn check_timed_out(world: &World, lease: LeaseId) {
 /// Returns the TTL with which a lease was granted to a clerk.
 fn ttl_ms(world: &World, lease: LeaseId) -> Option<u64> {
     world.clerks.calls.iter().find_map(|call| match &call.outcome {
-        Some(Ok(Answer::Written(written))) if LeaseId::granted_at(written.position) == lease => {
+        Some(Ok(Reply::Written(written))) if LeaseId::granted_at(written.position) == lease => {
             granted_ttl_ms(&call.request)
         }
         _ => None,
@@ -460,7 +463,7 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
             Op { version, ..op.ok(returned_ns?, answer).at(position.0) }
         }
         (request, _) if !matches!(request, Request::Write(_)) => return None,
-        (_, Some(Ok(Answer::Written(written))))
+        (_, Some(Ok(Reply::Written(written))))
             if let Some(txn) = write.and_then(|write| write.decode_txn()) =>
         {
             let failed = if let WriteOutcome::CheckFailed { check, .. } = written.outcome {
@@ -483,7 +486,7 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
                 _ => op(asked).fail(returned_ns?),
             }
         }
-        (request, Some(Ok(Answer::Written(written)))) => {
+        (request, Some(Ok(Reply::Written(written)))) => {
             let is_by_version =
                 matches!(write?, wire::Op::Key { only_if: Some(Condition::Version(_)), .. });
             let swapped = matches!(written.outcome, WriteOutcome::Swapped { .. });
@@ -519,16 +522,16 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
 
 /// Converts a linearizable read to a call of the checker, with its records and its position.
 /// Returns `None` if only the ledger can judge the read.
-fn read<'a>(query: &Query, answer: &'a Answer) -> Option<(RecordedCall, &'a [KeyRecord], Index)> {
+fn read<'a>(query: &Query, answer: &'a Reply) -> Option<(RecordedCall, &'a [KeyRecord], Index)> {
     match (query, answer) {
-        (Query::Get { stale: false, keys }, Answer::Records { position, records, .. }) => {
+        (Query::Get { stale: false, keys }, Reply::Records { position, records, .. }) => {
             let asked = match keys.single() {
                 Some(key) => RecordedCall::Get { key: shorten(key) },
                 None => RecordedCall::GetMany { keys: keys.iter().map(shorten).collect() },
             };
             (!keys.iter().any(is_leased)).then_some((asked, records, *position))
         }
-        (Query::Range { stale: false, read, .. }, Answer::Range { page, .. })
+        (Query::Range { stale: false, read, .. }, Reply::Range(page))
             if read.at == At::Now && !read.descending && !read.keys_only =>
         {
             let from = Some(shorten(&read.from));

@@ -1,32 +1,33 @@
 //! Judges the first reply of a list of leases, of a list of locks, and of a backup.
 
-use clerk::{Answer, KeyLease, LeaseStatus, LockClaim, Query};
+use clerk::{KeyLease, LeaseStatus, LockClaim};
 use wire::snapshot::{Record, decode_record};
+use wire::{Query, Reply};
 
 use crate::checks::ledger::Ledger;
 use crate::clients::clerks::Call;
 use crate::report::failure::must;
 
-pub(crate) fn check(call: &Call, answer: &Answer, ledger: &Ledger) {
+pub(crate) fn check(call: &Call, answer: &Reply, ledger: &Ledger) {
     let leases_at = |position| ledger.leases_at(position).cloned().unwrap_or_default();
     match (call.request.query(), answer) {
         // Remaining times follow the clock of the node, so they are left out.
-        (Some(Query::Leases { after }), Answer::Leases { position, leases, last }) => {
+        (Some(Query::Leases { after }), Reply::Leases { position, leases, last, .. }) => {
             let mut known = leases_at(*position).list(u64::MAX);
             known.retain(|status| *after < status.lease.0.get());
-            let found = leases.iter().map(|listed| LeaseStatus { remaining_ms: 0, ..listed.item });
+            let found = leases.iter().map(|listed| LeaseStatus { remaining_ms: 0, ..*listed });
             compare(call, &Vec::from_iter(found), &known, *last);
         }
-        (Some(Query::Locks { from, after }), Answer::Locks { position, claims, last }) => {
+        (Some(Query::Locks { from, after }), Reply::Locks { position, claims, last, .. }) => {
             let mut known = leases_at(*position).claims();
             known.retain(|claim| (from, after) < (&claim.name, &claim.token));
             let found = claims.iter().map(|listed| LockClaim {
                 lease: KeyLease { remaining_ms: 0, ..listed.lease },
-                ..listed.item.clone()
+                ..listed.clone()
             });
             compare(call, &Vec::from_iter(found), &known, *last);
         }
-        (Some(Query::Backup { part: 0 }), Answer::Backup { part, .. }) => {
+        (Some(Query::Backup { part: 0 }), Reply::Backup(part)) => {
             let mut rest = &part.records[..];
             let mut found = Vec::new();
             while let Some((record, len)) = decode_record(rest).expect("a backup has records") {

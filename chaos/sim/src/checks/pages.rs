@@ -1,7 +1,8 @@
 //! Checks the results of gets and range reads against the ledger.
 
-use clerk::{At, KeyRecord, Query, Range, RangePage, RangeRead};
+use clerk::{At, KeyRecord, Range, RangePage, RangeRead};
 use raft::Index;
+use wire::Query;
 
 use crate::checks::ledger::{Ledger, Value, value_of};
 use crate::checks::past::{is_within, select};

@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use clerk::{ChangeKind, EventsPage, EventsRead, KeyEvent, KeyRecord, Query, Request};
+use clerk::internal::Request;
+use clerk::{ChangeKind, EventsPage, EventsRead, KeyEvent, KeyRecord};
 use raft::Index;
+use wire::Query;
 
 use crate::checks::ledger::Ledger;
 use crate::checks::past::is_within;

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use clerk::cache::{Job, Upkeep};
-use clerk::core::Core;
-use clerk::{Answer, CallNumber, ClerkError, Query, Range, Reading, Request};
+use clerk::internal::{CallNumber, Core, Job, Request, Upkeep};
+use clerk::{ClerkError, Range, Reading};
 use fastrand::Rng;
 use raft::Index;
-use wire::{Compare, Condition, KeyRecord, Op, OwnedOp, TxnBuilder, Write, WriteOutcome};
+use wire::{
+    Compare, Condition, KeyRecord, Op, OwnedOp, Query, Reply, TxnBuilder, Write, WriteOutcome,
+};
 
 use crate::checks::ledger::value_of;
 use crate::checks::writes::as_txn;
@@ -40,7 +41,7 @@ pub(crate) struct Cache {
     /// read.
     pub(crate) paused_until_us: u64,
     /// The outcomes that arrived while the cache's thread was paused.
-    unseen: Vec<(Job, Result<Answer, ClerkError>)>,
+    unseen: Vec<(Job, Result<Reply, ClerkError>)>,
     due_us: Option<u64>,
     buffer: Buffer,
 }
@@ -116,7 +117,7 @@ impl Cache {
             self.upkeep.leave(self.clock_us(now_us));
         }
         while let Some((job, request, timeout_us)) = self.upkeep.next(self.clock_us(now_us)) {
-            self.jobs.insert(core.submit(now_us, request, timeout_us), job);
+            self.jobs.insert(core.submit(now_us, request, super::clerks::exact(timeout_us)), job);
         }
         let due_us =
             (self.upkeep.due_us()?.saturating_sub(self.ahead_us) * 1_000 / self.rate_permille + 1)
@@ -191,11 +192,11 @@ impl Cache {
         &mut self,
         now_us: u64,
         call: CallNumber,
-        outcome: &Result<Answer, ClerkError>,
+        outcome: &Result<Reply, ClerkError>,
     ) -> bool {
         if let Some(OwnWrite { token, keys, .. }) = self.writes.remove(&call) {
             let written = match outcome {
-                Ok(Answer::Written(written))
+                Ok(Reply::Written(written))
                     if matches!(written.outcome, WriteOutcome::Decided { .. }) =>
                 {
                     Ok(Some(written.position))
@@ -216,17 +217,15 @@ impl Cache {
     }
 
     /// Adds the result of a read from the cluster to the cache.
-    pub(crate) fn learn(&mut self, request: &Request, outcome: &Result<Answer, ClerkError>) {
+    pub(crate) fn learn(&mut self, request: &Request, outcome: &Result<Reply, ClerkError>) {
         match (request, outcome) {
             (
                 Request::Read(Query::Get { keys, stale: false }),
-                Ok(Answer::Records { position, records, .. }),
+                Ok(Reply::Records { position, records, .. }),
             ) if let Some(key) = keys.single() => {
                 self.upkeep.has_read(*position, key.to_vec(), records.first().cloned())
             }
-            (_, Ok(Answer::Range { page, .. }))
-                if *request == Range::prefix(self.prefix).into() =>
-            {
+            (_, Ok(Reply::Range(page))) if *request == Range::prefix(self.prefix).into() => {
                 self.upkeep.has_read_all(page.position, page.records.clone());
             }
             _ => {}
@@ -363,13 +362,13 @@ pub(crate) fn check_buffered(
 }
 
 /// Answers a get of one key from a clerk's cache, if possible.
-pub(crate) fn read_cached(world: &mut World, number: u64, request: &Request) -> Option<Answer> {
+pub(crate) fn read_cached(world: &mut World, number: u64, request: &Request) -> Option<Reply> {
     let Request::Read(Query::Get { keys, stale: false }) = request else { return None };
     let key = keys.single()?;
     world.clerks.living.get(&number)?.cache.as_ref()?.set_used(key);
     let value = read_memory(world, number, key)?;
     // The memory may have been filled long before, and shows the state of this moment.
-    Some(Answer::Records {
+    Some(Reply::Records {
         records: Vec::from_iter(value),
         age_ms: None,
         position: world.clerks.ledger.last_index(),

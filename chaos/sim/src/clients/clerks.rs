@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use clerk::core::{Action, ConnectionId, Core, CoreConfig};
-use clerk::{Answer, CallNumber, ClerkError, RangePage, Request, ResumeToken};
+use clerk::internal::{Action, Answer, CallNumber, ConnectionId, Core, CoreConfig, Request};
+use clerk::{ClerkError, RangePage, ResumeToken, Timeout};
 use fastrand::Rng;
 use raft::Index;
 use wire::client::Reply;
@@ -79,7 +79,7 @@ pub(crate) struct Call {
     pub(crate) deadline_us: u64,
     /// The time at which the call returned, or `None` if it is pending or its clerk was lost.
     pub(crate) returned_us: Option<u64>,
-    pub(crate) outcome: Option<Result<Answer, ClerkError>>,
+    pub(crate) outcome: Option<Result<Reply, ClerkError>>,
     /// All write ids under which the request was sent.
     pub(crate) identities: Vec<Identity>,
     /// The node that answered.
@@ -295,7 +295,7 @@ pub(crate) fn submit_checked(
 ) -> usize {
     let place = note_call(world, number, request.clone(), timeout_us);
     let clerk = world.clerks.living.get_mut(&number).expect("a living clerk");
-    let call = clerk.core.submit(world.now_us, request, timeout_us);
+    let call = clerk.core.submit(world.now_us, request, exact(timeout_us));
     clerk.in_flight.insert(call, place);
     if let (Some(cache), Some(write)) = (&mut clerk.cache, own_write) {
         cache.submitted(call, write);
@@ -411,23 +411,30 @@ fn follow(world: &mut World, number: u64) {
     let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
     if let Some(follower) = &mut clerk.follower {
         let timeout_us = world.clerks.rng.u64(1_000_000..FOLLOWER_TIMEOUT_US_MAX);
-        follower.call = Some(clerk.core.submit(world.now_us, follower.ask(), timeout_us));
+        follower.call = Some(clerk.core.submit(world.now_us, follower.ask(), exact(timeout_us)));
     }
+}
+
+/// Converts microseconds of simulated time to a timeout that never grows.
+pub(super) fn exact(timeout_us: u64) -> Timeout {
+    Timeout::Exact(std::time::Duration::from_micros(timeout_us))
 }
 
 /// Passes the outcome of a request to the cache or watcher that sent it, or else records and checks
 /// it.
 fn finished(world: &mut World, number: u64, call: CallNumber, outcome: Result<Answer, ClerkError>) {
+    let (outcome, next) = match outcome {
+        Ok(Answer { reply, next }) => (Ok(reply), next),
+        Err(error) => (Err(error), None),
+    };
     let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
     if let Some(cache) = &mut clerk.cache {
         let found = cache.found_by(call).to_vec();
         if cache.finished(world.now_us, call, &outcome) {
             return caches::write_buffer(world, number);
         }
-        if let Ok(Answer::Written(Written {
-            outcome: WriteOutcome::Decided { .. },
-            position,
-            ..
+        if let Ok(Reply::Written(Written {
+            outcome: WriteOutcome::Decided { .. }, position, ..
         })) = &outcome
         {
             caches::check_buffered(world, number, &found, *position);
@@ -446,14 +453,15 @@ fn finished(world: &mut World, number: u64, call: CallNumber, outcome: Result<An
                 .count(&mut vec!["a follower begins again since its scan is lost"]),
             _ => {}
         }
-        world.report.followed += u64::from(follower.take(outcome, &world.clerks.ledger));
+        let answer = outcome.map(|reply| Answer { reply, next });
+        world.report.followed += u64::from(follower.take(answer, &world.clerks.ledger));
         return follow(world, number);
     }
     let place = clerk.in_flight.remove(&call).expect("a call finishes once");
     let record = &mut world.clerks.calls[place];
     let outcome = match outcome {
         // A range is one call, even if it takes several pages.
-        Ok(Answer::Range { mut page, next }) => {
+        Ok(Reply::Range(mut page)) => {
             world.report.pages += 1;
             record.pages.records.append(&mut page.records);
             record.pages.count += page.count;
@@ -461,12 +469,12 @@ fn finished(world: &mut World, number: u64, call: CallNumber, outcome: Result<An
             record.pages.revision = record.pages.revision.min(page.revision);
             if let Some(request) = next {
                 let timeout_us = record.deadline_us.saturating_sub(world.now_us);
-                let next = clerk.core.submit(world.now_us, request, timeout_us);
+                let next = clerk.core.submit(world.now_us, request, exact(timeout_us));
                 clerk.in_flight.insert(next, place);
                 return;
             }
             let RangePage { records, count, revision, .. } = std::mem::take(&mut record.pages);
-            Ok(Answer::Range { page: RangePage { records, count, revision, ..page }, next })
+            Ok(Reply::Range(RangePage { records, count, revision, ..page }))
         }
         outcome => outcome,
     };
@@ -539,7 +547,7 @@ fn resume(world: &mut World, place: usize, token: ResumeToken) {
     let request = record.request.clone();
     let clerk = world.clerks.living.get_mut(&number).expect("it was just added");
     clerk.is_guest = true;
-    let call = clerk.core.resume(world.now_us, request, token, timeout_us);
+    let call = clerk.core.resume(world.now_us, request, token, exact(timeout_us));
     clerk.in_flight.insert(call, place);
     pump(world, number);
 }

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use clerk::Reason;
-use clerk::core::ConnectionId;
+use clerk::internal::ConnectionId;
 use node::ClientId;
 use wire::client::Reply;
 use wire::frame::FrameBuffer;

@@ -3,12 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use clerk::{
-    Answer, CallNumber, Change, ChangeKind, ClerkError, Query, Range, Request, Update,
-    WatchOptions, WatchState,
-};
+use clerk::internal::{Answer, CallNumber, Request, WatchState};
+use clerk::{Change, ChangeKind, ClerkError, Range, Update, WatchOptions};
 use raft::Index;
-use wire::KeyRecord;
+use wire::{KeyRecord, Query};
 
 use crate::checks::ledger::Ledger;
 use crate::checks::pages::{expected, first_difference};
@@ -28,20 +26,18 @@ pub(crate) struct Follower {
 
 impl Follower {
     pub(crate) fn new(range: Range) -> Follower {
-        let range = Range { limit: None, ..range };
+        let range = range.with_limit(None);
         let follow =
-            WatchState::new(WatchOptions { range: range.clone(), since: None, with_state: true });
+            WatchState::new(WatchOptions::new(range.clone()).with_since(None).with_state(true));
         Follower { range, follow, call: None, view: BTreeMap::new(), reached: Index(0) }
     }
 
     /// Returns a watcher for a new clerk, which continues from the position that this one has
     /// reached.
     pub(crate) fn continued(self) -> Follower {
-        let options = WatchOptions {
-            range: self.range.clone(),
-            since: self.follow.position(),
-            with_state: true,
-        };
+        let options = WatchOptions::new(self.range.clone())
+            .with_since(self.follow.position())
+            .with_state(true);
         Follower { follow: WatchState::new(options), call: None, ..self }
     }
 

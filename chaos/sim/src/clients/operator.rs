@@ -1,7 +1,8 @@
 //! An operator: transfers leadership, replaces lost machines, and removes and adds members, one at
 //! a time.
 
-use clerk::{ClerkError, Request};
+use clerk::ClerkError;
+use clerk::internal::Request;
 use data::{Identity, InitialMember};
 use raft::{DiskId, NodeId};
 use wire::{Member, MemberChange};

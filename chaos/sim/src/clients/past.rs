@@ -2,11 +2,12 @@
 
 use std::num::NonZeroU64;
 
-use clerk::{Query, Range, Request};
+use clerk::Range;
+use clerk::internal::Request;
 use fastrand::Rng;
 use raft::Index;
 use wire::snapshot::Dated;
-use wire::{At, EventsRead, HistoryOp, LeaseId, LeaseOp, Op, RangeRead};
+use wire::{At, EventsRead, HistoryOp, LeaseId, LeaseOp, Op, Query, RangeRead};
 
 /// The only key under a rarely written prefix, whose history must outlast that of busy keys. No
 /// other key begins with its first letter.

@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use clerk::core::Timeouts;
-use clerk::{EventsRead, Query, Range, Request};
+use clerk::internal::Request;
+use clerk::{EventsRead, Range, Timeouts};
 use fastrand::Rng;
 use node::Bounds;
 use raft::Index;
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
-use wire::{Condition, LeaseId, LeaseOp, LockOp, NewLease, Op, OwnedOp, TxnBuilder, Write};
+use wire::{Condition, LeaseId, LeaseOp, LockOp, NewLease, Op, OwnedOp, Query, TxnBuilder, Write};
 
 use crate::clients::bank::{self, Account};
 use crate::clients::contents::{COUNTER, long_len, word};
@@ -479,7 +479,7 @@ impl RequestGenerator {
         } else if is(get_stale) {
             Request::Read(Query::get_stale(key))
         } else if is(scan_stale) {
-            Request::from(Range { stale: true, ..range(workload, rng) })
+            Request::from(range(workload, rng).with_stale(true))
         } else if is(watch) {
             let since = Index(self.position.0.saturating_sub(rng.u64(0..100)));
             let keys = range(workload, rng).into();
@@ -609,8 +609,8 @@ pub(crate) fn range(workload: &Workload, rng: &mut Rng) -> Range {
         0 => Range::default(),
         1 => Range::prefix("h"),
         2 => Range::prefix("s0"),
-        _ => Range { from: b"h1".to_vec(), to: Some(b"s0008".to_vec()), ..Range::default() },
+        _ => Range::new(b"h1".to_vec(), Some(b"s0008".to_vec())),
     };
     let limit = if rng.u32(0..4) == 0 { Some(rng.u64(0..12)) } else { None };
-    Range { limit, keys_only: rng.u32(0..8) == 0, ..whole }
+    whole.with_limit(limit).with_keys_only(rng.u32(0..8) == 0)
 }

@@ -1,7 +1,9 @@
 //! Clients of a scripted cluster: real Clerks, whose requests the script makes one at a time.
 
 use checker::Verdict;
-use clerk::{Answer, ClerkError, Request};
+use clerk::ClerkError;
+use clerk::internal::Request;
+use wire::Reply;
 
 use super::{Cluster, said};
 use crate::checks::history::history;
@@ -15,7 +17,7 @@ pub struct ClerkId(pub(crate) u64);
 pub struct ClerkRequestId(pub(crate) usize);
 
 /// The result of a clerk's request.
-pub type Outcome = Result<Answer, ClerkError>;
+pub type Outcome = Result<Reply, ClerkError>;
 
 impl Cluster {
     /// Adds a client that knows all nodes, in a random order.
@@ -66,7 +68,7 @@ impl Cluster {
     ///
     /// Panics if the request fails, or times out after ten virtual seconds.
     #[track_caller]
-    pub fn done(&mut self, clerk: ClerkId, request: Request) -> Answer {
+    pub fn done(&mut self, clerk: ClerkId, request: Request) -> Reply {
         const TIMEOUT_MS: u64 = 10_000;
         let asked = format!("{request:?}");
         match self.call(clerk, request, TIMEOUT_MS) {

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use clerk::Request;
+use clerk::internal::Request;
 use data::Identity;
 use raft::DiskId;
 

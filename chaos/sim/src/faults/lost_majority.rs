@@ -10,10 +10,11 @@
 //! and its locks and sessions end. What the old cluster had acknowledged after the survivor's last
 //! entry may be missing, and nothing else.
 
-use clerk::{Answer, ClerkError};
+use clerk::ClerkError;
 use data::{FakeDisk, Identity, InitialMember, Recovered};
 use node::Survivor;
 use raft::{ClusterId, DiskId, EntryId, Index};
+use wire::Reply;
 
 use crate::checks::ledger::Ledger;
 use crate::checks::{Checker, end};
@@ -213,10 +214,10 @@ fn last_entry(world: &World, node: usize) -> EntryId {
 /// Acknowledged writes after `common` count as writes of unknown outcome.
 fn forget_calls(world: &mut World, common: Index) {
     let position = |call: &Call| match &call.outcome {
-        Some(Ok(Answer::Written(written))) => Some(written.position),
-        Some(Ok(Answer::Transacted(done))) => Some(done.position),
-        Some(Ok(Answer::Records { position, .. })) => Some(*position),
-        Some(Ok(Answer::Range { page, .. })) => Some(page.position),
+        Some(Ok(Reply::Written(written))) => Some(written.position),
+        Some(Ok(Reply::Transacted { written, .. })) => Some(written.position),
+        Some(Ok(Reply::Records { position, .. })) => Some(*position),
+        Some(Ok(Reply::Range(page))) => Some(page.position),
         _ => None,
     };
     clerks::remove_clerks(world);
@@ -227,7 +228,7 @@ fn forget_calls(world: &mut World, common: Index) {
         let is_not_done = matches!(call.outcome, Some(Err(ClerkError::NotDone { .. })));
         if is_not_done || position(call).is_some_and(|position| common < position) {
             world.report.effects[Effect::WriteLost] +=
-                u64::from(matches!(call.outcome, Some(Ok(Answer::Written(_)))));
+                u64::from(matches!(call.outcome, Some(Ok(Reply::Written(_)))));
             (call.outcome, call.returned_us) = (None, None);
             clerks.last_clerk += 1;
             (call.clerk, call.unknown_count) = (clerks.last_clerk, 0);

@@ -1,7 +1,7 @@
 //! Ends the faults: first for a majority (the *core*), which must serve while the others are down,
 //! cut off or worse; then for all nodes.
 
-use clerk::Op;
+use wire::Op;
 
 use crate::checks::end;
 use crate::clients::clerks::{self, Call};

@@ -1,7 +1,7 @@
 //! Plans in which a majority is always up and connected, but slow or overloaded. Nodes and clerks
 //! have their default timeouts, and writes must go on: see `Workload::gap_us_max`.
 
-use clerk::core::Timeouts;
+use clerk::Timeouts;
 use fastrand::Rng;
 use node::{Bounds, MaxLogBytes};
 use wire::limits::VALUE_LEN_MAX;

@@ -4,13 +4,13 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use clerk::{Answer, ClerkError, Query, Tried};
+use clerk::{ClerkError, Tried};
 use wire::client::{Reply, Request, Written};
 use wire::command::{Command, Op};
 use wire::frame::FrameBuffer;
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::peer::PeerFrame;
-use wire::{At, Compare, Condition, MemberChange, Step, Txn};
+use wire::{At, Compare, Condition, MemberChange, Query, Step, Txn};
 
 use crate::checks::ledger::{Identity, Value};
 use crate::clients::contents::shorten;
@@ -93,11 +93,11 @@ impl fmt::Display for ShowRequest<'_> {
 }
 
 /// Displays a clerk's request as a command line.
-pub(crate) struct ShowCall<'a>(pub(crate) &'a clerk::Request);
+pub(crate) struct ShowCall<'a>(pub(crate) &'a clerk::internal::Request);
 
 impl fmt::Display for ShowCall<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        use clerk::Request;
+        use clerk::internal::Request;
         match self.0 {
             Request::Read(query) => ShowQuery(query).fmt(f),
             Request::Status { address } => write!(f, "status of {address}"),
@@ -277,10 +277,10 @@ impl fmt::Display for ShowWritten<'_> {
 }
 
 /// Describes how a call ended.
-pub(crate) fn ended(outcome: Option<&Result<Answer, ClerkError>>) -> String {
+pub(crate) fn ended(outcome: Option<&Result<Reply, ClerkError>>) -> String {
     match outcome {
         None => "is still pending".into(),
-        Some(Ok(Answer::Written(written))) => ShowWritten(written).to_string(),
+        Some(Ok(Reply::Written(written))) => ShowWritten(written).to_string(),
         Some(Ok(_)) => "was answered".into(),
         Some(Err(error)) => error.to_string(),
     }

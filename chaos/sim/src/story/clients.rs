@@ -1,8 +1,8 @@
 //! Stories of clients: retries and reads.
 
-use clerk::{Query, Request};
+use clerk::internal::Request;
 use raft::RoleName::{Follower, Leader};
-use wire::Op;
+use wire::{Op, Query};
 
 use super::Story;
 use super::stage::{C1, C2, LONG_MS, N1, N2, N3, Stage, Unmet, get};

@@ -1,6 +1,6 @@
 //! Stories of logs: repair, commitment, snapshots and members.
 
-use clerk::Request;
+use clerk::internal::Request;
 use node::limits::APPEND_BYTES_MAX;
 use raft::RoleName::{Follower, Leader};
 use raft::{Message, Term};

@@ -3,9 +3,9 @@
 use std::ops::{Deref, DerefMut};
 use std::panic::Location;
 
-use clerk::{Answer, Query, Request};
+use clerk::internal::Request;
 use raft::{Index, Raft, RoleName};
-use wire::Op;
+use wire::{Op, Query, Reply};
 
 use crate::clients::clerks;
 use crate::cluster::{ClerkId, ClerkRequestId, Cluster, Conditions, Limits};
@@ -186,7 +186,7 @@ impl Stage {
     pub(super) fn until_read(&mut self, call: ClerkRequestId, value: &str) -> Result<(), Unmet> {
         self.until_done(call)?;
         self.expect(matches!(self.outcome(call),
-            Some(Ok(Answer::Records { records, .. })) if records[0].value == value.as_bytes()))
+            Some(Ok(Reply::Records { records, .. })) if records[0].value == value.as_bytes()))
     }
 
     #[track_caller]

@@ -1,14 +1,16 @@
 //! Clients that make one request after the other until they are stopped, while faults are injected.
 
-use clerk::{Answer, ClerkError, Op, Query, Request};
+use clerk::ClerkError;
+use clerk::internal::Request;
 use sim::{ClerkId, ClerkRequestId, Cluster, Conditions, Limits};
+use wire::{Op, Query, Reply};
 
 /// The behaviour of a client.
 pub(crate) trait Behaviour {
     /// Returns the client's next request.
     fn next(&mut self, cluster: &mut Cluster) -> Request;
     /// Handles the reply to the client's last request.
-    fn answered(&mut self, answer: &Answer);
+    fn answered(&mut self, answer: &Reply);
     /// Returns whether the client has sent all its requests.
     fn is_done(&self) -> bool {
         false
@@ -283,7 +285,7 @@ pub(crate) fn get_by(
     key: impl Into<Vec<u8>>,
 ) -> Option<clerk::KeyRecord> {
     match cluster.done(clerk, Request::Read(Query::get(key.into()))) {
-        Answer::Records { mut records, .. } => records.pop(),
+        Reply::Records { mut records, .. } => records.pop(),
         other => panic!("{other:?} answers no get"),
     }
 }
@@ -294,14 +296,14 @@ pub(crate) fn put_by(
     clerk: ClerkId,
     key: impl Into<Vec<u8>>,
     value: impl Into<Vec<u8>>,
-) -> clerk::Written {
+) -> wire::Written {
     written(&cluster.done(clerk, Op::put(&key.into(), &value.into()).into()))
 }
 
 #[track_caller]
-pub(crate) fn written(answer: &Answer) -> clerk::Written {
+pub(crate) fn written(answer: &Reply) -> wire::Written {
     match answer {
-        Answer::Written(written) => *written,
+        Reply::Written(written) => *written,
         other => panic!("{other:?} answers no write"),
     }
 }

@@ -1,8 +1,10 @@
 //! The lab cases M-R, which replicate a counter. Its value is the version of a key, and an
 //! increment is an append.
 
-use clerk::{Answer, ClerkError, Op, Request};
+use clerk::ClerkError;
+use clerk::internal::Request;
 use sim::{ClerkRequestId, Cluster};
+use wire::Op;
 use wire::client::Reply;
 
 use crate::clients::{conditions, get, limits, token, written};
@@ -198,7 +200,7 @@ fn burst_and_power_cut(cluster: &mut Cluster) {
     for (number, call) in calls.iter().enumerate() {
         let count = String::from_utf8_lossy(&value).matches(&token(number, 0)).count();
         match cluster.outcome(*call).expect("it is over") {
-            Ok(Answer::Written(_)) => {
+            Ok(Reply::Written(_)) => {
                 assert_eq!(count, 1, "client {number} was told that it is done")
             }
             Err(ClerkError::NotDone { .. }) => {

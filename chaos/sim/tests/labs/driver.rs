@@ -1,9 +1,11 @@
 //! The steps that the key/value labs of 2024 (K) and 2025 (M-K) share. They differ in how their
 //! clients write.
 
-use clerk::{Condition, Op, Query, Request};
+use clerk::Condition;
+use clerk::internal::Request;
 use sim::{ClerkId, Cluster};
 use test_support::effort;
+use wire::{Op, Query};
 
 use crate::clients::{
     Behaviour, Clients, check_quiet, check_sizes, conditions, get, get_by, limits, written,

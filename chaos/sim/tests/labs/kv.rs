@@ -1,7 +1,8 @@
 //! The lab cases K: clients with their own or with common keys, under network and node faults.
 
-use clerk::{Answer, Op, Query, Request};
+use clerk::internal::Request;
 use sim::Cluster;
+use wire::{Op, Query, Reply};
 
 use crate::clients::{Behaviour, Clients, conditions, get, key, limits, put_by, token};
 use crate::driver::{self, LABS_MAX, Load, Rounds, Writes, all_faults, clients};
@@ -45,14 +46,14 @@ impl Behaviour for FixedKey {
         }
     }
 
-    fn answered(&mut self, answer: &Answer) {
+    fn answered(&mut self, answer: &Reply) {
         match (answer, &mut self.expected) {
-            (Answer::Written(_), None) => self.expected = Some(String::new()),
-            (Answer::Written(_), Some(expected)) => {
+            (Reply::Written(_), None) => self.expected = Some(String::new()),
+            (Reply::Written(_), Some(expected)) => {
                 expected.push_str(&token(self.client, self.count));
                 self.count += 1;
             }
-            (Answer::Records { records, .. }, Some(expected)) => {
+            (Reply::Records { records, .. }, Some(expected)) => {
                 let value = records.first().map(|value| String::from_utf8_lossy(&value.value));
                 assert_eq!(value.as_deref(), Some(expected.as_str()), "client {}", self.client);
             }
@@ -83,7 +84,7 @@ impl Behaviour for RandomKeys {
         }
     }
 
-    fn answered(&mut self, _: &Answer) {}
+    fn answered(&mut self, _: &Reply) {}
 }
 
 #[test]
@@ -115,7 +116,7 @@ fn k_a5_concurrent_appends_to_one_key_apply_once_despite_loss() {
         fn next(&mut self, _: &mut Cluster) -> Request {
             Op::append(b"one", token(self.0, self.1).as_bytes()).into()
         }
-        fn answered(&mut self, _: &Answer) {
+        fn answered(&mut self, _: &Reply) {
             self.1 += 1;
         }
         fn is_done(&self) -> bool {

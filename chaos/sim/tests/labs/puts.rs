@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use clerk::{Answer, Query, Request, WriteOutcome};
+use clerk::internal::Request;
 use sim::Cluster;
+use wire::{Query, Reply, WriteOutcome};
 
 use crate::clients::{Behaviour, get};
 use crate::driver::{self, LABS_MAX, Load, Rounds, Writes, all_faults, clients};
@@ -71,9 +72,9 @@ impl Behaviour for Contender {
         Writes::Conditional.request(&self.key, &self.value(), version)
     }
 
-    fn answered(&mut self, answer: &Answer) {
+    fn answered(&mut self, answer: &Reply) {
         match answer {
-            Answer::Written(written) => {
+            Reply::Written(written) => {
                 self.has_put = true;
                 let version = self.seen.get(&self.key).copied().unwrap_or(0);
                 self.mine = None;
@@ -90,7 +91,7 @@ impl Behaviour for Contender {
                     other => panic!("{other:?} answers no conditional put"),
                 }
             }
-            Answer::Records { records, .. } => {
+            Reply::Records { records, .. } => {
                 let value = records.first();
                 self.has_put = false;
                 let version = value.as_ref().map_or(0, |value| value.version);

@@ -1,9 +1,11 @@
 //! The lab cases T-B, T-C, T-N20 to T-N25: puts and scans. A client's scans must show exactly its
 //! puts, with the network and node faults of the labs.
 
-use clerk::{Answer, Op, Range, Request, WriteOutcome};
+use clerk::Range;
+use clerk::internal::Request;
 use sim::{ClerkId, Cluster, Conditions, Limits};
 use test_support::effort;
+use wire::{Op, Reply, WriteOutcome};
 
 use crate::clients::{Behaviour, Clients, check_quiet, conditions, get_by, put_by, token, written};
 use crate::under_seeds;
@@ -160,9 +162,9 @@ fn scan(cluster: &mut Cluster, clerk: ClerkId, client: usize) -> Vec<Vec<u8>> {
     values(&cluster.done(clerk, all_of(client)))
 }
 
-fn values(answer: &Answer) -> Vec<Vec<u8>> {
+fn values(answer: &Reply) -> Vec<Vec<u8>> {
     match answer {
-        Answer::Range { page, .. } => page.records.iter().map(|item| item.value.clone()).collect(),
+        Reply::Range(page) => page.records.iter().map(|item| item.value.clone()).collect(),
         other => panic!("{other:?} answers no scan"),
     }
 }
@@ -185,7 +187,7 @@ impl Behaviour for Scanner {
         Op::put(&key(self.client, self.count), token(self.client, self.count).as_bytes()).into()
     }
 
-    fn answered(&mut self, answer: &Answer) {
+    fn answered(&mut self, answer: &Reply) {
         if self.is_put {
             // All keys of the round before were deleted.
             assert_eq!(

@@ -1,8 +1,8 @@
 //! Tests that a read at a wall time is answered correctly or refused when wall clocks are wrong.
 
-use clerk::{Answer, ClerkError};
+use clerk::ClerkError;
 use sim::Cluster;
-use wire::{At, HistoryOp, Op, Query, RangeRead, RejectedReason};
+use wire::{At, HistoryOp, Op, Query, RangeRead, RejectedReason, Reply};
 
 use crate::found;
 
@@ -37,9 +37,9 @@ fn put_and_wait(cluster: &mut Cluster, value: &str) -> At {
 /// Returns the key's value at a time, or `refused` if the cluster does not trust its timestamps.
 fn value_at(cluster: &mut Cluster, at: At) -> String {
     let clerk = cluster.clerk();
-    let read = clerk::Request::Read(Query::range(RangeRead::key("k").at(at), false));
+    let read = clerk::internal::Request::Read(Query::range(RangeRead::key("k").at(at), false));
     match cluster.call(clerk, read, 5_000) {
-        Ok(Answer::Range { page, .. }) => String::from_utf8_lossy(&page.records[0].value).into(),
+        Ok(Reply::Range(page)) => String::from_utf8_lossy(&page.records[0].value).into(),
         Err(ClerkError::Rejected { reason: RejectedReason::UnreliableTime }) => "refused".into(),
         other => panic!("{other:?}"),
     }

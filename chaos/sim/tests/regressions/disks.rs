@@ -140,7 +140,7 @@ fn with_disks(mib: u64) -> Cluster {
     cluster
 }
 
-fn put_long(key: u8) -> clerk::Request {
+fn put_long(key: u8) -> clerk::internal::Request {
     Op::put(&[b'k', key], &[key; 100_000]).into()
 }
 

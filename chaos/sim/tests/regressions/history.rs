@@ -1,8 +1,7 @@
 //! Tests of the size limit and the timestamps of the key history.
 
-use clerk::Answer;
 use sim::Cluster;
-use wire::{At, HistoryLimit, Op, Query, RangeRead};
+use wire::{At, HistoryLimit, Op, Query, RangeRead, Reply};
 
 use crate::cluster;
 
@@ -62,8 +61,8 @@ fn reads_by_time_and_by_age_account_for_a_cluster_outage() {
         (At::WallMs(end_ms), Some(b"before")),
         (At::WallMs(cluster.now_ms()), Some(b"after")),
     ] {
-        let read = clerk::Request::Read(Query::range(RangeRead::key("k").at(at), false));
-        let Answer::Range { page, .. } = cluster.done(clerk, read) else { panic!("no range") };
+        let read = clerk::internal::Request::Read(Query::range(RangeRead::key("k").at(at), false));
+        let Reply::Range(page) = cluster.done(clerk, read) else { panic!("no range") };
         assert_eq!(page.records.first().map(|record| &record.value[..]), expected, "{at:?}");
     }
 }

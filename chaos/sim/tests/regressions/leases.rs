@@ -2,9 +2,8 @@
 
 use std::num::NonZeroU64;
 
-use clerk::Answer;
 use sim::{Cluster, Conditions, Limits};
-use wire::{LeaseId, LeaseOp, NewLease, Op, PeerFrame, WriteError};
+use wire::{LeaseId, LeaseOp, NewLease, Op, PeerFrame, Reply, WriteError};
 
 const TTL_MS: u64 = 10_000;
 const OUTAGE_MS: u64 = 13_000;
@@ -114,7 +113,7 @@ fn a_refused_renewal_stays_refused_if_its_lease_is_granted_before_the_retry() {
     crate::lose_nothing(&mut cluster);
     cluster.run_for_ms(3_000);
     match cluster.outcome(renewal) {
-        Some(Ok(Answer::Written(written))) => {
+        Some(Ok(Reply::Written(written))) => {
             assert_eq!(written.outcome, WriteError::LeaseNotFound.into());
         }
         other => panic!("{other:?}"),

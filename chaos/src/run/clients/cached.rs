@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use checker::{Answer, Call, Op, Outcome};
-use clerk::{
-    CacheOptions, Cached, Clerk, ClerkError, Listing, Range, Reading, WriteOutcome, Written,
-};
+use clerk::{CacheOptions, Cached, Clerk, ClerkError, Listing, Range, Reading};
+use wire::{Reply, WriteOutcome, Written};
 
 use super::Client;
 use crate::run::memory::MEMORY;
@@ -20,7 +19,7 @@ impl Client {
             // Shorter than most faults, so that clients that are cut off lose their claims.
             let ttl = Duration::from_millis(self.rng.u64(200..1_000));
             let cached = clerk
-                .cached(CACHED, CacheOptions { ttl, ..CacheOptions::default() })
+                .cached(CACHED, CacheOptions::default().with_ttl(ttl))
                 .map_err(|error| error.to_string())?;
             while self.wait_until_due() && self.call_cached(&mut clerk, &cached)?.is_some() {}
         }
@@ -79,15 +78,14 @@ impl Client {
 
 /// Makes a call through a cache. The reads of a transaction become its checks.
 fn perform(cached: &Cached, call: &mut Call) -> Ended {
-    let written =
-        |position| clerk::Answer::Written(Written { outcome: WriteOutcome::Done, position });
-    let read = |records, position| clerk::Answer::Records { position, age_ms: None, records };
+    let written = |position| Reply::Written(Written { outcome: WriteOutcome::Done, position });
+    let read = |records, position| Reply::Records { position, age_ms: None, records };
     let answer = match call {
         Call::Get { key } => {
             cached.get(key).map(|Reading { value, position }| read(Vec::from_iter(value), position))
         }
         Call::Scan { from: Some(from), to, .. } => {
-            let range = Range { from: from.clone(), to: to.clone(), ..Range::default() };
+            let range = Range::new(from.clone(), to.clone());
             cached.scan(range).map(|Listing { items, position }| read(items, position))
         }
         Call::Put { key, value } => cached.put(key, value).map(written),

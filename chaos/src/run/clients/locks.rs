@@ -3,8 +3,9 @@
 
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, ClerkError, Driver, KeepAlive, WriteOutcome};
-use wire::{Condition, TxnBuilder, Write};
+use clerk::ClerkError;
+use clerk::internal::{Answer, Driver, KeepAlive, adaptive_if_default};
+use wire::{Condition, TxnBuilder, Write, WriteOutcome, Written};
 
 use super::Client;
 use crate::run::events::{EventKind, LockStep};
@@ -147,15 +148,15 @@ impl Client {
         transaction.check(key, Condition::Locked(token));
         transaction.write(key, Write::put(token.to_string().as_bytes()));
         let call_ns = now_ns(self.options.start);
-        let call = clerk.submit(transaction.build().into(), self.options.timeout);
-        match clerk.wait(call) {
-            Ok(Answer::Written(written)) => {
+        let call =
+            clerk.submit(transaction.build().into(), adaptive_if_default(self.options.timeout));
+        match clerk.wait(call).and_then(Answer::decode::<Written>) {
+            Ok(written) => {
                 let step = LockStep::Write {
                     is_refused: !matches!(written.outcome, WriteOutcome::Decided { .. }),
                 };
                 self.tell_step(Some(call_ns), Some(written.position.0), claim, step)
             }
-            Ok(other) => unreachable!("nobody asked for {other:?}"),
             Err(error) => self.go_on_after(clerk, &error),
         }
     }

@@ -3,10 +3,9 @@
 
 use std::time::{Duration, Instant};
 
-use clerk::{
-    Answer, Clerk, LeaseId, NewLease, Query, Range, RangePage, Request, WriteOutcome, Written,
-};
-use wire::{LeaseOp, Op, WriteError};
+use clerk::internal::{Answer, Request, adaptive_if_default};
+use clerk::{Clerk, LeaseId, Listing, NewLease, Range};
+use wire::{LeaseOp, Op, Query, WriteError, WriteOutcome, Written};
 
 use super::Client;
 use super::watcher::found;
@@ -118,10 +117,9 @@ impl Client {
         what: EventKind,
     ) -> Result<Option<Written>, String> {
         let call_ns = now_ns(self.options.start);
-        let call = clerk.submit(request, self.options.timeout);
-        let written = match call.wait() {
-            Ok(Answer::Written(written)) => Some(written),
-            Ok(other) => unreachable!("nobody asked for {other:?}"),
+        let call = clerk.submit(request, adaptive_if_default(self.options.timeout));
+        let written = match call.wait().and_then(Answer::decode::<Written>) {
+            Ok(written) => Some(written),
             Err(error) => self.tolerate(&error).map(|()| None)?,
         };
         let is_refused = written
@@ -148,20 +146,16 @@ impl Client {
         let key = (self.rng.u32(..4) > 0)
             .then(|| format!("{PREFIX}{service}/{}", self.rng.usize(..KEYS)));
         let request = match &key {
-            None => Request::from(Range { stale: is_stale, ..Range::prefix(PREFIX) }),
+            None => Request::from(Range::prefix(PREFIX).with_stale(is_stale)),
             Some(key) => Request::Read(Query::get_many([key], is_stale)),
         };
         let call_ns = now_ns(self.options.start);
-        let call = clerk.submit(request, self.options.timeout);
-        match call.wait() {
-            Ok(
-                Answer::Records { position, records, .. }
-                | Answer::Range { page: RangePage { position, records, .. }, .. },
-            ) => {
+        let call = clerk.submit(request, adaptive_if_default(self.options.timeout));
+        match call.wait().and_then(Answer::decode) {
+            Ok(Listing { position, items: records }) => {
                 let what = EventKind::Read { key, found: records.iter().map(found).collect() };
                 self.tell((!is_stale).then_some(call_ns), Some(position.0), what)
             }
-            Ok(other) => unreachable!("nobody asked for {other:?}"),
             Err(error) => self.tolerate(&error),
         }
     }

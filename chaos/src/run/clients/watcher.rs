@@ -41,7 +41,7 @@ impl Client {
         while !self.is_over() {
             let clerk = self.clerk()?;
             let options =
-                WatchOptions { range: Range::prefix(prefix), since: position, with_state: true };
+                WatchOptions::new(Range::prefix(prefix)).with_since(position).with_state(true);
             let mut watch = clerk.watch(options);
             while !self.is_over() {
                 match watch.next_within(Duration::from_millis(100)) {

@@ -35,7 +35,7 @@ fn a_read_is_sent_to_any_connected_node() {
     script.reply(&seen, &no_such_key(9));
     assert_eq!(
         script.outcome(call).unwrap(),
-        Answer::Records { position: Index(9), age_ms: None, records: Vec::new() }
+        Reply::Records { position: Index(9), age_ms: None, records: Vec::new() }.into()
     );
 }
 
@@ -115,9 +115,7 @@ fn after_500_ms_without_a_reply_a_write_is_retried_with_the_same_number() {
     let retry = script.take();
     assert_eq!((retry.address.as_str(), call_of(&retry)), ("n3:1", call_of(&seen)));
     script.reply(&retry, &written(13));
-    assert!(matches!(
-        script.outcome(call), Ok(Answer::Written(written)) if written.position == Index(13)
-    ));
+    assert_eq!(script.outcome(call).unwrap().reply, written(13));
     script.reply(&seen, &written(13)); // the old leader continues
     assert!(script.finished.is_empty());
 }

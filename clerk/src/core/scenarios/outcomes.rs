@@ -32,9 +32,7 @@ fn a_late_reply_of_a_silent_leader_counts() {
     script.pass(500 * MS);
     script.accept("n2:1");
     script.reply(&seen, &written(12));
-    assert!(matches!(
-        script.outcome(call), Ok(Answer::Written(written)) if written.position == Index(12)
-    ));
+    assert_eq!(script.outcome(call).unwrap().reply, written(12));
 }
 
 #[test]

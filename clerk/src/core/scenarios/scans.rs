@@ -1,6 +1,7 @@
 //! Scans and stale reads.
 
 use super::*;
+use crate::answer::Cursor;
 
 fn scan(stale: bool) -> Request {
     Request::Read(Query::scan(RangeRead::prefix("a"), stale))
@@ -8,7 +9,7 @@ fn scan(stale: bool) -> Request {
 
 fn cursor(answer: Result<Answer, ClerkError>) -> Cursor {
     match answer {
-        Ok(Answer::Range { next: Some(Request::Next(cursor)), .. }) => cursor,
+        Ok(Answer { reply: Reply::Range(_), next: Some(Request::Next(cursor)), .. }) => cursor,
         other => panic!("{other:?}"),
     }
 }
@@ -34,7 +35,10 @@ fn a_scan_stays_on_its_node_until_the_last_page() {
     );
     script.reply(&seen, &page("a2", true));
     match script.outcome(call) {
-        Ok(Answer::Range { page: wire::RangePage { records, position, .. }, next: None }) => {
+        Ok(Answer {
+            reply: Reply::Range(wire::RangePage { records, position, .. }),
+            next: None,
+        }) => {
             assert_eq!((records[0].key.as_slice(), position), (&b"a2"[..], Index(20)))
         }
         other => panic!("{other:?}"),
@@ -53,7 +57,7 @@ fn a_missing_first_page_is_requested_from_another_node() {
     script.welcome("n3:1", None);
     let seen = script.take();
     script.reply(&seen, &page("a1", true));
-    assert!(matches!(script.outcome(call), Ok(Answer::Range { next: None, .. })));
+    assert!(matches!(script.outcome(call), Ok(Answer { reply: Reply::Range(_), next: None, .. })));
 }
 
 #[test]
@@ -133,7 +137,7 @@ fn a_stale_read_is_sent_to_any_connected_node_and_needs_no_leader() {
     let answer = script.outcome(call).unwrap();
     assert_eq!(
         answer,
-        Answer::Records { records: Vec::new(), position: Index(9), age_ms: Some(3) }
+        Reply::Records { records: Vec::new(), position: Index(9), age_ms: Some(3) }.into()
     );
 
     let mut script = Script::new(&["n2:1", "n1:1"]);

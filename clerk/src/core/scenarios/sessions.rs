@@ -14,9 +14,7 @@ fn the_first_write_starts_a_session_at_the_position_of_the_first_node() {
         (SESSION, Index(10), 1, 1)
     );
     script.reply(&seen, &written(11));
-    assert!(matches!(
-        script.outcome(call), Ok(Answer::Written(written)) if written.position == Index(11)
-    ));
+    assert_eq!(script.outcome(call).unwrap().reply, written(11));
     assert!(script.asked.is_empty(), "one put is one request");
 }
 

@@ -19,8 +19,7 @@ const FAR_WITH_TLS: Delays =
 
 /// Makes a write with the default timeout, which must succeed. Returns how often it was sent.
 fn write(script: &mut Script, delays: Delays) -> usize {
-    script.core.extend_default_timeout(5 * SECOND, 30 * SECOND);
-    let call = script.submit(put("k"));
+    let call = script.submit_with(put("k"), Timeout::Adaptive);
     let mut dials = BTreeMap::new();
     let mut hellos = Vec::new();
     let mut requests = Vec::new();
@@ -97,10 +96,16 @@ fn the_timeout_of_an_attempt_has_a_maximum_and_falls_with_time_and_with_fast_wri
 
 #[test]
 fn only_the_default_timeout_grows_and_only_after_slow_answers() {
-    for (delays, timeout_s, lasts_s) in [(HEALTHY, 5, 5), (SLOW_DISKS, 5, 30), (SLOW_DISKS, 6, 6)] {
+    let exact = |seconds| Timeout::Exact(std::time::Duration::from_secs(seconds));
+    for (delays, timeout, lasts_s) in [
+        (HEALTHY, Timeout::Adaptive, 5),
+        (SLOW_DISKS, Timeout::Adaptive, 30),
+        (SLOW_DISKS, exact(5), 5),
+        (SLOW_DISKS, exact(6), 6),
+    ] {
         let mut script = Script::new(&["n1:1"]);
         write(&mut script, delays);
-        let call = script.submit_for(put("k"), timeout_s * SECOND);
+        let call = script.submit_with(put("k"), timeout);
         script.pass(lasts_s * SECOND - 1);
         assert!(script.finished.is_empty());
         script.pass(1);

@@ -16,7 +16,9 @@ fn waiting(wait_ms: u32) -> RequestKind {
 }
 
 fn nothing_up_to(position: u64) -> Reply {
-    Reply::Events(EventsPage { position: Index(position), ..EventsPage::default() })
+    let mut page = EventsPage::default();
+    page.position = Index(position);
+    Reply::Events(page)
 }
 
 #[test]
@@ -32,10 +34,7 @@ fn a_node_may_wait_for_a_change_and_a_silent_one_is_replaced() {
     let seen = script.take();
     assert_eq!(seen.what, waiting(0), "it shows at once that it is alive");
     script.reply(&seen, &nothing_up_to(12));
-    assert_eq!(
-        script.outcome(call).unwrap(),
-        Answer::Events(EventsPage { position: Index(12), ..EventsPage::default() })
-    );
+    assert_eq!(script.outcome(call).unwrap(), nothing_up_to(12).into());
     // The next watch stays there, although n1 comes first.
     script.pass(10_000 * MS);
     script.submit(watch());
@@ -64,7 +63,7 @@ fn changes_are_gone_only_if_no_node_has_them() {
         asked.sort();
         assert_eq!(asked, ["n1:1", "n2:1", "n3:1"]);
         match script.outcome(call) {
-            Ok(Answer::Events(_)) => assert!(last_has_them),
+            Ok(Answer { reply: Reply::Events(_), .. }) => assert!(last_has_them),
             Err(ClerkError::PositionGone { oldest: Index(20) }) => assert!(!last_has_them),
             other => panic!("{other:?}"),
         }

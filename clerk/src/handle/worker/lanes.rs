@@ -8,11 +8,13 @@ use wire::Query;
 
 use crate::answer::Answer;
 use crate::core::{CallNumber, ConnectionId};
+use crate::driver::Driver;
 use crate::error::{ClerkError, local};
 use crate::options::{Options, new_core};
 use crate::request::Request;
 use crate::resume_token::ResumeToken;
-use crate::transport::{Transport, micros};
+use crate::timeout::Timeout;
+use crate::transport::Transport;
 
 /// Calls of one lane before the next is used.
 const CALLS_MAX: usize = 64;
@@ -59,7 +61,7 @@ impl<T> Lanes<T> {
         kind: Kind,
         request: Request,
         resumed: Option<ResumeToken>,
-        timeout: Duration,
+        timeout: Timeout,
         caller: T,
     ) {
         let lane = match &request {
@@ -77,8 +79,8 @@ impl<T> Lanes<T> {
         let now_us = self.transport.now_us();
         let core = self.transport.core_mut(lane);
         let call = match resumed {
-            Some(token) => core.resume(now_us, request, token, micros(timeout)),
-            None => core.submit(now_us, request, micros(timeout)),
+            Some(token) => core.resume(now_us, request, token, timeout),
+            None => core.submit(now_us, request, timeout),
         };
         self.calls.insert((lane, call), caller);
     }
@@ -124,8 +126,8 @@ impl<T> Lanes<T> {
 
     /// A client for another thread. It knows the present members, since the endpoints may have left
     /// the cluster.
-    pub(super) fn driver(&self) -> Result<crate::Driver, ClerkError> {
-        let mut driver = crate::Driver::new(&self.endpoints, self.options.clone())?;
+    pub(super) fn driver(&self) -> Result<Driver, ClerkError> {
+        let mut driver = Driver::new(&self.endpoints, self.options.clone())?;
         driver.transport.started = self.transport.started;
         driver.transport.core_mut(0).inherit(self.transport.core(0), ConnectionId(1));
         Ok(driver)
@@ -148,7 +150,7 @@ mod tests {
             Request::Read(Query::LeaseKeys { lease, from: None }),
             crate::Range::default().into(),
         ] {
-            lanes.submit(Kind::Plain, request, None, Duration::MAX, ());
+            lanes.submit(Kind::Plain, request, None, Duration::MAX.into(), ());
         }
         assert!(lanes.calls.keys().map(|(lane, _)| *lane).eq([0, 1, 1, 2]));
     }
@@ -159,7 +161,7 @@ mod tests {
         let lease = LeaseId::granted_at(raft::Index(3));
         for _ in 0..2_000 {
             let renewal = Op::Lease(LeaseOp::Keep { lease }).into();
-            lanes.submit(Kind::Plain, renewal, None, Duration::MAX, ());
+            lanes.submit(Kind::Plain, renewal, None, Duration::MAX.into(), ());
         }
         assert_eq!(lanes.transport.core(0).calls_in_flight(), CALLS_MAX);
     }

@@ -3,13 +3,9 @@
 
 use std::time::Duration;
 
-use clerk::core::{Answer, CallNumber, Core};
-use clerk::error::ClerkError;
-use clerk::namespace::Namespace;
-use clerk::request::Request;
-use clerk::resume_token::ResumeToken;
-use clerk::transport::{Finished, Transport, micros};
-use wire::{Condition, Op, Query, TxnBuilder, Write, WriteOutcome, Written};
+use clerk::internal::{CallNumber, Core, Finished, Request, Transport, adaptive_if_default};
+use clerk::{ClerkError, Namespace, ResumeToken, Timeout};
+use wire::{Condition, Op, Query, Reply, TxnBuilder, Write, WriteOutcome, Written};
 
 use super::meter::{Meter, Report};
 use super::{BenchArgs, BenchOp};
@@ -32,7 +28,7 @@ pub(super) struct Load {
     keys: u64,
     in_flight: usize,
     failover: bool,
-    timeout_us: u64,
+    timeout: Timeout,
     warmup_us: u64,
     measured_us: u64,
     clients: Vec<BenchClient>,
@@ -108,7 +104,7 @@ impl Load {
             keys: args.keys,
             in_flight: args.in_flight as usize,
             failover: args.failover,
-            timeout_us: micros(timeout),
+            timeout: adaptive_if_default(timeout),
             warmup_us: u64::from(args.warmup) * 1_000_000,
             measured_us: u64::from(args.seconds) * 1_000_000,
             clients: (0..clients)
@@ -191,11 +187,11 @@ impl Load {
         // Retry only while the benchmark runs: before that the cluster may be down, and afterwards
         // it may stay down.
         let may_try_again = self.failover && matches!(self.phase, Phase::Running { .. });
-        match outcome {
-            Ok(Answer::Records { records, .. }) if records.is_empty() => {
+        match outcome.map(|answer| answer.reply) {
+            Ok(Reply::Records { records, .. }) if records.is_empty() => {
                 self.meter.missed(&format!("no value at {}", name(call.key)))
             }
-            Ok(Answer::Written(Written { outcome: WriteOutcome::CheckFailed { .. }, .. })) => {
+            Ok(Reply::Written(Written { outcome: WriteOutcome::CheckFailed { .. }, .. })) => {
                 self.meter.missed(&format!("no value at {}", name(call.key)))
             }
             Ok(_) => {
@@ -278,8 +274,8 @@ impl Load {
     ) {
         let request = self.ask(&call);
         let number = match token {
-            Some(token) => core.resume(now_us, request, *token, self.timeout_us),
-            None => core.submit(now_us, request, self.timeout_us),
+            Some(token) => core.resume(now_us, request, *token, self.timeout),
+            None => core.submit(now_us, request, self.timeout),
         };
         self.clients[at].pending.push((number, call));
     }

@@ -5,9 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt as _;
 
 use clap::Args;
-use clerk::{
-    Answer, ClerkError, EventsRead, Index, KeyEvent, KeyRecord, Query, RangeRead, Request,
-};
+use clerk::internal::requests;
+use clerk::{ClerkError, EventsRead, Index, KeyEvent, KeyRecord, RangeRead};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use wire::Change;
@@ -74,9 +73,8 @@ fn print(
         // Only the first change of a key has replaced a value that no other row shows.
         let shows_start = !printer.is_prefix && printer.first.is_none();
         (read.previous_values, read.brief) = (shows_start, !shows_start);
-        let page = match ask(Request::Read(Query::Events(read.clone())), settings) {
-            Ok(Answer::Events(page)) => page,
-            Ok(_) => unreachable!("the core answers what was asked"),
+        let page = match ask(requests::events(read.clone()), settings) {
+            Ok(page) => page,
             // Frequently written keys can lose their oldest changes during the read. Continue with
             // the oldest change that is left.
             Err(Failure::Clerk { error: ClerkError::PositionGone { .. }, .. })

@@ -4,9 +4,8 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 
-use clerk::{
-    Answer, At, ClerkError, Index, KeyRecord, Query, RangePage, RangeRead, Reading, Request,
-};
+use clerk::internal::{FromAnswer, Page, TypedRequest, requests};
+use clerk::{At, ClerkError, Index, KeyRecord, RangePage, RangeRead, Reading};
 
 use crate::calls;
 use crate::command_line::Mode;
@@ -16,7 +15,10 @@ use crate::failure::Failure;
 use crate::output::{self, Items, document, json, say};
 
 /// Runs a request that never needs `--resume`. Its error is adjusted by [`explain`].
-pub(crate) fn ask(request: Request, settings: &Settings) -> Result<Answer, Failure> {
+pub(crate) fn ask<T: FromAnswer>(
+    request: TypedRequest<T>,
+    settings: &Settings,
+) -> Result<T, Failure> {
     calls::run(&mut *clerk(settings)?, request, settings).map_err(explain)
 }
 
@@ -42,10 +44,7 @@ pub(super) fn page(
     stale: bool,
     settings: &Settings,
 ) -> Result<RangePage, Failure> {
-    let Answer::Range { mut page, .. } = ask(Request::Read(Query::range(read, stale)), settings)?
-    else {
-        unreachable!("the core answers what was asked")
-    };
+    let Page { mut page, .. } = ask(requests::range(read, stale), settings)?;
     settings.namespace.strip(&mut page.records);
     Ok(page)
 }

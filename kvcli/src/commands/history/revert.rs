@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{ArgGroup, Args};
-use clerk::{At, ClerkError, Index, LeaseId, Query, RangeRead, Request};
+use clerk::internal::requests;
+use clerk::{At, ClerkError, Index, LeaseId, RangeRead};
 use cli::words::quote;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -261,7 +262,7 @@ fn resume(path: &Path, settings: &Settings) -> Result<(), Failure> {
 
 fn cluster_id(settings: &Settings) -> Result<String, Failure> {
     let mut clerk = clerk(settings)?;
-    let no_keys = Request::Read(Query::position(false));
+    let no_keys = requests::position(false);
     crate::calls::run(&mut clerk, no_keys, settings)?;
     Ok(clerk.cluster_id().expect("a node has answered").to_string())
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use clerk::{Answer, ClerkError, KeyRecord, Query, Request};
+use clerk::internal::{Records, requests};
+use clerk::{ClerkError, KeyRecord};
 use wire::RejectedReason;
 use wire::limits::KEYS_MAX;
 
@@ -48,9 +49,8 @@ pub(super) fn run(
 /// Prints and counts the pairs whose key is missing or has another value in the cluster.
 fn compare(pairs: &[Pair], counts: &mut Counts, settings: &Settings) -> Result<(), Failure> {
     let keys = pairs.iter().map(|pair| settings.namespace.key(&pair.key));
-    let mut items = match ask(Request::Read(Query::get_many(keys, false)), settings) {
-        Ok(Answer::Records { records, .. }) => records,
-        Ok(_) => unreachable!("the core answers what was asked"),
+    let mut items = match ask(requests::get_many(keys, false), settings) {
+        Ok(Records { records, .. }) => records,
         Err(Failure::Clerk {
             error: ClerkError::Rejected { reason: RejectedReason::TooLarge },
             ..

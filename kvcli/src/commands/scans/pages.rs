@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use clerk::{Answer, CallNumber, ClerkError, Driver, KeyRecord, RangePage, Request};
+use clerk::internal::{CallNumber, Driver, Page, TypedRequest};
+use clerk::{ClerkError, KeyRecord, RangePage};
 
 #[derive(Debug)]
 pub(crate) struct Scan<'a> {
@@ -18,7 +19,7 @@ impl<'a> Scan<'a> {
     pub(crate) fn new(
         clerk: &'a mut Driver,
         first: RangePage,
-        next: Option<Request>,
+        next: Option<TypedRequest<Page>>,
     ) -> Result<Scan<'a>, ClerkError> {
         let mut scan = Scan { clerk, count: first.count, items: first.records, next: None };
         scan.prefetch(next)?;
@@ -36,12 +37,12 @@ impl<'a> Scan<'a> {
             && let Some(call) = self.next.take()
         {
             match self.clerk.wait_within_timeout(call, &mut stop)? {
-                Some(Answer::Range { page, next }) => {
+                Some(answer) => {
+                    let Page { page, next } = answer.decode()?;
                     self.count += page.count;
                     self.items = page.records;
                     self.prefetch(next)?;
                 }
-                Some(_) => unreachable!("the core answers what was asked"),
                 None => return Ok(None),
             }
         }
@@ -50,9 +51,9 @@ impl<'a> Scan<'a> {
 
     /// Sends the request for the next page. Its timeout only starts when the caller waits for the
     /// page.
-    fn prefetch(&mut self, next: Option<Request>) -> Result<(), ClerkError> {
+    fn prefetch(&mut self, next: Option<TypedRequest<Page>>) -> Result<(), ClerkError> {
         if let Some(request) = next {
-            self.next = Some(self.clerk.submit(request, Duration::MAX));
+            self.next = Some(self.clerk.submit(request.into(), Duration::MAX));
             self.clerk.step(Duration::ZERO)?;
         }
         Ok(())

@@ -4,7 +4,8 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use clerk::{Driver, Range, Update, WatchOptions};
+use clerk::internal::Driver;
+use clerk::{Range, Update, WatchOptions};
 
 use super::command;
 use super::event::Event;
@@ -55,7 +56,7 @@ pub(super) fn keep(
         )
     };
     let prefix = stored_prefix(args, settings);
-    let options = WatchOptions { range: Range::prefix(&*prefix), since: None, with_state: true };
+    let options = WatchOptions::new(Range::prefix(&*prefix)).with_since(None).with_state(true);
     let mut updates = Updates::start(clerk, options, prefix.len(), settings, signals);
     let mut count = 0;
     let mut has_worked = true;

@@ -5,7 +5,8 @@ use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use clerk::{ClerkError, Driver};
+use clerk::ClerkError;
+use clerk::internal::Driver;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;

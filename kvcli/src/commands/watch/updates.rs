@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use clerk::{ClerkError, Driver, Update, WatchOptions, WatchState};
+use clerk::internal::{Driver, WatchState};
+use clerk::{ClerkError, Update, WatchOptions};
 use raft::Index;
 
 use super::signals::Signals;
@@ -49,8 +50,9 @@ impl<'a> Updates<'a> {
     /// Waits for the next update, even if no node answers.
     pub(super) fn next(&mut self) -> Result<Update, Failure> {
         loop {
-            let call =
-                self.clerk.submit(self.follow.ask(), WatchState::timeout(self.settings.timeout));
+            let call = self
+                .clerk
+                .submit(self.follow.ask(), WatchState::timeout(self.settings.request_timeout()));
             let answer = loop {
                 self.signals.check()?;
                 if let Some(answer) = self.clerk.wait_for(call, Duration::MAX).transpose() {

@@ -1,10 +1,10 @@
 //! The player's short labels for entries, messages and outcomes, for readers who know only the Raft
 //! paper.
 
-use clerk::{Answer, ClerkError};
+use clerk::ClerkError;
 use raft::{AppendOutcome, ENTRY_HEADER_LEN, EntryHeader, EntryKind, Index, Message};
 use wire::command::{Command, Op, decode_membership};
-use wire::{MemberRole, PeerFrame, Write};
+use wire::{MemberRole, PeerFrame, Reply, Write};
 
 use crate::cluster::Outcome;
 use crate::report::words::{Named, ShowOp, shown};
@@ -99,16 +99,16 @@ pub(super) fn frame(frame: &PeerFrame<'_>) -> Option<String> {
 /// Returns the class of an outcome (`ok`, `failed` or `unknown`) and its text.
 pub(super) fn outcome(outcome: &Outcome) -> (&'static str, String) {
     let told = match outcome {
-        Ok(Answer::Written(written)) => {
+        Ok(Reply::Written(written)) => {
             let name = written.outcome.name().replace('_', " ");
             format!("{name}, at index {}", written.position.0)
         }
-        Ok(Answer::Records { records, .. }) if records.is_empty() => "no such key".into(),
-        Ok(Answer::Records { records, .. }) => {
+        Ok(Reply::Records { records, .. }) if records.is_empty() => "no such key".into(),
+        Ok(Reply::Records { records, .. }) => {
             let pairs = records.iter().map(|it| [shown(&it.key), shown(&it.value)].join(" = "));
             Vec::from_iter(pairs).join(", ")
         }
-        Ok(Answer::Range { page, .. }) => format!("keys found: {}", page.records.len()),
+        Ok(Reply::Range(page)) => format!("keys found: {}", page.records.len()),
         Ok(_) => "done".into(),
         Err(ClerkError::Unknown { .. }) => return ("unknown", "outcome unknown".into()),
         Err(error) => return ("failed", short(error.to_string())),

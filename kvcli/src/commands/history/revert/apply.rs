@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use clerk::{Answer, ClerkError, KeyRecord, Op, Query, RejectedReason, Request, WriteOutcome};
+use clerk::internal::{Records, requests};
+use clerk::{ClerkError, KeyRecord, RejectedReason};
 use cli::Progress;
 use serde::Serialize;
-use wire::TxnBuilder;
+use wire::{Op, TxnBuilder, WriteOutcome};
 
 use super::plan::{self, PlanFile, Step};
 use crate::command_line::settings::Settings;
@@ -118,9 +119,7 @@ fn write<'a>(
     } else {
         Op::Key { key: &first.key, only_if: Some(first.condition()), write: first.write() }.into()
     };
-    let Answer::Written(written) = ask(op.into(), settings)? else {
-        unreachable!("the core answers what was asked")
-    };
+    let written = ask(op.into(), settings)?;
     let step = |number: u16| steps.get(usize::from(number)).copied().unwrap_or(first);
     Ok(match written.outcome {
         WriteOutcome::NotSwapped { .. } => Some(Obstacle::Changed(first)),
@@ -172,9 +171,8 @@ fn keep_possible(
 /// large.
 fn read(steps: &[&Step], settings: &Settings) -> Result<Vec<KeyRecord>, Failure> {
     let keys = steps.iter().map(|step| step.key.clone());
-    match ask(Request::Read(Query::get_many(keys, false)), settings) {
-        Ok(Answer::Records { records, .. }) => Ok(records),
-        Ok(_) => unreachable!("the core answers what was asked"),
+    match ask(requests::get_many(keys, false), settings) {
+        Ok(Records { records, .. }) => Ok(records),
         Err(Failure::Clerk {
             error: ClerkError::Rejected { reason: RejectedReason::TooLarge },
             ..
