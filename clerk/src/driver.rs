@@ -65,9 +65,8 @@ impl Driver {
     ) -> Result<Driver, ClerkError> {
         let endpoints: Vec<String> = endpoints.into_iter().map(Into::into).collect();
         let options = options.read_token_file()?;
-        let mut transport = Transport::new([new_core(&endpoints, &options)?], options.tls.clone())
+        let transport = Transport::new([new_core(&endpoints, &options)?], &options)
             .map_err(local("making a poll"))?;
-        transport.excluded.clone_from(&options.excluded);
         Ok(Driver {
             transport,
             endpoints,

@@ -10,6 +10,7 @@ use std::time::Duration;
 pub use crate::answer::{
     Answer, BackupPage, Cursor, FromAnswer, Identity, ListPage, Page, Records,
 };
+#[cfg(feature = "cache")]
 pub use crate::cache::{Job, Upkeep};
 pub use crate::core::{Action, CallNumber, ConnectionId, Core, CoreConfig};
 pub use crate::driver::Driver;

@@ -2,7 +2,10 @@
 #![doc = include_str!(concat!("../", env!("CARGO_PKG_README")))]
 #![warn(missing_docs)]
 // The layers that only a feature exports are always built, because `Clerk` runs on them.
-#![cfg_attr(not(all(feature = "async", feature = "internals")), allow(dead_code, unreachable_pub))]
+#![cfg_attr(
+    not(all(feature = "async", feature = "cache", feature = "internals")),
+    allow(dead_code, unreachable_pub)
+)]
 // Without this feature, the structs of `wire` cannot be written as literals.
 #![cfg_attr(feature = "internals", allow(clippy::field_reassign_with_default))]
 
@@ -33,6 +36,7 @@ mod options; // settings
 mod transport; // the sockets of cores
 
 // For applications.
+#[cfg(feature = "cache")]
 mod cache; // reads from memory
 mod handle; // the blocking and the async client
 
@@ -43,6 +47,7 @@ pub mod internal; // the lower layers, without a promise of stability
 // The stable API. CONTRIBUTING.md says how to extend it.
 pub use core::Timeouts;
 
+#[cfg(feature = "cache")]
 pub use cache::{Buffered, CacheOptions, Cached};
 pub use endpoint::{DEFAULT_PORT, parse_endpoint, parse_endpoints};
 pub use error::ClerkError;
@@ -72,6 +77,7 @@ pub use results::{
 };
 pub use resume_token::{ResumeToken, ResumeTokenError};
 pub use timeout::Timeout;
+#[cfg(feature = "tls")]
 pub use tls::{Client as Tls, FileError as TlsError};
 pub use wire::address::AddressError;
 pub use wire::{

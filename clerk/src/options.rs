@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use raft::ClusterId;
+#[cfg(feature = "tls")]
 use tls::Client as Tls;
 use wire::limits::TOKEN_LEN_MAX;
 use wire::{AccessToken, SessionId};
@@ -25,6 +26,7 @@ pub struct Options {
     /// With `cluster_id`: its [origin](wire::Origin), which differs if it was founded again.
     pub origin: Option<u64>,
     /// The certificates for TLS. `None`: without TLS.
+    #[cfg(feature = "tls")]
     pub tls: Option<Tls>,
     /// The token of the user, if it has one. It is only sent with TLS, and to nodes on this
     /// machine.
@@ -46,6 +48,7 @@ impl Options {
 
     /// Sets the certificates for TLS.
     #[must_use]
+    #[cfg(feature = "tls")]
     pub fn with_tls(self, tls: impl Into<Option<Tls>>) -> Self {
         Self { tls: tls.into(), ..self }
     }

@@ -1,5 +1,7 @@
 //! The sockets of any number of cores, in one poll. It makes no decisions.
 
+#[cfg(not(feature = "tls"))]
+mod no_tls; // stands in for the crate `tls`
 pub(crate) mod resolve; // name lookups without blocking
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +14,8 @@ use std::time::{Duration, Instant};
 use mio::net::TcpStream;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
+#[cfg(not(feature = "tls"))]
+use no_tls as tls;
 use resolve::{Lookup, Resolver, without_code};
 use tls::Refusal;
 use wire::address::Address;
@@ -20,6 +24,7 @@ use wire::hello::RefusedReason;
 use crate::answer::Answer;
 use crate::core::{Action, CallNumber, ConnectionId, Core};
 use crate::error::ClerkError;
+use crate::options::Options;
 use crate::reason::Reason;
 
 const RESOLVED: Token = Token(0); // sockets count from 1
@@ -40,7 +45,7 @@ pub type OnFinished<'a> = dyn FnMut(usize, &mut Core, u64, Finished) + 'a;
 /// Clients, each with a core, and their sockets.
 pub struct Transport {
     /// As in `Options`.
-    pub(crate) excluded: Vec<String>,
+    excluded: Vec<String>,
     clients: Vec<Client>,
     /// When to tick each core, with the number of its client. It may be too early: an unnecessary
     /// tick costs less than moving the timer with every reply.
@@ -85,14 +90,11 @@ struct Socket {
 
 impl Transport {
     /// Creates one client for each core, numbered from 0. All use TLS, or none.
-    pub fn new(
-        cores: impl IntoIterator<Item = Core>,
-        tls: Option<tls::Client>,
-    ) -> io::Result<Transport> {
+    pub fn new(cores: impl IntoIterator<Item = Core>, options: &Options) -> io::Result<Transport> {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), RESOLVED)?);
         Ok(Transport {
-            excluded: Vec::new(),
+            excluded: options.excluded.clone(),
             clients: cores
                 .into_iter()
                 .map(|core| Client { core, sockets: Vec::new(), timer_us: None })
@@ -106,7 +108,10 @@ impl Transport {
             unsent: Vec::new(),
             unread: BTreeSet::new(),
             resolver: Resolver::new(waker),
-            tls,
+            #[cfg(feature = "tls")]
+            tls: options.tls.clone(),
+            #[cfg(not(feature = "tls"))]
+            tls: None,
             started: Instant::now(),
             read_buffer: vec![0; READ_LEN],
         })

@@ -3,7 +3,7 @@
 //! again for each connection. Its last addresses are used only if that fails or hangs.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
@@ -66,7 +66,8 @@ impl Resolver {
                 let result = name
                     .parse::<Address>()
                     .map_err(io::Error::other)
-                    .and_then(|address| tls::look_up_all(&address));
+                    .and_then(|address| (address.host_with_zone(), address.port).to_socket_addrs())
+                    .map(Vec::from_iter);
                 // The receiver may be gone.
                 if sender.send((name, result)).is_ok() {
                     let _ = waker.wake();

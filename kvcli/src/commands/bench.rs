@@ -52,8 +52,7 @@ pub(crate) fn run(
     raise_open_files_limit();
     let cores: Vec<Core> =
         (0..args.clients).map(|_| new_core(endpoints, options)).collect::<Result<_, _>>()?;
-    let mut transport =
-        Transport::new(cores, options.tls.clone()).map_err(local("preparing the clients"))?;
+    let mut transport = Transport::new(cores, options).map_err(local("preparing the clients"))?;
     transport.watch(interrupt.as_raw_fd()).map_err(local("preparing the clients"))?;
     let mut load = Load::new(args, namespace, timeout);
     let mut next_tick_us = 0;

@@ -50,9 +50,8 @@ pub(super) type Outcome = Result<Answer, ClerkError>;
 
 impl<T> Lanes<T> {
     pub(super) fn new(endpoints: Vec<String>, options: Options) -> Result<Lanes<T>, ClerkError> {
-        let mut transport = Transport::new([new_core(&endpoints, &options)?], options.tls.clone())
+        let transport = Transport::new([new_core(&endpoints, &options)?], &options)
             .map_err(local("making a poll"))?;
-        transport.excluded.clone_from(&options.excluded);
         Ok(Lanes { transport, endpoints, options, kinds: Vec::new(), calls: BTreeMap::new() })
     }
 
