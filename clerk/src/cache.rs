@@ -8,7 +8,6 @@
 mod buffered; // transactions that are written later
 mod cached; // the cache
 mod content; // the cached keys and values
-mod fair_lock; // a mutex that a busy thread cannot monopolise
 mod thread; // makes the calls of a cache
 mod upkeep; // renews the claim, and fetches missed changes
 

@@ -10,15 +10,16 @@ pub(crate) mod worker; // the event loop behind a clerk
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use blocking::block_on;
+use parking_lot::Mutex;
 use wire::{
     Condition, LeaseId, LeaseOp, LeaseStatus, LockClaim, NewLease, Op, OwnedOp, TxnBuilder,
     WriteOutcome, Written,
 };
-use worker::{EventLoop, Order, Pending, Worker, locked};
+use worker::{EventLoop, Order, Pending, Worker};
 
 use crate::answer::FromAnswer;
 use crate::driver::Driver;
@@ -181,7 +182,7 @@ impl AsyncClerk {
         request: impl Fn() -> TypedRequest<T>,
     ) -> Result<T, ClerkError> {
         self.call(request()).await.inspect_err(|error| {
-            let mut unsettled = locked(&self.unsettled);
+            let mut unsettled = self.unsettled.lock();
             if let Some(token) = error.resume() {
                 unsettled.push_front((*token, request().into()));
             }
@@ -337,10 +338,10 @@ operations! {
     /// takes effect at most once, and fails if it has changed nothing. The last 512 such writes are
     /// kept; any other stays `Unknown`, without a token.
     async fn settle(&self, token: &ResumeToken) -> Settled {
-        let kept = locked(&self.unsettled).iter().find(|(kept, _)| kept == token).cloned();
+        let kept = self.unsettled.lock().iter().find(|(kept, _)| kept == token).cloned();
         let (token, request) = kept.ok_or_else(ClerkError::unknown_for_good)?;
         let written = self.start(request, Some(token), self.timeout).await?.decode()?;
-        locked(&self.unsettled).retain(|(kept, _)| *kept != token);
+        self.unsettled.lock().retain(|(kept, _)| *kept != token);
         effective(written).map(Settled::of)
     }
 }

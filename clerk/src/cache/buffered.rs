@@ -1,16 +1,16 @@
 //! Transactions that run in this process's memory and are written together later.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use parking_lot::{FairMutex, FairMutexGuard};
 use raft::Index;
 use wire::{KeyRecord, Reply, TxnBuilder, Write, WriteOutcome, Written, limits};
 
 use super::cached::{CacheOptions, Cached};
-use super::fair_lock::FairLock;
 use super::thread::{BufferEvent, Call, now_us};
 use crate::answer::Answer;
 use crate::error::{ClerkError, local};
@@ -37,7 +37,7 @@ const CHECK_LEN: usize = 64;
 pub struct Buffered {
     cached: Cached,
     /// A transaction that has panicked has changed nothing in it.
-    buffer: Arc<FairLock<Buffer>>,
+    buffer: Arc<FairMutex<Buffer>>,
     events: Sender<BufferEvent>,
     thread: Option<JoinHandle<()>>,
 }
@@ -171,8 +171,8 @@ impl Buffered {
     }
 
     /// Fails once buffered writes were lost.
-    fn lock(&self) -> Result<MutexGuard<'_, Buffer>, ClerkError> {
-        let buffer = self.buffer.take();
+    fn lock(&self) -> Result<FairMutexGuard<'_, Buffer>, ClerkError> {
+        let buffer = self.buffer.lock();
         buffer.lost.map_or(Ok(buffer), |Lost { unknown }| Err(ClerkError::BufferLost { unknown }))
     }
 }
@@ -185,11 +185,11 @@ impl Drop for Buffered {
 }
 
 /// A transaction that is written to the cluster at once, until it has ended.
-struct Direct<'a>(&'a FairLock<Buffer>);
+struct Direct<'a>(&'a FairMutex<Buffer>);
 
 impl Drop for Direct<'_> {
     fn drop(&mut self) {
-        self.0.take().direct_count -= 1;
+        self.0.lock().direct_count -= 1;
     }
 }
 
@@ -223,7 +223,7 @@ impl Buffer {
 }
 
 /// Writes the buffer when it is time, or when others want the keys.
-fn write_in_time(cached: &Cached, buffer: &FairLock<Buffer>, events: &Receiver<BufferEvent>) {
+fn write_in_time(cached: &Cached, buffer: &FairMutex<Buffer>, events: &Receiver<BufferEvent>) {
     let mut last = None;
     while last != Some(BufferEvent::Closed) {
         last = match last {
@@ -237,7 +237,7 @@ fn write_in_time(cached: &Cached, buffer: &FairLock<Buffer>, events: &Receiver<B
         if last == Some(BufferEvent::Written) {
             continue;
         }
-        let mut buffer = buffer.take();
+        let mut buffer = buffer.lock();
         let _ = buffer.write(cached); // the next call returns the error
         if last == Some(BufferEvent::Unwanted) {
             // before the next transaction begins under this claim

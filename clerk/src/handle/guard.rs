@@ -1,15 +1,16 @@
 //! Locks and leases as guards: they are renewed in the background, report their loss, and are
 //! released when they are dropped.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raft::Index;
 use wire::{LeaseId, NewLease};
 
 use crate::error::ClerkError;
 use crate::handle::blocking::{block_on, block_within};
-use crate::handle::worker::{Order, Pending, Worker, locked};
+use crate::handle::worker::{Order, Pending, Worker};
 use crate::handle::{AsyncClerk, Clerk};
 use crate::keep_alive::KeepAlive;
 
@@ -200,7 +201,7 @@ impl<T> Guard<T> {
     /// The time before which it does not expire, if no clock of the cluster runs faster than this
     /// one.
     pub fn remaining(&self) -> Duration {
-        locked(&self.registration.kept).remaining()
+        self.registration.kept.lock().remaining()
     }
 
     /// Completes when it is lost.

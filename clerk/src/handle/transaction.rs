@@ -3,9 +3,10 @@
 
 mod draft; // the reads and writes of one run
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use wire::{KeyRecord, NewLease, TxnBuilder, Written};
 
 use self::draft::Draft;
@@ -13,7 +14,6 @@ pub(crate) use self::draft::{Versions, Writes};
 use crate::error::ClerkError;
 use crate::handle::blocking::block_on;
 use crate::handle::guard::Fence;
-use crate::handle::worker::locked;
 use crate::handle::{AsyncClerk, Clerk};
 
 /// The pause after a conflict is random, up to this; after each further one up to twice as much.
@@ -97,16 +97,16 @@ pub struct AsyncTransaction {
 impl AsyncTransaction {
     /// See [`Transaction::get`].
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, ClerkError> {
-        if let Some(value) = locked(&self.draft).known(key.as_ref()) {
+        if let Some(value) = self.draft.lock().known(key.as_ref()) {
             return Ok(value);
         }
         let value = self.clerk.get(key.as_ref()).await?.value;
-        Ok(locked(&self.draft).has_read(key.as_ref(), value))
+        Ok(self.draft.lock().has_read(key.as_ref(), value))
     }
 
     /// See [`Transaction::put`].
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
-        locked(&self.draft).write(key.as_ref(), Some(value.as_ref()), None);
+        self.draft.lock().write(key.as_ref(), Some(value.as_ref()), None);
     }
 
     /// See [`Transaction::put_leased`].
@@ -116,17 +116,17 @@ impl AsyncTransaction {
         value: impl AsRef<[u8]>,
         lease: impl Into<NewLease>,
     ) {
-        locked(&self.draft).write(key.as_ref(), Some(value.as_ref()), Some(lease.into()));
+        self.draft.lock().write(key.as_ref(), Some(value.as_ref()), Some(lease.into()));
     }
 
     /// See [`Transaction::delete`].
     pub fn delete(&self, key: impl AsRef<[u8]>) {
-        locked(&self.draft).write(key.as_ref(), None, None);
+        self.draft.lock().write(key.as_ref(), None, None);
     }
 
     /// See [`Transaction::require`].
     pub fn require(&self, guard: impl Into<Fence>) {
-        locked(&self.draft).required.push(guard.into());
+        self.draft.lock().required.push(guard.into());
     }
 }
 
@@ -149,7 +149,7 @@ impl AsyncClerk {
             let shared = Arc::<Mutex<Draft>>::default();
             let result =
                 run(AsyncTransaction { clerk: self.clone(), draft: shared.clone() }).await?;
-            let draft = std::mem::take(&mut *locked(&shared));
+            let draft = std::mem::take(&mut *shared.lock());
             let is_done = match draft.verify(|keys| self.versions(keys)).await? {
                 Some(is_unchanged) => is_unchanged,
                 None => draft.is_committed(self.attempt(draft.checked()).await?)?,

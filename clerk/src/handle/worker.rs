@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::task::{Context, Poll};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use futures_channel::oneshot::{Receiver, Sender, channel};
 use nix::sys::eventfd::{EfdFlags, EventFd};
+use parking_lot::Mutex;
 use raft::Index;
 
 use self::lanes::{Kind, Lanes, Outcome};
@@ -78,11 +79,6 @@ pub(crate) enum Order {
     Release(u64, Reply<()>),
     Fork(Reply<Driver>),
     Close,
-}
-
-/// No holder of a mutex of this crate leaves its value half changed.
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The event loop ends when this is dropped.
@@ -278,7 +274,7 @@ impl EventLoop {
             }
             Order::Observe(id, reply) => {
                 if let Some(guard) =
-                    self.guards.get_mut(&id).filter(|guard| !locked(&guard.kept).has_ended())
+                    self.guards.get_mut(&id).filter(|guard| !guard.kept.lock().has_ended())
                 {
                     guard.observers.retain(|observer| !observer.is_canceled());
                     guard.observers.push(reply);
@@ -301,7 +297,7 @@ impl EventLoop {
         let Some(guard) = self.guards.get_mut(&id) else { return };
         let shared = guard.kept.clone();
         // The clock is read under the lock, so no answer revives a lock that was seen expired.
-        let mut kept = locked(&shared);
+        let mut kept = shared.lock();
         let now = since_boot();
         let timeout = self.lanes.options.timeout;
         if kept.has_ended() {
