@@ -13,7 +13,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blocking::block_on;
+use blocking::blocking_methods;
 use parking_lot::Mutex;
 use wire::{
     Condition, LeaseId, LeaseOp, LeaseStatus, LockClaim, NewLease, Op, OwnedOp, TxnBuilder,
@@ -195,149 +195,303 @@ impl AsyncClerk {
     }
 }
 
-/// Defines each operation for both clients.
-macro_rules! operations {
-    (
-        $(
-            $(#[$doc:meta])* async fn $name:ident(
-                &$this:ident $(, $argument:ident: $type:ty)*
-            ) -> $output:ty $body:block
-        )*
-    ) => {
-        impl AsyncClerk {
-            $(
-                $(#[$doc])* pub async fn $name(
-                    &$this $(, $argument: $type)*
-                ) -> Result<$output, ClerkError> $body
-            )*
-        }
+impl Clerk {
+    blocking_methods! {
+        /// Reads `key`. The read sees every write that finished before it began.
+        ///
+        /// # Errors
+        /// Only [the common errors](Clerk#errors).
+        pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Reading, ClerkError>;
 
-        impl Clerk {
-            $($(#[$doc])* pub fn $name(
-                &self $(, $argument: $type)*
-            ) -> Result<$output, ClerkError> {
-                block_on(self.0.$name($($argument),*))
-            })*
-        }
-    };
+        /// Reads `key` from any one node, even without a leader. The result says how old it may be.
+        ///
+        /// # Errors
+        /// Only [the common errors](Clerk#errors).
+        pub fn get_stale(&self, key: impl AsRef<[u8]>) -> Result<StaleReading, ClerkError>;
+
+        /// Reads up to 1,024 keys at one position. Returns those that exist, in the order of the
+        /// request.
+        ///
+        /// # Errors
+        /// [`ClerkError::Rejected`] if there are too many keys, or if their values are too large
+        /// together.
+        pub fn get_many(
+            &self,
+            keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+        ) -> Result<Listing, ClerkError>;
+
+        /// Sets the value of `key`.
+        ///
+        /// # Errors
+        /// Only [the common errors](Clerk#errors).
+        pub fn put(
+            &self,
+            key: impl AsRef<[u8]>,
+            value: impl AsRef<[u8]>,
+        ) -> Result<Stored, ClerkError>;
+
+        /// Sets the value of `key`, which is deleted when the lease expires or is revoked. The
+        /// lease is a guard, a [`LeaseId`], or a `Duration` for a lease of its own.
+        ///
+        /// # Errors
+        /// [`ClerkError::LeaseNotFound`] if the lease no longer exists.
+        pub fn put_leased(
+            &self,
+            key: impl AsRef<[u8]>,
+            value: impl AsRef<[u8]>,
+            lease: impl Into<NewLease>,
+        ) -> Result<Stored, ClerkError>;
+
+        /// Appends `value` to the value of `key`. A missing key counts as empty.
+        ///
+        /// # Errors
+        /// [`ClerkError::Rejected`] if the value would become longer than 1.5 MiB.
+        pub fn append(
+            &self,
+            key: impl AsRef<[u8]>,
+            value: impl AsRef<[u8]>,
+        ) -> Result<Stored, ClerkError>;
+
+        /// Sets the value of `key` if the condition `expect` holds (compare-and-swap).
+        ///
+        /// # Errors
+        /// [`ClerkError::NotSwapped`] if the condition does not hold.
+        pub fn cas(
+            &self,
+            key: impl AsRef<[u8]>,
+            expect: Condition<'_>,
+            value: impl AsRef<[u8]>,
+        ) -> Result<Stored, ClerkError>;
+
+        /// Adds `amount` to the decimal number that is stored under `key`. A missing key counts as
+        /// 0.
+        ///
+        /// # Errors
+        /// [`ClerkError::NotANumber`] if the value is not a 64-bit number, and
+        /// [`ClerkError::Overflow`] if the sum is not.
+        pub fn incr(&self, key: impl AsRef<[u8]>, amount: i64) -> Result<Incremented, ClerkError>;
+
+        /// Deletes `key`.
+        ///
+        /// # Errors
+        /// [`ClerkError::KeyNotFound`] if the key does not exist.
+        pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<Deleted, ClerkError>;
+
+        /// Atomically deletes all keys that begin with `prefix`. There may be none.
+        ///
+        /// # Errors
+        /// Only [the common errors](Clerk#errors).
+        pub fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<Deleted, ClerkError>;
+
+        /// Grants a lease that the caller must renew. It expires `ttl` after its last renewal,
+        /// never earlier. Use [`lease`](Self::lease) to have it renewed in the background.
+        ///
+        /// # Errors
+        /// [`ClerkError::Rejected`] unless the TTL, in whole milliseconds, is between 100 ms and
+        /// ten years.
+        pub fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, ClerkError>;
+
+        /// Renews a lease, which restarts its TTL.
+        ///
+        /// # Errors
+        /// [`ClerkError::LeaseNotFound`] if the lease no longer exists.
+        pub fn keep_lease(&self, lease: LeaseId) -> Result<(), ClerkError>;
+
+        /// Revokes a lease, and deletes its keys.
+        ///
+        /// # Errors
+        /// [`ClerkError::LeaseNotFound`] if the lease no longer exists.
+        pub fn revoke_lease(&self, lease: LeaseId) -> Result<(), ClerkError>;
+
+        /// Lists the leases that this user may see, sorted by id.
+        ///
+        /// # Errors
+        /// Only [the common errors](Clerk#errors).
+        pub fn leases(&self) -> Result<Vec<Listed<LeaseStatus>>, ClerkError>;
+
+        /// Lists the holders and waiters of the locks whose names begin with `prefix`.
+        ///
+        /// # Errors
+        /// Only [the common errors](Clerk#errors).
+        pub fn locks(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<Listed<LockClaim>>, ClerkError>;
+
+        /// Finishes a write or transaction of this clerk that failed with [`ClerkError::Unknown`].
+        /// The write takes effect at most once.
+        ///
+        /// # Errors
+        /// The write's own error, such as [`ClerkError::NotSwapped`], if it has changed nothing.
+        /// [`ClerkError::Unknown`] without a token if it is not among this clerk's last 512 unknown
+        /// writes.
+        pub fn settle(&self, token: &ResumeToken) -> Result<Settled, ClerkError>;
+    }
 }
-use operations;
 
-operations! {
-    /// Reads `key`, with the effects of all calls that finished before this one began.
-    async fn get(&self, key: impl AsRef<[u8]>) -> Reading {
+impl AsyncClerk {
+    /// Reads `key`.
+    ///
+    /// # Errors
+    /// As for [`Clerk::get`].
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Reading, ClerkError> {
         self.call(requests::get(key)).await
     }
 
-    /// Reads what any one node has applied under `key`, even without a leader. The result says how
-    /// old it may be.
-    async fn get_stale(&self, key: impl AsRef<[u8]>) -> StaleReading {
+    /// Reads `key` from any one node, even without a leader.
+    ///
+    /// # Errors
+    /// As for [`Clerk::get_stale`].
+    pub async fn get_stale(&self, key: impl AsRef<[u8]>) -> Result<StaleReading, ClerkError> {
         self.call(requests::get_stale(key)).await
     }
 
-    /// Reads up to 1,024 keys at one position. Returns those that exist, in the order of the
-    /// request.
-    async fn get_many(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Listing {
+    /// Reads up to 1,024 keys at one position.
+    ///
+    /// # Errors
+    /// As for [`Clerk::get_many`].
+    pub async fn get_many(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Listing, ClerkError> {
         let found = self.call(requests::get_many(keys, false)).await?;
         Ok(Listing { items: found.records, position: found.position })
     }
 
     /// Sets the value of `key`.
-    async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Stored {
+    ///
+    /// # Errors
+    /// As for [`Clerk::put`].
+    pub async fn put(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<Stored, ClerkError> {
         self.write(Op::put(key.as_ref(), value.as_ref())).await.map(Stored::of)
     }
 
-    /// Sets the value of `key`, which is deleted when the lease ends: a guard, a [`LeaseId`], or a
-    /// `Duration` for a lease of its own. Fails with [`ClerkError::LeaseNotFound`] if it has ended.
-    async fn put_leased(
-        &self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: impl Into<NewLease>
-    ) -> Stored {
+    /// Sets the value of `key`, which is deleted when the lease expires or is revoked.
+    ///
+    /// # Errors
+    /// As for [`Clerk::put_leased`].
+    pub async fn put_leased(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        lease: impl Into<NewLease>,
+    ) -> Result<Stored, ClerkError> {
         let op = Op::put_leased(key.as_ref(), value.as_ref(), lease.into());
         self.write(op).await.map(Stored::of)
     }
 
-    /// Appends `value` to the value of `key`. A missing key counts as empty.
+    /// Appends `value` to the value of `key`.
     ///
     /// # Errors
-    /// [`ClerkError::Rejected`] if the value would become longer than 1.5 MiB.
-    async fn append(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Stored {
+    /// As for [`Clerk::append`].
+    pub async fn append(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<Stored, ClerkError> {
         self.write(Op::append(key.as_ref(), value.as_ref())).await.map(Stored::of)
     }
 
-    /// Sets the value of `key` if it is as expected, and fails with [`ClerkError::NotSwapped`]
-    /// otherwise.
-    async fn cas(
-        &self, key: impl AsRef<[u8]>, expect: Condition<'_>, value: impl AsRef<[u8]>
-    ) -> Stored {
+    /// Sets the value of `key` if the condition `expect` holds (compare-and-swap).
+    ///
+    /// # Errors
+    /// As for [`Clerk::cas`].
+    pub async fn cas(
+        &self,
+        key: impl AsRef<[u8]>,
+        expect: Condition<'_>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<Stored, ClerkError> {
         self.write(Op::cas(key.as_ref(), expect, value.as_ref())).await.map(Stored::of)
     }
 
-    /// Adds `amount` to the number in decimal text under `key`. A missing key counts as 0. Fails
-    /// with [`ClerkError::NotANumber`] or [`ClerkError::Overflow`] if there is no sum.
-    async fn incr(&self, key: impl AsRef<[u8]>, amount: i64) -> Incremented {
+    /// Adds `amount` to the decimal number that is stored under `key`.
+    ///
+    /// # Errors
+    /// As for [`Clerk::incr`].
+    pub async fn incr(
+        &self,
+        key: impl AsRef<[u8]>,
+        amount: i64,
+    ) -> Result<Incremented, ClerkError> {
         match self.write(Op::incr(key.as_ref(), amount)).await? {
-            Written { outcome: WriteOutcome::Incremented { sum: value, version }, position } =>
-                Ok(Incremented { value, version, position }),
+            Written { outcome: WriteOutcome::Incremented { sum: value, version }, position } => {
+                Ok(Incremented { value, version, position })
+            }
             _ => Err(ClerkError::unknown_for_good()),
         }
     }
 
-    /// Deletes `key`. Fails with [`ClerkError::KeyNotFound`] if it does not exist.
-    async fn delete(&self, key: impl AsRef<[u8]>) -> Deleted {
-        Ok(
-            Deleted {
-                count: 1, position: self.write(Op::delete(key.as_ref())).await?.position
-            }
-        )
+    /// Deletes `key`.
+    ///
+    /// # Errors
+    /// As for [`Clerk::delete`].
+    pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Deleted, ClerkError> {
+        let written = self.write(Op::delete(key.as_ref())).await?;
+        Ok(Deleted { count: 1, position: written.position })
     }
 
-    /// Deletes all keys that begin with `prefix`, at one position. Their number may be 0.
-    async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Deleted {
+    /// Atomically deletes all keys that begin with `prefix`.
+    ///
+    /// # Errors
+    /// As for [`Clerk::delete_prefix`].
+    pub async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<Deleted, ClerkError> {
         let op = OwnedOp::delete_prefix(prefix.as_ref());
         let written: Written = self.call_write(|| op.clone().into()).await?;
         let done = Transacted::try_from(written)?;
         Ok(Deleted { count: done.deleted.into(), position: done.position })
     }
 
-    /// Grants a lease that the caller renews. It ends `ttl` after its last renewal, never earlier.
-    /// [`lease`](Self::lease) renews it by itself.
+    /// Grants a lease that the caller must renew.
     ///
     /// # Errors
-    /// [`ClerkError::Rejected`] unless the TTL is between 100 ms and ten years. It counts in whole
-    /// milliseconds.
-    async fn grant_lease(&self, ttl: Duration) -> LeaseId {
-        Ok(
-            LeaseId::granted_at(
-                self.write(Op::Lease(LeaseOp::Grant { ttl_ms: micros(ttl) / 1000 })).await?.position
-            )
-        )
+    /// As for [`Clerk::grant_lease`].
+    pub async fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, ClerkError> {
+        let grant = Op::Lease(LeaseOp::Grant { ttl_ms: micros(ttl) / 1000 });
+        Ok(LeaseId::granted_at(self.write(grant).await?.position))
     }
 
-    /// Restarts the TTL of a lease. Fails with [`ClerkError::LeaseNotFound`] if it has ended.
-    async fn keep_lease(&self, lease: LeaseId) -> () {
+    /// Renews a lease, which restarts its TTL.
+    ///
+    /// # Errors
+    /// As for [`Clerk::keep_lease`].
+    pub async fn keep_lease(&self, lease: LeaseId) -> Result<(), ClerkError> {
         self.write(Op::Lease(LeaseOp::Keep { lease })).await.map(drop)
     }
 
-    /// Ends a lease, and deletes its keys. Fails with [`ClerkError::LeaseNotFound`] if it has
-    /// ended.
-    async fn revoke_lease(&self, lease: LeaseId) -> () {
+    /// Revokes a lease, and deletes its keys.
+    ///
+    /// # Errors
+    /// As for [`Clerk::revoke_lease`].
+    pub async fn revoke_lease(&self, lease: LeaseId) -> Result<(), ClerkError> {
         self.write(Op::Lease(LeaseOp::Revoke { lease })).await.map(drop)
     }
 
-    /// The leases that this user may see, by id.
-    async fn leases(&self) -> Vec<Listed<LeaseStatus>> {
+    /// Lists the leases that this user may see, sorted by id.
+    ///
+    /// # Errors
+    /// As for [`Clerk::leases`].
+    pub async fn leases(&self) -> Result<Vec<Listed<LeaseStatus>>, ClerkError> {
         lists::leases(|request| self.call(request)).await
     }
 
-    /// The holders and waiters of the locks with this prefix.
-    async fn locks(&self, prefix: impl AsRef<[u8]>) -> Vec<Listed<LockClaim>> {
+    /// Lists the holders and waiters of the locks whose names begin with `prefix`.
+    ///
+    /// # Errors
+    /// As for [`Clerk::locks`].
+    pub async fn locks(
+        &self,
+        prefix: impl AsRef<[u8]>,
+    ) -> Result<Vec<Listed<LockClaim>>, ClerkError> {
         lists::locks(prefix.as_ref(), |request| self.call(request)).await
     }
 
-    /// Finishes a write or transaction of this clerk that failed with [`ClerkError::Unknown`]. It
-    /// takes effect at most once, and fails if it has changed nothing. The last 512 such writes are
-    /// kept; any other stays `Unknown`, without a token.
-    async fn settle(&self, token: &ResumeToken) -> Settled {
+    /// Finishes a write or transaction of this clerk that failed with [`ClerkError::Unknown`].
+    ///
+    /// # Errors
+    /// As for [`Clerk::settle`].
+    pub async fn settle(&self, token: &ResumeToken) -> Result<Settled, ClerkError> {
         let kept = self.unsettled.lock().iter().find(|(kept, _)| kept == token).cloned();
         let (token, request) = kept.ok_or_else(ClerkError::unknown_for_good)?;
         let written = self.start(request, Some(token), self.timeout).await?.decode()?;
@@ -351,8 +505,8 @@ mod tests {
     #[test]
     fn every_write_has_a_method() {
         for write in wire::Write::kinds() {
-            let method = format!("async fn {}(", write.traits().name);
-            assert!(include_str!("handle.rs").contains(&method), "`operations!` lacks `{method}`");
+            let method = format!("pub fn {}(", write.traits().name);
+            assert!(include_str!("handle.rs").contains(&method), "`Clerk` lacks `{method}`");
         }
     }
 }

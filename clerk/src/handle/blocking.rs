@@ -6,6 +6,20 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
+/// Gives each listed method of `Clerk` a body that waits for the `AsyncClerk` method of that name.
+macro_rules! blocking_methods {
+    ($(
+        $(#[$doc:meta])*
+        pub fn $name:ident(&self $(, $argument:ident: $type:ty)* $(,)?) -> $output:ty;
+    )*) => {$(
+        $(#[$doc])*
+        pub fn $name(&self $(, $argument: $type)*) -> $output {
+            $crate::handle::blocking::block_on(self.0.$name($($argument),*))
+        }
+    )*};
+}
+pub(crate) use blocking_methods;
+
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     block_within(Duration::MAX, future).expect("the wait has no end")
 }

@@ -8,22 +8,104 @@ use wire::{
     RangePage, RangeRead, Txn,
 };
 
-use super::blocking::block_on;
-use super::{AsyncClerk, Clerk, operations};
+use super::blocking::blocking_methods;
+use super::{AsyncClerk, Clerk};
 use crate::{ClerkError, Transacted, requests};
 
-operations! {
-    /// Reads `key` as it was at a position (an [`Index`]) or some time ago (a `Duration`). `None`:
-    /// it did not exist then.
+impl Clerk {
+    blocking_methods! {
+        /// Reads `key` as it was at a position (an [`Index`]) or some time ago (a `Duration`).
+        /// Returns `None` if the key did not exist then.
+        ///
+        /// # Errors
+        /// [`ClerkError::PositionGone`] if the history does not go back that far, and
+        /// [`ClerkError::Rejected`] for a position in the future.
+        pub fn get_at(
+            &self,
+            key: impl AsRef<[u8]>,
+            at: impl Into<At>,
+        ) -> Result<Option<KeyRecord>, ClerkError>;
+
+        /// Reads a whole range at one position, into memory.
+        ///
+        /// # Errors
+        /// As for [`get_at`](Self::get_at).
+        pub fn range(&self, read: RangeRead) -> Result<RangePage, ClerkError>;
+
+        /// Reads the first page of a range, which has up to about 256 KiB. It may be empty although
+        /// more keys follow: continue with [`RangeRead::after`].
+        ///
+        /// # Errors
+        /// As for [`get_at`](Self::get_at).
+        pub fn range_page(&self, read: RangeRead) -> Result<RangePage, ClerkError>;
+
+        /// Reads or awaits a page of changes with their records. Continue with
+        /// [`EventsRead::after`].
+        ///
+        /// # Errors
+        /// [`ClerkError::PositionGone`] if some of the changes are no longer kept.
+        pub fn events(&self, read: EventsRead) -> Result<EventsPage, ClerkError>;
+
+        /// Returns all changes of `key` that are kept, the oldest first. They are
+        /// [brief](EventsRead::brief), so an append has only the added bytes.
+        /// [`events`](Self::events) can return whole records.
+        ///
+        /// # Errors
+        /// [`ClerkError::PositionGone`] if the cluster keeps dropping the oldest changes during the
+        /// read.
+        pub fn history(&self, key: impl AsRef<[u8]>) -> Result<Vec<KeyEvent>, ClerkError>;
+
+        /// Runs an if/then/else transaction. A comparison that does not hold is no error: see
+        /// [`Transacted::succeeded`].
+        ///
+        /// # Errors
+        /// The error of a chosen step that is impossible, such as [`ClerkError::NotANumber`]. Then
+        /// nothing is changed.
+        pub fn txn(&self, txn: &Txn<'_>) -> Result<Transacted, ClerkError>;
+
+        /// Drops the history before `position`. Only an admin of all keys may do that.
+        ///
+        /// # Errors
+        /// [`ClerkError::PositionGone`] unless the position is above that of the last compaction.
+        pub fn compact(&self, position: Index) -> Result<(), ClerkError>;
+
+        /// Grants a lease with a chosen id, which the caller must renew.
+        ///
+        /// # Errors
+        /// [`ClerkError::LeaseExists`] if the id is in use. [`ClerkError::Rejected`] if it is below
+        /// 2^56, or if the TTL is not valid for [`grant_lease`](Self::grant_lease).
+        pub fn grant_lease_as(&self, lease: LeaseId, ttl: Duration) -> Result<(), ClerkError>;
+
+        /// Reads the status of a lease and, if `from` is given, a page of its keys from there on.
+        ///
+        /// # Errors
+        /// Only [the common errors](Clerk#errors).
+        pub fn lease_keys(
+            &self,
+            lease: LeaseId,
+            from: Option<Vec<u8>>,
+        ) -> Result<LeaseKeys, ClerkError>;
+    }
+}
+
+impl AsyncClerk {
+    /// Reads `key` as it was at a position (an [`Index`]) or some time ago (a `Duration`).
     ///
-    /// Fails with [`ClerkError::PositionGone`] if the history does not go back that far, and with
-    /// [`ClerkError::Rejected`] for a position in the future.
-    async fn get_at(&self, key: impl AsRef<[u8]>, at: impl Into<At>) -> Option<KeyRecord> {
+    /// # Errors
+    /// As for [`Clerk::get_at`].
+    pub async fn get_at(
+        &self,
+        key: impl AsRef<[u8]>,
+        at: impl Into<At>,
+    ) -> Result<Option<KeyRecord>, ClerkError> {
         Ok(self.range(RangeRead::key(key).at(at)).await?.records.pop())
     }
 
-    /// Reads a whole range at one position, into memory. It fails like [`get_at`](Self::get_at).
-    async fn range(&self, read: RangeRead) -> RangePage {
+    /// Reads a whole range at one position, into memory.
+    ///
+    /// # Errors
+    /// As for [`Clerk::range`].
+    pub async fn range(&self, read: RangeRead) -> Result<RangePage, ClerkError> {
         let mut all = self.range_page(read.clone()).await?;
         while let Some(next) = read.after(&all) {
             let page = self.range_page(next).await?;
@@ -33,24 +115,29 @@ operations! {
         Ok(all)
     }
 
-    /// Reads the first page of a range, some 256 KiB. It may be empty although more keys follow:
-    /// continue with [`RangeRead::after`].
-    async fn range_page(&self, read: RangeRead) -> RangePage {
+    /// Reads the first page of a range, which has up to about 256 KiB.
+    ///
+    /// # Errors
+    /// As for [`Clerk::range_page`].
+    pub async fn range_page(&self, read: RangeRead) -> Result<RangePage, ClerkError> {
         Ok(self.call(requests::range(read, false)).await?.page)
     }
 
-    /// Reads or awaits a page of changes with their records. Continue with [`EventsRead::after`].
+    /// Reads or awaits a page of changes with their records.
     ///
-    /// Fails with [`ClerkError::PositionGone`] if some of them are no longer kept.
-    async fn events(&self, read: EventsRead) -> EventsPage {
+    /// # Errors
+    /// As for [`Clerk::events`].
+    pub async fn events(&self, read: EventsRead) -> Result<EventsPage, ClerkError> {
         let wait = Duration::from_millis(read.wait_ms.unwrap_or(0).into());
         let timeout = self.timeout.plus_wait(wait);
         self.start(requests::events(read).into(), None, timeout).await?.decode()
     }
 
-    /// All changes of `key` that are kept, the oldest first. They are [brief](EventsRead::brief),
-    /// so an append has only the added bytes. [`events`](Self::events) can return whole records.
-    async fn history(&self, key: impl AsRef<[u8]>) -> Vec<KeyEvent> {
+    /// Returns all changes of `key` that are kept, the oldest first.
+    ///
+    /// # Errors
+    /// As for [`Clerk::history`].
+    pub async fn history(&self, key: impl AsRef<[u8]>) -> Result<Vec<KeyEvent>, ClerkError> {
         let RangeRead { from, to, .. } = RangeRead::key(key);
         let mut first = EventsRead::default();
         first.from = from;
@@ -79,31 +166,41 @@ operations! {
         }
     }
 
-    /// Runs a transaction. A compare that does not hold is no error: see
-    /// [`Transacted::succeeded`].
+    /// Runs an if/then/else transaction.
     ///
-    /// If a chosen step is impossible, it fails with the error of that step, and changes nothing.
-    async fn txn(&self, txn: &Txn<'_>) -> Transacted {
+    /// # Errors
+    /// As for [`Clerk::txn`].
+    pub async fn txn(&self, txn: &Txn<'_>) -> Result<Transacted, ClerkError> {
         self.call_write(|| requests::txn(txn)).await
     }
 
-    /// Drops the history before `position`. Only an admin of all keys may do that.
+    /// Drops the history before `position`.
     ///
-    /// Fails with [`ClerkError::PositionGone`] unless it is above that of the last compaction.
-    async fn compact(&self, position: Index) -> () {
+    /// # Errors
+    /// As for [`Clerk::compact`].
+    pub async fn compact(&self, position: Index) -> Result<(), ClerkError> {
         let compact = HistoryOp::Compact { position: position.0, keep_changes: false };
         self.write(Op::History(compact)).await.map(drop)
     }
 
-    /// Like [`grant_lease`](Self::grant_lease), with a chosen id of 2^56 or more. Fails with
-    /// [`ClerkError::LeaseExists`] if it is in use.
-    async fn grant_lease_as(&self, lease: LeaseId, ttl: Duration) -> () {
+    /// Grants a lease with a chosen id, which the caller must renew.
+    ///
+    /// # Errors
+    /// As for [`Clerk::grant_lease_as`].
+    pub async fn grant_lease_as(&self, lease: LeaseId, ttl: Duration) -> Result<(), ClerkError> {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         self.write(Op::Lease(LeaseOp::GrantAs { lease, ttl_ms })).await.map(drop)
     }
 
-    /// A lease, and a page of its keys from `from` on. Without `from` there are no keys.
-    async fn lease_keys(&self, lease: LeaseId, from: Option<Vec<u8>>) -> LeaseKeys {
+    /// Reads the status of a lease and, if `from` is given, a page of its keys from there on.
+    ///
+    /// # Errors
+    /// As for [`Clerk::lease_keys`].
+    pub async fn lease_keys(
+        &self,
+        lease: LeaseId,
+        from: Option<Vec<u8>>,
+    ) -> Result<LeaseKeys, ClerkError> {
         self.call(requests::lease_keys(lease, from)).await
     }
 }
