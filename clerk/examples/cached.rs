@@ -27,7 +27,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     let cached = clerk.cached("example/", CacheOptions::default())?;
     let get = |key: &str| {
-        assert!(cached.get(key).is_ok_and(|reading| reading.value.is_some()), "{key} exists")
+        assert!(cached.get(key).is_ok_and(|reading| reading.record.is_some()), "{key} exists")
     };
     // A reference, not a lower bound. It takes turns with the cache, so it shows how fast the
     // machine is meanwhile.

@@ -49,7 +49,7 @@ async fn work(clerk: AsyncClerk) -> Result<(), ClerkError> {
 async fn complete(clerk: &AsyncClerk, job: &[u8]) -> Result<(), ClerkError> {
     let guard = &clerk.lock(job).acquire(Duration::ZERO).await?;
     // another worker was faster
-    let Some(input) = clerk.get(job).await?.value else { return Ok(()) };
+    let Some(input) = clerk.get(job).await?.record else { return Ok(()) };
     let result = &input.value.to_ascii_uppercase();
     let done = clerk.transaction(|keys| async move {
         keys.require(guard);

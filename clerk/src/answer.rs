@@ -185,7 +185,7 @@ impl FromAnswer for Reading {
     fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
         match answer.reply {
             Reply::Records { position, mut records, .. } => {
-                Ok(Reading { value: records.pop(), position })
+                Ok(Reading { record: records.pop(), position })
             }
             _ => Err(wrong_kind()),
         }
@@ -196,7 +196,7 @@ impl FromAnswer for StaleReading {
     fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
         match answer.reply {
             Reply::Records { position, age_ms, mut records } => {
-                Ok(StaleReading { value: records.pop(), position, age_ms })
+                Ok(StaleReading { record: records.pop(), position, age_ms })
             }
             _ => Err(wrong_kind()),
         }

@@ -51,7 +51,7 @@ const UNSETTLED_MAX: usize = 512;
 /// ```no_run
 /// let clerk = clerk::Clerk::new(["127.0.0.1:7117"], Default::default())?;
 /// clerk.put("city", "Turin")?;
-/// let city = clerk.get("city")?.value.expect("nobody deletes it");
+/// let city = clerk.get("city")?.record.expect("nobody deletes it");
 /// assert_eq!(city.value, b"Turin");
 /// # Ok::<(), clerk::ClerkError>(())
 /// ```

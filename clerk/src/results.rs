@@ -10,7 +10,7 @@ use crate::error::{ClerkError, effective};
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Reading {
     /// `None`: the key does not exist.
-    pub value: Option<KeyRecord>,
+    pub record: Option<KeyRecord>,
     /// The log index at which it was read.
     pub position: Index,
 }
@@ -20,7 +20,7 @@ pub struct Reading {
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct StaleReading {
     /// `None`: the key does not exist.
-    pub value: Option<KeyRecord>,
+    pub record: Option<KeyRecord>,
     /// The log index at which it was read. Later writes are not included.
     pub position: Index,
     /// Milliseconds since the node was up to date with its leader. `None`: not since it started.

@@ -202,7 +202,7 @@ fn get(keys: &[OsString], stale: bool, settings: &Settings) -> Result<(), Failur
     let outcome = all_found(keys, |key| records.iter().any(|record| record.key == key));
     say(|out| match keys {
         [key] => {
-            let reading = Reading { value: records.pop(), position };
+            let reading = Reading { record: records.pop(), position };
             output::reading(out, settings.mode, key.as_bytes(), &reading)
         }
         _ => output::Items::new(settings.mode, false).write(out, &records),

@@ -55,7 +55,7 @@ pub(crate) fn reading(
     key: &[u8],
     reading: &Reading,
 ) -> io::Result<()> {
-    let Some(value) = &reading.value else { return Ok(()) };
+    let Some(value) = &reading.record else { return Ok(()) };
     match mode {
         Mode::Raw => out.write_all(&value.value),
         Mode::Table | Mode::Plain => writeln!(out, "{}", escape(&value.value)),
@@ -634,7 +634,7 @@ pub(crate) mod tests {
     #[test]
     fn a_value_is_raw_in_a_pipe_and_escaped_on_a_terminal() {
         let found = |value: &[u8]| Reading {
-            value: Some(KeyRecord {
+            record: Some(KeyRecord {
                 value: value.to_vec(),
                 version: 2,
                 modified: Index(7),

@@ -19,7 +19,7 @@ fn main() {
         line.expect("input can be read");
         let misses = cached.misses();
         let value =
-            cached.get(key).expect("the cluster serves").value.expect("the key exists").value;
+            cached.get(key).expect("the cluster serves").record.expect("the key exists").value;
         let source = if cached.misses() == misses { "memory" } else { "cluster" };
         println!("{source} {}", String::from_utf8_lossy(&value));
     }

@@ -71,7 +71,7 @@ impl Client {
     ///
     /// Panics on any other error, such as a denied or invalid request.
     pub fn get(&mut self, key: &str) -> Result<Option<Vec<u8>>, Failed> {
-        self.0.get(key).map(|reading| reading.value.map(|value| value.value)).map_err(failed)
+        self.0.get(key).map(|reading| reading.record.map(|value| value.value)).map_err(failed)
     }
 }
 

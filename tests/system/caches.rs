@@ -24,7 +24,7 @@ fn cached(cluster: &Cluster, ttl: Duration) -> Cached {
 }
 
 fn value(cached: &Cached, key: &str) -> Option<String> {
-    let value = cached.get(key).expect("it serves").value?;
+    let value = cached.get(key).expect("it serves").record?;
     Some(String::from_utf8(value.value).expect("it was written as text"))
 }
 

@@ -210,7 +210,7 @@ fn a_lock_stays_mutually_exclusive_while_leaders_are_killed() {
                     let value = clerk
                         .get("k")
                         .expect("a majority is up")
-                        .value
+                        .record
                         .map_or(Vec::new(), |value| value.value);
                     clerk.put("k", [value, vec![b'.']].concat()).expect("a majority is up");
                     lock.release().expect("it was held");
@@ -225,7 +225,7 @@ fn a_lock_stays_mutually_exclusive_while_leaders_are_killed() {
         }
     });
     assert_eq!(
-        reader.get("k").expect("it serves").value.map(|value| value.value.len()),
+        reader.get("k").expect("it serves").record.map(|value| value.value.len()),
         Some(4 * ROUNDS)
     );
     assert_eq!(reader.locks("").expect("it serves"), []);

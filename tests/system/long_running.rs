@@ -89,7 +89,7 @@ fn clients_keep_working_while_all_members_and_credentials_are_replaced() -> Resu
         });
     let mut check = |cluster: &Cluster, step: &str| -> Result<(), ClerkError> {
         admin(cluster, &format!("put app/step {step}"));
-        assert_eq!(cache.get("app/step")?.value.map(|value| value.value), Some(step.into()));
+        assert_eq!(cache.get("app/step")?.record.map(|value| value.value), Some(step.into()));
         assert!(matches!(
             watch.next_within(WAIT_MAX)?,
             Some(Update::Changes { changes, .. }) if changes.len() == 1

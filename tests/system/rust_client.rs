@@ -72,7 +72,7 @@ fn a_transaction_that_requires_a_lost_lock_writes_nothing() -> Done {
     let buffered = clerk.buffered("k", CacheOptions::default())?;
     for _ in 0..20 {
         assert!(matches!(buffered.transaction(write), Err(ClerkError::LockLost)));
-        assert_eq!(buffered.get("k")?.value.map(|value| value.version), Some(1));
+        assert_eq!(buffered.get("k")?.record.map(|value| value.version), Some(1));
     }
     Ok(())
 }

@@ -266,7 +266,7 @@ impl Keys for InMemory<'_> {
                 record
             })),
             None => {
-                let value = self.cached.get(key)?.value;
+                let value = self.cached.get(key)?.record;
                 // it may end at any moment
                 self.is_elsewhere |= value.as_ref().is_some_and(|value| value.lease.is_some());
                 Ok(value)

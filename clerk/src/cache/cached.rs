@@ -85,7 +85,7 @@ impl Clerk {
     /// ```no_run
     /// # let clerk = clerk::Clerk::new(["127.0.0.1:7117"], Default::default())?;
     /// let config = clerk.cached("config/", clerk::CacheOptions::default())?;
-    /// println!("{:?}", config.get("config/port")?.value);
+    /// println!("{:?}", config.get("config/port")?.record);
     /// # Ok::<(), clerk::ClerkError>(())
     /// ```
     ///
@@ -252,7 +252,7 @@ impl Cached {
 
 impl Keys for Cached {
     fn read(&mut self, key: Vec<u8>) -> Result<Option<KeyRecord>, ClerkError> {
-        Ok(self.get(key)?.value)
+        Ok(self.get(key)?.record)
     }
 
     fn versions(&mut self, keys: Vec<Vec<u8>>) -> Result<BTreeMap<Vec<u8>, u64>, ClerkError> {
@@ -262,7 +262,7 @@ impl Keys for Cached {
             return Ok(keys
                 .into_iter()
                 .zip(found)
-                .filter_map(|(key, reading)| Some((key, reading.value?.version)))
+                .filter_map(|(key, reading)| Some((key, reading.record?.version)))
                 .collect());
         }
         let found = self

@@ -72,14 +72,14 @@ impl Content {
             return None;
         }
         let Some(known) = self.known.get(key) else {
-            return self.is_whole.then_some(Reading { value: None, position: self.position });
+            return self.is_whole.then_some(Reading { record: None, position: self.position });
         };
         if known.used.load(Ordering::Relaxed) != self.round {
             // only once, since readers on other processors have it in their caches, too
             known.used.store(self.round, Ordering::Relaxed);
         }
         (!known.is_leased())
-            .then(|| Reading { value: known.value.clone(), position: self.position })
+            .then(|| Reading { record: known.value.clone(), position: self.position })
     }
 
     /// All keys in a range; `None`: ask the cluster.

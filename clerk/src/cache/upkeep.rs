@@ -482,7 +482,7 @@ mod tests {
 
     /// What may be read of a key: its value, or that it does not exist.
     fn read(upkeep: &Upkeep, key: &[u8], now_us: u64) -> Option<Option<String>> {
-        let value = upkeep.get(key, now_us)?.value;
+        let value = upkeep.get(key, now_us)?.record;
         Some(value.map(|value| String::from_utf8(value.value).expect("text")))
     }
 

@@ -100,7 +100,7 @@ impl AsyncTransaction {
         if let Some(value) = self.draft.lock().known(key.as_ref()) {
             return Ok(value);
         }
-        let value = self.clerk.get(key.as_ref()).await?.value;
+        let value = self.clerk.get(key.as_ref()).await?.record;
         Ok(self.draft.lock().has_read(key.as_ref(), value))
     }
 
@@ -225,7 +225,7 @@ impl Clerk {
 
 impl Keys for Clerk {
     fn read(&mut self, key: Vec<u8>) -> Result<Option<KeyRecord>, ClerkError> {
-        Ok(self.get(key)?.value)
+        Ok(self.get(key)?.record)
     }
 
     fn versions(&mut self, keys: Vec<Vec<u8>>) -> Result<Versions, ClerkError> {

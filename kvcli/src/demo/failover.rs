@@ -41,7 +41,7 @@ pub(super) fn failover(demo: &mut DemoContext) -> anyhow::Result<()> {
     let appends = writers.stop()?;
 
     let read = Op::new("reader", Call::Get { key: KEY.into() }, now_ns(start));
-    let found = clerk(demo)?.get(KEY)?.value.map(|found| found.value);
+    let found = clerk(demo)?.get(KEY)?.record.map(|found| found.value);
     let verdict = judge(appends, read.ok(now_ns(start), Answer::Value(found)))?;
     let name = |at: usize| demo.cluster.nodes[at].name.as_str();
     say(&format!(

@@ -22,7 +22,7 @@ fn kvcli_and_clients_of_etcd_see_the_same_keys_and_leases() {
     let id = &gateway.call("kv/range", json!({"key": "b"})).unwrap()["kvs"][0]["lease"];
     assert_eq!(gateway.call("lease/keepalive", json!({"ID": id})).unwrap()["TTL"], 1000);
     gateway.call("lease/revoke", json!({"ID": id})).unwrap();
-    assert_eq!(clerk.get("b").unwrap().value, None);
+    assert_eq!(clerk.get("b").unwrap().record, None);
 }
 
 #[test]

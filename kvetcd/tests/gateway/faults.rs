@@ -48,7 +48,7 @@ fn a_write_that_may_take_effect_times_out_and_only_streams_that_need_a_leader_en
         if error == "14 etcdserver: request timed out" {
             return Ok(());
         }
-        assert_eq!(cluster.clerk().get("k").unwrap().value, None, "{error}");
+        assert_eq!(cluster.clerk().get("k").unwrap().record, None, "{error}");
         Err(error)
     });
     assert_eq!(impatient.next().unwrap_err(), "14 etcdserver: no leader");

@@ -18,7 +18,7 @@ pub(crate) fn run(clients: usize, value_len: usize, seconds: u64) -> bool {
     let mut bench = Bench::start(&cluster, &args);
     while bench.is_running() {
         let start = Instant::now();
-        assert_eq!(reader.get("probe").expect("a read").value.expect("a value").value, b"1");
+        assert_eq!(reader.get("probe").expect("a read").record.expect("a value").value, b"1");
         longest = longest.max(start.elapsed());
         let_pass(Duration::from_millis(5));
     }

@@ -150,7 +150,9 @@ impl Cache {
         let found = match self.buffer.written.get(key) {
             Some((version, value)) => Some((*version, value.clone())),
             None => self.read(now_us, key).map(|reading| {
-                reading.value.map_or((None, Vec::new()), |value| (Some(value.version), value.value))
+                reading
+                    .record
+                    .map_or((None, Vec::new()), |value| (Some(value.version), value.value))
             }),
         };
         let Some((version, value)) = found.filter(|(_, value)| value.len() < 1_000) else {
@@ -378,7 +380,7 @@ pub(crate) fn read_cached(world: &mut World, number: u64, request: &Request) -> 
 /// Reads a key from a clerk's cache, and checks that it is not stale. The outer `None` is a cache
 /// miss.
 fn read_memory(world: &mut World, number: u64, key: &[u8]) -> Option<Option<KeyRecord>> {
-    let Reading { value, .. } =
+    let Reading { record: value, .. } =
         world.clerks.living.get(&number)?.cache.as_ref()?.read(world.now_us, key)?;
     let latest = world.clerks.ledger.value(key);
     must!(

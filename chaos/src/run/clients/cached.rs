@@ -65,7 +65,7 @@ impl Client {
     fn last_write_of(&mut self, clerk: &mut Clerk, key: &[u8]) -> Result<Option<u64>, String> {
         loop {
             match clerk.get(key) {
-                Ok(reading) => return Ok(reading.value.map(|value| value.modified.0)),
+                Ok(reading) => return Ok(reading.record.map(|value| value.modified.0)),
                 Err(error) => self.tolerate(&error)?,
             }
             if self.is_over() {
@@ -81,9 +81,9 @@ fn perform(cached: &Cached, call: &mut Call) -> Ended {
     let written = |position| Reply::Written(Written { outcome: WriteOutcome::Done, position });
     let read = |records, position| Reply::Records { position, age_ms: None, records };
     let answer = match call {
-        Call::Get { key } => {
-            cached.get(key).map(|Reading { value, position }| read(Vec::from_iter(value), position))
-        }
+        Call::Get { key } => cached
+            .get(key)
+            .map(|Reading { record: value, position }| read(Vec::from_iter(value), position)),
         Call::Scan { from: Some(from), to, .. } => {
             let range = Range::new(from.clone(), to.clone());
             cached.scan(range).map(|Listing { items, position }| read(items, position))

@@ -117,7 +117,7 @@ pub(crate) fn get(
         }
         ([key], Some(record), mode) => {
             let value = Some(record.clone());
-            output::reading(out, mode, key.as_bytes(), &Reading { value, position })
+            output::reading(out, mode, key.as_bytes(), &Reading { record: value, position })
         }
         (.., mode) => Items::new(mode, false).write_records(out, &records),
     })?;
