@@ -1,6 +1,5 @@
-//! What must hold for any bytes at all. The fuzz targets hand over what they please;
-//! `wire/tests/properties/` does the same with random bytes, on a stable compiler and in every test
-//! run.
+//! Checks of the decoders that must pass for arbitrary bytes. The fuzz targets run them, and so
+//! does `wire/tests/properties/`, with random bytes, on a stable compiler and in every test run.
 
 use wire::limits::{READ_BUFFER_KEPT_LEN, READ_BUFFER_LEN};
 use wire::{
@@ -8,8 +7,8 @@ use wire::{
     RefusedReason, RejectedReason, Reply,
 };
 
-/// No decoder panics, whatever the kind of the frame, and each accepts only the bytes that its
-/// encoder writes.
+/// Asserts that no decoder panics on `body`, and that each accepts only the bytes that its encoder
+/// writes.
 pub(crate) fn decoders(body: &[u8]) {
     for kind in Kind::ALL {
         let mut again = Vec::new();
@@ -35,8 +34,8 @@ pub(crate) fn decoders(body: &[u8]) {
     }
 }
 
-/// Whether bytes may follow that the decoder ignores; `None` if the body is not accepted, or has a
-/// reason that is unknown.
+/// Decodes `frame`, encodes it again into `out`, and returns whether its decoder ignores trailing
+/// bytes. Returns `None` if the body is invalid, or has an unknown reason, whose code is not kept.
 pub(crate) fn encode_again(frame: Frame<'_>, out: &mut Vec<u8>) -> Option<bool> {
     // Later versions may add fields to greetings and replies.
     use Kind::{Hello, Invitation, PeerWelcome, Refused, Reply as ToClient, Welcome};
@@ -81,7 +80,7 @@ pub(crate) fn encode_again(frame: Frame<'_>, out: &mut Vec<u8>) -> Option<bool> 
             wire::encode_reply(id, &reply, out);
         }
         Kind::ForwardReply => {
-            // it has the same body
+            // The body is that of a reply, so it may have an unknown reason.
             encode_again(Frame { kind: Kind::Reply, ..frame }, &mut Vec::new())?;
             wire::encode_peer(&wire::decode_peer(frame).ok()?, out);
         }
@@ -100,8 +99,8 @@ pub(crate) fn encode_again(frame: Frame<'_>, out: &mut Vec<u8>) -> Option<bool> 
     Some(may_grow)
 }
 
-/// However a stream is cut into reads, the same frames come out of it and the same error ends it,
-/// and the memory held stays within twice the bytes that are waiting, or what an idle buffer may
+/// Asserts that a `FrameBuffer` finds the same frames and the same error however `stream` is split
+/// into reads. Its memory must stay within twice the pending bytes, or what an idle buffer may
 /// keep.
 pub(crate) fn frames(stream: &[u8], read_lens: &[usize], body_len_max: usize) {
     let (expected, expected_error) = frames_of_the_whole(stream, body_len_max);
@@ -142,7 +141,8 @@ pub(crate) fn frames(stream: &[u8], read_lens: &[usize], body_len_max: usize) {
     assert_eq!(found, expected);
 }
 
-/// The table of `wire::frame`, read once more, by the shortest way.
+/// Splits a whole stream into frames, and returns them with the error that stopped it. This is a
+/// simple, independent implementation of the format in `wire::frame`.
 fn frames_of_the_whole(
     mut stream: &[u8],
     body_len_max: usize,

@@ -1,5 +1,5 @@
-//! `HOST:PORT`, as people write it: on command lines, in configuration, in what members tell of
-//! each other.
+//! Parses and prints `HOST:PORT` addresses, as used on command lines, in configuration files and
+//! between members.
 //!
 //! A host name stays a name. Its addresses can change, so it is looked up for each connection.
 //!
@@ -22,11 +22,11 @@ pub use member::{parse_member, parse_name};
 
 use crate::limits::ADDRESS_LEN_MAX;
 
-/// Where a socket listens or is reached.
+/// A host name or IP address with a port.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Address {
     host: Host,
-    /// 0 is valid: a listener may ask for any free port.
+    /// The TCP port. 0 is valid: a listener may ask for any free port.
     pub port: u16,
 }
 
@@ -39,24 +39,27 @@ enum Host {
     Name(String),
 }
 
-/// A text that is no address; says what is wrong with it and how to write it.
+/// The error for an invalid address. Its message says what is wrong, and how to write an address.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct AddressError(String);
 
 impl Address {
     /// Parses the address of a server to connect to: `HOST:PORT`, or a host alone, as in `db1`,
-    /// `10.0.0.1` or `::1`. Port 0 is an error.
+    /// `10.0.0.1` or `::1`.
+    ///
+    /// # Errors
+    /// If the host or the port is malformed, the port is 0, or the text is too long.
     pub fn with_default_port(text: &str, default: u16) -> Result<Address, AddressError> {
         parse(text, Some(default))
     }
 
-    /// This host with another port.
+    /// Returns this host with another port.
     pub fn with_port(&self, port: u16) -> Address {
         Address { host: self.host.clone(), port }
     }
 
-    /// The host as a certificate names it: without port, brackets and interface.
+    /// Returns the host as a certificate names it: without port, brackets and interface.
     pub fn host(&self) -> String {
         match &self.host {
             Host::Ip(ip) => ip.to_string(),
@@ -65,7 +68,7 @@ impl Address {
         }
     }
 
-    /// The host as the system's resolver takes it: without port and brackets, but with its
+    /// Returns the host as the system's resolver takes it: without port and brackets, but with its
     /// interface.
     pub fn host_with_zone(&self) -> String {
         match &self.host {
@@ -74,7 +77,7 @@ impl Address {
         }
     }
 
-    /// The socket address, if no lookup is needed.
+    /// Returns the socket address, if no lookup is needed.
     pub fn literal(&self) -> Option<SocketAddr> {
         match &self.host {
             Host::Ip(ip) => Some(SocketAddr::new(*ip, self.port)),
@@ -85,14 +88,14 @@ impl Address {
         }
     }
 
-    /// Whether it can be reached only from its own machine. A name other than `localhost` is not
-    /// looked up.
+    /// Whether the address can be reached only from its own machine. A name other than `localhost`
+    /// is not looked up.
     pub fn is_loopback(&self) -> bool {
         self.literal().is_some_and(|socket| socket.ip().is_loopback())
     }
 
-    /// Whether it stands for all addresses of this machine. Nobody can connect to such an address
-    /// from elsewhere.
+    /// Whether the host is `0.0.0.0` or `::`, which stand for all addresses of this machine. Nobody
+    /// can connect to such an address from elsewhere.
     pub fn is_wildcard(&self) -> bool {
         match &self.host {
             Host::Ip(ip) => ip.is_unspecified(),
@@ -177,7 +180,7 @@ fn parse(text: &str, default_port: Option<u16>) -> Result<Address, AddressError>
     }
 }
 
-/// An IPv6 address, perhaps with its interface: `fe80::1%eth0`.
+/// Parses an IPv6 address, perhaps with its interface: `fe80::1%eth0`.
 fn parse_ipv6(text: &str) -> Result<Host, &'static str> {
     let (ip, zone) = text.split_once('%').map_or((text, None), |(ip, zone)| (ip, Some(zone)));
     match (ip.parse(), zone) {
@@ -199,7 +202,7 @@ fn ipv6_and_port(text: &str) -> Option<(Ipv6Addr, u16)> {
 }
 
 fn parse_port(text: &str) -> Option<u16> {
-    // `+1` is a number too
+    // `str::parse` alone would also accept `+1`.
     text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
 }
 

@@ -30,21 +30,21 @@ encoded! {
     pub enum Request<'a> {
         /// A write. The node checks the command and appends the same bytes to its log.
         Write {
-            /// Encoded by `encode_write`.
+            /// The command, as `encode_write` has encoded it.
             command: &'a [u8] as Rest,
         } = 1,
         /// A read, which any node can answer.
         Read(Query) = 2,
-        /// The status of the node.
+        /// Asks for the status of the node.
         Status = 3,
-        /// The leader and the members that the node knows.
+        /// Asks for the leader and the members that the node knows.
         Members = 4,
         /// Changes the membership. Only the leader can.
         ChangeMembers {
-            /// If an earlier attempt may have made the change: a log index from before it. Then it
-            /// is a success if the change is made.
+            /// A log index from before an earlier attempt, if that attempt may have made the
+            /// change. The request then also succeeds if the change is already made.
             tried_after: Option<Index>,
-            /// The change.
+            /// The change to make.
             change: MemberChange,
             /// The highest log index that the client knows. If the members have changed since, the
             /// reply is `PositionGone`, so a delayed copy cannot hit a later member of that name.
@@ -52,12 +52,13 @@ encoded! {
         } = 8,
         /// Hands leadership to another voter.
         TransferLeader {
-            /// The name of that voter. `None`: the leader chooses.
+            /// The name of the voter that should lead. `None`: the leader chooses.
             to: Option<String> as Option<Name>,
         } = 9,
-        /// Keeps the level of the cluster at or below this one, or lets it rise again.
+        /// Sets or removes an upper limit for the level of the cluster.
         PinLevel {
-            /// `None`: the leader raises the level when all members support the next one.
+            /// The highest level allowed. `None`: the leader raises the level when all members
+            /// support the next one.
             level: Option<u16>,
         } = 10,
     }
@@ -67,37 +68,39 @@ encoded! {
     pub enum MemberChange {
         /// Adds a member. It becomes a voter when it has caught up.
         Add {
-            /// Its name, which no member has.
+            /// The new member's name, which must be unique.
             name: String as Name,
-            /// Its address for peers, which no member has.
+            /// The new member's address for peers, which must be unique.
             peer_addr: String as Address,
-            /// Whether it stays a learner.
+            /// Whether the member stays a learner.
             learner: bool,
         } = 1,
         /// Makes a learner a voter.
         Promote {
-            /// Its name.
+            /// The member's name.
             name: String as Name,
-            /// Even if it is behind, or if fewer than a majority of the new voters answer.
+            /// Whether to promote the learner even if it is behind, or if fewer than a majority of
+            /// the new voters answer.
             force: bool,
         } = 2,
         /// Removes a member.
         Remove {
-            /// Its name.
+            /// The member's name.
             name: String as Name,
-            /// Even if fewer than a majority of the remaining voters answer.
+            /// Whether to remove the member even if fewer than a majority of the remaining voters
+            /// answer.
             force: bool,
         } = 3,
         /// Removes a member and adds another in its place, which may have its name and address.
         Replace {
             /// The name of the old member.
             old: String as Name,
-            /// The name of the new one.
+            /// The name of the new member.
             name: String as Name,
-            /// The address for peers of the new one.
+            /// The address for peers of the new member.
             peer_addr: String as Address,
-            /// Even if the old one still answers, or if fewer than a majority of the remaining
-            /// voters do.
+            /// Whether to proceed even if the old member still answers, or if fewer than a majority
+            /// of the remaining voters do.
             force: bool,
         } = 4,
     }
@@ -105,12 +108,12 @@ encoded! {
     /// A reply of a node.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Reply {
-        /// The write was executed at this position. A lost cas and the like is an outcome, too.
-        /// Every retry of the call gets the same reply.
+        /// The write was executed. Its outcome may still be negative, as for a failed
+        /// compare-and-swap. Every retry of the write gets the same reply.
         Written(Written) = 1,
         /// The reply to a `Get`.
         Records {
-            /// The log index at which they were read.
+            /// The log index at which the keys were read.
             position: Index,
             /// For a stale read: milliseconds since the node was up to date with its leader, if it
             /// has been since its start.
@@ -127,19 +130,21 @@ encoded! {
             /// All members.
             members: Vec<MemberAddress>,
         } = 4,
-        /// Not done, nothing appended. Ask the leader, if it is known.
+        /// The request was not executed, because this node is not the leader. Ask the leader, if it
+        /// is known.
         NotLeader {
             /// The leader; `None`: unknown.
             leader: Option<NodeId>,
             /// The leader's address for clients. Empty: unknown.
             client_addr: String as Address,
         } = 5,
-        /// Not done, nothing appended. Try again later.
+        /// The request was not executed, because the node cannot accept it at present. Try again
+        /// later.
         Busy {
-            /// The reason.
+            /// Why the node cannot accept the request.
             reason: BusyReason as Reason,
         } = 6,
-        /// Not done, nothing appended. The cluster is not formed yet.
+        /// The request was not executed, because the cluster is not formed yet.
         Forming {
             /// The names of the members that have not been up yet.
             missing: Vec<String> as Vec<Name>,
@@ -158,9 +163,9 @@ encoded! {
         /// Refused: the session was evicted, or is unknown and was born at or before the horizon.
         /// The write will never run.
         SessionExpired = 10,
-        /// Refused for ever.
+        /// The request is invalid, so a retry would be rejected again.
         Rejected {
-            /// The reason.
+            /// What is wrong with the request.
             reason: RejectedReason as Reason,
         } = 11,
         /// The node has dropped this scan: its client was too slow, or the node was restarted.
@@ -179,84 +184,84 @@ encoded! {
         /// The request is refused, and nothing was changed. Later versions may answer any request
         /// like this.
         Refused {
-            /// For people: why, and what to do.
+            /// An explanation for the user, with advice on what to do.
             message: String as Explanation,
-            /// Whether the reason is that no role of the user allows it.
+            /// Whether the request was refused because the user's roles do not allow it.
             denied: bool,
         } = 17,
-        /// Not done, nothing appended. This node cannot serve; others may.
+        /// The request was not executed, because this node cannot serve clients. Other nodes may.
         Unavailable {
-            /// For people: why, and what to do.
+            /// An explanation for the user, with advice on what to do.
             message: String as Explanation,
         } = 18,
         /// This node no longer has the changes after the position in the request. For
         /// `ChangeMembers`: not done, repeat it with `oldest` as `known`.
         PositionGone {
-            /// It has those after this one.
+            /// The oldest position after which the node still has all changes.
             oldest: Index,
-            /// Whether other nodes would say the same.
+            /// Whether all nodes lack these changes, so that asking another is useless.
             everywhere: bool,
         } = 20,
-        /// Some leases.
+        /// A page of the list of leases.
         Leases {
-            /// The log index at which they were read.
+            /// The log index at which the leases were read.
             position: Index,
-            /// Whether there are no more.
+            /// Whether this is the last page.
             last: bool,
-            /// By id.
+            /// The leases, sorted by id.
             leases: Vec<LeaseStatus> as Many,
-            /// The holder of each, in the same order.
+            /// The holder of each lease, in the same order.
             holders: Vec<Holder> as Many,
             /// The present cluster time, in milliseconds.
             time_ms: u64,
         } = 21,
-        /// What has become of a claim.
+        /// The state of a lock claim, in reply to `WaitLock`.
         Claim {
-            /// The log index at which it was read.
+            /// The log index at which the claim was read.
             position: Index,
-            /// Whether it holds the lock.
+            /// Whether the claim holds the lock.
             state: ClaimState,
         } = 22,
-        /// Some claims of locks.
+        /// A page of the list of lock claims.
         Locks {
-            /// The log index at which they were read.
+            /// The log index at which the claims were read.
             position: Index,
-            /// Whether there are no more.
+            /// Whether this is the last page.
             last: bool,
-            /// By name, those of a lock by token.
+            /// The claims, sorted by lock name and then by token.
             claims: Vec<LockClaim> as Many,
-            /// The holder of each, in the same order.
+            /// The holder of each claim, in the same order.
             holders: Vec<Holder> as Many,
             /// The present cluster time, in milliseconds.
             time_ms: u64,
         } = 23,
         /// All users.
         Users {
-            /// The log index at which they were read.
+            /// The log index at which the users were read.
             position: Index,
-            /// By name.
+            /// The users, sorted by name.
             users: Vec<User> as Many,
         } = 24,
-        /// The user of this client.
+        /// The user as whom the client is logged in, in reply to `WhoAmI` or `WhoIs`.
         Caller {
-            /// `None`: it is not a user.
+            /// The user, or `None` if the credentials belong to no user.
             user: Option<User>,
             /// Whether roles are enforced. Otherwise every client may do everything.
             enforced: bool,
         } = 25,
         /// A part of a backup.
         Backup(BackupPart) = 28,
-        /// Keys of a range.
+        /// A page of the keys in a range.
         Range(RangePage) = 29,
-        /// Changes with their records.
+        /// A page of changes of keys, in reply to `Query::Events`.
         Events(EventsPage) = 30,
         /// A lease and its keys.
         LeaseKeys(LeaseKeys) = 31,
         /// A transaction with reads has taken effect. Every retry gets the same reads, or none.
         Transacted {
-            /// Its outcome is `Decided`.
+            /// The result of the transaction, whose outcome is always `Decided`.
             written: Written,
-            /// A page for each read that was taken. `None`: the history no longer has them.
+            /// A page for each read step that was executed. `None`: the history no longer has them.
             reads: Option<Vec<RangePage>> as Option<Many>,
         } = 32,
     }
@@ -264,7 +269,7 @@ encoded! {
     /// The result of a write.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Written {
-        /// Whether it has changed anything, and if not, why.
+        /// Whether the write has changed anything, and if not, why.
         pub outcome: WriteOutcome,
         /// The log index of the write.
         pub position: Index,
@@ -278,24 +283,24 @@ encoded! {
         Done = 1,
         /// The key was written.
         Stored {
-            /// Its new version.
+            /// The key's new version.
             version: u64,
         } = 2,
         /// The condition held, and the key was written.
         Swapped {
-            /// Its new version.
+            /// The key's new version.
             version: u64,
         } = 3,
         /// The condition of the key did not hold. Nothing changed.
         NotSwapped {
-            /// Its present version; 0 if it does not exist.
+            /// The key's present version; 0 if it does not exist.
             version: u64,
         } = 4,
         /// The number in the key was changed.
         Incremented {
-            /// Its new value.
+            /// The key's new value.
             sum: i64,
-            /// Its new version.
+            /// The key's new version.
             version: u64,
         } = 5,
         /// The key was deleted.
@@ -304,10 +309,10 @@ encoded! {
         NotFound = 7,
         /// The chosen steps of a transaction have taken effect.
         Decided {
-            /// A bit for each transaction that was reached, in order from the lowest: whether its
-            /// compares held.
+            /// A bit mask that says whose compares held: the lowest bit is for the outermost
+            /// transaction, and the next ones for each nested transaction that was reached.
             branches: u64,
-            /// The number of keys that it has deleted.
+            /// The number of keys that the transaction has deleted.
             deleted: u32,
             /// Whether any chosen step is a read. Then the reply is `Transacted`.
             has_reads: bool,
@@ -316,23 +321,25 @@ encoded! {
         } = 8,
         /// A compare of a transaction without an `otherwise` list did not hold. Nothing changed.
         CheckFailed {
-            /// The first such compare, counted from 0.
+            /// The number of the first compare that failed, counted from 0.
             check: u16,
             /// The log index of the last change of any key.
             revision: Index,
         } = 9,
         /// The operation is impossible. Nothing changed.
         Failed {
-            /// In a transaction: which of the chosen steps, counted from 0.
+            /// The number of the failed step among those that the transaction chose, counted from
+            /// 0. `None` outside a transaction.
             step: Option<u16>,
-            /// What made it impossible.
+            /// Why the operation failed.
             error: WriteError,
         } = 10,
-        /// Lock: others hold it, so the claim waits. `Done`: it holds the lock.
+        /// The new claim is queued, because others hold the lock. A claim that gets the lock at
+        /// once has the outcome `Done`.
         Waiting = 11,
-        /// Lock: there is no claim with this token. Nothing changed.
+        /// The lock has no claim with this token. Nothing changed.
         ClaimNotFound = 12,
-        /// User: nothing changed.
+        /// A change of the users failed for this reason.
         UserUnchanged(UserError) = 13,
         /// A lease with the chosen id exists. Nothing changed.
         LeaseExists = 14,
@@ -343,22 +350,22 @@ encoded! {
     pub enum WriteError {
         /// The value would become too long.
         ValueTooLong = 1,
-        /// Incr: the value is not a 64-bit number.
+        /// The value to increment is not a 64-bit integer.
         NotANumber = 2,
-        /// Incr: the sum does not fit into 64 bits.
+        /// The result of an increment does not fit into 64 bits.
         Overflow = 3,
-        /// The lease does not exist, or has ended.
+        /// The lease does not exist, has expired or was revoked.
         LeaseNotFound = 4,
         /// The key to update does not exist.
         KeyNotFound = 5,
         /// Another step writes or deletes the same key.
         KeyWrittenTwice = 6,
-        /// It would examine more than `EXAMINED_MAX` keys, return more than `VALUES_LEN_MAX` bytes,
-        /// or reach more than 64 transactions.
+        /// The transaction would examine more than `EXAMINED_MAX` keys, return more than
+        /// `VALUES_LEN_MAX` bytes, or reach more than 64 transactions.
         TooLarge = 7,
         /// The history no longer has the position.
         PositionGone {
-            /// The oldest one that it has.
+            /// The oldest position that the history has.
             oldest: Index,
         } = 8,
         /// The log has not reached the position.
@@ -367,7 +374,7 @@ encoded! {
 }
 
 impl Request<'_> {
-    /// The memory of its keys and values, in bytes.
+    /// Returns the size of the request's keys and values, in bytes.
     pub fn content_len(&self) -> usize {
         match self {
             Request::Read(query) => query.content_len(),
@@ -376,8 +383,11 @@ impl Request<'_> {
         }
     }
 
-    /// Checks the lengths of its fields, except those that decoding has checked. For the operation
-    /// of a write see `Op::validate`.
+    /// Checks the lengths of the request's fields, except those that decoding has checked. For the
+    /// operation of a write see `Op::validate`.
+    ///
+    /// # Errors
+    /// `ValueTooLong` for a command above `COMMAND_LEN_MAX`, and the errors of [`Query::validate`].
     pub fn validate(&self) -> Result<(), RejectedReason> {
         match self {
             Request::Read(query) => query.validate(),
@@ -400,7 +410,7 @@ pub enum RequestError {
     /// This version does not know the request. Answer `Rejected { Version }`.
     #[error("request {request_id} is of unknown type {code}")]
     Unknown {
-        /// For the reply.
+        /// The id of the request, which the reply must repeat.
         request_id: u64,
         /// The type of the request, or of its query.
         code: u64,
@@ -410,7 +420,10 @@ pub enum RequestError {
     Malformed(#[from] DecodeError),
 }
 
-/// Appends the frame.
+/// Appends a `Request` frame to `out`.
+///
+/// # Panics
+/// If a name, an address, a list or the whole frame exceeds its [limit](crate::limits).
 pub fn encode_request(request_id: u64, request: &Request<'_>, out: &mut Vec<u8>) {
     encode_frame(out, Kind::Request, |out| {
         u64::write(&request_id, out);
@@ -420,6 +433,9 @@ pub fn encode_request(request_id: u64, request: &Request<'_>, out: &mut Vec<u8>)
 
 /// Appends the frame of a `Request::Write`. The command is encoded in place, which saves a copy of
 /// the value.
+///
+/// # Panics
+/// If the frame exceeds `FRAME_BODY_LEN_MAX`, which no valid operation does.
 pub fn encode_write_request(request_id: u64, write_id: &WriteId, op: &OwnedOp, out: &mut Vec<u8>) {
     encode_frame(out, Kind::Request, |out| {
         u64::write(&request_id, out);
@@ -428,7 +444,12 @@ pub fn encode_write_request(request_id: u64, write_id: &WriteId, op: &OwnedOp, o
     });
 }
 
-/// Returns a request with its id. The command of a write is not decoded: see `Command::decode`.
+/// Decodes a `Request` frame into the request's id and the request. The command of a write is not
+/// decoded: see `Command::decode`.
+///
+/// # Errors
+/// `Unknown` if the request has a code that this version does not know, and `Malformed` if the
+/// frame is of another kind or otherwise invalid.
 pub fn decode_request(frame: Frame<'_>) -> Result<(u64, Request<'_>), RequestError> {
     let mut reader = Reader::new(frame.expect(Kind::Request)?);
     let request_id = u64::read(&mut reader, "request_id")?;
@@ -444,7 +465,10 @@ pub fn decode_request(frame: Frame<'_>) -> Result<(u64, Request<'_>), RequestErr
     }
 }
 
-/// Appends the frame.
+/// Appends a `Reply` frame to `out`.
+///
+/// # Panics
+/// If a name, an address, a list or the whole frame exceeds its [limit](crate::limits).
 pub fn encode_reply(request_id: u64, reply: &Reply, out: &mut Vec<u8>) {
     encode_frame(out, Kind::Reply, |out| {
         u64::write(&request_id, out);
@@ -453,8 +477,11 @@ pub fn encode_reply(request_id: u64, reply: &Reply, out: &mut Vec<u8>) {
     });
 }
 
-/// Returns a reply with the id of its request. Bytes behind it are ignored: a later version may
-/// have added fields there.
+/// Decodes a `Reply` frame into the request's id and the reply. Trailing bytes are ignored, because
+/// a later version may have added fields there.
+///
+/// # Errors
+/// If the frame is of another kind or truncated, or has an invalid field or an unknown code.
 pub fn decode_reply(frame: Frame<'_>) -> Result<(u64, Reply), DecodeError> {
     let mut reader = Reader::new(frame.expect(Kind::Reply)?);
     let request_id = u64::read(&mut reader, "request_id")?;
@@ -462,8 +489,8 @@ pub fn decode_reply(frame: Frame<'_>) -> Result<(u64, Reply), DecodeError> {
 }
 
 impl Written {
-    /// The version that the key of an `Op::Key` has afterwards, which is 0 if it does not exist.
-    /// `None` for other operations, and for `Failed`.
+    /// Returns the version that the key of an `Op::Key` has afterwards, which is 0 if it does not
+    /// exist. `None` for other operations, and for `Failed`.
     pub fn version(&self) -> Option<u64> {
         match self.outcome {
             WriteOutcome::Stored { version }
@@ -483,7 +510,7 @@ impl From<WriteError> for WriteOutcome {
 }
 
 impl WriteOutcome {
-    /// For traces and logs, such as `not_found`.
+    /// Returns the outcome's name in traces and logs, such as `not_found`.
     pub fn name(self) -> &'static str {
         match self {
             WriteOutcome::Done | WriteOutcome::Stored { .. } => "done",

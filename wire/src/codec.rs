@@ -45,27 +45,27 @@ pub enum DecodeError {
     Truncated {
         /// The name of the field.
         what: &'static str,
-        /// The offset of its first byte.
+        /// The offset of the field's first byte.
         offset: usize,
     },
     /// There are bytes after the last field.
     #[error("{count} bytes too many at offset {offset}")]
     TrailingBytes {
-        /// The offset of the first of them.
+        /// The offset of the first extra byte.
         offset: usize,
-        /// Their number.
+        /// The number of extra bytes.
         count: usize,
     },
-    /// A length or count is above its maximum.
+    /// A length or count is above the field's maximum.
     #[error("`{what}` at offset {offset}: {found} is above the maximum, {max}")]
     TooLong {
         /// The name of the field.
         what: &'static str,
-        /// The offset of its first byte.
+        /// The offset of the field's first byte.
         offset: usize,
         /// The length or count in the message.
         found: usize,
-        /// The maximum.
+        /// The largest allowed length or count.
         max: usize,
     },
     /// A value is out of range, such as a term or index of 2^56 or more, or a bool that is neither
@@ -74,19 +74,20 @@ pub enum DecodeError {
     OutOfRange {
         /// The name of the field.
         what: &'static str,
-        /// The offset of its first byte.
+        /// The offset of the field's first byte.
         offset: usize,
-        /// Its value.
+        /// The field's value.
         found: u64,
     },
-    /// This version does not know the version or code. A later one may.
+    /// The field has a version or variant code that this program does not know. A later version may
+    /// know it.
     #[error("`{what}` at offset {offset}: {found} is not known to this version")]
     Unknown {
         /// The name of the field.
         what: &'static str,
-        /// The offset of its first byte.
+        /// The offset of the field's first byte.
         offset: usize,
-        /// Its value.
+        /// The field's value.
         found: u64,
     },
     /// A text is not UTF-8.
@@ -94,7 +95,7 @@ pub enum DecodeError {
     NotUtf8 {
         /// The name of the field.
         what: &'static str,
-        /// The offset of its first byte.
+        /// The offset of the field's first byte.
         offset: usize,
     },
     /// The greeting does not begin with the magic, so it is not from kvraft.
@@ -106,13 +107,13 @@ pub enum DecodeError {
          that wrote it"
     )]
     ContentVersion {
-        /// Its version.
+        /// The format version in the snapshot.
         found: u8,
     },
     /// The greeting has another version of the protocol.
     #[error("the greeting is of protocol version {found}")]
     ProtocolVersion {
-        /// Its version.
+        /// The protocol version in the greeting.
         found: u16,
     },
 }
@@ -121,8 +122,9 @@ pub enum DecodeError {
 pub(crate) struct Reader<'a> {
     bytes: &'a [u8],
     offset: usize,
-    /// The items of nested lists so far, and how many of these lists are open.
+    /// The number of transaction items read so far, in all nested lists.
     pub(crate) items: usize,
+    /// The number of transaction lists that enclose the current offset.
     pub(crate) depth: usize,
 }
 
@@ -131,7 +133,7 @@ impl<'a> Reader<'a> {
         Reader { bytes, offset: 0, items: 0, depth: 0 }
     }
 
-    /// Reads something, and returns its bytes.
+    /// Runs `read`, and returns the bytes that it has consumed.
     pub(crate) fn passed(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<(), DecodeError>,
@@ -157,7 +159,7 @@ impl<'a> Reader<'a> {
         self.offset == self.bytes.len()
     }
 
-    /// The remaining bytes.
+    /// Consumes and returns the remaining bytes.
     pub(crate) fn rest(&mut self) -> &'a [u8] {
         let rest = &self.bytes[self.offset..];
         self.offset = self.bytes.len();
@@ -201,38 +203,38 @@ pub(crate) trait Field<'a, T = Self>: Sized {
     #[cfg(test)]
     const TYPE_NAME: &'static str = "";
 
-    /// `what` is the name of the field, for errors.
+    /// Decodes a value from `reader`. `what` is the name of the field, for errors.
     fn read(reader: &mut Reader<'a>, what: &'static str) -> Result<T, DecodeError>;
 
     /// Appends the encoded value. Panics if it is above its maximum, which is a bug of the caller.
     fn write(value: &T, out: &mut Vec<u8>);
 
-    /// The length of its longest byte string.
+    /// Returns the length of the longest byte string in the value.
     fn longest_bytes(_value: &T) -> usize {
         0
     }
 
-    /// `TYPE_NAME`, with the type of its items.
+    /// Returns `TYPE_NAME` or, for a container, a name that includes the type of its items.
     #[cfg(test)]
     fn type_name() -> String {
         Self::TYPE_NAME.into()
     }
 
-    /// The table in docs/reference/protocol.md that describes it. For a struct: field, type. For an
-    /// enum: code, variant, fields.
+    /// Returns the rows of this type's table in docs/reference/protocol.md. For a struct: field,
+    /// type. For an enum: code, variant, fields.
     #[cfg(test)]
     fn rows() -> Vec<Vec<String>> {
         Vec::new()
     }
 }
 
-/// An enum: the code of a variant, then its fields.
+/// The decoding of an enum, which is written as the code of a variant followed by its fields.
 pub(crate) trait Variants<'a>: Field<'a> {
     /// Reads the fields after a code. `None`: this version does not know the code.
     fn read_variant(code: u8, reader: &mut Reader<'a>) -> Result<Option<Self>, DecodeError>;
 }
 
-/// Every variant of an enum, with fields that are decoded from zeros.
+/// Returns every variant of an enum, with fields that are decoded from zeros.
 pub(crate) fn one_of_each<'a, T: Variants<'a>>() -> Vec<T> {
     let read = |code| T::read_variant(code, &mut Reader::new(&[0; 64]));
     (0..=u8::MAX).filter_map(|code| read(code).expect("all its fields can be zero")).collect()
@@ -264,7 +266,7 @@ integers! {
     i64, "8, signed": read_i64, write_i64;
 }
 
-/// A term, an index or the id of a node.
+/// Reads a term, an index or a node id, which must be at least `MIN` and below 2^56.
 #[inline]
 fn below_limit<const MIN: u64>(
     reader: &mut Reader<'_>,
@@ -445,7 +447,7 @@ fn write_text(value: &str, len_max: usize, out: &mut Vec<u8>) {
 
 macro_rules! texts {
     ($($name:ident, $type_name:literal, $len_max:ident, is_cut: $is_cut:literal;)*) => {$(
-        /// Text of limited length.
+        /// The encoding of a text of limited length.
         pub(crate) struct $name;
 
         impl Field<'_, String> for $name {
@@ -474,7 +476,7 @@ texts! {
     Explanation, "text", MESSAGE_LEN_MAX, is_cut: true; // it may repeat what a client has sent
 }
 
-/// A name in a command, which is not copied.
+/// Decodes a name in a command without copying it.
 impl<'a> Field<'a, &'a str> for Name {
     #[cfg(test)]
     const TYPE_NAME: &'static str = "name";
@@ -488,7 +490,8 @@ impl<'a> Field<'a, &'a str> for Name {
     }
 }
 
-/// A reason. Later versions may send others: an unknown code is read as the default.
+/// The encoding of a reason code. Later versions may send others: an unknown code is read as the
+/// default.
 pub(crate) struct Reason;
 
 impl<'a, T: Variants<'a> + Default> Field<'a, T> for Reason {
@@ -507,8 +510,8 @@ impl<'a, T: Variants<'a> + Default> Field<'a, T> for Reason {
     }
 }
 
-/// A field that a later version has added at the end of a message. An older program does not write
-/// it: then it has its default.
+/// The encoding of a field that a later version has added at the end of a message. An older program
+/// does not write it: then it has its default.
 pub(crate) struct Later<T>(std::marker::PhantomData<T>);
 
 impl<'a, T: Default, F: Field<'a, T>> Field<'a, T> for Later<F> {
@@ -526,8 +529,8 @@ impl<'a, T: Default, F: Field<'a, T>> Field<'a, T> for Later<F> {
     }
 }
 
-/// The last field of a record, left out if it has its default. So older programs can read the
-/// record until the field is used.
+/// The encoding of the last field of a record, left out if it has its default. So older programs
+/// can read the record until the field is used.
 pub(crate) struct Trailing<T>(std::marker::PhantomData<T>);
 
 impl<'a, T: Default + PartialEq, F: Field<'a, T>> Field<'a, T> for Trailing<F> {
@@ -542,8 +545,8 @@ impl<'a, T: Default + PartialEq, F: Field<'a, T>> Field<'a, T> for Trailing<F> {
     }
 }
 
-/// The last field of a message, which a later version has added. It is `None` if the message ends
-/// before it, so a reader can tell that the writer is older.
+/// The encoding of the last field of a message, which a later version has added. It is `None` if
+/// the message ends before it, so a reader can tell that the writer is older.
 pub(crate) struct Added<T>(std::marker::PhantomData<T>);
 
 impl<'a, T: Field<'a>> Field<'a, Option<T>> for Added<T> {
@@ -563,7 +566,7 @@ impl<'a, T: Field<'a>> Field<'a, Option<T>> for Added<T> {
     }
 }
 
-/// A list that may be longer: the items of a page, for example.
+/// The encoding of a list that may have more than `MEMBERS_MAX` items, such as a page.
 pub(crate) struct Many;
 
 impl<'a, T: Field<'a>> Field<'a, Vec<T>> for Many {
@@ -587,7 +590,7 @@ impl<'a, T: Field<'a>> Field<'a, Vec<T>> for Many {
     }
 }
 
-/// All remaining bytes, without a length.
+/// The encoding of a byte string that extends to the end of the message, without a length.
 pub(crate) struct Rest;
 
 impl<'a> Field<'a, &'a [u8]> for Rest {

@@ -36,22 +36,22 @@ encoded! {
     pub enum Op<'a> {
         /// Writes or deletes one key.
         Key {
-            /// The key.
+            /// The key to write or delete.
             key: &'a [u8],
-            /// If this does not hold for the key, nothing changes.
+            /// A condition that the key must meet. Otherwise nothing changes.
             only_if: Option<Condition<'a>>,
-            /// What to do to the key.
+            /// The change to make to the key.
             write: Write<'a>,
         } = 1,
-        /// Grants, renews or ends a lease.
+        /// Grants, renews or revokes a lease.
         Lease(LeaseOp) = 8,
-        /// Claims a lock, or ends a claim.
+        /// Claims a lock, or releases a claim.
         Lock(LockOp<'a>) = 10,
         /// Changes the users.
         User(UserOp<'a>) = 11,
         /// A transaction. Make it with `OwnedOp::from` or a `TxnBuilder`.
         Txn {
-            /// A `Txn`.
+            /// The encoded [`Txn`].
             encoded: &'a [u8],
         } = 12,
         /// Compacts the history, or sets its size or age.
@@ -63,45 +63,46 @@ encoded! {
     pub enum Command<'a> {
         /// A client's write.
         Write {
-            /// Identifies the call.
+            /// Identifies the write, so that a retry is not executed again.
             write_id: WriteId,
-            /// The operation.
+            /// The operation to execute.
             op: Op<'a>,
         } = 1,
-        /// An announcement of a member.
+        /// Records a member's disk id, addresses and supported level.
         Announce(Announce) = 2,
         /// The level is raised or pinned.
         SetLevel(ClusterLevel) = 3,
-        /// Nothing but the time of its entry: a leader without writes logs it when a lease is due.
+        /// Advances cluster time, and does nothing else. An idle leader logs it when a lease is due
+        /// to expire.
         Expire = 4,
-        /// Ends claims of caches that their clients do not use any more.
+        /// Releases the claims of caches that their clients no longer use.
         EndCaches {
             /// The tokens of the claims.
             tokens: Vec<Index> as Many,
         } = 5,
         /// Adds the user `admin`, who may do everything, if nobody is an admin of all keys yet.
         AddAdmin {
-            /// The hash of its token.
+            /// The hash of the admin's token.
             token: TokenHash,
         } = 6,
         /// A client's write with its author, who owns what it creates. The leader makes it from a
         /// `Write`.
         WriteBy {
-            /// Who has sent it.
+            /// The client that has sent the write.
             author: Author<'a>,
-            /// Identifies the call.
+            /// Identifies the write, so that a retry is not executed again.
             write_id: WriteId,
-            /// The operation.
+            /// The operation to execute.
             op: Op<'a>,
         } = 7,
-        /// Drops some of the changes that the history has no room for, or that are too old.
+        /// Drops some of the changes that exceed the history's budget or age.
         TrimHistory {
-            /// What the members have room for from now on.
+            /// The history size that the members' memory and disks allow from now on.
             room: history::HistoryBudget,
         } = 8,
     }
 
-    /// Identifies a call, which takes effect once, however often it is sent.
+    /// Identifies a write, which takes effect once, however often it is sent.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct WriteId {
         /// The client's session.
@@ -109,7 +110,7 @@ encoded! {
         /// A log index from before the session's first write, learnt from a node's `Welcome`. An
         /// unknown session that was born at or before the horizon was evicted, and is refused.
         pub birth_index: Index,
-        /// The number of the call in its session, from 1.
+        /// The number of the write in its session, from 1.
         pub seq: u64,
         /// The lowest number that the client has no reply for. Kept replies below it are dropped.
         pub first_unanswered: u64,
@@ -125,42 +126,45 @@ newtypes! {
 }
 
 impl<'a> Op<'a> {
-    /// Sets the value of a key.
+    /// Returns an operation that sets the value of a key.
     pub const fn put(key: &'a [u8], value: &'a [u8]) -> Op<'a> {
         Op::Key { key, only_if: None, write: Write::put(value) }
     }
 
-    /// Sets the value of a key that is deleted when its lease ends.
+    /// Returns an operation that sets the value of a key that is deleted when its lease expires.
     pub const fn put_leased(key: &'a [u8], value: &'a [u8], lease: NewLease) -> Op<'a> {
         Op::Key { key, only_if: None, write: Write::Put { lease: Some(lease), value } }
     }
 
-    /// Compare-and-swap: sets the value of a key if the condition holds.
+    /// Returns a compare-and-swap, which sets the value of a key if the condition holds.
     pub const fn cas(key: &'a [u8], condition: Condition<'a>, value: &'a [u8]) -> Op<'a> {
         Op::Key { key, only_if: Some(condition), write: Write::put(value) }
     }
 
-    /// Appends to the value of a key.
+    /// Returns an operation that appends to the value of a key.
     pub const fn append(key: &'a [u8], value: &'a [u8]) -> Op<'a> {
         Op::Key { key, only_if: None, write: Write::Append { value } }
     }
 
-    /// Removes a key.
+    /// Returns an operation that removes a key.
     pub const fn delete(key: &'a [u8]) -> Op<'a> {
         Op::Key { key, only_if: None, write: Write::Delete }
     }
 
-    /// Adds to the number that a key holds.
+    /// Returns an operation that adds to the number that a key holds.
     pub const fn incr(key: &'a [u8], amount: i64) -> Op<'a> {
         Op::Key { key, only_if: None, write: Write::Incr { amount } }
     }
 
-    /// Appends the operation as in a command.
+    /// Appends the encoded operation to `out`, without the header of a command.
+    ///
+    /// # Panics
+    /// If the name of a user exceeds `NAME_LEN_MAX`, which [`Op::validate`] detects.
     pub fn encode(&self, out: &mut Vec<u8>) {
         Op::write(self, out);
     }
 
-    /// The key of an `Op::Key`.
+    /// Returns the key of an `Op::Key`, or `None` for other operations.
     pub fn key(&self) -> Option<&'a [u8]> {
         if let Op::Key { key, .. } = self { Some(key) } else { None }
     }
@@ -172,7 +176,7 @@ impl<'a> Op<'a> {
         if let Op::Txn { encoded } = self { Txn::decode(encoded).ok() } else { None }
     }
 
-    /// The single keys that it may write.
+    /// Returns the single keys that the operation may write.
     pub fn keys(&self) -> Vec<&'a [u8]> {
         let mut keys = Vec::new();
         self.decoded().for_each_write(|key, _| keys.push(key));
@@ -181,6 +185,10 @@ impl<'a> Op<'a> {
 
     /// Checks the limits of key and values. This is separate from decoding, so that a client with
     /// too long a value gets a reply instead of a closed connection.
+    ///
+    /// # Errors
+    /// The first limit that the operation violates, such as `KeyEmpty`, `ValueTooLong` or `Ttl`, or
+    /// `Version` for a transaction that cannot be decoded.
     pub fn validate(&self) -> Result<(), RejectedReason> {
         match self {
             Op::Key { key, only_if, write } => write.validate(key).and(validate_values(only_if)),
@@ -194,7 +202,8 @@ impl<'a> Op<'a> {
 }
 
 impl<'a> Command<'a> {
-    /// The parts of a client's write, in either form.
+    /// Returns the author, id and operation of a `Write` or `WriteBy`, or `None` for other
+    /// commands.
     #[inline(always)]
     pub fn into_write(self) -> Option<(Author<'a>, WriteId, Op<'a>)> {
         match self {
@@ -204,13 +213,19 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// Appends the payload.
+    /// Appends the command to `out`, as the payload of a log entry.
+    ///
+    /// # Panics
+    /// If a name, an address or a version exceeds its [limit](crate::limits).
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.push(COMMAND_VERSION);
         Command::write(self, out);
     }
 
-    /// Decodes a payload without copying. `Unknown`: a newer version wrote it.
+    /// Decodes the payload of a log entry, without copying keys or values.
+    ///
+    /// # Errors
+    /// `Unknown` if a newer version wrote the command, and other errors if it is malformed.
     #[inline(always)]
     pub fn decode(bytes: &'a [u8]) -> Result<Command<'a>, DecodeError> {
         let mut reader = versioned(bytes)?;
@@ -220,10 +235,14 @@ impl<'a> Command<'a> {
     }
 }
 
-/// Most commands are shorter than this, so memory is reserved once instead of for each field.
+/// The capacity to reserve before encoding a command. Most are shorter, and so need only one
+/// allocation.
 pub(crate) const SHORT_COMMAND_LEN: usize = 128;
 
 /// Appends the payload of a write, as in `Request::Write`.
+///
+/// # Panics
+/// If the name of a user exceeds `NAME_LEN_MAX`, which [`Op::validate`] detects.
 pub fn encode_write(write_id: &WriteId, op: &Op<'_>, out: &mut Vec<u8>) {
     out.reserve(SHORT_COMMAND_LEN);
     Command::Write { write_id: *write_id, op: *op }.encode(out);
@@ -231,6 +250,9 @@ pub fn encode_write(write_id: &WriteId, op: &Op<'_>, out: &mut Vec<u8>) {
 
 /// Appends the payload of a membership entry. The ids must ascend, so that each membership has only
 /// one encoding.
+///
+/// # Panics
+/// If the ids do not ascend, or if a name, an address or the number of members exceeds its limit.
 pub fn encode_membership(members: &[Member], out: &mut Vec<u8>) {
     assert!(
         members.is_sorted_by(|a, b| a.id < b.id),
@@ -241,6 +263,10 @@ pub fn encode_membership(members: &[Member], out: &mut Vec<u8>) {
 }
 
 /// Reads the payload of a membership entry.
+///
+/// # Errors
+/// `Unknown` if a newer version wrote the payload, `OutOfRange` if the ids do not ascend, and other
+/// errors if it is malformed.
 pub fn decode_membership(bytes: &[u8]) -> Result<Vec<Member>, DecodeError> {
     let mut reader = versioned(bytes)?;
     let mut last = NodeId(0);

@@ -218,7 +218,7 @@ macro_rules! encoded {
     };
 }
 
-/// The last of its arguments.
+/// Expands to the last of its arguments, so that an optional second one overrides the first.
 macro_rules! last {
     ($last:ty) => {
         $last

@@ -39,13 +39,14 @@ use kind::Kind;
 use crate::codec::DecodeError;
 use crate::limits::{FRAME_BODY_LEN_MAX, READ_BUFFER_KEPT_LEN, READ_BUFFER_LEN};
 
-/// Bytes before a frame's body.
+/// The length of a frame's header, in bytes.
 pub const FRAME_HEADER_LEN: usize = KIND_OFFSET + 1;
 
 const CHECKSUM_OFFSET: usize = size_of::<u32>();
 const KIND_OFFSET: usize = CHECKSUM_OFFSET + size_of::<u32>();
 
-/// Most frames are shorter than this, so memory is reserved once instead of for each field.
+/// The capacity to reserve before encoding a frame. Most are shorter, and so need only one
+/// allocation.
 const SHORT_FRAME_LEN: usize = 128;
 
 /// A frame with a correct checksum.
@@ -53,7 +54,7 @@ const SHORT_FRAME_LEN: usize = 128;
 pub struct Frame<'a> {
     /// The kind of the body.
     pub kind: Kind,
-    /// The message.
+    /// The encoded message.
     pub body: &'a [u8],
 }
 
@@ -76,7 +77,7 @@ pub enum FrameError {
     TooLong {
         /// The length in the header.
         len: usize,
-        /// The maximum.
+        /// The longest allowed body, in bytes.
         max: usize,
     },
     /// The frame is damaged, or not from kvraft.
@@ -84,7 +85,7 @@ pub enum FrameError {
     Checksum {
         /// The checksum in the header.
         found: u32,
-        /// The checksum of its bytes.
+        /// The checksum of the received bytes.
         computed: u32,
     },
 }
@@ -144,16 +145,17 @@ pub(crate) fn encode_kind_and_body(out: &mut Vec<u8>, kind_and_body: impl FnOnce
 /// byte is moved a constant number of times, however many reads a frame takes.
 #[derive(Debug)]
 pub struct FrameBuffer {
-    /// `start..end` was read and not yet consumed.
+    /// The buffer's memory, in which `start..end` was read and not yet consumed.
     bytes: Vec<u8>,
     start: usize,
     end: usize,
     body_len_max: usize,
+    /// The most memory that the buffer keeps while no bytes are pending.
     kept_len: usize,
 }
 
 impl FrameBuffer {
-    /// An empty buffer, without memory until the first read.
+    /// Creates an empty buffer, which allocates no memory until the first read.
     pub fn new(body_len_max: usize) -> FrameBuffer {
         FrameBuffer {
             bytes: Vec::new(),
@@ -164,24 +166,29 @@ impl FrameBuffer {
         }
     }
 
-    /// Sets the maximum for the next frames: `FRAME_BODY_LEN_MAX` once the greeting is done.
+    /// Sets the maximum body length for the next frames: `FRAME_BODY_LEN_MAX` once the greeting is
+    /// done.
     pub fn set_body_len_max(&mut self, body_len_max: usize) {
         self.body_len_max = body_len_max;
     }
 
-    /// Sets how many bytes of memory it keeps after a long frame, instead of
+    /// Sets how many bytes of memory the buffer keeps after a long frame, instead of
     /// `READ_BUFFER_KEPT_LEN`.
     pub fn set_kept_len(&mut self, kept_len: usize) {
         self.kept_len = kept_len;
     }
 
-    /// Memory for the next read. It is never empty if `next` has returned `None` before.
+    /// Returns the memory into which the next read should go. It is never empty if `next` has
+    /// returned `None` before.
     pub fn space(&mut self) -> &mut [u8] {
         self.make_room();
         &mut self.bytes[self.end..]
     }
 
-    /// Adds the first `count` bytes of `space`. Call it after each read.
+    /// Records that a read has filled the first `count` bytes of `space`. Call it after each read.
+    ///
+    /// # Panics
+    /// If `count` exceeds the length of `space`.
     pub fn filled(&mut self, count: usize) {
         self.end += count;
         assert!(self.end <= self.bytes.len(), "more was read than there was space for");
@@ -195,7 +202,10 @@ impl FrameBuffer {
         self.end = self.bytes.len();
     }
 
-    /// The next complete frame. After an error every later call returns the same error.
+    /// Consumes and returns the next frame, or `None` if it is still incomplete.
+    ///
+    /// # Errors
+    /// If the frame is too long or has a wrong checksum. Every later call returns the same error.
     #[expect(
         clippy::should_implement_trait,
         reason = "a frame borrows from the buffer, which an Iterator cannot say"
@@ -237,24 +247,27 @@ impl FrameBuffer {
         Ok(Some((Kind::from_code(code), len)))
     }
 
-    /// The bytes read and not yet consumed, for a protocol without frames.
+    /// Returns the bytes read and not yet consumed, for a protocol without frames.
     pub fn pending(&self) -> &[u8] {
         &self.bytes[self.start..self.end]
     }
 
     /// Consumes the first `len` pending bytes.
+    ///
+    /// # Panics
+    /// If fewer bytes are pending.
     pub fn consume(&mut self, len: usize) {
         self.start += len;
         assert!(self.start <= self.end, "more was consumed than was read");
     }
 
-    /// Number of bytes read and not yet consumed. If `next` has returned `None`, they are part of a
-    /// frame.
+    /// Returns the number of bytes read and not yet consumed. If `next` has returned `None`, they
+    /// are part of a frame.
     pub fn pending_len(&self) -> usize {
         self.end - self.start
     }
 
-    /// Size of the buffer's memory.
+    /// Returns the capacity of the buffer, in bytes.
     pub fn allocated_len(&self) -> usize {
         self.bytes.capacity()
     }
@@ -267,7 +280,8 @@ impl FrameBuffer {
         }
     }
 
-    /// Returns the memory, unless it has pending bytes or has grown for a large frame.
+    /// Hands the buffer's memory back into `memory`, unless it has pending bytes or has grown for a
+    /// large frame.
     pub fn return_memory(&mut self, memory: &mut Vec<u8>) {
         if self.start == self.end && self.bytes.len() <= READ_BUFFER_LEN {
             (self.start, self.end) = (0, 0);
@@ -285,6 +299,8 @@ impl FrameBuffer {
     fn make_room(&mut self) {
         let was_full = self.end == self.bytes.len();
         self.move_to_front();
+        // Grow if a frame does not fit, or if the last read filled a small buffer, so that a busy
+        // connection needs fewer reads.
         if self.end == self.bytes.len() || (was_full && self.bytes.len() < READ_BUFFER_KEPT_LEN) {
             let len_max = (FRAME_HEADER_LEN + self.body_len_max).max(READ_BUFFER_LEN);
             let len = (self.bytes.len() * 2).clamp(READ_BUFFER_LEN, len_max).max(self.bytes.len());

@@ -15,7 +15,7 @@ use crate::frame::{Frame, encode_frame};
 /// numbers belong to builds from before the first release.
 pub const PROTOCOL_VERSION: u16 = 5;
 
-/// The advice for a program that meets one of an earlier build.
+/// The advice that is shown when the other side of a connection is a build from before 0.3.0.
 pub const MOVING_DATA: &str = "To move the data of a build before 0.3.0, run its `kvcli backup`, \
                                and then `kvnode restore` of the new version";
 
@@ -26,23 +26,23 @@ encoded! {
     #[derive(Clone, PartialEq, Eq, Debug)]
     #[expect(clippy::large_enum_variant, reason = "there is one per connection")]
     pub enum Hello {
-        /// From a client.
+        /// The greeting of a client.
         Client {
             /// The expected cluster, if known from a resume token or an earlier reply.
             cluster_id: Option<ClusterId>,
             /// The token of the user, if it has one.
             token: Option<AccessToken>,
         } = 1,
-        /// From a node that dials a peer.
+        /// The greeting of a node that dials a peer.
         Peer {
             /// The cluster of the node.
             cluster_id: ClusterId,
             /// What the connection is used for.
             purpose: Purpose,
-            /// The node itself.
+            /// The identity of the node that dials.
             peer: PeerHello,
         } = 2,
-        /// From `kvnode init --join`, on either port.
+        /// The greeting of `kvnode init --join`, which is accepted on either port.
         Join {
             /// The name under which the member was added.
             name: String as Name,
@@ -53,11 +53,11 @@ encoded! {
     /// never delay a heartbeat.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
     pub enum Purpose {
-        /// Heartbeats, votes, reads and acknowledgements.
+        /// Carries heartbeats, votes, reads and acknowledgements.
         Control = 1,
-        /// Appends, and forwarded requests with their replies.
+        /// Carries appends, and forwarded requests with their replies.
         Entries = 2,
-        /// Snapshots.
+        /// Carries the chunks of snapshots.
         Snapshot = 3,
     }
 }
@@ -66,12 +66,12 @@ impl Purpose {
     /// All three.
     pub const ALL: [Purpose; 3] = [Purpose::Control, Purpose::Entries, Purpose::Snapshot];
 
-    /// Its place in `ALL`.
+    /// Returns a number from 0 to 2, for arrays with one element per purpose.
     pub fn number(self) -> usize {
         self as usize
     }
 
-    /// The connection that carries a Raft message.
+    /// Returns the connection that carries a Raft message.
     pub fn of_message(message: &Message) -> Purpose {
         if matches!(message, Message::Append { .. }) { Purpose::Entries } else { Purpose::Control }
     }
@@ -81,69 +81,70 @@ encoded! {
     /// The identity of a node, in `Hello` and in the answer to it.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct PeerHello {
-        /// Its id.
+        /// The node's id.
         pub node: NodeId,
-        /// Its name.
+        /// The node's name.
         pub name: String as Name,
-        /// Identifies its data directory.
+        /// Identifies the node's data directory.
         pub disk_id: DiskId,
-        /// Drawn at random when its process started.
+        /// A random number that identifies this start of the node's process.
         pub incarnation: Incarnation,
         /// The node that the sender wants to reach. `None` in the answer.
         pub to: Option<NodeId>,
-        /// Its address for clients.
+        /// The node's address for clients.
         pub client_addr: String as Address,
-        /// Its address for peers.
+        /// The node's address for peers.
         pub peer_addr: String as Address,
-        /// Its version.
+        /// The version of the node's program.
         pub version: String as Version,
-        /// The highest level that its program supports.
+        /// The highest level that the node's program supports.
         pub level: u16,
-        /// The last starts of its process, this one included, as its disk remembers them.
+        /// The last starts of the node's process, this one included, as its disk remembers them.
         pub starts: Vec<Start>,
-        /// Its term when its process started.
+        /// The node's term when its process started.
         pub term: Term,
-        /// The last entry of its log when its process started.
+        /// The last entry of the node's log when its process started.
         pub last_entry: EntryId,
-        /// Where it serves HTTP. Empty: nowhere.
+        /// Where the node serves HTTP. Empty: nowhere.
         pub http_addr: String as Address,
-        /// Its limit of memory for keys and values, in bytes.
+        /// The node's limit of memory for keys and values, in bytes.
         pub max_data_bytes: u64,
-        /// The members that it knows. A node that lags learns from them which names are those of
-        /// nodes.
+        /// The members that the node knows. A node that lags learns from them which names are those
+        /// of nodes.
         pub members: Vec<MemberAddress>,
-        /// The [origin](Origin) of its cluster. `None`: it is one of the first members, and has not
-        /// seen the cluster form.
+        /// The [origin](Origin) of the node's cluster. `None`: it is one of the first members, and
+        /// has not seen the cluster form.
         pub origin: Option<u64>,
-        /// `None`: it runs version 0.3.0, and must be sent nothing that came later.
+        /// The fields that version 0.4.0 has added. `None` means that the node runs 0.3.0, and must
+        /// not be sent newer fields.
         pub details: Option<PeerDetails> as Added<PeerDetails>,
     }
 
     /// The part of a `PeerHello` that version 0.4.0 has added.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct PeerDetails {
-        /// Whether it runs with `--avoid-leading`.
+        /// Whether the node runs with `--avoid-leading`.
         pub avoids_leading: bool,
-        /// Its wall clock, in milliseconds since 1970.
+        /// The node's wall clock, in milliseconds since 1970.
         pub wall_ms: u64,
     }
 
-    /// Follows a `Refused` between nodes, so that the receiver can tell whether to believe it. It
-    /// lacks the disk id, which a refused peer must not learn.
+    /// The identity of a node that refuses a peer, sent after the `Refused` so that the peer can
+    /// tell whether to believe it. It lacks the disk id, which a refused peer must not learn.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Refuser {
         /// The node that refuses.
         pub node: NodeId,
-        /// As in its `PeerHello`.
+        /// The [origin](Origin) of the refusing node's cluster, if it knows one.
         pub origin: Option<u64>,
-        /// As in its `PeerHello`.
+        /// The last starts of the refusing node's process, as in its `PeerHello`.
         pub starts: Vec<Start>,
     }
 
     /// The answer to a new member's `Hello`: all that it needs to begin with an empty log.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Invitation {
-        /// The cluster.
+        /// The id of the cluster to join.
         pub cluster_id: ClusterId,
         /// The id of the new member.
         pub node: NodeId,
@@ -167,32 +168,34 @@ encoded! {
         pub applied_index: Index,
         /// The leader; `None`: unknown.
         pub leader: Option<NodeId>,
-        /// Its version.
+        /// The version of the node's program.
         pub version: String as Version,
         /// All members, so that a client needs the address of only one node.
         pub members: Vec<MemberAddress>,
         /// Distinguishes clusters with the same id.
         pub origin: Origin,
-        /// By how much slow disks and links have raised its election timeout, in microseconds.
+        /// By how much slow disks and links have raised the node's election timeout, in
+        /// microseconds.
         pub extra_timeout_us: u64,
-        /// Whether it has met a node of another cluster in the last seconds.
+        /// Whether the node has met a node of another cluster in the last seconds.
         pub has_foreign_peers: bool,
     }
 
-    /// The id of a cluster follows from the arguments of `kvnode init`, so a cluster that was
-    /// deleted and created again has the same id. Its origin differs.
+    /// A hash that tells clusters with the same id apart, or the reason why a node has none. The id
+    /// of a cluster follows from the arguments of `kvnode init`, so a cluster that was deleted and
+    /// created again has the same id. Its origin differs.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Origin {
-        /// All members have this one, for the life of the cluster.
+        /// The origin, which all members share for the life of the cluster.
         Known(u64) = 1,
-        /// The cluster has none yet.
+        /// The cluster is not formed, and so has no origin yet.
         Forming {
             /// The names of the members that have not been up yet.
             missing: Vec<String> as Vec<Name>,
         } = 2,
-        /// This node has not received it.
+        /// This node has not received the cluster's origin.
         Unavailable {
-            /// For people: why, and what to do.
+            /// An explanation for the user, with advice on what to do.
             message: String as Explanation,
         } = 3,
     }
@@ -200,20 +203,20 @@ encoded! {
     /// A member's address for clients.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct MemberAddress {
-        /// Its id.
+        /// The member's id.
         pub id: NodeId,
-        /// Its name.
+        /// The member's name.
         pub name: String as Name,
-        /// `HOST:PORT`. Empty: not announced yet.
+        /// The member's address for clients, as `HOST:PORT`. Empty: not announced yet.
         pub client_addr: String as Address,
     }
 
-    /// Refuses a `Hello`. Then the connection is closed.
+    /// The answer that refuses a `Hello`. Then the connection is closed.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Refused {
-        /// For programs.
+        /// The machine-readable reason.
         pub reason: RefusedReason as Reason,
-        /// For people: what was found, what was expected, and what to do.
+        /// An explanation for the user: what was found, what was expected, and what to do.
         pub message: String as Explanation,
     }
 
@@ -242,8 +245,8 @@ encoded! {
         BadMessage = 8,
         /// The node is still loading its data. Try again later.
         Loading = 9,
-        /// The place of the member was given to a new disk, and this may be it: ask for an
-        /// `Invitation`.
+        /// The member was replaced by one with a new disk. The refused node may be that
+        /// replacement, and should ask for an `Invitation`.
         Invited = 10,
         /// The data directory is an older copy: it does not remember the last start of the member,
         /// or lacks entries that the member has acknowledged. Or it is the original of a copy that
@@ -258,7 +261,8 @@ encoded! {
 }
 
 impl Refuser {
-    /// Decodes the body of a frame `Refused`. `None`: it does not say who refuses.
+    /// Decodes the refusing node from the body of a `Refused` frame. Returns `None` if the frame
+    /// does not name one.
     pub fn decode(body: &[u8]) -> Option<Refuser> {
         let mut reader = Reader::new(body);
         Refused::read(&mut reader, "refused").ok()?;
@@ -267,12 +271,15 @@ impl Refuser {
 }
 
 impl Refused {
-    /// Decodes the body of the frame.
+    /// Decodes the body of a `Refused` frame.
+    ///
+    /// # Errors
+    /// If the body is truncated, or its message is too long or not UTF-8.
     pub fn decode(body: &[u8]) -> Result<Refused, DecodeError> {
         decode_start(body)
     }
 
-    /// The refusal of a first frame that is not a valid `Hello`.
+    /// Returns the refusal of a first frame that is not a valid `Hello`.
     pub fn unreadable(error: &DecodeError) -> Refused {
         const INSTALL: &str = "install the same version everywhere";
         let (reason, advice) = match error {
@@ -289,7 +296,10 @@ impl Refused {
     }
 }
 
-/// Appends the frame.
+/// Appends a `Hello` frame to `out`.
+///
+/// # Panics
+/// If a text or a list exceeds its [limit](crate::limits).
 pub fn encode_hello(hello: &Hello, out: &mut Vec<u8>) {
     encode_frame(out, Kind::Hello, |out| {
         out.extend_from_slice(MAGIC);
@@ -299,7 +309,8 @@ pub fn encode_hello(hello: &Hello, out: &mut Vec<u8>) {
     });
 }
 
-/// Later versions may add fields at the end of greetings and replies, and earlier ones ignore them.
+/// Appends dummy fields in a `next-level` build, to test that readers ignore them. Later versions
+/// may add fields at the end of greetings and replies, and earlier ones ignore them.
 pub(crate) fn write_later_fields(out: &mut Vec<u8>) {
     if cfg!(feature = "next-level") {
         out.extend_from_slice(b"next");
@@ -307,6 +318,10 @@ pub(crate) fn write_later_fields(out: &mut Vec<u8>) {
 }
 
 /// Decodes the first frame of the side that dialled.
+///
+/// # Errors
+/// `NotKvraft` or `ProtocolVersion` if the other side speaks another protocol or version, and other
+/// errors if the frame is of another kind or malformed.
 pub fn decode_hello(frame: Frame<'_>) -> Result<Hello, DecodeError> {
     let mut reader = Reader::new(frame.expect(Kind::Hello)?);
     if reader.take("magic", MAGIC.len())? != MAGIC {
@@ -318,7 +333,10 @@ pub fn decode_hello(frame: Frame<'_>) -> Result<Hello, DecodeError> {
     }
 }
 
-/// Appends the frame.
+/// Appends a `Welcome` frame to `out`.
+///
+/// # Panics
+/// If a text or a list exceeds its [limit](crate::limits).
 pub fn encode_welcome(welcome: &Welcome, out: &mut Vec<u8>) {
     encode_frame(out, Kind::Welcome, |out| {
         Welcome::write(welcome, out);
@@ -326,7 +344,10 @@ pub fn encode_welcome(welcome: &Welcome, out: &mut Vec<u8>) {
     });
 }
 
-/// Appends the frame.
+/// Appends a `PeerWelcome` frame to `out`.
+///
+/// # Panics
+/// If a text or a list exceeds its [limit](crate::limits).
 pub fn encode_peer_welcome(peer: &PeerHello, out: &mut Vec<u8>) {
     encode_frame(out, Kind::PeerWelcome, |out| {
         PeerHello::write(peer, out);
@@ -334,7 +355,10 @@ pub fn encode_peer_welcome(peer: &PeerHello, out: &mut Vec<u8>) {
     });
 }
 
-/// Appends the frame.
+/// Appends an `Invitation` frame to `out`.
+///
+/// # Panics
+/// If a text or a list exceeds its [limit](crate::limits).
 pub fn encode_invitation(invitation: &Invitation, out: &mut Vec<u8>) {
     encode_frame(out, Kind::Invitation, |out| {
         Invitation::write(invitation, out);
@@ -343,6 +367,9 @@ pub fn encode_invitation(invitation: &Invitation, out: &mut Vec<u8>) {
 }
 
 /// Decodes the answer to a new member's `Hello`.
+///
+/// # Errors
+/// If the frame is malformed, or is no answer to that `Hello`. A valid refusal is `Ok(Err(_))`.
 pub fn decode_invitation(frame: Frame<'_>) -> Result<Result<Invitation, Refused>, DecodeError> {
     match frame.kind {
         Kind::Refused => decode_start(frame.body).map(Err),
@@ -350,12 +377,15 @@ pub fn decode_invitation(frame: Frame<'_>) -> Result<Result<Invitation, Refused>
     }
 }
 
-/// Appends the frame.
+/// Appends a `Refused` frame to `out`.
 pub fn encode_refused(refused: &Refused, out: &mut Vec<u8>) {
     encode_frame(out, Kind::Refused, |out| Refused::write(refused, out));
 }
 
 /// Appends the frame that refuses another node.
+///
+/// # Panics
+/// If `by` lists more than `MEMBERS_MAX` starts.
 pub fn encode_peer_refused(refused: &Refused, by: &Refuser, out: &mut Vec<u8>) {
     encode_frame(out, Kind::Refused, |out| {
         Refused::write(refused, out);
@@ -364,6 +394,9 @@ pub fn encode_peer_refused(refused: &Refused, by: &Refuser, out: &mut Vec<u8>) {
 }
 
 /// Decodes the answer to a client's `Hello`.
+///
+/// # Errors
+/// If the frame is malformed, or is no answer to that `Hello`. A valid refusal is `Ok(Err(_))`.
 pub fn decode_welcome(frame: Frame<'_>) -> Result<Result<Welcome, Refused>, DecodeError> {
     match frame.kind {
         Kind::Refused => decode_start(frame.body).map(Err),
@@ -372,6 +405,9 @@ pub fn decode_welcome(frame: Frame<'_>) -> Result<Result<Welcome, Refused>, Deco
 }
 
 /// Decodes the answer to a node's `Hello`.
+///
+/// # Errors
+/// If the frame is malformed, or is no answer to that `Hello`. A valid refusal is `Ok(Err(_))`.
 pub fn decode_peer_welcome(frame: Frame<'_>) -> Result<Result<PeerHello, Refused>, DecodeError> {
     match frame.kind {
         Kind::Refused => decode_start(frame.body).map(Err),
@@ -424,7 +460,7 @@ mod tests {
         0300 683a33 0700000000000000 0000 # http addr, max data bytes, members
         01 0800000000000000 01 0900000000000000"; // origin, details
 
-    /// The body of the frame written by `encode`.
+    /// Returns the body of the frame written by `encode`.
     fn body<T>(encode: impl FnOnce(&T, &mut Vec<u8>), message: &T) -> Vec<u8> {
         let mut out = Vec::new();
         encode(message, &mut out);

@@ -5,29 +5,30 @@
 pub const KEY_LEN_MAX: usize = 64 << 10;
 /// Longest value, in bytes, also after appends.
 pub const VALUE_LEN_MAX: usize = 3 << 19;
-/// Sessions that the state machine keeps. For one more the one that has been idle for longest is
+/// The maximum number of sessions that the state machine keeps. Beyond it, the longest idle one is
 /// evicted.
 pub const SESSIONS_MAX: usize = 65_536;
-/// Calls of one session in flight. A sequence number this far above the lowest unanswered one is
-/// refused.
+/// The maximum number of writes that one session has in flight. A sequence number this far above
+/// the lowest unanswered one is refused.
 pub const SESSION_WINDOW: u64 = 64;
-/// Keys in one read, and checks or writes of a `TxnBuilder`.
+/// The maximum number of keys in one read, and checks or writes of a `TxnBuilder`.
 pub const KEYS_MAX: usize = 1024;
-/// All keys of one read, in bytes.
+/// The maximum size of all keys of one read, in bytes.
 pub const KEYS_LEN_MAX: usize = 512 << 10;
-/// All values of one read of several keys, in bytes. With the keys they fit into a frame.
+/// The maximum size of all values of one read of several keys, in bytes. With the keys they fit
+/// into a frame.
 pub const VALUES_LEN_MAX: usize = 2 << 20;
 /// Longest transaction, encoded, in bytes: the longest key and value, and the tags of all items.
 pub const TRANSACTION_LEN_MAX: usize = VALUE_LEN_MAX + KEY_LEN_MAX + 2 * TXN_ITEMS_MAX;
 
-/// Compares and steps of a transaction, with all nested ones.
+/// The maximum number of compares and steps of a transaction, with all nested ones.
 pub const TXN_ITEMS_MAX: usize = 2048;
 
-/// Levels of nested transactions, including the outermost.
+/// The maximum number of levels of nested transactions, including the outermost.
 pub const TXN_DEPTH_MAX: usize = 16;
 
-/// Keys that the compares and reads of a transaction examine. A long key or a compared value counts
-/// once more for every 256 bytes, and a key that is returned 16 times more.
+/// The maximum number of keys that the compares and reads of a transaction examine. A long key or a
+/// compared value counts once more for every 256 bytes, and a key that is returned 16 times more.
 pub const EXAMINED_MAX: usize = 1 << 17;
 
 /// Smallest budget of the history, in bytes. Watches need the changes of the longest write.
@@ -35,20 +36,19 @@ pub const HISTORY_BYTES_MIN: u64 = 4 << 20;
 
 /// Largest budget of the history, in bytes. A node loads all of it at a start.
 pub const HISTORY_BYTES_MAX: u64 = 1 << 30;
-/// Shortest time of a lease, in milliseconds. A renewal may take this long, even without a failure.
+/// Shortest TTL of a lease, in milliseconds. A renewal may take this long, even without a failure.
 pub const TTL_MS_MIN: u64 = 100;
-/// Longest time of a lease, in milliseconds: ten years. A key that must last longer needs no lease.
+/// Longest TTL of a lease, in milliseconds: ten years. A key that must last longer needs no lease.
 pub const TTL_MS_MAX: u64 = 3653 * 24 * 3600 * 1000;
-/// Longest time of a cache without a renewal, in milliseconds. If its client is gone, writes of its
-/// keys wait for so long.
+/// Longest TTL of a cache's claim, in milliseconds. If its client is gone, writes of its keys wait
+/// for so long.
 pub const CACHE_TTL_MS_MAX: u64 = 60_000;
 /// Longest prefix of a cache, in bytes. Every write looks for a cache of each length.
 pub const CACHE_PREFIX_LEN_MAX: usize = 256;
-/// Keys and leases that one entry deletes because leases have ended. It also
-/// finishes the last lease. The next entries delete the rest, so that no write waits for many of
-/// them.
+/// The number of expired keys and leases after which one entry stops deleting, once it has finished
+/// the current lease. The next entries delete the rest, so that no write waits for many of them.
 pub const ENDED_PER_ENTRY_MAX: usize = 128;
-/// Leases in one reply.
+/// The maximum number of leases in one reply.
 pub const LEASES_PER_PAGE_MAX: usize = 1024;
 /// Longest valid command, in bytes: a cas that expects the longest value and writes one, with its
 /// fixed fields.
@@ -66,8 +66,8 @@ pub const FRAME_BODY_LEN_MAX: usize = 4 << 20;
 pub const SNAPSHOT_CHUNK_LEN_MAX: usize = 256 << 10;
 /// Longest body of the first frame of the side that dials, in bytes.
 pub const HELLO_BODY_LEN_MAX: usize = 16 << 10;
-/// Longest body of the answer, in bytes. A `Welcome` with `MEMBERS_MAX` members needs a fifth of
-/// it; later versions may add fields.
+/// Longest body of the answer to a `Hello`, in bytes. A `Welcome` with `MEMBERS_MAX` members needs
+/// a fifth of it; later versions may add fields.
 pub const WELCOME_BODY_LEN_MAX: usize = 64 << 10;
 /// Initial size of a connection's read buffer. Reading this many bytes costs about as much as
 /// reading a few.
@@ -85,17 +85,17 @@ pub const VERSION_LEN_MAX: usize = 64;
 pub const MESSAGE_LEN_MAX: usize = 1024;
 /// Longest token of a user, in bytes.
 pub const TOKEN_LEN_MAX: usize = 256;
-/// Valid tokens of one user.
+/// The maximum number of valid tokens of one user.
 pub const TOKENS_MAX: usize = 8;
-/// Stored values that the appends and increments of one transaction change, in bytes. They may have
-/// to be read or copied.
+/// The maximum size of the stored values that the appends and increments of one transaction change,
+/// in bytes. They may have to be read or copied.
 pub const CHANGED_VALUES_LEN_MAX: usize = 16 << 20;
-/// All users with their roles, encoded, in bytes. They fit into one reply, and a snapshot copies
-/// them at once.
+/// The maximum size of all users with their roles, encoded, in bytes. They fit into one reply, and
+/// a snapshot copies them at once.
 pub const USERS_LEN_MAX: usize = 1 << 20;
-/// Members of a cluster, including learners.
+/// The maximum number of members of a cluster, including learners.
 pub const MEMBERS_MAX: usize = 32;
 
-/// A node's election timeout is this many times what a round trip and a sync take. A vote needs up
-/// to three syncs, and may wait for a fourth.
+/// The ratio of a node's election timeout to the duration of a round trip plus a sync. A vote needs
+/// up to three syncs, and may wait for a fourth.
 pub const TIMEOUT_FACTOR: u64 = 5;

@@ -30,7 +30,7 @@ encoded! {
         Ping = 8,
         /// Answers `Ping`.
         Pong {
-            /// How fast the sender is.
+            /// The sender's disk and commit latencies.
             timings: Timings,
         } = 9,
         /// Requests a part of a snapshot, from `offset` on. A follower sends it to its leader on
@@ -41,7 +41,8 @@ encoded! {
             last: EntryId,
             /// The offset of the first missing byte.
             offset: u64,
-            /// The last transfer of this snapshot was damaged, so the sender's file may be.
+            /// Whether the last transfer of this snapshot was damaged, so that the sender's file
+            /// may be, too.
             damaged: bool,
         } = 10,
         /// A part of a snapshot, on the *snapshot* connection.
@@ -52,7 +53,7 @@ encoded! {
             file_len: u64,
             /// The offset of `bytes` in the file.
             offset: u64,
-            /// At most `SNAPSHOT_CHUNK_LEN_MAX` bytes, within `file_len`.
+            /// The content of the chunk: at most `SNAPSHOT_CHUNK_LEN_MAX` bytes, within `file_len`.
             bytes: &'a [u8] as Rest,
         } = 11,
         /// The digest of the sender's state after it had applied `index`. Nodes with different
@@ -67,49 +68,52 @@ encoded! {
         /// interval: over a slow link an append may take longer than an election timeout, and pings
         /// and replies wait behind it.
         Progress = 13,
-        /// Where a member is, according to the sender. Members send it if there is no leader, or if
-        /// the log does not have the address yet.
+        /// Reports the current peer address of a member. Members send it if there is no leader, or
+        /// if the log does not have the address yet.
         Moved {
-            /// The member.
+            /// The member's id.
             node: NodeId,
-            /// Its disk. Each disk counts its own starts.
+            /// The member's disk id. Each disk counts its own starts.
             disk_id: DiskId,
-            /// The start of the member at this address: the address of a later start counts.
+            /// The number of the member's start at this address. The address with the higher number
+            /// wins.
             start_number: u32,
-            /// Its address for peers.
+            /// The member's address for peers.
             peer_addr: String as Address,
         } = 15,
         /// A client's request that needs the leader, on the *entries* connection. It is never
         /// passed on again.
         Forward {
-            /// Chosen by the follower.
+            /// The id that the follower has chosen, which the reply repeats.
             id: u64,
-            /// Those of the client. The leader looks its user up.
+            /// The client's credentials, by which the leader looks up the user.
             credentials: Credentials,
-            /// As the client has sent it.
+            /// The request, as the client has sent it.
             request: Request<'a>,
         } = 16,
         /// The leader's reply, on the *entries* connection.
         ForwardReply {
-            /// That of the request.
+            /// The id of the forwarded request.
             id: u64,
-            /// For the client.
+            /// The reply to pass on to the client.
             reply: Reply,
         } = 17,
     }
 
-    /// What a node has measured of itself. The timeouts of its peers follow it.
+    /// The measurements that a node sends in its pongs. Its peers adapt their timeouts to them.
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
     pub struct Timings {
-        /// A long sync or read of the last seconds; 0 if there was none.
+        /// The duration of a long sync or read of the last seconds; 0 if there was none.
         pub recent_sync_ms: u16,
-        /// What its next sync is expected to take, however long ago the last one was.
+        /// The expected duration of the node's next sync, however long ago the last one was.
         pub next_sync_ms: u16,
-        /// What a commit would take if it were the leader.
+        /// The expected duration of a commit if this node were the leader.
         pub commit_ms: u16,
-        /// How much history it has room for. `None`: it has not measured that yet.
+        /// The history size that the node's memory and disk allow. `None`: it has not measured that
+        /// yet.
         pub history_budget: Option<crate::HistoryBudget>,
-        /// Its wall clock, in milliseconds since 1970. Version 0.3.0 neither sends nor accepts it.
+        /// The node's wall clock, in milliseconds since 1970. Version 0.3.0 neither sends nor
+        /// accepts it.
         pub wall_ms: Option<u64> as Added<u64>,
     }
 
@@ -150,7 +154,8 @@ encoded! {
     }
 }
 
-/// The encoded entries of an append follow the message: see `PeerFrame::Raft`.
+/// An empty encoding for the entries of an append, whose bytes follow the message instead. See
+/// `PeerFrame::Raft`.
 struct EntriesBehind;
 
 impl Field<'_, Vec<EntryMeta>> for EntriesBehind {
@@ -165,7 +170,7 @@ impl Field<'_, Vec<EntryMeta>> for EntriesBehind {
 }
 
 impl PeerFrame<'_> {
-    /// The connection that carries it. Pings and their replies travel on all three.
+    /// Returns the connection that carries the frame. Pings and their replies travel on all three.
     pub fn purpose(&self) -> Purpose {
         match self {
             PeerFrame::Raft { message, .. } => Purpose::of_message(message),
@@ -175,7 +180,7 @@ impl PeerFrame<'_> {
         }
     }
 
-    /// The highest term in the frame; `Term(0)` if there is none.
+    /// Returns the highest term in the frame; `Term(0)` if there is none.
     pub fn highest_term(&self) -> Term {
         match self {
             PeerFrame::Raft { message, .. } => message.highest().0,
@@ -193,6 +198,10 @@ impl PeerFrame<'_> {
 }
 
 /// Appends the frame of a Raft message. `entries` are as in [`PeerFrame::Raft`].
+///
+/// # Panics
+/// If the length of `entries` does not match the message, or the frame exceeds
+/// `FRAME_BODY_LEN_MAX`.
 pub fn encode_raft(message: &Message, entries: &[u8], out: &mut Vec<u8>) {
     let entries_len = match message {
         Message::Append { entries, .. } => entries.iter().map(EntryMeta::encoded_len).sum(),
@@ -206,23 +215,26 @@ pub fn encode_raft(message: &Message, entries: &[u8], out: &mut Vec<u8>) {
     });
 }
 
-/// Appends the frame.
+/// Appends a `Ping` frame to `out`.
 pub fn encode_ping(out: &mut Vec<u8>) {
     encode_peer(&PeerFrame::Ping, out);
 }
 
-/// Appends the frame.
+/// Appends a `Pong` frame to `out`.
 pub fn encode_pong(timings: Timings, out: &mut Vec<u8>) {
     encode_peer(&PeerFrame::Pong { timings }, out);
 }
 
-/// Appends the frame.
+/// Appends a `Progress` frame to `out`.
 pub fn encode_progress(out: &mut Vec<u8>) {
     encode_peer(&PeerFrame::Progress, out);
 }
 
-/// Appends the frame. Panics if a chunk is too long or not within its file, which is a bug of the
-/// caller.
+/// Appends a frame for another node to `out`.
+///
+/// # Panics
+/// If a snapshot chunk is not within its file, if a field exceeds its [limit](crate::limits), and
+/// as [`encode_raft`] does.
 pub fn encode_peer(frame: &PeerFrame<'_>, out: &mut Vec<u8>) {
     match frame {
         PeerFrame::Raft { message, entries } => return encode_raft(message, entries, out),
@@ -243,7 +255,11 @@ pub fn encode_peer(frame: &PeerFrame<'_>, out: &mut Vec<u8>) {
     encode_kind_and_body(out, |out| PeerFrame::write(frame, out));
 }
 
-/// Decodes a frame from a greeted node.
+/// Decodes a frame that another node has sent after its greeting.
+///
+/// # Errors
+/// If the frame is malformed, or of a kind that peers do not send. That includes entries whose
+/// terms fall or exceed the leader's, and chunks outside their file.
 pub fn decode_peer(frame: Frame<'_>) -> Result<PeerFrame<'_>, DecodeError> {
     let mut reader = Reader::new(frame.body);
     let wrong_kind = DecodeError::WrongKind { expected: Kind::Raft, found: frame.kind };
@@ -292,7 +308,8 @@ fn is_within(file_len: u64, offset: u64, bytes: &[u8]) -> bool {
     offset.checked_add(bytes.len() as u64).is_some_and(|end| end <= file_len)
 }
 
-/// The metadata of the entries in `bytes`, which begin at offset `base` of the frame's body.
+/// Returns the metadata of the entries in `bytes`, which begin at offset `base` of the frame's
+/// body.
 fn read_entries(
     bytes: &[u8],
     base: usize,

@@ -23,10 +23,10 @@
 //!
 //! Users come first, then horizons, then sessions, then leases, then claims of locks, then keys,
 //! then the history. The head has the numbers of sessions and keys and the digest of the state, so
-//! a truncated or changed image is recognised.
+//! a truncated or changed snapshot is recognised.
 //!
 //! A later level may add fields at the end of the head, and types of records. An older program
-//! ignores such fields, and refuses the image because of the level in its head, before it meets
+//! ignores such fields, and refuses the snapshot because of the level in its head, before it meets
 //! such a record.
 
 use byteorder::{ByteOrder, LE};
@@ -48,12 +48,13 @@ pub const CONTENT_VERSION: u8 = 3;
 const RECORD_HEADER_LEN: usize = 1 + size_of::<u32>();
 
 encoded! {
-    /// The summary of an image, and the members.
+    /// The first record of a snapshot, with a summary of the state and the members.
     #[derive(Clone, PartialEq, Eq, Default, Debug)]
     pub struct SnapshotHead {
         /// `NodeStatus::state_digest` of the node that took the snapshot.
         pub digest: u64,
-        /// An unknown session born at or below this index is refused.
+        /// The last index at which an evicted session was active. An unknown session born at or
+        /// below this index is refused.
         pub horizon: Index,
         /// The highest version that any deleted key had. New keys start above it.
         pub deleted_version_max: u64,
@@ -67,11 +68,11 @@ encoded! {
         pub formed: bool,
         /// Every member with its announcement, in order of ids.
         pub members: Vec<(Member, Option<Announce>)> as Members,
-        /// What is kept of removed members.
+        /// The facts that the cluster remembers about removed members.
         pub removed: SavedRemoval as Trailing<SavedRemoval>,
     }
 
-    /// What is kept of removed members.
+    /// The facts that the cluster remembers about removed members.
     #[derive(Clone, PartialEq, Eq, Default, Debug)]
     pub struct SavedRemoval {
         /// The names of the last members that were removed and not added again, the latest last.
@@ -81,77 +82,80 @@ encoded! {
         pub origin: Option<u64> as Later<Option<u64>>,
     }
 
-    /// A lease.
+    /// A lease, as a snapshot stores it.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct SavedLease {
-        /// Its id.
+        /// The lease's id.
         pub id: LeaseId,
-        /// How long it lasts without a renewal, in milliseconds.
+        /// How long the lease lasts without a renewal, in milliseconds.
         pub ttl_ms: u64,
-        /// The cluster time at which it ends, in milliseconds.
+        /// The cluster time at which the lease expires, in milliseconds.
         pub end_ms: u64,
-        /// The log index at which it was granted or last renewed.
+        /// The log index at which the lease was granted or last renewed.
         pub renewed: Index,
-        /// Whether it was granted with its keys, and is removed with the last of them.
+        /// Whether the lease was granted with its keys, and is removed with the last of them.
         pub is_own: bool,
-        /// Who has made it.
+        /// The client that has created the lease.
         pub holder: Holder as Trailing<Holder>,
     }
 
-    /// A claim of a lock.
+    /// A claim on a lock, as a snapshot stores it.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct SavedClaim<'a> {
         /// The log index of the claim.
         pub token: Index,
-        /// Its lease.
+        /// The claim's lease.
         pub lease: LeaseId,
         /// Whether others may hold the lock at the same time.
         pub shared: bool,
-        /// Whether it is that of a cache.
+        /// Whether the claim belongs to a cache.
         pub cache: bool,
         /// The name of the lock.
         pub name: &'a [u8] as Key,
-        /// Who has made it.
+        /// The client that has made the claim.
         pub holder: Holder as Trailing<Holder>,
     }
 
     /// A session with its kept replies.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct SavedSession {
-        /// Drawn by the client.
+        /// The session's id, which its client has drawn at random.
         pub id: SessionId,
-        /// The log index of its last call.
+        /// The log index of the session's last write.
         pub last_active_index: Index,
-        /// Cluster time of its last call, in milliseconds.
+        /// Cluster time of the session's last write, in milliseconds.
         pub last_active_ms: u64,
-        /// The client has the replies to all calls below this number.
+        /// The lowest sequence number for which the client has no reply yet.
         pub first_unanswered: u64,
-        /// In the order in which the calls ran, each with its number minus `first_unanswered`.
+        /// The kept replies in the order in which their writes ran, each with its sequence number
+        /// minus `first_unanswered`.
         pub replies: Vec<(u8, Written)> as Replies,
     }
 
-    /// A user whose sessions were evicted to make room.
+    /// The session horizon of a user, some of whose sessions were evicted because the table was
+    /// full.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct SavedHorizon {
-        /// Its name.
+        /// The user's name.
         pub user: String as Name,
-        /// An unknown session of it that was born at or below this index is refused.
+        /// The last index at which an evicted session of this user was active. An unknown session
+        /// that was born at or below it is refused.
         pub horizon: Index,
     }
 
-    /// Since when a key exists.
+    /// When a key was created, and how often it was written since.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Generation {
-        /// The log index of the write that created it.
+        /// The log index of the write that created the key.
         pub created: Index,
-        /// The number of writes since then, including that one.
+        /// The number of writes since the key was created, including the first.
         pub writes: u64,
     }
 
-    /// The summary of the history.
+    /// The settings and counters of the key history.
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
     pub struct SavedHistory {
-        /// In bytes. `None`: the default.
+        /// The configured size of the history, in bytes. `None`: the default.
         pub budget: Option<u64>,
         /// The log index of the last change of any key.
         pub revision: Index,
@@ -163,7 +167,7 @@ encoded! {
         pub age_ms: Option<u64> as Trailing<Option<u64>>,
     }
 
-    /// A position, and the time that people know it by.
+    /// A log position with its wall time.
     #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
     pub struct Dated {
         /// The log index.
@@ -172,114 +176,118 @@ encoded! {
         pub wall_ms: u64,
     }
 
-    /// The summary of the changes that the history has.
+    /// The range of changes that the key history retains, and the limits of its size.
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
     pub struct SavedRetention {
-        /// What the members have room for.
+        /// The history size that the members' memory and disks allow.
         pub room: crate::HistoryBudget,
-        /// No key has a history up to here, because of a compaction or a restore.
+        /// The position up to which no key has a history, because of a compaction or a restore.
         pub start: Dated,
         /// The wall time of the first entry that had one.
         pub first_wall_ms: u64,
         /// The wall time of the last change.
         pub wall_ms: u64,
-        /// The offset of the last change that has left the recent ones for a branch.
+        /// The offset of the last change that was moved from the recent changes into a branch of
+        /// the older ones.
         pub older_offset: u64,
-        /// The log index of that change.
+        /// The log index of the change at `older_offset`.
         pub older_position: Index,
-        /// The cluster time of that change, in milliseconds.
+        /// The cluster time of the change at `older_offset`, in milliseconds.
         pub older_time_ms: u64,
     }
 
-    /// A node in the tree of the older changes. Its changes or its children follow.
+    /// A branch in the prefix tree of the history's older changes. Its changes or its children
+    /// follow.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct SavedBranch<'a> {
-        /// The number of branches above it.
+        /// The depth in the tree: the number of branches above this one.
         pub depth: u16,
-        /// Whether it stands only for the key that equals the prefix.
+        /// Whether the branch stands only for the key that equals the prefix.
         pub is_key: bool,
-        /// Any of its keys may have lost changes up to here.
+        /// The position up to which changes of the branch's keys may have been dropped.
         pub lost: Option<Dated>,
-        /// The beginning of its keys.
+        /// The prefix that the branch's keys share.
         pub prefix: &'a [u8],
     }
 
     /// A change in the history.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct SavedChange<'a> {
-        /// `SavedHistory::added_bytes` after it was added.
+        /// `SavedHistory::added_bytes` after the change was added.
         pub offset: u64,
-        /// Its log index and wall time.
+        /// The change's log index and wall time.
         pub at: Dated,
-        /// Its cluster time, in milliseconds.
+        /// The change's cluster time, in milliseconds.
         pub time_ms: u64,
-        /// What has happened.
+        /// The kind of change.
         pub kind: crate::ChangeKind,
         /// For an append: the length of the value before it.
         pub kept_len: u32,
-        /// The key.
+        /// The key that has changed.
         pub key: &'a [u8] as Key,
-        /// `None`: the key did not exist.
+        /// The key's record before the change, or `None` if it did not exist.
         pub old: Option<SavedOldValue<'a>>,
     }
 
     /// The record that a change has replaced.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct SavedOldValue<'a> {
-        /// Its version.
+        /// The old record's version.
         pub version: u64,
-        /// The log index of its last write.
+        /// The log index of the old record's last write.
         pub modified: Index,
-        /// Since when the key had existed.
+        /// When the key was created, and how often it had been written.
         pub generation: Generation,
-        /// Its lease.
+        /// The old record's lease.
         pub lease: Option<LeaseId>,
         /// CRC-32C of the whole value.
         pub checksum: u32,
-        /// Empty for an append.
+        /// The old value. It is empty for an append, whose new value begins with the old one.
         pub value: &'a [u8] as Rest,
     }
 
     /// A key with its value.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct SavedKey<'a> {
-        /// Grows by one with every write; see `SnapshotHead::deleted_version_max`.
+        /// The key's version, which grows by one with every write. See
+        /// `SnapshotHead::deleted_version_max`.
         pub version: u64,
         /// The log index of the last write.
         pub modified: Index,
-        /// `None`: that write has created the key.
+        /// When the key was created, or `None` if its last write has created it.
         pub generation: Option<Generation> as InFront,
-        /// The key.
+        /// The bytes of the key.
         pub key: &'a [u8] as Key,
-        /// Its value.
+        /// The key's value.
         pub value: &'a [u8] as Rest,
     }
 }
 
-/// A record of an image.
+/// A record of a snapshot's content.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Record<'a> {
-    /// The first.
+    /// The first record, with a summary of the state.
     Head(SnapshotHead),
-    /// A user.
+    /// A user with its tokens and roles.
     User(User),
     /// A session, with the name of its user. Empty: it has none.
     Session(String, SavedSession),
     /// The horizon of a user's sessions.
     Horizon(SavedHorizon),
-    /// A lease.
+    /// A lease, without its keys.
     Lease(SavedLease),
     /// A claim of a lock.
     Claim(SavedClaim<'a>),
     /// A key, with its lease if it has one.
     Key(Option<LeaseId>, SavedKey<'a>),
-    /// The summary of the history.
+    /// The settings and counters of the key history.
     History(SavedHistory),
-    /// In a backup from before 0.3.0: where a part of its empty history began.
+    /// The position at which a part of the history began. Only backups from before 0.3.0 have this
+    /// record, and their history is empty.
     FormerPart(Index),
-    /// The summary of its changes.
+    /// The range of changes that the history retains.
     Kept(SavedRetention),
-    /// A prefix of its older changes.
+    /// A branch in the prefix tree of the history's older changes.
     Branch(SavedBranch<'a>),
     /// A change in the history.
     Change(SavedChange<'a>),
@@ -295,7 +303,10 @@ fn encode_record(out: &mut Vec<u8>, code: u8, body: impl FnOnce(&mut Vec<u8>)) {
 }
 
 impl SnapshotHead {
-    /// Appends the record.
+    /// Appends the head to `out` as a snapshot record.
+    ///
+    /// # Panics
+    /// If a text or a list exceeds its [limit](crate::limits).
     pub fn encode(&self, out: &mut Vec<u8>) {
         encode_record(out, 1, |out| {
             out.push(CONTENT_VERSION);
@@ -305,12 +316,15 @@ impl SnapshotHead {
 }
 
 impl SavedSession {
-    /// The sequence number of a reply.
+    /// Returns the sequence number of a kept reply, given its distance from `first_unanswered`.
     pub fn seq(&self, ahead: u8) -> u64 {
         self.first_unanswered.saturating_add(ahead.into())
     }
 
-    /// Appends the record. `user` owns the session, or is empty.
+    /// Appends the session to `out` as a snapshot record. `user` owns the session, or is empty.
+    ///
+    /// # Panics
+    /// If a name exceeds `NAME_LEN_MAX`.
     pub fn encode(&self, user: &str, out: &mut Vec<u8>) {
         encode_record(out, if user.is_empty() { 2 } else { 8 }, |out| {
             Trailing::<Name>::write(&user, out);
@@ -320,14 +334,18 @@ impl SavedSession {
 }
 
 impl SavedHorizon {
-    /// Appends the record.
+    /// Appends the horizon to `out` as a snapshot record.
+    ///
+    /// # Panics
+    /// If a name exceeds `NAME_LEN_MAX`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         encode_record(out, 9, |out| SavedHorizon::write(self, out));
     }
 }
 
 impl SavedKey<'_> {
-    /// Appends the record.
+    /// Appends the key and its lease to `out`, as the shortest type of snapshot record that can
+    /// hold them.
     pub fn encode(&self, lease: Option<LeaseId>, out: &mut Vec<u8>) {
         if let Some(generation) = &self.generation {
             return encode_record(out, 10, |out| {
@@ -344,55 +362,68 @@ impl SavedKey<'_> {
 }
 
 impl SavedHistory {
-    /// Appends the record.
+    /// Appends the history's settings and counters to `out` as a snapshot record.
     pub fn encode(&self, out: &mut Vec<u8>) {
         encode_record(out, 11, |out| SavedHistory::write(self, out));
     }
 }
 
 impl SavedRetention {
-    /// Appends the record.
+    /// Appends the retained range to `out` as a snapshot record.
     pub fn encode(&self, out: &mut Vec<u8>) {
         encode_record(out, 14, |out| SavedRetention::write(self, out));
     }
 }
 
 impl SavedBranch<'_> {
-    /// Appends the record.
+    /// Appends the branch to `out` as a snapshot record.
     pub fn encode(&self, out: &mut Vec<u8>) {
         encode_record(out, 15, |out| SavedBranch::write(self, out));
     }
 }
 
 impl SavedChange<'_> {
-    /// Appends the record.
+    /// Appends the change to `out` as a snapshot record.
     pub fn encode(&self, out: &mut Vec<u8>) {
         encode_record(out, 13, |out| SavedChange::write(self, out));
     }
 }
 
 impl SavedLease {
-    /// Appends the record.
+    /// Appends the lease to `out` as a snapshot record.
+    ///
+    /// # Panics
+    /// If a name exceeds `NAME_LEN_MAX`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         encode_record(out, 4, |out| SavedLease::write(self, out));
     }
 }
 
 impl SavedClaim<'_> {
-    /// Appends the record.
+    /// Appends the claim to `out` as a snapshot record.
+    ///
+    /// # Panics
+    /// If a name exceeds `NAME_LEN_MAX`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         encode_record(out, 6, |out| SavedClaim::write(self, out));
     }
 }
 
 impl User {
-    /// Appends the record.
+    /// Appends the user to `out` as a snapshot record.
+    ///
+    /// # Panics
+    /// If the name exceeds `NAME_LEN_MAX`, or the user has more than 255 tokens.
     pub fn encode(&self, out: &mut Vec<u8>) {
         encode_record(out, 7, |out| User::write(self, out));
     }
 }
 
 /// Decodes the first record in `bytes`, and returns it with its length. `None`: it is incomplete.
+///
+/// # Errors
+/// `ContentVersion` for the head of another format, `Unknown` for an unknown type of record, and
+/// other errors if the record is too long or malformed.
 #[inline(always)]
 pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, DecodeError> {
     let Some((code, body)) = type_and_body(bytes)? else { return Ok(None) };
@@ -439,6 +470,9 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
 
 /// Like [`decode_record`], but skips the replies of sessions. A restored cluster has no use for
 /// them, so a backup stays readable when their encoding changes.
+///
+/// # Errors
+/// The same as for [`decode_record`].
 pub fn decode_backup_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, DecodeError> {
     const LEN_BEFORE_REPLIES: usize = size_of::<SessionId>() + 3 * size_of::<u64>();
     let Some((code @ (2 | 8), body)) = type_and_body(bytes)? else { return decode_record(bytes) };
@@ -448,8 +482,8 @@ pub fn decode_backup_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>,
     Ok(Some((Record::Session(user, session), RECORD_HEADER_LEN + body.len())))
 }
 
-/// How many bytes are missing from the header of the record at the start of `bytes`, or else from
-/// its body. 0 if it is complete.
+/// Returns how many bytes are missing from the header of the record at the start of `bytes`, or
+/// else from its body. 0 if it is complete.
 pub fn missing_len(bytes: &[u8]) -> usize {
     let body_len = bytes
         .first_chunk::<RECORD_HEADER_LEN>()
@@ -457,8 +491,8 @@ pub fn missing_len(bytes: &[u8]) -> usize {
     body_len.saturating_add(RECORD_HEADER_LEN).saturating_sub(bytes.len())
 }
 
-/// A fast path for the most common record, a key without a lease: it avoids moving a large
-/// [`Record`].
+/// Decodes the most common record, a key without a lease, and returns it with its length. This fast
+/// path avoids moving a large [`Record`].
 ///
 /// Returns `None` for any other bytes, including incomplete or invalid ones. Pass those to
 /// [`decode_record`].
@@ -491,8 +525,8 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
     Ok(header.rest().get(..len).map(|body| (code, body)))
 }
 
-/// The members with their announcements. An announcement has no node id here, and the address for
-/// peers only if it differs from the member's.
+/// The encoding of the members with their announcements. An announcement has no node id here, and
+/// the address for peers only if it differs from the member's.
 struct Members;
 
 impl Field<'_, Vec<(Member, Option<Announce>)>> for Members {
@@ -548,7 +582,7 @@ impl Field<'_, Vec<(Member, Option<Announce>)>> for Members {
     }
 }
 
-/// The replies of a session with their sequence numbers, up to the end.
+/// The encoding of the replies of a session with their sequence numbers, up to the end.
 struct Replies;
 
 impl Field<'_, Vec<(u8, Written)>> for Replies {
@@ -568,7 +602,8 @@ impl Field<'_, Vec<(u8, Written)>> for Replies {
     }
 }
 
-/// The generation of a key: its record has it in front of the `SavedKey`.
+/// An empty encoding for the generation of a key, which its record stores in front of the
+/// `SavedKey` instead.
 struct InFront;
 
 impl Field<'_, Option<Generation>> for InFront {
@@ -579,7 +614,7 @@ impl Field<'_, Option<Generation>> for InFront {
     fn write(_: &Option<Generation>, _: &mut Vec<u8>) {}
 }
 
-/// A key within its limits.
+/// The encoding of a key, whose length is checked when it is decoded.
 struct Key;
 
 impl<'a> Field<'a, &'a [u8]> for Key {

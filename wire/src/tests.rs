@@ -14,14 +14,16 @@ use crate::*;
 
 const DOCUMENT: &str = include_str!("../../docs/reference/protocol.md");
 
-/// Modules whose tables are also in the document, with their number.
+/// The modules whose tables are repeated in protocol.md: the name, the source and the number of
+/// tables of each.
 const SOURCES: [(&str, &str, usize); 3] = [
     ("codec.rs", include_str!("codec.rs"), 1),
     ("frame.rs", include_str!("frame.rs"), 2),
     ("raft/src/entry.rs", include_str!("../../raft/src/entry.rs"), 1),
 ];
 
-/// `NotLeader`, `client_addr`: "not leader", "client address".
+/// Turns an identifier into the words that protocol.md uses: `NotLeader` becomes "not leader", and
+/// `client_addr` "client address".
 pub(crate) fn words(name: &str) -> String {
     let spaced: String = name
         .chars()
@@ -30,7 +32,8 @@ pub(crate) fn words(name: &str) -> String {
     spaced.trim_start().replace("_addr", " address").replace('_', " ")
 }
 
-/// Fields in one cell: `name: type`, or only one of them if both are the same.
+/// Formats a variant's fields as one table cell. Each is `name: type`, without the type if the name
+/// ends in it.
 pub(crate) fn inline(fields: &[(&str, String)]) -> String {
     let field = |(name, type_name): &(&str, String)| match words(name) {
         name if name.ends_with(type_name) => name,
@@ -40,7 +43,7 @@ pub(crate) fn inline(fields: &[(&str, String)]) -> String {
     fields.iter().map(field).collect::<Vec<_>>().join(", ")
 }
 
-/// The tables in a text, as rows of cells without padding.
+/// Returns the tables in a text, as rows of cells without padding.
 fn tables<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<Vec<Vec<&'a str>>> {
     let lines: Vec<&str> = lines.map(str::trim).collect();
     let rows = |table: &[&'a str]| {
@@ -50,7 +53,7 @@ fn tables<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<Vec<Vec<&'a str>>> {
     lines.split(|line| !line.starts_with('|')).filter(|table| !table.is_empty()).map(rows).collect()
 }
 
-/// The bytes of a named block.
+/// Returns the bytes of the hexadecimal example with this name in protocol.md.
 fn example(name: &str) -> Vec<u8> {
     let (_, behind) = DOCUMENT
         .split_once(&format!("```hex {name}\n"))

@@ -1,4 +1,4 @@
-//! Any bytes, to every decoder.
+//! A fuzz target that passes arbitrary bytes to every decoder.
 #![no_main]
 
 #[path = "../checks.rs"]

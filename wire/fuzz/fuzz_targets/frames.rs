@@ -1,5 +1,5 @@
-//! Any bytes as a stream, cut into reads as the first bytes say: with the checksums found in it,
-//! and with the right ones.
+//! A fuzz target that splits arbitrary bytes into frames, both before and after correcting their
+//! checksums. The first four bytes choose the lengths of the reads.
 #![no_main]
 
 #[path = "../checks.rs"]

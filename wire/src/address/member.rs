@@ -1,9 +1,13 @@
-//! `NAME=HOST:PORT`: a member of a cluster, as people write it.
+//! Parses names, and members in the form `NAME=HOST:PORT`.
 
 use super::Address;
 use crate::limits::NAME_LEN_MAX;
 
-/// Parses `NAME=HOST:PORT`. The error says what is wrong and how to write it.
+/// Parses `NAME=HOST:PORT` into a member's name and peer address.
+///
+/// # Errors
+/// Returns a message for the user if the name or the address is invalid, the text lists several
+/// members, or the address is a wildcard or has port 0.
 pub fn parse_member(text: &str) -> Result<(String, Address), String> {
     if text.contains(',') {
         return Err("name only one member, and then add each other one: kvcli member add".into());
@@ -22,6 +26,10 @@ pub fn parse_member(text: &str) -> Result<(String, Address), String> {
 }
 
 /// Checks the name of a member or a user.
+///
+/// # Errors
+/// Returns a message for the user unless the name has 1 to `NAME_LEN_MAX` ASCII letters, digits and
+/// `-_.`, and begins with a letter or digit.
 pub fn parse_name(name: &str) -> Result<String, String> {
     let bad = |why: &str| Err(format!("{name:?} is not a valid name: {why}"));
     if name.is_empty() {

@@ -1,4 +1,4 @@
-//! What is wrong with a node, judged from its status. `kvcli status`, `kvcli doctor` and the metric
+//! Diagnoses the problems of a node from its status. `kvcli status`, `kvcli doctor` and the metric
 //! `kvnode_finding` all call [`findings`]; the status page and an alert read that metric. So they
 //! cannot disagree.
 
@@ -8,24 +8,26 @@ use crate::client::status::{Measured, NodeStatus};
 use crate::limits::{KEY_LEN_MAX, TIMEOUT_FACTOR, VALUE_LEN_MAX};
 
 const DAY_S: u64 = 24 * 60 * 60;
-/// Syncs of a good disk take a few milliseconds at most.
+/// The duration above which a sync counts as slow. Syncs of a good disk take a few milliseconds at
+/// most.
 const SLOW_SYNC_US: u64 = 50_000;
-/// A node reads 256 KiB at a time, which takes a cloud volume about 3 ms.
+/// The duration above which a read from disk counts as slow. A node reads 256 KiB at a time, which
+/// takes a cloud volume about 3 ms.
 const SLOW_READ_US: u64 = 30_000;
-/// The figure covers the last minutes. If there were only a few syncs, the slowest one determines
-/// it.
+/// The uptime from which the 99th percentile of syncs is trusted. While there are only a few syncs,
+/// the slowest one determines it.
 const SYNCS_COUNT_AFTER_MS: u64 = 60_000;
-/// A disk should have room for three snapshots and this much log. It is full at little more than
-/// two, and half of this.
+/// The disk space that should be available for the log, besides three snapshots. A disk counts as
+/// full at little more than two snapshots and half of this.
 const LOG_ROOM_BYTES: u64 = 192 << 20;
 
-/// One repair may be bad luck. This many in a day are a failing disk.
+/// The number of repairs in a day that indicates a failing disk. A single one may be bad luck.
 const BAD_DISK_REPAIRS: u64 = 3;
 
 /// How bad a finding is, the worst first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Severity {
-    /// The node could not replace another one that fails now.
+    /// The node cannot be relied on for a majority if another node fails now.
     Unfit,
     /// The node counts for a majority, but refuses some requests.
     Refusing,
@@ -36,7 +38,7 @@ pub enum Severity {
 }
 
 impl Severity {
-    /// The name in metrics.
+    /// Returns the severity's name in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Severity::Unfit => "unfit",
@@ -47,19 +49,20 @@ impl Severity {
     }
 }
 
-/// A kind of finding.
+/// A kind of problem that a node can have, with advice on how to solve it.
 #[derive(PartialEq, Eq, Debug)]
 pub struct Rule {
-    /// How bad it is.
+    /// How serious the problem is.
     pub severity: Severity,
-    /// What is wrong, without numbers.
+    /// A general description of the problem, without node-specific details.
     pub summary: &'static str,
-    /// What to do. `NAME` and `HOST:PORT` stand for the name and the peer address of the node.
+    /// The steps that an operator should take. `NAME` and `HOST:PORT` stand for the name and the
+    /// peer address of the node.
     pub next: &'static [&'static str],
 }
 
 impl Rule {
-    /// What to do for the node with this name and peer address.
+    /// Returns the operator's next steps, with this node name and peer address filled in.
     pub fn steps(&self, name: &str, peer_addr: &str) -> Vec<String> {
         self.next
             .iter()
@@ -68,19 +71,19 @@ impl Rule {
     }
 }
 
-/// Something that should be equal on all members. `kvcli doctor` compares it; the status page and
+/// A setting that should be equal on all members. `kvcli doctor` compares it; the status page and
 /// an alert compare the metric `kvnode_shared_setting`.
 #[derive(Debug)]
 pub struct SharedSetting {
-    /// What is wrong if it differs.
+    /// The problem to report if the members' values differ.
     pub summary: &'static str,
-    /// What to do then.
+    /// The advice to give if the members' values differ.
     pub next: &'static str,
-    /// Its value on a node. `None`: the node does not tell.
+    /// Extracts the setting's value from a node's status, or `None` if the node does not report it.
     pub value: fn(&NodeStatus) -> Option<String>,
 }
 
-/// All that should be equal on all members.
+/// The settings that should be equal on all members.
 pub const SHARED_SETTINGS: [SharedSetting; 5] = [
     SharedSetting {
         summary: "members run different versions",
@@ -115,6 +118,8 @@ pub const SHARED_SETTINGS: [SharedSetting; 5] = [
     },
 ];
 
+/// Returns "yes" if the node was given the setting, "no" if not, and `None` if it reports no
+/// settings.
 fn is_set(node: &NodeStatus, name: &str) -> Option<String> {
     node.settings()
         .next()
@@ -316,12 +321,12 @@ const SHORT_HISTORY: Rule = Rule {
     ],
 };
 
-/// Something that is wrong with a node.
+/// A problem that was found in a node's status.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Finding {
-    /// Its kind.
+    /// The kind of problem.
     pub rule: &'static Rule,
-    /// Replaces the summary.
+    /// A detailed description, which is shown instead of the rule's summary.
     text: Option<String>,
 }
 
@@ -331,7 +336,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What the caller knows besides the status of the node.
+/// The facts that [`findings`] needs besides the status of the node.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Context<'a> {
     /// The node lacks at least this many entries that it should have applied by now.
@@ -339,17 +344,17 @@ pub struct Context<'a> {
     /// Members that are down or without a leader. It is not this node's fault if it cannot reach
     /// them.
     pub absent: &'a [raft::NodeId],
-    /// Seconds since 1970.
+    /// The current time, in seconds since 1970.
     pub now_s: u64,
 }
 
-/// Whether one `--max-data-bytes` is less than another by more than the defaults of equal machines
-/// differ.
+/// Whether one `--max-data-bytes` is more than a sixteenth below another. The defaults of equal
+/// machines differ by less.
 pub fn is_clearly_less_memory(bytes: u64, other_bytes: u64) -> bool {
     bytes.saturating_add(bytes / 16) < other_bytes
 }
 
-/// Everything that is wrong with a node, the worst first.
+/// Returns all problems of a node, the most serious first.
 pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     let setup = &node.setup;
     let behind = context.entries_behind;

@@ -1,5 +1,5 @@
-//! Reads. A `Query` owns its bytes, so the client keeps it for retries, and the node until it can
-//! answer.
+//! The read requests of clients. A `Query` owns its bytes, so the client keeps it for retries, and
+//! the node until it can answer.
 
 use raft::Index;
 use smallvec::SmallVec;
@@ -11,14 +11,14 @@ use crate::{
 };
 
 encoded! {
-    /// What a client wants to read.
+    /// A read request of a client.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Query {
         /// Reads keys at one position. The reply is `Records`.
         Get {
             /// Whether to read what the node has applied; otherwise the read is linearizable.
             stale: bool,
-            /// At most `KEYS_MAX`, with `KEYS_LEN_MAX` bytes together.
+            /// The keys to read: at most `KEYS_MAX`, with `KEYS_LEN_MAX` bytes together.
             keys: Keys,
         } = 1,
         /// Reads the first page of a range, now or in the past. The reply is `Range` or
@@ -29,40 +29,40 @@ encoded! {
             /// Whether the node shall keep a view of the keys for the later pages, which makes this
             /// a scan. It has no effect unless [`RangeRead::can_use_view`].
             view: bool,
-            /// The keys.
+            /// The range, and the options of the read.
             read: RangeRead,
         } = 2,
         /// Reads the next page of a scan that this connection has begun.
         ScanNext {
-            /// From the last page.
+            /// The id of the scan, from its previous page.
             scan: u64,
         } = 3,
         /// Reads or awaits changes with their records. The reply is `Events` or `PositionGone`.
         Events(EventsRead) = 4,
         /// Lists leases by id: all for a user who may read all keys, otherwise its own.
         Leases {
-            /// Only those with a higher id; 0: all.
+            /// The lease id after which the list starts, or 0 for the first page.
             after: u64,
         } = 5,
-        /// Waits until a claim holds its lock. For that of a cache, the leader replies when it is
-        /// unwanted or has ended. The reply is `Claim`.
+        /// Waits until a claim holds its lock. For a cache's claim, the leader replies when a
+        /// writer waits for the claim or it is released. The reply is `Claim`.
         WaitLock {
             /// The name of the lock.
             name: Vec<u8>,
             /// The token of the claim.
             token: Index,
-            /// If nothing has changed after this time, the node replies all the same. It may do so
-            /// earlier.
+            /// The longest time that the node waits for a change before it replies, in
+            /// milliseconds. It may reply earlier.
             wait_ms: u32,
-            /// For that of a cache: the client reads no more under it, and never will again, so
-            /// that the leader may end it.
+            /// Whether the client has stopped reading from its cache for good, so that the leader
+            /// may release the cache's claim.
             unused: bool,
         } = 6,
-        /// Lists the claims of locks by name, those of a lock by token.
+        /// Lists the claims of locks, sorted by lock name and then by token.
         Locks {
             /// The name of the first lock, included.
             from: Vec<u8>,
-            /// Only those of this lock with a higher token; 0: all.
+            /// The token after which the claims of the lock `from` start, or 0 for all of them.
             after: Index,
         } = 7,
         /// Lists the users by name.
@@ -72,30 +72,31 @@ encoded! {
         /// Reads the whole state at one position, part by part. A connection has one backup at a
         /// time.
         Backup {
-            /// 0 begins a backup. Each further request has the next number.
+            /// The number of the part to read. 0 begins a backup. Each further request has the next
+            /// number.
             part: u64,
         } = 10,
         /// Reads a lease and its keys.
         LeaseKeys {
-            /// Its id.
+            /// The lease's id.
             lease: LeaseId,
             /// The first key, included. `None`: no keys are wanted.
             from: Option<Vec<u8>>,
         } = 11,
         /// Asks which user has a token, as `WhoAmI` would on a new connection with that token. A
-        /// gateway checks the tokens of its callers so.
+        /// gateway uses it to check the tokens of its clients.
         WhoIs {
             /// The SHA-256 of the token.
             token: TokenHash,
         } = 12,
     }
 
-    /// A part of the whole state.
+    /// One part of a backup, which a node sends in several replies.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct BackupPart {
         /// The log index of the whole backup.
         pub position: Index,
-        /// Cluster time when it began, in milliseconds.
+        /// Cluster time when the backup began, in milliseconds.
         pub time_ms: u64,
         /// An estimate of the length of all parts, in bytes.
         pub total_len: u64,
@@ -107,42 +108,43 @@ encoded! {
 }
 
 impl Query {
-    /// A linearizable read of one key.
+    /// Returns a linearizable read of one key.
     pub fn get(key: impl AsRef<[u8]>) -> Query {
         Query::get_many([key], false)
     }
 
-    /// A read of one key that needs no leader. The value may be old.
+    /// Returns a read of one key that needs no leader. The value may be old.
     pub fn get_stale(key: impl AsRef<[u8]>) -> Query {
         Query::get_many([key], true)
     }
 
-    /// A read of several keys at one position.
+    /// Returns a read of several keys at one position.
     pub fn get_many(keys: impl IntoIterator<Item = impl AsRef<[u8]>>, stale: bool) -> Query {
         Query::Get { stale, keys: keys.into_iter().collect() }
     }
 
-    /// A read of no keys, which needs no role. Unless it is stale, it proves that a leader serves.
+    /// Returns a read of no keys, which needs no role. Unless it is stale, it proves that a leader
+    /// serves.
     pub fn position(stale: bool) -> Query {
         Query::Get { stale, keys: Keys::default() }
     }
 
-    /// A range whose later pages come from the history of any node.
+    /// Returns a range read whose later pages come from the history of any node.
     pub fn range(read: RangeRead, stale: bool) -> Query {
         Query::Range { stale, view: false, read }
     }
 
-    /// A range whose later pages come from a view at the node that has sent the first.
+    /// Returns a range read whose later pages come from a view at the node that has sent the first.
     pub fn scan(read: RangeRead, stale: bool) -> Query {
         Query::Range { stale, view: true, read }
     }
 
-    /// Whether its client accepts an old state.
+    /// Whether this is a stale read, which may return an outdated state.
     pub fn is_stale(&self) -> bool {
         matches!(self, Query::Get { stale: true, .. } | Query::Range { stale: true, .. })
     }
 
-    /// The memory of its keys, in bytes.
+    /// Returns the size of the query's keys, in bytes.
     #[inline]
     pub fn content_len(&self) -> usize {
         match self {
@@ -162,7 +164,11 @@ impl Query {
         }
     }
 
-    /// Checks the lengths of its fields.
+    /// Checks the number and the lengths of the query's keys.
+    ///
+    /// # Errors
+    /// `KeyEmpty` or `KeyTooLong` for an invalid key, and `TooLarge` for a get above `KEYS_MAX` or
+    /// `KEYS_LEN_MAX`.
     #[inline]
     pub fn validate(&self) -> Result<(), RejectedReason> {
         match self {
@@ -191,7 +197,7 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// The keys, in the order of the request.
+    /// Returns the keys, in the order of the request.
     #[inline]
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let mut rest = self.encoded.as_slice();
@@ -203,7 +209,7 @@ impl Keys {
         })
     }
 
-    /// The key, if there is exactly one.
+    /// Returns the key, if there is exactly one.
     #[inline]
     pub fn single(&self) -> Option<&[u8]> {
         (self.count == 1).then(|| &self.encoded[size_of::<u32>()..])

@@ -11,22 +11,23 @@ use crate::limits::KEY_LEN_MAX;
 use crate::{LeaseId, RejectedReason, prefix_end};
 
 encoded! {
-    /// A point in time.
+    /// The point in time at which keys are read.
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum At {
         /// The present.
         #[default]
         Now = 0,
-        /// After the log entry with this index. It need not have changed a key.
+        /// The state after the log entry with this index. It need not have changed a key.
         Position(u64) = 1,
-        /// This many milliseconds of the leader's wall time ago.
+        /// The state this many milliseconds ago, by the leader's wall clock.
         AgeMs(u64) = 2,
-        /// At this wall time of the leader, in milliseconds since 1970.
+        /// The state at this wall time of the leader, in milliseconds since 1970.
         WallMs(u64) = 3,
     }
 
-    /// The keys to read, and how. The default is all keys as they are now.
+    /// A range of keys to read, with the options of the read. The default is all keys as they are
+    /// now.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct RangeRead {
@@ -34,7 +35,7 @@ encoded! {
         pub from: Vec<u8>,
         /// The end of the range, excluded. `None`: no end.
         pub to: Option<Vec<u8>>,
-        /// The point in time.
+        /// The point in time at which the keys are read.
         pub at: At,
         /// The maximum number of records.
         pub limit: Option<u64>,
@@ -50,7 +51,7 @@ encoded! {
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct RangePage {
-        /// The log index at which the keys were like this.
+        /// The log index of the state that this page shows.
         pub position: Index,
         /// The log index of the last change of any key, at the time of the reply.
         pub revision: Index,
@@ -59,12 +60,13 @@ encoded! {
         pub age_ms: Option<u64>,
         /// The number of keys in the part of the range that this page covers.
         pub count: u64,
-        /// Where the rest begins: its `from`, or its `to` if the read descends. `None`: there is no
-        /// rest, or `scan` leads to it.
+        /// The key at which the next page starts: the `from` of the next read, or its `to` if the
+        /// read descends. `None` on the last page, and in a scan.
         pub rest: Option<Vec<u8>>,
-        /// Present if the node keeps a view with the rest. `Query::ScanNext` reads its next page.
+        /// The id of the scan, if the node keeps a view with the remaining keys. `Query::ScanNext`
+        /// reads its next page.
         pub scan: Option<u64>,
-        /// In the order of the read.
+        /// The keys of this page, in the order of the read.
         pub records: Vec<KeyRecord> as Many,
     }
 
@@ -72,29 +74,30 @@ encoded! {
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct KeyRecord {
-        /// The key.
+        /// The bytes of the key.
         pub key: Vec<u8>,
-        /// Empty if only keys were requested.
+        /// The key's value, or empty if only keys were requested.
         pub value: Vec<u8>,
-        /// Grows by one with every write. A deleted and recreated key repeats no version.
+        /// The key's version, which grows by one with every write. A deleted and recreated key
+        /// repeats no version.
         pub version: u64,
         /// The log index of the last write.
         pub modified: Index,
         /// The log index of the write that created the key.
         pub created: Index,
-        /// The number of writes since then, including that one.
+        /// The number of writes since the key was created, including the first.
         pub writes: u64,
-        /// Its lease, if it has one.
+        /// The key's lease, if it has one.
         pub lease: Option<LeaseId>,
-        /// Milliseconds until that lease expires. Only gets and scans tell it, because the history
-        /// does not keep it.
+        /// Milliseconds until the key's lease expires. Only gets and scans report it, because the
+        /// history does not keep it.
         pub remaining_ms: Option<u64>,
     }
 }
 
 impl At {
-    /// Reads what a person has written: a position, `now`, or an age or a time that `parse_time`
-    /// knows.
+    /// Parses a position, `now`, or an age or time that `parse_time` accepts. Returns `None` for
+    /// any other text.
     pub fn parse(text: &str, parse_time: impl FnOnce(&str) -> Option<At>) -> Option<At> {
         match text.parse() {
             Ok(position) => Some(At::Position(position)),
@@ -117,7 +120,7 @@ impl From<Index> for At {
     }
 }
 
-/// So long ago.
+/// Interprets the duration as an age: the state that long ago.
 impl From<std::time::Duration> for At {
     fn from(age: std::time::Duration) -> At {
         At::AgeMs(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
@@ -125,29 +128,31 @@ impl From<std::time::Duration> for At {
 }
 
 impl RangeRead {
-    /// One key.
+    /// Returns a read of one key.
     pub fn key(key: impl AsRef<[u8]>) -> RangeRead {
         let from = key.as_ref().to_vec();
         RangeRead { to: Some([&from[..], &[0]].concat()), from, ..RangeRead::default() }
     }
 
-    /// All keys with this prefix.
+    /// Returns a read of all keys with this prefix.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> RangeRead {
         let from = prefix.as_ref().to_vec();
         RangeRead { to: prefix_end(&from), from, ..RangeRead::default() }
     }
 
-    /// Whether a view can serve this read. It has the present keys, and is read in ascending order.
+    /// Whether this read can be a scan. A scan's view has only the present keys, is read in
+    /// ascending order, and does not count keys.
     pub fn can_use_view(&self) -> bool {
         self.at == At::Now && !self.descending && !self.count
     }
 
-    /// Reads these keys at another time.
+    /// Returns the same read for another point in time.
     pub fn at(self, at: impl Into<At>) -> RangeRead {
         RangeRead { at: at.into(), ..self }
     }
 
-    /// The read that continues this one after a page without a view. `None`: there is no rest.
+    /// Returns the read for the page after `page`, or `None` if that was the last. Scans continue
+    /// with `Query::ScanNext` instead.
     pub fn after(&self, page: &RangePage) -> Option<RangeRead> {
         let limit = self.limit.map(|limit| limit.saturating_sub(page.records.len() as u64));
         let rest = page.rest.clone().filter(|_| self.count || limit != Some(0))?;
@@ -158,16 +163,20 @@ impl RangeRead {
 }
 
 impl KeyRecord {
-    /// An upper bound of its encoded length besides key and value, in bytes.
+    /// An upper bound of a record's encoded length besides key and value, in bytes.
     pub const OVERHEAD: usize = 64;
 
-    /// An upper bound of its encoded length, in bytes.
+    /// Returns an upper bound of the record's encoded length, in bytes.
     pub fn encoded_len(&self) -> usize {
         KeyRecord::OVERHEAD + self.key.len() + self.value.len()
     }
 }
 
-/// Checks the limits of a range. The one after a key begins with one more byte than the key has.
+/// Checks the lengths of a range's bounds. A bound may be one byte longer than a key, because the
+/// successor of a key is that key followed by a zero.
+///
+/// # Errors
+/// `KeyTooLong` if a bound is longer than that.
 pub fn validate_range(from: &[u8], to: Option<&[u8]>) -> Result<(), RejectedReason> {
     let is_valid = from.len().max(to.map_or(0, <[u8]>::len)) <= KEY_LEN_MAX + 1;
     if is_valid { Ok(()) } else { Err(RejectedReason::KeyTooLong) }

@@ -20,8 +20,8 @@ encoded! {
         Log = 5,
         /// The last change of the membership is not committed yet.
         Changing = 6,
-        /// Others wait to write keys that clients cache. No such claim is renewed, and no new one
-        /// made.
+        /// Writers are waiting for cached keys, so cache claims on these keys are neither renewed
+        /// nor granted.
         Unwanted = 7,
         /// Too many lines wait to be written to the audit log.
         Audit = 8,
@@ -37,7 +37,7 @@ encoded! {
         CatchingUp = 13,
     }
 
-    /// Why a request is refused for ever.
+    /// Why a request is invalid, and should not be retried.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum RejectedReason {
@@ -56,17 +56,19 @@ encoded! {
         Sequence = 5,
         /// The operation is above the level of the cluster.
         Level = 6,
-        /// More than `KEYS_MAX` keys, checks or writes; keys of more than `KEYS_LEN_MAX` bytes to
-        /// read, or values of more than `VALUES_LEN_MAX`; or a transaction of more than
-        /// `TRANSACTION_LEN_MAX` bytes, or one that changes more than `CHANGED_VALUES_LEN_MAX`.
+        /// The request exceeds a size limit. It has more than `KEYS_MAX` keys, checks or writes;
+        /// keys of more than `KEYS_LEN_MAX` bytes to read, or values of more than `VALUES_LEN_MAX`;
+        /// or a transaction of more than `TRANSACTION_LEN_MAX` bytes, or one that changes more than
+        /// `CHANGED_VALUES_LEN_MAX`.
         TooLarge = 7,
         /// The transaction writes a key twice.
         KeyWrittenTwice = 8,
-        /// The time of a lease is shorter than `TTL_MS_MIN` or longer than `TTL_MS_MAX`.
+        /// The TTL of a lease is shorter than `TTL_MS_MIN` or longer than `TTL_MS_MAX`.
         Ttl = 9,
         /// The log has not reached the position.
         NoSuchPosition = 10,
-        /// The keys of the transaction have leases of their own with different times.
+        /// The puts of a transaction ask for new leases with different TTLs, but they must share
+        /// one lease.
         TtlsDiffer = 11,
         /// The chosen id of a lease is below 2^56.
         LeaseId = 12,
@@ -79,8 +81,8 @@ encoded! {
 }
 
 impl BusyReason {
-    /// The reason that version 0.3.0 gives in the same situation. A follower of that version
-    /// repeats an HTTP request only for reasons that it knows.
+    /// Returns the reason that version 0.3.0 gives in the same situation. A follower of that
+    /// version repeats an HTTP request only for reasons that it knows.
     pub fn for_version_0_3(self) -> BusyReason {
         match self {
             BusyReason::Unconfirmed

@@ -13,48 +13,48 @@ encoded! {
     /// The role of a node.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
     pub enum RoleName {
-        /// Follows a leader, or waits for one.
+        /// The node follows a leader, or waits for one.
         Follower = 1,
-        /// Asks for pre-votes.
+        /// The node asks for pre-votes.
         PreCandidate = 2,
-        /// Asks for votes.
+        /// The node asks for votes.
         Candidate = 3,
-        /// Leads.
+        /// The node is the leader.
         Leader = 4,
-        /// Receives the log, but does not vote.
+        /// The node receives the log, but does not vote.
         Learner = 5,
     }
 
     /// The status of a node, as it sees itself.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct NodeStatus {
-        /// Its cluster.
+        /// The node's cluster.
         pub cluster_id: ClusterId,
-        /// Its id.
+        /// The node's id.
         pub id: NodeId,
-        /// Its name.
+        /// The node's name.
         pub name: String as Name,
-        /// Its address for clients.
+        /// The node's address for clients.
         pub client_addr: String as Address,
-        /// Its address for peers.
+        /// The node's address for peers.
         pub peer_addr: String as Address,
-        /// Its role in the current term.
+        /// The node's role in the current term.
         pub role: RoleName,
-        /// Whether it votes.
+        /// Whether the node votes.
         pub voter: bool,
-        /// The leader, which may be itself. `None`: unknown.
+        /// The leader that the node knows, which may be itself. `None`: unknown.
         pub leader: Option<NodeId>,
-        /// Its term.
+        /// The node's term.
         pub term: Term,
-        /// The first entry in its log.
+        /// The first entry in the node's log.
         pub first_log_index: Index,
-        /// The last entry of its log.
+        /// The last entry of the node's log.
         pub last_log_index: Index,
-        /// Entries up to here are committed.
+        /// The index of the last entry that is known to be committed.
         pub commit_index: Index,
-        /// Entries up to here are applied.
+        /// The index of the last applied entry.
         pub applied_index: Index,
-        /// The last entry that its snapshot covers; 0 if there is none.
+        /// The last entry that the node's snapshot covers; 0 if there is none.
         pub snapshot_index: Index,
         /// Encoded length of the hard state and the entries after the snapshot, in bytes.
         pub log_bytes: u64,
@@ -78,14 +78,14 @@ encoded! {
         pub fsync_us_p99: u64,
         /// Time since the start in milliseconds.
         pub uptime_ms: u64,
-        /// Its version.
+        /// The version of the node's program.
         pub version: String as Version,
         /// Whether all first members have announced themselves. Until then the cluster does not
         /// serve.
         pub formed: bool,
         /// The members, as this node knows them.
         pub members: Vec<MemberStatus>,
-        /// Whether its disk is full, so that it accepts no writes.
+        /// Whether the node's disk is full, so that it accepts no writes.
         pub disk_full: bool,
         /// Limit of the memory for keys and values in bytes. `None`: no limit.
         pub max_data_bytes: Option<u64>,
@@ -95,89 +95,95 @@ encoded! {
         pub level_max: u16,
         /// Why the other members refuse this node. Empty: they do not.
         pub refused: String as Explanation,
-        /// Its disk and its settings.
+        /// Further details: the node's disk, settings and measurements.
         pub setup: NodeSetup,
     }
 
     /// The disk and the settings of a node.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct NodeSetup {
-        /// Free space on the disk with its data, in bytes. `None`: unknown.
+        /// Free space on the disk with the node's data, in bytes. `None`: unknown.
         pub disk_free_bytes: Option<u64>,
-        /// Its shortest election timeout in microseconds.
+        /// The node's shortest election timeout in microseconds.
         pub election_us: u64,
-        /// Its interval of heartbeats in microseconds.
+        /// The node's interval of heartbeats in microseconds.
         pub heartbeat_us: u64,
-        /// Until when others accept its certificate, in seconds since 1970. 0: they refuse it.
-        /// `None`: no TLS.
+        /// The time until which others accept the node's certificate, in seconds since 1970. 0:
+        /// they refuse it. `None`: no TLS.
         pub certificate_until_s: Option<u64>,
-        /// Whether its file system needs new space to overwrite a file.
+        /// Whether the node's file system needs new space to overwrite a file.
         pub copy_on_write: bool,
-        /// The voters to which it has no connection.
+        /// The voters to which the node has no connection.
         pub unreached: Vec<NodeId>,
-        /// Time since it last finished to check all its files, in milliseconds. `None`: not since
-        /// its start.
+        /// The time since the node last completed a check of all its files, in milliseconds.
+        /// `None`: not since its start.
         pub scrub_age_ms: Option<u64>,
-        /// How often it has repaired its files in the last day, since its start.
+        /// How often the node has repaired its files in the last day, since its start.
         pub repairs: u64,
-        /// The damage that it is repairing. Empty: none.
+        /// The damage that the node is repairing. Empty: none.
         pub damage: String as Explanation,
-        /// Whether it has lost entries, and needs them from a leader.
+        /// Whether the node has lost entries, and needs them from a leader.
         pub refilling: bool,
-        /// Whether lines have waited for seconds to be written to its audit log.
+        /// Whether lines have waited for seconds to be written to the node's audit log.
         pub audit_stalled: bool,
-        /// The settings that it was given, as `NAME=VALUE` or `NAME`, and always `listen-client`.
-        /// Empty: its version does not tell.
+        /// The settings that the node was given, as `NAME=VALUE` or `NAME`, and always
+        /// `listen-client`. Empty: its version does not report them.
         pub settings: Vec<String> as Vec<Explanation>,
-        /// The history of the keys.
+        /// The size and age of the node's key history.
         pub history: HistoryStatus,
-        /// The snapshot that it needs from its leader. `None`: it needs none.
+        /// The snapshot that the node needs from its leader. `None`: it needs none.
         pub awaited_snapshot: Option<AwaitedSnapshot>,
-        /// How fast its disk and its links are at present.
+        /// How fast the node's disk and its links are at present.
         pub measured: Measured,
-        /// The [origin](crate::Origin) of its cluster. `None`: it has not seen the cluster form.
+        /// The [origin](crate::Origin) of the node's cluster. `None`: it has not seen the cluster
+        /// form.
         pub origin: Option<u64>,
-        /// The nodes of other clusters that it has met in the last seconds, as `NAME=HOST:PORT`.
+        /// The nodes of other clusters that the node has met in the last seconds, as
+        /// `NAME=HOST:PORT`.
         pub foreign_peers: Vec<String> as Vec<Explanation>,
-        /// The instance of `kvnode@.service` that has its data directory. `None`: there is none.
+        /// The instance of `kvnode@.service` that has the node's data directory. `None`: there is
+        /// none.
         pub service: Option<String> as Option<Explanation>,
-        /// Why it would not start again. Empty: no reason is known.
+        /// Why the node would not start again. Empty: no reason is known.
         pub start_error: String as Explanation,
-        /// What is unsafe in its settings, or ignored. Empty: nothing.
+        /// What is unsafe in the node's settings, or ignored. Empty: nothing.
         pub warnings: String as Explanation,
         /// Whether there are users, but no admin of all keys, so that no role is enforced.
         pub lacks_admin: bool,
-        /// `None`: it runs version 0.3.0.
+        /// The fields that version 0.4.0 has added, or `None` if the node runs 0.3.0.
         pub details: Option<NodeDetails> as Added<NodeDetails>,
     }
 
     /// The part of a status that version 0.4.0 has added.
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
     pub struct NodeDetails {
-        /// What its reads of about 256 KiB steadily take, in microseconds; 0 if there were too few.
+        /// The sustained duration of the node's disk reads of about 256 KiB, in microseconds; 0 if
+        /// there were too few.
         pub read_us: u64,
-        /// How far its wall clock is ahead of other members', in milliseconds. It is negative for a
-        /// clock that is behind, and 0 for one that a majority agrees with.
+        /// How far the node's wall clock is ahead of other members', in milliseconds. It is
+        /// negative for a clock that is behind, and 0 for one that a majority agrees with.
         pub clock_ahead_ms: i64,
-        /// The `max_data_bytes` of its leader; 0 if it follows none, and the maximum for no limit.
+        /// The `max_data_bytes` of the node's leader; 0 if it follows none, and the maximum for no
+        /// limit.
         pub leader_max_data_bytes: u64,
-        /// The memory that its process may use, in bytes. `None`: unknown.
+        /// The memory that the node's process may use, in bytes. `None`: unknown.
         pub memory_bytes: Option<u64>,
         /// How far the wall time of the last change lies in the future, in milliseconds; 0 if that
         /// is a second at most.
         pub labels_ahead_ms: u64,
-        /// Whether no majority agrees on the wall time, so that it refuses questions by time.
+        /// Whether no majority agrees on the wall time, so that the node refuses reads at a given
+        /// time.
         pub is_time_disputed: bool,
-        /// Whether it runs with `--avoid-leading`.
+        /// Whether the node runs with `--avoid-leading`.
         pub avoids_leading: bool,
         /// A member for which this leader slows heavy writers, until it has caught up.
         pub slows_writers_for: Option<NodeId>,
     }
 
-    /// How far a node is with a snapshot from its leader.
+    /// A node's progress in receiving a snapshot from its leader.
     #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
     pub struct AwaitedSnapshot {
-        /// The bytes that it has received.
+        /// The number of bytes received so far.
         pub received_bytes: u64,
         /// The length of the snapshot. 0: not known yet.
         pub total_bytes: u64,
@@ -185,93 +191,100 @@ encoded! {
         pub idle_ms: u64,
     }
 
-    /// What a node has measured in the last seconds, in microseconds.
+    /// The latencies that a node has measured in the last seconds, and its resulting timeout.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct Measured {
-        /// Its present election timeout.
+        /// The node's present election timeout.
         pub election_us: u64,
-        /// What its syncs steadily take; 0 if there were too few.
+        /// The sustained duration of the node's syncs; 0 if there were too few.
         pub sync_us: u64,
-        /// One for each peer that has answered lately.
+        /// The round-trip time to each peer that has answered lately.
         pub round_trips: Vec<RoundTrip>,
     }
 
-    /// How far away a peer is.
+    /// The network latency from a node to one of its peers.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct RoundTrip {
-        /// The peer.
+        /// The peer's id.
         pub peer: NodeId,
-        /// What pings steadily take, without the time that they wait for disks, in microseconds.
+        /// The sustained round-trip time of pings, without their waits for disks, in microseconds.
         /// Less than a tick may count as 0.
         pub took_us: u64,
         /// How long the node waits for answers of this peer, in microseconds.
         pub timeout_us: u64,
     }
 
-    /// How much of the past a node has.
+    /// The size, age and limits of a node's key history.
     #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
     pub struct HistoryStatus {
         /// The oldest position at which all keys can be read. Some prefixes may go back further.
         pub oldest: Index,
-        /// Milliseconds of wall time since then.
+        /// The age of the position `oldest`, in milliseconds of wall time.
         pub age_ms: u64,
-        /// Its size, in bytes.
+        /// The history's size, in bytes.
         pub bytes: u64,
-        /// The size that it may have on these machines, in bytes. 0: it is not saved.
+        /// The size that the history may have on these machines, in bytes. 0: it is not saved.
         pub budget_bytes: u64,
-        /// What decides that size.
+        /// The limit that determines `budget_bytes`.
         pub limited_by: crate::HistoryLimit,
         /// For how long changes should be kept, in milliseconds.
         pub wanted_age_ms: u64,
-        /// Whether younger changes are missing because they did not fit.
+        /// Whether changes younger than `wanted_age_ms` were dropped to stay within the budget.
         pub is_short: bool,
     }
 
     /// A member, as this node knows it.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct MemberStatus {
-        /// Its id.
+        /// The member's id.
         pub id: NodeId,
-        /// Its name.
+        /// The member's name.
         pub name: String as Name,
-        /// Its part in the cluster.
+        /// Whether the member is a voter or a learner.
         pub role: MemberRole,
-        /// Its address for clients. Empty: never announced.
+        /// The member's address for clients. Empty: never announced.
         pub client_addr: String as Address,
-        /// Its address for peers.
+        /// The member's address for peers.
         pub peer_addr: String as Address,
-        /// Whether it has announced its disk id.
+        /// Whether the member has announced its disk id.
         pub announced: bool,
     }
 }
 
 impl NodeStatus {
-    /// The name and the value of each setting that the node was given. A switch has an empty value.
+    /// Returns the name and the value of each setting that the node was given. A switch has an
+    /// empty value.
     pub fn settings(&self) -> impl Iterator<Item = (&str, &str)> {
         self.setup.settings.iter().map(|setting| setting.split_once('=').unwrap_or((setting, "")))
     }
 
-    /// The [origin](crate::Origin) of its cluster, if it knows that.
+    /// Returns the [origin](crate::Origin) of the node's cluster, if the node knows it.
     pub fn origin(&self) -> Option<u64> {
         self.setup.origin
     }
 
-    /// The value of a setting.
+    /// Returns the value of a setting, or `None` if the node was not given it.
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.settings().find(|(found, _)| *found == name).map(|(_, value)| value)
     }
 
-    /// As in [`NodeSetup`].
+    /// Returns the instance of `kvnode@.service` that has the node's data directory, if any.
     pub fn service(&self) -> Option<String> {
         self.setup.service.clone()
     }
 
-    /// Appends the fields.
+    /// Appends the encoded status to `out`, without a frame.
+    ///
+    /// # Panics
+    /// If a name, an address, a version or a list exceeds its [limit](crate::limits).
     pub fn encode(&self, out: &mut Vec<u8>) {
         NodeStatus::write(self, out);
     }
 
-    /// Decodes the fields, and ignores those added by later versions.
+    /// Decodes a status, ignoring the fields that later versions have added.
+    ///
+    /// # Errors
+    /// If the bytes are truncated, or a field is invalid.
     pub fn decode(bytes: &[u8]) -> Result<NodeStatus, DecodeError> {
         NodeStatus::read(&mut Reader::new(bytes), "status")
     }
@@ -306,14 +319,14 @@ impl fmt::Display for AwaitedSnapshot {
 }
 
 impl HistoryStatus {
-    /// What a change takes of the budget, in bytes. It is about its memory, and part of the format:
-    /// all nodes must drop the same changes.
+    /// Returns how many bytes a change counts against the history's budget. It is about its memory,
+    /// and part of the format: all nodes must drop the same changes.
     pub fn change_bytes(key: &[u8], replaced: &[u8]) -> u64 {
         (256 + 2 * key.len() + replaced.len()) as u64
     }
 
-    /// The latest changes up to this part of a budget are always kept, for all users. A larger
-    /// delete may be impossible to undo.
+    /// Returns the part of a history budget that is reserved for the latest changes of all users. A
+    /// larger delete may be impossible to undo.
     pub fn spared_bytes(budget: u64) -> u64 {
         budget - budget / 4
     }

@@ -6,22 +6,23 @@ use crate::codec::Many;
 use crate::{KeyRecord, RangeRead};
 
 encoded! {
-    /// What has happened to a key.
+    /// The kind of a change of a key.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum ChangeKind {
-        /// It has a new value, also by a cas or incr.
+        /// The key has a new value, from a put, a compare-and-swap or an increment.
         #[default]
         Put = 1,
-        /// Bytes were appended to its value. If it did not exist, they are its value.
+        /// Bytes were appended to the key's value. If it did not exist, they are its value.
         Append = 2,
-        /// It was deleted.
+        /// The key was deleted.
         Delete = 3,
-        /// Its lease has ended, or was revoked.
+        /// The key was deleted because its lease expired or was revoked.
         Expire = 4,
     }
 
-    /// The changes to read or to wait for. Those of one position may take several replies.
+    /// A request to read, or wait for, the changes of a range of keys. The changes of one position
+    /// may take several replies.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct EventsRead {
@@ -31,7 +32,8 @@ encoded! {
         pub to: Option<Vec<u8>>,
         /// The position up to which the client knows all changes. `None`: the oldest that is kept.
         pub since: Option<Index>,
-        /// From the last page, if that ended within a position. It is valid at any node.
+        /// The cursor of the previous page, if that page ended within a position. It is valid at
+        /// any node.
         pub cursor: Option<u64>,
         /// Whether to leave values empty.
         pub keys_only: bool,
@@ -40,11 +42,12 @@ encoded! {
         /// Whether to leave out what a client knows from earlier changes: the bytes before an
         /// append, and the previous record of a key that still exists.
         pub brief: bool,
-        /// How long the node may wait until it has applied a change. `None`: this is no watch, but
-        /// a linearizable read.
+        /// How long the node may wait for a change, in milliseconds. `None` makes this a
+        /// linearizable read instead of a watch.
         pub wait_ms: Option<u32>,
-        /// The page ends before a change whose records would make it longer than about this, even
-        /// before the first. It bounds what many waiting watches can receive at once.
+        /// The approximate maximum size of the page, in bytes. The page ends before a change that
+        /// would exceed it, even before the first, which bounds what many waiting watches can
+        /// receive at once.
         pub bytes_max: Option<u32>,
     }
 
@@ -52,15 +55,16 @@ encoded! {
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct EventsPage {
-        /// There are no other changes up to here.
+        /// The position up to which all changes have been returned.
         pub position: Index,
-        /// Present if the page ends with a part of the changes of the next position.
+        /// The place to continue from, if the page has only some of the changes of the next
+        /// position.
         pub cursor: Option<u64>,
         /// The log index of the last change of any key, at the time of the reply.
         pub revision: Index,
-        /// The history has all changes of the range after this position.
+        /// The position after which the history has all changes of the range.
         pub oldest: Index,
-        /// In the order of the log.
+        /// The changes, in log order.
         pub events: Vec<KeyEvent> as Many,
     }
 
@@ -72,28 +76,29 @@ encoded! {
         pub position: Index,
         /// The leader's wall time of the change, in milliseconds since 1970. It never falls.
         pub wall_ms: u64,
-        /// Milliseconds of wall time since then.
+        /// The age of the change, in milliseconds of wall time.
         pub age_ms: u64,
-        /// What has happened to the key.
+        /// The kind of change.
         pub kind: ChangeKind,
         /// For an append: how many bytes of the value in `record` were there before.
         pub kept_len: u32,
-        /// The key before. `None`: it did not exist, or a brief read leaves it out.
+        /// The key's record before the change. `None`: it did not exist, or a brief read leaves it
+        /// out.
         pub previous: Option<KeyRecord>,
-        /// The key afterwards. `None`: it is gone.
+        /// The key's record after the change. `None`: it is gone.
         pub record: Option<KeyRecord>,
     }
 }
 
-/// What a [`KeyEvent`] has changed, as watches report it.
+/// A change of a key as watches report it: a shorter form of a [`KeyEvent`].
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Change {
-    /// The log index of the change. Those of a transaction have the same.
+    /// The log index of the change. All changes of a transaction share it.
     pub position: Index,
-    /// What has happened to the key.
+    /// The kind of change.
     pub kind: ChangeKind,
-    /// The key.
+    /// The key that has changed.
     pub key: Vec<u8>,
     /// The key's version afterwards; the last one if the key is gone.
     pub version: u64,
@@ -103,7 +108,7 @@ pub struct Change {
 }
 
 impl ChangeKind {
-    /// As in the output for people and scripts.
+    /// Returns the name of this kind in text and JSON output.
     pub fn name(self) -> &'static str {
         match self {
             ChangeKind::Put => "put",
@@ -115,7 +120,8 @@ impl ChangeKind {
 }
 
 impl EventsRead {
-    /// Waits for changes of these keys after `since`, with no more than a [`Change`] needs.
+    /// Returns a request that waits for changes of `keys` after `since`, and asks only for the
+    /// fields of a [`Change`].
     pub fn watch(keys: RangeRead, since: Index, wait_ms: u32) -> EventsRead {
         let RangeRead { from, to, keys_only, .. } = keys;
         let since = Some(since);
@@ -123,7 +129,7 @@ impl EventsRead {
         EventsRead { from, to, since, keys_only, brief: true, wait_ms, ..EventsRead::default() }
     }
 
-    /// The read that continues this one after its page.
+    /// Returns the request for the changes that follow `page`.
     pub fn after(self, page: &EventsPage) -> EventsRead {
         EventsRead { since: Some(page.position), cursor: page.cursor, ..self }
     }
@@ -137,12 +143,12 @@ impl EventsPage {
 }
 
 impl KeyEvent {
-    /// The key that has changed.
+    /// Returns the key that has changed.
     pub fn key(&self) -> &[u8] {
         self.record.as_ref().or(self.previous.as_ref()).map_or(&[], |record| &record.key)
     }
 
-    /// An upper bound of its encoded length, in bytes.
+    /// Returns an upper bound of the event's encoded length, in bytes.
     pub fn encoded_len(&self) -> usize {
         KeyRecord::OVERHEAD
             + self.previous.iter().chain(&self.record).map(KeyRecord::encoded_len).sum::<usize>()

@@ -1,14 +1,14 @@
-//! What an admin can do to the history of the keys, and what limits it.
+//! The operations that compact and configure the key history, and the limits of its size.
 
 use crate::RejectedReason;
 use crate::limits::{HISTORY_BYTES_MAX, HISTORY_BYTES_MIN};
 
 encoded! {
-    /// Changes the history.
+    /// An operation that compacts the key history, or changes its limits.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum HistoryOp {
-        /// Drops what only reads before a position need. It fails with `PositionGone` unless that
-        /// is above the position of the last compaction.
+        /// Drops the history before a position. It fails with `PositionGone` unless that is above
+        /// the position of the last compaction.
         Compact {
             /// The oldest log index at which keys can still be read.
             position: u64,
@@ -18,29 +18,30 @@ encoded! {
         } = 1,
         /// Sets the size of the history.
         SetBudget {
-            /// From `HISTORY_BYTES_MIN` to `HISTORY_BYTES_MAX`. With 0, snapshots have no history,
-            /// and each node keeps only recent changes in memory.
+            /// The new size: from `HISTORY_BYTES_MIN` to `HISTORY_BYTES_MAX`. With 0, snapshots
+            /// have no history, and each node keeps only recent changes in memory.
             bytes: u64,
         } = 2,
         /// Sets for how long changes are kept, as long as they fit.
         SetAge {
-            /// In milliseconds of cluster time.
+            /// The maximum age of changes, in milliseconds of cluster time.
             age_ms: u64,
         } = 3,
     }
 
-    /// The largest history that machines allow, in bytes. The default allows any.
+    /// The history sizes that the members' memory and disks allow, in bytes. The default allows any
+    /// size.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct HistoryBudget {
-        /// By their memory.
+        /// The largest history that the members' memory allows.
         pub memory_bytes: u32,
-        /// By the size of their disks.
+        /// The largest history that the size of the members' disks allows.
         pub disk_bytes: u32,
-        /// By the space that other programs leave there.
+        /// The largest history that fits into the disk space that other programs leave free.
         pub free_space_bytes: u32,
     }
 
-    /// What decides the size of the history.
+    /// The limit that determines the size of the history.
     #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
     pub enum HistoryLimit {
         /// The budget that an admin has set, or the default.
@@ -63,14 +64,14 @@ impl Default for HistoryBudget {
 }
 
 impl HistoryBudget {
-    /// This size, or `HISTORY_BYTES_MAX` if that is less.
+    /// Returns `bytes`, capped at `HISTORY_BYTES_MAX`.
     pub fn clamp(bytes: u64) -> u32 {
         u32::try_from(bytes.min(HISTORY_BYTES_MAX)).expect("the maximum fits")
     }
 }
 
 impl HistoryLimit {
-    /// As in the output for scripts.
+    /// Returns the name of this limit in the output for scripts.
     pub fn name(self) -> &'static str {
         match self {
             HistoryLimit::Setting => "setting",
@@ -81,7 +82,7 @@ impl HistoryLimit {
     }
 }
 
-/// Completes the words "limited by".
+/// Describes the limit in a phrase that can follow the words "limited by".
 impl std::fmt::Display for HistoryLimit {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {

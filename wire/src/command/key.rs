@@ -1,9 +1,12 @@
-//! The limits of keys, and ranges of them.
+//! Checks the length of keys, and computes with their prefixes.
 
 use crate::client::reasons::RejectedReason;
 use crate::limits::KEY_LEN_MAX;
 
-/// Checks the limits of a key.
+/// Checks the length of a key.
+///
+/// # Errors
+/// `KeyEmpty`, or `KeyTooLong` above `KEY_LEN_MAX` bytes.
 pub fn validate_key(key: &[u8]) -> Result<(), RejectedReason> {
     match key.len() {
         0 => Err(RejectedReason::KeyEmpty),
@@ -12,7 +15,8 @@ pub fn validate_key(key: &[u8]) -> Result<(), RejectedReason> {
     }
 }
 
-/// The end, excluded, of the range of all keys that begin with `prefix`. `None`: it has no end.
+/// Returns the end, excluded, of the range of all keys that begin with `prefix`. `None`: it has no
+/// end.
 pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let mut end = prefix.to_vec();
     while end.last() == Some(&u8::MAX) {
@@ -22,8 +26,8 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     Some(end)
 }
 
-/// The members of a sorted set that are prefixes of `key`, the longest first. `floor` returns the
-/// greatest member at or before its argument, with its value.
+/// Returns the members of a sorted set that are prefixes of `key`, the longest first. `floor`
+/// returns the greatest member at or before its argument, with its value.
 ///
 /// Each search shortens the key, so the work does not grow with the number of unrelated members.
 pub fn prefixes_of<'a, T>(

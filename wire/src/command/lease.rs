@@ -1,4 +1,4 @@
-//! Leases: keys with a lease are deleted when it ends.
+//! Leases: keys with a lease are deleted when it expires or is revoked.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -16,12 +16,12 @@ use crate::limits::{TTL_MS_MAX, TTL_MS_MIN};
 pub struct LeaseId(pub NonZeroU64);
 
 impl LeaseId {
-    /// The log index at which it was granted. `None`: its client has chosen it.
+    /// Returns the log index at which the lease was granted, or `None` if its client chose the id.
     pub fn position(self) -> Option<Index> {
         Some(Index(self.0.get())).filter(|index| index.0 < raft::TERM_AND_INDEX_LIMIT)
     }
 
-    /// The lease granted at this log index.
+    /// Returns the id of the lease granted at this log index.
     ///
     /// # Panics
     /// If the index is 0, which no entry has.
@@ -55,29 +55,29 @@ impl Field<'_> for LeaseId {
 }
 
 encoded! {
-    /// Changes a lease.
+    /// An operation that grants, renews or revokes a lease.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum LeaseOp {
         /// Grants a lease. Its id is the position of the reply.
         Grant {
-            /// How long it lasts without a renewal, in milliseconds of cluster time.
+            /// How long the lease lasts without a renewal, in milliseconds of cluster time.
             ttl_ms: u64,
         } = 1,
-        /// Renews a lease: its whole time begins again.
+        /// Renews a lease, which restarts its TTL.
         Keep {
-            /// Its id.
+            /// The lease's id.
             lease: LeaseId,
         } = 2,
-        /// Ends a lease, and deletes its keys.
+        /// Revokes a lease, and deletes its keys.
         Revoke {
-            /// Its id.
+            /// The lease's id.
             lease: LeaseId,
         } = 3,
-        /// Grants a lease with a chosen id, unless one with that id exists.
+        /// Grants a lease with a chosen id, unless a lease with that id exists.
         GrantAs {
-            /// Its id: 2^56 or more.
+            /// The lease's id: 2^56 or more.
             lease: LeaseId,
-            /// How long it lasts without a renewal, in milliseconds of cluster time.
+            /// How long the lease lasts without a renewal, in milliseconds of cluster time.
             ttl_ms: u64,
         } = 4,
     }
@@ -86,14 +86,14 @@ encoded! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum NewLease {
-        /// A lease of its own, granted in the same entry.
+        /// A new lease, which is granted by the same log entry.
         Ttl {
-            /// How long it lasts without a renewal, in milliseconds of cluster time.
+            /// How long the lease lasts without a renewal, in milliseconds of cluster time.
             ttl_ms: u64,
         } = 1,
-        /// One that exists.
+        /// An existing lease.
         Existing {
-            /// Its id.
+            /// The lease's id.
             lease: LeaseId,
         } = 2,
     }
@@ -102,37 +102,37 @@ encoded! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct KeyLease {
-        /// Its id.
+        /// The lease's id.
         pub lease: LeaseId,
-        /// Milliseconds until it ends if nobody renews it, at the time of the reply.
+        /// Milliseconds until the lease expires if nobody renews it, at the time of the reply.
         pub remaining_ms: u64,
     }
 
-    /// A lease with some of its keys.
+    /// A lease with a page of its keys.
     #[derive(Clone, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct LeaseKeys {
         /// The log index of the last change of any key.
         pub revision: Index,
-        /// `None`: the lease does not exist.
+        /// The state of the lease, or `None` if it does not exist.
         pub status: Option<LeaseStatus>,
         /// The key with which the next page begins. `None`: this is the last.
         pub rest: Option<Vec<u8>>,
-        /// In byte order.
+        /// The keys that are attached to the lease, in byte order.
         pub keys: Vec<Vec<u8>> as crate::codec::Many,
     }
 
-    /// A lease in a list.
+    /// The state of a lease, as lists of leases show it.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct LeaseStatus {
-        /// Its id.
+        /// The lease's id.
         pub lease: LeaseId,
-        /// How long it lasts without a renewal, in milliseconds.
+        /// How long the lease lasts without a renewal, in milliseconds.
         pub ttl_ms: u64,
-        /// Milliseconds until it ends if nobody renews it.
+        /// Milliseconds until the lease expires if nobody renews it.
         pub remaining_ms: u64,
-        /// The number of its keys.
+        /// The number of the lease's keys.
         pub key_count: u64,
     }
 }
@@ -143,10 +143,10 @@ impl From<LeaseId> for NewLease {
     }
 }
 
-/// A lease of its own.
+/// Asks for a new lease with this TTL.
 impl From<Duration> for NewLease {
     fn from(ttl: Duration) -> NewLease {
-        // Too long a time is refused like any other.
+        // A TTL that overflows is later rejected like any other that is too long.
         NewLease::Ttl { ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX) }
     }
 }
@@ -164,7 +164,7 @@ impl LeaseOp {
 }
 
 impl NewLease {
-    /// Its id, unless it is a new one.
+    /// Returns the id of an existing lease, or `None` for a new one.
     pub fn existing(self) -> Option<LeaseId> {
         if let NewLease::Existing { lease } = self { Some(lease) } else { None }
     }

@@ -1,4 +1,5 @@
-//! The level of a cluster: what all its members may use, so that it can be upgraded node by node.
+//! The level of a cluster says which operations and formats its members may use, so that it can be
+//! upgraded node by node.
 
 use crate::codec::Version;
 
@@ -10,14 +11,15 @@ pub const LEVEL_MIN: u16 = 5;
 pub const LEVEL_MAX: u16 = LEVEL_MIN + cfg!(feature = "next-level") as u16;
 
 encoded! {
-    /// What all members may use: operations, formats, and how the digest of the state is computed.
+    /// The feature level of a cluster, which selects the operations, formats and state digest that
+    /// all members use.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ClusterLevel {
         /// The level, from [`LEVEL_MIN`]. It only rises.
         pub level: u16,
-        /// The version that introduced it: older programs cannot take part.
+        /// The version that introduced the level: older programs cannot take part.
         pub version: String as Version,
-        /// The leader does not raise the level above this.
+        /// The limit above which the leader does not raise the level, if an admin has set one.
         pub pinned: Option<u16>,
     }
 }
@@ -30,8 +32,9 @@ impl Default for ClusterLevel {
 }
 
 impl ClusterLevel {
-    /// An entry either raises the level or changes its limit. The other half of it may be out of
-    /// date, since it was written before entries in front of it were applied.
+    /// Applies a `SetLevel` entry, which either raises the level or changes `pinned`. The entry's
+    /// other field is ignored: it may be out of date, since the entry was made before earlier ones
+    /// were applied.
     pub fn apply(&mut self, entry: ClusterLevel) {
         if self.level < entry.level {
             if self.pinned.is_none_or(|pinned| entry.level <= pinned) {

@@ -2,7 +2,7 @@
 //! lock are served in the order of the log.
 //!
 //! A client's cache is a claim, too, of all keys that begin with its name: nobody writes them
-//! before the claim has ended.
+//! before the claim is released or has expired.
 
 use raft::Index;
 
@@ -12,27 +12,26 @@ use crate::command::lease::{KeyLease, NewLease};
 use crate::limits::{CACHE_PREFIX_LEN_MAX, CACHE_TTL_MS_MAX};
 
 encoded! {
-    /// Changes the claims of a lock.
+    /// An operation that claims or releases a lock.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum LockOp<'a> {
         /// Claims a lock. The position of the reply is the claim's token.
         Claim {
             /// The name of the lock.
             name: &'a [u8],
-            /// Whether others may hold it at the same time, if they have claimed it in this way,
-            /// too.
+            /// Whether other shared claims may hold the lock at the same time.
             shared: bool,
-            /// Its lease. The claim ends with it.
+            /// The claim's lease. The claim is released when the lease expires.
             lease: NewLease,
         } = 1,
-        /// Ends a claim, whether it holds the lock or waits.
+        /// Releases a claim, whether it holds the lock or waits.
         Release {
             /// The name of the lock.
             name: &'a [u8],
             /// The claim's token.
             token: Index,
         } = 2,
-        /// Claims the keys with a prefix, for a cache. Until the claim has ended, a write of such a
+        /// Claims the keys with a prefix, for a cache. While the claim exists, a write of such a
         /// key takes effect only if it checks that claim. The position of the reply is the token,
         /// and the id of a lease of its own.
         Cache {
@@ -40,26 +39,26 @@ encoded! {
             prefix: &'a [u8],
             /// Whether others may cache such keys at the same time.
             shared: bool,
-            /// How long it lasts without a renewal, in milliseconds of cluster time, at most
+            /// How long the claim lasts without a renewal, in milliseconds of cluster time, at most
             /// `CACHE_TTL_MS_MAX`.
             ttl_ms: u64,
         } = 3,
     }
 
-    /// What has become of a claim.
+    /// The state of a claim on a lock.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
     pub enum ClaimState {
-        /// It holds the lock.
+        /// The claim holds the lock.
         Held = 1,
-        /// Others hold the lock.
+        /// The claim waits, because others hold the lock.
         Waiting = 2,
-        /// It has ended.
+        /// The claim was released, or its lease has expired or was revoked.
         Ended = 3,
-        /// It is that of a cache, and others wait for its end.
+        /// The claim belongs to a cache, and other clients wait for its release.
         Unwanted = 4,
     }
 
-    /// A claim in a list.
+    /// A claim on a lock, as lists of locks show it.
     #[derive(Clone, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct LockClaim {
@@ -69,17 +68,17 @@ encoded! {
         pub token: Index,
         /// Whether others may hold the lock at the same time.
         pub shared: bool,
-        /// Whether it holds the lock; otherwise it waits.
+        /// Whether the claim holds the lock; otherwise it waits.
         pub held: bool,
-        /// Whether it is that of a cache of the keys that begin with the name.
+        /// Whether the claim belongs to a cache of the keys that begin with `name`.
         pub cache: bool,
-        /// Its lease.
+        /// The claim's lease.
         pub lease: KeyLease,
     }
 }
 
 impl<'a> LockOp<'a> {
-    /// The name of the lock.
+    /// Returns the name of the lock, or the prefix of a cache.
     pub fn name(&self) -> &'a [u8] {
         match self {
             LockOp::Claim { name, .. }
@@ -88,7 +87,7 @@ impl<'a> LockOp<'a> {
         }
     }
 
-    /// The lease of a claim. That of a cache has its own.
+    /// Returns the lease that a `Claim` names, or `None` for other operations.
     pub fn lease(&self) -> Option<NewLease> {
         if let LockOp::Claim { lease, .. } = self { Some(*lease) } else { None }
     }

@@ -8,42 +8,45 @@ encoded! {
     /// One member in the payload of a membership entry.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Member {
-        /// Its id: for those who joined later, the index of the entry that added them. Never used
-        /// again.
+        /// The member's id, which is never reused. For a member that joined later, it is the index
+        /// of the entry that added it.
         pub id: NodeId,
-        /// Its part in the cluster.
+        /// Whether the member is a voter or a learner.
         pub role: MemberRole,
-        /// Its name, unique in the cluster.
+        /// The member's name, unique in the cluster.
         pub name: String as Name,
-        /// Its address for peers, until it announces another one.
+        /// The member's address for peers, until it announces another one.
         pub peer_addr: String as Address,
     }
 
-    /// The part of a member in the cluster.
+    /// Whether a member votes, or only receives the log.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
     pub enum MemberRole {
-        /// Receives the log, and does not vote.
+        /// A member that receives the log, and does not vote.
         Learner = 0,
-        /// Votes.
+        /// A member that votes, and counts for a majority.
         Voter = 1,
         /// A learner that the leader makes a voter once it has caught up.
         Joining = 2,
     }
 
-    /// What a member announces about itself. It is committed, so that all others can check it.
+    /// A member's announcement of its disk, addresses and supported level. It is committed, so that
+    /// all others can check it.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Announce {
-        /// The member.
+        /// The member's id.
         pub node: NodeId,
-        /// Identifies its data directory. If it changes, the member has lost its votes and entries.
+        /// Identifies the member's data directory. If it changes, the member has lost its votes and
+        /// entries.
         pub disk_id: DiskId,
-        /// Its address for clients.
+        /// The member's address for clients.
         pub client_addr: String as Address,
-        /// Its address for peers.
+        /// The member's address for peers.
         pub peer_addr: String as Address,
-        /// The highest level that its program supports.
+        /// The highest level that the member's program supports.
         pub level: u16,
-        /// The last start of its process. A directory that does not remember it is an older copy.
+        /// The last start of the member's process. A directory that does not remember it is an
+        /// older copy.
         pub start: Start,
         /// A later start that is refused: its log lacked entries that the member had acknowledged.
         pub refused_start: Option<Start>,

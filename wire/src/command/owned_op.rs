@@ -1,4 +1,4 @@
-//! An operation that owns its keys and values, for a call that outlives the statement that made it.
+//! A write operation that owns its keys and values, so that a client can keep it for retries.
 
 use std::fmt;
 
@@ -15,8 +15,8 @@ const WRITE: u8 = 1;
 #[derive(Clone, PartialEq, Eq)]
 pub struct OwnedOp {
     bytes: Vec<u8>,
-    /// Found before encoding: an invalid operation may have no encoding, or one that is decoded as
-    /// something else.
+    /// The result of validating the operation. It is computed before encoding, because an invalid
+    /// operation may have no encoding, or one that is decoded as something else.
     validity: Result<(), RejectedReason>,
 }
 
@@ -34,7 +34,8 @@ impl From<Op<'_>> for OwnedOp {
 }
 
 impl OwnedOp {
-    /// A transaction that deletes all keys with this prefix. An empty prefix means all keys.
+    /// Returns a transaction that deletes all keys with this prefix. An empty prefix means all
+    /// keys.
     pub fn delete_prefix(prefix: &[u8]) -> OwnedOp {
         if prefix.len() > KEY_LEN_MAX {
             return OwnedOp::invalid(RejectedReason::KeyTooLong);
@@ -48,22 +49,25 @@ impl OwnedOp {
         OwnedOp { bytes: Vec::new(), validity: Err(reason) }
     }
 
-    /// The result of [`Op::validate`].
+    /// Returns the result of [`Op::validate`].
+    ///
+    /// # Errors
+    /// The reason for which a node would reject the operation.
     pub fn validate(&self) -> Result<(), RejectedReason> {
         self.validity
     }
 
-    /// The decoded operation. `None`: a node would reject it.
+    /// Returns the decoded operation. `None`: a node would reject it.
     pub fn borrow(&self) -> Option<Op<'_>> {
         self.validity.ok().and_then(|()| decode(&self.bytes).ok())
     }
 
-    /// The checksum of its encoding.
+    /// Returns the CRC-32C of the encoded operation.
     pub fn checksum(&self) -> u32 {
         crc32c::crc32c(&self.bytes)
     }
 
-    /// Appends the same bytes as `encode_write`.
+    /// Appends a `Command::Write` with this operation to `out`, as [`crate::encode_write`] does.
     pub(crate) fn encode_write(&self, write_id: &WriteId, out: &mut Vec<u8>) {
         out.extend([COMMAND_VERSION, WRITE]);
         WriteId::write(write_id, out);

@@ -8,8 +8,8 @@ use crate::{
 };
 
 encoded! {
-    /// If all compares hold, the steps of `then` take effect, and else those of `otherwise`: all at
-    /// one position, or none.
+    /// A transaction. If all compares hold, the steps of `then` take effect, and else those of
+    /// `otherwise`: all at one position, or none.
     ///
     /// All compares, also nested ones, see the state before the transaction. Reads see the writes
     /// before them. The steps that are taken may write a key only once, but delete it any number of
@@ -17,11 +17,11 @@ encoded! {
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct Txn<'a> {
-        /// What decides between the lists.
+        /// The conditions that choose between `then` and `otherwise`.
         pub compares: Vec<Compare<'a>> as Items,
         /// The steps if all compares hold.
         pub then: Vec<Step<'a>> as Items,
-        /// The steps if one does not.
+        /// The steps if any compare fails.
         pub otherwise: Vec<Step<'a>> as Items,
     }
 
@@ -33,19 +33,19 @@ encoded! {
         Key {
             /// The key, or the name of the lock.
             key: &'a [u8],
-            /// What must hold.
+            /// The condition that the key or lock must meet.
             condition: Condition<'a>,
         } = 1,
-        /// It must hold for each key of a range. If there is none, numbers count as 0, and no
-        /// compare of a value holds.
+        /// A comparison that must hold for each key of a range. If there is none, numbers count as
+        /// 0, and no compare of a value holds.
         Range {
             /// The start of the range, included.
             from: &'a [u8],
             /// The end of the range, excluded. `None`: no end.
             to: Option<&'a [u8]>,
-            /// What the key's field must be, compared with the operand.
+            /// How the key's field must relate to the operand.
             relation: Relation,
-            /// The field, and what to compare it with.
+            /// The field to compare, and the value to compare it with.
             operand: Operand<'a>,
         } = 2,
     }
@@ -54,44 +54,44 @@ encoded! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum Relation {
-        /// The field is equal to it.
+        /// The field equals the operand.
         Equal = 0,
-        /// The field is greater.
+        /// The field is greater than the operand.
         Greater = 1,
-        /// The field is less.
+        /// The field is less than the operand.
         Less = 2,
-        /// The field differs.
+        /// The field differs from the operand.
         NotEqual = 3,
     }
 
-    /// A field of a `KeyRecord`, with something to compare it with.
+    /// A field of a `KeyRecord`, with a value to compare it with.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum Operand<'a> {
-        /// The writes since the key was created.
+        /// The number of writes since the key was created.
         Writes(u64) = 0,
-        /// The position at which it was created.
+        /// The position at which the key was created.
         Created(u64) = 1,
-        /// The position of its last write.
+        /// The position of the key's last write.
         Modified(u64) = 2,
-        /// Its value, in byte order.
+        /// The key's value, in byte order.
         Value(&'a [u8]) = 3,
-        /// The id of its lease, or 0.
+        /// The id of the key's lease, or 0.
         Lease(u64) = 4,
     }
 
-    /// What a `Txn` does. To get the record that a write replaces, read it before.
+    /// One step of a [`Txn`]. To get the record that a write replaces, read it before.
     #[derive(Clone, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum Step<'a> {
         /// Writes or deletes a key.
         Write {
-            /// The key.
+            /// The key to write or delete.
             key: &'a [u8],
-            /// What to do to it.
+            /// The change to make to the key.
             write: Write<'a>,
         } = 1,
-        /// Deletes any number of keys.
+        /// Deletes all keys in a range.
         DeleteRange {
             /// The start of the range, included.
             from: &'a [u8],
@@ -100,13 +100,13 @@ encoded! {
         } = 2,
         /// Reads keys, now or at a position. The result is one page.
         Read(RangeRead) = 3,
-        /// Another transaction.
+        /// Runs a nested transaction.
         Nested(Txn<'a>) = 4,
     }
 }
 
 impl<'a> Txn<'a> {
-    /// This one and all nested ones, in both lists.
+    /// Returns this transaction and all nested ones, from both branches.
     fn all(&self) -> Vec<&Txn<'a>> {
         let nested = self.then.iter().chain(&self.otherwise).flat_map(|step| match step {
             Step::Nested(txn) => txn.all(),
@@ -115,30 +115,32 @@ impl<'a> Txn<'a> {
         std::iter::once(self).chain(nested).collect()
     }
 
-    /// All compares that it may evaluate.
+    /// Returns all compares, including those of nested transactions.
     pub fn all_compares(&self) -> impl Iterator<Item = &Compare<'a>> {
         self.all().into_iter().flat_map(|txn| &txn.compares)
     }
 
-    /// All steps that it may take.
+    /// Returns the steps of both branches, including those of nested transactions.
     pub fn all_steps(&self) -> impl Iterator<Item = &Step<'a>> {
         self.all().into_iter().flat_map(|txn| txn.then.iter().chain(&txn.otherwise))
     }
 
-    /// Whether it may compare, read or delete a range. Otherwise it names all keys that it uses.
+    /// Whether the transaction may compare, read or delete a range. Otherwise it names all keys
+    /// that it uses.
     pub fn has_ranges(&self) -> bool {
         self.all_compares().any(|compare| matches!(compare, Compare::Range { .. }))
             || self.all_steps().any(|step| matches!(step, Step::DeleteRange { .. } | Step::Read(_)))
     }
 
-    /// The prefix, if all that it does is to delete the keys with a prefix. Logs show it that way.
+    /// Returns the prefix, if the transaction does nothing but delete all keys with a prefix. Logs
+    /// show it that way.
     pub fn deleted_prefix(&self) -> Option<&'a [u8]> {
         let [Step::DeleteRange { from, to }] = self.then[..] else { return None };
         (self.compares.is_empty() && to == prefix_end(from).as_deref()).then_some(from)
     }
 
-    /// The steps that are taken, in order, without the nested transactions themselves. `holds`
-    /// decides each one that is reached.
+    /// Returns the steps to execute, in order, with nested transactions flattened. `holds` says for
+    /// each transaction that is reached whether its compares hold.
     pub fn choose(&self, holds: &mut impl FnMut(&Txn<'a>) -> bool) -> Vec<&Step<'a>> {
         let mut taken = Vec::new();
         for step in if holds(self) { &self.then } else { &self.otherwise } {
@@ -150,13 +152,13 @@ impl<'a> Txn<'a> {
         taken
     }
 
-    /// The steps that were taken, given the `branches` of its outcome.
+    /// Returns the steps that were executed, given the `branches` of the transaction's outcome.
     pub fn taken(&self, branches: u64) -> Vec<&Step<'a>> {
         let mut held = (0..u64::BITS).map(|bit| branches >> bit & 1 == 1);
         self.choose(&mut |_| held.next() == Some(true))
     }
 
-    /// Decodes one within the limits of length, items and depth.
+    /// Decodes a transaction within the limits of length, items and depth.
     pub(crate) fn decode(encoded: &'a [u8]) -> Result<Txn<'a>, RejectedReason> {
         if encoded.len() > TRANSACTION_LEN_MAX {
             return Err(RejectedReason::TooLarge);
@@ -176,13 +178,14 @@ impl<'a> Txn<'a> {
         self.all_steps().try_for_each(|step| match *step {
             Step::Write { key, write } => write.validate(key),
             Step::DeleteRange { from, to } => validate_range(from, to),
-            // A repeated call must read the same.
+            // A retry must read the same state, and only a position guarantees that.
             Step::Read(RangeRead { at: At::AgeMs(_) | At::WallMs(_), .. }) => {
                 Err(RejectedReason::NoSuchPosition)
             }
             Step::Read(ref read) => validate_range(&read.from, read.to.as_deref()),
             Step::Nested(_) => Ok(()),
         })?;
+        // The id of a new lease is the position of the transaction, so there can be only one.
         let mut own =
             self.all_steps().filter_map(Step::lease).filter(|lease| lease.existing().is_none());
         match own.next().is_some_and(|first| own.any(|other| other != first)) {
@@ -193,17 +196,17 @@ impl<'a> Txn<'a> {
 }
 
 impl<'a> Step<'a> {
-    /// The single key that it writes or deletes.
+    /// Returns the key of a `Write` step, or `None` for other steps.
     pub fn key(&self) -> Option<&'a [u8]> {
         if let Step::Write { key, .. } = self { Some(key) } else { None }
     }
 
-    /// Whether its key exists afterwards.
+    /// Whether the step writes a single key that exists afterwards.
     pub fn stores(&self) -> bool {
         matches!(self, Step::Write { write, .. } if !write.traits().deletes)
     }
 
-    /// The lease that it gives to its key.
+    /// Returns the lease that the step attaches to its key, if any.
     pub fn lease(&self) -> Option<NewLease> {
         if let Step::Write { write, .. } = self { write.traits().lease } else { None }
     }
@@ -217,8 +220,8 @@ impl From<&Txn<'_>> for OwnedOp {
     }
 }
 
-/// A list of a `Txn`. The items of all its lists count together, so that decoding needs little
-/// memory and stack.
+/// The encoding of a list of compares or steps in a `Txn`. The items of all its lists count
+/// together, so that decoding needs little memory and stack.
 struct Items;
 
 impl<'a, T: Field<'a>> Field<'a, Vec<T>> for Items {

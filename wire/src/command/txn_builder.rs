@@ -23,7 +23,7 @@ struct EncodedList {
 }
 
 impl TxnBuilder {
-    /// Adds a check.
+    /// Adds a condition that `key` must meet for the writes to take effect.
     pub fn check(&mut self, key: &[u8], condition: Condition<'_>) {
         // A higher index cannot be decoded. No log reaches this one either, so the check means the
         // same.
@@ -37,23 +37,24 @@ impl TxnBuilder {
         self.checks.push(&Compare::Key { key, condition });
     }
 
-    /// Adds a write.
+    /// Adds a write of `key` to the transaction.
     pub fn write(&mut self, key: &[u8], write: Write<'_>) {
         self.writes.push(&Step::Write { key, write });
     }
 
-    /// The number of checks so far.
+    /// Returns the number of checks so far.
     pub fn check_count(&self) -> usize {
         self.checks.count.into()
     }
 
-    /// The length that `TRANSACTION_LEN_MAX` limits, in bytes.
+    /// Returns the encoded length of the transaction in bytes, which `TRANSACTION_LEN_MAX` limits.
     pub fn encoded_len(&self) -> usize {
+        // Each of the three lists begins with its count.
         3 * size_of::<u16>() + self.checks.bytes.len() + self.writes.bytes.len()
     }
 
-    /// The operation. It is invalid with more than `KEYS_MAX` checks or writes, or if a key is
-    /// written twice.
+    /// Returns the transaction as an operation. It is invalid with more than `KEYS_MAX` checks or
+    /// writes, or if a key is written twice.
     pub fn build(&self) -> OwnedOp {
         if usize::from(self.checks.count.max(self.writes.count)) > KEYS_MAX {
             return OwnedOp::invalid(RejectedReason::TooLarge);

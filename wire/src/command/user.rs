@@ -19,7 +19,7 @@ pub struct AccessToken(pub String);
 pub struct TokenHash(pub [u8; 32]);
 
 impl AccessToken {
-    /// What the cluster keeps.
+    /// Returns the token's SHA-256, which the cluster stores instead of the token.
     pub fn hash(&self) -> TokenHash {
         TokenHash(Sha256::digest(&self.0).into())
     }
@@ -58,6 +58,7 @@ impl Field<'_> for TokenHash {
     }
 }
 
+/// The encoding of a user's token hashes, with a count of one byte.
 struct Tokens;
 
 impl Field<'_, Vec<TokenHash>> for Tokens {
@@ -75,86 +76,87 @@ impl Field<'_, Vec<TokenHash>> for Tokens {
 }
 
 encoded! {
-    /// Changes the users.
+    /// An operation that changes a user, its roles or its tokens.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum UserOp<'a> {
         /// Adds a user without a token and without roles.
         Add {
-            /// The name, which no user has.
+            /// The new user's name, which must be unique.
             name: &'a str as Name,
         } = 1,
         /// Removes a user.
         Remove {
-            /// Its name.
+            /// The user's name.
             name: &'a str as Name,
         } = 2,
         /// Gives a user a role.
         Grant {
-            /// Its name.
+            /// The user's name.
             name: &'a str as Name,
-            /// The role.
+            /// The role to grant.
             role: Role,
-            /// For the keys that begin like this. Empty: all keys.
+            /// The prefix of the keys to which the role applies. Empty: all keys.
             prefix: &'a [u8],
         } = 3,
         /// Takes a role from a user.
         Revoke {
-            /// Its name.
+            /// The user's name.
             name: &'a str as Name,
-            /// The role.
+            /// The role to revoke.
             role: Role,
-            /// As when it was granted.
+            /// The prefix for which the role was granted.
             prefix: &'a [u8],
         } = 4,
-        /// Gives a user a token, and ends all its others.
+        /// Gives a user a token, and revokes all its others.
         SetToken {
-            /// Its name.
+            /// The user's name.
             name: &'a str as Name,
             /// The hash of the token.
             token: TokenHash,
         } = 5,
         /// Gives a user one more token.
         AddToken {
-            /// Its name.
+            /// The user's name.
             name: &'a str as Name,
             /// The hash of the token.
             token: TokenHash,
         } = 6,
-        /// Ends all tokens of a user but the newest.
+        /// Revokes all tokens of a user but the newest.
         RevokeTokens {
-            /// Its name.
+            /// The user's name.
             name: &'a str as Name,
         } = 7,
     }
 
-    /// What a user may do with some keys. Each role includes the ones before it.
+    /// A user's level of access to some keys. Each role includes the ones before it.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
     pub enum Role {
-        /// Reads and watches them.
+        /// May read and watch the keys.
         Read = 1,
-        /// Writes them.
+        /// May also write the keys.
         Write = 2,
-        /// Gives and takes roles for them. For all keys: changes users, members and the level, too.
+        /// May also grant and revoke roles for the keys. An admin of all keys may change users,
+        /// members and the level, too.
         Admin = 3,
     }
 
-    /// A role for some keys.
+    /// A role that a user has for the keys with a prefix.
     #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
     pub struct Grant {
-        /// The role.
+        /// The access that is granted.
         pub role: Role,
-        /// For the keys that begin like this. Empty: all keys.
+        /// The prefix of the keys to which the role applies. Empty: all keys.
         pub prefix: Vec<u8>,
     }
 
-    /// A user, in lists and snapshots.
+    /// A user with its tokens and roles, as lists and snapshots contain it.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct User {
-        /// Its name, as in its certificate.
+        /// The user's name, as in its certificate.
         pub name: String as Name,
-        /// The hashes of its tokens, the newest last.
+        /// The hashes of the user's tokens, the newest last.
         pub tokens: Vec<TokenHash> as Tokens,
-        /// Its roles, in order.
+        /// The user's roles, sorted by role and then by prefix.
         pub grants: Vec<Grant> as Many,
     }
 
@@ -167,7 +169,7 @@ encoded! {
         Exists = 2,
         /// The user does not have this role.
         NotGranted = 3,
-        /// It is the last admin of all keys: nobody could change the users any more.
+        /// The user is the last admin of all keys, without whom nobody could change the users.
         LastAdmin = 4,
         /// All users together would need more than `USERS_LEN_MAX` bytes, or the admin of a prefix
         /// has used its share of them.
@@ -179,37 +181,37 @@ encoded! {
     /// How a client has identified itself. A token takes precedence over a certificate.
     #[derive(Clone, PartialEq, Eq, Default, Debug)]
     pub struct Credentials {
-        /// The user that its certificate names.
+        /// The user that the client's certificate names.
         pub certificate: Option<String> as Option<Name>,
-        /// The hash of its token.
+        /// The hash of the client's token.
         pub token: Option<TokenHash>,
-        /// Where it has connected from, `IP:PORT`.
+        /// Where the client has connected from, `IP:PORT`.
         pub from: String as Name,
     }
 
-    /// The client of a write in the log.
+    /// The client that has sent a write, as the log records it.
     #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
     pub struct Author<'a> {
-        /// Its user. Empty: there are no users.
+        /// The client's user. Empty: there are no users.
         pub user: &'a str as Name,
-        /// Its IP address, if the write may create a lease or a claim.
+        /// The client's IP address, if the write may create a lease or a claim.
         pub host: &'a str as Name,
     }
 
-    /// Who has made a lease or a claim.
+    /// The client that has created a lease or a claim.
     #[derive(Clone, PartialEq, Eq, Default, Debug)]
     pub struct Holder {
-        /// The user that owns it. Empty: there were no users.
+        /// The user that owns the lease or claim. Empty: there were no users.
         pub user: String as Name,
         /// The IP address of the client.
         pub host: String as Name,
-        /// When it was made, in milliseconds of cluster time.
+        /// When the lease or claim was made, in milliseconds of cluster time.
         pub since_ms: u64,
     }
 }
 
 impl<'a> UserOp<'a> {
-    /// The name of the user.
+    /// Returns the name of the user.
     pub fn name(&self) -> &'a str {
         match self {
             UserOp::Add { name } | UserOp::Remove { name } | UserOp::SetToken { name, .. } => name,
@@ -220,7 +222,8 @@ impl<'a> UserOp<'a> {
         }
     }
 
-    /// Only an admin of the keys that begin like this may do it.
+    /// Returns the prefix for which the caller must be an admin. It is empty, meaning all keys,
+    /// except for grants and revocations.
     pub fn prefix(&self) -> &'a [u8] {
         match self {
             UserOp::Grant { prefix, .. } | UserOp::Revoke { prefix, .. } => prefix,
@@ -239,13 +242,13 @@ impl<'a> UserOp<'a> {
         if matches!(self, UserOp::Add { name: "" }) {
             return Err(RejectedReason::KeyEmpty);
         }
-        // Only a client meets a longer name: it cannot be encoded.
+        // Only clients can see a longer name, because it cannot be encoded.
         if self.name().len() > NAME_LEN_MAX { Err(RejectedReason::TooLarge) } else { Ok(()) }
     }
 }
 
 impl Role {
-    /// As people write it.
+    /// Returns the role's name in commands and output.
     pub fn name(self) -> &'static str {
         match self {
             Role::Read => "read",
@@ -256,17 +259,18 @@ impl Role {
 }
 
 impl User {
-    /// Whether a role allows this for the key, or for all keys that begin like this.
+    /// Whether the user has `role` or a higher one for `key`, and so for all keys with that prefix.
     pub fn may(&self, role: Role, key: &[u8]) -> bool {
         self.granted(role, key).next().is_some()
     }
 
-    /// Whether it has this role, or a higher one, for any keys.
+    /// Whether the user has this role, or a higher one, for any keys.
     pub fn has_role(&self, role: Role) -> bool {
+        // The grants are sorted by role, so the last has the highest.
         self.grants.last().is_some_and(|grant| role <= grant.role)
     }
 
-    /// The prefixes of `key` for which it has this role or a higher one.
+    /// Returns the prefixes of `key` for which the user has this role or a higher one.
     pub fn granted<'a>(&'a self, role: Role, key: &[u8]) -> impl Iterator<Item = &'a [u8]> {
         [Role::Admin, Role::Write, Role::Read]
             .into_iter()
@@ -285,7 +289,7 @@ impl User {
             })
     }
 
-    /// Whether a role allows this for all keys of a range.
+    /// Whether a single grant gives the user `role` or a higher one for all keys of a range.
     pub fn may_in_range(&self, role: Role, from: &[u8], to: Option<&[u8]>) -> bool {
         let is_within =
             |prefix: &[u8]| prefix_end(prefix).is_none_or(|end| to.is_some_and(|to| *to <= *end));

@@ -9,13 +9,13 @@ use crate::limits::VALUE_LEN_MAX;
 use crate::{LEVEL_MIN, LeaseId, NewLease, RejectedReason};
 
 encoded! {
-    /// What to do to a key.
+    /// A change to make to one key.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum Write<'a> {
         /// Sets the value and the lease.
         Put {
-            /// The key is deleted when this lease ends. In a transaction, all keys with a lease of
+            /// The lease whose expiry deletes the key. In a transaction, all keys with a lease of
             /// their own share one, which has the position of the transaction as its id.
             lease: Option<NewLease>,
             /// The new value.
@@ -35,9 +35,10 @@ encoded! {
         } = 4,
         /// A put that can keep the value or the lease. The key must exist.
         Update {
-            /// The new value. `None`: as it is.
+            /// The new value, or `None` to keep the present one.
             value: Option<&'a [u8]>,
-            /// The new lease, or that it has none. `None`: as it is.
+            /// The new lease. `Some(None)` detaches the key from its lease, and `None` keeps the
+            /// present one.
             lease: Option<Option<LeaseId>>,
         } = 5,
         /// Writes the present value again, so that the key gets a new version. It exists to test a
@@ -45,48 +46,49 @@ encoded! {
         Touch = 250 when "next-level",
     }
 
-    /// What a write or a transaction expects of a key.
+    /// A condition that a key must meet for a write or a transaction to take effect.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum Condition<'a> {
-        /// It does not exist.
+        /// The key does not exist.
         Absent = 0,
-        /// It has this value.
+        /// The key has this value.
         Value(&'a [u8]) = 1,
-        /// It has this version.
+        /// The key has this version.
         Version(u64) = 2,
-        /// It exists.
+        /// The key exists.
         Present = 3,
-        /// It exists, and was last written at this log index or before.
+        /// The key exists, and was last written at this log index or before.
         UnchangedSince(Index) = 4,
         /// The key is the name of a lock, which the claim with this token holds.
         Locked(Index) = 5,
-        /// It does not exist, and the history has no delete of it after this log index.
+        /// The key does not exist, and the history has no delete of it after this log index.
         AbsentSince(Index) = 6,
     }
 }
 
-/// What roles, limits and logs need to know of a [`Write`].
+/// The properties of a [`Write`] that access checks, limits and logs need.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Traits<'a> {
-    /// Its name in logs, which is also that of its command and its method.
+    /// The write's name in logs, which is also that of its command and its method.
     pub name: &'static str,
-    /// The level from which a cluster may use it.
+    /// The level from which a cluster may use the write.
     pub level: u16,
-    /// Whether its effect depends on the old value or lease. Only then is the key looked up first.
+    /// Whether the write's effect depends on the old value or lease. Only then is the key looked up
+    /// first.
     pub reads_old: bool,
-    /// Whether it always removes its key. Such a write is accepted when memory is full.
+    /// Whether the write always removes its key. Such a write is accepted when memory is full.
     pub deletes: bool,
-    /// The lease that it gives to its key.
+    /// The lease that the write gives to its key.
     pub lease: Option<NewLease>,
-    /// Its argument of bytes.
+    /// The value that the write stores or appends.
     pub value: Option<&'a [u8]>,
-    /// Its numeric argument, with a name for logs.
+    /// The write's numeric argument, with a name for logs.
     pub number: Option<(&'static str, i64)>,
 }
 
 impl<'a> Write<'a> {
-    /// A put without a lease.
+    /// Returns a put without a lease.
     pub const fn put(value: &'a [u8]) -> Write<'a> {
         Write::Put { lease: None, value }
     }
@@ -117,7 +119,8 @@ impl<'a> Write<'a> {
         }
     }
 
-    /// Its name in logs. A put without a lease is called `cas` if it has a condition.
+    /// Returns the write's name in logs. A put without a lease is called `cas` if it has a
+    /// condition.
     pub fn name(&self, only_if: Option<Condition<'_>>) -> &'static str {
         match (self, only_if) {
             (Write::Put { lease: None, .. }, Some(_)) => "cas",
@@ -125,12 +128,12 @@ impl<'a> Write<'a> {
         }
     }
 
-    /// Every variant, with empty arguments, for code that must cover them all.
+    /// Returns every variant, with empty arguments, for code that must cover them all.
     pub fn kinds() -> Vec<Write<'a>> {
         one_of_each()
     }
 
-    /// Checks the limits of its key, lease and values.
+    /// Checks the limthe write's of its key, lease and values.
     #[inline]
     pub(crate) fn validate(&self, key: &[u8]) -> Result<(), RejectedReason> {
         self.traits().lease.map_or(Ok(()), |lease| lease.validate())?;
@@ -140,12 +143,13 @@ impl<'a> Write<'a> {
 }
 
 impl<'a> Condition<'a> {
-    /// Every variant, with empty arguments, for code that must cover them all.
+    /// Returns every variant, with empty arguments, for code that must cover them all.
     pub fn kinds() -> Vec<Condition<'a>> {
         one_of_each()
     }
 }
 
+/// Rejects `fields` if any byte string in it is longer than `VALUE_LEN_MAX`.
 pub(crate) fn validate_values<'a, T: Field<'a>>(fields: &T) -> Result<(), RejectedReason> {
     if T::longest_bytes(fields) > VALUE_LEN_MAX {
         Err(RejectedReason::ValueTooLong)

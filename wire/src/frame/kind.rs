@@ -10,9 +10,9 @@ pub enum Kind {
     PeerWelcome = 3,
     /// Refuses a `Hello`.
     Refused = 4,
-    /// From a client.
+    /// A request from a client.
     Request = 5,
-    /// To a client.
+    /// A node's reply to a client.
     Reply = 6,
     /// A message of Raft.
     Raft = 7,
@@ -34,7 +34,7 @@ pub enum Kind {
     Moved = 15,
     /// A client's request, which a follower passes to the leader.
     Forward = 16,
-    /// The reply to it.
+    /// The leader's reply to a `Forward`.
     ForwardReply = 17,
 }
 

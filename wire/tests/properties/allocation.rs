@@ -1,4 +1,5 @@
-//! Memory follows the bytes that are there, not the lengths and counts they claim.
+//! Tests that decoders allocate in proportion to their input, whatever lengths and counts it
+//! claims.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -15,7 +16,7 @@ thread_local! {
     static ALLOCATED: Cell<usize> = const { Cell::new(0) };
 }
 
-/// The system's, counting what this thread asks for.
+/// A wrapper of the system allocator that counts the bytes that each thread requests.
 struct Counting;
 
 #[global_allocator]
@@ -47,9 +48,11 @@ fn allocated_by<T>(work: impl FnOnce() -> T) -> usize {
     ALLOCATED.get() - before
 }
 
-/// The factor is what a value takes more in memory than on the wire: an entry's header of 24 is
-/// known by 32, a member of 16 by some 100, and lists double as they grow. The constant covers the
-/// box of a status and small lists.
+/// Asserts that no decoder allocates more than a constant plus a multiple of the length of `bytes`.
+///
+/// The factor allows for values being larger in memory than on the wire: an entry's header takes 32
+/// bytes instead of 24, a member about 100 instead of 16, and lists double as they grow. The
+/// constant covers the box of a status and small lists.
 fn assert_in_proportion(bytes: &[u8]) {
     let allowed = 4096 + 16 * bytes.len();
     for kind in Kind::ALL {

@@ -16,7 +16,8 @@ proptest! {
         checks::decoders(&body);
     }
 
-    /// Nearly right is where mistakes hide: one byte changed, some cut off or added.
+    /// Changes one byte of a valid message, then truncates and extends it. Nearly valid input gets
+    /// deeper into the decoders than random bytes do.
     #[test]
     fn no_decoder_panics_on_a_damaged_message(
         frame in strategies::frame(), at in any::<Position>(), byte in any::<u8>(),

@@ -1,4 +1,4 @@
-//! What holds for any value and for any bytes.
+//! Property tests of the encoders and decoders, with random values and random bytes.
 
 mod allocation; // no bytes make a decoder take memory out of proportion
 mod any_bytes; // no bytes make it panic, or accept what no encoder wrote

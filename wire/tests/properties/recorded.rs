@@ -1,4 +1,5 @@
-//! Frames that earlier versions have written: see `tests/compat/README.md`.
+//! Tests that frames recorded by earlier versions can still be decoded. See
+//! `tests/compat/README.md`.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -11,17 +12,17 @@ use wire::{Command, FRAME_HEADER_LEN, Frame, FrameBuffer, Kind, Op, PeerFrame, R
 
 use crate::{checks, strategies};
 
-/// Longer frames are not recorded.
+/// The length of the longest frame that is recorded, in bytes.
 const RECORDED_LEN_MAX: usize = 600;
 
-/// The first frame in these bytes.
+/// Passes the first frame in `bytes` to `read`.
 fn with_frame<T>(bytes: &[u8], read: impl FnOnce(Frame<'_>) -> T) -> T {
     let mut buffer = FrameBuffer::new(FRAME_BODY_LEN_MAX);
     buffer.push(bytes);
     read(buffer.next().expect("a good checksum").expect("a whole frame"))
 }
 
-/// `Request Write Key Put`: the kind of a frame, and the variants in it.
+/// Names a frame by its kind and the variants in it, as in `Request Write Key Put`.
 fn name(frame: Frame<'_>) -> String {
     let variant = |value: &dyn Debug| {
         format!("{value:?}")
@@ -66,7 +67,7 @@ fn name(frame: Frame<'_>) -> String {
     format!("{:?} {inner}", frame.kind).trim_end().to_owned()
 }
 
-/// One frame for each name, always the same.
+/// Writes one example frame for each [`name`] to `file`. The examples are deterministic.
 fn record(file: &Path) {
     assert!(!file.exists(), "this version is already recorded: see tests/compat/README.md");
     let mut runner = TestRunner::deterministic();

@@ -1,4 +1,4 @@
-//! What is written is read back, for every message.
+//! Tests that decoding an encoded message returns the original, for every type of message.
 
 use proptest::prelude::*;
 use wire::limits::FRAME_BODY_LEN_MAX;
