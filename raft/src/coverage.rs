@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 pub struct CoverageMarks(Vec<&'static str>);
 
 impl CoverageMarks {
-    /// This path was taken.
+    /// Records that the code path with this name was taken.
     pub fn mark(&mut self, path: &'static str) {
         if !self.0.contains(&path) {
             self.0.push(path);

@@ -20,14 +20,14 @@ use crate::raft::Raft;
 use crate::role::{ElectionReason, Follower, Leader, Role, RoleName, Timer, VoteTally};
 use crate::types::{EntryId, HardState, Index, NodeId, Term};
 
-/// Ticks before a follower asks for pre-votes when its leader's process has ended: few, and random,
-/// so that one node asks first.
+/// The range of ticks after which a follower asks for pre-votes when its leader's process has
+/// ended. It is short, and random so that one node asks first.
 const QUICK_FIRST_TICKS: core::ops::RangeInclusive<u32> = 1..=3;
-/// Ticks between such attempts. Others may learn of the loss a little later, or two nodes may have
-/// asked at once.
+/// The range of ticks between the quick election attempts that follow the loss of a leader. Others
+/// may learn of the loss a little later, or two nodes may have asked at once.
 const QUICK_RETRY_TICKS: core::ops::RangeInclusive<u32> = 2..=5;
-/// Attempts before the normal timeouts apply again: the leader may be alive after all, or there may
-/// be no majority.
+/// The number of quick election retries before the normal timeouts apply again: the leader may be
+/// alive after all, or there may be no majority.
 const QUICK_ATTEMPTS_MAX: u32 = 5;
 
 impl Raft {
@@ -66,9 +66,9 @@ impl Raft {
         self.count_votes();
     }
 
-    /// The process of `leader` has ended: it closed its connection, and a new one was refused or
-    /// reached another incarnation. Asks for pre-votes after a few random ticks, unless a heartbeat
-    /// comes first. Ignored unless this node follows that leader.
+    /// Reports that the process of `leader` has ended: it closed its connection, and a new one was
+    /// refused or reached another incarnation. Asks for pre-votes after a few random ticks, unless
+    /// a heartbeat comes first. Ignored unless this node follows that leader.
     pub fn leader_lost(&mut self, leader: NodeId) {
         let timeout_ticks = self.rng.u32(QUICK_FIRST_TICKS);
         let timer = match self.stands_late() {
@@ -86,28 +86,30 @@ impl Raft {
         }
     }
 
-    /// Whether elections, pre-votes included, need every vote instead of a majority.
+    /// Sets whether elections, pre-votes included, need every vote instead of a majority.
     pub fn require_every_vote(&mut self, every: bool) {
         self.every_vote = every;
     }
 
-    /// As set by [`Raft::require_every_vote`].
+    /// Whether elections need every vote instead of a majority.
     pub fn requires_every_vote(&self) -> bool {
         self.every_vote
     }
 
-    /// Whether the disk of this node is full. Then it stands for election after the others, from
-    /// the next timeout on, and tells its leader: a majority with full disks cannot commit
-    /// anything.
+    /// Sets whether the disk of this node is full. A node with a full disk stands for election
+    /// after the others, from the next timeout on, and tells its leader: a majority with full disks
+    /// cannot commit anything.
     pub fn set_disk_full(&mut self, disk_full: bool) {
         self.disk_full = disk_full;
     }
 
-    /// Whether this node stands for election only after the others. It votes as promptly as ever.
+    /// Sets whether this node stands for election only after the others. It votes as promptly as
+    /// ever.
     pub fn set_avoids_leading(&mut self, avoids_leading: bool) {
         self.avoids_leading = avoids_leading;
     }
 
+    /// Whether this node lets the others stand for election first.
     fn stands_late(&self) -> bool {
         self.disk_full || self.avoids_leading
     }
@@ -142,8 +144,9 @@ impl Raft {
             && self.may_stand()
     }
 
-    /// Stands in the term that has deposed this leader, instead of waiting out a long timeout. That
-    /// needs no pre-vote: the term exists already, so its leader, if it has one, stays.
+    /// Stands for election in the term that has deposed this leader, instead of waiting out a long
+    /// timeout. That needs no pre-vote: the term exists already, so its leader, if it has one,
+    /// stays.
     pub(crate) fn contest(&mut self) {
         let timer = self.normal_timer();
         self.become_candidate(timer, ElectionReason::Silence);
@@ -209,7 +212,7 @@ impl Raft {
         }
     }
 
-    /// A candidate's own vote counts once it is on disk, like any other.
+    /// Counts a candidate's own vote, provided that it is on disk.
     pub(crate) fn count_own_vote(&mut self) {
         let is_saved = self.saves.saved_hard_state() == self.hard_state;
         if let Role::Candidate(tally) = &mut self.role
@@ -220,7 +223,7 @@ impl Raft {
         }
     }
 
-    /// Time passes for a node that does not lead.
+    /// Advances the election timer of a node that does not lead, and campaigns if it has run out.
     pub(crate) fn tick_timer(&mut self, ticks: u32) {
         let Some(timer) = self.role.timer_mut() else { return };
         timer.ticks = timer.ticks.saturating_add(ticks);
@@ -242,13 +245,12 @@ impl Raft {
         }
     }
 
-    /// The ticks that the election timer has counted, and those at which it runs out. A leader has
-    /// no such timer.
+    /// Returns the elapsed ticks of the election timer and its timeout, or `None` on a leader.
     pub fn election_timer(&self) -> Option<(u64, u64)> {
         self.role.timer().map(|timer| (timer.ticks.into(), self.stretched(timer)))
     }
 
-    /// The ticks after which a timer runs out, given the measured timeout.
+    /// Returns a timer's timeout in ticks, scaled up by the measured slowness of the cluster.
     fn stretched(&self, timer: &Timer) -> u64 {
         let ticks = u64::from(timer.timeout_ticks);
         let measured_ticks = match self.leader() {
@@ -307,15 +309,15 @@ impl Raft {
         self.become_role(Role::Follower(Follower::new(leader, timer)));
     }
 
-    /// After a transfer others vote although they hear the leader, because it has asked for the
-    /// election.
+    /// Enters the next term as a candidate, and requests votes. In a transfer the others vote
+    /// although they hear the leader, because it has asked for the election.
     pub(crate) fn become_candidate(&mut self, timer: Timer, reason: ElectionReason) {
         self.enter_term(self.hard_state.term.next(), Some(self.config.id));
         self.become_role(Role::Candidate(VoteTally { answers: BTreeMap::new(), timer, reason }));
         self.request_votes();
     }
 
-    /// A candidate asks the voters that have not answered.
+    /// Sends a candidate's vote request to the voters that have not answered.
     fn request_votes(&mut self) {
         let Role::Candidate(tally) = &self.role else { return };
         let mut silent = self.other_voters();
@@ -379,7 +381,7 @@ impl Raft {
         }
     }
 
-    /// The only place where the role changes. Pending reads fail.
+    /// Changes the role, and fails the pending reads. No other function changes the role.
     fn become_role(&mut self, role: Role) {
         match core::mem::replace(&mut self.role, role) {
             Role::Follower(follower) => self.read_results.failed.extend(follower.reads.ids()),
@@ -393,6 +395,7 @@ impl Raft {
         }
     }
 
+    /// Makes a pre-candidate a candidate, or a candidate the leader, if it has enough votes.
     fn count_votes(&mut self) {
         let (Role::PreCandidate(tally) | Role::Candidate(tally)) = &self.role else { return };
         let grants = |voter| tally.answers.get(&voter) == Some(&true);
@@ -456,7 +459,8 @@ impl Raft {
         self.timer_after(1 + u32::from(self.stands_late()))
     }
 
-    /// Lets the timers of all others run out first.
+    /// Restarts the election timer with a longer timeout, so that those of all others run out
+    /// first.
     pub(crate) fn stand_after_others(&mut self) {
         let last = self.timer_after(2);
         if let Some(timer) = self.role.timer_mut() {
@@ -464,7 +468,8 @@ impl Raft {
         }
     }
 
-    /// A random timeout of at least `timeouts` election timeouts, and less than one more.
+    /// Returns a timer with a random timeout of at least `timeouts` election timeouts, and less
+    /// than one more.
     fn timer_after(&mut self, timeouts: u32) -> Timer {
         let election_ticks = self.config.election_ticks;
         let timeout_ticks = match self.membership.is_sole_voter(self.config.id) {

@@ -28,26 +28,26 @@ pub enum EntryKind {
     Membership,
 }
 
-/// What raft knows of an entry. Its payload is handled by the embedding.
+/// The metadata of a log entry. Raft knows nothing else: the caller keeps the payload.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct EntryMeta {
-    /// Its position in the log.
+    /// The entry's position in the log.
     pub index: Index,
-    /// The term of the leader that created it.
+    /// The term of the leader that created the entry.
     pub term: Term,
     /// Length of the payload without the header.
     pub payload_len: u32,
-    /// Its kind.
+    /// The entry's kind.
     pub kind: EntryKind,
 }
 
 impl EntryMeta {
-    /// Its index and term.
+    /// Returns the entry's index and term.
     pub fn id(&self) -> EntryId {
         EntryId { index: self.index, term: self.term }
     }
 
-    /// Length on disk and in messages, with the header.
+    /// Returns the entry's length on disk and in messages, with the header.
     pub fn encoded_len(&self) -> usize {
         ENTRY_HEADER_LEN + self.payload_len as usize
     }
@@ -56,7 +56,7 @@ impl EntryMeta {
 /// The header of an encoded entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EntryHeader {
-    /// The term of the leader that created it.
+    /// The term of the leader that created the entry.
     pub term: Term,
     /// Cluster time in milliseconds. It never decreases from one entry to the next.
     pub time_ms: u64,
@@ -64,7 +64,7 @@ pub struct EntryHeader {
     pub wall_ms: u64,
     /// Length of the payload after the header, below 16 MiB.
     pub payload_len: u32,
-    /// Its kind.
+    /// The entry's kind.
     pub kind: EntryKind,
 }
 
@@ -79,6 +79,9 @@ pub enum EntryHeaderError {
 
 impl EntryHeader {
     /// Encodes the header. Times stop at 2^48 milliseconds, which are some 8,900 years.
+    ///
+    /// # Panics
+    /// If `payload_len` is 16 MiB or more.
     pub fn encode(&self) -> [u8; ENTRY_HEADER_LEN] {
         let mut bytes = [0; ENTRY_HEADER_LEN];
         bytes[0..8].copy_from_slice(&self.term.0.to_le_bytes());
@@ -96,6 +99,9 @@ impl EntryHeader {
     }
 
     /// Decodes the header at the start of `bytes`, and ignores the rest.
+    ///
+    /// # Errors
+    /// If `bytes` is shorter than a header, or the kind of the entry is unknown.
     pub fn decode(bytes: &[u8]) -> Result<EntryHeader, EntryHeaderError> {
         let (header, _) =
             bytes.split_first_chunk::<ENTRY_HEADER_LEN>().ok_or(EntryHeaderError::Short)?;
@@ -115,7 +121,7 @@ impl EntryHeader {
         })
     }
 
-    /// The metadata of the entry with this header at `index`.
+    /// Returns the metadata of the entry with this header at `index`.
     pub fn meta(&self, index: Index) -> EntryMeta {
         EntryMeta { index, term: self.term, payload_len: self.payload_len, kind: self.kind }
     }

@@ -8,32 +8,34 @@ use crate::raft::Raft;
 use crate::types::{EntryId, Index, TERM_AND_INDEX_LIMIT, Term};
 
 impl EntryId {
-    /// Orders logs by their last entries: the greater one is more up to date (Raft 5.4.1).
+    /// Returns a sort key that orders logs by their last entries: the greater one is more up to
+    /// date (Raft 5.4.1).
     pub fn rank(self) -> (Term, Index) {
         (self.term, self.index)
     }
 
-    /// The floor of a log whose end is unknown. Only an entry of a later term reaches it, so the
-    /// node must enter the next term.
+    /// Returns the floor of a log whose end is unknown. Only an entry of a later term reaches it,
+    /// so the node must enter the next term.
     pub fn end_of(term: Term) -> EntryId {
         EntryId { index: Index(TERM_AND_INDEX_LIMIT - 1), term }
     }
 }
 
 impl Raft {
-    /// The log has lost entries up to `floor`. Call it before any input, at every start until
-    /// [`Raft::floor`] has returned `None`.
+    /// Reports that the log has lost entries up to `floor`. Call it before any input, at every
+    /// start until [`Raft::floor`] has returned `None`.
     pub fn set_floor(&mut self, floor: Option<EntryId>) {
         self.floor = floor;
         self.check_floor();
     }
 
-    /// The floor, until the log on disk has reached it.
+    /// Returns how far the log reached before it lost entries, or `None` once the log on disk has
+    /// caught up with that.
     pub fn floor(&self) -> Option<EntryId> {
         self.floor
     }
 
-    /// More of the log is on disk.
+    /// Clears the floor if the log on disk has reached it.
     pub(crate) fn check_floor(&mut self) {
         let index = self.log.stable_index();
         self.floor.take_if(|floor| {

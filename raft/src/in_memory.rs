@@ -1,7 +1,7 @@
 //! Which entries a leader can send without reading its disk.
 //!
-//! Raft sends only those. If a follower needs others, raft says so, and the embedding reads them
-//! when it has the time. So a follower that is far behind cannot keep the leader at its disk.
+//! Raft sends only those. If a follower needs others, raft says so, and the caller reads them when
+//! it has the time. So a follower that is far behind cannot keep the leader at its disk.
 
 use core::ops::Range;
 
@@ -10,12 +10,12 @@ use crate::raft::Raft;
 use crate::replication::window_max;
 use crate::types::{Index, NodeId};
 
-/// The entries whose payloads the embedding has in memory. By default it has all.
+/// The entries whose payloads the caller has in memory. By default it has all.
 #[derive(Clone, Default, Debug)]
 pub struct InMemory {
-    /// It has this entry and all later ones.
+    /// The index from which all entries are in memory.
     pub newest_from: Index,
-    /// Older entries that it has read again.
+    /// A range of older entries that the caller has read back from disk.
     pub loaded: Range<Index>,
 }
 
@@ -27,13 +27,13 @@ impl InMemory {
 }
 
 impl Raft {
-    /// Limits the entries in the appends of [`Raft::take_ready`] to these.
+    /// Sets which entries are in memory. The appends of [`Raft::take_ready`] contain no others.
     pub fn set_in_memory(&mut self, in_memory: InMemory) {
         self.in_memory = in_memory;
     }
 
-    /// The followers that could take entries now if those were in memory, each with the first one
-    /// that it lacks. A follower is listed only once it has answered a probe.
+    /// Returns the followers that could take entries now if those were in memory, each with the
+    /// first one that it lacks. A follower is listed only once it has answered a probe.
     pub fn awaited_entries(&self) -> impl Iterator<Item = (NodeId, Index)> {
         self.progress().filter_map(|(peer, progress)| {
             let max = window_max(&self.config, self.timeouts.slowness(peer));

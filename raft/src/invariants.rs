@@ -6,7 +6,7 @@ use crate::raft::Raft;
 use crate::role::{Role, RoleName};
 use crate::types::{EntryId, HardState, Index, Term};
 
-/// The state that limits later states.
+/// A record of a node's state, with which [`Raft::check`] compares a later state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Facts {
     hard_state: HardState,
@@ -22,7 +22,7 @@ pub struct Facts {
 }
 
 impl Raft {
-    /// The current facts, for the next [`Raft::check`].
+    /// Records the current state for the next [`Raft::check`].
     pub fn facts(&self) -> Facts {
         let commit_term =
             self.log.term_at(self.commit_index).expect("what is committed is in the log");
@@ -41,6 +41,9 @@ impl Raft {
 
     /// Asserts all invariants. `before` must be of the same process: after a restart begin with new
     /// facts.
+    ///
+    /// # Panics
+    /// If an invariant is violated.
     pub fn check(&self, before: &Facts) {
         self.check_alone();
         self.check_against(before);

@@ -1,13 +1,14 @@
-//! Limits, with their reasons. Those that depend on payloads are set by the embedding: see
-//! `Config`.
+//! Limits, with their reasons. Those that depend on payloads are set by the caller: see `Config`.
 
-/// Pending reads in one node. Each needs some 16 bytes, and may stand for many reads of clients.
+/// The maximum number of pending reads in one node. Each needs some 16 bytes, and may stand for
+/// many reads of clients.
 pub const READS_MAX: usize = 65_536;
 
-/// A follower that has received no new entries for this many election timeouts, although it lacks
-/// some, counts as unreachable for entries.
+/// The number of election timeouts without progress after which a lagging follower counts as
+/// stalled.
 pub(crate) const STALLED_ELECTION_TIMEOUTS: u64 = 10;
 
-/// A gap of a leader counts as this part of an election timeout at most. So one long gap does not
-/// depose it, but it steps down soon if it is cut off and has one gap after the other.
+/// Limits how much of a leader's own pause counts as silence of its followers: at most the election
+/// timeout divided by this. So one long pause does not depose it, but it steps down soon if it is
+/// cut off and pauses again and again.
 pub(crate) const GAPS_PER_TIMEOUT: u32 = 4;

@@ -35,7 +35,7 @@ pub struct LogPositions {
 }
 
 impl LogPositions {
-    /// A log read from disk, so all of it is stable.
+    /// Creates the log from entries that were read from disk, and so are all stable.
     pub(crate) fn recovered(base: EntryId, entries: Vec<EntryMeta>) -> LogPositions {
         let payloads = VecDeque::with_capacity(entries.len());
         let mut log = LogPositions {
@@ -50,56 +50,57 @@ impl LogPositions {
         LogPositions { stable: log.last_index(), saving: log.last_index(), unsaved_bytes: 0, ..log }
     }
 
-    /// The entry before the first one.
+    /// Returns the entry before the first one: the last that was compacted, or (0, t0).
     pub fn base(&self) -> EntryId {
         self.base
     }
 
-    /// The first index, if the log is not empty.
+    /// Returns the index of the first entry, which is one past the last if the log is empty.
     pub fn first_index(&self) -> Index {
         self.base.index.next()
     }
 
-    /// The index of the last entry.
+    /// Returns the index of the last entry.
     pub fn last_index(&self) -> Index {
         Index(self.base.index.0 + self.payloads.len() as u64)
     }
 
-    /// The last entry, or the base of an empty log.
+    /// Returns the last entry, or the base of an empty log.
     pub fn last(&self) -> EntryId {
         EntryId { index: self.last_index(), term: self.terms.last() }
     }
 
-    /// The last index on disk. This node may acknowledge and apply entries up to it.
+    /// Returns the last index on disk. This node may acknowledge and apply entries up to it.
     pub fn stable_index(&self) -> Index {
         self.stable
     }
 
-    /// The first index that was not handed to a save, or one past the last. The embedding keeps the
-    /// payloads from there on.
+    /// Returns the first index that was not handed to a save, or one past the last. The caller
+    /// keeps the payloads from there on.
     pub fn first_unsaved(&self) -> Index {
         self.saving.next()
     }
 
-    /// `None` before the base and after the last entry.
+    /// Returns the term of the entry at `index`, or `None` before the base and after the last
+    /// entry.
     pub fn term_at(&self, index: Index) -> Option<Term> {
         (self.base.index..=self.last_index()).contains(&index).then(|| self.terms.at(index))
     }
 
-    /// The entry at `index`.
+    /// Returns the metadata of the entry at `index`, if the log has it.
     pub fn meta(&self, index: Index) -> Option<EntryMeta> {
         let &(payload_len, kind) = self.payloads.get(self.offset(index)?)?;
         Some(EntryMeta { index, term: self.terms.at(index), payload_len, kind })
     }
 
-    /// Entries from `first` on, or all if `first` was compacted.
+    /// Returns the entries from `first` on, or all if `first` was compacted.
     pub fn from(&self, first: Index) -> impl Iterator<Item = EntryMeta> {
         (first.max(self.first_index()).0..=self.last_index().0)
             .map(|index| self.meta(Index(index)).expect("it is in the log"))
     }
 
-    /// The last entry at or before `index` with a term of at most `term`, or the base. `None` if it
-    /// would be below the base. Terms never decrease along the log.
+    /// Returns the last entry at or before `index` with a term of at most `term`, or the base.
+    /// `None` if it would be below the base. Terms never decrease along the log.
     pub(crate) fn last_at_or_before(&self, index: Index, term: Term) -> Option<EntryId> {
         if index < self.base.index || term < self.base.term {
             return None;
@@ -108,7 +109,7 @@ impl LogPositions {
         Some(EntryId { index, term: self.terms.at(index) })
     }
 
-    /// Whether the log has this very entry, or it is the base.
+    /// Whether the log or its base has an entry with this index and term.
     pub fn holds(&self, entry: EntryId) -> bool {
         self.term_at(entry.index) == Some(entry.term)
     }
@@ -118,7 +119,7 @@ impl LogPositions {
         self.saving < self.last_index()
     }
 
-    /// Encoded length of the entries that were not handed to a save.
+    /// Returns the encoded length of the entries that were not handed to a save.
     pub fn unsaved_bytes(&self) -> usize {
         self.unsaved_bytes
     }
@@ -162,7 +163,7 @@ impl LogPositions {
         self.base = EntryId { index: to, term };
     }
 
-    /// The entries for the next save.
+    /// Returns the unsaved entries, and marks them as handed to a save.
     pub(crate) fn start_save(&mut self) -> Vec<EntryMeta> {
         let entries = self.from(self.saving.next()).collect();
         self.saving = self.last_index();
@@ -170,13 +171,13 @@ impl LogPositions {
         entries
     }
 
-    /// The running save is on disk.
+    /// Marks the entries of the running save as stable.
     pub(crate) fn finish_save(&mut self) {
         self.stable = self.saving;
     }
 
-    /// For [`Raft::hash_without_clocks`](crate::Raft::hash_without_clocks): hashes the content, not
-    /// its layout in memory.
+    /// Hashes the log's content, but not its layout in memory, for
+    /// [`Raft::hash_without_clocks`](crate::Raft::hash_without_clocks).
     pub(crate) fn hash_held(&self, hasher: &mut impl Hasher) {
         let LogPositions { base, terms: _, payloads, stable, saving, unsaved_bytes: _ } = self;
         (base, payloads.len(), stable, saving).hash(hasher);

@@ -1,4 +1,4 @@
-//! The members of a cluster, and what a majority is. It only calculates.
+//! The members of a cluster, and the arithmetic of majorities.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -15,7 +15,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// A membership without learners.
+    /// Returns a membership without learners.
     pub fn of_voters(voters: impl IntoIterator<Item = NodeId>) -> Membership {
         Membership { voters: voters.into_iter().collect(), learners: BTreeSet::new() }
     }
@@ -30,12 +30,12 @@ impl Membership {
         self.voters.len() == 1 && self.voters.contains(&node)
     }
 
-    /// All members, voters first.
+    /// Returns all members, voters first.
     pub fn members(&self) -> impl Iterator<Item = NodeId> + Clone + '_ {
         self.voters.iter().chain(self.learners.iter()).copied()
     }
 
-    /// The size of a majority.
+    /// Returns the size of a majority.
     pub fn quorum(&self) -> usize {
         self.voters.len() / 2 + 1
     }
@@ -45,7 +45,8 @@ impl Membership {
         self.voters.iter().filter(|voter| holds(**voter)).count() >= self.quorum()
     }
 
-    /// The largest value that a majority of voters has reached. Without voters: the default.
+    /// Returns the largest value that a majority of voters has reached. Without voters: the
+    /// default.
     pub fn agreed<T: Ord + Copy + Default>(&self, reached: impl FnMut(NodeId) -> T) -> T {
         let mut values: Vec<T> = self.voters.iter().copied().map(reached).collect();
         values.sort_unstable();
@@ -54,15 +55,17 @@ impl Membership {
     }
 }
 
-/// Memberships that can return, because the entry that replaced them is not committed yet.
+/// Earlier memberships that would take effect again if the uncommitted entries that replaced them
+/// were truncated.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Replaced(Vec<ReplacedMembership>);
 
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct ReplacedMembership {
-    /// The entry that replaced it.
+    /// The index of the entry that replaced this membership.
     pub(crate) by: Index,
     pub(crate) membership: Membership,
+    /// The index of the entry that holds this membership.
     pub(crate) index: Index,
 }
 
@@ -75,23 +78,23 @@ impl Replaced {
         self.0.is_empty()
     }
 
-    /// Returns the last one, if its entry is truncated together with `from`. Call it until it
-    /// returns `None`.
+    /// Removes and returns the newest membership, if the entry that replaced it is at or after
+    /// `from`. Call it until it returns `None`.
     pub(crate) fn truncated(&mut self, from: Index) -> Option<ReplacedMembership> {
         self.0.pop_if(|replaced| from <= replaced.by)
     }
 
-    /// Removes the changes that are committed.
+    /// Forgets the memberships whose replacement is committed, given the commit `index`.
     pub(crate) fn committed(&mut self, index: Index) {
         self.0.retain(|replaced| index < replaced.by);
     }
 
-    /// Whether the node voted in any of them.
+    /// Whether `node` is a voter in any of the replaced memberships.
     pub(crate) fn had_voter(&self, node: NodeId) -> bool {
         self.0.iter().any(|replaced| replaced.membership.voters.contains(&node))
     }
 
-    /// A snapshot has replaced the log.
+    /// Forgets all replaced memberships, because a snapshot has replaced the log.
     pub(crate) fn clear(&mut self) {
         self.0.clear();
     }

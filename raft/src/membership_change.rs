@@ -21,7 +21,7 @@ use crate::types::{EntryId, Index, NodeId};
 /// Why a membership was refused. Nothing was appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MembershipError {
-    /// See [`ProposeError`].
+    /// The node accepts no proposals at present, because it is busy or does not lead.
     Proposal(ProposeError),
     /// The last change, or the first entry of this leader's term, is not committed yet. Try again
     /// soon.
@@ -30,6 +30,10 @@ pub enum MembershipError {
 
 impl Raft {
     /// Appends a membership with a payload of this length. It takes effect at once.
+    ///
+    /// # Errors
+    /// As for [`Raft::propose`], and `Unsettled` until the previous change and this leader's no-op
+    /// are committed.
     ///
     /// # Panics
     /// If more than one voter is added or removed, or none would be left.
@@ -62,8 +66,12 @@ impl Raft {
         Ok(meta.id())
     }
 
-    /// The entry at `index`, which is in the log, holds this membership. Call it after each
-    /// [`Raft::step`] for every new entry of [`EntryKind::Membership`], before any other input.
+    /// Reports that the entry at `index`, which is in the log, holds this membership. Call it after
+    /// each [`Raft::step`] for every new entry of [`EntryKind::Membership`], before any other
+    /// input.
+    ///
+    /// # Panics
+    /// If the log has no membership entry at `index`.
     pub fn membership_appended(&mut self, index: Index, membership: Membership) {
         assert_eq!(
             self.log.meta(index).map(|meta| meta.kind),
@@ -82,7 +90,7 @@ impl Raft {
         self.membership_changed();
     }
 
-    /// Entries from `from` on were truncated.
+    /// Undoes the membership changes of the truncated entries, which begin at `from`.
     pub(crate) fn membership_truncated(&mut self, from: Index) {
         while let Some(replaced) = self.replaced.truncated(from) {
             self.coverage.mark("a membership is truncated");
@@ -99,7 +107,7 @@ impl Raft {
                 || self.replaced.had_voter(self.config.id))
     }
 
-    /// A leader replicates to the present members, and counts the present voters.
+    /// Adapts a leader's list of followers and its pending reads to a new membership.
     fn membership_changed(&mut self) {
         let Role::Leader(Leader { progress, now, .. }) = &mut self.role else { return };
         progress.retain(|peer, _| self.membership.contains(*peer));
@@ -111,8 +119,8 @@ impl Raft {
         self.confirm_reads(); // a smaller majority may have answered already
     }
 
-    /// Whether this leader was removed from the cluster. It leads until that is committed and
-    /// applied (dissertation 4.2.2).
+    /// Hands over and steps down if this leader's removal is committed. It leads until then
+    /// (dissertation 4.2.2).
     pub(crate) fn step_down_if_removed(&mut self) {
         if !self.is_leader()
             || self.membership.contains(self.config.id)
@@ -151,7 +159,7 @@ impl Raft {
         })
     }
 
-    /// Ticks that this leader has led.
+    /// Returns the ticks since this node became leader, or 0 if it does not lead.
     pub fn led_ticks(&self) -> u64 {
         if let Role::Leader(leader) = &self.role { leader.now } else { 0 }
     }

@@ -10,9 +10,9 @@ use crate::types::{EntryId, Incarnation, Index, TERM_AND_INDEX_LIMIT, Term};
 /// process: a reply to a tag from before a restart must not count.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReadTag {
-    /// The process that created it.
+    /// The process that created the tag.
     pub incarnation: Incarnation,
-    /// Counts up within that process.
+    /// The number of the round or request, which counts up within one process.
     pub round: u64,
 }
 
@@ -25,7 +25,7 @@ pub enum Message {
         term: Term,
         /// The sender's last entry.
         last_log_index: Index,
-        /// The term of that entry.
+        /// The term of the sender's last entry.
         last_log_term: Term,
     },
     /// Answers `PreVote`.
@@ -42,10 +42,10 @@ pub enum Message {
         term: Term,
         /// The candidate's last entry.
         last_log_index: Index,
-        /// The term of that entry.
+        /// The term of the sender's last entry.
         last_log_term: Term,
-        /// The leader itself has asked for this election (dissertation 3.10), so it may replace a
-        /// live leader.
+        /// Whether the leader itself has asked for this election (dissertation 3.10), so it may
+        /// replace a live leader.
         transfer: bool,
     },
     /// Answers `RequestVote`.
@@ -61,11 +61,12 @@ pub enum Message {
         term: Term,
         /// The entry before the first of `entries`.
         prev_log_index: Index,
-        /// The term of that entry.
+        /// The term of the entry at `prev_log_index`.
         prev_log_term: Term,
         /// The leader's commit index.
         leader_commit: Index,
-        /// Consecutive, from `prev_log_index + 1`. Their payloads are sent along separately.
+        /// The entries, which are consecutive from `prev_log_index + 1`. Their payloads are sent
+        /// along separately.
         entries: Vec<EntryMeta>,
     },
     /// Answers `Append`, and also `InstallSnapshot` if the follower does not need the snapshot.
@@ -98,28 +99,29 @@ pub enum Message {
     HeartbeatReply {
         /// The sender's term.
         term: Term,
-        /// As in the heartbeat.
+        /// The read tag of the heartbeat that this message answers.
         read_tag: Option<ReadTag>,
-        /// The sender's disk is full, so it may not be able to save entries.
+        /// Whether the sender's disk is full, so it may not be able to save entries.
         disk_full: bool,
     },
     /// A follower asks its leader for an index to read at (dissertation 6.4).
     ReadIndex {
         /// The follower's term.
         term: Term,
-        /// Chosen by the follower, to recognise the reply.
+        /// The tag by which the follower recognises the reply.
         tag: ReadTag,
     },
     /// Answers `ReadIndex` after a read round has confirmed the leader.
     ReadIndexReply {
         /// The leader's term.
         term: Term,
-        /// As in the request.
+        /// The tag of the request that this message answers.
         tag: ReadTag,
-        /// Everything that was committed when the request came. Apply up to here, then read.
+        /// The index up to which the follower must apply before it reads. It covers everything that
+        /// was committed when the request came.
         index: Index,
     },
-    /// The leader hands over: stand for election at once (dissertation 3.10).
+    /// Tells the target of a leadership transfer to stand for election at once (dissertation 3.10).
     TimeoutNow {
         /// The leader's term.
         term: Term,
@@ -134,14 +136,15 @@ pub enum AppendOutcome {
         /// The last index that the append has confirmed.
         match_index: Index,
     },
-    /// The entry before the first one is missing or has another term.
+    /// The follower's log has no entry with the append's `prev_log_index` and `prev_log_term`.
     Rejected {
-        /// As in the append; tells a late rejection from a new one.
+        /// The `prev_log_index` of the rejected append, which tells a delayed rejection from a new
+        /// one.
         prev_log_index: Index,
         /// The highest index at which the logs may agree: the follower's last entry at or before
         /// `prev_log_index` with at most the append's term.
         hint_index: Index,
-        /// The term of that entry.
+        /// The term of the entry at `hint_index`.
         hint_term: Term,
     },
 }
@@ -154,7 +157,8 @@ pub(crate) struct Append {
 }
 
 impl Message {
-    /// The sender's term. `None` for a pre-vote and its reply, which must not change any term.
+    /// Returns the sender's term. `None` for a pre-vote and its reply, which must not change any
+    /// term.
     pub fn term(&self) -> Option<Term> {
         match self {
             Message::PreVote { .. } | Message::PreVoteReply { .. } => None,
@@ -178,7 +182,7 @@ impl Message {
         term.0 < TERM_AND_INDEX_LIMIT && index.0 < TERM_AND_INDEX_LIMIT
     }
 
-    /// The highest term and the highest index in the message.
+    /// Returns the highest term and the highest index in the message.
     pub fn highest(&self) -> (Term, Index) {
         match self {
             Message::PreVote { term, last_log_index, last_log_term } => {
@@ -212,7 +216,8 @@ impl Message {
     }
 }
 
-/// The notation of logs, scripts and dumps: `append t2 after i3/t1: i4/t2 i5/t2, commit i3`.
+/// Formats a message in the notation of logs, scripts and dumps:
+/// `append t2 after i3/t1: i4/t2 i5/t2, commit i3`.
 impl fmt::Display for Message {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = |index: &Index, term: &Term| EntryId { index: *index, term: *term };

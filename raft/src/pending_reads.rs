@@ -1,4 +1,5 @@
-//! Pending reads: of a leader, until a majority has answered; of a follower, until its leader has.
+//! The queues of pending reads. A leader's reads wait for a majority, and a follower's for its
+//! leader.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -8,7 +9,7 @@ use crate::limits::READS_MAX;
 use crate::message::ReadTag;
 use crate::types::{Index, NodeId};
 
-/// Identifies a read for the embedding.
+/// The id that the caller gives to a read, to recognise its result.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReadId(pub u64);
 
@@ -21,21 +22,21 @@ pub enum ReadError {
     Busy,
 }
 
-/// The origin of a read.
+/// Who has asked a leader for a read: its own caller, or a follower.
 #[derive(Clone, Copy, Hash, Debug)]
 pub(crate) enum ReadOrigin {
     Here(ReadId),
     Follower(NodeId, ReadTag),
 }
 
-/// A read round: one request to the voters.
+/// A read round: a set of heartbeats that confirms the leader for a batch of reads.
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct Round {
     pub(crate) number: u64,
     /// The commit index when the round began.
     pub(crate) index: Index,
     pub(crate) askers: Vec<ReadOrigin>,
-    /// Otherwise only the quickest voters were asked.
+    /// Whether all voters were asked, and not only the quickest.
     pub(crate) asks_all: bool,
 }
 
@@ -45,9 +46,9 @@ pub(crate) struct LeaderReads {
     pub(crate) waiting: Vec<ReadOrigin>,
     /// Running rounds, oldest first.
     pub(crate) rounds: VecDeque<Round>,
-    /// Reads in `waiting` and `rounds`.
+    /// The number of reads in `waiting` and `rounds`.
     pub(crate) count: usize,
-    /// The voters that have completed a round of all voters, since the last tick.
+    /// The voters that were first to answer a round that went to all. It is cleared at each tick.
     pub(crate) quickest: Vec<NodeId>,
 }
 
@@ -56,18 +57,18 @@ pub(crate) struct LeaderReads {
 pub(crate) struct FollowerReads {
     pub(crate) waiting: Vec<ReadId>,
     pub(crate) asked: BTreeMap<u64, PendingRequest>,
-    /// Reads in `waiting` and `asked`.
+    /// The number of reads in `waiting` and `asked`.
     pub(crate) count: usize,
 }
 
-/// A request to the leader, with the reads that wait for it.
+/// A follower's `ReadIndex` request, with the reads that wait for its reply.
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct PendingRequest {
     pub(crate) reads: Vec<ReadId>,
     pub(crate) ticks: u32,
 }
 
-/// Finished reads, for the second half of a turn.
+/// The confirmed and failed reads that `take_released` has not returned yet.
 #[derive(Clone, Hash, Debug, Default)]
 pub(crate) struct ReadResults {
     pub(crate) confirmed: Vec<(ReadId, Index)>,
@@ -84,8 +85,8 @@ impl LeaderReads {
         Ok(())
     }
 
-    /// Whether reads wait for a round, or the quickest voters have not answered theirs until the
-    /// tick.
+    /// Whether a new round must start: reads are waiting, or a round that asked only the quickest
+    /// voters was still unanswered at a tick.
     pub(crate) fn needs_round(&self) -> bool {
         !self.waiting.is_empty()
             || self.quickest.is_empty() && self.rounds.back().is_some_and(|round| !round.asks_all)
@@ -96,7 +97,7 @@ impl LeaderReads {
         self.rounds.back().is_some_and(|round| round.asks_all) || self.quickest.contains(&voter)
     }
 
-    /// The newest running round.
+    /// Returns the number of the newest running round.
     pub(crate) fn newest_round(&self) -> Option<u64> {
         self.rounds.back().map(|round| round.number)
     }
@@ -110,7 +111,7 @@ impl LeaderReads {
         });
     }
 
-    /// The pending reads of this node itself, which fail when leadership ends.
+    /// Returns the ids of the pending reads of this node itself, which fail when leadership ends.
     pub(crate) fn ids(self) -> impl Iterator<Item = ReadId> {
         let asked = self.rounds.into_iter().flat_map(|round| round.askers);
         asked.chain(self.waiting).filter_map(|origin| match origin {
@@ -125,12 +126,13 @@ impl FollowerReads {
         !self.waiting.is_empty()
     }
 
-    /// All pending reads.
+    /// Returns the ids of all pending reads.
     pub(crate) fn ids(self) -> impl Iterator<Item = ReadId> {
         self.asked.into_values().flat_map(|asked| asked.reads).chain(self.waiting)
     }
 
-    /// Time passes: returns the reads whose request is older than `ticks_max`.
+    /// Ages the requests by `ticks`, and removes and returns the reads of those that have timed
+    /// out.
     pub(crate) fn tick(&mut self, ticks: u32, ticks_max: u32) -> Vec<ReadId> {
         let mut overdue = Vec::new();
         self.asked.retain(|_, asked| {

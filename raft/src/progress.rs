@@ -17,29 +17,29 @@ use crate::types::Index;
 /// What a leader knows of one follower.
 #[derive(Clone, Debug)]
 pub struct Progress {
-    /// The follower has these entries on disk, and they are the same as ours.
+    /// The index up to which the follower has the leader's entries on disk.
     match_index: Index,
     /// The next entry to send.
     next_index: Index,
     state: ReplicationState,
     /// The leader's clock when the follower last sent anything.
     pub(crate) last_heard: u64,
-    /// The ticks since then in which the leader has listened.
+    /// The ticks since `last_heard`, without most of the leader's own pauses.
     pub(crate) silent_ticks: u32,
     /// The leader's clock when the follower last had everything, or received something new.
     pub(crate) last_progress: u64,
-    /// The highest commit index sent to it.
+    /// The highest commit index sent to the follower.
     pub(crate) commit_sent: Index,
-    /// The newest read round that it has answered.
+    /// The newest read round that the follower has answered.
     pub(crate) round_acked: u64,
-    /// As in its last reply to a heartbeat.
+    /// Whether the follower's last heartbeat reply reported a full disk.
     pub(crate) disk_full: bool,
     pub(crate) catch_up: CatchUp,
-    /// A heartbeat was sent since its last acknowledgement or repetition. When it is answered,
-    /// missing acknowledgements may be lost.
+    /// Whether a heartbeat was sent since the last acknowledgement or retransmission. Its reply
+    /// then causes a retransmission of what is still unacknowledged.
     pub(crate) repeat_due: bool,
-    /// It is alive but has not acknowledged everything. Something may be lost, so send one append,
-    /// even an empty one.
+    /// Whether to send an append even if it is empty. The follower is alive but has not
+    /// acknowledged everything, so a message may be lost.
     send_empty: bool,
 }
 
@@ -51,7 +51,8 @@ pub(crate) struct CatchUp {
     target: Index,
     /// The leader's clock at the beginning of the round.
     since: u64,
-    /// The last round took no longer than an election timeout, and neither does this one so far.
+    /// Whether the last round took no longer than an election timeout, and neither does this one so
+    /// far.
     pub(crate) is_done: bool,
 }
 
@@ -66,22 +67,23 @@ enum ReplicationState {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum SnapshotOffer {
     Due,
-    /// Sent. The follower may take long to fetch the snapshot.
+    /// The offer was sent. The follower may take long to fetch the snapshot.
     Sent,
 }
 
 /// The state of a probe.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Probe {
-    /// To be sent, with as many entries from memory as fit.
+    /// The probe must be sent, with as many entries from memory as fit.
     Due,
-    /// To be sent without entries: they may still be on their way, or the follower may be down.
+    /// The probe must be repeated without entries: they may still be on their way, or the follower
+    /// may be down.
     Again,
-    /// Waiting for the reply.
+    /// The probe was sent, and awaits its reply.
     Sent,
 }
 
-/// Appends in flight.
+/// The appends that were sent to a follower and are not acknowledged yet.
 #[derive(Clone, Hash, Debug, Default)]
 struct Window {
     sent: VecDeque<(Index, usize)>,
@@ -99,7 +101,7 @@ pub(crate) enum NextMessage {
     Offer,
 }
 
-/// Limits of the window.
+/// The maximum number and size of unacknowledged appends to one follower.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WindowMax {
     pub(crate) appends: usize,
@@ -107,7 +109,7 @@ pub(crate) struct WindowMax {
 }
 
 impl Progress {
-    /// A follower of a new leader, whose log ended before `next_index`.
+    /// Creates the progress of a follower whose log is unknown. Probing starts at `next_index`.
     pub(crate) fn new(next_index: Index, now: u64) -> Progress {
         Progress {
             match_index: Index(0),
@@ -125,12 +127,12 @@ impl Progress {
         }
     }
 
-    /// The follower has these entries on disk, and they are the same as the leader's.
+    /// Returns the index up to which the follower has the leader's entries on disk.
     pub fn match_index(&self) -> Index {
         self.match_index
     }
 
-    /// The next entry that the leader sends.
+    /// Returns the next entry that the leader sends.
     pub fn next_index(&self) -> Index {
         self.next_index
     }
@@ -141,12 +143,12 @@ impl Progress {
         matches!(self.state, ReplicationState::Replicate(_))
     }
 
-    /// Whether it needs entries that were compacted, so that it gets a snapshot.
+    /// Whether the follower needs entries that were compacted, so that it gets a snapshot.
     pub fn needs_snapshot(&self) -> bool {
         matches!(self.state, ReplicationState::Snapshot(_))
     }
 
-    /// The number of appends that are not acknowledged yet.
+    /// Returns the number of appends that are not acknowledged yet.
     pub fn inflight_appends(&self) -> usize {
         match &self.state {
             ReplicationState::Probe(probe) => usize::from(*probe == Probe::Sent),
@@ -167,7 +169,7 @@ impl Progress {
         self.is_heard(timeout_ticks) && !self.disk_full
     }
 
-    /// What to send now, if the leader's log ends at `last`.
+    /// Returns what to send now, if the leader's log ends at `last`.
     pub(crate) fn sending(&self, last: Index, max: WindowMax) -> NextMessage {
         match &self.state {
             ReplicationState::Probe(Probe::Due) => NextMessage::Entries,
@@ -188,7 +190,7 @@ impl Progress {
         }
     }
 
-    /// Like `sending`, if only the entries `in_memory` can be sent.
+    /// Returns what to send now, given that only the entries `in_memory` can be sent.
     pub(crate) fn sending_from(
         &self,
         in_memory: &InMemory,
@@ -204,8 +206,8 @@ impl Progress {
         }
     }
 
-    /// An append was sent. `last` is its last entry, or the one before if it is empty; `bytes` is
-    /// the length of its entries.
+    /// Records that an append was sent. `last` is its last entry, or the one before if it is empty;
+    /// `bytes` is the length of its entries.
     pub(crate) fn sent(&mut self, last: Index, bytes: usize) {
         self.send_empty = false;
         match &mut self.state {
@@ -222,14 +224,14 @@ impl Progress {
         }
     }
 
-    /// The offer of a snapshot was sent.
+    /// Records that the offer of a snapshot was sent.
     pub(crate) fn offered(&mut self) {
         assert!(self.needs_snapshot(), "a snapshot was offered to a follower that gets appends");
         self.state = ReplicationState::Snapshot(SnapshotOffer::Sent);
     }
 
-    /// The follower has acknowledged everything up to `match_index`. An old acknowledgement changes
-    /// nothing.
+    /// Records that the follower has acknowledged everything up to `match_index`. An old
+    /// acknowledgement changes nothing.
     pub(crate) fn accepted(&mut self, match_index: Index, base: Index) {
         self.repeat_due &= match_index <= self.match_index;
         self.match_index = self.match_index.max(match_index);
@@ -252,8 +254,8 @@ impl Progress {
         }
     }
 
-    /// Whether a rejection of `prev_log_index` answers the last append. Otherwise it is late, and
-    /// ignored.
+    /// Whether a rejection of `prev_log_index` answers the last append. Otherwise it is outdated,
+    /// and ignored.
     pub(crate) fn is_fresh_rejection(&self, prev_log_index: Index) -> bool {
         match self.state {
             ReplicationState::Probe(_) => {
@@ -266,8 +268,8 @@ impl Progress {
         }
     }
 
-    /// The follower lacks `prev_log_index`. Its log may agree with ours up to `guess` at best.
-    /// `None`: at no entry that the log still has.
+    /// Moves `next_index` back after the follower has rejected `prev_log_index`. Its log may agree
+    /// with ours up to `guess` at best. `None`: at no entry that the log still has.
     ///
     /// It may have acknowledged that entry before, since a disk can lose synced data. Then all its
     /// acknowledgements are void.
@@ -284,9 +286,10 @@ impl Progress {
         }
     }
 
-    /// Its connection broke, so everything in flight is lost. It may have more than it has
-    /// acknowledged, so probe before sending a snapshot. It may also have less, after a restart on
-    /// a disk that has lost data, so probe even if there is nothing to send.
+    /// Returns to probing after the follower's connection broke, which loses everything in flight.
+    /// It may have more than it has acknowledged, so probe before sending a snapshot. It may also
+    /// have less, after a restart on a disk that has lost data, so probe even if there is nothing
+    /// to send.
     pub(crate) fn unreachable(&mut self, base: Index) {
         match self.state {
             // It may have acknowledged nothing to this leader yet, and still have most of the log.
@@ -302,16 +305,17 @@ impl Progress {
         }
     }
 
-    /// The leader's log was compacted.
+    /// Switches to offering a snapshot if a compaction up to `base` has dropped the next entry to
+    /// send.
     pub(crate) fn compacted(&mut self, base: Index) {
         if self.next_index <= base && !self.needs_snapshot() {
             self.send_from(self.next_index, base);
         }
     }
 
-    /// It has answered a heartbeat, so it is alive, and missing acknowledgements may be lost. Or
-    /// its disk is slow: so repeat at most once per heartbeat interval or new connection, even if
-    /// reads cause more replies.
+    /// Schedules a retransmission when the follower answers a heartbeat but still owes an
+    /// acknowledgement. Its disk may only be slow, so repeat at most once per heartbeat interval or
+    /// new connection, even if reads cause more replies.
     pub(crate) fn answered_heartbeat(&mut self) {
         if !core::mem::take(&mut self.repeat_due) {
             return;
@@ -324,12 +328,13 @@ impl Progress {
         }
     }
 
-    /// The leader's clock when the present round of catching up began.
+    /// Returns the leader's clock when the present round of catching up began.
     pub(crate) fn round_since(&self) -> u64 {
         self.catch_up.since
     }
 
-    /// Time passes. `last` is the leader's last entry.
+    /// Updates whether the follower has caught up, and starts a new round if it has finished one.
+    /// `last` is the leader's last entry.
     pub(crate) fn check_catch_up(&mut self, last: Index, now: u64, election_ticks: u64) {
         let is_fast = now - self.catch_up.since <= election_ticks;
         if self.catch_up.target <= self.match_index {
@@ -339,7 +344,8 @@ impl Progress {
         }
     }
 
-    /// For [`Raft::hash_without_clocks`](crate::Raft::hash_without_clocks).
+    /// Hashes all fields that do not depend on time, for
+    /// [`Raft::hash_without_clocks`](crate::Raft::hash_without_clocks).
     pub(crate) fn hash_without_clock(&self, hasher: &mut impl Hasher) {
         let Progress {
             match_index,
@@ -368,8 +374,8 @@ impl Progress {
             .hash(hasher);
     }
 
-    /// Starts again from `next_index`. The entry before it is needed, so this cannot be below the
-    /// base.
+    /// Restarts replication at `next_index` with a probe, or with a snapshot offer if that entry
+    /// was compacted.
     fn send_from(&mut self, next_index: Index, base: Index) {
         self.next_index = next_index;
         self.send_empty = false;
@@ -394,7 +400,7 @@ mod tests {
         progress
     }
 
-    /// A heartbeat and its reply.
+    /// Simulates a heartbeat and its reply.
     fn beat(progress: &mut Progress) {
         progress.repeat_due = true;
         progress.answered_heartbeat();
@@ -495,7 +501,8 @@ mod tests {
         assert_eq!(progress.next_index(), Index(8));
     }
 
-    /// A follower of a leader whose log was compacted to 7 while appends up to 9 were in flight.
+    /// Returns the progress of a follower of a leader whose log was compacted to 7 while appends up
+    /// to 9 were in flight.
     fn needing_a_snapshot() -> Progress {
         let mut progress = replicating();
         progress.sent(Index(9), 10);

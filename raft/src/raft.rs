@@ -21,34 +21,34 @@ use crate::types::{EntryId, HardState, Incarnation, Index, NodeId, Term};
 pub struct Config {
     /// The id of this node.
     pub id: NodeId,
-    /// Drawn at random at every start.
+    /// A random number that identifies this start of the process.
     pub incarnation: Incarnation,
-    /// For random timeouts.
+    /// The seed of the random election timeouts.
     pub seed: u64,
     /// Shortest election timeout. Each timeout is random, from this to just below twice as much.
     /// [`Raft::set_timeouts`] can raise it.
     pub election_ticks: u32,
     /// Interval of heartbeats.
     pub heartbeat_ticks: u32,
-    /// Encoded length of the entries in one append. A larger entry is sent alone.
+    /// The maximum encoded length of the entries in one append. A larger entry is sent alone.
     pub append_bytes_max: usize,
-    /// Unacknowledged appends to one follower.
+    /// The maximum number of unacknowledged appends to one follower.
     pub inflight_appends_max: usize,
-    /// Encoded length of the entries in those appends.
+    /// The maximum encoded length of the unacknowledged entries sent to one follower.
     pub inflight_bytes_max: usize,
-    /// Encoded length of a leader's uncommitted entries. Above it the leader is busy.
+    /// The maximum encoded length of a leader's uncommitted entries. Above it the leader is busy.
     pub uncommitted_bytes_max: usize,
-    /// Encoded length of entries not handed to a save. Above it a leader is busy, and a follower
-    /// ignores appends.
+    /// The maximum encoded length of entries not handed to a save. Above it a leader is busy, and a
+    /// follower ignores appends.
     pub unsaved_bytes_max: usize,
 }
 
 /// The state read from disk at the start, all of it synced.
 #[derive(Clone, Debug)]
 pub struct Recovered {
-    /// Term and vote.
+    /// The current term and vote.
     pub hard_state: HardState,
-    /// Known to be committed. Later entries may be, too.
+    /// The last index that is known to be committed. Later entries may be, too.
     pub commit_index: Index,
     /// The last entry in the state machine: that of the loaded snapshot, or 0. At least
     /// `snapshot.index`.
@@ -58,9 +58,9 @@ pub struct Recovered {
     /// The entry before `entries`, not after the snapshot's last: some covered entries are kept for
     /// slow followers.
     pub base: EntryId,
-    /// Consecutive.
+    /// The entries of the log, which are consecutive after `base`.
     pub entries: Vec<EntryMeta>,
-    /// As of `applied_index`. Later ones follow with [`Raft::membership_appended`].
+    /// The membership as of `applied_index`. Later ones follow with [`Raft::membership_appended`].
     pub membership: Membership,
 }
 
@@ -75,27 +75,28 @@ pub struct Raft {
     pub(crate) hard_state: HardState,
     pub(crate) log: LogPositions,
     pub(crate) in_memory: InMemory,
-    /// The newest in the log, committed or not.
+    /// The newest membership in the log, committed or not.
     pub(crate) membership: Membership,
-    /// The entry that holds it; or, since the start, the last applied entry.
+    /// The index of the entry that holds `membership`, or the applied index with which it was
+    /// loaded.
     pub(crate) membership_index: Index,
     pub(crate) replaced: Replaced,
-    /// The log agrees with that of this term's leader up to here, as far as this process has told
-    /// the leader.
+    /// The highest index that this process has acknowledged to the leader of the current term.
     pub(crate) acknowledged_index: Index,
-    /// The log reached this far before it was damaged.
+    /// The last entry that the log had before it was damaged, until the log has caught up again.
     pub(crate) floor: Option<EntryId>,
-    /// Elections need every vote, not a majority.
+    /// Whether elections need every vote, not a majority.
     pub(crate) every_vote: bool,
-    /// Others should stand for election first, and the leader is told.
+    /// Whether the disk is full. Then others should stand for election first, and the leader is
+    /// told.
     pub(crate) disk_full: bool,
-    /// Others should stand for election first, unless they cannot win.
+    /// Whether others should stand for election first, unless they cannot win.
     pub(crate) avoids_leading: bool,
     /// The voters to which a leader would hand over, the best first.
     pub(crate) successors: Vec<NodeId>,
     pub(crate) commit_index: Index,
     pub(crate) committed_conflict: Option<Index>,
-    /// The last entry given to the embedding to apply.
+    /// The last entry given to the caller to apply.
     pub(crate) handed_out: Index,
     pub(crate) applied_index: Index,
     /// The last entry that the newest snapshot covers. Offered to followers that need compacted
@@ -103,7 +104,7 @@ pub struct Raft {
     pub(crate) snapshot: EntryId,
     pub(crate) role: Role,
     pub(crate) saves: Saves,
-    /// To be sent with the next `take_ready`.
+    /// The messages for the next `take_ready`, with their receivers.
     pub(crate) outbox: Vec<(NodeId, Message)>,
     /// The number of read rounds and requests of this process.
     pub(crate) read_rounds: u64,
@@ -112,7 +113,11 @@ pub struct Raft {
 }
 
 impl Raft {
-    /// A node that has just started: a follower without a known leader.
+    /// Creates a node that has just started: a follower without a known leader.
+    ///
+    /// # Panics
+    /// If `heartbeat_ticks` is not between 0 and `election_ticks`, or if the term, snapshot,
+    /// applied index and log in `recovered` contradict each other.
     pub fn new(config: Config, recovered: Recovered) -> Raft {
         let Recovered {
             hard_state,
@@ -187,8 +192,8 @@ impl Raft {
         raft
     }
 
-    /// Time passes: one tick, or more after a gap. Only a small part of a gap counts as silence of
-    /// other nodes, because it was this node that did not listen.
+    /// Advances time by one tick, or by more after a pause. Only a small part of a pause counts as
+    /// silence of other nodes, because it was this node that did not listen.
     pub fn tick(&mut self, ticks: u32) {
         if self.is_leader() {
             self.tick_leader(ticks);
@@ -202,7 +207,8 @@ impl Raft {
         self.tick_timer(ticks);
     }
 
-    /// A message has arrived. This cannot fail: stale, repeated and invalid messages are ignored.
+    /// Handles a message from another node. This cannot fail: stale, repeated and invalid messages
+    /// are ignored.
     pub fn step(&mut self, from: NodeId, message: Message) {
         if from == self.config.id || !message.is_within_limits() {
             return;
@@ -267,9 +273,10 @@ impl Raft {
         }
     }
 
-    /// While a leader is alive, a vote request must not even raise our term. Otherwise a node that
-    /// returns after a network fault would end a working leadership (dissertation 4.2.3). A
-    /// transfer is requested by the leader itself.
+    /// Whether `message` is a vote request that must be ignored. While a leader is alive, a vote
+    /// request must not even raise our term. Otherwise a node that returns after a network fault
+    /// would end a working leadership (dissertation 4.2.3). A transfer is requested by the leader
+    /// itself.
     fn ignores(&self, message: &Message) -> bool {
         matches!(message, Message::PreVote { .. } | Message::RequestVote { transfer: false, .. })
             && self.has_live_leader()
@@ -312,7 +319,8 @@ impl Raft {
             || !self.read_results.failed.is_empty()
     }
 
-    /// The first half of a turn: messages to send at once, and what to save.
+    /// Returns the messages to send at once and the data to save, which is the first half of a
+    /// turn.
     pub fn take_ready(&mut self) -> Ready {
         self.push_leader_messages();
         let question = self.ask_for_read_index();
@@ -326,7 +334,10 @@ impl Raft {
         Ready { appends: core::mem::take(&mut self.outbox), save }
     }
 
-    /// This save is on disk. Now this node's own vote and entries count.
+    /// Reports that the save `id` is on disk. Now this node's own vote and entries count.
+    ///
+    /// # Panics
+    /// If that is not the outstanding save.
     pub fn saved(&mut self, id: SaveId) {
         self.saves.finish(id);
         self.log.finish_save();
@@ -335,7 +346,8 @@ impl Raft {
         self.advance_commit();
     }
 
-    /// The second half of a turn: what the finished saves allow.
+    /// Returns the messages, committed entries and reads that no longer wait for the disk, which is
+    /// the second half of a turn.
     pub fn take_released(&mut self) -> Released {
         let promises = self.saves.take_released(self.hard_state.term, self.log.stable_index());
         let first = self.handed_out.next();
@@ -346,7 +358,10 @@ impl Raft {
         Released { promises, committed, reads: confirmed, reads_failed: failed }
     }
 
-    /// The state machine has applied everything up to `index`.
+    /// Reports that the state machine has applied everything up to `index`.
+    ///
+    /// # Panics
+    /// If `index` is below an earlier one, or beyond what [`Raft::take_released`] has returned.
     pub fn applied(&mut self, index: Index) {
         assert!(self.applied_index <= index, "applied {index} after {}", self.applied_index);
         assert!(
@@ -382,8 +397,8 @@ impl Raft {
         self.saves.is_unsaved(self.hard_state) || self.log.has_unsaved()
     }
 
-    /// The last entry that is committed and on this node's disk. Only such entries are applied, so
-    /// that they survive a crash.
+    /// Returns the last entry that is committed and on this node's disk. Only such entries are
+    /// applied, so that they survive a crash.
     fn applicable_index(&self) -> Index {
         self.commit_index.min(self.log.stable_index())
     }
@@ -393,32 +408,33 @@ impl Raft {
         self.coverage.take(out);
     }
 
-    /// The id of this node.
+    /// Returns the id of this node.
     pub fn id(&self) -> NodeId {
         self.config.id
     }
 
-    /// The current term.
+    /// Returns the current term.
     pub fn term(&self) -> Term {
         self.hard_state.term
     }
 
-    /// Term and vote. The batch that replaces the log when a snapshot is installed contains them.
+    /// Returns the current term and vote. The batch that replaces the log when a snapshot is
+    /// installed contains them.
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }
 
-    /// The vote in the current term.
+    /// Returns the vote in the current term.
     pub fn voted_for(&self) -> Option<NodeId> {
         self.hard_state.voted_for
     }
 
-    /// The current role.
+    /// Returns the current role.
     pub fn role(&self) -> RoleName {
         self.role.name()
     }
 
-    /// Why this node stands for election, if it does.
+    /// Returns why this node stands for election, if it does.
     pub fn election_reason(&self) -> Option<ElectionReason> {
         match &self.role {
             Role::PreCandidate(tally) | Role::Candidate(tally) => Some(tally.reason),
@@ -431,12 +447,12 @@ impl Raft {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// Encoded length of the uncommitted entries that this leader has proposed.
+    /// Returns the encoded length of the uncommitted entries that this leader has proposed.
     pub fn uncommitted_bytes(&self) -> usize {
         if let Role::Leader(leader) = &self.role { leader.uncommitted_bytes } else { 0 }
     }
 
-    /// The leader of this term, if known.
+    /// Returns the leader of this term, if known.
     pub fn leader(&self) -> Option<NodeId> {
         match &self.role {
             Role::Follower(follower) => follower.leader,
@@ -445,39 +461,39 @@ impl Raft {
         }
     }
 
-    /// The last entry known to be committed.
+    /// Returns the last entry known to be committed.
     pub fn commit_index(&self) -> Index {
         self.commit_index
     }
 
-    /// The first committed entry that a leader has tried to replace. `None`: that never happened.
-    /// Otherwise the data of other members was lost or restored.
+    /// Returns the first committed entry that a leader has tried to replace. `None`: that never
+    /// happened. Otherwise the data of other members was lost or restored.
     pub fn committed_conflict(&self) -> Option<Index> {
         self.committed_conflict
     }
 
-    /// The last entry that the state machine has applied.
+    /// Returns the last entry that the state machine has applied.
     pub fn applied_index(&self) -> Index {
         self.applied_index
     }
 
-    /// The last entry that the newest snapshot covers; (0, t0) if there is none.
+    /// Returns the last entry that the newest snapshot covers; (0, t0) if there is none.
     pub fn snapshot(&self) -> EntryId {
         self.snapshot
     }
 
-    /// The log, without payloads.
+    /// Returns the log, without payloads.
     pub fn log(&self) -> &LogPositions {
         &self.log
     }
 
-    /// The members of the cluster: those of the newest membership in the log.
+    /// Returns the members of the cluster: those of the newest membership in the log.
     pub fn membership(&self) -> &Membership {
         &self.membership
     }
 
-    /// The entry that holds the membership. One that was in effect when this process started, or
-    /// came with a snapshot, may have a lower index.
+    /// Returns the index of the entry that holds the current membership. For a membership that was
+    /// loaded at the start or with a snapshot, it is the applied index of that time.
     pub fn membership_index(&self) -> Index {
         self.membership_index
     }
@@ -488,7 +504,7 @@ impl Raft {
         matches!(&self.role, Role::Leader(leader) if leader.noop_index <= self.commit_index)
     }
 
-    /// What a leader knows of each other member. Empty on other nodes.
+    /// Returns what a leader knows of each other member. Empty on other nodes.
     pub fn progress(&self) -> impl Iterator<Item = (NodeId, &Progress)> {
         let progress = match &self.role {
             Role::Leader(leader) => Some(&leader.progress),
@@ -498,7 +514,8 @@ impl Raft {
     }
 }
 
-/// The notation of logs, scripts and dumps: `n2 follower i7/t3`, with the last entry.
+/// Formats a node in the notation of logs, scripts and dumps: `n2 follower i7/t3`, with the last
+/// entry.
 impl fmt::Display for Raft {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} {}", self.config.id, self.role.name(), self.log.last())

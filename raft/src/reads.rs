@@ -24,6 +24,9 @@ impl Raft {
     /// Starts a linearizable read. It is returned in [`Released::reads`](crate::Released::reads)
     /// with the index to apply before answering, or in
     /// [`Released::reads_failed`](crate::Released::reads_failed).
+    ///
+    /// # Errors
+    /// `NoLeader` if this node knows no leader, and `Busy` if too many reads are pending.
     pub fn read(&mut self, id: ReadId) -> Result<(), ReadError> {
         match &mut self.role {
             Role::Leader(leader) => leader.reads.push(ReadOrigin::Here(id)),
@@ -39,15 +42,16 @@ impl Raft {
         }
     }
 
-    /// A follower requests an index. If too many reads are pending, the request is dropped, and the
-    /// follower's timeout ends it.
+    /// Queues a follower's request for a read index. If too many reads are pending, the request is
+    /// dropped, and times out at the follower.
     pub(crate) fn handle_read_index(&mut self, from: NodeId, tag: ReadTag) {
         if let Role::Leader(leader) = &mut self.role {
             let _dropped_if_busy = leader.reads.push(ReadOrigin::Follower(from, tag));
         }
     }
 
-    /// The leader has replied. Only replies to requests of this process and this leadership count.
+    /// Confirms the reads that waited for this reply of the leader. Only replies to requests of
+    /// this process and this leadership count.
     pub(crate) fn handle_read_index_reply(&mut self, from: NodeId, tag: ReadTag, index: Index) {
         let Role::Follower(follower) = &mut self.role else { return };
         if tag.incarnation != self.config.incarnation {
@@ -110,8 +114,8 @@ impl Raft {
         Some((leader, Message::ReadIndex { term: self.hard_state.term, tag }))
     }
 
-    /// A voter has answered a round. Replies of another process or with an unknown number are
-    /// ignored.
+    /// Records that a voter has answered a read round. Replies of another process or with an
+    /// unknown number are ignored.
     pub(crate) fn acknowledge_round(&mut self, from: NodeId, tag: ReadTag) {
         let Role::Leader(leader) = &mut self.role else { return };
         if tag.incarnation != self.config.incarnation || self.read_rounds < tag.round {

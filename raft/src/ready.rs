@@ -16,33 +16,34 @@ use crate::types::{HardState, Index, NodeId, Term};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct SaveId(pub u64);
 
-/// The first half of a turn.
+/// The output of the first half of a turn: messages to send at once, and data to save.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Ready {
-    /// Sent at once: a leader's appends, offers and heartbeats, replies to heartbeats, and messages
-    /// of reads. The embedding adds the payloads of appends.
+    /// The messages to send at once: a leader's appends, offers and heartbeats, replies to
+    /// heartbeats, and messages of reads. The caller adds the payloads of appends.
     pub appends: Vec<(NodeId, Message)>,
-    /// To be written and synced as one batch. `None` if another save is running or nothing has
+    /// The data to write and sync as one batch. `None` if another save is running or nothing has
     /// changed.
     pub save: Option<Save>,
 }
 
-/// What must be saved atomically.
+/// A batch of hard state and entries, which must be written to disk atomically.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Save {
-    /// To be returned with [`Raft::saved`](crate::Raft::saved).
+    /// The id to pass to [`Raft::saved`](crate::Raft::saved) once the batch is on disk.
     pub id: SaveId,
-    /// Term and vote.
+    /// The current term and vote.
     pub hard_state: HardState,
     /// The current commit index. With it a restarted node can apply entries before it hears a
     /// leader.
     pub commit_index: Index,
-    /// Consecutive. If they start at or below the last saved index, they replace everything from
-    /// there on. Empty if only the hard state has changed.
+    /// The consecutive entries to write. If they start at or below the last saved index, they
+    /// replace everything from there on. Empty if only the hard state has changed.
     pub entries: Vec<EntryMeta>,
 }
 
-/// The second half of a turn: what the finished saves allow.
+/// The output of the second half of a turn: messages, committed entries and reads that no longer
+/// wait for the disk.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Released {
     /// Votes, vote requests and acknowledgements to send.
@@ -143,15 +144,16 @@ impl Saves {
         self.promises.push(Promise { relies_on: SaveId(0), to, message });
     }
 
-    /// A new term has begun. Unsent promises of older terms are useless, and some may become false:
-    /// the new leader may overwrite an acknowledged entry before its save was even handed out.
+    /// Drops all unsent promises, because a new term has begun. Unsent promises of older terms are
+    /// useless, and some may become false: the new leader may overwrite an acknowledged entry
+    /// before its save was even handed out.
     pub(crate) fn forget_promises(&mut self) {
         self.promises.clear();
     }
 
-    /// A snapshot has replaced the log, and all of it is on disk. Acknowledgements of old entries
-    /// are void; other promises rely only on the hard state. `dirty`: that was not handed to a save
-    /// yet.
+    /// Updates the waiting promises after a synced snapshot has replaced the log. Acknowledgements
+    /// of old entries are void; other promises rely only on the hard state. `dirty`: that was not
+    /// handed to a save yet.
     pub(crate) fn log_replaced(&mut self, dirty: bool) {
         assert!(!self.is_outstanding(), "save {:?} is still outstanding", self.issued);
         self.promises.retain(|promise| !matches!(promise.message, Message::AppendReply { .. }));
@@ -162,8 +164,9 @@ impl Saves {
         }
     }
 
-    /// For [`Raft::hash_without_clocks`](crate::Raft::hash_without_clocks). Save numbers grow for
-    /// ever, so only the distance to the last finished one counts.
+    /// Hashes the state of saves, for
+    /// [`Raft::hash_without_clocks`](crate::Raft::hash_without_clocks). Save numbers grow for ever,
+    /// so only the distance to the last finished one counts.
     pub(crate) fn hash_distances(&self, hasher: &mut impl Hasher) {
         let Saves { issued, finished, saving, saved, promises } = self;
         (issued.0 - finished.0, saving, saved, promises.len()).hash(hasher);
@@ -213,7 +216,7 @@ fn is_of_a_kind(one: &Message, other: &Message) -> bool {
     discriminant(one) == discriminant(other) && is_yes(one) == is_yes(other)
 }
 
-/// The last index that an acknowledgement covers.
+/// Returns the last index that `message` acknowledges, if it is an accepting `AppendReply`.
 fn acknowledged(message: &Message) -> Option<Index> {
     match message {
         Message::AppendReply { outcome: AppendOutcome::Accepted { match_index }, .. } => {

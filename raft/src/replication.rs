@@ -28,6 +28,10 @@ impl Raft {
     /// Appends a command with a payload of this length to the leader's log. The command is
     /// committed when [`Released::committed`](crate::Released::committed) has an entry with the
     /// same index *and* term: another leader may have replaced it.
+    ///
+    /// # Errors
+    /// `NotLeader`, or `Busy` during a leadership transfer and while too many bytes are uncommitted
+    /// or unsaved.
     pub fn propose(&mut self, payload_len: u32) -> Result<EntryId, ProposeError> {
         self.may_propose(payload_len)?;
         let meta = EntryMeta {
@@ -40,7 +44,7 @@ impl Raft {
         Ok(meta.id())
     }
 
-    /// Whether this leader accepts an entry with a payload of this length now.
+    /// Checks that this leader accepts an entry with a payload of this length now.
     pub(crate) fn may_propose(&self, payload_len: u32) -> Result<(), ProposeError> {
         let Role::Leader(leader) = &self.role else {
             return Err(ProposeError::NotLeader { leader: self.leader() });
@@ -59,8 +63,8 @@ impl Raft {
         }
     }
 
-    /// The connection for entries to `peer` broke, so everything in flight is lost. The leader
-    /// probes again.
+    /// Reports that the connection for entries to `peer` broke, so everything in flight is lost.
+    /// The leader probes again.
     pub fn peer_unreachable(&mut self, peer: NodeId) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&peer)
@@ -69,7 +73,7 @@ impl Raft {
         }
     }
 
-    /// A leader sends heartbeats now, not with a later tick. Call it when a peer is connected
+    /// Makes a leader send heartbeats now, not with a later tick. Call it when a peer is connected
     /// again: it may not know the leader.
     pub fn send_heartbeats(&mut self) {
         if let Role::Leader(leader) = &mut self.role {
@@ -77,8 +81,8 @@ impl Raft {
         }
     }
 
-    /// Part of a long message from `peer` has arrived. So its process is alive, although heartbeats
-    /// and replies may wait behind the rest. This only affects timers.
+    /// Reports that part of a long message from `peer` has arrived. So its process is alive,
+    /// although heartbeats and replies may wait behind the rest. This only affects timers.
     pub fn part_arrived(&mut self, peer: NodeId) {
         match &mut self.role {
             Role::Follower(follower) if follower.leader == Some(peer) => follower.timer.ticks = 0,
@@ -89,8 +93,9 @@ impl Raft {
         }
     }
 
-    /// `peer` has received part of a long message from this node. Only a leader's timers count
-    /// that. A follower learns nothing from it: the peer would also read if it had stepped down.
+    /// Reports that `peer` has received part of a long message from this node. Only a leader's
+    /// timers count that. A follower learns nothing from it: the peer would also read if it had
+    /// stepped down.
     pub fn part_delivered(&mut self, peer: NodeId) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&peer)
@@ -119,8 +124,8 @@ impl Raft {
         self.log.append(meta);
     }
 
-    /// Whether a majority of disks has room, as far as this leader knows. Otherwise nothing can be
-    /// committed.
+    /// Whether a majority of disks has free space, as far as this leader knows. Otherwise nothing
+    /// can be committed.
     pub fn majority_has_space(&self) -> bool {
         self.is_majority(!self.disk_full, Progress::could_lead)
     }
@@ -146,14 +151,15 @@ impl Raft {
         self.is_majority(true, |peer, ticks| now - peer.last_progress < timeouts * u64::from(ticks))
     }
 
-    /// Whether this leader has heard a majority within so many ticks, including its own gaps.
+    /// Whether this leader has heard a majority within the last `ticks`, including its own pauses.
     pub fn has_heard_majority_within(&self, ticks: u32) -> bool {
         let now = self.led_ticks();
         self.is_majority(true, |peer, _| now - peer.last_heard < u64::from(ticks))
     }
 
-    /// Whether this node leads, and the voters for which something holds are a majority. `holds`
-    /// also gets the timeout of the peer, in ticks.
+    /// Whether this node leads, and the voters for which `holds` is true are a majority. `holds`
+    /// also gets the timeout of the peer, in ticks. `holds_here` is the answer for the leader
+    /// itself.
     pub(crate) fn is_majority(
         &self,
         holds_here: bool,
@@ -166,8 +172,9 @@ impl Raft {
         })
     }
 
-    /// Time passes for a leader. After a gap it asks its followers before it gives up: they could
-    /// not answer heartbeats that it did not send, and often they were stalled, too.
+    /// Advances a leader's clock, schedules its heartbeats, and makes it step down if it has lost
+    /// its majority. After a pause it asks its followers first: they could not answer heartbeats
+    /// that it did not send, and often they were stalled, too.
     pub(crate) fn tick_leader(&mut self, ticks: u32) {
         let listened_ticks = ticks.min(self.election_ticks().div_ceil(GAPS_PER_TIMEOUT));
         let Role::Leader(leader) = &mut self.role else { return };
@@ -212,7 +219,8 @@ impl Raft {
         self.tick_transfer(heartbeat_due);
     }
 
-    /// Followers that lack the commit index learn it now, not with the next append or tick.
+    /// Makes a leader send its commit index now to the followers that lack it, not with the next
+    /// append or tick.
     pub fn tell_commit_index(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         let commit_index = self.commit_index;
@@ -353,9 +361,9 @@ impl Raft {
         self.promise(from, Message::AppendReply { term, outcome });
     }
 
-    /// The reply to an append after `prev`, which this log does not have.
+    /// Returns the rejection of an append whose previous entry, `prev`, is not in this log.
     pub(crate) fn rejection(&self, prev: EntryId) -> Message {
-        // the base is committed
+        // The base is committed, so the logs agree there at the latest.
         let hint = self.log.last_at_or_before(prev.index, prev.term).unwrap_or(self.log.base());
         let outcome = AppendOutcome::Rejected {
             prev_log_index: prev.index,
@@ -411,9 +419,9 @@ impl Raft {
         }
     }
 
-    /// Replies at once, even during a save. The reply only says that this node has not followed a
-    /// newer leader. If a newer leader has committed anything, a majority has that on disk together
-    /// with its term. So no majority can reply like this, even after a crash.
+    /// Replies to a heartbeat at once, even during a save. The reply only says that this node has
+    /// not followed a newer leader. If a newer leader has committed anything, a majority has that
+    /// on disk together with its term. So no majority can reply like this, even after a crash.
     pub(crate) fn answer_heartbeat(&mut self, leader: NodeId, read_tag: Option<ReadTag>) {
         let term = self.hard_state.term;
         let disk_full = self.disk_full;
@@ -491,8 +499,8 @@ pub(crate) fn window_max(config: &Config, slowness: u32) -> WindowMax {
     WindowMax { appends: config.inflight_appends_max, bytes }
 }
 
-/// The next append for a follower: the entry before, and the entries. Call it until it returns
-/// `None`.
+/// Returns the previous entry and the entries of a follower's next append, and records it as sent.
+/// Call it until it returns `None`.
 fn next_append(
     progress: &mut Progress,
     log: &LogPositions,

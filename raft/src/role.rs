@@ -10,24 +10,24 @@ use crate::types::{EntryId, Index, NodeId};
 /// The role of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RoleName {
-    /// Follows a leader, or waits for one.
+    /// The node follows a leader, or waits for one.
     Follower,
-    /// Asks for pre-votes before it starts an election (dissertation 9.6).
+    /// The node asks for pre-votes before it starts an election (dissertation 9.6).
     PreCandidate,
-    /// Asks for votes in its term.
+    /// The node asks for votes in its term.
     Candidate,
-    /// Leads in its term.
+    /// The node is the leader of its term.
     Leader,
 }
 
 /// Why a node stands for election.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ElectionReason {
-    /// It has heard no leader for an election timeout.
+    /// The node has heard no leader for an election timeout.
     Silence,
-    /// The process of its leader has ended ([`crate::Raft::leader_lost`]).
+    /// The process of the node's leader has ended ([`crate::Raft::leader_lost`]).
     LeaderEnded,
-    /// Its leader hands over to it.
+    /// The node's leader hands over to it.
     Transfer,
 }
 
@@ -52,13 +52,14 @@ pub(crate) enum Role {
 /// The election timer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Timer {
-    /// Since a leader was heard, a vote was given, or an attempt began.
+    /// The ticks since a leader was heard, a vote was given, or an attempt began.
     pub(crate) ticks: u32,
-    /// For fast machines: `Raft::stretched` adapts it to the measured timeout.
+    /// The timeout on fast machines, which `Raft::stretched` scales by the measured slowness.
     pub(crate) timeout_ticks: u32,
-    /// The leader's process has ended: the number of quick attempts left.
+    /// The number of quick election attempts left, if the leader's process has ended.
     pub(crate) quick_attempts_left: Option<u32>,
-    /// The leader is known to be gone, so there is no slow message to wait for.
+    /// Whether the timeout is used unscaled, because the leader is known to be gone and there is no
+    /// slow message to wait for.
     pub(crate) is_prompt: bool,
     /// The longest timeout among the voters whose pre-votes have made this node a candidate. It
     /// waits for their votes, however fast the others used to be.
@@ -76,7 +77,7 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    /// A follower that has heard nothing from this leader yet.
+    /// Creates a follower that has heard nothing from this leader yet.
     pub(crate) fn new(leader: Option<NodeId>, timer: Timer) -> Follower {
         Follower { leader, timer, reads: FollowerReads::default(), offered: None }
     }
@@ -92,17 +93,17 @@ pub(crate) struct VoteTally {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
-    /// For every other member.
+    /// The replication state of every other member.
     pub(crate) progress: BTreeMap<NodeId, Progress>,
     /// Ticks since the election.
     pub(crate) now: u64,
     /// When heartbeats were last due.
     pub(crate) heartbeat_at: u64,
-    /// Heartbeats must be sent in this turn.
+    /// Whether heartbeats must be sent in this turn.
     pub(crate) heartbeat_due: bool,
-    /// Followers must be told the new commit index in this turn.
+    /// Whether followers must be told the new commit index in this turn.
     pub(crate) commit_update_due: bool,
-    /// The no-op of this term. Reads wait until it is committed.
+    /// The index of this term's no-op entry. Reads wait until it is committed.
     pub(crate) noop_index: Index,
     /// Encoded length of this leader's uncommitted entries.
     pub(crate) uncommitted_bytes: usize,
@@ -111,16 +112,16 @@ pub(crate) struct Leader {
     pub(crate) transfer: Option<Transfer>,
 }
 
-/// A transfer under way.
+/// A transfer of leadership that is under way.
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct Transfer {
     pub(crate) to: NodeId,
-    /// When it is abandoned, by the leader's clock.
+    /// When the transfer is abandoned, by the leader's clock.
     pub(crate) until: u64,
-    /// The voter was told to stand for election. Repeated with each heartbeat, since messages can
-    /// be lost.
+    /// Whether `TimeoutNow` was sent since the last heartbeat. It is repeated with each one, since
+    /// messages can be lost.
     pub(crate) is_sent: bool,
-    /// It was told at least once.
+    /// Whether `TimeoutNow` was sent at least once.
     pub(crate) was_sent: bool,
 }
 
@@ -134,7 +135,7 @@ impl Role {
         }
     }
 
-    /// A leader has none.
+    /// Returns the election timer, or `None` for a leader.
     pub(crate) fn timer(&self) -> Option<&Timer> {
         match self {
             Role::Follower(follower) => Some(&follower.timer),

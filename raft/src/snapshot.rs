@@ -1,6 +1,6 @@
 //! Snapshots (Raft 7): which entries a log may drop, and what a follower gets that needs them.
 //!
-//! A follower that needs compacted entries is offered a snapshot. The embedding transfers it on a
+//! A follower that needs compacted entries is offered a snapshot. The caller transfers it on a
 //! connection of its own, for as long as it takes, while raft continues. Then it calls `install`,
 //! when the file is complete, synced and renamed, the state machine has loaded it, and the log on
 //! disk was replaced. If either side crashes meanwhile, the next offer starts again.
@@ -13,8 +13,11 @@ use crate::role::Role;
 use crate::types::{EntryId, Index, NodeId};
 
 impl Raft {
-    /// A snapshot of the state up to `last` is complete and synced. From now on it is offered, and
-    /// the log may be compacted.
+    /// Reports that a snapshot of the state up to `last` is complete and synced. From now on it is
+    /// offered, and the log may be compacted.
+    ///
+    /// # Panics
+    /// If `last` is older than the previous snapshot, not applied yet, or not in the log.
     pub fn snapshot_taken(&mut self, last: EntryId) {
         assert!(
             self.snapshot.index <= last.index,
@@ -32,6 +35,9 @@ impl Raft {
 
     /// Drops all entries up to `to`, which the snapshot must cover. Followers that need them get
     /// the snapshot.
+    ///
+    /// # Panics
+    /// If `to` is beyond the snapshot, or below the base of the log.
     pub fn compact(&mut self, to: Index) {
         assert!(
             to <= self.snapshot.index,
@@ -44,13 +50,14 @@ impl Raft {
         }
     }
 
-    /// The peers that need a snapshot from this leader. Empty on other nodes.
+    /// Returns the peers that need a snapshot from this leader. Empty on other nodes.
     pub fn peers_in_snapshot(&self) -> impl Iterator<Item = NodeId> {
         self.progress().filter(|(_, progress)| progress.needs_snapshot()).map(|(peer, _)| peer)
     }
 
-    /// The newest snapshot that this node needs and its leader has offered. The leader's embedding
-    /// may put an older snapshot into its offers, as long as it keeps the entries after that one.
+    /// Returns the newest snapshot that this node needs and its leader has offered. The leader's
+    /// caller may put an older snapshot into its offers, as long as it keeps the entries after that
+    /// one.
     pub fn wanted_snapshot(&self) -> Option<(NodeId, EntryId)> {
         let Role::Follower(follower) = &self.role else { return None };
         let offered = follower.offered.filter(|last| self.needs_snapshot(*last))?;
@@ -62,12 +69,13 @@ impl Raft {
         self.commit_index < last.index && !self.log.holds(last)
     }
 
-    /// A snapshot was installed: it is on disk, the state machine has loaded it, and an empty log
-    /// after `last` has replaced the one on disk. It may come from any leader, even of an earlier
-    /// term, since it has only committed entries.
+    /// Reports that a snapshot was installed: it is on disk, the state machine has loaded it, and
+    /// an empty log after `last` has replaced the one on disk. It may come from any leader, even of
+    /// an earlier term, since it has only committed entries.
     ///
-    /// Call it only while no save is running, if [`Raft::needs_snapshot`] returns true, and if this
-    /// node does not lead: a leader has all committed entries.
+    /// # Panics
+    /// If a save is running, [`Raft::needs_snapshot`] is false, `last` is of a future term, or this
+    /// node leads: a leader has all committed entries.
     pub fn install(&mut self, last: EntryId, membership: Membership) {
         assert!(!self.is_leader(), "{self} leads, and is to install the snapshot {last}");
         assert!(

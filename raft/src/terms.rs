@@ -13,24 +13,24 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// The terms of an empty log that begins after `base`.
+    /// Creates the terms of an empty log that begins after `base`.
     pub fn new(base: EntryId) -> Terms {
         Terms { runs: VecDeque::from([base]) }
     }
 
-    /// Adds the entry at `index`.
+    /// Records the term of a new last entry.
     pub fn push(&mut self, index: Index, term: Term) {
         if self.last() != term {
             self.runs.push_back(EntryId { index, term });
         }
     }
 
-    /// The term of the last entry, or of the base.
+    /// Returns the term of the last entry, or of the base.
     pub fn last(&self) -> Term {
         self.runs.back().map_or(Term(0), |run| run.term)
     }
 
-    /// The term of the entry at `index`, which must be in the log, or the base.
+    /// Returns the term of the entry at `index`, which must be in the log, or the base.
     pub fn at(&self, index: Index) -> Term {
         if let Some(last) = self.runs.back().filter(|last| last.index <= index) {
             return last.term; // almost always
@@ -39,7 +39,8 @@ impl Terms {
         run.and_then(|run| self.runs.get(run)).map_or(Term(0), |run| run.term)
     }
 
-    /// The first entry with a higher term than this one, which is at least that of the base.
+    /// Returns the index of the first entry with a term above `term`, which must be at least that
+    /// of the base.
     pub(crate) fn first_above(&self, term: Term) -> Option<Index> {
         self.runs.get(self.runs.partition_point(|run| run.term <= term)).map(|run| run.index)
     }
@@ -50,7 +51,7 @@ impl Terms {
         self.runs.truncate(kept);
     }
 
-    /// Raises the base.
+    /// Forgets the terms of the entries before `base`.
     pub fn forget_below(&mut self, base: Index) {
         let run = self.runs.partition_point(|run| run.index <= base);
         self.runs.drain(..run.saturating_sub(1));

@@ -1,4 +1,4 @@
-//! Timeouts that the embedding has measured. [`Config::election_ticks`](crate::Config) is their
+//! Timeouts that the caller has measured. [`Config::election_ticks`](crate::Config) is their
 //! minimum. They decide only when nodes give up waiting: no rule of safety depends on them.
 
 use alloc::vec::Vec;
@@ -6,15 +6,15 @@ use alloc::vec::Vec;
 use crate::raft::Raft;
 use crate::types::NodeId;
 
-/// See [`Raft::peer_slowness`].
+/// The largest factor by which the window of a slow peer grows. See [`Raft::peer_slowness`].
 const SLOWNESS_MAX: u32 = 4;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Timeouts {
     min_ticks: u32,
-    /// May be below the minimum.
+    /// The measured time to wait for a majority, which may be below `min_ticks`.
     pub(crate) majority_ticks: u32,
-    /// How long a leader may be silent although its own figures are good.
+    /// How long to wait for a leader that was fast so far. See [`Raft::set_sudden_timeout`].
     sudden_ticks: u32,
     peer_ticks: Vec<(NodeId, u32)>,
 }
@@ -32,13 +32,14 @@ impl Timeouts {
         self.measured(peer).unwrap_or(0).max(self.election_ticks())
     }
 
-    /// The timeout that follows from this peer's disk and link alone. It may be below the minimum.
+    /// Returns the timeout that follows from this peer's disk and link alone. It may be below the
+    /// minimum.
     pub(crate) fn measured(&self, peer: NodeId) -> Option<u32> {
         self.peer_ticks.iter().find(|(id, _)| *id == peer).map(|(_, ticks)| *ticks)
     }
 
-    /// How long a follower waits for a heartbeat. Slow followers delay none, so the silence of a
-    /// fast leader counts early, even if the election will be slow.
+    /// Returns how long a follower waits for a heartbeat. Slow followers delay none, so the silence
+    /// of a fast leader counts early, even if the election will be slow.
     pub(crate) fn of_leader(&self, leader: NodeId) -> u32 {
         let ticks = self.measured(leader).unwrap_or(u32::MAX).max(self.sudden_ticks);
         ticks.clamp(self.min_ticks, self.election_ticks())
@@ -68,18 +69,18 @@ impl Raft {
         self.timeouts.sudden_ticks = ticks;
     }
 
-    /// The present election timeout. Each timer runs for this long, or up to twice as long.
+    /// Returns the present election timeout. Each timer runs for this long, or up to twice as long.
     pub fn election_ticks(&self) -> u32 {
         self.timeouts.election_ticks()
     }
 
-    /// How many times the minimum this peer's timeout is, from 1 to 4. It takes in one window of
-    /// bytes per sync and round trip, so its window grows by this factor.
+    /// Returns this peer's timeout as a multiple of the minimum, from 1 to 4. A peer accepts one
+    /// window of bytes per sync and round trip, so its window grows by this factor.
     pub fn peer_slowness(&self, peer: NodeId) -> u32 {
         self.timeouts.slowness(peer)
     }
 
-    /// How long this peer may take to answer. It is never less than the election timeout.
+    /// Returns how long this peer may take to answer. It is never less than the election timeout.
     pub fn peer_timeout_ticks(&self, peer: NodeId) -> u32 {
         self.timeouts.of_peer(peer)
     }

@@ -28,6 +28,9 @@ impl Raft {
     /// Returns the choice. It replaces a transfer under way; a transfer to this node itself only
     /// ends that one. Meanwhile [`Raft::propose`] returns
     /// [`ProposeError::Busy`](crate::ProposeError::Busy).
+    ///
+    /// # Errors
+    /// If this node does not lead, `to` does not vote, or no suitable voter has caught up.
     pub fn transfer_leadership(&mut self, to: Option<NodeId>) -> Result<NodeId, TransferError> {
         let me = self.config.id;
         let to = match to {
@@ -53,7 +56,7 @@ impl Raft {
         self.successors = best_first;
     }
 
-    /// The best voter that could take over from this leader now.
+    /// Returns the best voter that could take over from this leader now.
     pub fn successor(&self) -> Option<NodeId> {
         let fit = self.progress().filter(|(peer, _)| self.can_take_over(*peer));
         let best =
@@ -61,7 +64,7 @@ impl Raft {
         best.map(|(peer, _)| peer)
     }
 
-    /// Greater for a better successor.
+    /// Returns a sort key for `peer` that is greater for a better successor.
     pub(crate) fn preference(&self, peer: NodeId) -> Option<Reverse<usize>> {
         self.successors.iter().position(|other| *other == peer).map(Reverse)
     }
@@ -71,7 +74,7 @@ impl Raft {
         has_room && self.membership.voters.contains(&peer) && self.has_caught_up(peer)
     }
 
-    /// The voter to which this leader is handing over.
+    /// Returns the voter to which this leader is handing over.
     pub fn transferring_to(&self) -> Option<NodeId> {
         if let Role::Leader(leader) = &self.role {
             leader.transfer.as_ref().map(|transfer| transfer.to)
@@ -80,7 +83,7 @@ impl Raft {
         }
     }
 
-    /// The message that completes the transfer, if it can be sent now.
+    /// Returns the message that completes the transfer, if it can be sent now.
     pub(crate) fn timeout_now(&self) -> Option<(NodeId, Message)> {
         let Role::Leader(Leader { transfer: Some(transfer), progress, .. }) = &self.role else {
             return None;
@@ -109,7 +112,8 @@ impl Raft {
         self.outbox.extend(message);
     }
 
-    /// Time passes for a leader. `heartbeat_due`: its heartbeats are sent in this turn.
+    /// Abandons a transfer that has timed out, and schedules its `TimeoutNow` to be repeated.
+    /// `heartbeat_due`: its heartbeats are sent in this turn.
     pub(crate) fn tick_transfer(&mut self, heartbeat_due: bool) {
         let Role::Leader(Leader { transfer, now, .. }) = &mut self.role else { return };
         if transfer.take_if(|transfer| transfer.until <= *now).is_some() {
@@ -122,8 +126,8 @@ impl Raft {
         }
     }
 
-    /// The leader hands over to this node, which stands for election at once, without asking for
-    /// pre-votes: the others still hear that leader.
+    /// Stands for election at once, because the leader hands over to this node. It skips the
+    /// pre-vote, since the others still hear that leader.
     pub(crate) fn handle_timeout_now(&mut self, from: NodeId) {
         let is_from_leader =
             matches!(&self.role, Role::Follower(follower) if follower.leader == Some(from));

@@ -39,27 +39,27 @@ pub struct Incarnation(pub u64);
 pub struct Start {
     /// Counts the starts on this disk, from 1.
     pub number: u32,
-    /// Of the process.
+    /// The random id of the process that was started.
     pub incarnation: Incarnation,
 }
 
-/// Terms and indexes in valid messages are below this. The codec rejects others.
+/// The exclusive upper limit of terms and indexes in valid messages. The codec rejects others.
 pub const TERM_AND_INDEX_LIMIT: u64 = 1 << 56;
 
 impl Term {
-    /// The next term.
+    /// Returns the next term.
     pub fn next(self) -> Term {
         Term(self.0 + 1)
     }
 }
 
 impl Index {
-    /// The next index.
+    /// Returns the next index.
     pub fn next(self) -> Index {
         Index(self.0 + 1)
     }
 
-    /// The previous index; 0 for 0.
+    /// Returns the previous index; 0 for 0.
     pub fn prev(self) -> Index {
         Index(self.0.saturating_sub(1))
     }
@@ -111,9 +111,9 @@ impl fmt::Debug for DiskId {
 /// Raft 5.3).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct EntryId {
-    /// Its index.
+    /// The entry's index.
     pub index: Index,
-    /// The term of the leader that created it.
+    /// The term of the leader that created the entry.
     pub term: Term,
 }
 
@@ -123,12 +123,12 @@ impl fmt::Display for EntryId {
     }
 }
 
-/// What must be on disk before a node sends anything that relies on it (Raft figure 2, persistent
-/// state).
+/// The term and vote, which must be on disk before a node sends anything that relies on them (Raft
+/// figure 2, persistent state).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct HardState {
     /// The current term.
     pub term: Term,
-    /// The vote in that term.
+    /// The candidate for which the node has voted in `term`.
     pub voted_for: Option<NodeId>,
 }

@@ -1,5 +1,6 @@
-//! The history of a cluster, and the invariants that depend on it: Raft's five safety properties
-//! (figure 3), votes that survive crashes, and reads that see every write before them.
+//! The facts observed in a cluster so far, and the invariants that depend on them: Raft's five
+//! safety properties (figure 3), votes that survive crashes, and reads that see every write before
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use raft::*;
 
 use crate::node::Node;
 
-/// A fact that a step has shown.
+/// An observation that a step of a node has produced, such as a vote or a commit.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Fact {
     Leads {
@@ -47,7 +48,7 @@ struct Committed {
 pub(crate) struct History {
     leaders: BTreeMap<Term, NodeId>,
     votes: BTreeMap<(Term, NodeId), NodeId>,
-    /// From index 1.
+    /// The committed entries, from index 1.
     committed: Vec<Committed>,
     /// The highest commit index of any node at the time of each read request.
     read_floors: BTreeMap<ReadId, Index>,
@@ -134,7 +135,7 @@ impl History {
             .map(|(index, known)| (EntryId { index, term: known.term }, known.known_in))
     }
 
-    /// Checks one node against the history.
+    /// Checks one node's log and applied entries against the entries known to be committed.
     pub(crate) fn check(&self, node: &Node) -> Checked {
         let raft = &node.raft;
         let log = node.raft.log();
@@ -181,7 +182,8 @@ impl History {
     }
 }
 
-/// If two logs have an entry with the same index and term, all earlier entries must be equal.
+/// Checks Log Matching: if two logs have an entry with the same index and term, all earlier entries
+/// must be equal.
 pub(crate) fn check_log_matching(one: &LogPositions, other: &LogPositions) -> Checked {
     let last = one.last_index().min(other.last_index());
     let first = one.base().index.max(other.base().index).max(Index(1));

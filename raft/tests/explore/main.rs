@@ -1,5 +1,5 @@
-//! Every order of events, to a stated depth: a breadth-first search over clusters of three real
-//! [`raft::Raft`] values.
+//! Checks Raft's safety for every order of events, to a stated depth: a breadth-first search over
+//! clusters of three real [`raft::Raft`] values.
 //!
 //! Random schedules find likely errors; this search finds every error within its depth. The network
 //! is a multiset: any message in it may arrive next, at once or long after its term, repeatedly, or
@@ -10,10 +10,11 @@
 //! A node is a value and a step is a function of it, so each (state of a node, input) is computed
 //! once, by raft itself, and looked up from then on: clusters are many, states of one node are few.
 //! A cluster is three numbers of node states, the numbers of the messages in flight, the number of
-//! a history and what may still happen.
+//! a set of observations and what may still happen.
 //!
-//! After every step: raft's own asserts and invariants, and what `history` says of the cluster as a
-//! whole. The first breach ends the search with the shortest way to it.
+//! After every step the search checks raft's own assertions and invariants, and the safety
+//! properties of the whole cluster. The first violation ends it, with the shortest sequence of
+//! events that leads there.
 
 #[path = "../suite/disk.rs"]
 mod disk; // what survives a crash, as in the other tests

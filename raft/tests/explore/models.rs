@@ -7,7 +7,7 @@ use crate::disk::Disk;
 use crate::node::{Event, Node};
 use crate::search::{Seen, search};
 
-/// The kinds of events that are limited.
+/// The kinds of events whose number a model limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     Campaign,
@@ -22,16 +22,16 @@ pub(crate) enum Kind {
     Compact,
     /// A message arrives and stays in flight.
     Repeat,
-    /// A save does not end before anything else happens.
+    /// A save stays outstanding while other events happen.
     LateSave,
 }
 
 pub(crate) const KINDS: usize = 12;
-/// No limit.
+/// The budget that allows any number of events of a kind.
 const ANY: u8 = u8::MAX;
 
 impl Event {
-    /// `None`: not limited.
+    /// Returns the kind under which this event is counted, or `None` if it is unlimited.
     pub(crate) fn kind(&self) -> Option<Kind> {
         match self {
             Event::Campaign => Some(Kind::Campaign),
@@ -64,19 +64,21 @@ impl Budget {
     }
 }
 
-/// A search: three nodes, the events before it, and the possible events.
+/// The definition of a search: three nodes, the events that precede it, and the events that it may
+/// try.
 #[derive(Clone, Copy)]
 pub(crate) struct Model {
     pub(crate) name: &'static str,
     pub(crate) nodes: fn() -> [Node; 3],
-    /// The nodes are equal, and there were no events yet.
+    /// Whether the three nodes start in the same state, so that the first event need only be tried
+    /// on one.
     pub(crate) is_symmetric: bool,
     /// The events before the search, with all messages delivered in between.
     pub(crate) before: &'static [(u8, Event)],
     pub(crate) left: Budget,
     /// The maximum number of events, in tests and in `cargo xtask explore`.
     pub(crate) depths: [usize; 2],
-    /// The minimum results of the search: without them it proves nothing.
+    /// What the search must at least observe, because otherwise it proves nothing.
     pub(crate) sees: Seen,
 }
 
@@ -109,7 +111,8 @@ fn disk(term: u64, terms: &[u64]) -> Disk {
 
 const ALL: usize = 1 << 20; // bytes in an append: more than there are
 
-/// n1 leads t1, and all nodes have its no-op and know that it is committed.
+/// The base of other models: n1 leads t1, and all nodes have its no-op and know that it is
+/// committed.
 const LED: Model = Model {
     name: "",
     nodes: || [1, 2, 3].map(|id| node(id, ALL, Disk::default())),
@@ -120,7 +123,7 @@ const LED: Model = Model {
     sees: Seen { term_max: 1, committed_max: 1, reads: 0, installs: 0 },
 };
 
-/// From the first start, with crashes before, during and after every save.
+/// A model of the first elections, with a crash before, during or after any save.
 const ELECTIONS: Model = Model {
     name: "elections",
     is_symmetric: true,
@@ -143,7 +146,7 @@ const REPLICATION: Model = Model {
     ..LED
 };
 
-/// Duplicated and reordered appends.
+/// A model of duplicated and reordered appends.
 const DUPLICATES: Model = Model {
     name: "duplicates",
     left: Budget::nothing()
@@ -156,8 +159,8 @@ const DUPLICATES: Model = Model {
     ..LED
 };
 
-/// One entry in an append, so that an older one can reach a majority before the first of the
-/// leader's own term (figure 8).
+/// A model of the paper's figure 8. Each append has one entry, so that an older one can reach a
+/// majority before the first of the leader's own term.
 const FIGURE_8: Model = Model {
     name: "figure 8",
     nodes: || [node(1, 1, disk(2, &[1])), node(2, 1, disk(2, &[2])), node(3, 1, disk(2, &[]))],
@@ -168,7 +171,7 @@ const FIGURE_8: Model = Model {
     ..LED
 };
 
-/// Logs that an earlier leader left in three lengths and two terms.
+/// A model of logs that an earlier leader left in three lengths and two terms.
 const DIVERGED_LOGS: Model = Model {
     name: "diverged logs",
     nodes: || {
@@ -185,8 +188,8 @@ const DIVERGED_LOGS: Model = Model {
     ..LED
 };
 
-/// The longest log has the older term, and there are only elections, so that the search can be
-/// deep.
+/// A model in which the longest log has the older term, and there are only elections, so that the
+/// search can be deep.
 const LONGER_LOG_OF_OLDER_TERM: Model = Model {
     name: "longer log of an older term",
     nodes: || {
@@ -201,7 +204,8 @@ const LONGER_LOG_OF_OLDER_TERM: Model = Model {
     ..DIVERGED_LOGS
 };
 
-/// Logs that differ, one election, and a heartbeat that reaches followers before any append.
+/// A model of logs that differ, one election, and a heartbeat that reaches followers before any
+/// append.
 const HEARTBEATS: Model = Model {
     name: "heartbeats",
     left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Beat),
@@ -209,7 +213,7 @@ const HEARTBEATS: Model = Model {
     ..LONGER_LOG_OF_OLDER_TERM
 };
 
-/// A leader is deposed, and any node may get a read.
+/// A model in which a leader is deposed, and any node may get a read.
 const READS: Model = Model {
     name: "reads",
     left: Budget::nothing()
@@ -222,7 +226,7 @@ const READS: Model = Model {
     ..LED
 };
 
-/// Two reads, and so two rounds, around an election.
+/// A model of two reads, and so two rounds, around an election.
 const READ_ROUNDS: Model = Model {
     name: "read rounds",
     left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Forget).and(2, Kind::Read),
@@ -231,7 +235,7 @@ const READ_ROUNDS: Model = Model {
     ..LED
 };
 
-/// Reads before and after a restart of a node.
+/// A model of reads before and after a restart of a node.
 const RESTARTS: Model = Model {
     name: "restarts",
     left: Budget::nothing().and(1, Kind::Crash).and(1, Kind::Propose).and(2, Kind::Read),
@@ -240,8 +244,8 @@ const RESTARTS: Model = Model {
     ..LED
 };
 
-/// Answers to heartbeats do not wait for the disk: a node may give one in a term that it forgets in
-/// a crash.
+/// A model in which a node answers a heartbeat in a term that it then forgets in a crash. That is
+/// possible because these replies do not wait for the disk.
 const HEARTBEAT_REPLIES: Model = Model {
     name: "heartbeat replies",
     left: Budget::nothing()
@@ -268,7 +272,7 @@ const SNAPSHOTS: Model = Model {
     ..LED
 };
 
-/// Up to two nodes lose their logs around an election.
+/// A model in which up to two nodes lose their logs around an election.
 const DAMAGE: Model = Model {
     name: "damage",
     left: Budget::nothing().and(2, Kind::Damage).and(1, Kind::Propose).and(1, Kind::Campaign),
@@ -277,7 +281,7 @@ const DAMAGE: Model = Model {
     ..LED
 };
 
-/// A node loses its log, and crashes while it gets entries or a snapshot again.
+/// A model in which a node loses its log, and crashes while it gets entries or a snapshot again.
 const REFILL: Model = Model {
     name: "refill",
     left: Budget::nothing()

@@ -18,10 +18,10 @@ pub(crate) struct InTransit {
 /// The events of a node, apart from messages.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Event {
-    /// Its election timeout runs out.
+    /// The node's election timeout runs out.
     Campaign,
-    /// It has received nothing from a leader for the shortest election timeout: now it accepts vote
-    /// requests.
+    /// The node has received nothing from a leader for the shortest election timeout: now it
+    /// accepts vote requests.
     Forget,
     /// A leader without replies steps down, or is asked to.
     StepDown,
@@ -38,7 +38,7 @@ pub(crate) enum Event {
     Crash {
         save_survives: bool,
     },
-    /// It restarts without its log and its snapshot.
+    /// The node restarts without its log and its snapshot.
     Damage {
         knows_end: bool,
     },
@@ -47,7 +47,7 @@ pub(crate) enum Event {
     /// The requested snapshot has arrived.
     Fetch(Snapshot),
     Install,
-    /// It is killed when the snapshot has its name and the log is not replaced yet.
+    /// The node is killed after renaming a fetched snapshot, but before replacing its log.
     CrashInstalling,
 }
 
@@ -56,7 +56,7 @@ pub(crate) enum Event {
 pub(crate) struct StepOutput {
     pub(crate) in_transit: Vec<InTransit>,
     pub(crate) facts: Vec<Fact>,
-    /// A save was begun and has not ended.
+    /// Whether the step has left a save outstanding.
     pub(crate) save_is_late: bool,
 }
 
@@ -74,7 +74,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// One of three voters, with this on its disk.
+    /// Starts one of three voters from `disk`.
     pub(crate) fn new(config: Config, mut disk: Disk) -> Node {
         let membership = Membership::of_voters((1..=3).map(NodeId));
         let recovered = Recovered { membership, ..disk.recover() };
@@ -93,7 +93,7 @@ impl Node {
         self.config.id
     }
 
-    /// Nodes with equal hashes behave equally.
+    /// Hashes the node's state, so that nodes with equal hashes behave the same.
     pub(crate) fn hash(&self) -> u128 {
         let half = |salt: u64| {
             let mut hasher = DefaultHasher::new();
@@ -115,7 +115,8 @@ impl Node {
         half(1) << 64 | half(2)
     }
 
-    /// Its possible next events. One read and one fetched snapshot stand for all others.
+    /// Returns the node's possible next events. One read and one fetched snapshot stand for all
+    /// others.
     pub(crate) fn events(&self) -> Vec<Event> {
         let raft = &self.raft;
         let mut events = Vec::new();
@@ -147,7 +148,8 @@ impl Node {
         events
     }
 
-    /// The node whose snapshot it could fetch now, and the first entry that would help.
+    /// Returns the leader and the last entry of the snapshot that this node should fetch now, if
+    /// any.
     pub(crate) fn wants(&self) -> Option<(NodeId, EntryId)> {
         self.raft.wanted_snapshot().filter(|_| self.fetched.is_none())
     }
@@ -156,7 +158,8 @@ impl Node {
         self.disk.snapshot.as_ref()
     }
 
-    /// The term of the entry that its disk holds at a position, in the log or in a snapshot.
+    /// Returns the term of the entry that the node's disk holds at a position, in the log or in a
+    /// snapshot.
     pub(crate) fn on_disk(&self, index: Index) -> Option<Term> {
         let in_snapshot = self
             .snapshot()
@@ -259,7 +262,7 @@ impl Node {
         self.step(false, |_, _| {})
     }
 
-    /// One input and the turns that follow: send, save, release promises, apply.
+    /// Runs one input and the turns that follow: send, save, release promises, apply.
     fn step(
         &mut self,
         saves_late: bool,
@@ -294,7 +297,7 @@ impl Node {
         said
     }
 
-    /// The entry at a position that is committed here.
+    /// Returns the committed entry at `index`, from the log or the applied entries.
     pub(crate) fn entry(&self, index: Index) -> EntryId {
         let in_log = self.raft.log().term_at(index).map(|term| EntryId { index, term });
         let applied = || self.applied.iter().find(|entry| entry.index == index).copied();

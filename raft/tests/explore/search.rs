@@ -12,7 +12,7 @@ use crate::history::{Fact, History, check_log_matching};
 use crate::models::{KINDS, Kind, Model};
 use crate::node::{Event, InTransit, Node, StepOutput};
 
-/// Numbers values; equal ones get the same number.
+/// Assigns numbers to values, so that equal values get the same number.
 struct Interner<T> {
     values: Vec<T>,
     numbers: HashMap<T, u32>,
@@ -35,7 +35,7 @@ impl<T: Clone + Eq + Hash> Interner<T> {
     }
 }
 
-/// An input of a node, by number.
+/// An input of a node: the interned number of a message or an event.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Input {
     InTransit(u32),
@@ -45,7 +45,7 @@ enum Input {
 /// The result of an input, computed once by raft.
 struct Step {
     node: u32,
-    /// Sorted.
+    /// The interned numbers of the messages that the step has sent, sorted.
     in_transit: Vec<u32>,
     facts: Vec<Fact>,
     save_is_late: bool,
@@ -62,7 +62,7 @@ struct Cluster {
     nodes: [u32; 3],
     history: u32,
     left: [u8; KINDS],
-    /// In flight, sorted.
+    /// The interned numbers of the messages in flight, sorted.
     in_transit: Box<[u32]>,
 }
 
@@ -72,7 +72,7 @@ struct Transition {
     at: u8,
     input: Input,
     save_is_late: bool,
-    /// The message stays in flight.
+    /// Whether the delivered message also stays in flight, as a duplicate.
     repeats: bool,
 }
 
@@ -83,14 +83,15 @@ pub(crate) struct Searched {
     states: usize,
     transitions: usize,
     pub(crate) depth: usize,
-    /// Every order of all possible events was tried.
+    /// Whether every order of all possible events was tried.
     is_complete: bool,
     elapsed: Duration,
     node_states: usize,
     pub(crate) seen: Seen,
 }
 
-/// Counts events, because a search without them proves nothing.
+/// The leaders, commits, reads and installs that a search has observed. Without them it proves
+/// nothing.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Seen {
     /// The highest term with a leader.
@@ -210,8 +211,8 @@ impl StateSpace {
         }
     }
 
-    /// The start of the model: its nodes after their start and after the events before the search,
-    /// without losses and delays.
+    /// Returns the cluster at which the search starts, after running the model's earlier events
+    /// without losses or delays.
     fn start(&mut self) -> Result<Cluster, String> {
         let nodes = (self.model.nodes)().map(|node| self.intern_node(node));
         let history = self.histories.number(History::default());
@@ -266,7 +267,7 @@ impl StateSpace {
         }
     }
 
-    /// All possible next events.
+    /// Returns all possible next events.
     fn moves(&mut self, cluster: &Cluster) -> Vec<Transition> {
         let left = |kind: Kind| cluster.left[kind as usize] > 0;
         let mut moves = Vec::new();
@@ -324,8 +325,9 @@ impl StateSpace {
         moves
     }
 
-    /// The cluster after a move. `None`: it leads to no new state. If a message changes nothing,
-    /// the cluster that still has it in transit can reach all states that the one without it can.
+    /// Returns the cluster after a move. `None`: it leads to no new state. If a message changes
+    /// nothing, the cluster that still has it in transit can reach all states that the one without
+    /// it can.
     fn follow(&mut self, cluster: &Cluster, step: Transition) -> Result<Option<Cluster>, String> {
         let Transition { at, input, save_is_late, repeats } = step;
         let node = cluster.nodes[usize::from(at)];
@@ -398,8 +400,8 @@ impl StateSpace {
         Ok(number)
     }
 
-    /// Checks the invariants of a cluster. Those of two nodes, or of a node and the history, are
-    /// checked once for each such pair.
+    /// Checks the invariants of a cluster. Those of two nodes, or of a node and the observations,
+    /// are checked once for each such pair.
     fn check(&mut self, cluster: &Cluster) -> Result<(), String> {
         let [one, two, three] = cluster.nodes;
         let history = self.histories.get(cluster.history);
@@ -419,7 +421,7 @@ impl StateSpace {
         history.check_disks(cluster.nodes.map(|node| self.node(node)))
     }
 
-    /// The events from the start to the cluster at `last` and one move further, as text.
+    /// Returns the events from the start to the cluster at `last` and one move further, as text.
     fn path(
         &self,
         came_from: &[(u32, Option<Transition>)],

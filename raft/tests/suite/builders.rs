@@ -1,4 +1,4 @@
-//! Short words for messages and for nodes in a given role.
+//! Constructors of messages, and of nodes in a given role, that keep tests short.
 
 use raft::*;
 
@@ -74,8 +74,8 @@ pub(crate) fn pre_vote_reply(term: u64, vote_granted: bool) -> Message {
     Message::PreVoteReply { term: Term(term), vote_granted }
 }
 
-/// Node 1 of so many, without the others, in this role. Its messages so far are removed. A
-/// candidate or a leader is one term higher.
+/// Creates only node 1 of `count` voters, and brings it into `role`. Its messages so far are
+/// removed. A candidate or a leader is one term higher.
 pub(crate) fn node_in_role(role: RoleName, count: u64, start: Start) -> Cluster {
     let mut cluster = Cluster::node_in_role(count, start);
     let term = cluster.raft(1).term().0 + 1;
@@ -93,8 +93,8 @@ pub(crate) fn node_in_role(role: RoleName, count: u64, start: Start) -> Cluster 
     cluster
 }
 
-/// A leader of term `start.term + 1` whose no-op, and everything before it, every follower has
-/// acknowledged.
+/// Creates a leader of term `start.term + 1` whose no-op, and everything before it, every follower
+/// has acknowledged.
 pub(crate) fn settled_leader(count: u64, start: Start) -> Cluster {
     let mut cluster = node_in_role(RoleName::Leader, count, start);
     let term = cluster.raft(1).term().0;
@@ -105,12 +105,12 @@ pub(crate) fn settled_leader(count: u64, start: Start) -> Cluster {
     cluster
 }
 
-/// The messages of node 1, as (receiver, message).
+/// Removes the messages in transit, and returns them with their receivers.
 pub(crate) fn sent_messages(cluster: &mut Cluster) -> Vec<(u64, Message)> {
     cluster.take_sent().into_iter().map(|Envelope { to, message, .. }| (to.0, message)).collect()
 }
 
-/// One message, addressed to each of these peers.
+/// Returns a copy of `message` for each of `peers`.
 pub(crate) fn to_each(
     peers: impl IntoIterator<Item = u64>,
     message: &Message,

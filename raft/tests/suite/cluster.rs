@@ -40,21 +40,21 @@ pub(crate) struct Member {
     pub(crate) saved: Vec<Save>,
     disk: Disk,
     is_up: bool,
-    /// Saves stay outstanding until `finish_save`.
+    /// Whether saves stay outstanding until `finish_save`.
     holds_saves: bool,
     outstanding: Option<Save>,
 }
 
 pub(crate) struct Cluster {
     members: BTreeMap<NodeId, Member>,
-    /// Before the first membership entry.
+    /// The membership before the first membership entry.
     first_membership: Membership,
     /// The payloads of membership entries.
     memberships: BTreeMap<EntryId, Membership>,
-    /// Sent and not yet delivered, in the order sent.
+    /// The messages in transit, in the order in which they were sent.
     pub(crate) queue: VecDeque<Envelope>,
     cuts: BTreeSet<(NodeId, NodeId)>,
-    /// Messages of which this is true are lost.
+    /// A filter that selects the messages to drop.
     pub(crate) loses: Option<fn(&Message) -> bool>,
     pub(crate) safety: Safety,
     /// The events as text.
@@ -62,7 +62,7 @@ pub(crate) struct Cluster {
     incarnations: u64,
 }
 
-/// The history of the whole cluster.
+/// The leaders, commits and reads observed in a cluster, against which its safety is checked.
 #[derive(Default)]
 pub(crate) struct Safety {
     leaders: BTreeMap<Term, NodeId>,
@@ -71,12 +71,13 @@ pub(crate) struct Safety {
     /// The highest commit index of any node at the time of each read request.
     read_floors: BTreeMap<ReadId, Index>,
     pub(crate) reads_served: usize,
-    /// Snapshots installed, and logs compacted.
+    /// The number of snapshots that were installed.
     pub(crate) installs: usize,
     pub(crate) compactions: usize,
 }
 
-/// Timeouts as in the lab cases: base 10, a heartbeat per tick.
+/// Returns a configuration with the timeouts of the lab cases: 10 ticks for elections, and a
+/// heartbeat per tick.
 pub(crate) fn config(id: u64, seed: u64) -> Config {
     Config {
         id: NodeId(id),
@@ -101,18 +102,18 @@ pub(crate) fn meta(index: u64, term: u64) -> EntryMeta {
 }
 
 impl Cluster {
-    /// A cluster of nodes with empty logs.
+    /// Creates a cluster of nodes with empty logs.
     pub(crate) fn new(count: u64) -> Cluster {
         Cluster::with(&vec![Start::default(); usize::try_from(count).unwrap()])
     }
 
-    /// Nodes 1, 2, ... with these initial states.
+    /// Creates nodes 1, 2, ... with these initial states.
     pub(crate) fn with(starts: &[Start]) -> Cluster {
         let configs = (1..).take(starts.len()).map(|id| config(id, id));
         Cluster::build(starts.len() as u64, configs.zip(starts.iter().cloned()).collect())
     }
 
-    /// Node 1 of so many: the test sends the messages of the others.
+    /// Creates only node 1 of `count` voters. The test sends the messages of the others.
     pub(crate) fn node_in_role(count: u64, start: Start) -> Cluster {
         Cluster::build(count, vec![(config(1, 1), start)])
     }
@@ -194,7 +195,7 @@ impl Cluster {
         self.members.get(&NodeId(node)).is_some_and(|member| member.is_up)
     }
 
-    /// Terms along a node's log.
+    /// Returns the term of each entry in a node's log.
     pub(crate) fn terms(&self, node: u64) -> Vec<u64> {
         self.raft(node).log().from(Index(1)).map(|entry| entry.term.0).collect()
     }
@@ -224,7 +225,7 @@ impl Cluster {
         result
     }
 
-    /// One turn: save, send, apply, until nothing is ready.
+    /// Lets a node save, send and apply until it has no more output.
     pub(crate) fn turn(&mut self, node: u64) {
         while self.member(node).raft.has_ready() {
             let ready = self.input(node, Raft::take_ready);
@@ -300,7 +301,7 @@ impl Cluster {
         }
     }
 
-    /// A message from a peer, and the turn it causes.
+    /// Passes a message from a peer to a node, and runs the node's turn.
     pub(crate) fn step(&mut self, node: u64, from: u64, message: Message) {
         let mut memberships = Vec::new();
         if let Message::Append { entries, .. } = &message {
@@ -324,7 +325,7 @@ impl Cluster {
         self.turn(node);
     }
 
-    /// A new member, which knows nothing. Somebody must add it.
+    /// Starts an empty node, which is no member until a leader adds it.
     pub(crate) fn join(&mut self, node: u64) {
         let member = self.boot(config(node, node), Disk::default());
         self.members.insert(NodeId(node), member);
@@ -340,7 +341,7 @@ impl Cluster {
         Ok(entry)
     }
 
-    /// The number of membership changes that were committed.
+    /// Returns the number of membership changes that were committed.
     pub(crate) fn committed_changes(&self) -> usize {
         self.memberships
             .keys()
@@ -350,7 +351,7 @@ impl Cluster {
             .count()
     }
 
-    /// As of the last entry that this node has applied.
+    /// Returns the membership as of the last entry that this node has applied.
     fn applied_membership(&self, node: u64) -> Membership {
         let newest =
             self.member(node).applied.iter().rev().find_map(|entry| self.memberships.get(entry));
@@ -388,7 +389,7 @@ impl Cluster {
         self.turn(node);
     }
 
-    /// One tick for every running node, and all following turns and deliveries.
+    /// Runs one tick for every running node, and all following turns and deliveries.
     pub(crate) fn tick_all(&mut self) {
         for node in self.ids() {
             if self.is_up(node) {
@@ -398,8 +399,8 @@ impl Cluster {
         self.settle();
     }
 
-    /// The node starts an election; the others have had no contact with a leader for long enough to
-    /// accept its requests.
+    /// Makes a node start an election. All followers first forget their leader, so that they accept
+    /// its requests.
     pub(crate) fn campaign(&mut self, node: u64) {
         for other in self.ids() {
             if let Some(leader) = self.raft(other).leader() {
@@ -420,7 +421,7 @@ impl Cluster {
         }
     }
 
-    /// One heartbeat interval of the leader, with all following messages.
+    /// Runs one heartbeat interval of the leader, with all following messages.
     pub(crate) fn beat(&mut self, node: u64) {
         let ticks = self.member(node).config.heartbeat_ticks;
         self.tick(node, ticks);
@@ -453,7 +454,7 @@ impl Cluster {
         self.loses = None;
     }
 
-    /// The process is killed. A pending save may have reached the disk or not.
+    /// Kills a node. `save_survives` says whether its outstanding save has reached the disk.
     pub(crate) fn crash(&mut self, node: u64, save_survives: bool) {
         let member = self.members.get_mut(&NodeId(node)).unwrap();
         if let Some(save) = member.outstanding.take().filter(|_| save_survives) {
@@ -505,8 +506,8 @@ impl Cluster {
         self.compact(node, self.raft(node).snapshot().index);
     }
 
-    /// A whole transfer at one instant: of the snapshot that the node has requested, or of the
-    /// newer one that the leader has by now. Returns whether there was a snapshot to fetch.
+    /// Transfers at once the snapshot that the node has requested, or a newer one if the leader has
+    /// that by now. Returns whether there was a snapshot to fetch.
     pub(crate) fn fetch(&mut self, node: u64) -> bool {
         let Some((leader, wanted)) =
             self.raft(node).wanted_snapshot().filter(|(leader, _)| self.is_up(leader.0))
@@ -553,8 +554,8 @@ impl Cluster {
         })
     }
 
-    /// The process is killed during an install: the snapshot has its name, the log is still the old
-    /// one.
+    /// Kills a node during an install, after it has renamed the snapshot but before it has replaced
+    /// its log.
     pub(crate) fn crash_installing(&mut self, node: u64) {
         if let Some(snapshot) = self.take_fetched(node) {
             self.members.get_mut(&NodeId(node)).unwrap().disk.snapshot = Some(snapshot);
@@ -562,7 +563,7 @@ impl Cluster {
         self.crash(node, false);
     }
 
-    /// From now on saves stay outstanding until `finish_save`.
+    /// Keeps the node's saves outstanding from now on, each until `finish_save`.
     pub(crate) fn hold_saves(&mut self, node: u64) {
         self.members.get_mut(&NodeId(node)).unwrap().holds_saves = true;
     }
@@ -572,7 +573,7 @@ impl Cluster {
         self.finish_save(node);
     }
 
-    /// The pending save has reached the disk, and raft knows it; no turn follows yet.
+    /// Completes the node's outstanding save, without running a turn.
     pub(crate) fn finish_save_only(&mut self, node: u64) {
         let save = self
             .members
@@ -604,7 +605,7 @@ impl Safety {
             if is_new {
                 for (index, (entry, known_in)) in &self.committed {
                     let held = raft.log().term_at(*index);
-                    // compared when it was taken or installed
+                    // Entries in a snapshot were compared when it was taken or installed.
                     let is_in_snapshot = *index < raft.log().base().index;
                     assert!(
                         term <= *known_in || is_in_snapshot || held == Some(*entry),
@@ -664,7 +665,8 @@ impl Safety {
     }
 }
 
-/// If two logs have an entry with the same index and term, all earlier entries must be equal.
+/// Checks Log Matching: if two logs have an entry with the same index and term, all earlier entries
+/// must be equal.
 fn check_log_matching(one: &LogPositions, other: &LogPositions) {
     let last = one.last_index().min(other.last_index());
     let mut matched = false;
@@ -681,7 +683,7 @@ fn check_log_matching(one: &LogPositions, other: &LogPositions) {
     }
 }
 
-/// `n2 follower i7/t3 of n1, t3, commit i6`
+/// Describes a node for traces, as in `n2 follower i7/t3 of n1, t3, commit i6`.
 pub(crate) fn notation(raft: &Raft) -> String {
     let mut text = raft.to_string();
     match raft.leader() {

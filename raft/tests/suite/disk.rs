@@ -20,7 +20,7 @@ pub(crate) struct Disk {
 }
 
 impl Snapshot {
-    /// The last entry that it replaces.
+    /// Returns the last entry that the snapshot covers.
     pub(crate) fn last(&self) -> EntryId {
         *self.applied.last().expect("a snapshot holds something")
     }
@@ -58,7 +58,7 @@ impl Disk {
         self.base = EntryId { index: to, term };
     }
 
-    /// The base batch of an installed snapshot: nothing of the log is left.
+    /// Replaces the log with an empty one after `base`, as installing a snapshot does.
     pub(crate) fn replace_log(&mut self, base: EntryId, hard_state: HardState) {
         *self = Disk {
             hard_state,
@@ -69,8 +69,8 @@ impl Disk {
         };
     }
 
-    /// Recovery before a start: the rest of the log is kept only if the log holds the last entry of
-    /// the snapshot.
+    /// Returns the state with which a node restarts. The log is kept only if it holds the last
+    /// entry of the snapshot.
     pub(crate) fn recover(&mut self) -> Recovered {
         let snapshot = self.snapshot.as_ref().map(Snapshot::last).unwrap_or_default();
         if self.term_at(snapshot.index) != Some(snapshot.term) {

@@ -8,7 +8,8 @@ use crate::builders::*;
 use crate::cluster::{Cluster, Start, meta, start};
 use crate::disk::Snapshot;
 
-/// Node 1 follows node 2 in term 4; of its log 1, 1, 3 two entries are committed.
+/// Returns node 1 as a follower of node 2 in term 4. Its entries have the terms 1, 1 and 3, and the
+/// first two are committed.
 fn follower() -> Cluster {
     let mut cluster = node_in_role(RoleName::Follower, 3, start(4, &[1, 1, 3], 2));
     cluster.step(1, 2, heartbeat(4, 2));
@@ -48,7 +49,7 @@ fn an_append_that_conflicts_with_the_base_is_ignored() {
         assert_eq!((cluster.raft(1).log().base(), cluster.terms(1)), (entry_id(2, 1), vec![3]));
         cluster
     };
-    // a lower term at the base, and behind it
+    // The append has a lower term at the base and after it.
     assert_ignores(compacted(), 2, append(4, (0, 0), &[0, 0, 0, 4], 3));
     assert_ignores(compacted(), 2, append(4, (0, 0), &[1, 2, 3, 4], 3));
     assert_ignores(compacted(), 2, append(4, (1, 1), &[2], 3));
@@ -80,14 +81,14 @@ fn an_append_that_would_overwrite_entries_of_the_current_term_is_ignored() {
         assert_eq!(sent_messages(&mut cluster), [(2, accepted(4, 5))]);
     };
     with_own_term(append(4, (3, 3), &[3], 2));
-    // an entry of an older term, but those of this one would go with it
+    // The conflict is in an older term, but truncating there would drop this term's entries, too.
     with_own_term(append(4, (2, 1), &[2], 2));
 }
 
 #[test]
 fn an_append_that_contradicts_an_earlier_one_of_its_term_is_ignored() {
     let mut cluster = follower();
-    // of older terms, instead of the 3
+    // The first append replaces the entry of term 3, and the second tries to restore it.
     cluster.input(1, |raft| raft.step(NodeId(2), append(4, (2, 1), &[2, 2], 2)));
     cluster.input(1, |raft| raft.step(NodeId(2), append(4, (2, 1), &[3], 2)));
     cluster.turn(1);

@@ -1,7 +1,7 @@
-//! Lab cases T-1 to T-24 (TinyKV 2AA). The labs know neither pre-vote nor check-quorum; where that
-//! changes an outcome, ours is shown and a line says why. Base timeout 10 ticks, a heartbeat per
-//! tick. Node 1 is under test; where a lab table votes for nodes 1 and 2, the peers here are 2
-//! and 3.
+//! Election tests from the teaching labs, cases T-1 to T-24 (TinyKV 2AA). The labs know neither
+//! pre-vote nor check-quorum; where that changes an outcome, ours is shown and a line says why.
+//! Base timeout 10 ticks, a heartbeat per tick. Node 1 is under test; where a lab table votes for
+//! nodes 1 and 2, the peers here are 2 and 3.
 
 use std::collections::BTreeSet;
 
@@ -140,7 +140,7 @@ fn t10_a_candidate_follows_a_leader_of_its_term_or_a_newer_one() {
     }
 }
 
-/// Ticks until node 1 sends a message.
+/// Ticks node 1 until it sends a message, and returns the number of ticks.
 fn ticks_to_first_message(cluster: &mut Cluster) -> u32 {
     cluster.queue.clear();
     (1..100)
@@ -161,7 +161,8 @@ fn seeded(role: RoleName, seed: u64) -> Cluster {
     cluster
 }
 
-/// Ours: from the base itself to twice as much, exclusive; the labs begin one above it.
+/// Asserts that election timeouts take every value from the minimum to just below twice as much.
+/// The labs begin one above the minimum.
 fn assert_timeouts_cover_their_range(role: RoleName) {
     let mut cluster = seeded(role, 7);
     let mut seen = BTreeSet::new();
@@ -189,7 +190,8 @@ fn t12_candidate_election_timeouts_cover_their_range() {
     assert_timeouts_cover_their_range(RoleName::Candidate);
 }
 
-/// Of 1000 rounds, in how many two or more of five nodes time out first at the same tick.
+/// Counts in how many of 1000 rounds two or more of five nodes are the first to time out, at the
+/// same tick.
 fn conflicts(role: RoleName) -> usize {
     let is_conflict = |round: u64| {
         let ticks: Vec<u32> = (0..5)
@@ -278,7 +280,8 @@ fn t18_a_single_node_leads_at_once() {
     assert_eq!(cluster.raft(1).term(), Term(1));
 }
 
-/// Node 3 misses two elections, and its election timeout expires; then all links are restored.
+/// Returns a cluster in which node 3 misses two elections, and its election timeout expires; then
+/// all links are restored.
 fn outvoted() -> Cluster {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);

@@ -1,5 +1,5 @@
-//! Lab cases T-25 to T-53 (TinyKV 2AB, 2AC and the restart rows of 2C). Node 1 is under test unless
-//! a case names others.
+//! Replication tests from the teaching labs, cases T-25 to T-53 (TinyKV 2AB, 2AC and the restart
+//! rows of 2C). Node 1 is under test unless a case names others.
 
 use raft::*;
 
@@ -90,8 +90,8 @@ fn t30_an_append_is_accepted_if_the_previous_entry_matches() {
         ((1, 1), accepted(2, 1)),
         ((2, 2), accepted(2, 2)),
         ((2, 1), rejected(2, 2, (1, 1))),
-        // an entry of term 3 before term 3: ours takes that for nonsense, so the append is of term
-        // 3
+        // Ours: an append whose previous entry has a higher term than its own is invalid, so this
+        // one is sent in term 3.
         ((3, 3), rejected(3, 3, (2, 2))),
     ] {
         let mut cluster = node_in_role(RoleName::Follower, 3, start(2, &[1, 2], 1));
@@ -102,7 +102,7 @@ fn t30_an_append_is_accepted_if_the_previous_entry_matches() {
 
 #[test]
 fn t31_an_append_replaces_only_conflicting_entries() {
-    // The append is of the newest term in it: entries from the future are nonsense.
+    // The append is sent in term 4, because it must not contain entries of a later term.
     for (prev, terms, log, written) in [
         ((2, 2), &[3][..], &[1, 2, 3][..], &[3][..]),
         ((1, 1), &[3, 4], &[1, 3, 4], &[2, 3]),

@@ -6,7 +6,7 @@ use raft::*;
 use crate::builders::*;
 use crate::cluster::{Cluster, config, meta};
 
-/// Node 1 after a restart: its log begins after `snapshot` with entries of these terms, and
+/// Returns node 1 after a restart: its log begins after `snapshot` with entries of these terms, and
 /// `commit` of all are known to be committed.
 fn restarted(snapshot: EntryId, terms: &[u64], commit: u64, membership: Membership) -> Raft {
     let entries =
@@ -33,7 +33,7 @@ fn voters(ids: std::ops::RangeInclusive<u64>) -> Membership {
     Membership::of_voters(ids.map(NodeId))
 }
 
-/// Whole turns until nothing is ready: what it said.
+/// Runs turns until nothing is ready, and returns the messages sent.
 fn turn(raft: &mut Raft) -> Vec<(u64, Message)> {
     let mut sent_messages = Vec::new();
     while raft.has_ready() {
@@ -114,7 +114,7 @@ fn t56_a_leader_offers_one_snapshot_to_a_peer_that_needs_compacted_entries() {
     }
 }
 
-/// A no-op has no payload.
+/// Turns the entries of an append into no-ops, which have no payload.
 fn as_noop((to, mut message): (u64, Message)) -> (u64, Message) {
     if let Message::Append { entries, .. } = &mut message {
         entries.iter_mut().for_each(|entry| (entry.payload_len, entry.kind) = (0, EntryKind::NoOp));

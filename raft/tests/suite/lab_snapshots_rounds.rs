@@ -18,7 +18,7 @@ const HARD_STATE_LEN: u64 = 16;
 const SNAPSHOT_EVERY: u64 = 10;
 const AGREEMENT_TICKS: usize = 100;
 
-/// The fault of a node in every round.
+/// The fault that is injected into one node in every round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fault {
     None,
@@ -30,7 +30,7 @@ struct Service {
     cluster: Cluster,
     away: Option<u64>,
     random: fastrand::Rng,
-    /// The longest log at any moment.
+    /// The largest size that any node's log has had, in bytes.
     longest: u64,
 }
 
@@ -48,7 +48,7 @@ impl Service {
         (1..=NODES).filter(|node| Some(*node) != self.away)
     }
 
-    /// The bytes that a node persists in addition to its snapshot.
+    /// Returns the bytes that a node persists in addition to its snapshot.
     fn log_bytes(&self, node: u64) -> u64 {
         let raft = self.cluster.raft(node);
         let entries = raft.log().from(raft.snapshot().index.next());
@@ -58,8 +58,8 @@ impl Service {
                 .sum::<u64>()
     }
 
-    /// The labs' service gets one entry at a time; ours may get several, and checks only once after
-    /// them.
+    /// Makes each node take a snapshot if it has applied `SNAPSHOT_EVERY` more entries. The labs'
+    /// service gets one entry at a time; ours may get several, and checks only once after them.
     fn take_snapshots(&mut self) {
         for node in 1..=NODES {
             let raft = self.cluster.raft(node);
@@ -127,7 +127,7 @@ impl Service {
         panic!("no leader within {AGREEMENT_TICKS} ticks");
     }
 
-    /// A command that so many nodes apply at the index where it was accepted, which is returned.
+    /// Proposes a command, waits until `nodes` nodes have applied it, and returns its index.
     fn agree(&mut self, nodes: usize) -> Index {
         let mut offered: Option<EntryId> = None;
         for _ in 0..AGREEMENT_TICKS {
@@ -215,7 +215,8 @@ impl Service {
     }
 }
 
-/// The labs' common driver; returns the number of installed snapshots.
+/// Runs the labs' 30 rounds of fault, proposals and recovery, and returns the number of installed
+/// snapshots.
 fn rounds(fault: Fault, seed: u64) -> usize {
     let mut service = Service::new(seed);
     service.agree(3);

@@ -11,7 +11,8 @@ fn membership(voters: &[u64], learners: &[u64]) -> Membership {
     Membership { voters: ids(voters), learners: ids(learners) }
 }
 
-/// `count` voters, n1 leads; these others have joined, and nobody has added them yet.
+/// Returns a cluster of `count` voters that n1 leads. The nodes `others` run, but are no members
+/// yet.
 fn with_leader(count: u64, others: &[u64]) -> Cluster {
     let mut cluster = Cluster::new(count);
     cluster.elect(1);
@@ -19,7 +20,7 @@ fn with_leader(count: u64, others: &[u64]) -> Cluster {
     cluster
 }
 
-/// The leader proposes it, and all messages are delivered.
+/// Makes `leader` propose this membership, and delivers all messages.
 #[track_caller]
 fn change(cluster: &mut Cluster, leader: u64, voters: &[u64], learners: &[u64]) -> EntryId {
     let entry = cluster
@@ -102,8 +103,8 @@ fn a_second_change_waits_until_the_first_is_committed() {
     assert_eq!(cluster.raft(5).membership(), &membership(&[1, 2, 3, 4, 5], &[]));
 }
 
-/// Otherwise the majority of the new members may not share a node with one that has committed an
-/// older change.
+/// A new leader refuses membership changes until its no-op is committed. Otherwise the majority of
+/// the new members may not share a node with one that has committed an older change.
 #[test]
 fn a_change_waits_for_an_entry_of_the_leaders_own_term() {
     let mut cluster = node_in_role(RoleName::Leader, 3, start(1, &[1, 1], 2));

@@ -153,8 +153,8 @@ impl Run {
         Some(self.node(byte)).filter(|node| self.cluster.is_up(*node))
     }
 
-    /// The node that gets a client's request: mostly the leader, or one that still believes to be
-    /// it.
+    /// Chooses the node that gets a client's request: mostly the leader, or one that still believes
+    /// that it leads.
     fn asked(&self, byte: u8) -> Option<u64> {
         let believes =
             |node: &u64| self.cluster.is_up(*node) && self.cluster.raft(*node).is_leader();
@@ -344,7 +344,7 @@ impl Run {
         }
     }
 
-    /// All running nodes, beginning with this one.
+    /// Returns all running nodes, beginning with the one that `byte` selects.
     fn all_up_from(&self, byte: u8) -> Vec<u64> {
         (0..self.count)
             .map(|offset| (u64::from(byte) + offset) % self.count + 1)

@@ -1,12 +1,12 @@
-//! Rules that are too long for a script: which messages a node accepts at which time, and how much
-//! it may send.
+//! Tests of protocol rules that are too long for a script: which messages a node accepts at which
+//! time, and how much it may send.
 
 use raft::*;
 
 use crate::builders::*;
 use crate::cluster::{Cluster, Start, config, start};
 
-/// Node 1 of three follows node 2 in term 1, and has just received a message from it.
+/// Returns node 1 of three, which has just received a heartbeat from its leader, node 2, in term 1.
 fn follower(seed: u64) -> Cluster {
     let mut cluster = Cluster::build(3, vec![(config(1, seed), start(1, &[], 0))]);
     cluster.step(1, 2, heartbeat(1, 0));
@@ -46,7 +46,8 @@ fn requests_to_vote_are_ignored_until_the_minimum_timeout_has_passed() {
     );
 }
 
-/// On a slow link an append takes longer than an election timeout.
+/// While a long append is still arriving, neither the follower nor the leader times out. On a slow
+/// link it may take longer than an election timeout.
 #[test]
 fn a_partly_received_append_counts_as_a_heartbeat_for_both_sides() {
     for (peer, leader) in [(2, Some(NodeId(2))), (3, None)] {
@@ -71,7 +72,7 @@ fn a_partly_received_append_counts_as_a_heartbeat_for_both_sides() {
     assert!(!cluster.raft(1).is_leader());
 }
 
-/// Ticks until node 1 knows no leader, with `input` before each of them.
+/// Returns the number of ticks until node 1 knows no leader, with `input` before each of them.
 fn ticks_with_leader(cluster: &mut Cluster, input: impl Fn(&mut Raft)) -> Option<u32> {
     (1..1_000).find(|_| {
         cluster.input(1, &input);
@@ -218,7 +219,8 @@ fn only_a_refusal_with_a_higher_term_raises_the_term_of_a_pre_candidate() {
     }
 }
 
-/// Ticks between two messages of node 1, while it gets no replies.
+/// Returns the ticks before each of node 1's next `count` election attempts, none of which is
+/// answered.
 fn attempts(cluster: &mut Cluster, count: usize) -> Vec<u32> {
     let next = |cluster: &mut Cluster| {
         let ticks = (1..100).find(|_| {
@@ -342,8 +344,8 @@ fn a_heartbeat_reply_does_not_wait_for_the_disk() {
     assert_eq!(sent_messages(&mut cluster), [(3, heartbeat_reply(1))], "of an older term");
 }
 
-/// Ticks until a leader steps down whose last entry reaches no follower. Its followers answer
-/// heartbeats; `act` does the rest in every tick.
+/// Proposes an entry that reaches no follower, and returns the ticks until the leader steps down,
+/// or 1000 if it does not. `act` plays the followers in every tick.
 fn ticks_led(cluster: &mut Cluster, mut act: impl FnMut(&mut Cluster)) -> u32 {
     let last = cluster.propose(1).expect("it leads").index.0;
     cluster.turn(1);
@@ -409,8 +411,9 @@ fn a_leader_sends_heartbeats_on_request_without_a_tick() {
     ));
 }
 
-/// For example because its disk did not really sync. The node still votes in elections, so it must
-/// get the missing entries again soon.
+/// A follower restarts without entries that it has acknowledged, for example because its disk did
+/// not really sync. The node still votes in elections, so it must get the missing entries again
+/// soon.
 #[test]
 fn a_follower_that_lost_acknowledged_entries_gets_them_again() {
     let mut cluster = settled_leader(3, start(1, &[1, 1], 2));
@@ -452,7 +455,8 @@ fn a_heartbeat_commits_nothing_on_a_restarted_follower_before_an_append() {
     assert_eq!(cluster.commit(1), 3);
 }
 
-/// A disk may be full for hours, and the leader repeats its appends.
+/// The leader repeats its appends during a save that does not finish, as on a full disk. The
+/// follower keeps only one reply of each kind.
 #[test]
 fn replies_that_wait_for_one_save_do_not_accumulate() {
     let mut cluster = follower(1);
@@ -543,8 +547,8 @@ fn the_number_of_waiting_reads_is_bounded() {
     assert_eq!(leader.read(1, 0), Err(ReadError::NoLeader));
 }
 
-/// Requests received by three nodes while `act` runs, with the default timeouts; answers are not
-/// counted, as in the labs.
+/// Counts the requests that the nodes send while `act` runs. As in the labs, replies are not
+/// counted.
 fn requests(cluster: &mut Cluster, act: impl FnOnce(&mut Cluster)) -> usize {
     cluster.trace.clear();
     act(cluster);
@@ -558,7 +562,8 @@ fn requests(cluster: &mut Cluster, act: impl FnOnce(&mut Cluster)) -> usize {
     cluster.trace.iter().filter(is_request).count()
 }
 
-/// The budgets of lab case R-B10.
+/// An election, twelve commands and an idle second each need no more messages than lab case R-B10
+/// allows.
 #[test]
 fn traffic_stays_within_the_budget_of_the_lab() {
     let configs = (1..=3).map(|id| {
@@ -645,8 +650,8 @@ fn a_sole_voter_counts_its_vote_only_after_its_save() {
     assert_eq!((cluster.raft(1).term(), cluster.raft(1).role()), (Term(2), RoleName::Leader));
 }
 
-/// Node 1 has committed entry 2 with node 2, and has not applied it. A heartbeat is due in three
-/// ticks.
+/// Returns a cluster in which node 1 has committed entry 2 with node 2, and has not applied it. A
+/// heartbeat is due in three ticks.
 fn just_committed() -> Cluster {
     let configs =
         (1..=3).map(|id| (Config { heartbeat_ticks: 3, ..config(id, id) }, Start::default()));

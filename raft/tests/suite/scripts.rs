@@ -10,7 +10,7 @@ use raft::*;
 
 use crate::cluster::{Cluster, Envelope, Start, config, notation};
 
-/// Commands; nodes are written `n1`, and most commands take several.
+/// Executes the commands of a script. Nodes are written `n1`, and most commands take several.
 ///
 /// ```text
 /// cluster 3 [seed=N] [heartbeat=N] [append_bytes=N] [inflight=N] [uncommitted_bytes=N]
@@ -251,8 +251,8 @@ fn build(args: &mut ArgumentConsumer<'_>) -> Result<Cluster, Box<dyn Error>> {
     Ok(Cluster::build(count, starts))
 }
 
-/// `1 1 2x3, t5, i2`: terms of the entries (three of term 2), then the node's term and commit
-/// index.
+/// Parses a node's initial state, such as `1 1 2x3, t5, i2`: the terms of its entries (three of
+/// term 2), then its term and commit index.
 fn parse_start(text: &str) -> Result<Start, Box<dyn Error>> {
     let [log, term, commit] = text.split(", ").collect::<Vec<_>>()[..] else {
         return Err("a start is written TERMS, tN, iN".into());

@@ -1,5 +1,5 @@
-//! Rules of snapshots that are too long for a script: which state an install keeps, and which
-//! requests are invalid.
+//! Tests of the rules for snapshots that are too long for a script: which state an install keeps,
+//! and which requests are invalid.
 
 use raft::*;
 
@@ -7,7 +7,7 @@ use crate::builders::*;
 use crate::cluster::{Cluster, Start, start};
 use crate::disk::Snapshot;
 
-/// Node 1 of three follows node 2 in term 4, with this log and commit index.
+/// Returns node 1 of three as a follower of node 2 in term 4, with this log and commit index.
 fn follower(log: &[u64], commit: u64) -> Cluster {
     let mut cluster = node_in_role(RoleName::Follower, 3, start(4, log, commit));
     cluster.step(1, 2, heartbeat(4, commit));

@@ -1,11 +1,11 @@
-//! Leader transfer: to whom, when it is refused, and when it is abandoned.
+//! Tests of leadership transfers: who is chosen, and when a transfer is refused or abandoned.
 
 use raft::*;
 
 use crate::builders::*;
 use crate::cluster::{Cluster, start};
 
-/// Three nodes that have worked for a while; n1 leads.
+/// Returns a cluster of three nodes that n1 has led for a few ticks.
 fn with_leader() -> Cluster {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
