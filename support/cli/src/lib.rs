@@ -1,4 +1,4 @@
-//! What the programs share on the command line, such as tables, progress bars and shell quoting.
+//! Command-line helpers that all programs share, such as tables, progress bars and shell quoting.
 
 mod json; // bytes as JSON
 mod pages; // manual pages and completions

@@ -13,7 +13,7 @@ const SHELLS: [(Shell, &str); 3] = [
     (Shell::Zsh, "zsh/site-functions"),
     (Shell::Fish, "fish/vendor_completions.d"),
 ];
-/// `EX_IOERR` of sysexits.h.
+/// The exit code after an I/O error: `EX_IOERR` of sysexits.h.
 const IO_ERROR: u8 = 74;
 
 /// Writes the pages of a program if the first argument of this process is `--write-pages`, and

@@ -1,6 +1,6 @@
-//! How a program ends after a panic.
+//! Makes a program exit with a code of its own after a panic.
 
-/// `EX_SOFTWARE` of sysexits.h.
+/// The exit code after a panic: `EX_SOFTWARE` of sysexits.h.
 const INTERNAL_ERROR: i32 = 70;
 
 /// Makes a panic on any thread end the process with exit code 70, so that a script cannot mistake

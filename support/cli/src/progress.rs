@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 /// Interval of progress messages.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// One line on standard error, which each message replaces. Shows nothing unless that is a
+/// A progress line on standard error, which each message replaces. Shows nothing unless that is a
 /// terminal.
 pub struct Progress {
     began: Instant,
@@ -24,18 +24,19 @@ impl Progress {
         self.began.elapsed()
     }
 
-    /// The longest time after which `show` is due.
+    /// Returns how long the caller may block before it should call `show` again.
     pub fn wait(&self) -> Duration {
         if self.shown.is_some() { INTERVAL } else { Duration::from_secs(3600) }
     }
 
-    /// Replaces the last message, if that is due. `text` gets the time since the beginning.
+    /// Replaces the progress line, unless it was updated less than `INTERVAL` ago. `text` gets the
+    /// time since the beginning.
     pub fn show(&mut self, text: impl FnOnce(Duration) -> String) {
         if let Some(shown) = &mut self.shown
             && shown.elapsed() >= INTERVAL
         {
             *shown = Instant::now();
-            // ignore errors of stderr
+            // A failure to show progress must not stop the command.
             let _ = write!(io::stderr(), "\r\x1b[K{}", text(self.began.elapsed()));
         }
     }

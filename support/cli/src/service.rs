@@ -1,18 +1,18 @@
-//! A node that the package runs as `kvnode@NAME`: its paths, and advice in its terms.
+//! The paths and commands of a node that runs as the systemd service `kvnode@NAME`.
 
 use std::path::Path;
 
 const UNIT: &str = "/usr/lib/systemd/system/kvnode@.service";
 
-/// The name of the instance, which is usually that of the member.
+/// An instance of the systemd unit `kvnode@.service`. Its name is usually that of the member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Service(pub String);
 
 impl Service {
-    /// It belongs to the user of all services.
+    /// The parent of all instances' data directories, which belongs to the services' user.
     pub const STATE_DIR: &str = "/var/lib/kvnode";
 
-    /// The service on this machine that has this data directory or configuration file.
+    /// Returns the service on this machine that has this data directory or configuration file.
     pub fn of(path: &Path) -> Option<Service> {
         let path = std::path::absolute(path).ok()?;
         let service = Service(path.file_name()?.to_str()?.trim_end_matches(".toml").to_owned());
@@ -36,8 +36,9 @@ impl Service {
         format!("systemctl {verb} kvnode@{}", self.0)
     }
 
-    /// Rewrites a step for a node that is started by hand. A step is `TEXT: COMMAND`, in which
-    /// `DIR` stands for the data directory.
+    /// Rewrites a step of advice that assumes a node started by hand, so that it uses this
+    /// service's commands and paths. A step is `TEXT: COMMAND`, in which `DIR` stands for the data
+    /// directory.
     pub fn advice(&self, step: &str) -> String {
         let Some((text, command)) = step.rsplit_once(": ") else { return step.to_owned() };
         let file = self.config_file();

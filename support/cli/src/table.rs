@@ -1,7 +1,7 @@
-//! Tables for people.
+//! Formats text in aligned columns.
 
-/// A line per row. Columns are as wide as their widest cell, with two blanks between them and none
-/// at the end of a line.
+/// Formats `rows` as aligned text, with one line per row. Columns are as wide as their widest cell,
+/// with two blanks between them and none at the end of a line.
 pub fn table<C: AsRef<str>>(rows: &[impl AsRef<[C]>]) -> String {
     let columns = rows.iter().map(|row| row.as_ref().len()).max().unwrap_or(0);
     let width = |column| {

@@ -1,7 +1,7 @@
 //! Finds misspelt environment variables.
 
-/// A warning for each variable of this process that begins with `prefix`, is not empty, and is none
-/// of the `known` ones.
+/// Returns a warning for each variable of this process that begins with `prefix`, is not empty, and
+/// is none of the `known` ones.
 pub fn unknown_variables(prefix: &str, known: &[impl AsRef<str>]) -> Vec<String> {
     let known = || known.iter().map(AsRef::as_ref);
     let letters = |name: &str| name.replace('_', "").to_uppercase();

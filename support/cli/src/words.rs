@@ -10,12 +10,15 @@ use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
-/// A quote is not closed.
+/// The error for a line that ends within quotes, with the missing quote character.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("no closing {0}")]
 pub struct Unclosed(char);
 
-/// Splits at blanks. `'...'` is literal; `"..."` and `\` work like in sh.
+/// Splits a line into words at blanks. `'...'` is literal; `"..."` and `\` work like in sh.
+///
+/// # Errors
+/// If a quote is not closed.
 pub fn split(line: &[u8]) -> Result<Vec<OsString>, Unclosed> {
     let Scanned { words, quote, .. } = scan(line);
     match quote {
@@ -24,8 +27,7 @@ pub fn split(line: &[u8]) -> Result<Vec<OsString>, Unclosed> {
     }
 }
 
-/// For a line that is still being typed: returns the complete words, the offset of the last one,
-/// and the last one itself.
+/// Splits a line that is still being typed, for tab completion.
 pub fn unfinished(line: &[u8]) -> (Vec<OsString>, usize, Vec<u8>) {
     let Scanned { mut words, in_word, .. } = scan(line);
     let (begin, last) = words.pop_if(|_| in_word).unwrap_or((line.len(), Vec::new()));
@@ -33,7 +35,7 @@ pub fn unfinished(line: &[u8]) -> (Vec<OsString>, usize, Vec<u8>) {
 }
 
 struct Scanned {
-    /// With their offsets.
+    /// The words without their quotes, each with its offset in the line.
     words: Vec<(usize, Vec<u8>)>,
     /// Whether the line ends within the last word.
     in_word: bool,
@@ -106,7 +108,7 @@ fn octal(text: &mut String, byte: u8) {
     let _ = write!(text, "\\{byte:03o}"); // writing to a String does not fail
 }
 
-/// Words joined to a line that a shell splits into the same words.
+/// Quotes words and joins them to a line that a shell splits into the same words.
 pub fn join<'a>(words: impl IntoIterator<Item = &'a OsStr>) -> String {
     words.into_iter().map(|word| quote(word.as_bytes())).collect::<Vec<_>>().join(" ")
 }

@@ -1,19 +1,22 @@
-//! Free ports.
+//! Finds free TCP ports for nodes.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 
 /// The lowest port to choose, above those of well-known services.
 const PORT_MIN: u16 = 10_240;
-/// Random ports to try before the system chooses.
+/// The number of random ports to try before the system chooses.
 const PORT_TRIES_MAX: usize = 100;
 
-/// Addresses of `host` whose ports are free and all different. Another process can still take one
-/// before a node listens there.
+/// Returns `count` addresses of `host` whose ports are free and all different. Another process can
+/// still take one before a node listens there.
 ///
 /// Ports outside the range for outgoing connections are preferred. While a node is down, an
 /// outgoing connection could be given its port from that range; even another node's attempt to
 /// reach it, which would then connect to itself.
+///
+/// # Errors
+/// If no port of `host` can be bound.
 pub fn free_addresses(host: IpAddr, count: usize) -> io::Result<Vec<SocketAddr>> {
     let outgoing =
         std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The nodes of one cluster.
+//! Starts and stops all nodes of a local cluster.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -10,9 +10,9 @@ use nix::sys::signal::Signal;
 
 use crate::{Node, ProcessState, describe_exit, free_addresses, spawn};
 
-/// After this time a stopping node is killed.
+/// How long a node may take to stop before it is killed.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Lines of a node's log in an error message.
+/// The maximum number of lines of a node's log in an error message.
 const QUOTED_LINES_MAX: usize = 6;
 
 /// Why nodes could not be started or stopped.
@@ -42,10 +42,11 @@ impl Error {
     }
 }
 
-/// Nodes on this machine. Dropping it kills their processes; their files stay.
+/// A cluster of `kvnode` processes on this machine. Dropping it kills their processes; their files
+/// stay.
 #[derive(Debug)]
 pub struct Cluster {
-    /// In order of name; `n1` is number 0.
+    /// The nodes, in order of name: `n1` has the number 0.
     pub nodes: Vec<Node>,
     /// The first members, as `kvnode init --cluster` takes them. The cluster's id depends on it.
     pub members: String,
@@ -54,8 +55,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Nodes with these addresses for clients and peers, and with files in `dir`. Nothing is
-    /// created yet.
+    /// Describes nodes with these addresses for clients and peers, and with files in `dir`. Nothing
+    /// is created yet.
     pub fn new(kvnode: &Path, dir: &Path, addresses: impl Iterator<Item = [String; 2]>) -> Cluster {
         let node = |([client, peer], number): ([String; 2], u32)| {
             Node::new(kvnode, dir, &format!("n{number}"), client, peer)
@@ -65,7 +66,10 @@ impl Cluster {
         Cluster { members: Vec::from_iter(members).join(","), nodes, run_args: Vec::new() }
     }
 
-    /// Nodes on free ports of 127.0.0.1, which also serve HTTP. Nothing is created yet.
+    /// Describes nodes on free ports of 127.0.0.1, which also serve HTTP. Nothing is created yet.
+    ///
+    /// # Errors
+    /// `NoPorts` if not enough ports can be bound.
     pub fn on_free_ports(kvnode: &Path, dir: &Path, size: usize) -> Result<Cluster, Error> {
         let free = free_addresses(Ipv4Addr::LOCALHOST.into(), 3 * size).map_err(Error::NoPorts)?;
         let addresses = free.chunks(3).map(|three| [0, 1].map(|at| three[at].to_string()));
@@ -77,6 +81,9 @@ impl Cluster {
     }
 
     /// Runs `kvnode init` for every node.
+    ///
+    /// # Errors
+    /// `Spawn` if `kvnode` cannot be run, and `Failed` if it exits with an error.
     pub fn init_all(&self) -> Result<(), Error> {
         for node in &self.nodes {
             let mut command = node.init_command(&self.members);
@@ -93,7 +100,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// The command `kvnode run` for one node.
+    /// Returns the command `kvnode run` for one node.
+    ///
+    /// # Panics
+    /// If no node has such a number.
     pub fn run_command(&self, number: usize) -> Command {
         let mut command = self.nodes[number].run_command();
         command.args(&self.run_args);
@@ -101,6 +111,12 @@ impl Cluster {
     }
 
     /// Starts a node with its data and ports. Kills it first if it runs.
+    ///
+    /// # Panics
+    /// If no node has such a number.
+    ///
+    /// # Errors
+    /// `Io` if the old process cannot be killed, and `Spawn` if the new one cannot be started.
     pub fn restart(&mut self, number: usize) -> Result<(), Error> {
         let command = self.run_command(number);
         let node = &mut self.nodes[number];
@@ -109,6 +125,9 @@ impl Cluster {
     }
 
     /// Starts every node that is down. Does not wait for a leader.
+    ///
+    /// # Errors
+    /// The first error of [`Cluster::restart`].
     pub fn start_all(&mut self) -> Result<(), Error> {
         for number in 0..self.nodes.len() {
             if self.nodes[number].state() == ProcessState::Down {
@@ -118,13 +137,19 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends SIGKILL to every node before it waits for the first.
+    /// Kills all nodes at once: it sends SIGKILL to each before it waits for the first.
+    ///
+    /// # Errors
+    /// If the system refuses to signal or wait for a process.
     pub fn kill_all(&mut self) -> io::Result<()> {
         self.nodes.iter().try_for_each(|node| node.signal(Signal::SIGKILL))?;
         self.nodes.iter_mut().try_for_each(|node| node.kill().map(drop))
     }
 
-    /// Fails if a node has ended by itself since the last call. The error has the end of its log.
+    /// Checks that no node has exited by itself since the last call.
+    ///
+    /// # Errors
+    /// `Failed`, with the end of that node's log, or `Io` if a process cannot be waited for.
     pub fn check_running(&mut self) -> Result<(), Error> {
         for node in &mut self.nodes {
             if let Some(status) = node.try_wait()? {
@@ -134,8 +159,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends SIGTERM to all nodes, and after some seconds SIGKILL to the rest. Fails if a node has
-    /// ended with an error.
+    /// Sends SIGTERM to all nodes, and after some seconds SIGKILL to the rest.
+    ///
+    /// # Errors
+    /// `Failed` if a node exits with an error or has to be killed, and `Io` if a process cannot be
+    /// signalled or waited for.
     pub fn stop(&mut self) -> Result<(), Error> {
         self.nodes.iter_mut().try_for_each(Node::terminate)?;
         let deadline = Instant::now() + STOP_WAIT_MAX;
@@ -148,7 +176,10 @@ impl Cluster {
         outcome
     }
 
-    /// The number of the node called `name`.
+    /// Returns the number of the node called `name`.
+    ///
+    /// # Errors
+    /// `NoSuchNode`, with the names that exist.
     pub fn find(&self, name: &str) -> Result<usize, Error> {
         self.nodes.iter().position(|node| node.name == name).ok_or_else(|| Error::NoSuchNode {
             name: name.to_owned(),
@@ -156,12 +187,15 @@ impl Cluster {
         })
     }
 
-    /// `--endpoints` for all nodes.
+    /// Returns the value of `--endpoints` for all nodes.
     pub fn endpoints(&self) -> String {
         self.endpoints_of(0..self.nodes.len())
     }
 
-    /// `--endpoints` for these nodes, in this order.
+    /// Returns the value of `--endpoints` for these nodes, in this order.
+    ///
+    /// # Panics
+    /// If no node has such a number.
     pub fn endpoints_of(&self, numbers: impl IntoIterator<Item = usize>) -> String {
         let addresses = numbers.into_iter().map(|number| self.nodes[number].client_addr.as_str());
         Vec::from_iter(addresses).join(",")
@@ -175,7 +209,8 @@ mod tests {
 
     use super::*;
 
-    /// Three nodes that run a script in place of kvnode: `init` succeeds, `run` runs the script.
+    /// Starts three nodes that run a script in place of kvnode: `init` succeeds, `run` runs the
+    /// script.
     fn cluster(run: &str) -> (tempfile::TempDir, Cluster) {
         let dir = tempfile::tempdir().unwrap();
         let kvnode = dir.path().join("kvnode");

@@ -1,5 +1,5 @@
-//! `kvnode` processes on this machine: started, paused, killed and waited for. The demo, the tests,
-//! the benchmark and `chaos` all use this.
+//! Starts, pauses, kills and waits for `kvnode` processes on this machine. The demo, the tests, the
+//! benchmark and `chaos` all use this.
 //!
 //! It never connects to a node and never reads its data. Use a client to get the status of a node.
 //!

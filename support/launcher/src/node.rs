@@ -15,35 +15,34 @@ use crate::spawn::signal;
 /// A member of a cluster. Dropping it kills its process; its files stay.
 #[derive(Debug)]
 pub struct Node {
-    /// Its member name, such as `n1`.
+    /// The node's member name, such as `n1`.
     pub name: String,
     /// `HOST:PORT` for clients.
     pub client_addr: String,
     /// `HOST:PORT` for the other members.
     pub peer_addr: String,
-    /// `HOST:PORT` for HTTP, if it serves that.
+    /// `HOST:PORT` for HTTP, if the node serves that.
     pub http_addr: Option<String>,
     pub data_dir: PathBuf,
-    /// The log of all its processes, one after the other.
+    /// The file to which each run of the node appends its log.
     pub log_file: PathBuf,
     /// More arguments for `kvnode run`.
     pub run_args: Vec<String>,
-    /// A program and its arguments that end in an exec of `kvnode`: `["strace", "-f"]`. Empty:
-    /// none.
+    /// A command that runs `kvnode`, such as `["strace", "-f"]`. Empty: none.
     pub wrapper: Vec<String>,
-    /// The program. Another version may take over at the next start.
+    /// The path of the `kvnode` program. Another version may take over at the next start.
     pub kvnode: PathBuf,
     child: Option<Child>,
     paused: bool,
     failed: Option<ExitStatus>,
 }
 
-/// What the process of a node does, as far as we have told it or noticed.
+/// The last known state of a node's process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProcessState {
-    /// It runs.
+    /// The process runs.
     Running,
-    /// SIGSTOP has stopped it.
+    /// SIGSTOP has stopped the process.
     Paused,
     /// There is no process.
     Down,
@@ -60,8 +59,8 @@ impl fmt::Display for ProcessState {
 }
 
 impl Node {
-    /// A node that keeps its data in `DIR/NAME` and its log in `DIR/NAME.log`. Nothing is created
-    /// yet.
+    /// Describes a node that keeps its data in `DIR/NAME` and its log in `DIR/NAME.log`. Nothing is
+    /// created yet.
     pub fn new(
         kvnode: &Path,
         dir: &Path,
@@ -85,18 +84,19 @@ impl Node {
         }
     }
 
-    /// `kvnode init`, with `members` as `--cluster` takes them.
+    /// Returns the command `kvnode init`, with `members` as `--cluster` takes them.
     pub fn init_command(&self, members: &str) -> Command {
         self.init_with(["--cluster", members])
     }
 
-    /// `kvnode init` for a new member of a cluster that runs. `member` is the address of another
-    /// one.
+    /// Returns the command `kvnode init` for a new member of a cluster that runs. `member` is the
+    /// address of another one.
     pub fn join_command(&self, member: &str) -> Command {
         self.init_with(["--join", member])
     }
 
-    /// `kvnode recover`: its directory becomes the first member of a new cluster.
+    /// Returns the command `kvnode recover`, which makes this node the first member of a new
+    /// cluster.
     pub fn recover_command(&self) -> Command {
         let mut command = program::command(&self.kvnode);
         let member = format!("{}={}", self.name, self.peer_addr);
@@ -120,7 +120,7 @@ impl Node {
         command
     }
 
-    /// `kvnode run`.
+    /// Returns the command `kvnode run` for this node, with its wrapper and arguments.
     pub fn run_command(&self) -> Command {
         let mut command = match self.wrapper.split_first() {
             None => program::command(&self.kvnode),
@@ -139,10 +139,14 @@ impl Node {
         command
     }
 
-    /// Starts the process with `command`, which `spawn` runs; what it says is added to the log.
+    /// Starts the node by passing `command` to `spawn`, with its standard error appended to the
+    /// log.
     ///
     /// # Panics
     /// If the node runs already.
+    ///
+    /// # Errors
+    /// If the log cannot be opened, or `spawn` fails.
     pub fn start(
         &mut self,
         mut command: Command,
@@ -160,12 +164,13 @@ impl Node {
         Ok(())
     }
 
-    /// The process id while there is a process.
+    /// Returns the process id while there is a process.
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// What its process does. Call [`Node::try_wait`] first to notice that it has ended by itself.
+    /// Returns the last known state of the node's process. Call [`Node::try_wait`] first to notice
+    /// that it has ended by itself.
     pub fn state(&self) -> ProcessState {
         match (&self.child, self.paused) {
             (None, _) => ProcessState::Down,
@@ -174,32 +179,44 @@ impl Node {
         }
     }
 
-    /// How the last process ended, if it did so without being asked to.
+    /// Returns how the last process ended, if it did so without being asked to.
     pub fn failed(&self) -> Option<ExitStatus> {
         self.failed
     }
 
     /// Sends a signal to the process, if there is one.
+    ///
+    /// # Errors
+    /// If the system refuses to send the signal.
     pub fn signal(&self, sent: Signal) -> io::Result<()> {
         self.child.as_ref().map_or(Ok(()), |child| signal(child, sent))
     }
 
-    /// SIGSTOP: the process keeps its connections and does nothing.
+    /// Pauses the process with SIGSTOP. It keeps its connections open, but does nothing.
+    ///
+    /// # Errors
+    /// If the system refuses to send the signal.
     pub fn pause(&mut self) -> io::Result<()> {
         self.signal(Signal::SIGSTOP)?;
         self.paused = self.child.is_some();
         Ok(())
     }
 
-    /// SIGCONT.
+    /// Resumes a paused process with SIGCONT.
+    ///
+    /// # Errors
+    /// If the system refuses to send the signal.
     pub fn resume(&mut self) -> io::Result<()> {
         self.signal(Signal::SIGCONT)?;
         self.paused = false;
         Ok(())
     }
 
-    /// SIGKILL, and waits for the end. Returns false if there was no process, or if it had ended by
-    /// itself.
+    /// Kills the process with SIGKILL, and waits until it is gone. Returns false if there was no
+    /// process, or if it had ended by itself.
+    ///
+    /// # Errors
+    /// If the system refuses to signal or wait for a process.
     pub fn kill(&mut self) -> io::Result<bool> {
         let Some(child) = &mut self.child else { return Ok(false) };
         child.kill()?;
@@ -209,14 +226,21 @@ impl Node {
         Ok(was_killed)
     }
 
-    /// SIGTERM. A paused process is resumed, because it could not handle the signal.
+    /// Asks the process to stop, with SIGTERM. A paused process is resumed, because it could not
+    /// handle the signal.
+    ///
+    /// # Errors
+    /// If the system refuses to send the signal.
     pub fn terminate(&mut self) -> io::Result<()> {
         self.signal(Signal::SIGTERM)?;
         self.resume()
     }
 
-    /// Waits for the end of a process that was told to end, and kills it at the deadline. `None`:
-    /// there was no process.
+    /// Waits for a process that was told to stop, and kills it at the deadline. `None`: there was
+    /// no process.
+    ///
+    /// # Errors
+    /// If the system refuses to signal or wait for a process.
     pub fn wait_until(&mut self, deadline: Instant) -> io::Result<Option<ExitStatus>> {
         let Some(child) = &mut self.child else { return Ok(None) };
         let status = loop {
@@ -236,6 +260,9 @@ impl Node {
 
     /// Returns how the process ended if it did so by itself since the last call. The node is down
     /// from then on.
+    ///
+    /// # Errors
+    /// If the system refuses to wait for the process.
     pub fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
         let Some(child) = &mut self.child else { return Ok(None) };
         let status = child.try_wait()?;
@@ -249,7 +276,8 @@ impl Node {
         (self.child, self.paused, self.failed) = (None, false, failed);
     }
 
-    /// The last lines of its log, each indented on a line of its own, for an error message.
+    /// Returns the last lines of the node's log, each indented on a line of its own, for an error
+    /// message.
     pub fn log_end(&self, lines_max: usize) -> String {
         let log = std::fs::read(&self.log_file).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);

@@ -1,4 +1,4 @@
-//! Where programs are, and what they inherit.
+//! Finds our programs, and runs them without this process's settings.
 
 use std::ffi::OsStr;
 use std::io;
@@ -7,7 +7,10 @@ use std::process::Command;
 
 use nix::unistd::{AccessFlags, access};
 
-/// The program `name` in the directory of our own executable, else in `PATH`.
+/// Returns the program `name` in the directory of our own executable, else in `PATH`.
+///
+/// # Errors
+/// `NotFound` if it is in neither place, or the error of [`std::env::current_exe`].
 pub fn find_program(name: &str) -> io::Result<PathBuf> {
     let us = std::env::current_exe()?;
     let beside = us.with_file_name(name);
@@ -26,7 +29,7 @@ pub fn find_program(name: &str) -> io::Result<PathBuf> {
     find_in_path(name).ok_or_else(not_found)
 }
 
-/// The program that a shell would run for `name`.
+/// Returns the program that a shell would run for `name`.
 pub fn find_in_path(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|dir| dir.join(name)).find(|path| is_executable(path))
@@ -36,8 +39,8 @@ fn is_executable(path: &Path) -> bool {
     path.is_file() && access(path, AccessFlags::X_OK).is_ok()
 }
 
-/// A command that does not inherit our `KVNODE_`, `KVCLI_` and `KVETCD_` variables, which are
-/// settings for other nodes and clients.
+/// Returns a command that does not inherit our `KVNODE_`, `KVCLI_` and `KVETCD_` variables, which
+/// are settings for other nodes and clients.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {

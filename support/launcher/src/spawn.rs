@@ -1,4 +1,4 @@
-//! Children that die with this process, however it ends.
+//! Starts child processes that die with this process, however it ends.
 
 use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
@@ -11,13 +11,16 @@ use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::{Pid, getpid, getppid};
 
-/// A command, and where to send the child.
+/// A command for the spawner thread, with the channel on which it returns the child.
 type SpawnRequest = (Command, Sender<io::Result<Child>>);
 
 /// Starts a child that gets SIGKILL when this process ends. No signal is blocked in it.
 ///
 /// The kernel sends that signal when the *thread* that forked ends. One thread, which lives as long
 /// as the process, therefore starts all children.
+///
+/// # Errors
+/// If the program cannot be executed, or the child cannot set up its signals.
 pub fn spawn(mut command: Command) -> io::Result<Child> {
     static SPAWNER: OnceLock<Mutex<Sender<SpawnRequest>>> = OnceLock::new();
     let spawner = SPAWNER.get_or_init(|| {
@@ -54,11 +57,14 @@ pub fn spawn(mut command: Command) -> io::Result<Child> {
 
 /// Sends a signal to a child. A child that nobody has waited for keeps its process id, so no other
 /// process can get the signal.
+///
+/// # Errors
+/// If the system refuses to send the signal.
 pub fn signal(child: &Child, signal: Signal) -> io::Result<()> {
     Ok(kill(Pid::from_raw(child.id().cast_signed()), signal)?)
 }
 
-/// How a process ended, for people: `exit code 74`, `SIGKILL`.
+/// Describes how a process ended, as in `exit code 74` or `SIGKILL`.
 pub fn describe_exit(status: ExitStatus) -> String {
     match (status.code(), status.signal().and_then(|number| Signal::try_from(number).ok())) {
         (Some(code), _) => format!("exit code {code}"),

@@ -1,4 +1,4 @@
-//! What a certificate says about its holder.
+//! Extracts names and purposes from X.509 certificates.
 
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
@@ -11,13 +11,16 @@ pub const NODE_UNIT: &str = "kvraft node";
 pub struct Certificate<'a>(pub(crate) X509Certificate<'a>);
 
 impl<'a> Certificate<'a> {
-    /// `None`: these bytes are no certificate in DER.
+    /// Parses a certificate in DER, or returns `None` if the bytes are not one.
     pub fn parse(der: &'a [u8]) -> Option<Certificate<'a>> {
         X509Certificate::from_der(der).ok().map(|(_, parsed)| Certificate(parsed))
     }
 
-    /// The user that it names: its common name, or without one its first DNS name or URI. Several
-    /// common names are an error.
+    /// Returns the user that the certificate names: its common name, or without one its first DNS
+    /// name or URI.
+    ///
+    /// # Errors
+    /// If the certificate has several common names.
     pub fn user(&self) -> Result<Option<&str>, Refusal> {
         let mut names = self.0.subject().iter_common_name();
         match (names.next(), names.next()) {
@@ -47,24 +50,24 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    /// Whether its subject has [`NODE_UNIT`].
+    /// Whether the certificate's subject has [`NODE_UNIT`].
     pub fn is_marked_as_node(&self) -> bool {
         self.0.subject().iter_organizational_unit().any(|unit| unit.as_str() == Ok(NODE_UNIT))
     }
 
-    /// Whether a server may use it.
+    /// Whether a server may use the certificate.
     pub fn is_for_servers(&self) -> bool {
         self.0
             .extended_key_usage()
             .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.server_auth))
     }
 
-    /// Its `SubjectPublicKeyInfo`, in DER.
+    /// Returns the certificate's `SubjectPublicKeyInfo`, in DER.
     pub fn public_key(&self) -> &[u8] {
         self.0.public_key().raw
     }
 
-    /// Whether it names `ca` as its issuer. The signature is not checked.
+    /// Whether the certificate names `ca` as its issuer. The signature is not checked.
     pub fn names_issuer(&self, ca: &Certificate<'_>) -> bool {
         self.0.issuer().as_raw() == ca.0.subject().as_raw()
     }

@@ -26,32 +26,32 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long before the expiry of its certificate a node warns.
 const EXPIRES_SOON: Duration = Duration::from_secs(30 * DAY.as_secs());
 
-/// The files of a node or client, in PEM.
+/// The paths of the PEM files of a node or client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Files {
-    /// Its certificate, then those of intermediate CAs.
+    /// The file with this side's certificate, followed by those of intermediate CAs.
     pub cert: PathBuf,
     /// The private key of the certificate.
     pub key: PathBuf,
-    /// The CAs whose certificates it accepts: one, or an old and a new one. Their revocation lists
-    /// may follow.
+    /// The file with the trusted CAs: one, or an old and a new one. Their revocation lists may
+    /// follow.
     pub ca: PathBuf,
 }
 
 impl Files {
-    /// One file with everything, as `kvnode certs` makes it. All certificates but that of the key
-    /// are CAs.
+    /// Uses one file for certificate, key and CAs, as `kvnode certs` makes it. All certificates but
+    /// that of the key are CAs.
     pub fn in_one(path: PathBuf) -> Files {
         Files { cert: path.clone(), key: path.clone(), ca: path }
     }
 }
 
-/// Differs after one of the files was replaced or changed.
+/// A fingerprint of the TLS files, which differs after one of them was replaced or changed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Versions([Option<(u64, i64, i64)>; 3]);
 
 impl Versions {
-    /// As the files are now.
+    /// Reads the current fingerprint of `files`.
     pub fn of(files: &Files) -> Versions {
         Versions([&files.cert, &files.key, &files.ca].map(|file| {
             file.metadata().ok().map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))
@@ -59,7 +59,7 @@ impl Versions {
     }
 }
 
-/// The content of the files.
+/// The certificates and keys loaded from [`Files`], with the client configuration built from them.
 struct Loaded {
     own: Option<Arc<CertifiedKey>>,
     trust: Trust,
@@ -98,20 +98,24 @@ impl Loaded {
     }
 }
 
-/// Dials with TLS. A clone costs nothing. It reads its files again when they have changed, and
-/// keeps the old content while the new one cannot be used.
+/// The TLS configuration for outgoing connections. A clone costs nothing. It reads its files again
+/// when they have changed, and keeps the old content while the new one cannot be used.
 #[derive(Clone)]
 pub struct Client(Arc<Mutex<Dialler>>);
 
 struct Dialler {
-    /// `None` for that of a [`Node`], which is loaded again as a whole.
+    /// The files to reload when they change. `None` for the client of a [`Node`], which is reloaded
+    /// as a whole.
     source: Option<(Files, Versions)>,
     loaded: Arc<Loaded>,
 }
 
 impl Client {
-    /// `own` is the certificate to show and its key. Servers must have a certificate of a CA in the
-    /// file `ca`.
+    /// Loads a client's TLS configuration from PEM files. `own` is the certificate to show and its
+    /// key. Servers must have a certificate of a CA in the file `ca`.
+    ///
+    /// # Errors
+    /// If a file cannot be read or is invalid, or the key does not belong to the certificate.
     pub fn load(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Client, FileError> {
         let (cert, key) = own.unwrap_or((ca, ca));
         let files = Files { cert: cert.to_owned(), key: key.to_owned(), ca: ca.to_owned() };
@@ -120,8 +124,11 @@ impl Client {
         Ok(Client(Arc::new(Mutex::new(Dialler { source: Some((files, versions)), loaded }))))
     }
 
-    /// The other side must have a certificate that names `host`. It is checked while the socket is
-    /// read.
+    /// Starts TLS on an outgoing connection. The other side must have a certificate that names
+    /// `host`. It is checked while the socket is read.
+    ///
+    /// # Errors
+    /// If `host` is neither a valid DNS name nor an IP address, or no session can be created.
     pub fn connect<S>(&self, socket: S, host: &str) -> Result<Socket<S>, Refusal> {
         let Dialler { source, loaded } =
             &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -143,24 +150,27 @@ impl fmt::Debug for Client {
     }
 }
 
-/// Accepts and dials with TLS.
+/// The TLS configuration of a node, for incoming and outgoing connections.
 #[derive(Clone)]
 pub struct Node {
     server: Arc<ServerConfig>,
-    /// For clients that may have no certificate.
+    /// The configuration for clients that may have no certificate.
     for_anyone: Arc<ServerConfig>,
     for_http: Arc<ServerConfig>,
     loaded: Arc<Loaded>,
-    /// For connections that this node dials.
+    /// The configuration for connections that this node dials.
     pub client: Client,
     /// When the certificate expires, in seconds since 1970. `None`: others refuse it already.
     pub valid_until_s: Option<u64>,
 }
 
 impl Node {
-    /// Also returns warnings for the operator: others will refuse the certificate of the node
-    /// `name`, now or soon, or the key is not secret. Without a name, the first one in the
-    /// certificate is assumed.
+    /// Loads a node's TLS configuration from PEM files. Also returns warnings for the operator:
+    /// others will refuse the certificate of the node `name`, now or soon, or the key is not
+    /// secret. Without a name, the first one in the certificate is assumed.
+    ///
+    /// # Errors
+    /// If a file cannot be read or is invalid, or the key does not belong to the certificate.
     pub fn load<'a>(
         files: &Files,
         name: impl Into<Option<&'a str>>,
@@ -241,30 +251,40 @@ impl Node {
         chain.iter().any(|der| self.loaded.trust.is_revoked(der))
     }
 
-    /// When its own certificate expires, in seconds since 1970.
+    /// Returns when the node's own certificate expires, in seconds since 1970.
     pub fn expiry_s(&self) -> u64 {
         let own = self.loaded.own.as_ref().expect("a node has a certificate");
         u64::try_from(pem::parsed(&own.cert[0]).0.validity().not_after.timestamp()).unwrap_or(0)
     }
 
-    /// The configuration of `accept_http`, for a server with other sockets.
+    /// Returns the configuration of `accept_http`, for a server with other sockets.
     pub fn http_config(&self) -> ServerConfig {
         ServerConfig::clone(&self.for_http)
     }
 
-    /// The other side must have a certificate of the CA. It is checked while the socket is read.
+    /// Starts TLS on an incoming connection. The other side must have a certificate of the CA. It
+    /// is checked while the socket is read.
+    ///
+    /// # Errors
+    /// If no session can be created. A failed handshake is reported by a later read.
     pub fn accept<S>(&self, socket: S) -> Result<Socket<S>, Refusal> {
         accept(&self.server, socket)
     }
 
     /// Accepts a connection even without a certificate. The other side must then identify itself in
     /// another way.
+    ///
+    /// # Errors
+    /// If no session can be created. A failed handshake is reported by a later read.
     pub fn accept_anyone<S>(&self, socket: S) -> Result<Socket<S>, Refusal> {
         accept(&self.for_anyone, socket)
     }
 
     /// Like `accept_anyone`, but also with TLS 1.2: by default, nginx before 1.23.4 offers its
     /// backends nothing newer.
+    ///
+    /// # Errors
+    /// If no session can be created. A failed handshake is reported by a later read.
     pub fn accept_http<S>(&self, socket: S) -> Result<Socket<S>, Refusal> {
         accept(&self.for_http, socket)
     }
@@ -281,7 +301,7 @@ impl fmt::Debug for Node {
     }
 }
 
-/// A warning if other users can read the file of a private key or another secret.
+/// Returns a warning if other users can read the file of a private key or another secret.
 pub fn exposed_key(path: &Path) -> Option<String> {
     let mode = path.metadata().ok()?.permissions().mode();
     let path = path.display();

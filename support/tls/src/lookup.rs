@@ -5,14 +5,19 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 
 use wire::address::Address;
 
-/// Asks the system for all socket addresses of the host. For a name this can take seconds, and
-/// fails with the resolver's error.
+/// Asks the system for all socket addresses of the host. For a name this can take seconds.
+///
+/// # Errors
+/// The resolver's error, for example if the name is unknown.
 pub fn look_up_all(address: &Address) -> io::Result<Vec<SocketAddr>> {
     Ok((address.host_with_zone(), address.port).to_socket_addrs()?.collect())
 }
 
-/// Returns the first socket address of the host, or a message that says why it has none. This can
-/// take seconds, unless the address is a [literal](Address::literal).
+/// Returns the first socket address of the host. This can take seconds, unless the address is a
+/// [literal](Address::literal).
+///
+/// # Errors
+/// Returns a message for the user if the lookup fails or finds no address.
 pub fn look_up(address: &Address) -> Result<SocketAddr, String> {
     if let Some(socket) = address.literal() {
         return Ok(socket);

@@ -16,14 +16,14 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Version}
 
 use crate::certificate::Certificate;
 
-/// A file that cannot be used.
+/// The error for a certificate, key or CA file that cannot be used.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{}: {problem}", path.display())]
 #[non_exhaustive]
 pub struct FileError {
-    /// The file.
+    /// The path of the unusable file.
     pub path: PathBuf,
-    /// What is wrong with it.
+    /// What is wrong with the file, and how to correct it.
     pub problem: String,
 }
 
@@ -59,7 +59,11 @@ fn read<T: PemObject>(path: &Path) -> Result<Vec<T>, FileError> {
     T::pem_slice_iter(&bytes).collect::<Result<_, _>>().map_err(|_| FileError::damaged(path))
 }
 
-/// The certificates in a file: at least one, and [`Certificate::parse`] accepts each.
+/// Reads all certificates in a PEM file.
+///
+/// # Errors
+/// If the file cannot be read, has an encrypted key or no certificate, or has one that
+/// [`Certificate::parse`] refuses.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let all: Vec<CertificateDer<'static>> = read(path)?;
     if all.is_empty() {
@@ -80,8 +84,8 @@ pub(crate) fn parsed(der: &[u8]) -> Certificate<'_> {
     Certificate::parse(der).expect("`certificates` has checked it")
 }
 
-/// The key, its certificate, and the intermediate CAs that others need to check it. These may be in
-/// `cert` or in `ca`, in any order.
+/// Loads this side's key, its certificate, and the intermediate CAs that others need to check it.
+/// These may be in `cert` or in `ca`, in any order.
 pub(crate) fn own(
     cert: &Path,
     key: &Path,
@@ -138,16 +142,17 @@ pub(crate) fn own(
     Ok(Arc::new(CertifiedKey::new(chain, signer)))
 }
 
-/// The content of a file of CAs.
+/// The trusted CAs and their revocation lists.
 pub(crate) struct Trust {
     pub(crate) roots: Arc<RootCertStore>,
     pub(crate) lists: Vec<CertificateRevocationListDer<'static>>,
-    /// Issuer and serial number of everything in the lists.
+    /// The issuer and serial number of every revoked certificate.
     revoked: BTreeSet<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Trust {
-    /// `own` is this side's certificate, if it is in the same file. It must not act as a CA.
+    /// Loads the CAs and revocation lists from a file. `own` is this side's certificate, if it is
+    /// in the same file. It must not act as a CA.
     pub(crate) fn load(path: &Path, own: Option<&CertificateDer<'_>>) -> Result<Trust, FileError> {
         let mut roots = RootCertStore::empty();
         // Only the first list of a CA is consulted, and operators append newer ones.

@@ -4,19 +4,19 @@ use std::io;
 
 use rustls::{AlertDescription, CertificateError, Error};
 
-/// The handshake has failed. `it` in the message is the other side.
+/// The reason why a TLS handshake has failed, as a message in which "it" is the other side.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Refusal(pub String);
 
 impl Refusal {
-    /// The refusal in an error of a [`Socket`](crate::Socket), if it is one.
+    /// Returns the refusal that an I/O error of a [`Socket`](crate::Socket) wraps, if any.
     pub fn of(error: &io::Error) -> Option<&Refusal> {
         error.get_ref()?.downcast_ref()
     }
 
-    /// The first bytes of the other side are not TLS. The message is sent to it as well if it has
-    /// dialled.
+    /// Returns the refusal for a peer whose first bytes are not TLS. The message is sent to it as
+    /// well if it has dialled.
     pub(crate) fn not_tls(we_dialled: bool) -> Refusal {
         let words = match we_dialled {
             true => "it does not use TLS, and this side does: see --tls",
@@ -84,7 +84,7 @@ fn certificate(error: &CertificateError) -> String {
     }
 }
 
-/// `DnsName("n1")` and `IpAddress(127.0.0.1)` as people write them.
+/// Extracts the name from a text such as `DnsName("n1")` or `IpAddress(127.0.0.1)`.
 fn name_in(presented: &str) -> &str {
     let inner =
         presented.split_once('(').map_or(presented, |(_, inner)| inner.trim_end_matches(')'));

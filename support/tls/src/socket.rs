@@ -11,30 +11,32 @@ use rustls::{Connection, Error};
 use crate::certificate::Certificate;
 use crate::refusal::Refusal;
 
-/// Bytes that wait for the end of a handshake, and those encrypted at once. The rest stays with the
-/// caller.
+/// The maximum number of bytes that are buffered during a handshake, or encrypted at once. The rest
+/// stays with the caller.
 const BUFFERED_LEN_MAX: usize = 64 << 10;
 
-/// `S` is the TCP socket, blocking or not. Reading and writing also advance the handshake.
+/// A connection with or without TLS. `S` is the TCP socket, blocking or not. Reading and writing
+/// also advance the handshake.
 ///
 /// After `write` has returned `WouldBlock`, the next call must begin with the same bytes: they may
 /// be encrypted already. In return, all bytes that it has accepted after the handshake are in the
 /// kernel: nothing is left to flush.
 pub enum Socket<S> {
-    /// Without TLS.
+    /// A connection without TLS.
     Plain(S),
-    /// With TLS, or with a handshake that has failed.
+    /// A connection with TLS, or with a handshake that has failed.
     Tls(Box<Secured<S>>),
 }
 
 pub struct Secured<S> {
     socket: S,
     session: Connection,
-    /// Bytes that are encrypted, but not all in the kernel. The caller still counts them as unsent.
+    /// The number of bytes that are encrypted, but not all in the kernel. The caller still counts
+    /// them as unsent.
     encrypted_len: usize,
-    /// The last read has emptied the kernel's buffer.
+    /// Whether the last read has emptied the kernel's buffer.
     drained: bool,
-    /// Some TLS data has arrived.
+    /// Whether any valid TLS data has arrived.
     heard: bool,
     received_len: usize,
     state: State,
@@ -97,7 +99,7 @@ impl<S> Socket<S> {
         self
     }
 
-    /// The TCP socket.
+    /// Returns the TCP socket.
     pub fn tcp(&self) -> &S {
         match self {
             Socket::Plain(socket) => socket,
@@ -105,7 +107,8 @@ impl<S> Socket<S> {
         }
     }
 
-    /// The TCP socket, to register it. Reading or writing it would break the session.
+    /// Returns the TCP socket, so that it can be registered with a poller. Reading or writing it
+    /// would break the session.
     pub fn tcp_mut(&mut self) -> &mut S {
         match self {
             Socket::Plain(socket) => socket,
@@ -113,8 +116,8 @@ impl<S> Socket<S> {
         }
     }
 
-    /// After a read that has not filled its buffer: whether the next would find nothing. Always
-    /// true without TLS.
+    /// Whether the next read would find nothing, given that the last one did not fill its buffer.
+    /// Always true without TLS.
     pub fn is_drained(&self) -> bool {
         match self {
             Socket::Plain(_) => true,
@@ -135,7 +138,7 @@ impl<S> Socket<S> {
         matches!(self, Socket::Tls(secured) if secured.state == State::Secured)
     }
 
-    /// The certificate of the other side, if it has shown one.
+    /// Returns the certificate of the other side, if it has shown one.
     pub fn certificate(&self) -> Option<Certificate<'_>> {
         Certificate::parse(self.chain().first()?)
     }
@@ -145,13 +148,16 @@ impl<S> Socket<S> {
         secured.session.peer_certificates().unwrap_or_default()
     }
 
-    /// The encrypted bytes that have arrived, those of the handshake included.
+    /// Returns the number of encrypted bytes that have arrived, those of the handshake included.
     pub fn received_len(&self) -> usize {
         if let Socket::Tls(secured) = self { secured.received_len } else { 0 }
     }
 
     /// Checks that the certificate of the other side contains this name. Without TLS the check
     /// passes.
+    ///
+    /// # Errors
+    /// If the other side has shown no certificate, or one that is invalid or lacks the name.
     pub fn check_name(&self, name: &str) -> Result<(), Refusal> {
         let Socket::Tls(secured) = self else { return Ok(()) };
         if secured.state == State::Plain {
@@ -168,11 +174,14 @@ impl<S> Socket<S> {
 }
 
 /// Checks that a certificate can name this member or host.
+///
+/// # Errors
+/// If `name` is neither a valid DNS name nor an IP address.
 pub fn check_name(name: &str) -> Result<(), Refusal> {
     server_name(name).map(drop)
 }
 
-/// The name as it appears in a certificate.
+/// Converts a host or member name into the form that certificates are checked against.
 pub(crate) fn server_name(name: &str) -> Result<ServerName<'static>, Refusal> {
     ServerName::try_from(name.to_owned()).map_err(|_| {
         Refusal(format!("no certificate can name {name:?}: with TLS, names must be valid in DNS"))
@@ -239,7 +248,7 @@ impl<S: Read + Write> Secured<S> {
             }
             .read(bytes);
         }
-        // It ends soon: rustls accepts few records without content.
+        // This loop ends soon, because rustls accepts only a few records without content.
         loop {
             match self.session.reader().read(bytes) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
@@ -298,7 +307,7 @@ impl<S: Read + Write> Secured<S> {
             self.flush()?;
             self.encrypted_len = self.session.writer().write(bytes)?;
             if self.encrypted_len == 0 {
-                // the handshake is not finished, and enough waits for it
+                // The handshake is not finished, and the buffer that waits for it is full.
                 return Err(ErrorKind::WouldBlock.into());
             }
         }

@@ -21,7 +21,7 @@ use crate::{Client, Files, Node, Refusal, Socket, exposed_key};
 
 const BOTH: [Purpose; 2] = [Purpose::ServerAuth, Purpose::ClientAuth];
 
-/// A CA with a directory for all that it signs.
+/// A certificate authority for tests, with a temporary directory for the files that it issues.
 struct Ca {
     dir: TempDir,
     issuer: Issuer<'static, KeyPair>,
@@ -38,7 +38,7 @@ impl Ca {
         Ca { dir, issuer: Issuer::new(params, key) }
     }
 
-    /// Valid from and until so many days from now.
+    /// Issues a certificate for `name`. `days` is the period of its validity, counted from now.
     fn sign(&self, name: &str, purposes: &[Purpose], days: [i64; 2]) -> Files {
         let params = params(name, purposes, days);
         let key = KeyPair::generate().unwrap();
@@ -84,8 +84,8 @@ fn words(error: &io::Error) -> String {
     Refusal::of(error).map_or_else(|| error.to_string(), |refusal| refusal.0.clone())
 }
 
-/// What the server and the client say after the client has dialled `n1`, sent five bytes and waited
-/// for five.
+/// Lets a client dial `n1` and exchange five bytes with the server. Returns the text or error that
+/// the server has received, and then that of the client.
 fn meet(server: Option<&Node>, client: Option<&Client>) -> [String; 2] {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let dialled = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -307,7 +307,7 @@ fn where_plain_text_is_allowed_the_first_bytes_decide() {
     let n1 = ca.node("n1");
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let secured = (Some(client(&ca.file(), &n1)), b"hello", true, false);
-    // That of a frame may be 22, too, as that of TLS is.
+    // The first byte of a frame may be 22, like that of a TLS handshake.
     for (dials_with, said, is_encrypted, name_is_right) in
         [secured, (None, b"hello", false, true), (None, b"\x16\x03\0\0x", false, true)]
     {
@@ -452,7 +452,7 @@ impl Write for End {
     }
 }
 
-/// A node and a client that it has accepted, and what is on its way to the node.
+/// Connects a client to a node in memory, with buffers of `capacity` bytes.
 fn connected(room: usize) -> (Socket<End>, Socket<End>, Rc<RefCell<VecDeque<u8>>>) {
     let ca = Ca::new();
     let n1 = ca.node("n1");
@@ -490,7 +490,7 @@ fn a_full_socket_neither_loses_nor_repeats_bytes_and_an_empty_one_is_known() {
         let mut received = Vec::new();
         let mut bytes = [0; 9_000];
         while received.len() < sent.len() {
-            // As at the end of a turn: the poll reports that the socket has room, or bytes.
+            // As at the end of a turn: the poll reports that the socket is writable or readable.
             if dialled.is_unflushed() {
                 let _ = dialled.flush();
             }
