@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_is_kept_once_until_it_is_taken() {
+    fn a_coverage_mark_that_is_hit_repeatedly_is_reported_once() {
         let mut coverage = CoverageMarks::default();
         for path in ["a", "b", "a", "a"] {
             coverage.mark(path);

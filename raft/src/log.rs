@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn terms_are_known_from_the_base_to_the_last() {
+    fn term_at_is_defined_from_the_base_to_the_last_entry() {
         let log = log((3, 1), &[1, 2]);
         assert_eq!(
             (2..=6).map(|i| log.term_at(Index(i)).map(|t| t.0)).collect::<Vec<_>>(),
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hint_is_the_last_entry_of_a_term_at_or_before_an_index() {
+    fn a_conflict_hint_is_the_last_entry_within_the_given_index_and_term() {
         let log = log((0, 0), &[1, 1, 2, 4, 4]);
         let hint = |index, term| log.last_at_or_before(Index(index), Term(term)).unwrap().index.0;
         assert_eq!(
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hint_may_be_the_base_and_is_never_below_it() {
+    fn a_conflict_hint_is_never_below_the_base_of_the_log() {
         let log = log((3, 2), &[2, 4]);
         let hint = |index, term| {
             log.last_at_or_before(Index(index), Term(term)).map(|entry| entry.index.0)

@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_is_limited_in_messages_and_in_bytes() {
+    fn unacknowledged_appends_are_limited_in_number_and_in_bytes() {
         let mut progress = replicating();
         progress.sent(Index(5), 10);
         assert_eq!(progress.sending(Index(9), MAX), NextMessage::Entries);
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn late_rejections_are_recognised() {
+    fn a_rejection_of_an_earlier_append_is_recognised_as_stale() {
         let mut progress = replicating();
         progress.sent(Index(9), 10);
         assert!(!progress.is_fresh_rejection(Index(4)), "4 is acknowledged");
@@ -533,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_that_has_the_base_gets_appends_again() {
+    fn a_follower_that_acknowledges_the_last_compacted_entry_gets_appends_again() {
         let mut progress = needing_a_snapshot();
         progress.accepted(Index(6), Index(7));
         assert_eq!(
@@ -562,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_starts_at_the_base_and_accepts_only_its_own_reply() {
+    fn a_probe_starts_after_the_compacted_entries_and_outlasts_older_acknowledgements() {
         let mut progress = replicating();
         progress.sent(Index(9), 10);
         progress.unreachable(Index(7));

@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_explanation_is_cut() {
+    fn a_long_explanation_in_a_reply_is_truncated() {
         let message = "\u{2026}".repeat(1000);
         for reply in [
             Reply::Refused { message: message.clone(), denied: false },
@@ -648,7 +648,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_of_a_later_version_can_still_be_answered() {
+    fn the_error_for_an_unknown_request_type_keeps_the_request_id() {
         for (start, code) in [("00", 0), ("63", 0x63), ("ff", 0xff), ("02 63", 0x63)] {
             let bytes = hex(&format!("1122334455667788 {start} 616263"));
             let error = RequestError::Unknown { request_id: ID, code };
@@ -840,7 +840,7 @@ mod tests {
     }
 
     #[test]
-    fn reasons_and_fields_of_a_later_version_are_no_errors() {
+    fn a_reply_with_an_unknown_reason_or_extra_fields_is_decoded() {
         for (bytes, reply) in [
             ("06 99", Reply::Busy { reason: BusyReason::Other }),
             ("0b 99", Reply::Rejected { reason: RejectedReason::Other }),

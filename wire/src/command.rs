@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_exactly_as_long_as_its_fields() {
+    fn a_command_with_missing_or_trailing_bytes_is_an_error() {
         let mut bytes = Vec::new();
         encode_write(&CALL, &Op::put(b"key", b"value"), &mut bytes);
         for len in 0..bytes.len() {
@@ -537,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_valid_command_fits_a_frame_and_one_above_the_limits_still_gets_an_answer() {
+    fn a_frame_fits_the_longest_valid_command_and_one_just_above_the_limits() {
         let bytes = vec![0; VALUE_LEN_MAX + 1];
         let mut out = Vec::new();
         let key = &bytes[..KEY_LEN_MAX];

@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn the_beginning_of_tls_is_recognised() {
+    fn a_tls_handshake_is_told_apart_from_other_invalid_frames() {
         for (bytes, is_tls) in [
             (*b"\x16\x03\x01\x00\xf4\x01\x00\x00\xf0", true),
             (*b"\x15\x03\x03\x00\x02\x02\x32\x00\x00", true),
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn pushed_bytes_give_the_same_frames_without_spare_memory() {
+    fn pushing_a_stream_in_pieces_yields_its_frames_without_overallocating() {
         let bytes =
             [frame(Kind::Reply, b"abc"), frame(Kind::Ping, b""), frame(Kind::Reply, &[7; 300])]
                 .concat();
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_above_the_current_maximum_ends_the_stream() {
+    fn a_frame_longer_than_the_current_maximum_is_an_error() {
         let longest = frame(Kind::Hello, &vec![0; HELLO_BODY_LEN_MAX]);
         let mut buffer = FrameBuffer::new(HELLO_BODY_LEN_MAX);
         let mut rest = longest.as_slice();
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_space_after_a_large_frame_that_did_not_fill_the_buffer() {
+    fn the_buffer_offers_read_space_after_a_large_frame_is_consumed() {
         let bytes = frame(Kind::Request, &[0; READ_BUFFER_KEPT_LEN + 1]);
         let mut buffer = FrameBuffer::new(FRAME_BODY_LEN_MAX);
         let mut rest = bytes.as_slice();

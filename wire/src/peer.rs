@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_snapshots_and_digests_are_fixed_for_ever() {
+    fn snapshot_and_digest_frames_keep_their_encoding() {
         pinned_frame(
             PeerFrame::Moved {
                 node: NodeId(2),

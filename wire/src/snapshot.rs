@@ -702,7 +702,7 @@ mod tests {
     };
 
     #[test]
-    fn the_bytes_of_each_record_are_fixed_for_ever() {
+    fn snapshot_records_keep_their_encoding() {
         let mut h = Vec::new();
         let mut s = Vec::new();
         let mut k = Vec::new();

@@ -90,7 +90,7 @@ fn compare<'a, T: Field<'a>>(
 }
 
 #[test]
-fn the_tables_match_the_types() {
+fn the_message_tables_of_the_protocol_page_match_the_types() {
     let tables = tables(DOCUMENT.lines());
     let mut described = BTreeSet::new();
     let mut mentioned = BTreeSet::new();
@@ -168,7 +168,7 @@ fn the_tables_match_the_types() {
 }
 
 #[test]
-fn the_other_tables_match_the_module_documentation() {
+fn the_format_tables_of_the_protocol_page_match_the_module_docs() {
     let in_document = tables(DOCUMENT.lines());
     for (module, source, count) in SOURCES {
         let in_module = tables(source.lines().map_while(|line| line.strip_prefix("//!")));
@@ -183,7 +183,7 @@ fn the_other_tables_match_the_module_documentation() {
 }
 
 #[test]
-fn the_limits_match_the_code() {
+fn the_limits_on_the_protocol_page_match_the_constants() {
     let source = include_str!("limits.rs");
     let row = |name: &str, value: u64| {
         assert!(source.contains(&format!("pub const {name}: ")), "{name}");
@@ -238,7 +238,7 @@ fn the_limits_match_the_code() {
 }
 
 #[test]
-fn the_example_matches_the_encoder() {
+fn the_example_on_the_protocol_page_matches_the_encoder() {
     let mut out = Vec::new();
     encode_hello(&Hello::Client { cluster_id: None, token: None }, &mut out);
     assert_eq!(out, example("hello"));

@@ -326,76 +326,76 @@ fn explore(model: Model) {
 }
 
 #[test]
-fn elections() {
+fn elections_model_is_safe_in_every_order_of_events() {
     explore(ELECTIONS);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn replication() {
+fn replication_model_is_safe_in_every_order_of_events() {
     explore(REPLICATION);
 }
 
 #[test]
-fn duplicates() {
+fn duplicates_model_is_safe_in_every_order_of_events() {
     explore(DUPLICATES);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn figure_8() {
+fn figure_8_model_is_safe_in_every_order_of_events() {
     explore(FIGURE_8);
 }
 
 #[test]
-fn diverged_logs() {
+fn diverged_logs_model_is_safe_in_every_order_of_events() {
     explore(DIVERGED_LOGS);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn longer_log_of_older_term() {
+fn longer_log_of_older_term_model_is_safe_in_every_order_of_events() {
     explore(LONGER_LOG_OF_OLDER_TERM);
 }
 
 #[test]
-fn heartbeats() {
+fn heartbeats_model_is_safe_in_every_order_of_events() {
     explore(HEARTBEATS);
 }
 
 #[test]
-fn reads() {
+fn reads_model_is_safe_in_every_order_of_events() {
     explore(READS);
 }
 
 #[test]
-fn read_rounds() {
+fn read_rounds_model_is_safe_in_every_order_of_events() {
     explore(READ_ROUNDS);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn restarts() {
+fn restarts_model_is_safe_in_every_order_of_events() {
     explore(RESTARTS);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn heartbeat_replies() {
+fn heartbeat_replies_model_is_safe_in_every_order_of_events() {
     explore(HEARTBEAT_REPLIES);
 }
 
 #[test]
-fn snapshots() {
+fn snapshots_model_is_safe_in_every_order_of_events() {
     explore(SNAPSHOTS);
 }
 
 #[test]
-fn damage() {
+fn damage_model_is_safe_in_every_order_of_events() {
     explore(DAMAGE);
 }
 
 #[test]
-fn refill() {
+fn refill_model_is_safe_in_every_order_of_events() {
     explore(REFILL);
 }

@@ -42,7 +42,7 @@ fn an_append_that_would_overwrite_committed_entries_is_ignored() {
 }
 
 #[test]
-fn an_append_that_conflicts_with_the_base_is_ignored() {
+fn an_append_that_conflicts_with_the_last_compacted_entry_is_ignored() {
     let compacted = || {
         let mut cluster = follower();
         cluster.compact_all(1);

@@ -44,7 +44,7 @@ fn t04_a_fresh_node_is_a_follower() {
 }
 
 #[test]
-fn t05_leader_bcast_beat_is_one_heartbeat_per_peer_and_tick() {
+fn t05_a_leader_sends_one_heartbeat_per_peer_and_tick() {
     let mut cluster = node_in_role(RoleName::Leader, 3, Start::default());
     cluster.tick(1, 1);
     // Index, log term and entries: the variant has no such fields.
@@ -80,7 +80,7 @@ fn t07_a_candidate_without_a_majority_starts_another_election() {
 }
 
 #[test]
-fn t08_leader_election_in_one_round() {
+fn t08_a_candidate_becomes_leader_exactly_when_a_majority_votes_for_it() {
     let cases: [(u64, &[bool], RoleName); 10] = [
         (1, &[], RoleName::Leader),
         (3, &[true], RoleName::Leader),

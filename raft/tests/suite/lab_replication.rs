@@ -58,7 +58,7 @@ fn t27_an_entry_is_committed_exactly_when_a_majority_has_it() {
 }
 
 #[test]
-fn t28_inherited_entries_are_committed_with_the_first_own_one() {
+fn t28_entries_of_earlier_terms_are_committed_with_one_of_the_current_term() {
     for log in [vec![], vec![2], vec![1, 2], vec![1]] {
         let old = log.len() as u64;
         let mut cluster = node_in_role(RoleName::Leader, 3, start(2, &log, 0));
@@ -200,7 +200,7 @@ fn t35_a_leader_only_commits_by_counting_entries_of_its_term() {
 }
 
 #[test]
-fn t36_progress_follows_every_proposal() {
+fn t36_match_index_and_next_index_advance_with_every_proposal() {
     let mut cluster = Cluster::new(2);
     cluster.elect(1);
     for proposal in 1..=5 {

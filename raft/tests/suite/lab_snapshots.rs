@@ -123,7 +123,7 @@ fn as_noop((to, mut message): (u64, Message)) -> (u64, Message) {
 }
 
 #[test]
-fn t57_a_node_that_offers_a_snapshot_is_the_leader() {
+fn t57_a_node_follows_the_sender_of_a_snapshot_offer() {
     let mut raft = restarted(EntryId::default(), &[], 0, voters(1..=2));
     step(&mut raft, 2, offer(2, (11, 1)));
     assert_eq!(
@@ -133,7 +133,7 @@ fn t57_a_node_that_offers_a_snapshot_is_the_leader() {
 }
 
 #[test]
-fn t58_the_membership_is_replaced_and_not_merged() {
+fn t58_a_snapshot_replaces_the_membership_instead_of_merging_it() {
     let mut raft = restarted(EntryId::default(), &[], 0, voters(1..=3));
     step(&mut raft, 2, offer(11, (11, 11)));
     raft.install(entry_id(11, 11), voters(2..=4));

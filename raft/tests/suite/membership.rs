@@ -57,7 +57,7 @@ fn learners_receive_the_log_and_do_not_count_towards_a_majority() {
 }
 
 #[test]
-fn a_learner_without_a_leader_forgets_it_and_does_not_campaign() {
+fn an_isolated_learner_forgets_its_leader_and_does_not_campaign() {
     let mut cluster = with_leader(3, &[4]);
     change(&mut cluster, 1, &[1, 2, 3], &[4]);
     assert_eq!(cluster.raft(4).leader(), Some(NodeId(1)));
@@ -117,7 +117,7 @@ fn a_change_waits_for_an_entry_of_the_leaders_own_term() {
 }
 
 #[test]
-fn a_change_that_is_truncated_is_undone() {
+fn a_membership_change_is_undone_when_its_entry_is_truncated() {
     let mut cluster = with_leader(3, &[]);
     cluster.isolate(1);
     cluster.propose_membership(1, membership(&[1, 2], &[])).expect("nothing is under way");

@@ -82,13 +82,13 @@ fn ticks_with_leader(cluster: &mut Cluster, input: impl Fn(&mut Raft)) -> Option
 }
 
 #[test]
-fn receipts_for_its_own_bytes_do_not_keep_a_follower_from_an_election() {
+fn a_follower_times_out_even_if_its_silent_leader_still_receives_data() {
     let ticks = ticks_with_leader(&mut follower(3), |raft| raft.part_delivered(NodeId(2)));
     assert!(matches!(ticks, Some(10..20)), "{ticks:?}");
 }
 
 #[test]
-fn a_leader_that_asks_for_pre_votes_holds_back_no_election() {
+fn a_follower_forgets_a_leader_that_requests_a_pre_vote_for_a_later_term() {
     let mut cluster = follower(3);
     cluster.step(1, 2, pre_vote(1, (9, 1)));
     assert_eq!(cluster.raft(1).leader(), Some(NodeId(2)), "that was before its election");
@@ -98,7 +98,7 @@ fn a_leader_that_asks_for_pre_votes_holds_back_no_election() {
 }
 
 #[test]
-fn a_follower_waits_as_long_as_a_majority_needs_however_slow_its_leader_is() {
+fn a_followers_timeout_grows_with_a_slow_majority_but_not_with_only_a_slow_leader() {
     let waits = |majority, leader| {
         ticks_with_leader(&mut follower(3), |raft| {
             raft.set_timeouts(majority, [(NodeId(2), leader)])
@@ -108,14 +108,14 @@ fn a_follower_waits_as_long_as_a_majority_needs_however_slow_its_leader_is() {
 }
 
 #[test]
-fn a_leader_waits_for_each_follower_as_long_as_that_one_needs() {
+fn a_leader_steps_down_only_after_the_measured_timeout_of_a_slow_follower() {
     let mut cluster = settled_leader(3, Start::default());
     let ticks = ticks_with_leader(&mut cluster, |raft| raft.set_timeouts(0, [(NodeId(2), 70)]));
     assert_eq!(ticks, Some(70));
 }
 
 #[test]
-fn a_leader_that_gave_up_on_slow_followers_stands_again_without_the_raised_timeout() {
+fn a_leader_that_lost_its_majority_campaigns_after_the_unscaled_timeout() {
     let mut cluster = settled_leader(3, Start::default());
     assert_eq!(ticks_with_leader(&mut cluster, |_| {}), Some(10));
     cluster.input(1, |raft| raft.set_timeouts(500, []));
@@ -124,7 +124,7 @@ fn a_leader_that_gave_up_on_slow_followers_stands_again_without_the_raised_timeo
 }
 
 #[test]
-fn the_election_of_a_transfer_gets_a_timeout_of_its_own() {
+fn the_timeout_of_a_transfer_restarts_when_the_target_is_told_to_campaign() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     cluster.tick_all();
@@ -141,7 +141,7 @@ fn the_election_of_a_transfer_gets_a_timeout_of_its_own() {
 }
 
 #[test]
-fn a_pre_candidate_withdraws_once_for_a_lower_id() {
+fn a_pre_candidate_yields_to_a_rival_with_a_lower_id_only_once() {
     let mut cluster = Cluster::build(3, vec![(config(2, 1), start(1, &[], 0))]);
     let roles = [3, 1, 1].map(|rival| {
         cluster.input(2, Raft::campaign);
@@ -183,7 +183,7 @@ fn a_node_that_lost_its_leader_grants_votes_at_once() {
 }
 
 #[test]
-fn a_node_that_stands_for_election_knows_why() {
+fn a_campaigning_node_reports_the_reason_for_its_election() {
     let reason = |input: &dyn Fn(&mut Cluster)| {
         let mut cluster = follower(1);
         input(&mut cluster);
@@ -233,7 +233,7 @@ fn attempts(cluster: &mut Cluster, count: usize) -> Vec<u32> {
 }
 
 #[test]
-fn a_lost_leader_causes_six_quick_attempts_then_normal_ones() {
+fn a_lost_leader_causes_six_quick_election_attempts_then_normal_ones() {
     for seed in 0..200 {
         let mut cluster = follower(seed);
         cluster.input(1, |raft| raft.leader_lost(NodeId(2)));
@@ -297,7 +297,7 @@ fn a_learner_never_campaigns() {
 }
 
 #[test]
-fn a_save_started_before_a_vote_does_not_cover_it() {
+fn a_save_started_before_a_vote_does_not_make_that_vote_count() {
     let mut cluster = node_in_role(RoleName::Follower, 3, start(1, &[], 0));
     cluster.hold_saves(1);
     cluster.step(1, 2, append(1, (0, 0), &[1], 0)); // save 1 begins
@@ -506,7 +506,7 @@ fn replies_with_nothing_to_save_are_sent_in_the_same_turn() {
 }
 
 #[test]
-fn a_hundred_entries_of_divergence_take_four_appends_at_most() {
+fn a_long_diverged_log_is_repaired_with_at_most_four_appends() {
     let mut leader = vec![1; 10];
     let mut other = vec![1; 10];
     leader.extend([[2; 25], [4; 25]].concat());
@@ -565,7 +565,7 @@ fn requests(cluster: &mut Cluster, act: impl FnOnce(&mut Cluster)) -> usize {
 /// An election, twelve commands and an idle second each need no more messages than lab case R-B10
 /// allows.
 #[test]
-fn traffic_stays_within_the_budget_of_the_lab() {
+fn message_counts_stay_within_the_limits_of_the_teaching_lab() {
     let configs = (1..=3).map(|id| {
         (Config { election_ticks: 30, heartbeat_ticks: 5, ..config(id, id) }, Start::default())
     });
@@ -666,7 +666,7 @@ fn just_committed() -> Cluster {
 }
 
 #[test]
-fn an_update_announces_a_commit_that_is_not_applied_yet() {
+fn tell_commit_index_announces_a_commit_that_is_not_applied_yet() {
     let mut cluster = just_committed();
     cluster.input(1, Raft::tell_commit_index);
     cluster.tick(1, 1);

@@ -327,10 +327,10 @@ scripts! {
     appends_are_pipelined_within_a_window
     broken_connection_goes_back_to_probing
     commit_index_is_sent_with_the_next_append
-    compaction_while_replicating
-    crash_in_the_middle_of_an_install
+    compaction_of_entries_in_flight_causes_a_snapshot_only_if_they_are_lost
+    node_that_crashes_during_an_install_restarts_from_the_snapshot
     diverged_log_is_repaired_in_few_round_trips
-    first_election_after_a_timeout
+    first_election_starts_with_pre_votes_after_a_timeout
     first_election_costs_few_messages
     follower_behind_the_base_installs_a_snapshot
     follower_needs_a_snapshot_after_its_next_entries_are_compacted
@@ -342,11 +342,11 @@ scripts! {
     isolated_leader_steps_down
     large_entry_is_sent_alone
     late_rejection_is_recognised
-    leader_changes_during_a_transfer
+    new_leader_that_has_the_entries_cancels_a_snapshot_transfer
     leader_commits_without_its_own_disk
     leader_with_one_of_two_followers_continues
     leaders_own_copy_counts_only_after_its_save
-    loss_of_another_node_is_ignored
+    loss_of_a_node_other_than_the_leader_starts_no_election
     lost_acknowledgement_is_repeated
     lost_acknowledgement_of_a_snapshot_is_repeated
     lost_append_is_detected_by_a_heartbeat
@@ -368,7 +368,7 @@ scripts! {
     reads_ask_the_quickest_majority_until_the_next_tick
     rejections_skip_whole_terms
     repeated_and_reordered_appends_do_no_harm
-    restart_from_snapshot_and_tail
+    restarted_node_loads_its_snapshot_and_applies_later_entries
     restarted_node_applies_entries_known_to_be_committed
     single_node_leads_at_once
     snapshot_may_be_installed_without_a_leader

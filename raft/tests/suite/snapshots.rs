@@ -39,7 +39,7 @@ fn an_offer_of_a_snapshot_that_ends_in_the_log_commits_its_entries() {
 }
 
 #[test]
-fn an_offer_that_covers_unsaved_entries_is_answered_after_their_save() {
+fn a_snapshot_offer_that_covers_unsaved_entries_is_answered_after_their_save() {
     let mut cluster = follower(&[1, 1], 1);
     cluster.hold_saves(1);
     cluster.step(1, 2, append(4, (2, 1), &[4], 1));
@@ -54,7 +54,7 @@ fn an_offer_that_covers_unsaved_entries_is_answered_after_their_save() {
 }
 
 #[test]
-fn an_offer_that_conflicts_with_the_log_is_accepted() {
+fn a_snapshot_offer_that_conflicts_with_the_log_is_accepted() {
     let mut cluster = follower(&[1, 1, 3], 2);
     cluster.step(1, 2, offer(4, (3, 4)));
     assert_eq!(cluster.raft(1).wanted_snapshot(), Some((NodeId(2), entry_id(3, 4))));
@@ -78,7 +78,7 @@ fn the_newest_snapshot_offer_is_accepted() {
 }
 
 #[test]
-fn an_offer_is_dropped_after_a_leader_change_or_when_the_log_has_caught_up() {
+fn a_snapshot_offer_is_dropped_after_a_leader_change_or_when_the_log_has_caught_up() {
     let wanting = || {
         let mut cluster = follower(&[1], 1);
         cluster.step(1, 2, offer(4, (2, 4)));
@@ -142,7 +142,7 @@ fn acknowledgements_that_wait_for_a_save_are_dropped_by_an_install() {
 }
 
 #[test]
-fn a_vote_that_waits_for_its_save_is_sent_after_it_despite_an_install() {
+fn a_vote_still_waits_for_its_save_after_a_snapshot_is_installed() {
     let mut cluster = follower(&[1], 1);
     cluster.input(1, |raft| raft.leader_lost(NodeId(2)));
     cluster.input(1, |raft| raft.step(NodeId(3), vote(5, (9, 4)))); // decided, and in no save yet
@@ -232,7 +232,7 @@ fn a_leader_offers_its_newest_snapshot() {
 }
 
 #[test]
-fn a_restarted_leader_offers_its_snapshot_and_not_the_base_below_it() {
+fn a_restarted_leader_offers_its_snapshot_even_if_its_log_starts_earlier() {
     let mut cluster = Cluster::with(&[
         start(1, &[1, 1, 1, 1, 1], 5),
         start(1, &[1, 1, 1, 1, 1], 5),
@@ -251,7 +251,7 @@ fn a_restarted_leader_offers_its_snapshot_and_not_the_base_below_it() {
 }
 
 #[test]
-fn a_late_rejection_ends_the_snapshot_offer_only_for_an_index_in_the_log() {
+fn a_delayed_rejection_cancels_a_snapshot_offer_only_if_its_hint_is_in_the_log() {
     let waiting = || {
         let mut cluster = settled_leader(3, start(1, &[1, 1, 1], 3));
         (0..3).for_each(|_| _ = cluster.propose(1).unwrap());
@@ -304,19 +304,19 @@ fn a_leader_can_compact_its_own_no_op() {
 
 #[test]
 #[should_panic(expected = "leads, and is to install")]
-fn a_leader_installs_nothing() {
+fn installing_a_snapshot_on_a_leader_panics() {
     settled_leader(3, Start::default()).install_unchecked(1, snapshot((9, 1)));
 }
 
 #[test]
 #[should_panic(expected = "is to install the snapshot")]
-fn a_snapshot_of_committed_entries_is_not_installed() {
+fn installing_a_snapshot_of_committed_entries_panics() {
     follower(&[1, 1, 3], 2).install_unchecked(1, snapshot((2, 1)));
 }
 
 #[test]
 #[should_panic(expected = "still outstanding")]
-fn nothing_is_installed_while_a_save_is_under_way() {
+fn installing_a_snapshot_during_a_save_panics() {
     let mut cluster = follower(&[1], 1);
     cluster.hold_saves(1);
     cluster.step(1, 2, append(4, (1, 1), &[4, 4], 1));
@@ -334,7 +334,7 @@ fn only_entries_covered_by_a_snapshot_are_compacted() {
 
 #[test]
 #[should_panic(expected = "the snapshot i2/t1 was taken after i3/t3")]
-fn snapshots_are_taken_in_order() {
+fn taking_a_snapshot_older_than_the_previous_one_panics() {
     let mut cluster = follower(&[1, 1, 3], 3);
     cluster.take_snapshot(1);
     cluster.input(1, |raft| raft.snapshot_taken(entry_id(2, 1)));

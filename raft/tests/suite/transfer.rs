@@ -214,7 +214,7 @@ fn a_timeout_now_message_is_accepted_only_from_the_present_leader() {
 }
 
 #[test]
-fn a_node_below_its_floor_neither_takes_over_nor_campaigns() {
+fn a_node_that_has_lost_entries_neither_takes_over_nor_campaigns() {
     let mut cluster = with_leader();
     let term = cluster.raft(1).term();
     cluster.input(2, |raft| raft.set_floor(Some(EntryId::end_of(term))));
@@ -224,7 +224,7 @@ fn a_node_below_its_floor_neither_takes_over_nor_campaigns() {
 }
 
 #[test]
-fn only_saved_entries_reach_a_floor() {
+fn lost_entries_count_as_restored_only_once_they_are_saved() {
     let mut cluster = with_leader();
     cluster.hold_saves(2);
     cluster.propose(1).expect("it leads");

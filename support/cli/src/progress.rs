@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bar_needs_a_total_and_never_exceeds_it() {
+    fn a_progress_bar_is_shown_only_with_a_total_and_stops_at_100_percent() {
         let shown = |total| bar("reading", 8 << 20, total, Duration::from_secs(2));
         assert_eq!(
             shown(Some(40 << 20)),

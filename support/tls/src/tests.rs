@@ -302,7 +302,7 @@ fn both_sides_get_an_error_if_only_one_uses_tls() {
 }
 
 #[test]
-fn where_plain_text_is_allowed_the_first_bytes_decide() {
+fn optional_tls_is_detected_from_the_first_bytes() {
     let ca = Ca::new();
     let n1 = ca.node("n1");
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -333,7 +333,7 @@ fn where_plain_text_is_allowed_the_first_bytes_decide() {
 }
 
 #[test]
-fn one_file_can_have_everything_and_its_owner_is_no_ca() {
+fn a_combined_pem_file_works_and_its_leaf_certificate_is_not_trusted_as_a_ca() {
     let ca = Ca::new();
     let n1 = ca.node("n1");
     let in_one = |files: &Files| {
@@ -396,7 +396,7 @@ fn a_node_knows_when_its_certificate_expires() {
 }
 
 #[test]
-fn files_that_cannot_be_used_are_named() {
+fn the_error_for_an_unusable_tls_file_names_the_file() {
     let ca = Ca::new();
     let n1 = ca.node("n1");
     let n2 = ca.node("n2");
@@ -482,7 +482,7 @@ fn after_an_invalid_record_nothing_is_sent_in_plain_text() {
 }
 
 #[test]
-fn a_full_socket_neither_loses_nor_repeats_bytes_and_an_empty_one_is_known() {
+fn a_full_socket_neither_loses_nor_repeats_bytes_and_is_drained_is_accurate() {
     for room in [700, 5_000, 100_000] {
         let (mut accepted, mut dialled, _) = connected(room);
         let sent: Vec<u8> = (0..300_000_u32).map(|at| (at % 251) as u8).collect();

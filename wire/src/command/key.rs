@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn the_range_of_a_prefix_ends_before_the_next_key_without_it() {
+    fn prefix_end_is_the_first_key_after_all_keys_with_the_prefix() {
         let cases: [(&[u8], Option<&[u8]>); 6] = [
             (b"a", Some(b"b")),
             (b"ab\x00", Some(b"ab\x01")),

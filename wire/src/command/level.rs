@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_never_falls_and_never_passes_its_limit() {
+    fn the_cluster_level_never_falls_or_exceeds_the_pinned_level() {
         let entry = |level, pinned| ClusterLevel { level, version: format!("0.{level}"), pinned };
         let mut raised = entry(1, None);
         for next in [entry(2, None), entry(1, Some(1))] {

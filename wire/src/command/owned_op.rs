@@ -95,7 +95,7 @@ mod tests {
     };
 
     #[test]
-    fn an_owned_operation_has_the_request_and_the_checksum_of_the_borrowed_one() {
+    fn owned_and_borrowed_operations_have_the_same_encoding_and_checksum() {
         let write_id =
             WriteId { session: SessionId(1), birth_index: Index(2), seq: 4, first_unanswered: 3 };
         for key in [b"k".as_slice(), &vec![0; KEY_LEN_MAX + 1]] {

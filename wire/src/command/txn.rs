@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn depth_and_items_are_limited_before_they_take_stack_or_memory() {
+    fn a_transaction_that_is_too_deep_or_has_too_many_items_is_rejected() {
         let nested = |depth| (1..depth).fold(of(vec![]), |inner, _| of(vec![Step::Nested(inner)]));
         let wide = |count| of(vec![Step::DeleteRange { from: b"", to: None }; count]);
         for (most, more) in [

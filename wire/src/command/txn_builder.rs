@@ -88,7 +88,7 @@ mod tests {
     use crate::limits::{KEY_LEN_MAX, TRANSACTION_LEN_MAX, VALUE_LEN_MAX};
 
     #[test]
-    fn a_transaction_is_read_as_it_was_written() {
+    fn a_built_transaction_decodes_to_the_same_checks_and_writes() {
         let mut builder = TxnBuilder::default();
         let mut txn = Txn::default();
         for condition in Condition::kinds() {
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_may_name_any_index() {
+    fn a_check_with_an_index_above_the_limit_is_still_valid() {
         let mut builder = TxnBuilder::default();
         builder.check(b"k", Condition::UnchangedSince(Index(u64::MAX)));
         builder.check(b"k", Condition::Locked(Index(TERM_AND_INDEX_LIMIT)));

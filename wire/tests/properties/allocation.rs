@@ -92,7 +92,7 @@ fn the_test_allocator_counts_allocations() {
 }
 
 #[test]
-fn reading_a_write_allocates_nothing() {
+fn decoding_a_write_request_allocates_nothing() {
     let write_id =
         WriteId { session: SessionId(1), birth_index: raft::Index(1), seq: 1, first_unanswered: 1 };
     let mut payload = Vec::new();

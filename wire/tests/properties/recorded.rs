@@ -87,7 +87,7 @@ fn record(file: &Path) {
 }
 
 #[test]
-fn frames_of_every_version_are_read() {
+fn recorded_frames_of_every_version_are_decoded() {
     let versions = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compat");
     if std::env::var_os("RECORD_FORMATS").is_some() {
         record(&versions.join(env!("CARGO_PKG_VERSION")).join("frames"));

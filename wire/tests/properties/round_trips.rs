@@ -20,14 +20,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(test_support::effort::share(256)))]
 
     #[test]
-    fn hello(hello in strategies::hello()) {
+    fn any_hello_survives_a_round_trip(hello in strategies::hello()) {
         let mut out = Vec::new();
         wire::encode_hello(&hello, &mut out);
         prop_assert_eq!(received(&out, wire::decode_hello), Ok(hello));
     }
 
     #[test]
-    fn answer_to_a_client(answer in strategies::welcome()) {
+    fn any_welcome_or_refusal_survives_a_round_trip(answer in strategies::welcome()) {
         let mut out = Vec::new();
         match &answer {
             Ok(welcome) => wire::encode_welcome(welcome, &mut out),
@@ -37,7 +37,7 @@ proptest! {
     }
 
     #[test]
-    fn answer_to_a_node(answer in strategies::peer_welcome()) {
+    fn any_peer_welcome_or_refusal_survives_a_round_trip(answer in strategies::peer_welcome()) {
         let mut out = Vec::new();
         match &answer {
             Ok(peer) => wire::encode_peer_welcome(peer, &mut out),
@@ -47,7 +47,7 @@ proptest! {
     }
 
     #[test]
-    fn request(id in any::<u64>(), request in strategies::request()) {
+    fn any_request_survives_a_round_trip(id in any::<u64>(), request in strategies::request()) {
         let mut out = Vec::new();
         wire::encode_request(id, &request.request(), &mut out);
         received(
@@ -56,14 +56,14 @@ proptest! {
     }
 
     #[test]
-    fn reply(id in any::<u64>(), reply in strategies::reply()) {
+    fn any_reply_survives_a_round_trip(id in any::<u64>(), reply in strategies::reply()) {
         let mut out = Vec::new();
         wire::encode_reply(id, &reply, &mut out);
         prop_assert_eq!(received(&out, wire::decode_reply), Ok((id, reply)));
     }
 
     #[test]
-    fn message_between_nodes((message, entries) in strategies::message()) {
+    fn any_raft_message_survives_a_round_trip((message, entries) in strategies::message()) {
         let mut out = Vec::new();
         wire::encode_raft(&message, &entries, &mut out);
         received(&out, |frame| {
@@ -73,21 +73,21 @@ proptest! {
     }
 
     #[test]
-    fn other_frame_between_nodes(frame in strategies::peer_frame()) {
+    fn any_other_peer_frame_survives_a_round_trip(frame in strategies::peer_frame()) {
         let mut out = Vec::new();
         wire::encode_peer(&frame.frame(), &mut out);
         received(&out, |received| assert_eq!(wire::decode_peer(received), Ok(frame.frame())));
     }
 
     #[test]
-    fn command(command in strategies::command()) {
+    fn any_command_survives_a_round_trip(command in strategies::command()) {
         let mut out = Vec::new();
         command.command().encode(&mut out);
         prop_assert_eq!(Command::decode(&out), Ok(command.command()));
     }
 
     #[test]
-    fn membership(members in strategies::membership()) {
+    fn any_membership_survives_a_round_trip(members in strategies::membership()) {
         let mut out = Vec::new();
         wire::encode_membership(&members, &mut out);
         prop_assert_eq!(wire::decode_membership(&out), Ok(members));
