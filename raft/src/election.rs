@@ -228,7 +228,7 @@ impl Raft {
         let Some(timer) = self.role.timer_mut() else { return };
         timer.ticks = timer.ticks.saturating_add(ticks);
         let timer = timer.clone();
-        if self.stretched(&timer) > u64::from(timer.ticks) {
+        if self.scaled_timeout(&timer) > u64::from(timer.ticks) {
             // In a slow cluster a lost request or vote would cost a whole raised timeout.
             let is_saved = self.saves.saved_hard_state() == self.hard_state;
             if is_saved && timer.ticks % (2 * self.config.election_ticks) < ticks {
@@ -247,11 +247,11 @@ impl Raft {
 
     /// Returns the elapsed ticks of the election timer and its timeout, or `None` on a leader.
     pub fn election_timer(&self) -> Option<(u64, u64)> {
-        self.role.timer().map(|timer| (timer.ticks.into(), self.stretched(timer)))
+        self.role.timer().map(|timer| (timer.ticks.into(), self.scaled_timeout(timer)))
     }
 
     /// Returns a timer's timeout in ticks, scaled up by the measured slowness of the cluster.
-    fn stretched(&self, timer: &Timer) -> u64 {
+    fn scaled_timeout(&self, timer: &Timer) -> u64 {
         let ticks = u64::from(timer.timeout_ticks);
         let measured_ticks = match self.leader() {
             Some(leader) => self.timeouts.of_leader(leader),

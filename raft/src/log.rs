@@ -178,7 +178,7 @@ impl LogPositions {
 
     /// Hashes the log's content, but not its layout in memory, for
     /// [`Raft::hash_without_clocks`](crate::Raft::hash_without_clocks).
-    pub(crate) fn hash_held(&self, hasher: &mut impl Hasher) {
+    pub(crate) fn hash_content(&self, hasher: &mut impl Hasher) {
         let LogPositions { base, terms: _, payloads, stable, saving, unsaved_bytes: _ } = self;
         (base, payloads.len(), stable, saving).hash(hasher);
         self.from(self.first_index()).for_each(|entry| entry.hash(hasher));

@@ -35,7 +35,7 @@ pub(crate) struct Round {
     pub(crate) number: u64,
     /// The commit index when the round began.
     pub(crate) index: Index,
-    pub(crate) askers: Vec<ReadOrigin>,
+    pub(crate) origins: Vec<ReadOrigin>,
     /// Whether all voters were asked, and not only the quickest.
     pub(crate) asks_all: bool,
 }
@@ -106,14 +106,14 @@ impl LeaderReads {
         self.rounds.push_back(Round {
             number,
             index,
-            askers: mem::take(&mut self.waiting),
+            origins: mem::take(&mut self.waiting),
             asks_all,
         });
     }
 
     /// Returns the ids of the pending reads of this node itself, which fail when leadership ends.
     pub(crate) fn ids(self) -> impl Iterator<Item = ReadId> {
-        let asked = self.rounds.into_iter().flat_map(|round| round.askers);
+        let asked = self.rounds.into_iter().flat_map(|round| round.origins);
         asked.chain(self.waiting).filter_map(|origin| match origin {
             ReadOrigin::Here(read) => Some(read),
             ReadOrigin::Follower(..) => None, // its own timeout ends it, or its next term

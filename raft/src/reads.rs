@@ -139,7 +139,7 @@ impl Raft {
             if voter == me { newest } else { progress.get(&voter).map_or(0, |p| p.round_acked) }
         });
         while let Some(round) = reads.rounds.pop_front_if(|round| round.number <= confirmed) {
-            reads.count -= round.askers.len();
+            reads.count -= round.origins.len();
             if round.asks_all && reads.quickest.is_empty() {
                 reads.quickest.extend(
                     progress
@@ -148,7 +148,7 @@ impl Raft {
                         .map(|(voter, _)| voter),
                 );
             }
-            for origin in round.askers {
+            for origin in round.origins {
                 match origin {
                     ReadOrigin::Here(read) => self.read_results.confirmed.push((read, round.index)),
                     ReadOrigin::Follower(follower, tag) => {

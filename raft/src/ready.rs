@@ -130,7 +130,7 @@ impl Saves {
         let same = |promise: &&mut Promise| {
             promise.relies_on == relies_on
                 && promise.to == to
-                && is_of_a_kind(&promise.message, &message)
+                && is_same_kind(&promise.message, &message)
         };
         match self.promises.iter_mut().find(same) {
             Some(promise) if acknowledged(&promise.message) > acknowledged(&message) => {}
@@ -208,7 +208,7 @@ impl Saves {
 
 /// Whether a later message replaces an earlier one. A granted vote does not replace a refused one,
 /// nor the other way round.
-fn is_of_a_kind(one: &Message, other: &Message) -> bool {
+fn is_same_kind(one: &Message, other: &Message) -> bool {
     let is_yes = |message| {
         acknowledged(message).is_some()
             || matches!(message, Message::RequestVoteReply { vote_granted: true, .. })

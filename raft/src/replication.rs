@@ -316,7 +316,7 @@ impl Raft {
             return; // the disk is slow; the leader repeats unacknowledged entries
         }
         let Append { prev, leader_commit, entries } = append;
-        let vouched = Index(prev.index.0 + entries.len() as u64);
+        let matched_index = Index(prev.index.0 + entries.len() as u64);
         let base = self.log.base();
         if base.index <= prev.index && self.log.term_at(prev.index) != Some(prev.term) {
             self.promise(from, self.rejection(prev));
@@ -325,10 +325,10 @@ impl Raft {
         // Entries below the base are committed, so the leader has the same. An entry with the same
         // index and term is the same entry. An append with only such entries must not shorten the
         // log, since it may be an old one.
-        let news = entries.iter().position(|entry| {
+        let first_new = entries.iter().position(|entry| {
             base.index <= entry.index && self.log.term_at(entry.index) != Some(entry.term)
         });
-        if let Some(first) = news {
+        if let Some(first) = first_new {
             let conflict = entries[first].index;
             if conflict <= self.commit_index {
                 // No leader may replace committed entries (Leader Completeness, Raft 5.4).
@@ -352,12 +352,12 @@ impl Raft {
                 self.membership_truncated(conflict);
             }
             entries[first..].iter().for_each(|entry| self.log.append(*entry));
-        } else if !entries.is_empty() && vouched < self.log.last_index() {
+        } else if !entries.is_empty() && matched_index < self.log.last_index() {
             self.coverage.mark("a late append does not truncate the log");
         }
-        self.commit_to(leader_commit.min(vouched));
-        self.acknowledged_index = self.acknowledged_index.max(vouched);
-        let outcome = AppendOutcome::Accepted { match_index: vouched.max(base.index) };
+        self.commit_to(leader_commit.min(matched_index));
+        self.acknowledged_index = self.acknowledged_index.max(matched_index);
+        let outcome = AppendOutcome::Accepted { match_index: matched_index.max(base.index) };
         self.promise(from, Message::AppendReply { term, outcome });
     }
 

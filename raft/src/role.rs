@@ -54,7 +54,7 @@ pub(crate) enum Role {
 pub(crate) struct Timer {
     /// The ticks since a leader was heard, a vote was given, or an attempt began.
     pub(crate) ticks: u32,
-    /// The timeout on fast machines, which `Raft::stretched` scales by the measured slowness.
+    /// The timeout on fast machines, which `Raft::scaled_timeout` scales by the measured slowness.
     pub(crate) timeout_ticks: u32,
     /// The number of quick election attempts left, if the leader's process has ended.
     pub(crate) quick_attempts_left: Option<u32>,

@@ -110,8 +110,8 @@ impl Raft {
     }
 
     pub(crate) fn handle_install_snapshot(&mut self, from: NodeId, last_included: EntryId) {
-        let is_senseless = self.hard_state.term < last_included.term;
-        if is_senseless || !self.follow(from) {
+        let is_of_future_term = self.hard_state.term < last_included.term;
+        if is_of_future_term || !self.follow(from) {
             return;
         }
         if self.needs_snapshot(last_included) {

@@ -55,7 +55,7 @@ impl Raft {
             .hash(hasher);
         (commit_index, handed_out, applied_index, snapshot, outbox, read_rounds, read_results)
             .hash(hasher);
-        log.hash_held(hasher);
+        log.hash_content(hasher);
         saves.hash_distances(hasher);
         match role {
             Role::Follower(Follower { leader, timer: _, reads, offered }) => {

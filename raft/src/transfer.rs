@@ -70,8 +70,9 @@ impl Raft {
     }
 
     fn can_take_over(&self, peer: NodeId) -> bool {
-        let has_room = self.progress().any(|(id, progress)| id == peer && !progress.disk_full);
-        has_room && self.membership.voters.contains(&peer) && self.has_caught_up(peer)
+        let has_disk_space =
+            self.progress().any(|(id, progress)| id == peer && !progress.disk_full);
+        has_disk_space && self.membership.voters.contains(&peer) && self.has_caught_up(peer)
     }
 
     /// Returns the voter to which this leader is handing over.

@@ -103,7 +103,7 @@ pub(crate) fn encode_again(frame: Frame<'_>, out: &mut Vec<u8>) -> Option<bool> 
 /// into reads. Its memory must stay within twice the pending bytes, or what an idle buffer may
 /// keep.
 pub(crate) fn frames(stream: &[u8], read_lens: &[usize], body_len_max: usize) {
-    let (expected, expected_error) = frames_of_the_whole(stream, body_len_max);
+    let (expected, expected_error) = split_whole_stream(stream, body_len_max);
     let mut buffer = FrameBuffer::new(body_len_max);
     let mut found = Vec::new();
     let mut found_error = None;
@@ -143,7 +143,7 @@ pub(crate) fn frames(stream: &[u8], read_lens: &[usize], body_len_max: usize) {
 
 /// Splits a whole stream into frames, and returns them with the error that stopped it. This is a
 /// simple, independent implementation of the format in `wire::frame`.
-fn frames_of_the_whole(
+fn split_whole_stream(
     mut stream: &[u8],
     body_len_max: usize,
 ) -> (Vec<(Kind, Vec<u8>)>, Option<FrameError>) {

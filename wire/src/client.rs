@@ -660,7 +660,7 @@ mod tests {
         assert_eq!(decode_request(Frame { kind: Kind::Raft, body: &[0; 9] }), Err(wrong.into()));
     }
 
-    fn pinned(reply: Reply, bytes: &str) {
+    fn assert_encoding(reply: Reply, bytes: &str) {
         let mut out = Vec::new();
         encode_reply(ID, &reply, &mut out);
         assert_eq!(body(&out), hex(&format!("1122334455667788 {bytes}")));
@@ -701,7 +701,7 @@ mod tests {
             (WriteOutcome::ClaimNotFound, "0c"),
         ] {
             let written = Written { outcome, position: Index(3) };
-            pinned(Reply::Written(written), &format!("01 {code} 0300000000000000"));
+            assert_encoding(Reply::Written(written), &format!("01 {code} 0300000000000000"));
         }
         let position = Index(4);
         let lease = LeaseId::granted_at(Index(5));
@@ -715,7 +715,7 @@ mod tests {
             lease: Some(lease),
             remaining_ms: Some(6),
         };
-        pinned(
+        assert_encoding(
             Reply::Records { position, age_ms: None, records: vec![record] },
             "02 0400000000000000 00 01000000 01000000 6b 01000000 76 0200000000000000 \
              0300000000000000 0100000000000000 0700000000000000 01 0500000000000000 \
@@ -723,17 +723,20 @@ mod tests {
         );
         let members =
             vec![MemberAddress { id: NodeId(5), name: "n5".into(), client_addr: "c:1".into() }];
-        pinned(
+        assert_encoding(
             Reply::Members { leader: None, members },
             "04 00 0100 0500000000000000 0200 6e35 0300 633a31",
         );
-        pinned(
+        assert_encoding(
             Reply::Members { leader: Some(NodeId(5)), members: Vec::new() },
             "04 01 0500000000000000 0000",
         );
         let not_leader = Reply::NotLeader { leader: Some(NodeId(5)), client_addr: "c:1".into() };
-        pinned(not_leader, "05 01 0500000000000000 0300 633a31");
-        pinned(Reply::NotLeader { leader: None, client_addr: String::new() }, "05 00 0000");
+        assert_encoding(not_leader, "05 01 0500000000000000 0300 633a31");
+        assert_encoding(
+            Reply::NotLeader { leader: None, client_addr: String::new() },
+            "05 00 0000",
+        );
         for (reason, code) in [
             (BusyReason::Uncommitted, "01"),
             (BusyReason::Waiting, "02"),
@@ -746,15 +749,15 @@ mod tests {
             (BusyReason::HandingOver, "0c"),
             (BusyReason::CatchingUp, "0d"),
         ] {
-            pinned(Reply::Busy { reason }, &format!("06 {code}"));
+            assert_encoding(Reply::Busy { reason }, &format!("06 {code}"));
         }
-        pinned(
+        assert_encoding(
             Reply::Forming { missing: vec!["n1".into(), "n2".into()] },
             "07 0200 0200 6e31 0200 6e32",
         );
-        pinned(Reply::Replaced, "08");
-        pinned(Reply::LeadershipLost, "09");
-        pinned(Reply::SessionExpired, "0a");
+        assert_encoding(Reply::Replaced, "08");
+        assert_encoding(Reply::LeadershipLost, "09");
+        assert_encoding(Reply::SessionExpired, "0a");
         for (reason, code) in [
             (RejectedReason::KeyEmpty, "01"),
             (RejectedReason::KeyTooLong, "02"),
@@ -768,9 +771,9 @@ mod tests {
             (RejectedReason::NoSuchPosition, "0a"),
             (RejectedReason::TtlsDiffer, "0b"),
         ] {
-            pinned(Reply::Rejected { reason }, &format!("0b {code}"));
+            assert_encoding(Reply::Rejected { reason }, &format!("0b {code}"));
         }
-        pinned(
+        assert_encoding(
             Reply::Range(RangePage {
                 position,
                 age_ms: Some(5),
@@ -781,16 +784,16 @@ mod tests {
              01 0700000000000000 00000000",
         );
         let leases = vec![LeaseStatus { lease, ttl_ms: 7, remaining_ms: 6, key_count: 8 }];
-        pinned(
+        assert_encoding(
             Reply::Leases { position, last: true, leases, holders: Vec::new(), time_ms: 0 },
             "15 0400000000000000 01 01000000 0500000000000000 0700000000000000 0600000000000000 \
              0800000000000000 00000000 0000000000000000",
         );
-        pinned(Reply::ScanLost, "0e");
-        pinned(Reply::Changed { position }, "0f 0400000000000000");
-        pinned(Reply::Transferred { leader: NodeId(2) }, "10 0200000000000000");
-        pinned(Reply::Refused { message: "no".into(), denied: true }, "11 0200 6e6f 01");
-        pinned(Reply::Unavailable { message: "no".into() }, "12 0200 6e6f");
+        assert_encoding(Reply::ScanLost, "0e");
+        assert_encoding(Reply::Changed { position }, "0f 0400000000000000");
+        assert_encoding(Reply::Transferred { leader: NodeId(2) }, "10 0200000000000000");
+        assert_encoding(Reply::Refused { message: "no".into(), denied: true }, "11 0200 6e6f 01");
+        assert_encoding(Reply::Unavailable { message: "no".into() }, "12 0200 6e6f");
         let page = |kind| {
             let event = KeyEvent {
                 wall_ms: 9,
@@ -810,7 +813,7 @@ mod tests {
             (ChangeKind::Delete, "03"),
             (ChangeKind::Expire, "04"),
         ] {
-            pinned(
+            assert_encoding(
                 Reply::Events(page(kind)),
                 &format!(
                     "1e 0500000000000000 00 0600000000000000 0300000000000000 01000000 \
@@ -818,7 +821,7 @@ mod tests {
                 ),
             );
         }
-        pinned(
+        assert_encoding(
             Reply::PositionGone { everywhere: false, oldest: position },
             "14 0400000000000000 00",
         );

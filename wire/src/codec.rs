@@ -134,7 +134,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Runs `read`, and returns the bytes that it has consumed.
-    pub(crate) fn passed(
+    pub(crate) fn consumed_by(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<(), DecodeError>,
     ) -> Result<&'a [u8], DecodeError> {
@@ -446,7 +446,7 @@ fn write_text(value: &str, len_max: usize, out: &mut Vec<u8>) {
 }
 
 macro_rules! texts {
-    ($($name:ident, $type_name:literal, $len_max:ident, is_cut: $is_cut:literal;)*) => {$(
+    ($($name:ident, $type_name:literal, $len_max:ident, is_truncated: $is_truncated:literal;)*) => {$(
         /// The encoding of a text of limited length.
         pub(crate) struct $name;
 
@@ -459,7 +459,7 @@ macro_rules! texts {
             }
 
             fn write(value: &String, out: &mut Vec<u8>) {
-                let value = if $is_cut {
+                let value = if $is_truncated {
                     &value[..value.floor_char_boundary($len_max)]
                 } else { value };
                 write_text(value, $len_max, out);
@@ -469,11 +469,11 @@ macro_rules! texts {
 }
 
 texts! {
-    Name, "name", NAME_LEN_MAX, is_cut: false;
-    Address, "address", ADDRESS_LEN_MAX, is_cut: false;
-    Version, "version", VERSION_LEN_MAX, is_cut: false;
-    Secret, "token", TOKEN_LEN_MAX, is_cut: false;
-    Explanation, "text", MESSAGE_LEN_MAX, is_cut: true; // it may repeat what a client has sent
+    Name, "name", NAME_LEN_MAX, is_truncated: false;
+    Address, "address", ADDRESS_LEN_MAX, is_truncated: false;
+    Version, "version", VERSION_LEN_MAX, is_truncated: false;
+    Secret, "token", TOKEN_LEN_MAX, is_truncated: false;
+    Explanation, "text", MESSAGE_LEN_MAX, is_truncated: true; // it may repeat what a client has sent
 }
 
 /// Decodes a name in a command without copying it.

@@ -296,7 +296,7 @@ mod tests {
     use crate::hex::hex;
     use crate::limits::{COMMAND_LEN_MAX, FRAME_BODY_LEN_MAX, KEY_LEN_MAX, VALUE_LEN_MAX};
 
-    const CALL: WriteId = WriteId {
+    const WRITE_ID: WriteId = WriteId {
         session: SessionId(0x0f0e_0d0c_0b0a_0908_0706_0504_0302_0100),
         birth_index: Index(0x11),
         seq: 0x22,
@@ -305,7 +305,7 @@ mod tests {
 
     const HASH: TokenHash = TokenHash([7; 32]);
 
-    fn pinned(command: &Command<'_>, bytes: &str) {
+    fn assert_encoding(command: &Command<'_>, bytes: &str) {
         let mut out = Vec::new();
         command.encode(&mut out);
         assert_eq!(out, hex(bytes), "{command:?}");
@@ -383,11 +383,17 @@ mod tests {
                 "01 01000000 6b 01 00 01 01 02 0400000000000000 02000000 7677",
             ),
         ] {
-            pinned(&Command::Write { write_id: CALL, op }, &format!("{write_id}{bytes}"));
+            assert_encoding(
+                &Command::Write { write_id: WRITE_ID, op },
+                &format!("{write_id}{bytes}"),
+            );
         }
-        pinned(&Command::Expire, "01 04");
-        pinned(&Command::AddAdmin { token: HASH }, &format!("01 06 {}", "07".repeat(32)));
-        pinned(&Command::EndCaches { tokens: vec![Index(7)] }, "01 05 01000000 0700000000000000");
+        assert_encoding(&Command::Expire, "01 04");
+        assert_encoding(&Command::AddAdmin { token: HASH }, &format!("01 06 {}", "07".repeat(32)));
+        assert_encoding(
+            &Command::EndCaches { tokens: vec![Index(7)] },
+            "01 05 01000000 0700000000000000",
+        );
         let announce = Announce {
             node: NodeId(2),
             disk_id: DiskId(1),
@@ -397,7 +403,7 @@ mod tests {
             start: Start { number: 3, incarnation: Incarnation(4) },
             refused_start: Some(Start { number: 5, incarnation: Incarnation(6) }),
         };
-        pinned(
+        assert_encoding(
             &Command::Announce(announce),
             "01 02 # version, announce
             0200000000000000 # node
@@ -455,7 +461,7 @@ mod tests {
     #[test]
     fn a_newer_version_or_code_is_reported_as_unknown_not_as_malformed() {
         let mut bytes = Vec::new();
-        encode_write(&CALL, &Op::cas(b"k", Condition::Absent, b""), &mut bytes);
+        encode_write(&WRITE_ID, &Op::cas(b"k", Condition::Absent, b""), &mut bytes);
         for (at, what, code) in [
             (0, "command version", 2),
             (1, "command type", 0xff),
@@ -479,7 +485,7 @@ mod tests {
     #[test]
     fn a_command_with_missing_or_trailing_bytes_is_an_error() {
         let mut bytes = Vec::new();
-        encode_write(&CALL, &Op::put(b"key", b"value"), &mut bytes);
+        encode_write(&WRITE_ID, &Op::put(b"key", b"value"), &mut bytes);
         for len in 0..bytes.len() {
             assert!(
                 matches!(Command::decode(&bytes[..len]), Err(DecodeError::Truncated { .. })),
@@ -548,12 +554,12 @@ mod tests {
             only_if: Some(Condition::Value(value)),
             write: Write::Put { lease: Some(NewLease::Ttl { ttl_ms: 100 }), value },
         };
-        Command::WriteBy { author: Author { user: &name, host: &name }, write_id: CALL, op }
+        Command::WriteBy { author: Author { user: &name, host: &name }, write_id: WRITE_ID, op }
             .encode(&mut out);
         assert!(out.len() <= COMMAND_LEN_MAX && COMMAND_LEN_MAX - out.len() < 32, "{}", out.len());
         out.clear();
         encode_write(
-            &CALL,
+            &WRITE_ID,
             &Op::cas(&bytes[..KEY_LEN_MAX + 1], Condition::Value(&bytes), &bytes),
             &mut out,
         );

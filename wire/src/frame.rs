@@ -181,7 +181,7 @@ impl FrameBuffer {
     /// Returns the memory into which the next read should go. It is never empty if `next` has
     /// returned `None` before.
     pub fn space(&mut self) -> &mut [u8] {
-        self.make_room();
+        self.reserve_read_space();
         &mut self.bytes[self.end..]
     }
 
@@ -296,7 +296,7 @@ impl FrameBuffer {
         }
     }
 
-    fn make_room(&mut self) {
+    fn reserve_read_space(&mut self) {
         let was_full = self.end == self.bytes.len();
         self.move_to_front();
         // Grow if a frame does not fit, or if the last read filled a small buffer, so that a busy

@@ -471,25 +471,25 @@ mod tests {
         decode_hello(Frame { kind: Kind::Hello, body })
     }
 
-    fn pinned_hello(hello: &Hello, bytes: &str) {
+    fn assert_hello_encoding(hello: &Hello, bytes: &str) {
         assert_eq!(body(encode_hello, hello), hex(bytes));
         assert_eq!(read_hello(&hex(bytes)).as_ref(), Ok(hello));
     }
 
     #[test]
     fn hello_bytes_are_fixed_for_ever() {
-        pinned_hello(
+        assert_hello_encoding(
             &Hello::Client { cluster_id: None, token: None },
             "6b7672616674 0500 01 00 00",
         );
         let cluster_id = ClusterId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
         let id = "100f0e0d0c0b0a090807060504030201";
-        pinned_hello(
+        assert_hello_encoding(
             &Hello::Client { cluster_id: Some(cluster_id), token: None },
             &format!("6b7672616674 0500 01 01 {id} 00"),
         );
         let token = AccessToken("t".to_owned());
-        pinned_hello(
+        assert_hello_encoding(
             &Hello::Client { cluster_id: None, token: Some(token) },
             "6b7672616674 0500 01 00 01 0100 74",
         );
@@ -497,7 +497,7 @@ mod tests {
             [(Purpose::Control, "01"), (Purpose::Entries, "02"), (Purpose::Snapshot, "03")]
         {
             let bytes = format!("6b7672616674 0500 02 {id} {code} {PEER_FIELDS}");
-            pinned_hello(&Hello::Peer { cluster_id, purpose, peer: peer() }, &bytes);
+            assert_hello_encoding(&Hello::Peer { cluster_id, purpose, peer: peer() }, &bytes);
         }
     }
 
@@ -519,7 +519,7 @@ mod tests {
 
     #[test]
     fn invitation_bytes_are_fixed_for_ever() {
-        pinned_hello(&Hello::Join { name: "n4".into() }, "6b7672616674 0500 03 0200 6e34");
+        assert_hello_encoding(&Hello::Join { name: "n4".into() }, "6b7672616674 0500 03 0200 6e34");
         let member = Member {
             id: NodeId(9),
             role: MemberRole::Joining,

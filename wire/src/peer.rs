@@ -127,7 +127,7 @@ encoded! {
             prev_log_index: Index,
             prev_log_term: Term,
             leader_commit: Index,
-            entries: Vec<EntryMeta> as EntriesBehind,
+            entries: Vec<EntryMeta> as TrailingEntries,
         } = 5,
         AppendReply { term: Term, outcome: AppendOutcome } = 6,
         Heartbeat { term: Term, leader_commit: Index, read_tag: Option<ReadTag> } = 7,
@@ -156,9 +156,9 @@ encoded! {
 
 /// An empty encoding for the entries of an append, whose bytes follow the message instead. See
 /// `PeerFrame::Raft`.
-struct EntriesBehind;
+struct TrailingEntries;
 
-impl Field<'_, Vec<EntryMeta>> for EntriesBehind {
+impl Field<'_, Vec<EntryMeta>> for TrailingEntries {
     #[cfg(test)]
     const TYPE_NAME: &'static str = "behind the message";
 
@@ -365,7 +365,7 @@ mod tests {
         decode_peer(Frame { kind: Kind::Raft, body })
     }
 
-    fn pinned(message: Message, bytes: &str) {
+    fn assert_encoding(message: Message, bytes: &str) {
         let mut out = Vec::new();
         Message::write(&message, &mut out);
         assert_eq!(out, hex(bytes), "{message:?}");
@@ -379,17 +379,23 @@ mod tests {
         let last_log_term = Term(0x05);
         let t = "0201000000000000";
         let last = "0403000000000000 0500000000000000";
-        pinned(Message::PreVote { term, last_log_index, last_log_term }, &format!("01 {t} {last}"));
-        pinned(Message::PreVoteReply { term, vote_granted: true }, &format!("02 {t} 01"));
-        pinned(
+        assert_encoding(
+            Message::PreVote { term, last_log_index, last_log_term },
+            &format!("01 {t} {last}"),
+        );
+        assert_encoding(Message::PreVoteReply { term, vote_granted: true }, &format!("02 {t} 01"));
+        assert_encoding(
             Message::RequestVote { term, last_log_index, last_log_term, transfer: false },
             &format!("03 {t} {last} 00"),
         );
-        pinned(
+        assert_encoding(
             Message::RequestVote { term, last_log_index, last_log_term, transfer: true },
             &format!("03 {t} {last} 01"),
         );
-        pinned(Message::RequestVoteReply { term, vote_granted: false }, &format!("04 {t} 00"));
+        assert_encoding(
+            Message::RequestVoteReply { term, vote_granted: false },
+            &format!("04 {t} 00"),
+        );
         let prev_log_index = Index(6);
         let prev_log_term = Term(5);
         let leader_commit = Index(0x07);
@@ -400,9 +406,12 @@ mod tests {
             leader_commit,
             entries: Vec::new(),
         };
-        pinned(probe, &format!("05 {t} 0600000000000000 0500000000000000 0700000000000000"));
+        assert_encoding(
+            probe,
+            &format!("05 {t} 0600000000000000 0500000000000000 0700000000000000"),
+        );
         let accepted = AppendOutcome::Accepted { match_index: Index(8) };
-        pinned(
+        assert_encoding(
             Message::AppendReply { term, outcome: accepted },
             &format!("06 {t} 01 0800000000000000"),
         );
@@ -411,41 +420,44 @@ mod tests {
             hint_index: Index(4),
             hint_term: Term(3),
         };
-        pinned(
+        assert_encoding(
             Message::AppendReply { term, outcome: rejected },
             &format!("06 {t} 02 0900000000000000 0400000000000000 0300000000000000"),
         );
-        pinned(
+        assert_encoding(
             Message::Heartbeat { term, leader_commit, read_tag: None },
             &format!("07 {t} 0700000000000000 00"),
         );
-        pinned(
+        assert_encoding(
             Message::Heartbeat { term, leader_commit, read_tag: Some(TAG) },
             &format!("07 {t} 0700000000000000 01 {TAG_BYTES}"),
         );
-        pinned(
+        assert_encoding(
             Message::HeartbeatReply { term, read_tag: None, disk_full: true },
             &format!("08 {t} 00 01"),
         );
-        pinned(
+        assert_encoding(
             Message::HeartbeatReply { term, read_tag: Some(TAG), disk_full: false },
             &format!("08 {t} 01 {TAG_BYTES} 00"),
         );
-        pinned(Message::ReadIndex { term, tag: TAG }, &format!("09 {t} {TAG_BYTES}"));
+        assert_encoding(Message::ReadIndex { term, tag: TAG }, &format!("09 {t} {TAG_BYTES}"));
         let index = Index(0x0a);
-        pinned(
+        assert_encoding(
             Message::ReadIndexReply { term, tag: TAG, index },
             &format!("0a {t} {TAG_BYTES} 0a00000000000000"),
         );
         let last_included = EntryId { index: last_log_index, term: last_log_term };
-        pinned(Message::InstallSnapshot { term, last_included }, &format!("0b {t} {last}"));
-        pinned(Message::TimeoutNow { term }, &format!("0c {t}"));
+        assert_encoding(
+            Message::InstallSnapshot { term, last_included },
+            &format!("0b {t} {last}"),
+        );
+        assert_encoding(Message::TimeoutNow { term }, &format!("0c {t}"));
     }
 
     const LAST: EntryId = EntryId { index: Index(0x0304), term: Term(0x05) };
     const LAST_BYTES: &str = "0403000000000000 0500000000000000";
 
-    fn pinned_frame(frame: PeerFrame<'_>, kind: Kind, bytes: &str) {
+    fn assert_frame_encoding(frame: PeerFrame<'_>, kind: Kind, bytes: &str) {
         let mut out = Vec::new();
         encode_peer(&frame, &mut out);
         assert_eq!(out[crate::FRAME_HEADER_LEN..], hex(bytes), "{frame:?}");
@@ -455,7 +467,7 @@ mod tests {
 
     #[test]
     fn snapshot_and_digest_frames_keep_their_encoding() {
-        pinned_frame(
+        assert_frame_encoding(
             PeerFrame::Moved {
                 node: NodeId(2),
                 disk_id: DiskId(4),
@@ -466,20 +478,24 @@ mod tests {
             "0200000000000000 04000000000000000000000000000000 03000000 0400 703a3232",
         );
         let fetch = PeerFrame::SnapshotFetch { last: LAST, offset: 0x0607, damaged: true };
-        pinned_frame(fetch, Kind::SnapshotFetch, &format!("{LAST_BYTES} 0706000000000000 01"));
+        assert_frame_encoding(
+            fetch,
+            Kind::SnapshotFetch,
+            &format!("{LAST_BYTES} 0706000000000000 01"),
+        );
         let chunk = PeerFrame::SnapshotChunk {
             last: LAST,
             file_len: 0x0a09,
             offset: 0x0607,
             bytes: b"abc",
         };
-        pinned_frame(
+        assert_frame_encoding(
             chunk,
             Kind::SnapshotChunk,
             &format!("{LAST_BYTES} 090a000000000000 0706000000000000 616263"),
         );
         let digest = PeerFrame::StateDigest { index: Index(0x0400), digest: 0x8877_6655_4433_2211 };
-        pinned_frame(digest, Kind::StateDigest, "0004000000000000 1122334455667788");
+        assert_frame_encoding(digest, Kind::StateDigest, "0004000000000000 1122334455667788");
     }
 
     #[test]

@@ -18,7 +18,7 @@
 
 #[path = "../suite/disk.rs"]
 mod disk; // what survives a crash, as in the other tests
-mod history; // what has been true so far, and what follows from that
 mod models; // where searches begin, and what may happen in them
 mod node; // one node on its disk: states and inputs
+mod observations; // what has been true so far, and what follows from that
 mod search; // breadth first, each cluster once

@@ -79,7 +79,7 @@ pub(crate) struct Model {
     /// The maximum number of events, in tests and in `cargo xtask explore`.
     pub(crate) depths: [usize; 2],
     /// What the search must at least observe, because otherwise it proves nothing.
-    pub(crate) sees: Seen,
+    pub(crate) expected: Seen,
 }
 
 fn node(id: u64, append_bytes_max: usize, disk: Disk) -> Node {
@@ -120,7 +120,7 @@ const LED: Model = Model {
     before: &[(1, Event::Campaign), (1, Event::Beat)],
     left: Budget::nothing(),
     depths: [0, 0],
-    sees: Seen { term_max: 1, committed_max: 1, reads: 0, installs: 0 },
+    expected: Seen { term_max: 1, committed_max: 1, reads: 0, installs: 0 },
 };
 
 /// A model of the first elections, with a crash before, during or after any save.
@@ -142,7 +142,7 @@ const REPLICATION: Model = Model {
         .and(1, Kind::Crash)
         .and(ANY, Kind::LateSave),
     depths: [14, 30],
-    sees: Seen { term_max: 2, committed_max: 3, ..LED.sees },
+    expected: Seen { term_max: 2, committed_max: 3, ..LED.expected },
     ..LED
 };
 
@@ -155,7 +155,7 @@ const DUPLICATES: Model = Model {
         .and(1, Kind::Campaign)
         .and(1, Kind::Forget),
     depths: [10, 16],
-    sees: Seen { committed_max: 3, ..LED.sees },
+    expected: Seen { committed_max: 3, ..LED.expected },
     ..LED
 };
 
@@ -167,7 +167,7 @@ const FIGURE_8: Model = Model {
     before: &[],
     left: Budget::nothing().and(2, Kind::Campaign).and(1, Kind::Forget),
     depths: [17, 60],
-    sees: Seen { term_max: 4, committed_max: 2, ..LED.sees },
+    expected: Seen { term_max: 4, committed_max: 2, ..LED.expected },
     ..LED
 };
 
@@ -184,7 +184,7 @@ const DIVERGED_LOGS: Model = Model {
     before: &[],
     left: Budget::nothing().and(2, Kind::Campaign).and(1, Kind::Beat).and(1, Kind::LateSave),
     depths: [11, 17],
-    sees: Seen { term_max: 3, committed_max: 3, ..LED.sees },
+    expected: Seen { term_max: 3, committed_max: 3, ..LED.expected },
     ..LED
 };
 
@@ -222,7 +222,7 @@ const READS: Model = Model {
         .and(1, Kind::Propose)
         .and(1, Kind::Read),
     depths: [14, 40],
-    sees: Seen { term_max: 2, committed_max: 3, reads: 1, installs: 0 },
+    expected: Seen { term_max: 2, committed_max: 3, reads: 1, installs: 0 },
     ..LED
 };
 
@@ -231,7 +231,7 @@ const READ_ROUNDS: Model = Model {
     name: "read rounds",
     left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Forget).and(2, Kind::Read),
     depths: [13, 40],
-    sees: Seen { term_max: 2, committed_max: 2, reads: 1, installs: 0 },
+    expected: Seen { term_max: 2, committed_max: 2, reads: 1, installs: 0 },
     ..LED
 };
 
@@ -240,7 +240,7 @@ const RESTARTS: Model = Model {
     name: "restarts",
     left: Budget::nothing().and(1, Kind::Crash).and(1, Kind::Propose).and(2, Kind::Read),
     depths: [12, 15],
-    sees: Seen { committed_max: 2, reads: 1, ..LED.sees },
+    expected: Seen { committed_max: 2, reads: 1, ..LED.expected },
     ..LED
 };
 
@@ -255,7 +255,7 @@ const HEARTBEAT_REPLIES: Model = Model {
         .and(1, Kind::Read)
         .and(2, Kind::LateSave),
     depths: [13, 40],
-    sees: Seen { term_max: 2, committed_max: 2, reads: 1, installs: 0 },
+    expected: Seen { term_max: 2, committed_max: 2, reads: 1, installs: 0 },
     ..LED
 };
 
@@ -268,7 +268,7 @@ const SNAPSHOTS: Model = Model {
         .and(1, Kind::Crash)
         .and(1, Kind::LateSave),
     depths: [12, 40],
-    sees: Seen { committed_max: 2, installs: 1, ..LED.sees },
+    expected: Seen { committed_max: 2, installs: 1, ..LED.expected },
     ..LED
 };
 
@@ -277,7 +277,7 @@ const DAMAGE: Model = Model {
     name: "damage",
     left: Budget::nothing().and(2, Kind::Damage).and(1, Kind::Propose).and(1, Kind::Campaign),
     depths: [13, 40],
-    sees: Seen { term_max: 2, committed_max: 2, ..LED.sees },
+    expected: Seen { term_max: 2, committed_max: 2, ..LED.expected },
     ..LED
 };
 
@@ -291,7 +291,7 @@ const REFILL: Model = Model {
         .and(1, Kind::Crash)
         .and(1, Kind::LateSave),
     depths: [12, 40],
-    sees: Seen { installs: 1, ..LED.sees },
+    expected: Seen { installs: 1, ..LED.expected },
     ..LED
 };
 
@@ -310,13 +310,15 @@ fn explore(model: Model) {
         Ok(searched) => {
             println!("\n{searched}");
             let Seen { term_max, committed_max, reads, installs } = searched.seen;
-            let has_seen =
-                model.sees.term_max <= term_max && model.sees.committed_max <= committed_max;
+            let has_seen = model.expected.term_max <= term_max
+                && model.expected.committed_max <= committed_max;
             assert!(
                 depth < in_tests
-                    || (has_seen && model.sees.reads <= reads && model.sees.installs <= installs),
+                    || (has_seen
+                        && model.expected.reads <= reads
+                        && model.expected.installs <= installs),
                 "too little happens: {:?} is to be seen at least",
-                model.sees
+                model.expected
             );
         }
         Err(violation) => {

@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use raft::*;
 
 use crate::disk::{Disk, Snapshot};
-use crate::history::Fact;
+use crate::observations::Fact;
 
 /// A message in transit.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -150,7 +150,7 @@ impl Node {
 
     /// Returns the leader and the last entry of the snapshot that this node should fetch now, if
     /// any.
-    pub(crate) fn wants(&self) -> Option<(NodeId, EntryId)> {
+    pub(crate) fn wanted_snapshot(&self) -> Option<(NodeId, EntryId)> {
         self.raft.wanted_snapshot().filter(|_| self.fetched.is_none())
     }
 
@@ -208,7 +208,7 @@ impl Node {
             }
             _ => {}
         }
-        self.step(saves_late, |node, said| match event {
+        self.step(saves_late, |node, output| match event {
             Event::Campaign => node.raft.campaign(),
             Event::Forget => {
                 let leader = node.raft.leader().expect("it follows");
@@ -219,7 +219,7 @@ impl Node {
             Event::Propose => _ = node.raft.propose(10).expect("a leader that is not busy"),
             Event::Read(read) => {
                 node.raft.read(*read).expect("there is a leader to ask");
-                said.facts.push(Fact::ReadStarted(*read));
+                output.facts.push(Fact::ReadStarted(*read));
             }
             Event::Break(peer) => node.raft.peer_unreachable(*peer),
             Event::Saved => {
@@ -247,7 +247,7 @@ impl Node {
                 node.disk.snapshot = Some(snapshot);
                 node.disk.replace_log(last, node.raft.hard_state());
                 node.raft.install(last, membership);
-                said.facts.push(Fact::Installed);
+                output.facts.push(Fact::Installed);
             }
             Event::Crash { .. } | Event::CrashInstalling | Event::Damage { .. } => {
                 unreachable!("done above")
@@ -268,33 +268,34 @@ impl Node {
         saves_late: bool,
         input: impl FnOnce(&mut Node, &mut StepOutput),
     ) -> StepOutput {
-        let mut said = StepOutput::default();
+        let mut output = StepOutput::default();
         let led = self.raft.is_leader();
         let commit_index = self.raft.commit_index();
-        self.checked(|node| input(node, &mut said));
+        self.checked(|node| input(node, &mut output));
         while self.raft.has_ready() {
             let ready = self.checked(|node| node.raft.take_ready());
-            self.send(ready.appends, &mut said);
+            self.send(ready.appends, &mut output);
             if let Some(save) = ready.save {
                 if saves_late {
                     self.outstanding = Some(save);
-                    said.save_is_late = true;
+                    output.save_is_late = true;
                 } else {
                     self.disk.write(&save);
                     self.checked(|node| node.raft.saved(save.id));
                 }
             }
-            self.release(&mut said);
+            self.release(&mut output);
         }
-        self.release(&mut said); // after `saved`, even if nothing else is ready
+        self.release(&mut output); // after `saved`, even if nothing else is ready
         if self.raft.is_leader() && !led {
-            said.facts.push(Fact::Leads { term: self.raft.term(), leader: self.id() });
+            output.facts.push(Fact::Leads { term: self.raft.term(), leader: self.id() });
         }
         for index in (commit_index.0 + 1..=self.raft.commit_index().0).map(Index) {
-            said.facts
+            output
+                .facts
                 .push(Fact::Committed { entry: self.entry(index), known_in: self.raft.term() });
         }
-        said
+        output
     }
 
     /// Returns the committed entry at `index`, from the log or the applied entries.
@@ -311,21 +312,22 @@ impl Node {
         result
     }
 
-    fn release(&mut self, said: &mut StepOutput) {
+    fn release(&mut self, output: &mut StepOutput) {
         let released = self.checked(|node| node.raft.take_released());
-        self.send(released.promises, said);
+        self.send(released.promises, output);
         if let Some((first, last)) = released.committed {
             for index in (first.0..=last.0).map(Index) {
                 self.applied.push(self.entry(index));
             }
             self.checked(|node| node.raft.applied(last));
         }
-        said.facts
+        output
+            .facts
             .extend(released.reads.into_iter().map(|(read, index)| Fact::Served { read, index }));
-        said.facts.extend(released.reads_failed.into_iter().map(Fact::Failed));
+        output.facts.extend(released.reads_failed.into_iter().map(Fact::Failed));
     }
 
-    fn send(&self, messages: Vec<(NodeId, Message)>, said: &mut StepOutput) {
+    fn send(&self, messages: Vec<(NodeId, Message)>, output: &mut StepOutput) {
         let from = self.id();
         for (to, message) in messages {
             let candidate = match &message {
@@ -334,9 +336,9 @@ impl Node {
                 _ => None,
             };
             if let (Some(candidate), Some(term)) = (candidate, message.term()) {
-                said.facts.push(Fact::Voted { term, voter: from, candidate });
+                output.facts.push(Fact::Voted { term, voter: from, candidate });
             }
-            said.in_transit.push(InTransit { from, to, message });
+            output.in_transit.push(InTransit { from, to, message });
         }
     }
 }

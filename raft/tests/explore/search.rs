@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use raft::{NodeId, ReadId};
 
-use crate::history::{Fact, History, check_log_matching};
 use crate::models::{KINDS, Kind, Model};
 use crate::node::{Event, InTransit, Node, StepOutput};
+use crate::observations::{Fact, Observations, check_log_matching};
 
 /// Assigns numbers to values, so that equal values get the same number.
 struct Interner<T> {
@@ -60,7 +60,7 @@ struct NodeState {
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Cluster {
     nodes: [u32; 3],
-    history: u32,
+    observations: u32,
     left: [u8; KINDS],
     /// The interned numbers of the messages in flight, sorted.
     in_transit: Box<[u32]>,
@@ -134,7 +134,7 @@ struct StateSpace {
     node_numbers: HashMap<u128, u32>,
     in_transit: Interner<InTransit>,
     events: Interner<Event>,
-    histories: Interner<History>,
+    observations: Interner<Observations>,
     steps: HashMap<(u32, Input, bool), u32>,
     step_values: Vec<Step>,
     matching: HashSet<(u32, u32)>,
@@ -202,7 +202,7 @@ impl StateSpace {
             node_numbers: HashMap::new(),
             in_transit: Interner::new(),
             events: Interner::new(),
-            histories: Interner::new(),
+            observations: Interner::new(),
             steps: HashMap::new(),
             step_values: Vec::new(),
             matching: HashSet::new(),
@@ -215,25 +215,25 @@ impl StateSpace {
     /// without losses or delays.
     fn start(&mut self) -> Result<Cluster, String> {
         let nodes = (self.model.nodes)().map(|node| self.intern_node(node));
-        let history = self.histories.number(History::default());
+        let observations = self.observations.number(Observations::default());
         let mut cluster =
-            Cluster { nodes, history, left: [u8::MAX; KINDS], in_transit: Box::default() };
+            Cluster { nodes, observations, left: [u8::MAX; KINDS], in_transit: Box::default() };
         for (node, event) in self.model.before {
             let input = Input::Event(self.events.number(event.clone()));
-            cluster = self.quiet(
+            cluster = self.follow_in_setup(
                 cluster,
                 Transition { at: node - 1, input, save_is_late: false, repeats: false },
             )?;
             while let Some(first) = cluster.in_transit.first().copied() {
                 let step = self.delivery(first);
-                cluster = self.quiet(cluster, step)?;
+                cluster = self.follow_in_setup(cluster, step)?;
             }
         }
         self.check(&cluster)?;
         Ok(Cluster { left: self.model.left.0, ..cluster })
     }
 
-    fn quiet(&mut self, cluster: Cluster, step: Transition) -> Result<Cluster, String> {
+    fn follow_in_setup(&mut self, cluster: Cluster, step: Transition) -> Result<Cluster, String> {
         let mut without = cluster.clone();
         if let Input::InTransit(packet) = step.input {
             without.in_transit = removed(&cluster.in_transit, packet);
@@ -308,7 +308,7 @@ impl StateSpace {
                     });
                 }
             }
-            if let Some((from, wanted)) = self.node(node).wants()
+            if let Some((from, wanted)) = self.node(node).wanted_snapshot()
                 && let Some(snapshot) =
                     self.node(cluster.nodes[usize::from(place(from))]).snapshot()
                 && wanted.index <= snapshot.last().index
@@ -356,21 +356,21 @@ impl StateSpace {
             *left -= u8::from(*left < u8::MAX);
         }
         if !facts.is_empty() {
-            let mut history = self.histories.get(cluster.history).clone();
+            let mut observations = self.observations.get(cluster.observations).clone();
             for fact in facts {
-                history.learn(fact)?;
+                observations.learn(fact)?;
                 match fact {
                     Fact::Leads { term, .. } => self.seen.term_max = self.seen.term_max.max(term.0),
                     Fact::Committed { .. } => {
                         self.seen.committed_max =
-                            self.seen.committed_max.max(history.committed_count())
+                            self.seen.committed_max.max(observations.committed_count())
                     }
                     Fact::Served { .. } => self.seen.reads += 1,
                     Fact::Installed => self.seen.installs += 1,
                     Fact::Voted { .. } | Fact::ReadStarted(_) | Fact::Failed(_) => {}
                 }
             }
-            reached.history = self.histories.number(history);
+            reached.observations = self.observations.number(observations);
         }
         Ok(Some(reached))
     }
@@ -404,7 +404,7 @@ impl StateSpace {
     /// are checked once for each such pair.
     fn check(&mut self, cluster: &Cluster) -> Result<(), String> {
         let [one, two, three] = cluster.nodes;
-        let history = self.histories.get(cluster.history);
+        let observations = self.observations.get(cluster.observations);
         for (left, right) in [(one, two), (one, three), (two, three)] {
             if self.matching.insert((left, right)) {
                 check_log_matching(
@@ -414,11 +414,11 @@ impl StateSpace {
             }
         }
         for node in cluster.nodes {
-            if self.agreeing.insert((cluster.history, node)) {
-                history.check(&self.nodes[node as usize].node)?;
+            if self.agreeing.insert((cluster.observations, node)) {
+                observations.check(&self.nodes[node as usize].node)?;
             }
         }
-        history.check_disks(cluster.nodes.map(|node| self.node(node)))
+        observations.check_disks(cluster.nodes.map(|node| self.node(node)))
     }
 
     /// Returns the events from the start to the cluster at `last` and one move further, as text.

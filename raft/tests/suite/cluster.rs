@@ -306,12 +306,13 @@ impl Cluster {
         let mut memberships = Vec::new();
         if let Message::Append { entries, .. } = &message {
             let log = self.raft(node).log();
-            let news = entries
+            let new_entries = entries
                 .iter()
                 .map(EntryMeta::id)
                 .filter(|entry| log.base().index < entry.index && !log.holds(*entry));
             memberships.extend(
-                news.filter_map(|entry| Some((entry, self.memberships.get(&entry)?.clone()))),
+                new_entries
+                    .filter_map(|entry| Some((entry, self.memberships.get(&entry)?.clone()))),
             );
         }
         self.input(node, |raft| {

@@ -256,7 +256,7 @@ fn any_message() -> impl Strategy<Value = Message> {
     let entry = (index(), term()).prop_map(|(index, term)| EntryMeta { term, ..meta(index.0, 0) });
     let tag = (0u64..3, 0u64..4)
         .prop_map(|(incarnation, round)| ReadTag { incarnation: Incarnation(incarnation), round });
-    let (tag, token_or_none) = (tag.clone(), proptest::option::of(tag));
+    let (tag, optional_tag) = (tag.clone(), proptest::option::of(tag));
     let entries = prop_oneof![
         proptest::collection::vec(entry, 0..4),
         // Mostly messages that a real peer would send.
@@ -305,13 +305,13 @@ fn any_message() -> impl Strategy<Value = Message> {
             term,
             last_included: EntryId { index, term: last_term }
         }),
-        1 => (term(), index(), token_or_none.clone())
+        1 => (term(), index(), optional_tag.clone())
             .prop_map(|(term, leader_commit, read_tag)| Message::Heartbeat {
             term,
             leader_commit,
             read_tag
         }),
-        1 => (term(), token_or_none, any::<bool>())
+        1 => (term(), optional_tag, any::<bool>())
             .prop_map(|(term, read_tag, disk_full)| Message::HeartbeatReply {
             term,
             read_tag,

@@ -266,12 +266,12 @@ impl Run {
                 }
             }
             Event::TakeSnapshot { node } => {
-                let has_news = |node: &u64| {
+                let has_new_entries = |node: &u64| {
                     self.cluster.raft(*node).snapshot().index
                         < self.cluster.raft(*node).applied_index()
                 };
                 self.up(node)
-                    .filter(has_news)
+                    .filter(has_new_entries)
                     .into_iter()
                     .for_each(|node| self.cluster.take_snapshot(node));
             }

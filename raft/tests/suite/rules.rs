@@ -485,13 +485,13 @@ fn replies_that_wait_for_one_save_do_not_accumulate() {
 fn a_leader_knows_whether_a_majority_of_disks_has_free_space() {
     let mut cluster = settled_leader(3, Start::default());
     let answer = |disk_full| Message::HeartbeatReply { term: Term(1), read_tag: None, disk_full };
-    let mut has_room = |peer: u64, disk_full| {
+    let mut has_disk_space = |peer: u64, disk_full| {
         cluster.step(1, peer, answer(disk_full));
         cluster.raft(1).majority_has_space()
     };
-    assert!(has_room(2, true), "it and n3 have room");
-    assert!(!has_room(3, true));
-    assert!(has_room(2, false));
+    assert!(has_disk_space(2, true), "it and n3 have free space");
+    assert!(!has_disk_space(3, true));
+    assert!(has_disk_space(2, false));
     cluster.input(1, |raft| raft.set_disk_full(true));
     assert!(!cluster.raft(1).majority_has_space());
 }

@@ -18,11 +18,11 @@ impl Refusal {
     /// Returns the refusal for a peer whose first bytes are not TLS. The message is sent to it as
     /// well if it has dialled.
     pub(crate) fn not_tls(we_dialled: bool) -> Refusal {
-        let words = match we_dialled {
+        let message = match we_dialled {
             true => "it does not use TLS, and this side does: see --tls",
             false => "this address expects TLS: connect with --tls",
         };
-        Refusal(words.to_owned())
+        Refusal(message.to_owned())
     }
 }
 
@@ -36,8 +36,8 @@ impl From<Error> for Refusal {
     fn from(error: Error) -> Refusal {
         Refusal(match &error {
             Error::NoCertificatesPresented => "it shows no certificate: it needs --tls".to_owned(),
-            Error::InvalidCertificate(error) => certificate(error),
-            Error::AlertReceived(alert) => refused_by_it(*alert),
+            Error::InvalidCertificate(error) => describe_certificate_error(error),
+            Error::AlertReceived(alert) => describe_alert(*alert),
             Error::PeerIncompatible(_) => "it supports neither TLS 1.3 nor the same kinds of \
                                            keys: update it, or use a key of ECDSA with P-256"
                 .to_owned(),
@@ -50,7 +50,7 @@ impl From<Error> for Refusal {
     }
 }
 
-fn certificate(error: &CertificateError) -> String {
+fn describe_certificate_error(error: &CertificateError) -> String {
     use CertificateError as E;
     match error {
         E::Expired | E::ExpiredContext { .. } => "its certificate has expired".to_owned(),
@@ -91,7 +91,7 @@ fn name_in(presented: &str) -> &str {
     inner.trim_matches('"')
 }
 
-fn refused_by_it(alert: AlertDescription) -> String {
+fn describe_alert(alert: AlertDescription) -> String {
     let why = match alert {
         AlertDescription::CertificateRequired => {
             return "it requires a certificate: set --tls".to_owned();

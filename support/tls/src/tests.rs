@@ -80,13 +80,13 @@ fn client(ca: &Path, own: &Files) -> Client {
     Client::load(ca, Some((&own.cert, &own.key))).unwrap()
 }
 
-fn words(error: &io::Error) -> String {
+fn error_text(error: &io::Error) -> String {
     Refusal::of(error).map_or_else(|| error.to_string(), |refusal| refusal.0.clone())
 }
 
 /// Lets a client dial `n1` and exchange five bytes with the server. Returns the text or error that
 /// the server has received, and then that of the client.
-fn meet(server: Option<&Node>, client: Option<&Client>) -> [String; 2] {
+fn exchange(server: Option<&Node>, client: Option<&Client>) -> [String; 2] {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let dialled = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let accepted = listener.accept().unwrap().0;
@@ -102,27 +102,29 @@ fn meet(server: Option<&Node>, client: Option<&Client>) -> [String; 2] {
     thread::scope(|scope| {
         let server = scope.spawn(move || {
             let mut bytes = [0; 5];
-            let heard = accepted.read_exact(&mut bytes);
+            let received = accepted.read_exact(&mut bytes);
             // Also a client that cannot be served gets an answer, and the time to read it.
             let _ = accepted.write_all(b"world");
             accepted.finish();
             let _ = accepted.tcp().shutdown(Shutdown::Write);
             let _ = accepted.tcp_mut().read_to_end(&mut Vec::new());
-            heard.map_or_else(
-                |error| words(&error),
+            received.map_or_else(
+                |error| error_text(&error),
                 |()| String::from_utf8_lossy(&bytes).into_owned(),
             )
         });
-        let heard = dialled.write_all(b"hello").and_then(|()| dialled.read_exact(&mut bytes));
-        let heard = heard
-            .map_or_else(|error| words(&error), |()| String::from_utf8_lossy(&bytes).into_owned());
+        let received = dialled.write_all(b"hello").and_then(|()| dialled.read_exact(&mut bytes));
+        let received = received.map_or_else(
+            |error| error_text(&error),
+            |()| String::from_utf8_lossy(&bytes).into_owned(),
+        );
         let _ = dialled.tcp().shutdown(Shutdown::Both);
-        [server.join().unwrap(), heard]
+        [server.join().unwrap(), received]
     })
 }
 
 #[track_caller]
-fn assert_told([server, client]: [String; 2], at_server: &str, at_client: &str) {
+fn assert_received([server, client]: [String; 2], at_server: &str, at_client: &str) {
     assert!(
         server.contains(at_server) && client.contains(at_client),
         "server: {server}\nclient: {client}"
@@ -136,9 +138,9 @@ fn nodes_and_clients_of_one_ca_talk_to_each_other() {
     let n2 = ca.node("n2");
     let alice = ca.sign("alice", &[Purpose::ClientAuth], [-1, 365]);
     for own in [&n2, &alice] {
-        assert_eq!(meet(Some(&node(&n1)), Some(&client(&ca.file(), own))), ["hello", "world"]);
+        assert_eq!(exchange(Some(&node(&n1)), Some(&client(&ca.file(), own))), ["hello", "world"]);
     }
-    assert_eq!(meet(None, None), ["hello", "world"]);
+    assert_eq!(exchange(None, None), ["hello", "world"]);
 }
 
 #[test]
@@ -150,13 +152,13 @@ fn a_client_reads_its_files_again_when_they_have_changed() {
     let dialler = client(&ca.file(), &used);
     std::fs::rename(&renewed.cert, &used.cert).unwrap();
     assert!(
-        meet(Some(&server), Some(&dialler))[0].contains("expired"),
+        exchange(Some(&server), Some(&dialler))[0].contains("expired"),
         "the new certificate is of no use without its key"
     );
     std::fs::rename(&renewed.key, &used.key).unwrap();
     assert_eq!(
-        meet(Some(&server), Some(&dialler)),
-        meet(Some(&server), Some(&client(&ca.file(), &ca.node("n3"))))
+        exchange(Some(&server), Some(&dialler)),
+        exchange(Some(&server), Some(&client(&ca.file(), &ca.node("n3"))))
     );
 }
 
@@ -165,13 +167,13 @@ fn an_expired_certificate_is_refused() {
     let ca = Ca::new();
     let good = ca.node("n1");
     let expired = ca.sign("n1", &BOTH, [-9, -1]);
-    assert_told(
-        meet(Some(&node(&good)), Some(&client(&ca.file(), &expired))),
+    assert_received(
+        exchange(Some(&node(&good)), Some(&client(&ca.file(), &expired))),
         "its certificate has expired",
         "which has expired",
     );
-    assert_told(
-        meet(Some(&node(&expired)), Some(&client(&ca.file(), &good))),
+    assert_received(
+        exchange(Some(&node(&expired)), Some(&client(&ca.file(), &good))),
         "which has expired",
         "its certificate has expired",
     );
@@ -186,13 +188,13 @@ fn a_certificate_that_is_not_valid_yet_is_refused() {
     let ca = Ca::new();
     let good = ca.node("n1");
     let early = ca.sign("n1", &BOTH, [1, 9]);
-    assert_told(
-        meet(Some(&node(&good)), Some(&client(&ca.file(), &early))),
+    assert_received(
+        exchange(Some(&node(&good)), Some(&client(&ca.file(), &early))),
         "not valid yet",
         "not valid yet",
     );
-    assert_told(
-        meet(Some(&node(&early)), Some(&client(&ca.file(), &good))),
+    assert_received(
+        exchange(Some(&node(&early)), Some(&client(&ca.file(), &good))),
         "not valid yet",
         "not valid yet",
     );
@@ -204,13 +206,13 @@ fn a_self_signed_certificate_is_refused() {
     let good = ca.node("n1");
     let key = KeyPair::generate().unwrap();
     let own = ca.write(&params("n1", &BOTH, [-1, 365]).self_signed(&key).unwrap().pem(), &key);
-    assert_told(
-        meet(Some(&node(&good)), Some(&client(&ca.file(), &own))),
+    assert_received(
+        exchange(Some(&node(&good)), Some(&client(&ca.file(), &own))),
         "not from a CA in the file",
         "not from a CA",
     );
-    assert_told(
-        meet(Some(&node(&own)), Some(&client(&ca.file(), &good))),
+    assert_received(
+        exchange(Some(&node(&own)), Some(&client(&ca.file(), &good))),
         "not from a CA",
         "not from a CA in the file",
     );
@@ -222,13 +224,13 @@ fn a_certificate_of_another_ca_is_refused() {
     let other = Ca::new();
     let good = ca.node("n1");
     let foreign = other.node("n1");
-    assert_told(
-        meet(Some(&node(&good)), Some(&client(&ca.file(), &foreign))),
+    assert_received(
+        exchange(Some(&node(&good)), Some(&client(&ca.file(), &foreign))),
         "not from a CA in the file",
         "not from a CA",
     );
-    assert_told(
-        meet(Some(&node(&foreign)), Some(&client(&ca.file(), &good))),
+    assert_received(
+        exchange(Some(&node(&foreign)), Some(&client(&ca.file(), &good))),
         "not from a CA",
         "not from a CA in the file",
     );
@@ -241,7 +243,7 @@ fn a_certificate_of_another_ca_is_refused() {
     )
     .unwrap();
     let with_both_cas = node(&Files { ca: both.clone(), ..good });
-    assert_eq!(meet(Some(&with_both_cas), Some(&client(&both, &foreign))), ["hello", "world"]);
+    assert_eq!(exchange(Some(&with_both_cas), Some(&client(&both, &foreign))), ["hello", "world"]);
 }
 
 #[test]
@@ -249,13 +251,13 @@ fn the_certificate_of_another_member_or_of_a_client_is_refused() {
     let ca = Ca::new();
     let (n1, n2, alice) =
         (ca.node("n1"), ca.node("n2"), ca.sign("n1", &[Purpose::ClientAuth], [-1, 365]));
-    assert_told(
-        meet(Some(&node(&n2)), Some(&client(&ca.file(), &n1))),
+    assert_received(
+        exchange(Some(&node(&n2)), Some(&client(&ca.file(), &n1))),
         "does not name the member or host",
         "does not name n1, but n2",
     );
-    assert_told(
-        meet(Some(&node(&alice)), Some(&client(&ca.file(), &n1))),
+    assert_received(
+        exchange(Some(&node(&alice)), Some(&client(&ca.file(), &n1))),
         "not for this side",
         "a node also serverAuth",
     );
@@ -282,8 +284,8 @@ fn the_certificate_of_another_member_or_of_a_client_is_refused() {
 fn a_client_without_certificate_is_refused() {
     let ca = Ca::new();
     let nobody = Client::load(&ca.file(), None).unwrap();
-    assert_told(
-        meet(Some(&node(&ca.node("n1"))), Some(&nobody)),
+    assert_received(
+        exchange(Some(&node(&ca.node("n1"))), Some(&nobody)),
         "it shows no certificate",
         "set --tls",
     );
@@ -293,9 +295,9 @@ fn a_client_without_certificate_is_refused() {
 fn both_sides_get_an_error_if_only_one_uses_tls() {
     let ca = Ca::new();
     let n1 = ca.node("n1");
-    assert_told(meet(Some(&node(&n1)), None), "this address expects TLS", "world");
-    assert_told(
-        meet(None, Some(&client(&ca.file(), &n1))),
+    assert_received(exchange(Some(&node(&n1)), None), "this address expects TLS", "world");
+    assert_received(
+        exchange(None, Some(&client(&ca.file(), &n1))),
         "\u{16}\u{3}\u{1}",
         "it does not use TLS",
     );
@@ -308,7 +310,7 @@ fn optional_tls_is_detected_from_the_first_bytes() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let secured = (Some(client(&ca.file(), &n1)), b"hello", true, false);
     // The first byte of a frame may be 22, like that of a TLS handshake.
-    for (dials_with, said, is_encrypted, name_is_right) in
+    for (dials_with, sent, is_encrypted, name_is_right) in
         [secured, (None, b"hello", false, true), (None, b"\x16\x03\0\0x", false, true)]
     {
         let dialled = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -319,12 +321,12 @@ fn optional_tls_is_detected_from_the_first_bytes() {
         let mut accepted = node(&n1).accept(listener.accept().unwrap().0).unwrap().or_plain();
         let other = thread::spawn(move || {
             let mut bytes = [0; 5];
-            dialled.write_all(said).and_then(|()| dialled.read_exact(&mut bytes)).map(|()| bytes)
+            dialled.write_all(sent).and_then(|()| dialled.read_exact(&mut bytes)).map(|()| bytes)
         });
         let mut bytes = [0; 5];
         accepted.read_exact(&mut bytes).unwrap();
         accepted.write_all(b"world").unwrap();
-        assert_eq!((&bytes, &other.join().unwrap().unwrap()), (said, b"world"));
+        assert_eq!((&bytes, &other.join().unwrap().unwrap()), (sent, b"world"));
         assert_eq!(
             (accepted.is_encrypted(), accepted.check_name("n2").is_ok()),
             (is_encrypted, name_is_right)
@@ -345,7 +347,7 @@ fn a_combined_pem_file_works_and_its_leaf_certificate_is_not_trusted_as_a_ca() {
     };
     let one = in_one(&n1);
     let own = in_one(&ca.sign("alice", &[Purpose::ClientAuth], [-1, 365]));
-    assert_eq!(meet(Some(&node(&one)), Some(&client(&own.ca, &own))), ["hello", "world"]);
+    assert_eq!(exchange(Some(&node(&one)), Some(&client(&own.ca, &own))), ["hello", "world"]);
 
     let issuer = Issuer::new(
         params("n1", &BOTH, [-1, 365]),
@@ -353,8 +355,8 @@ fn a_combined_pem_file_works_and_its_leaf_certificate_is_not_trusted_as_a_ca() {
     );
     let forged = Ca { dir: tempfile::tempdir().unwrap(), issuer };
     std::fs::copy(&one.ca, forged.file()).unwrap();
-    assert_told(
-        meet(Some(&node(&one)), Some(&client(&own.ca, &forged.node("n2")))),
+    assert_received(
+        exchange(Some(&node(&one)), Some(&client(&own.ca, &forged.node("n2")))),
         "not from a CA",
         "not from a CA",
     );
@@ -430,7 +432,7 @@ fn a_key_that_others_can_read_is_reported() {
 struct End {
     input: Rc<RefCell<VecDeque<u8>>>,
     output: Rc<RefCell<VecDeque<u8>>>,
-    room: usize,
+    capacity: usize,
 }
 
 impl Read for End {
@@ -443,7 +445,7 @@ impl Read for End {
 impl Write for End {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut output = self.output.borrow_mut();
-        let count = bytes.len().min(self.room - output.len());
+        let count = bytes.len().min(self.capacity - output.len());
         if count == 0 { Err(ErrorKind::WouldBlock.into()) } else { output.write(&bytes[..count]) }
     }
 
@@ -453,7 +455,7 @@ impl Write for End {
 }
 
 /// Connects a client to a node in memory, with buffers of `capacity` bytes.
-fn connected(room: usize) -> (Socket<End>, Socket<End>, Rc<RefCell<VecDeque<u8>>>) {
+fn connected(capacity: usize) -> (Socket<End>, Socket<End>, Rc<RefCell<VecDeque<u8>>>) {
     let ca = Ca::new();
     let n1 = ca.node("n1");
     let here = Rc::default();
@@ -461,7 +463,7 @@ fn connected(room: usize) -> (Socket<End>, Socket<End>, Rc<RefCell<VecDeque<u8>>
     let end = |input: &Rc<_>, output: &Rc<_>| End {
         input: Rc::clone(input),
         output: Rc::clone(output),
-        room,
+        capacity,
     };
     let dialled = client(&ca.file(), &n1).connect(end(&here, &there), "n1").unwrap();
     (node(&n1).accept(end(&there, &here)).unwrap(), dialled, there)
@@ -477,14 +479,14 @@ fn after_an_invalid_record_nothing_is_sent_in_plain_text() {
     input.borrow_mut().extend(b"\x17\x03\x03\x00\x05xxxxx");
     let error =
         std::iter::repeat_with(|| accepted.read(&mut [0; 100])).find_map(Result::err).unwrap();
-    assert!(words(&error).contains("not valid in TLS"), "{error}");
+    assert!(error_text(&error).contains("not valid in TLS"), "{error}");
     assert_eq!(accepted.write(b"another secret").unwrap_err().kind(), ErrorKind::BrokenPipe);
 }
 
 #[test]
 fn a_full_socket_neither_loses_nor_repeats_bytes_and_is_drained_is_accurate() {
-    for room in [700, 5_000, 100_000] {
-        let (mut accepted, mut dialled, _) = connected(room);
+    for capacity in [700, 5_000, 100_000] {
+        let (mut accepted, mut dialled, _) = connected(capacity);
         let sent: Vec<u8> = (0..300_000_u32).map(|at| (at % 251) as u8).collect();
         let mut sent_len = 0;
         let mut received = Vec::new();
@@ -525,6 +527,6 @@ fn a_full_socket_neither_loses_nor_repeats_bytes_and_is_drained_is_accurate() {
                 Ok(count) => panic!("{count} bytes that nobody has sent"),
             }
         }
-        assert!(received == sent, "with room for {room} bytes");
+        assert!(received == sent, "with buffers of {capacity} bytes");
     }
 }

@@ -19,7 +19,7 @@ const SLOW_READ_US: u64 = 30_000;
 const SYNCS_COUNT_AFTER_MS: u64 = 60_000;
 /// The disk space that should be available for the log, besides three snapshots. A disk counts as
 /// full at little more than two snapshots and half of this.
-const LOG_ROOM_BYTES: u64 = 192 << 20;
+const LOG_SPACE_BYTES: u64 = 192 << 20;
 
 /// The number of repairs in a day that indicates a failing disk. A single one may be bad luck.
 const BAD_DISK_REPAIRS: u64 = 3;
@@ -172,7 +172,7 @@ const DAMAGED: Rule = Rule {
     summary: "it repairs a damaged file",
     next: &["wait for it: kvcli wait --all"],
 };
-const NO_ROOM_TO_REPAIR: Rule = Rule {
+const NO_SPACE_TO_REPAIR: Rule = Rule {
     severity: Severity::Unfit,
     summary: "it needs space to repair a damaged file",
     next: &[
@@ -386,7 +386,7 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     let needed = node
         .snapshot_bytes
         .saturating_mul(2)
-        .saturating_add(LOG_ROOM_BYTES)
+        .saturating_add(LOG_SPACE_BYTES)
         .saturating_sub(node.log_bytes);
     if node.disk_full {
         add(&DISK_FULL, None);
@@ -431,7 +431,7 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
         );
     }
     if !setup.refilling && !setup.damage.is_empty() {
-        let rule = if node.disk_full { &NO_ROOM_TO_REPAIR } else { &DAMAGED };
+        let rule = if node.disk_full { &NO_SPACE_TO_REPAIR } else { &DAMAGED };
         add(rule, Some(format!("{}: {}", rule.summary, setup.damage)));
     }
     if BAD_DISK_REPAIRS <= setup.repairs {

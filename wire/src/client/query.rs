@@ -246,8 +246,9 @@ impl Field<'_> for Keys {
     #[inline(always)]
     fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Keys, DecodeError> {
         let count = u16::read(reader, what)?.into();
-        let encoded = reader
-            .passed(|reader| (0..count).try_for_each(|_| <&[u8]>::read(reader, what).map(drop)))?;
+        let encoded = reader.consumed_by(|reader| {
+            (0..count).try_for_each(|_| <&[u8]>::read(reader, what).map(drop))
+        })?;
         Ok(Keys { count, encoded: SmallVec::from_slice(encoded) })
     }
 

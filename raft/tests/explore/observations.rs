@@ -45,7 +45,7 @@ struct Committed {
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct History {
+pub(crate) struct Observations {
     leaders: BTreeMap<Term, NodeId>,
     votes: BTreeMap<(Term, NodeId), NodeId>,
     /// The committed entries, from index 1.
@@ -60,7 +60,7 @@ fn ensure(holds: bool, violation: impl FnOnce() -> String) -> Checked {
     if holds { Ok(()) } else { Err(violation()) }
 }
 
-impl History {
+impl Observations {
     pub(crate) fn learn(&mut self, fact: &Fact) -> Checked {
         match fact {
             Fact::Leads { term, leader } => {
