@@ -441,7 +441,8 @@ impl Raft {
         if let Some(timer) = self.role.timer_mut() {
             timer.is_prompt = false;
             if timer.quick_attempts_left.is_some() {
-                (timer.ticks, timer.timeout_ticks) = (0, timeout_ticks);
+                timer.ticks = 0;
+                timer.timeout_ticks = timeout_ticks;
             }
         }
     }

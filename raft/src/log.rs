@@ -46,7 +46,9 @@ impl LogPositions {
             saving: base.index,
             unsaved_bytes: 0,
         };
-        entries.into_iter().for_each(|entry| log.append(entry));
+        for entry in entries {
+            log.append(entry);
+        }
         LogPositions { stable: log.last_index(), saving: log.last_index(), unsaved_bytes: 0, ..log }
     }
 
@@ -181,7 +183,9 @@ impl LogPositions {
     pub(crate) fn hash_content(&self, hasher: &mut impl Hasher) {
         let LogPositions { base, terms: _, payloads, stable, saving, unsaved_bytes: _ } = self;
         (base, payloads.len(), stable, saving).hash(hasher);
-        self.from(self.first_index()).for_each(|entry| entry.hash(hasher));
+        for entry in self.from(self.first_index()) {
+            entry.hash(hasher);
+        }
     }
 
     fn offset(&self, index: Index) -> Option<usize> {

@@ -94,7 +94,8 @@ impl Raft {
     pub(crate) fn membership_truncated(&mut self, from: Index) {
         while let Some(replaced) = self.replaced.truncated(from) {
             self.coverage.mark("a membership is truncated");
-            (self.membership, self.membership_index) = (replaced.membership, replaced.index);
+            self.membership = replaced.membership;
+            self.membership_index = replaced.index;
         }
     }
 

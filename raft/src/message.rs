@@ -247,7 +247,11 @@ impl fmt::Display for Message {
                     [first, .., last] if entries.len() > 4 => {
                         write!(f, " {} .. {}", first.id(), last.id())?
                     }
-                    few => few.iter().try_for_each(|entry| write!(f, " {}", entry.id()))?,
+                    few => {
+                        for entry in few {
+                            write!(f, " {}", entry.id())?;
+                        }
+                    }
                 }
                 write!(f, ", commit {leader_commit}")
             }
@@ -269,11 +273,16 @@ impl fmt::Display for Message {
             }
             Message::Heartbeat { term, leader_commit, read_tag } => {
                 write!(f, "heartbeat {term}, commit {leader_commit}")?;
-                read_tag.map_or(Ok(()), |tag| write!(f, ", {tag}"))
+                if let Some(tag) = read_tag {
+                    write!(f, ", {tag}")?;
+                }
+                Ok(())
             }
             Message::HeartbeatReply { term, read_tag, disk_full } => {
                 write!(f, "heard {term}")?;
-                read_tag.map_or(Ok(()), |tag| write!(f, ", {tag}"))?;
+                if let Some(tag) = read_tag {
+                    write!(f, ", {tag}")?;
+                }
                 f.write_str(if *disk_full { ", disk full" } else { "" })
             }
             Message::ReadIndex { term, tag } => write!(f, "read index {term}? {tag}"),

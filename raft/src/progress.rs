@@ -158,7 +158,8 @@ impl Progress {
     }
 
     pub(crate) fn heard(&mut self, now: u64) {
-        (self.last_heard, self.silent_ticks) = (now, 0);
+        self.last_heard = now;
+        self.silent_ticks = 0;
     }
 
     pub(crate) fn is_heard(&self, timeout_ticks: u32) -> bool {

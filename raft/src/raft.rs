@@ -325,12 +325,16 @@ impl Raft {
         self.push_leader_messages();
         let question = self.ask_for_read_index();
         self.outbox.extend(question);
-        let save = (self.is_dirty() && !self.saves.is_outstanding()).then(|| Save {
-            id: self.saves.issue(self.hard_state),
-            hard_state: self.hard_state,
-            commit_index: self.commit_index,
-            entries: self.log.start_save(),
-        });
+        let save = if self.is_dirty() && !self.saves.is_outstanding() {
+            Some(Save {
+                id: self.saves.issue(self.hard_state),
+                hard_state: self.hard_state,
+                commit_index: self.commit_index,
+                entries: self.log.start_save(),
+            })
+        } else {
+            None
+        };
         Ready { appends: core::mem::take(&mut self.outbox), save }
     }
 

@@ -158,9 +158,9 @@ impl Saves {
         assert!(!self.is_outstanding(), "save {:?} is still outstanding", self.issued);
         self.promises.retain(|promise| !matches!(promise.message, Message::AppendReply { .. }));
         if !dirty {
-            self.promises
-                .iter_mut()
-                .for_each(|promise| promise.relies_on = promise.relies_on.min(self.issued));
+            for promise in &mut self.promises {
+                promise.relies_on = promise.relies_on.min(self.issued);
+            }
         }
     }
 

@@ -87,7 +87,9 @@ impl Raft {
         match &mut self.role {
             Role::Follower(follower) if follower.leader == Some(peer) => follower.timer.ticks = 0,
             Role::Leader(Leader { progress, now, .. }) => {
-                progress.get_mut(&peer).into_iter().for_each(|progress| progress.heard(*now));
+                if let Some(progress) = progress.get_mut(&peer) {
+                    progress.heard(*now);
+                }
             }
             _ => {}
         }
@@ -351,7 +353,9 @@ impl Raft {
                 self.log.truncate(conflict);
                 self.membership_truncated(conflict);
             }
-            entries[first..].iter().for_each(|entry| self.log.append(*entry));
+            for entry in &entries[first..] {
+                self.log.append(*entry);
+            }
         } else if !entries.is_empty() && matched_index < self.log.last_index() {
             self.coverage.mark("a late append does not truncate the log");
         }

@@ -46,7 +46,9 @@ impl Raft {
         );
         self.log.compact(to);
         if let Role::Leader(leader) = &mut self.role {
-            leader.progress.values_mut().for_each(|progress| progress.compacted(to));
+            for progress in leader.progress.values_mut() {
+                progress.compacted(to);
+            }
         }
     }
 

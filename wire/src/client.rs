@@ -804,8 +804,13 @@ mod tests {
                 previous: None,
                 record: None,
             };
-            let [position, revision, oldest] = [5, 6, 3].map(Index);
-            EventsPage { position, cursor: None, revision, oldest, events: vec![event] }
+            EventsPage {
+                position: Index(5),
+                cursor: None,
+                revision: Index(6),
+                oldest: Index(3),
+                events: vec![event],
+            }
         };
         for (kind, code) in [
             (ChangeKind::Put, "01"),

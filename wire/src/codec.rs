@@ -419,7 +419,9 @@ pub(crate) fn write_list<T>(items: &[T], out: &mut Vec<u8>, write: impl Fn(&T, &
         items.len()
     );
     u16::write(&u16::try_from(items.len()).expect("MEMBERS_MAX fits"), out);
-    items.iter().for_each(|item| write(item, out));
+    for item in items {
+        write(item, out);
+    }
 }
 
 fn text<'a>(
@@ -581,7 +583,9 @@ impl<'a, T: Field<'a>> Field<'a, Vec<T>> for Many {
 
     fn write(items: &Vec<T>, out: &mut Vec<u8>) {
         u32::write(&u32::try_from(items.len()).expect("a reply is short"), out);
-        items.iter().for_each(|item| T::write(item, out));
+        for item in items {
+            T::write(item, out);
+        }
     }
 
     #[cfg(test)]

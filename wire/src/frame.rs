@@ -284,7 +284,8 @@ impl FrameBuffer {
     /// large frame.
     pub fn return_memory(&mut self, memory: &mut Vec<u8>) {
         if self.start == self.end && self.bytes.len() <= READ_BUFFER_LEN {
-            (self.start, self.end) = (0, 0);
+            self.start = 0;
+            self.end = 0;
             *memory = std::mem::take(&mut self.bytes);
         }
     }
@@ -292,7 +293,9 @@ impl FrameBuffer {
     /// Frees the memory after a large frame, if no bytes are pending.
     pub fn release(&mut self) {
         if self.start == self.end && self.bytes.len() > READ_BUFFER_LEN {
-            (self.bytes, self.start, self.end) = (Vec::new(), 0, 0);
+            self.bytes = Vec::new();
+            self.start = 0;
+            self.end = 0;
         }
     }
 
@@ -312,14 +315,16 @@ impl FrameBuffer {
     /// Removes consumed bytes.
     fn move_to_front(&mut self) {
         if self.start == self.end {
-            (self.start, self.end) = (0, 0);
+            self.start = 0;
+            self.end = 0;
             if self.bytes.len() > self.kept_len {
                 self.bytes = Vec::new();
             }
         } else if self.start > 0 {
             // Each frame is moved at most once: then it stays at the front until it is complete.
             self.bytes.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
         }
     }
 }

@@ -14,7 +14,8 @@
 //! let write_id = WriteId { session, birth_index: Index(5), seq: 1, first_unanswered: 1 };
 //! let op = Op::put(b"color", b"green");
 //! op.validate().expect("within the limits");
-//! let (mut command, mut sent) = (Vec::new(), Vec::new());
+//! let mut command = Vec::new();
+//! let mut sent = Vec::new();
 //! wire::encode_write(&write_id, &op, &mut command);
 //! wire::encode_request(42, &Request::Write { command: &command }, &mut sent);
 //!

@@ -355,7 +355,9 @@ impl SavedKey<'_> {
             });
         }
         encode_record(out, if lease.is_some() { 5 } else { 3 }, |out| {
-            lease.iter().for_each(|lease| LeaseId::write(lease, out));
+            if let Some(lease) = &lease {
+                LeaseId::write(lease, out);
+            }
             SavedKey::write(self, out);
         });
     }

@@ -71,7 +71,10 @@ fn compare<'a, T: Field<'a>>(
     let name = T::type_name();
     let mut expected = T::rows();
     if expected.iter().all(|row| row.last().is_some_and(String::is_empty)) {
-        expected.iter_mut().for_each(|row| row.truncate(2)); // a variant without fields
+        // No variant has fields, so the table has no column for them.
+        for row in &mut expected {
+            row.truncate(2);
+        }
     }
     let table = tables
         .iter()

@@ -83,10 +83,14 @@ pub(crate) fn node_in_role(role: RoleName, count: u64, start: Start) -> Cluster 
         cluster.campaign(1);
     }
     if matches!(role, RoleName::Candidate | RoleName::Leader) {
-        (2..=count).for_each(|peer| cluster.step(1, peer, pre_vote_reply(term, true)));
+        for peer in 2..=count {
+            cluster.step(1, peer, pre_vote_reply(term, true));
+        }
     }
     if role == RoleName::Leader {
-        (2..=count).for_each(|peer| cluster.step(1, peer, vote_reply(term, true)));
+        for peer in 2..=count {
+            cluster.step(1, peer, vote_reply(term, true));
+        }
     }
     cluster.queue.clear();
     assert_eq!(cluster.raft(1).role(), role);
@@ -99,7 +103,9 @@ pub(crate) fn settled_leader(count: u64, start: Start) -> Cluster {
     let mut cluster = node_in_role(RoleName::Leader, count, start);
     let term = cluster.raft(1).term().0;
     let last = cluster.raft(1).log().last_index().0;
-    (2..=count).for_each(|peer| cluster.step(1, peer, accepted(term, last)));
+    for peer in 2..=count {
+        cluster.step(1, peer, accepted(term, last));
+    }
     assert_eq!(cluster.commit(1), last);
     cluster.queue.clear();
     cluster

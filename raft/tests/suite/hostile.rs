@@ -179,7 +179,9 @@ fn a_reply_to_a_message_that_was_never_sent_is_ignored() {
 #[test]
 fn nodes_outside_the_membership_do_not_count() {
     let mut cluster = node_in_role(RoleName::Candidate, 5, Start::default());
-    [8, 9].into_iter().for_each(|non_member| cluster.step(1, non_member, vote_reply(1, true)));
+    for non_member in [8, 9] {
+        cluster.step(1, non_member, vote_reply(1, true));
+    }
     assert_eq!(cluster.raft(1).role(), RoleName::Candidate);
     assert_ignores(settled_leader(3, Start::default()), 9, accepted(1, 1));
 }
@@ -256,7 +258,7 @@ fn any_message() -> impl Strategy<Value = Message> {
     let entry = (index(), term()).prop_map(|(index, term)| EntryMeta { term, ..meta(index.0, 0) });
     let tag = (0u64..3, 0u64..4)
         .prop_map(|(incarnation, round)| ReadTag { incarnation: Incarnation(incarnation), round });
-    let (tag, optional_tag) = (tag.clone(), proptest::option::of(tag));
+    let optional_tag = proptest::option::of(tag.clone());
     let entries = prop_oneof![
         proptest::collection::vec(entry, 0..4),
         // Mostly messages that a real peer would send.

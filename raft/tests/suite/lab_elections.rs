@@ -54,7 +54,9 @@ fn t05_a_leader_sends_one_heartbeat_per_peer_and_tick() {
 #[test]
 fn t06_a_follower_without_a_leader_asks_for_pre_votes_and_then_campaigns_once() {
     let mut cluster = node_in_role(RoleName::Follower, 3, start(1, &[], 0));
-    (0..19).for_each(|_| cluster.tick(1, 1));
+    for _ in 0..19 {
+        cluster.tick(1, 1);
+    }
     // Ours: pre-vote first. The term stays until a majority would vote for it.
     assert_eq!((cluster.raft(1).role(), cluster.raft(1).term()), (RoleName::PreCandidate, Term(1)));
     assert_eq!(sent_messages(&mut cluster), to_each([2, 3], &pre_vote(2, (0, 0))));
@@ -69,7 +71,9 @@ fn t06_a_follower_without_a_leader_asks_for_pre_votes_and_then_campaigns_once() 
 #[test]
 fn t07_a_candidate_without_a_majority_starts_another_election() {
     let mut cluster = node_in_role(RoleName::Candidate, 3, Start::default());
-    (0..19).for_each(|_| cluster.tick(1, 1));
+    for _ in 0..19 {
+        cluster.tick(1, 1);
+    }
     // Ours: it falls back to pre-votes, so an isolated candidate does not raise its term again and
     // again.
     assert_eq!((cluster.raft(1).role(), cluster.raft(1).term()), (RoleName::PreCandidate, Term(1)));
@@ -100,7 +104,9 @@ fn t08_a_candidate_becomes_leader_exactly_when_a_majority_votes_for_it() {
         } else {
             node_in_role(RoleName::Candidate, count, Start::default())
         };
-        (2..).zip(votes).for_each(|(peer, granted)| cluster.step(1, peer, vote_reply(1, *granted)));
+        for (peer, granted) in (2..).zip(votes) {
+            cluster.step(1, peer, vote_reply(1, *granted));
+        }
         assert_eq!(
             (cluster.raft(1).role(), cluster.raft(1).term()),
             (role, Term(1)),
@@ -226,7 +232,9 @@ fn t15_leader_election_needs_a_majority() {
         (5, 2, RoleName::Leader, 1),
     ] {
         let mut cluster = Cluster::new(count);
-        (2..2 + silent).for_each(|node| cluster.crash(node, false));
+        for node in 2..2 + silent {
+            cluster.crash(node, false);
+        }
         cluster.elect(1);
         assert_eq!(
             (cluster.raft(1).role(), cluster.raft(1).term()),
@@ -293,7 +301,9 @@ fn outvoted() -> Cluster {
     }
     assert!(cluster.raft(1).is_leader());
     assert_eq!(cluster.raft(1).term(), Term(3));
-    (0..19).for_each(|_| cluster.tick(3, 1));
+    for _ in 0..19 {
+        cluster.tick(3, 1);
+    }
     // Ours: alone it cannot become candidate, so its term stays behind instead of running ahead.
     assert_eq!((cluster.raft(3).role(), cluster.raft(3).term()), (RoleName::PreCandidate, Term(1)));
     cluster.heal();
@@ -324,7 +334,9 @@ fn t20_a_candidate_that_lost_becomes_a_follower_on_an_append() {
 fn t21_a_follower_that_hears_nothing_cannot_disrupt_its_leader() {
     let mut cluster = Cluster::with(&vec![start(1, &[], 0); 3]);
     cluster.elect(1);
-    (0..19).for_each(|_| cluster.tick(3, 1));
+    for _ in 0..19 {
+        cluster.tick(3, 1);
+    }
     cluster.settle();
     // Ours: node 2 has contact with the leader and ignores the pre-vote. Node 3 stays in term 2,
     // and a late heartbeat makes it a follower again.

@@ -23,7 +23,9 @@ fn t26_acknowledged_entries_are_committed_applied_and_announced() {
     cluster.propose(1).unwrap();
     cluster.turn(1);
     cluster.queue.clear();
-    [2, 3].into_iter().for_each(|peer| cluster.step(1, peer, accepted(1, 2)));
+    for peer in [2, 3] {
+        cluster.step(1, peer, accepted(1, 2));
+    }
     assert_eq!(cluster.commit(1), 2);
     assert_eq!(cluster.member(1).applied.last().unwrap().index, Index(2));
     assert_eq!(
@@ -52,7 +54,9 @@ fn t27_an_entry_is_committed_exactly_when_a_majority_has_it() {
         let mut cluster = settled_leader(count, Start::default());
         cluster.propose(1).unwrap();
         cluster.turn(1);
-        (2..2 + acks).for_each(|peer| cluster.step(1, peer, accepted(1, 2)));
+        for peer in 2..2 + acks {
+            cluster.step(1, peer, accepted(1, 2));
+        }
         assert_eq!(cluster.commit(1) == 2, is_committed, "{count} nodes, {acks} acknowledgements");
     }
 }
@@ -150,7 +154,9 @@ fn t33_vote_requests_contain_the_last_entry() {
     for (log, last) in [(&[1][..], (1, 1)), (&[1, 2], (2, 2))] {
         let term = last.1;
         let mut cluster = node_in_role(RoleName::Follower, 3, start(term, log, 0));
-        (0..19).for_each(|_| cluster.tick(1, 1));
+        for _ in 0..19 {
+            cluster.tick(1, 1);
+        }
         assert_eq!(
             sent_messages(&mut cluster),
             to_each([2, 3], &pre_vote(term + 1, last)),
@@ -172,15 +178,10 @@ fn t34_a_voter_refuses_a_candidate_whose_log_is_behind() {
         (&[1, 1], 2, 1, true),
         (&[2], 1, 1, false),
         (&[2], 1, 2, false),
-        (&[2, 1], 1, 1, false),
+        // The lab has [2, 1] here, but the terms of a log never fall.
+        (&[2, 2], 1, 1, false),
     ] {
-        // A log whose terms fall cannot be: the lab's [2, 1] stands here as [2, 2], newer and
-        // longer alike.
-        let log: Vec<u64> = log
-            .iter()
-            .scan(0, |highest, term| (*highest = (*term).max(*highest), Some(*highest)).1)
-            .collect();
-        let mut cluster = node_in_role(RoleName::Follower, 3, start(2, &log, 0));
+        let mut cluster = node_in_role(RoleName::Follower, 3, start(2, log, 0));
         cluster.step(1, 2, vote(3, (last_index, last_term)));
         assert_eq!(
             sent_messages(&mut cluster),
@@ -249,8 +250,9 @@ fn t38_entries_reach_every_log_in_order() {
     cluster.propose(1).unwrap();
     cluster.settle();
     cluster.beat(1);
-    (1..=3)
-        .for_each(|node| assert_eq!((cluster.commit(node), cluster.terms(node)), (2, vec![1, 1])));
+    for node in 1..=3 {
+        assert_eq!((cluster.commit(node), cluster.terms(node)), (2, vec![1, 1]));
+    }
     cluster.elect(2);
     cluster.propose(2).unwrap();
     cluster.settle();
@@ -276,7 +278,9 @@ fn t39_a_single_node_commits_alone() {
 fn t40_a_new_leader_commits_old_entries_without_a_proposal() {
     let mut cluster = Cluster::new(5);
     cluster.elect(1);
-    [3, 4, 5].into_iter().for_each(|node| cluster.cut(1, node));
+    for node in [3, 4, 5] {
+        cluster.cut(1, node);
+    }
     for _ in 0..2 {
         cluster.propose(1).unwrap();
         cluster.settle();
@@ -368,7 +372,9 @@ fn t45_a_proposal_needs_a_majority() {
         [(3, 0, true), (3, 1, true), (3, 2, false), (4, 2, false), (5, 2, true)]
     {
         let mut cluster = Cluster::new(count);
-        (2..2 + silent).for_each(|node| cluster.crash(node, false));
+        for node in 2..2 + silent {
+            cluster.crash(node, false);
+        }
         cluster.elect(1);
         // Ours: without a majority no node becomes candidate, so the term stays 0 and the proposal
         // is refused.

@@ -117,7 +117,10 @@ fn t56_a_leader_offers_one_snapshot_to_a_peer_that_needs_compacted_entries() {
 /// Turns the entries of an append into no-ops, which have no payload.
 fn as_noop((to, mut message): (u64, Message)) -> (u64, Message) {
     if let Message::Append { entries, .. } = &mut message {
-        entries.iter_mut().for_each(|entry| (entry.payload_len, entry.kind) = (0, EntryKind::NoOp));
+        for entry in entries {
+            entry.payload_len = 0;
+            entry.kind = EntryKind::NoOp;
+        }
     }
     (to, message)
 }

@@ -16,7 +16,9 @@ fn membership(voters: &[u64], learners: &[u64]) -> Membership {
 fn with_leader(count: u64, others: &[u64]) -> Cluster {
     let mut cluster = Cluster::new(count);
     cluster.elect(1);
-    others.iter().for_each(|node| cluster.join(*node));
+    for node in others {
+        cluster.join(*node);
+    }
     cluster
 }
 
@@ -62,7 +64,9 @@ fn an_isolated_learner_forgets_its_leader_and_does_not_campaign() {
     change(&mut cluster, 1, &[1, 2, 3], &[4]);
     assert_eq!(cluster.raft(4).leader(), Some(NodeId(1)));
     cluster.isolate(4);
-    (0..40).for_each(|_| cluster.tick(4, 1));
+    for _ in 0..40 {
+        cluster.tick(4, 1);
+    }
     assert_eq!(
         (cluster.raft(4).role(), cluster.raft(4).leader(), cluster.raft(4).term()),
         (RoleName::Follower, None, cluster.raft(1).term())
@@ -80,10 +84,14 @@ fn a_new_member_has_caught_up_once_a_round_fits_into_an_election_timeout() {
     }
     assert!(!cluster.raft(1).has_caught_up(NodeId(4)) && cluster.raft(1).has_caught_up(NodeId(3)));
     cluster.heal();
-    (0..5).for_each(|_| cluster.tick_all());
+    for _ in 0..5 {
+        cluster.tick_all();
+    }
     assert!(cluster.raft(1).has_caught_up(NodeId(4)));
     cluster.isolate(4);
-    (0..20).for_each(|_| cluster.tick_all());
+    for _ in 0..20 {
+        cluster.tick_all();
+    }
     assert!(
         !cluster.raft(1).has_caught_up(NodeId(4)),
         "nothing is missing, but it does not answer"
@@ -125,7 +133,9 @@ fn a_membership_change_is_undone_when_its_entry_is_truncated() {
     assert_eq!(cluster.raft(1).membership().voters.len(), 2, "in effect at once");
     cluster.elect(2);
     cluster.heal();
-    (0..3).for_each(|_| cluster.tick_all());
+    for _ in 0..3 {
+        cluster.tick_all();
+    }
     assert_eq!(
         (cluster.raft(1).leader(), cluster.raft(1).membership()),
         (Some(NodeId(2)), &membership(&[1, 2, 3], &[]))
@@ -164,10 +174,14 @@ fn a_removed_node_that_missed_its_removal_does_not_disturb_the_cluster() {
     let mut cluster = with_leader(4, &[]);
     cluster.isolate(4);
     change(&mut cluster, 1, &[1, 2, 3], &[]);
-    (0..50).for_each(|_| cluster.tick_all());
+    for _ in 0..50 {
+        cluster.tick_all();
+    }
     cluster.heal();
     let term = cluster.raft(1).term();
-    (0..50).for_each(|_| cluster.tick_all());
+    for _ in 0..50 {
+        cluster.tick_all();
+    }
     assert_eq!((cluster.leader(), cluster.raft(1).term()), (Some(1), term));
 }
 
@@ -227,7 +241,9 @@ fn a_cluster_grows_from_one_node_to_three_and_shrinks_to_another_one() {
     change(&mut cluster, 1, &[1, 3], &[]);
     cluster.propose_membership(1, membership(&[3], &[])).expect("nothing is under way");
     cluster.settle();
-    (0..40).for_each(|_| cluster.tick_all());
+    for _ in 0..40 {
+        cluster.tick_all();
+    }
     assert_eq!(cluster.leader(), Some(3));
     cluster.propose(3).expect("it leads");
     cluster.turn(3);

@@ -168,7 +168,9 @@ impl Run {
     fn handle(&mut self, event: Event) {
         match event {
             Event::Tick { node, ticks } => {
-                self.up(node).into_iter().for_each(|node| self.cluster.tick(node, u32::from(ticks)))
+                if let Some(node) = self.up(node) {
+                    self.cluster.tick(node, u32::from(ticks));
+                }
             }
             Event::TickAll { ticks } => {
                 for node in self.cluster.ids().repeat(usize::from(ticks)) {
@@ -178,7 +180,11 @@ impl Run {
                 }
             }
             Event::Deliver { at } => self.deliver(at),
-            Event::DeliverMany { count } => (0..count).for_each(|_| self.deliver(0)),
+            Event::DeliverMany { count } => {
+                for _ in 0..count {
+                    self.deliver(0);
+                }
+            }
             Event::Drop { at } => {
                 self.take(at);
             }
@@ -229,35 +235,42 @@ impl Run {
                         .into_iter()
                         .filter(|node| self.cluster.is_up(*node))
                         .collect();
-                    up.iter().for_each(|node| {
-                        self.cluster.input(*node, |raft| raft.leader_lost(raft::NodeId(leader)))
-                    });
+                    for node in &up {
+                        self.cluster.input(*node, |raft| raft.leader_lost(raft::NodeId(leader)));
+                    }
                     self.cluster.input(node, raft::Raft::campaign);
                     self.cluster.settle();
                 }
             }
             Event::Unreachable { node, peer } => {
                 let peer = raft::NodeId(self.node(peer));
-                self.up(node)
-                    .into_iter()
-                    .for_each(|node| self.cluster.input(node, |raft| raft.peer_unreachable(peer)));
+                if let Some(node) = self.up(node) {
+                    self.cluster.input(node, |raft| raft.peer_unreachable(peer));
+                }
             }
-            Event::StepDown { node } => self
-                .up(node)
-                .into_iter()
-                .for_each(|node| self.cluster.input(node, raft::Raft::step_down)),
+            Event::StepDown { node } => {
+                if let Some(node) = self.up(node) {
+                    self.cluster.input(node, raft::Raft::step_down);
+                }
+            }
             Event::HoldSaves { node } => self.cluster.hold_saves(self.node(node)),
             Event::FinishSave { node } => {
-                self.up(node).into_iter().for_each(|node| self.cluster.finish_save(node))
+                if let Some(node) = self.up(node) {
+                    self.cluster.finish_save(node);
+                }
             }
             Event::StopHolding { node } => {
-                self.up(node).into_iter().for_each(|node| self.cluster.stop_holding(node))
+                if let Some(node) = self.up(node) {
+                    self.cluster.stop_holding(node);
+                }
             }
             Event::Settle => self.cluster.settle(),
             Event::Cut { one, other } => self.cluster.cut(self.node(one), self.node(other)),
             Event::Heal => self.cluster.heal(),
             Event::Crash { node, save_survives } => {
-                self.up(node).into_iter().for_each(|node| self.cluster.crash(node, save_survives))
+                if let Some(node) = self.up(node) {
+                    self.cluster.crash(node, save_survives);
+                }
             }
             Event::Restart { node } => {
                 let node = self.node(node);
@@ -270,10 +283,9 @@ impl Run {
                     self.cluster.raft(*node).snapshot().index
                         < self.cluster.raft(*node).applied_index()
                 };
-                self.up(node)
-                    .filter(has_new_entries)
-                    .into_iter()
-                    .for_each(|node| self.cluster.take_snapshot(node));
+                if let Some(node) = self.up(node).filter(has_new_entries) {
+                    self.cluster.take_snapshot(node);
+                }
             }
             // The last entries are often kept, for followers that are only a little behind.
             Event::Compact { node, kept } => {
@@ -294,7 +306,9 @@ impl Run {
                 _ = self.all_up_from(node).into_iter().any(|node| self.cluster.install(node))
             }
             Event::CrashInstalling { node } => {
-                self.up(node).into_iter().for_each(|node| self.cluster.crash_installing(node))
+                if let Some(node) = self.up(node) {
+                    self.cluster.crash_installing(node);
+                }
             }
             // A node is cut off while the leader commits entries and compacts its log, so it will
             // probably need a snapshot.
@@ -414,7 +428,9 @@ impl Run {
 
 fn run(count: u64, events: &[Event]) {
     let mut run = Run { cluster: Cluster::new(count), count, reads: 0 };
-    events.iter().for_each(|event| run.handle(*event));
+    for event in events {
+        run.handle(*event);
+    }
     run.recover();
     let logs: Vec<_> = run
         .cluster
@@ -459,7 +475,9 @@ fn random_schedules_exercise_leaders_commits_reads_snapshots_and_membership_chan
         let events =
             proptest::collection::vec(event(), 600).new_tree(&mut runner).unwrap().current();
         let mut run = Run { cluster: Cluster::new(3), count: 3, reads: 0 };
-        events.iter().for_each(|event| run.handle(*event));
+        for event in &events {
+            run.handle(*event);
+        }
         terms += run
             .cluster
             .ids()
@@ -494,10 +512,14 @@ fn the_same_seed_and_the_same_inputs_give_the_same_run() {
         let configs = (1..=3)
             .map(|id| (crate::cluster::config(id, seed + id), crate::cluster::Start::default()));
         let mut cluster = Cluster::build(3, configs.collect());
-        (0..60).for_each(|_| cluster.tick_all());
+        for _ in 0..60 {
+            cluster.tick_all();
+        }
         let leader = cluster.leader().expect("a leader within 60 ticks");
         cluster.crash(leader, false);
-        (0..60).for_each(|_| cluster.tick_all());
+        for _ in 0..60 {
+            cluster.tick_all();
+        }
         cluster.trace
     };
     assert_eq!(run(1), run(1));

@@ -68,7 +68,9 @@ fn a_partly_received_append_counts_as_a_heartbeat_for_both_sides() {
         cluster.input(1, |raft| raft.part_delivered(NodeId(3)));
     }
     assert!(cluster.raft(1).is_leader(), "with n3 it is a majority");
-    (0..10).for_each(|_| cluster.tick(1, 1));
+    for _ in 0..10 {
+        cluster.tick(1, 1);
+    }
     assert!(!cluster.raft(1).is_leader());
 }
 
@@ -119,7 +121,9 @@ fn a_leader_that_lost_its_majority_campaigns_after_the_unscaled_timeout() {
     let mut cluster = settled_leader(3, Start::default());
     assert_eq!(ticks_with_leader(&mut cluster, |_| {}), Some(10));
     cluster.input(1, |raft| raft.set_timeouts(500, []));
-    (0..20).for_each(|_| cluster.tick(1, 1));
+    for _ in 0..20 {
+        cluster.tick(1, 1);
+    }
     assert_eq!(cluster.raft(1).role(), RoleName::PreCandidate);
 }
 
@@ -131,11 +135,15 @@ fn the_timeout_of_a_transfer_restarts_when_the_target_is_told_to_campaign() {
     cluster.hold_saves(2);
     cluster.propose(1).unwrap();
     cluster.input(1, |raft| raft.transfer_leadership(Some(NodeId(2)))).unwrap();
-    (0..7).for_each(|_| cluster.tick_all());
+    for _ in 0..7 {
+        cluster.tick_all();
+    }
     cluster.finish_save(2);
     cluster.settle();
     cluster.isolate(2); // it reads nothing during its sync
-    (0..7).for_each(|_| cluster.tick_all());
+    for _ in 0..7 {
+        cluster.tick_all();
+    }
     assert_eq!(cluster.raft(2).role(), RoleName::Candidate, "it is saving its vote");
     assert_eq!(cluster.propose(1), Err(ProposeError::Busy));
 }
@@ -270,7 +278,9 @@ fn after_the_loss_of_a_leader_a_node_campaigns_later_than_the_one_it_voted_for()
 fn only_followers_react_to_the_loss_of_their_leader() {
     for role in [RoleName::PreCandidate, RoleName::Candidate, RoleName::Leader] {
         let mut cluster = node_in_role(role, 3, Start::default());
-        (1..=3).for_each(|node| cluster.input(1, |raft| raft.leader_lost(NodeId(node))));
+        for node in 1..=3 {
+            cluster.input(1, |raft| raft.leader_lost(NodeId(node)));
+        }
         assert_eq!(cluster.raft(1).role(), role);
     }
     let mut cluster = follower(1);
@@ -291,7 +301,9 @@ fn a_learner_never_campaigns() {
         membership,
     };
     let mut raft = Raft::new(config(1, 1), recovered);
-    (0..100).for_each(|_| raft.tick(1));
+    for _ in 0..100 {
+        raft.tick(1);
+    }
     raft.campaign();
     assert_eq!((raft.role(), raft.has_ready()), (RoleName::Follower, false));
 }
@@ -365,7 +377,9 @@ fn ticks_led(cluster: &mut Cluster, mut act: impl FnMut(&mut Cluster)) -> u32 {
 fn a_leader_whose_heartbeats_arrive_but_not_its_entries_steps_down() {
     let answer = |disk_full| Message::HeartbeatReply { term: Term(1), read_tag: None, disk_full };
     let answers = |cluster: &mut Cluster, peers: &[u64]| {
-        peers.iter().for_each(|peer| cluster.step(1, *peer, answer(false)))
+        for peer in peers {
+            cluster.step(1, *peer, answer(false));
+        }
     };
     let mut cluster = settled_leader(3, Start::default());
     assert_eq!(
@@ -374,7 +388,9 @@ fn a_leader_whose_heartbeats_arrive_but_not_its_entries_steps_down() {
         "ten election timeouts"
     );
     // The timers of the others expire before its own.
-    (0..20).for_each(|_| cluster.tick(1, 1));
+    for _ in 0..20 {
+        cluster.tick(1, 1);
+    }
     assert_eq!(cluster.raft(1).role(), RoleName::Follower);
 
     let mut cluster = settled_leader(3, Start::default());
@@ -385,7 +401,11 @@ fn a_leader_whose_heartbeats_arrive_but_not_its_entries_steps_down() {
     );
 
     let mut cluster = settled_leader(3, Start::default());
-    let full = |cluster: &mut Cluster| (2..=3).for_each(|peer| cluster.step(1, peer, answer(true)));
+    let full = |cluster: &mut Cluster| {
+        for peer in 2..=3 {
+            cluster.step(1, peer, answer(true));
+        }
+    };
     assert_eq!(
         ticks_led(&mut cluster, full),
         1_000,
@@ -584,7 +604,11 @@ fn message_counts_stay_within_the_limits_of_the_teaching_lab() {
     assert!((1..=42).contains(&commands), "{commands} for twelve commands in a row");
     assert_eq!((1..=3).map(|node| cluster.commit(node)).collect::<Vec<_>>(), [13; 3]);
 
-    let idle = requests(&mut cluster, |cluster| (0..100).for_each(|_| cluster.tick_all()));
+    let idle = requests(&mut cluster, |cluster| {
+        for _ in 0..100 {
+            cluster.tick_all();
+        }
+    });
     assert!((1..=60).contains(&idle), "{idle} in an idle second");
 }
 
@@ -620,12 +644,16 @@ fn a_node_with_a_full_disk_campaigns_later_than_the_others() {
         }
         // The longest timeout of the others is just below two of the shortest.
         cluster.queue.clear();
-        (0..20).for_each(|_| cluster.tick(1, 1));
+        for _ in 0..20 {
+            cluster.tick(1, 1);
+        }
         assert_eq!(
             (cluster.raft(1).role(), sent_messages(&mut cluster)),
             (RoleName::Follower, vec![])
         );
-        (0..10).for_each(|_| cluster.tick(1, 1));
+        for _ in 0..10 {
+            cluster.tick(1, 1);
+        }
         assert_eq!(cluster.raft(1).role(), RoleName::PreCandidate, "but it does");
     }
 }

@@ -58,19 +58,27 @@ impl Runner {
         let mut output = String::new();
         match name {
             "cluster" => self.cluster = build(args)?,
-            "campaign" => nodes(args)?.into_iter().for_each(|node| {
-                self.cluster.input(node, Raft::campaign);
-                self.cluster.turn(node);
-            }),
+            "campaign" => {
+                for node in nodes(args)? {
+                    self.cluster.input(node, Raft::campaign);
+                    self.cluster.turn(node);
+                }
+            }
             "elect" => self.cluster.elect(node(args)?),
             "tick" => {
                 let ticks = number(args, "ticks", 1)?;
                 let gap = number(args, "gap", 1)?;
                 for node in nodes(args)? {
-                    (0..ticks).for_each(|_| self.cluster.tick(node, gap));
+                    for _ in 0..ticks {
+                        self.cluster.tick(node, gap);
+                    }
                 }
             }
-            "tick_all" => (0..number(args, "ticks", 1)?).for_each(|_| self.cluster.tick_all()),
+            "tick_all" => {
+                for _ in 0..number(args, "ticks", 1)? {
+                    self.cluster.tick_all();
+                }
+            }
             "propose" => {
                 let count = number(args, "count", 1)?;
                 let bytes = number(args, "bytes", 10)?;
@@ -92,20 +100,26 @@ impl Runner {
             "step_down" => self.cluster.input(node(args)?, Raft::step_down),
             "lost" => {
                 let leader = key_node(args, "leader")?.ok_or("leader=?")?;
-                nodes(args)?.into_iter().for_each(|node| {
-                    self.cluster.input(node, |raft| raft.leader_lost(NodeId(leader)))
-                });
+                for node in nodes(args)? {
+                    self.cluster.input(node, |raft| raft.leader_lost(NodeId(leader)));
+                }
             }
             "unreachable" => {
                 let peer = key_node(args, "peer")?.ok_or("peer=?")?;
                 self.cluster.input(node(args)?, |raft| raft.peer_unreachable(NodeId(peer)));
             }
-            "turn" => nodes(args)?.into_iter().for_each(|node| self.cluster.turn(node)),
+            "turn" => {
+                for node in nodes(args)? {
+                    self.cluster.turn(node);
+                }
+            }
             "settle" => self.cluster.settle(),
             "deliver" => {
                 let (chosen, kept) = self.choose(args)?;
                 self.cluster.queue = kept.into();
-                chosen.into_iter().for_each(|envelope| self.cluster.deliver(envelope));
+                for envelope in chosen {
+                    self.cluster.deliver(envelope);
+                }
             }
             "drop" => {
                 let (chosen, kept) = self.choose(args)?;
@@ -123,18 +137,32 @@ impl Runner {
             }
             "reverse" => self.cluster.queue.make_contiguous().reverse(),
             "cut" => self.cluster.cut(node(args)?, node(args)?),
-            "isolate" => nodes(args)?.into_iter().for_each(|node| self.cluster.isolate(node)),
+            "isolate" => {
+                for node in nodes(args)? {
+                    self.cluster.isolate(node);
+                }
+            }
             "heal" => self.cluster.heal(),
             "crash" => {
                 let save_survives = args.take_key("save") == Some("done");
                 if args.take_key("installing") == Some("yes") {
-                    nodes(args)?.into_iter().for_each(|node| self.cluster.crash_installing(node));
+                    for node in nodes(args)? {
+                        self.cluster.crash_installing(node);
+                    }
                 }
-                nodes(args)?.into_iter().for_each(|node| self.cluster.crash(node, save_survives));
+                for node in nodes(args)? {
+                    self.cluster.crash(node, save_survives);
+                }
             }
-            "restart" => nodes(args)?.into_iter().for_each(|node| self.cluster.restart(node)),
+            "restart" => {
+                for node in nodes(args)? {
+                    self.cluster.restart(node);
+                }
+            }
             "snapshot" => {
-                nodes(args)?.into_iter().for_each(|node| self.cluster.take_snapshot(node))
+                for node in nodes(args)? {
+                    self.cluster.take_snapshot(node);
+                }
             }
             "compact" => {
                 let to =
@@ -157,8 +185,16 @@ impl Runner {
                     }
                 }
             }
-            "hold" => nodes(args)?.into_iter().for_each(|node| self.cluster.hold_saves(node)),
-            "finish" => nodes(args)?.into_iter().for_each(|node| self.cluster.finish_save(node)),
+            "hold" => {
+                for node in nodes(args)? {
+                    self.cluster.hold_saves(node);
+                }
+            }
+            "finish" => {
+                for node in nodes(args)? {
+                    self.cluster.finish_save(node);
+                }
+            }
             "status" => {
                 for node in self.nodes_or_all(args)? {
                     output.push_str(&notation(self.cluster.raft(node)));

@@ -91,7 +91,11 @@ fn a_snapshot_offer_is_dropped_after_a_leader_change_or_when_the_log_has_caught_
         assert_eq!(cluster.raft(1).wanted_snapshot(), None, "{why}");
     };
     void("its process is gone", |cluster| cluster.input(1, |raft| raft.leader_lost(NodeId(2))));
-    void("its time is up", |cluster| (0..40).for_each(|_| cluster.tick(1, 1)));
+    void("its time is up", |cluster| {
+        for _ in 0..40 {
+            cluster.tick(1, 1);
+        }
+    });
     void("another leads", |cluster| cluster.step(1, 3, heartbeat(5, 0)));
     void("the log holds the entry", |cluster| cluster.step(1, 2, append(4, (1, 1), &[4], 1)));
     void("more than that is committed", |cluster| {
@@ -254,7 +258,9 @@ fn a_restarted_leader_offers_its_snapshot_even_if_its_log_starts_earlier() {
 fn a_delayed_rejection_cancels_a_snapshot_offer_only_if_its_hint_is_in_the_log() {
     let waiting = || {
         let mut cluster = settled_leader(3, start(1, &[1, 1, 1], 3));
-        (0..3).for_each(|_| _ = cluster.propose(1).unwrap());
+        for _ in 0..3 {
+            cluster.propose(1).unwrap();
+        }
         cluster.turn(1);
         cluster.step(1, 2, accepted(2, 7));
         cluster.take_snapshot(1);

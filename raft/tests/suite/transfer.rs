@@ -9,7 +9,9 @@ use crate::cluster::{Cluster, start};
 fn with_leader() -> Cluster {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
-    (0..3).for_each(|_| cluster.tick_all());
+    for _ in 0..3 {
+        cluster.tick_all();
+    }
     cluster
 }
 
@@ -27,7 +29,9 @@ fn leadership_is_transferred_to_the_chosen_voter_at_once() {
         assert_eq!(transfer(&mut cluster, Some(to)), Ok(NodeId(to)));
         cluster.settle();
         assert_eq!(cluster.leader(), Some(to));
-        (0..3).for_each(|_| cluster.tick_all());
+        for _ in 0..3 {
+            cluster.tick_all();
+        }
     }
     let chosen = transfer(&mut cluster, None).expect("both others are fit");
     cluster.settle();
@@ -114,7 +118,9 @@ fn a_lost_timeout_now_message_is_repeated() {
     cluster.settle();
     assert_eq!(cluster.leader(), Some(1));
     cluster.heal();
-    (0..2).for_each(|_| cluster.tick_all());
+    for _ in 0..2 {
+        cluster.tick_all();
+    }
     assert_eq!(cluster.leader(), Some(2));
 }
 
@@ -143,9 +149,13 @@ fn a_voter_that_needs_a_snapshot_takes_over_only_after_installing_it() {
     cluster.compact_all(1);
     cluster.heal();
     assert_eq!(transfer(&mut cluster, Some(3)), Err(TransferError::Behind));
-    (0..15).for_each(|_| cluster.tick_all());
+    for _ in 0..15 {
+        cluster.tick_all();
+    }
     assert!(cluster.fetch(3) && cluster.install(3));
-    (0..5).for_each(|_| cluster.tick_all());
+    for _ in 0..5 {
+        cluster.tick_all();
+    }
     assert_eq!(transfer(&mut cluster, Some(3)), Ok(NodeId(3)));
     cluster.settle();
     assert_eq!(cluster.leader(), Some(3));
@@ -181,7 +191,9 @@ fn the_target_of_a_transfer_is_removed_only_after_the_transfer_has_ended() {
         cluster.propose_membership(1, rest()),
         Err(MembershipError::Proposal(ProposeError::Busy))
     );
-    (0..10).for_each(|_| cluster.tick_all());
+    for _ in 0..10 {
+        cluster.tick_all();
+    }
     cluster.propose_membership(1, rest()).expect("the transfer was abandoned");
     cluster.turn(1);
     assert_eq!(transfer(&mut cluster, Some(2)), Err(TransferError::NotAVoter));

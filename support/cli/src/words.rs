@@ -90,14 +90,17 @@ pub fn quote(bytes: &[u8]) -> String {
                         // Three octal digits: after `\x1` a hexadecimal digit of the text would be
                         // taken as part of the number.
                         c if c.is_ascii_control() => octal(&mut quoted, c as u8),
-                        c if c.is_control() => c
-                            .encode_utf8(&mut [0; 4])
-                            .bytes()
-                            .for_each(|byte| octal(&mut quoted, byte)),
+                        c if c.is_control() => {
+                            for byte in c.encode_utf8(&mut [0; 4]).bytes() {
+                                octal(&mut quoted, byte);
+                            }
+                        }
                         c => quoted.push(c),
                     }
                 }
-                chunk.invalid().iter().for_each(|byte| octal(&mut quoted, *byte));
+                for byte in chunk.invalid() {
+                    octal(&mut quoted, *byte);
+                }
             }
             quoted + "'"
         }

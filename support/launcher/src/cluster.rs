@@ -142,8 +142,13 @@ impl Cluster {
     /// # Errors
     /// If the system refuses to signal or wait for a process.
     pub fn kill_all(&mut self) -> io::Result<()> {
-        self.nodes.iter().try_for_each(|node| node.signal(Signal::SIGKILL))?;
-        self.nodes.iter_mut().try_for_each(|node| node.kill().map(drop))
+        for node in &self.nodes {
+            node.signal(Signal::SIGKILL)?;
+        }
+        for node in &mut self.nodes {
+            node.kill()?;
+        }
+        Ok(())
     }
 
     /// Checks that no node has exited by itself since the last call.
@@ -165,7 +170,9 @@ impl Cluster {
     /// `Failed` if a node exits with an error or has to be killed, and `Io` if a process cannot be
     /// signalled or waited for.
     pub fn stop(&mut self) -> Result<(), Error> {
-        self.nodes.iter_mut().try_for_each(Node::terminate)?;
+        for node in &mut self.nodes {
+            node.terminate()?;
+        }
         let deadline = Instant::now() + STOP_WAIT_MAX;
         let mut outcome = Ok(());
         for node in &mut self.nodes {

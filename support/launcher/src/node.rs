@@ -273,7 +273,9 @@ impl Node {
     }
 
     fn ended(&mut self, failed: Option<ExitStatus>) {
-        (self.child, self.paused, self.failed) = (None, false, failed);
+        self.child = None;
+        self.paused = false;
+        self.failed = failed;
     }
 
     /// Returns the last lines of the node's log, each indented on a line of its own, for an error

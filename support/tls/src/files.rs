@@ -137,7 +137,8 @@ impl Client {
             && now != *versions
             && let Ok(new) = Loaded::new(files, loaded.own.is_some())
         {
-            (*versions, *loaded) = (now, Arc::new(new));
+            *versions = now;
+            *loaded = Arc::new(new);
         }
         let session = ClientConnection::new(Arc::clone(&loaded.config), server_name(host)?)?;
         Ok(Socket::with_session(socket, Connection::Client(session)))
@@ -226,8 +227,8 @@ impl Node {
             let mut config = builder
                 .with_client_cert_verifier(verifier)
                 .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))));
-            (config.session_storage, config.send_tls13_tickets) =
-                (Arc::new(NoServerSessionStorage {}), 0);
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
             Arc::new(config)
         };
         let server = config(strict, &[&TLS13]);

@@ -67,8 +67,8 @@ fn params(name: &str, purposes: &[Purpose], [from, until]: [i64; 2]) -> Certific
     let mut params = CertificateParams::new([name.to_owned()]).unwrap();
     params.extended_key_usages = purposes.to_vec();
     let now = OffsetDateTime::now_utc();
-    (params.not_before, params.not_after) =
-        (now + Duration::days(from), now + Duration::days(until));
+    params.not_before = now + Duration::days(from);
+    params.not_after = now + Duration::days(until);
     params
 }
 
@@ -249,8 +249,9 @@ fn a_certificate_of_another_ca_is_refused() {
 #[test]
 fn the_certificate_of_another_member_or_of_a_client_is_refused() {
     let ca = Ca::new();
-    let (n1, n2, alice) =
-        (ca.node("n1"), ca.node("n2"), ca.sign("n1", &[Purpose::ClientAuth], [-1, 365]));
+    let n1 = ca.node("n1");
+    let n2 = ca.node("n2");
+    let alice = ca.sign("n1", &[Purpose::ClientAuth], [-1, 365]);
     assert_received(
         exchange(Some(&node(&n2)), Some(&client(&ca.file(), &n1))),
         "does not name the member or host",

@@ -15,10 +15,8 @@ pub fn parse_member(text: &str) -> Result<(String, Address), String> {
     let (name, address) = text
         .split_once('=')
         .ok_or_else(|| format!("{text:?}: a member is written NAME=HOST:PORT"))?;
-    let (name, address) = (
-        parse_name(name)?,
-        address.parse::<Address>().map_err(|error| format!("member {name}: {error}"))?,
-    );
+    let name = parse_name(name)?;
+    let address = address.parse::<Address>().map_err(|error| format!("member {name}: {error}"))?;
     if address.port == 0 || address.is_wildcard() {
         return Err(format!("member {name}: other nodes cannot connect to {address}"));
     }

@@ -203,8 +203,8 @@ impl Keys {
         let mut rest = self.encoded.as_slice();
         std::iter::from_fn(move || {
             let (len, after) = rest.split_first_chunk()?;
-            let key;
-            (key, rest) = after.split_at(u32::from_le_bytes(*len) as usize);
+            let (key, later_keys) = after.split_at(u32::from_le_bytes(*len) as usize);
+            rest = later_keys;
             Some(key)
         })
     }

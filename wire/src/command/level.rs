@@ -38,7 +38,8 @@ impl ClusterLevel {
     pub fn apply(&mut self, entry: ClusterLevel) {
         if self.level < entry.level {
             if self.pinned.is_none_or(|pinned| entry.level <= pinned) {
-                (self.level, self.version) = (entry.level, entry.version);
+                self.level = entry.level;
+                self.version = entry.version;
             }
         } else {
             self.pinned = entry.pinned.map(|pinned| pinned.max(self.level));

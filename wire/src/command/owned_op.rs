@@ -101,7 +101,10 @@ mod tests {
         for key in [b"k".as_slice(), &vec![0; KEY_LEN_MAX + 1]] {
             let op = Op::put(key, b"v");
             let owned = OwnedOp::from(op);
-            let [mut bytes, mut command, mut expected, mut request] = [const { Vec::new() }; 4];
+            let mut bytes = Vec::new();
+            let mut command = Vec::new();
+            let mut expected = Vec::new();
+            let mut request = Vec::new();
             op.encode(&mut bytes);
             encode_write(&write_id, &op, &mut command);
             encode_request(7, &Request::Write { command: &command }, &mut expected);

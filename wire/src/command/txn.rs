@@ -242,7 +242,9 @@ impl<'a, T: Field<'a>> Field<'a, Vec<T>> for Items {
 
     fn write(items: &Vec<T>, out: &mut Vec<u8>) {
         u16::write(&u16::try_from(items.len()).unwrap_or(u16::MAX), out); // then it is refused
-        items.iter().for_each(|item| T::write(item, out));
+        for item in items {
+            T::write(item, out);
+        }
     }
 
     #[cfg(test)]

@@ -120,7 +120,9 @@ mod tests {
     fn a_transaction_is_valid_up_to_its_limits_and_writes_no_key_twice() {
         let verdict = |keys: &[&[u8]], value: &[u8]| {
             let mut builder = TxnBuilder::default();
-            keys.iter().for_each(|key| builder.write(key, Write::put(value)));
+            for key in keys {
+                builder.write(key, Write::put(value));
+            }
             builder.build().validate()
         };
         assert_eq!(verdict(&[], b""), Ok(()));

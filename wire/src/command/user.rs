@@ -71,7 +71,9 @@ impl Field<'_, Vec<TokenHash>> for Tokens {
 
     fn write(tokens: &Vec<TokenHash>, out: &mut Vec<u8>) {
         out.push(u8::try_from(tokens.len()).expect("TOKENS_MAX fits"));
-        tokens.iter().for_each(|token| TokenHash::write(token, out));
+        for token in tokens {
+            TokenHash::write(token, out);
+        }
     }
 }
 

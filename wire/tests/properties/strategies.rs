@@ -859,7 +859,8 @@ fn append() -> impl Strategy<Value = (Message, Vec<u8>)> {
             let mut entries = Vec::new();
             let mut bytes = Vec::new();
             for (step, (time_ms, kind, payload)) in steps {
-                (term, index) = (Term(term.0 + step), index.next());
+                term = Term(term.0 + step);
+                index = index.next();
                 let header = EntryHeader {
                     term,
                     time_ms,
