@@ -457,7 +457,7 @@ impl Raft {
         if self.disk_full {
             self.coverage.mark("a node with a full disk campaigns later than others");
         }
-        self.timer_after(1 + u32::from(self.stands_late()))
+        self.timer_after(if self.stands_late() { 2 } else { 1 })
     }
 
     /// Restarts the election timer with a longer timeout, so that those of all others run out

@@ -106,6 +106,11 @@ impl EntryHeader {
         let (header, _) =
             bytes.split_first_chunk::<ENTRY_HEADER_LEN>().ok_or(EntryHeaderError::Short)?;
         let u64_at = |at: usize| u64::from_le_bytes(core::array::from_fn(|i| header[at + i]));
+        let u48_at = |at: usize| {
+            let mut number = [0; 8];
+            number[..6].copy_from_slice(&header[at..at + 6]);
+            u64::from_le_bytes(number)
+        };
         let kind = match header[23] {
             1 => EntryKind::Command,
             2 => EntryKind::NoOp,
@@ -114,8 +119,8 @@ impl EntryHeader {
         };
         Ok(EntryHeader {
             term: Term(u64_at(0)),
-            time_ms: u64_at(6) >> 16,
-            wall_ms: u64_at(12) >> 16,
+            time_ms: u48_at(8),
+            wall_ms: u48_at(14),
             payload_len: u32::from_le_bytes([header[20], header[21], header[22], 0]),
             kind,
         })

@@ -7,7 +7,7 @@ use core::ops::Range;
 
 use crate::progress::NextMessage;
 use crate::raft::Raft;
-use crate::replication::window_max;
+use crate::replication::{Voters, window_max};
 use crate::types::{Index, NodeId};
 
 /// The entries whose payloads the caller has in memory. By default it has all.
@@ -46,7 +46,7 @@ impl Raft {
 
     /// Whether this leader can commit only after followers have got old entries or a snapshot.
     pub fn commits_await_catch_up(&self) -> bool {
-        !self.is_majority(true, |peer, timeout_ticks| {
+        !self.is_majority(Voters::All, |peer, timeout_ticks| {
             peer.could_lead(timeout_ticks)
                 && peer.is_replicating()
                 && self.in_memory.newest_from <= peer.next_index()

@@ -25,13 +25,19 @@ pub struct LogPositions {
     terms: Terms,
     /// Length and kind of each entry after the base. A log may have a million, so their indexes and
     /// terms are not repeated here.
-    payloads: VecDeque<(u32, EntryKind)>,
+    payloads: VecDeque<PayloadMeta>,
     /// The last entry on disk.
     stable: Index,
     /// The last entry handed to a save.
     saving: Index,
     /// Encoded bytes of the entries after `saving`.
     unsaved_bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PayloadMeta {
+    payload_len: u32,
+    kind: EntryKind,
 }
 
 impl LogPositions {
@@ -91,7 +97,7 @@ impl LogPositions {
 
     /// Returns the metadata of the entry at `index`, if the log has it.
     pub fn meta(&self, index: Index) -> Option<EntryMeta> {
-        let &(payload_len, kind) = self.payloads.get(self.offset(index)?)?;
+        let &PayloadMeta { payload_len, kind } = self.payloads.get(self.offset(index)?)?;
         Some(EntryMeta { index, term: self.terms.at(index), payload_len, kind })
     }
 
@@ -132,7 +138,7 @@ impl LogPositions {
         assert!(last.term <= meta.term, "terms fall from {last} to {}", meta.id());
         self.unsaved_bytes += meta.encoded_len();
         self.terms.push(meta.index, meta.term);
-        self.payloads.push_back((meta.payload_len, meta.kind));
+        self.payloads.push_back(PayloadMeta { payload_len: meta.payload_len, kind: meta.kind });
     }
 
     /// Removes `from` and all later entries.
@@ -206,8 +212,8 @@ mod tests {
         }
     }
 
-    fn log(base: (u64, u64), terms: &[u64]) -> LogPositions {
-        let base = EntryId { index: Index(base.0), term: Term(base.1) };
+    fn log((base_index, base_term): (u64, u64), terms: &[u64]) -> LogPositions {
+        let base = EntryId { index: Index(base_index), term: Term(base_term) };
         LogPositions::recovered(
             base,
             (base.index.0 + 1..).zip(terms).map(|(index, term)| meta(index, *term)).collect(),

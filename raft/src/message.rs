@@ -182,8 +182,14 @@ impl Message {
         term.0 < TERM_AND_INDEX_LIMIT && index.0 < TERM_AND_INDEX_LIMIT
     }
 
+    /// Returns the highest term in the message.
+    pub fn highest_term(&self) -> Term {
+        let (term, _) = self.highest();
+        term
+    }
+
     /// Returns the highest term and the highest index in the message.
-    pub fn highest(&self) -> (Term, Index) {
+    fn highest(&self) -> (Term, Index) {
         match self {
             Message::PreVote { term, last_log_index, last_log_term } => {
                 ((*term).max(*last_log_term), *last_log_index)

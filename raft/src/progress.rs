@@ -86,7 +86,13 @@ enum Probe {
 /// The appends that were sent to a follower and are not acknowledged yet.
 #[derive(Clone, Hash, Debug, Default)]
 struct Window {
-    sent: VecDeque<(Index, usize)>,
+    sent: VecDeque<SentAppend>,
+    bytes: usize,
+}
+
+#[derive(Clone, Copy, Hash, Debug)]
+struct SentAppend {
+    last: Index,
     bytes: usize,
 }
 
@@ -215,7 +221,7 @@ impl Progress {
             ReplicationState::Probe(probe) => *probe = Probe::Sent,
             ReplicationState::Replicate(_) if bytes == 0 => {}
             ReplicationState::Replicate(window) => {
-                window.sent.push_back((last, bytes));
+                window.sent.push_back(SentAppend { last, bytes });
                 window.bytes += bytes;
                 self.next_index = last.next();
             }
@@ -246,10 +252,10 @@ impl Progress {
                 self.state = ReplicationState::Replicate(Window::default());
             }
             ReplicationState::Replicate(window) => {
-                while let Some((_, bytes)) =
-                    window.sent.pop_front_if(|(last, _)| *last <= match_index)
+                while let Some(append) =
+                    window.sent.pop_front_if(|append| append.last <= match_index)
                 {
-                    window.bytes -= bytes;
+                    window.bytes -= append.bytes;
                 }
             }
         }

@@ -24,6 +24,15 @@ pub enum ProposeError {
     Busy,
 }
 
+/// The voters from which [`Raft::is_majority`] may form a majority.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Voters {
+    /// The followers that meet the condition, and the leader in any case.
+    All,
+    /// Only the followers that meet the condition.
+    Followers,
+}
+
 impl Raft {
     /// Appends a command with a payload of this length to the leader's log. The command is
     /// committed when [`Released::committed`](crate::Released::committed) has an entry with the
@@ -129,7 +138,8 @@ impl Raft {
     /// Whether a majority of disks has free space, as far as this leader knows. Otherwise nothing
     /// can be committed.
     pub fn majority_has_space(&self) -> bool {
-        self.is_majority(!self.disk_full, Progress::could_lead)
+        let voters = if self.disk_full { Voters::Followers } else { Voters::All };
+        self.is_majority(voters, Progress::could_lead)
     }
 
     /// Whether a majority has had all entries of this leader, or has got further with them, within
@@ -142,7 +152,7 @@ impl Raft {
     /// and nobody in it has taken `timeouts` of its timeouts to reach a recent end of the log.
     pub fn commits_promptly(&self, ticks: u64, timeouts: u64) -> bool {
         let now = self.led_ticks();
-        self.is_majority(true, |peer, timeout_ticks| {
+        self.is_majority(Voters::All, |peer, timeout_ticks| {
             now - peer.last_heard < ticks
                 && now - peer.round_since() < timeouts * u64::from(timeout_ticks)
         })
@@ -150,27 +160,28 @@ impl Raft {
 
     fn majority_has_advanced_within(&self, timeouts: u64) -> bool {
         let now = self.led_ticks();
-        self.is_majority(true, |peer, ticks| now - peer.last_progress < timeouts * u64::from(ticks))
+        self.is_majority(Voters::All, |peer, ticks| {
+            now - peer.last_progress < timeouts * u64::from(ticks)
+        })
     }
 
     /// Whether this leader has heard a majority within the last `ticks`, including its own pauses.
     pub fn has_heard_majority_within(&self, ticks: u32) -> bool {
         let now = self.led_ticks();
-        self.is_majority(true, |peer, _| now - peer.last_heard < u64::from(ticks))
+        self.is_majority(Voters::All, |peer, _| now - peer.last_heard < u64::from(ticks))
     }
 
-    /// Whether this node leads, and the voters for which `holds` is true are a majority. `holds`
-    /// also gets the timeout of the peer, in ticks. `holds_here` is the answer for the leader
-    /// itself.
+    /// Whether this node leads, and the `voters` for which `holds` is true are a majority. `holds`
+    /// also gets the timeout of the peer, in ticks.
     pub(crate) fn is_majority(
         &self,
-        holds_here: bool,
+        voters: Voters,
         holds: impl Fn(&Progress, u32) -> bool,
     ) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         self.membership.is_quorum(|voter| match leader.progress.get(&voter) {
             Some(peer) => holds(peer, self.timeouts.of_peer(voter)),
-            None => voter == self.config.id && holds_here,
+            None => voter == self.config.id && voters == Voters::All,
         })
     }
 
@@ -190,7 +201,7 @@ impl Raft {
             }
             peer.check_catch_up(last, leader.now, self.timeouts.of_peer(*id).into());
         }
-        if !self.is_majority(true, Progress::is_heard) {
+        if !self.is_majority(Voters::All, Progress::is_heard) {
             self.coverage.mark("a leader that no majority answers steps down");
             self.become_follower(self.hard_state.term, None);
             // If its followers were only slow, they now wait long for it, until it asks for votes.
@@ -200,7 +211,7 @@ impl Raft {
         // Heartbeats may arrive where entries do not. Then nothing can be committed while this node
         // leads, but another leader might succeed.
         if !self.majority_has_advanced_within(STALLED_ELECTION_TIMEOUTS)
-            && self.is_majority(false, Progress::could_lead)
+            && self.is_majority(Voters::Followers, Progress::could_lead)
         {
             self.become_follower(self.hard_state.term, None);
             self.stand_after_others();

@@ -183,7 +183,7 @@ impl PeerFrame<'_> {
     /// Returns the highest term in the frame; `Term(0)` if there is none.
     pub fn highest_term(&self) -> Term {
         match self {
-            PeerFrame::Raft { message, .. } => message.highest().0,
+            PeerFrame::Raft { message, .. } => message.highest_term(),
             PeerFrame::SnapshotFetch { last, .. } | PeerFrame::SnapshotChunk { last, .. } => {
                 last.term
             }

@@ -76,10 +76,16 @@ pub(crate) struct Model {
     /// The events before the search, with all messages delivered in between.
     pub(crate) before: &'static [(u8, Event)],
     pub(crate) left: Budget,
-    /// The maximum number of events, in tests and in `cargo xtask explore`.
-    pub(crate) depths: [usize; 2],
+    depths: Depths,
     /// What the search must at least observe, because otherwise it proves nothing.
     pub(crate) expected: Seen,
+}
+
+/// The maximum number of events in a search, in tests and in `cargo xtask explore`.
+#[derive(Clone, Copy)]
+struct Depths {
+    in_tests: usize,
+    deep: usize,
 }
 
 fn node(id: u64, append_bytes_max: usize, disk: Disk) -> Node {
@@ -119,7 +125,7 @@ const LED: Model = Model {
     is_symmetric: false,
     before: &[(1, Event::Campaign), (1, Event::Beat)],
     left: Budget::nothing(),
-    depths: [0, 0],
+    depths: Depths { in_tests: 0, deep: 0 },
     expected: Seen { term_max: 1, committed_max: 1, reads: 0, installs: 0 },
 };
 
@@ -129,7 +135,7 @@ const ELECTIONS: Model = Model {
     is_symmetric: true,
     before: &[],
     left: Budget::nothing().and(2, Kind::Campaign).and(1, Kind::Crash).and(ANY, Kind::LateSave),
-    depths: [11, 17],
+    depths: Depths { in_tests: 11, deep: 17 },
     ..LED
 };
 
@@ -141,7 +147,7 @@ const REPLICATION: Model = Model {
         .and(1, Kind::Propose)
         .and(1, Kind::Crash)
         .and(ANY, Kind::LateSave),
-    depths: [14, 30],
+    depths: Depths { in_tests: 14, deep: 30 },
     expected: Seen { term_max: 2, committed_max: 3, ..LED.expected },
     ..LED
 };
@@ -154,7 +160,7 @@ const DUPLICATES: Model = Model {
         .and(1, Kind::Repeat)
         .and(1, Kind::Campaign)
         .and(1, Kind::Forget),
-    depths: [10, 16],
+    depths: Depths { in_tests: 10, deep: 16 },
     expected: Seen { committed_max: 3, ..LED.expected },
     ..LED
 };
@@ -166,7 +172,7 @@ const FIGURE_8: Model = Model {
     nodes: || [node(1, 1, disk(2, &[1])), node(2, 1, disk(2, &[2])), node(3, 1, disk(2, &[]))],
     before: &[],
     left: Budget::nothing().and(2, Kind::Campaign).and(1, Kind::Forget),
-    depths: [17, 60],
+    depths: Depths { in_tests: 17, deep: 60 },
     expected: Seen { term_max: 4, committed_max: 2, ..LED.expected },
     ..LED
 };
@@ -183,7 +189,7 @@ const DIVERGED_LOGS: Model = Model {
     },
     before: &[],
     left: Budget::nothing().and(2, Kind::Campaign).and(1, Kind::Beat).and(1, Kind::LateSave),
-    depths: [11, 17],
+    depths: Depths { in_tests: 11, deep: 17 },
     expected: Seen { term_max: 3, committed_max: 3, ..LED.expected },
     ..LED
 };
@@ -200,7 +206,7 @@ const LONGER_LOG_OF_OLDER_TERM: Model = Model {
         ]
     },
     left: Budget::nothing().and(2, Kind::Campaign),
-    depths: [18, 40],
+    depths: Depths { in_tests: 18, deep: 40 },
     ..DIVERGED_LOGS
 };
 
@@ -209,7 +215,7 @@ const LONGER_LOG_OF_OLDER_TERM: Model = Model {
 const HEARTBEATS: Model = Model {
     name: "heartbeats",
     left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Beat),
-    depths: [18, 40],
+    depths: Depths { in_tests: 18, deep: 40 },
     ..LONGER_LOG_OF_OLDER_TERM
 };
 
@@ -221,7 +227,7 @@ const READS: Model = Model {
         .and(1, Kind::Forget)
         .and(1, Kind::Propose)
         .and(1, Kind::Read),
-    depths: [14, 40],
+    depths: Depths { in_tests: 14, deep: 40 },
     expected: Seen { term_max: 2, committed_max: 3, reads: 1, installs: 0 },
     ..LED
 };
@@ -230,7 +236,7 @@ const READS: Model = Model {
 const READ_ROUNDS: Model = Model {
     name: "read rounds",
     left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Forget).and(2, Kind::Read),
-    depths: [13, 40],
+    depths: Depths { in_tests: 13, deep: 40 },
     expected: Seen { term_max: 2, committed_max: 2, reads: 1, installs: 0 },
     ..LED
 };
@@ -239,7 +245,7 @@ const READ_ROUNDS: Model = Model {
 const RESTARTS: Model = Model {
     name: "restarts",
     left: Budget::nothing().and(1, Kind::Crash).and(1, Kind::Propose).and(2, Kind::Read),
-    depths: [12, 15],
+    depths: Depths { in_tests: 12, deep: 15 },
     expected: Seen { committed_max: 2, reads: 1, ..LED.expected },
     ..LED
 };
@@ -254,7 +260,7 @@ const HEARTBEAT_REPLIES: Model = Model {
         .and(1, Kind::Crash)
         .and(1, Kind::Read)
         .and(2, Kind::LateSave),
-    depths: [13, 40],
+    depths: Depths { in_tests: 13, deep: 40 },
     expected: Seen { term_max: 2, committed_max: 2, reads: 1, installs: 0 },
     ..LED
 };
@@ -267,7 +273,7 @@ const SNAPSHOTS: Model = Model {
         .and(1, Kind::Beat)
         .and(1, Kind::Crash)
         .and(1, Kind::LateSave),
-    depths: [12, 40],
+    depths: Depths { in_tests: 12, deep: 40 },
     expected: Seen { committed_max: 2, installs: 1, ..LED.expected },
     ..LED
 };
@@ -276,7 +282,7 @@ const SNAPSHOTS: Model = Model {
 const DAMAGE: Model = Model {
     name: "damage",
     left: Budget::nothing().and(2, Kind::Damage).and(1, Kind::Propose).and(1, Kind::Campaign),
-    depths: [13, 40],
+    depths: Depths { in_tests: 13, deep: 40 },
     expected: Seen { term_max: 2, committed_max: 2, ..LED.expected },
     ..LED
 };
@@ -290,7 +296,7 @@ const REFILL: Model = Model {
         .and(1, Kind::Compact)
         .and(1, Kind::Crash)
         .and(1, Kind::LateSave),
-    depths: [12, 40],
+    depths: Depths { in_tests: 12, deep: 40 },
     expected: Seen { installs: 1, ..LED.expected },
     ..LED
 };
@@ -298,7 +304,7 @@ const REFILL: Model = Model {
 /// Searches to the depth for tests, to that of `cargo xtask explore` (`KVRAFT_EXPLORE=deep`), or to
 /// a given one.
 fn explore(model: Model) {
-    let [in_tests, deep] = model.depths;
+    let Depths { in_tests, deep } = model.depths;
     let asked = std::env::var("KVRAFT_EXPLORE").ok();
     let depth = match asked.as_deref() {
         None if effort::is_quick() => in_tests - 2,

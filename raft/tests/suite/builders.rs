@@ -4,10 +4,15 @@ use raft::*;
 
 use crate::cluster::{Cluster, Envelope, Start, meta};
 
-pub(crate) fn append(term: u64, prev: (u64, u64), terms: &[u64], commit: u64) -> Message {
-    let entries = (prev.0 + 1..).zip(terms).map(|(index, term)| meta(index, *term)).collect();
-    let prev_log_index = Index(prev.0);
-    let prev_log_term = Term(prev.1);
+pub(crate) fn append(
+    term: u64,
+    (prev_index, prev_term): (u64, u64),
+    terms: &[u64],
+    commit: u64,
+) -> Message {
+    let entries = (prev_index + 1..).zip(terms).map(|(index, term)| meta(index, *term)).collect();
+    let prev_log_index = Index(prev_index);
+    let prev_log_term = Term(prev_term);
     Message::Append {
         term: Term(term),
         prev_log_index,
@@ -24,11 +29,11 @@ pub(crate) fn accepted(term: u64, match_index: u64) -> Message {
     }
 }
 
-pub(crate) fn rejected(term: u64, prev: u64, hint: (u64, u64)) -> Message {
+pub(crate) fn rejected(term: u64, prev: u64, (hint_index, hint_term): (u64, u64)) -> Message {
     let outcome = AppendOutcome::Rejected {
         prev_log_index: Index(prev),
-        hint_index: Index(hint.0),
-        hint_term: Term(hint.1),
+        hint_index: Index(hint_index),
+        hint_term: Term(hint_term),
     };
     Message::AppendReply { term: Term(term), outcome }
 }
@@ -45,15 +50,15 @@ pub(crate) fn entry_id(index: u64, term: u64) -> EntryId {
     EntryId { index: Index(index), term: Term(term) }
 }
 
-pub(crate) fn offer(term: u64, last: (u64, u64)) -> Message {
-    Message::InstallSnapshot { term: Term(term), last_included: entry_id(last.0, last.1) }
+pub(crate) fn offer(term: u64, (last_index, last_term): (u64, u64)) -> Message {
+    Message::InstallSnapshot { term: Term(term), last_included: entry_id(last_index, last_term) }
 }
 
-pub(crate) fn vote(term: u64, last: (u64, u64)) -> Message {
+pub(crate) fn vote(term: u64, (last_index, last_term): (u64, u64)) -> Message {
     Message::RequestVote {
         term: Term(term),
-        last_log_index: Index(last.0),
-        last_log_term: Term(last.1),
+        last_log_index: Index(last_index),
+        last_log_term: Term(last_term),
         transfer: false,
     }
 }
@@ -62,11 +67,11 @@ pub(crate) fn vote_reply(term: u64, vote_granted: bool) -> Message {
     Message::RequestVoteReply { term: Term(term), vote_granted }
 }
 
-pub(crate) fn pre_vote(term: u64, last: (u64, u64)) -> Message {
+pub(crate) fn pre_vote(term: u64, (last_index, last_term): (u64, u64)) -> Message {
     Message::PreVote {
         term: Term(term),
-        last_log_index: Index(last.0),
-        last_log_term: Term(last.1),
+        last_log_index: Index(last_index),
+        last_log_term: Term(last_term),
     }
 }
 

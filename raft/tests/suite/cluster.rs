@@ -66,14 +66,21 @@ pub(crate) struct Cluster {
 #[derive(Default)]
 pub(crate) struct Safety {
     leaders: BTreeMap<Term, NodeId>,
-    /// Committed entries, with the lowest term in which a node knew of the commit.
-    pub(crate) committed: BTreeMap<Index, (Term, Term)>,
+    pub(crate) committed: BTreeMap<Index, Committed>,
     /// The highest commit index of any node at the time of each read request.
     read_floors: BTreeMap<ReadId, Index>,
     pub(crate) reads_served: usize,
     /// The number of snapshots that were installed.
     pub(crate) installs: usize,
     pub(crate) compactions: usize,
+}
+
+/// An entry that some node has committed.
+#[derive(Clone, Copy)]
+pub(crate) struct Committed {
+    term: Term,
+    /// The lowest term in which a node knew of the commit.
+    known_in: Term,
 }
 
 /// Returns a configuration with the timeouts of the lab cases: 10 ticks for elections, and a
@@ -213,11 +220,12 @@ impl Cluster {
     /// Passes an input to a node, and checks the invariants.
     pub(crate) fn input<T>(&mut self, node: u64, input: impl FnOnce(&mut Raft) -> T) -> T {
         let member = self.members.get_mut(&NodeId(node)).expect("a real node");
-        let before = (member.raft.facts(), notation(&member.raft));
+        let facts = member.raft.facts();
+        let before = notation(&member.raft);
         let result = input(&mut member.raft);
-        member.raft.check(&before.0);
+        member.raft.check(&facts);
         let after = notation(&member.raft);
-        if before.1 != after {
+        if before != after {
             self.trace.push(after);
         }
         let members = &self.members;
@@ -347,7 +355,10 @@ impl Cluster {
         self.memberships
             .keys()
             .filter(|entry| {
-                self.safety.committed.get(&entry.index).is_some_and(|(term, _)| *term == entry.term)
+                self.safety
+                    .committed
+                    .get(&entry.index)
+                    .is_some_and(|known| known.term == entry.term)
             })
             .count()
     }
@@ -455,13 +466,20 @@ impl Cluster {
         self.loses = None;
     }
 
-    /// Kills a node. `save_survives` says whether its outstanding save has reached the disk.
-    pub(crate) fn crash(&mut self, node: u64, save_survives: bool) {
+    /// Kills a node, whose outstanding save is lost.
+    pub(crate) fn crash(&mut self, node: u64) {
         let member = self.members.get_mut(&NodeId(node)).unwrap();
-        if let Some(save) = member.outstanding.take().filter(|_| save_survives) {
-            member.disk.write(&save);
-        }
+        member.outstanding = None;
         member.is_up = false;
+    }
+
+    /// Kills a node after its outstanding save has reached the disk, but before raft knows that.
+    pub(crate) fn crash_after_save(&mut self, node: u64) {
+        let member = self.members.get_mut(&NodeId(node)).unwrap();
+        if let Some(save) = &member.outstanding {
+            member.disk.write(save);
+        }
+        self.crash(node);
     }
 
     pub(crate) fn restart(&mut self, node: u64) {
@@ -561,7 +579,7 @@ impl Cluster {
         if let Some(snapshot) = self.take_fetched(node) {
             self.members.get_mut(&NodeId(node)).unwrap().disk.snapshot = Some(snapshot);
         }
-        self.crash(node, false);
+        self.crash(node);
     }
 
     /// Keeps the node's saves outstanding from now on, each until `finish_save`.
@@ -604,7 +622,7 @@ impl Safety {
             let leader = *self.leaders.entry(term).or_insert(node);
             assert_eq!(leader, node, "two leaders in {term} (Election Safety)");
             if is_new {
-                for (index, (entry, known_in)) in &self.committed {
+                for (index, Committed { term: entry, known_in }) in &self.committed {
                     let held = raft.log().term_at(*index);
                     // Entries in a snapshot were compared when it was taken or installed.
                     let is_in_snapshot = *index < raft.log().base().index;
@@ -619,20 +637,20 @@ impl Safety {
         for index in (raft.log().base().index.0.max(1)..=raft.commit_index().0).rev().map(Index) {
             let entry = raft.log().term_at(index).expect("committed entries are in the log");
             let Some(known) = self.committed.get(&index).copied() else {
-                self.committed.insert(index, (entry, term));
+                self.committed.insert(index, Committed { term: entry, known_in: term });
                 continue;
             };
             assert_eq!(
-                known.0, entry,
+                known.term, entry,
                 "{raft} committed {index}/{entry}, another node {index}/{} (State Machine Safety)",
-                known.0
+                known.term
             );
-            if known.1 <= term {
+            if known.known_in <= term {
                 if index.0 + 8 < raft.commit_index().0 {
                     break; // what is below was checked when it was committed
                 }
             } else {
-                self.committed.insert(index, (entry, term));
+                self.committed.insert(index, Committed { term: entry, known_in: term });
             }
         }
         for other in members.values().filter(|other| other.raft.id() != node) {
@@ -644,7 +662,7 @@ impl Safety {
         self.installs += 1;
         assert_eq!(snapshot.applied.len() as u64, snapshot.last().index.0, "a snapshot with gaps");
         for entry in &snapshot.applied {
-            let (committed, _) = self.committed[&entry.index];
+            let committed = self.committed[&entry.index].term;
             assert_eq!(
                 committed,
                 entry.term,

@@ -233,7 +233,7 @@ fn t15_leader_election_needs_a_majority() {
     ] {
         let mut cluster = Cluster::new(count);
         for node in 2..2 + silent {
-            cluster.crash(node, false);
+            cluster.crash(node);
         }
         cluster.elect(1);
         assert_eq!(

@@ -373,7 +373,7 @@ fn t45_a_proposal_needs_a_majority() {
     {
         let mut cluster = Cluster::new(count);
         for node in 2..2 + silent {
-            cluster.crash(node, false);
+            cluster.crash(node);
         }
         cluster.elect(1);
         // Ours: without a majority no node becomes candidate, so the term stays 0 and the proposal

@@ -166,7 +166,7 @@ impl Service {
         match fault {
             Fault::None => return,
             Fault::Cut => self.cluster.isolate(node),
-            Fault::Crash => self.cluster.crash(node, true),
+            Fault::Crash => self.cluster.crash_after_save(node),
         }
         self.away = Some(node);
     }
@@ -196,7 +196,7 @@ impl Service {
 
     fn restart_all(&mut self) {
         for node in 1..=NODES {
-            self.cluster.crash(node, true);
+            self.cluster.crash_after_save(node);
         }
         self.cluster.queue.clear();
         for node in 1..=NODES {

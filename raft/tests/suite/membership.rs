@@ -212,7 +212,7 @@ fn a_node_that_is_no_member_stays_a_follower_even_with_votes() {
 fn the_membership_survives_restarts_and_is_part_of_snapshots() {
     let mut cluster = with_leader(3, &[4, 5]);
     change(&mut cluster, 1, &[1, 2, 3, 4], &[]);
-    cluster.crash(4, false);
+    cluster.crash(4);
     cluster.restart(4);
     assert_eq!(cluster.raft(4).membership(), &membership(&[1, 2, 3, 4], &[]));
     cluster.compact_all(1);
@@ -221,7 +221,7 @@ fn the_membership_survives_restarts_and_is_part_of_snapshots() {
     cluster.settle();
     assert_eq!(cluster.raft(5).membership(), &membership(&[1, 2, 3, 4], &[5]));
     cluster.compact_all(5);
-    cluster.crash(5, false);
+    cluster.crash(5);
     cluster.restart(5);
     assert_eq!(cluster.raft(5).membership(), &membership(&[1, 2, 3, 4], &[5]));
 }

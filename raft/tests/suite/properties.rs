@@ -269,7 +269,11 @@ impl Run {
             Event::Heal => self.cluster.heal(),
             Event::Crash { node, save_survives } => {
                 if let Some(node) = self.up(node) {
-                    self.cluster.crash(node, save_survives);
+                    if save_survives {
+                        self.cluster.crash_after_save(node);
+                    } else {
+                        self.cluster.crash(node);
+                    }
                 }
             }
             Event::Restart { node } => {
@@ -516,7 +520,7 @@ fn the_same_seed_and_the_same_inputs_give_the_same_run() {
             cluster.tick_all();
         }
         let leader = cluster.leader().expect("a leader within 60 ticks");
-        cluster.crash(leader, false);
+        cluster.crash(leader);
         for _ in 0..60 {
             cluster.tick_all();
         }

@@ -533,7 +533,7 @@ fn a_long_diverged_log_is_repaired_with_at_most_four_appends() {
     other.extend([[3; 25], [5; 25]].concat());
     let mut cluster =
         Cluster::with(&[start(6, &leader, 0), start(6, &leader, 0), start(6, &other, 0)]);
-    cluster.crash(2, false);
+    cluster.crash(2);
     // Node 3's log is newer, so node 2 has to elect node 1 before node 3 gets a request.
     cluster.restart(2);
     cluster.isolate(3);

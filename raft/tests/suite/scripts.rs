@@ -151,7 +151,11 @@ impl Runner {
                     }
                 }
                 for node in nodes(args)? {
-                    self.cluster.crash(node, save_survives);
+                    if save_survives {
+                        self.cluster.crash_after_save(node);
+                    } else {
+                        self.cluster.crash(node);
+                    }
                 }
             }
             "restart" => {

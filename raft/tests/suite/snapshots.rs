@@ -15,8 +15,8 @@ fn follower(log: &[u64], commit: u64) -> Cluster {
     cluster
 }
 
-fn snapshot(last: (u64, u64)) -> Snapshot {
-    let applied = (1..=last.0).map(|index| entry_id(index, last.1)).collect();
+fn snapshot((last_index, term): (u64, u64)) -> Snapshot {
+    let applied = (1..=last_index).map(|index| entry_id(index, term)).collect();
     Snapshot { applied, membership: Membership::of_voters((1..=3).map(NodeId)) }
 }
 
@@ -63,11 +63,13 @@ fn a_snapshot_offer_that_conflicts_with_the_log_is_accepted() {
 #[test]
 fn the_newest_snapshot_offer_is_accepted() {
     let mut cluster = follower(&[1], 1);
-    for (last, wanted) in [((5, 2), (5, 2)), ((9, 4), (9, 4)), ((7, 3), (9, 4))] {
+    for (last, (wanted_index, wanted_term)) in
+        [((5, 2), (5, 2)), ((9, 4), (9, 4)), ((7, 3), (9, 4))]
+    {
         cluster.step(1, 2, offer(4, last));
         assert_eq!(
             cluster.raft(1).wanted_snapshot(),
-            Some((NodeId(2), entry_id(wanted.0, wanted.1))),
+            Some((NodeId(2), entry_id(wanted_index, wanted_term))),
             "after {last:?}"
         );
     }
@@ -244,7 +246,7 @@ fn a_restarted_leader_offers_its_snapshot_even_if_its_log_starts_earlier() {
     ]);
     cluster.take_snapshot(1);
     cluster.compact(1, Index(3));
-    cluster.crash(1, false);
+    cluster.crash(1);
     cluster.restart(1);
     assert_eq!(
         (cluster.raft(1).snapshot(), cluster.raft(1).log().base()),
