@@ -94,9 +94,11 @@ impl FrameError {
     /// Whether the bytes are the beginning of TLS: a record of a handshake or an alert. As a length
     /// they are above the maximum of every greeting.
     pub fn is_tls(&self) -> bool {
-        matches!(
-            self, FrameError::TooLong { len, .. } if [0x0315, 0x0316].contains(&(len & 0xffff))
-        )
+        // The type and the major version of a TLS record, read as the low bytes of a length.
+        const ALERT: usize = 0x0315;
+        const HANDSHAKE: usize = 0x0316;
+        let FrameError::TooLong { len, .. } = self else { return false };
+        matches!(len & 0xffff, ALERT | HANDSHAKE)
     }
 }
 

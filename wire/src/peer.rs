@@ -14,6 +14,11 @@ use crate::frame::{Frame, encode_frame, encode_kind_and_body};
 use crate::hello::Purpose;
 use crate::limits::SNAPSHOT_CHUNK_LEN_MAX;
 
+/// The length of the cluster time and wall time that may follow a heartbeat.
+const HEARTBEAT_TIMES_LEN: usize = 2 * size_of::<u64>();
+/// The offset of the kind in an entry's header, where it is the last byte.
+const ENTRY_KIND_OFFSET: usize = ENTRY_HEADER_LEN - 1;
+
 encoded! {
     /// A frame between nodes, after the greeting. The codes are those of `Kind`.
     #[derive(Clone, PartialEq, Eq, Debug)]
@@ -205,7 +210,7 @@ impl PeerFrame<'_> {
 pub fn encode_raft(message: &Message, entries: &[u8], out: &mut Vec<u8>) {
     let entries_len = match message {
         Message::Append { entries, .. } => entries.iter().map(EntryMeta::encoded_len).sum(),
-        Message::Heartbeat { .. } if !entries.is_empty() => size_of::<[u64; 2]>(),
+        Message::Heartbeat { .. } if !entries.is_empty() => HEARTBEAT_TIMES_LEN,
         _ => 0,
     };
     assert_eq!(entries.len(), entries_len, "the bytes are not those of the entries in {message:?}");
@@ -275,7 +280,7 @@ pub fn decode_peer(frame: Frame<'_>) -> Result<PeerFrame<'_>, DecodeError> {
                 Message::Append { term, prev_log_index, prev_log_term, entries: metas, .. } => {
                     *metas = read_entries(entries, offset, *prev_log_index, *prev_log_term, *term)?;
                 }
-                Message::Heartbeat { .. } if entries.len() == size_of::<[u64; 2]>() => {}
+                Message::Heartbeat { .. } if entries.len() == HEARTBEAT_TIMES_LEN => {}
                 _ if entries.is_empty() => {}
                 _ => return Err(DecodeError::TrailingBytes { offset, count: entries.len() }),
             }
@@ -325,9 +330,11 @@ fn read_entries(
         let offset = base + bytes.len() - rest.len();
         let header = EntryHeader::decode(rest).map_err(|error| match error {
             EntryHeaderError::Short => DecodeError::Truncated { what: "entry header", offset },
-            EntryHeaderError::Kind(code) => {
-                DecodeError::Unknown { what: "entry kind", offset: offset + 23, found: code.into() }
-            }
+            EntryHeaderError::Kind(code) => DecodeError::Unknown {
+                what: "entry kind",
+                offset: offset + ENTRY_KIND_OFFSET,
+                found: code.into(),
+            },
         })?;
         if header.term < last_term || header.term > leader_term {
             return Err(DecodeError::OutOfRange {

@@ -47,6 +47,25 @@ pub const CONTENT_VERSION: u8 = 3;
 
 const RECORD_HEADER_LEN: usize = 1 + size_of::<u32>();
 
+/// The first byte of each type of record, as in the table above.
+mod record_type {
+    pub(super) const HEAD: u8 = 1;
+    pub(super) const SESSION: u8 = 2;
+    pub(super) const KEY: u8 = 3;
+    pub(super) const LEASE: u8 = 4;
+    pub(super) const LEASED_KEY: u8 = 5;
+    pub(super) const CLAIM: u8 = 6;
+    pub(super) const USER: u8 = 7;
+    pub(super) const USER_SESSION: u8 = 8;
+    pub(super) const HORIZON: u8 = 9;
+    pub(super) const REWRITTEN_KEY: u8 = 10;
+    pub(super) const HISTORY: u8 = 11;
+    pub(super) const FORMER_PART: u8 = 12;
+    pub(super) const CHANGE: u8 = 13;
+    pub(super) const RETENTION: u8 = 14;
+    pub(super) const BRANCH: u8 = 15;
+}
+
 encoded! {
     /// The first record of a snapshot, with a summary of the state and the members.
     #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -308,7 +327,7 @@ impl SnapshotHead {
     /// # Panics
     /// If a text or a list exceeds its [limit](crate::limits).
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 1, |out| {
+        encode_record(out, record_type::HEAD, |out| {
             out.push(CONTENT_VERSION);
             SnapshotHead::write(self, out);
         });
@@ -326,7 +345,8 @@ impl SavedSession {
     /// # Panics
     /// If a name exceeds `NAME_LEN_MAX`.
     pub fn encode(&self, user: &str, out: &mut Vec<u8>) {
-        encode_record(out, if user.is_empty() { 2 } else { 8 }, |out| {
+        let code = if user.is_empty() { record_type::SESSION } else { record_type::USER_SESSION };
+        encode_record(out, code, |out| {
             Trailing::<Name>::write(&user, out);
             SavedSession::write(self, out);
         });
@@ -339,7 +359,7 @@ impl SavedHorizon {
     /// # Panics
     /// If a name exceeds `NAME_LEN_MAX`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 9, |out| SavedHorizon::write(self, out));
+        encode_record(out, record_type::HORIZON, |out| SavedHorizon::write(self, out));
     }
 }
 
@@ -348,13 +368,14 @@ impl SavedKey<'_> {
     /// hold them.
     pub fn encode(&self, lease: Option<LeaseId>, out: &mut Vec<u8>) {
         if let Some(generation) = &self.generation {
-            return encode_record(out, 10, |out| {
+            return encode_record(out, record_type::REWRITTEN_KEY, |out| {
                 Option::<LeaseId>::write(&lease, out);
                 Generation::write(generation, out);
                 SavedKey::write(self, out);
             });
         }
-        encode_record(out, if lease.is_some() { 5 } else { 3 }, |out| {
+        let code = if lease.is_some() { record_type::LEASED_KEY } else { record_type::KEY };
+        encode_record(out, code, |out| {
             if let Some(lease) = &lease {
                 LeaseId::write(lease, out);
             }
@@ -366,28 +387,28 @@ impl SavedKey<'_> {
 impl SavedHistory {
     /// Appends the history's settings and counters to `out` as a snapshot record.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 11, |out| SavedHistory::write(self, out));
+        encode_record(out, record_type::HISTORY, |out| SavedHistory::write(self, out));
     }
 }
 
 impl SavedRetention {
     /// Appends the retained range to `out` as a snapshot record.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 14, |out| SavedRetention::write(self, out));
+        encode_record(out, record_type::RETENTION, |out| SavedRetention::write(self, out));
     }
 }
 
 impl SavedBranch<'_> {
     /// Appends the branch to `out` as a snapshot record.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 15, |out| SavedBranch::write(self, out));
+        encode_record(out, record_type::BRANCH, |out| SavedBranch::write(self, out));
     }
 }
 
 impl SavedChange<'_> {
     /// Appends the change to `out` as a snapshot record.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 13, |out| SavedChange::write(self, out));
+        encode_record(out, record_type::CHANGE, |out| SavedChange::write(self, out));
     }
 }
 
@@ -397,7 +418,7 @@ impl SavedLease {
     /// # Panics
     /// If a name exceeds `NAME_LEN_MAX`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 4, |out| SavedLease::write(self, out));
+        encode_record(out, record_type::LEASE, |out| SavedLease::write(self, out));
     }
 }
 
@@ -407,7 +428,7 @@ impl SavedClaim<'_> {
     /// # Panics
     /// If a name exceeds `NAME_LEN_MAX`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 6, |out| SavedClaim::write(self, out));
+        encode_record(out, record_type::CLAIM, |out| SavedClaim::write(self, out));
     }
 }
 
@@ -417,7 +438,7 @@ impl User {
     /// # Panics
     /// If the name exceeds `NAME_LEN_MAX`, or the user has more than 255 tokens.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 7, |out| User::write(self, out));
+        encode_record(out, record_type::USER, |out| User::write(self, out));
     }
 }
 
@@ -430,35 +451,36 @@ impl User {
 pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, DecodeError> {
     let Some((code, body)) = type_and_body(bytes)? else { return Ok(None) };
     let record = match code {
-        1 => match body.split_first() {
+        record_type::HEAD => match body.split_first() {
             Some((&CONTENT_VERSION, head)) => Record::Head(decode_start(head)?),
             Some((&found, _)) => return Err(DecodeError::ContentVersion { found }),
             None => return Err(DecodeError::Truncated { what: "image version", offset: 0 }),
         },
-        2 => Record::Session(String::new(), decode(body)?),
-        8 => {
+        record_type::SESSION => Record::Session(String::new(), decode(body)?),
+        record_type::USER_SESSION => {
             let mut reader = Reader::new(body);
             Record::Session(
                 Name::read(&mut reader, "user")?,
                 SavedSession::read(&mut reader, "session")?,
             )
         }
-        9 => Record::Horizon(decode(body)?),
-        3 => Record::Key(None, decode(body)?),
-        4 => Record::Lease(decode(body)?),
-        6 => Record::Claim(decode(body)?),
-        7 => Record::User(decode(body)?),
-        10 => {
+        record_type::HORIZON => Record::Horizon(decode(body)?),
+        record_type::KEY => Record::Key(None, decode(body)?),
+        record_type::LEASE => Record::Lease(decode(body)?),
+        record_type::CLAIM => Record::Claim(decode(body)?),
+        record_type::USER => Record::User(decode(body)?),
+        record_type::REWRITTEN_KEY => {
             let mut reader = Reader::new(body);
             let lease = Option::<LeaseId>::read(&mut reader, "lease")?;
             let generation = Some(Generation::read(&mut reader, "generation")?);
             Record::Key(lease, SavedKey { generation, ..SavedKey::read(&mut reader, "key")? })
         }
-        11 => Record::History(decode(body)?),
-        12 => Record::FormerPart(decode_start(body)?),
-        13 => Record::Change(decode(body)?),
-        14 => Record::Kept(decode(body)?),
-        15 => Record::Branch(decode(body)?),
+        record_type::HISTORY => Record::History(decode(body)?),
+        record_type::FORMER_PART => Record::FormerPart(decode_start(body)?),
+        record_type::CHANGE => Record::Change(decode(body)?),
+        record_type::RETENTION => Record::Kept(decode(body)?),
+        record_type::BRANCH => Record::Branch(decode(body)?),
+        // Only `LEASED_KEY` is left, because `type_and_body` has refused unknown types.
         _ => {
             let mut reader = Reader::new(body);
             Record::Key(
@@ -477,9 +499,17 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
 /// The same as for [`decode_record`].
 pub fn decode_backup_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, DecodeError> {
     const LEN_BEFORE_REPLIES: usize = size_of::<SessionId>() + 3 * size_of::<u64>();
-    let Some((code @ (2 | 8), body)) = type_and_body(bytes)? else { return decode_record(bytes) };
+    let Some((code @ (record_type::SESSION | record_type::USER_SESSION), body)) =
+        type_and_body(bytes)?
+    else {
+        return decode_record(bytes);
+    };
     let mut reader = Reader::new(body);
-    let user = if code == 8 { Name::read(&mut reader, "user")? } else { String::new() };
+    let user = if code == record_type::USER_SESSION {
+        Name::read(&mut reader, "user")?
+    } else {
+        String::new()
+    };
     let session = decode(reader.take("session", LEN_BEFORE_REPLIES)?)?;
     Ok(Some((Record::Session(user, session), RECORD_HEADER_LEN + body.len())))
 }
@@ -500,7 +530,7 @@ pub fn missing_len(bytes: &[u8]) -> usize {
 /// [`decode_record`].
 #[inline(always)]
 pub fn decode_unleased_key(bytes: &[u8]) -> Option<(SavedKey<'_>, usize)> {
-    let Ok(Some((3, body))) = type_and_body(bytes) else { return None };
+    let Ok(Some((record_type::KEY, body))) = type_and_body(bytes) else { return None };
     Some((decode(body).ok()?, RECORD_HEADER_LEN + body.len()))
 }
 
@@ -513,7 +543,7 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
     let mut header = Reader::new(bytes);
     let code = header.u8("record type")?;
     let len = u32::read(&mut header, "record length")? as usize;
-    if !(1..=15).contains(&code) {
+    if !(record_type::HEAD..=record_type::BRANCH).contains(&code) {
         return Err(DecodeError::Unknown { what: "record type", offset: 0, found: code.into() });
     }
     if len > RECORD_LEN_MAX {

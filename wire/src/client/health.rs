@@ -8,6 +8,8 @@ use crate::client::status::{Measured, NodeStatus};
 use crate::limits::{KEY_LEN_MAX, TIMEOUT_FACTOR, VALUE_LEN_MAX};
 
 const DAY_S: u64 = 24 * 60 * 60;
+/// How long before the expiry of a certificate the warning begins.
+const CERTIFICATE_WARNING_S: u64 = 30 * DAY_S;
 /// The duration above which a sync counts as slow. Syncs of a good disk take a few milliseconds at
 /// most.
 const SLOW_SYNC_US: u64 = 50_000;
@@ -360,6 +362,7 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     let behind = context.entries_behind;
     let mut found = Vec::new();
     let mut add = |rule, text| found.push(Finding { rule, text });
+    // Each of these problems usually causes the later ones, so only the first is reported.
     if !node.refused.is_empty() && (node.leader.is_none() || behind > 0) {
         add(&REFUSED, Some(format!("refused by the others: {}", node.refused)));
     } else if setup.refilling {
@@ -383,6 +386,7 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
         add(&AWAITS_SNAPSHOT, Some(format!("{}: {snapshot}", AWAITS_SNAPSHOT.summary)));
     }
 
+    // The present snapshot and log are on the disk already, so they need no free space.
     let needed = node
         .snapshot_bytes
         .saturating_mul(2)
@@ -481,6 +485,7 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
         add(&SHORT_HISTORY, Some(text));
     }
 
+    // Memory is nearly full above four fifths, and full once the largest write no longer fits.
     if let Some(max) = node.max_data_bytes.filter(|max| max / 5 * 4 < node.data_bytes) {
         let is_full = max.saturating_sub(node.data_bytes) < (KEY_LEN_MAX + VALUE_LEN_MAX) as u64;
         // Only the leader refuses writes. A follower has to store whatever is committed.
@@ -524,7 +529,7 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     }
     match valid_s {
         Some(0) => add(&CERTIFICATE_REFUSED, None),
-        Some(left_s) if left_s < 30 * DAY_S => add(
+        Some(left_s) if left_s < CERTIFICATE_WARNING_S => add(
             &CERTIFICATE_EXPIRES,
             Some(format!("its certificate expires in {} days", left_s / DAY_S)),
         ),
