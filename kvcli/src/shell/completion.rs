@@ -74,7 +74,7 @@ impl Completion {
             };
             return (begin, only(known.clone(), &before[begin..]));
         }
-        let (mut earlier, begin, word) = words::unfinished(before.as_bytes());
+        let words::Unfinished { mut earlier, begin, word } = words::unfinished(before.as_bytes());
         if earlier.first().is_some_and(|word| word == "kvcli") {
             earlier.remove(0);
         }

@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 /// Interval of progress messages.
 const INTERVAL: Duration = Duration::from_millis(200);
+/// The terminal codes that go to the start of the line and erase it.
+const CLEAR_LINE: &str = "\r\x1b[K";
 
 /// A progress line on standard error, which each message replaces. Shows nothing unless that is a
 /// terminal.
@@ -37,7 +39,7 @@ impl Progress {
         {
             *shown = Instant::now();
             // A failure to show progress must not stop the command.
-            let _ = write!(io::stderr(), "\r\x1b[K{}", text(self.began.elapsed()));
+            let _ = write!(io::stderr(), "{CLEAR_LINE}{}", text(self.began.elapsed()));
         }
     }
 
@@ -48,7 +50,7 @@ impl Progress {
 
     pub fn clear(&self) {
         if self.shown.is_some_and(|shown| shown != self.began) {
-            let _ = write!(io::stderr(), "\r\x1b[K");
+            let _ = write!(io::stderr(), "{CLEAR_LINE}");
         }
     }
 }

@@ -27,11 +27,23 @@ pub fn split(line: &[u8]) -> Result<Vec<OsString>, Unclosed> {
     }
 }
 
+/// The words of a line that is still being typed.
+#[derive(Debug)]
+pub struct Unfinished {
+    /// The complete words before the last one.
+    pub earlier: Vec<OsString>,
+    /// The offset of the last word in the line.
+    pub begin: usize,
+    /// The last word so far, which is empty after a blank.
+    pub word: Vec<u8>,
+}
+
 /// Splits a line that is still being typed, for tab completion.
-pub fn unfinished(line: &[u8]) -> (Vec<OsString>, usize, Vec<u8>) {
+pub fn unfinished(line: &[u8]) -> Unfinished {
     let Scanned { mut words, in_word, .. } = scan(line);
-    let (begin, last) = words.pop_if(|_| in_word).unwrap_or((line.len(), Vec::new()));
-    (words.into_iter().map(|(_, word)| OsString::from_vec(word)).collect(), begin, last)
+    let (begin, word) = words.pop_if(|_| in_word).unwrap_or((line.len(), Vec::new()));
+    let earlier = words.into_iter().map(|(_, word)| OsString::from_vec(word)).collect();
+    Unfinished { earlier, begin, word }
 }
 
 struct Scanned {
@@ -162,9 +174,9 @@ mod tests {
             ("get a\\ k", 1, 4, "a k"),
             ("get ''", 1, 4, ""),
         ] {
-            let (words, at, word) = unfinished(line.as_bytes());
+            let found = unfinished(line.as_bytes());
             assert_eq!(
-                (words.len(), at, word.as_slice()),
+                (found.earlier.len(), found.begin, found.word.as_slice()),
                 (complete, begin, last.as_bytes()),
                 "{line:?}"
             );

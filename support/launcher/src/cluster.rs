@@ -72,10 +72,12 @@ impl Cluster {
     /// `NoPorts` if not enough ports can be bound.
     pub fn on_free_ports(kvnode: &Path, dir: &Path, size: usize) -> Result<Cluster, Error> {
         let free = free_addresses(Ipv4Addr::LOCALHOST.into(), 3 * size).map_err(Error::NoPorts)?;
-        let addresses = free.chunks(3).map(|three| [0, 1].map(|at| three[at].to_string()));
+        let (per_node, _) = free.as_chunks();
+        let addresses =
+            per_node.iter().map(|[client, peer, _]| [client.to_string(), peer.to_string()]);
         let mut cluster = Cluster::new(kvnode, dir, addresses);
-        for (node, three) in cluster.nodes.iter_mut().zip(free.chunks(3)) {
-            node.http_addr = Some(three[2].to_string());
+        for (node, [_, _, http]) in cluster.nodes.iter_mut().zip(per_node) {
+            node.http_addr = Some(http.to_string());
         }
         Ok(cluster)
     }

@@ -48,13 +48,24 @@ impl Files {
 
 /// A fingerprint of the TLS files, which differs after one of them was replaced or changed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Versions([Option<(u64, i64, i64)>; 3]);
+pub struct Versions([Option<FileVersion>; 3]);
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct FileVersion {
+    inode: u64,
+    changed_s: i64,
+    changed_ns: i64,
+}
 
 impl Versions {
     /// Reads the current fingerprint of `files`.
     pub fn of(files: &Files) -> Versions {
         Versions([&files.cert, &files.key, &files.ca].map(|file| {
-            file.metadata().ok().map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))
+            file.metadata().ok().map(|file| FileVersion {
+                inode: file.ino(),
+                changed_s: file.ctime(),
+                changed_ns: file.ctime_nsec(),
+            })
         }))
     }
 }
@@ -176,7 +187,8 @@ impl Node {
         files: &Files,
         name: impl Into<Option<&'a str>>,
     ) -> Result<(Node, Vec<String>), FileError> {
-        let loaded = Arc::new(Loaded::new(files, true)?);
+        let has_own_certificate = true;
+        let loaded = Arc::new(Loaded::new(files, has_own_certificate)?);
         let own = loaded.own.as_ref().expect("it was requested");
         let builder = WebPkiClientVerifier::builder_with_provider(
             Arc::clone(&loaded.trust.roots),

@@ -76,6 +76,11 @@ fn node(files: &Files) -> Node {
     Node::load(files, "n1").unwrap().0
 }
 
+fn first_warning(files: &Files, name: &str) -> String {
+    let (_, mut warnings) = Node::load(files, name).unwrap();
+    warnings.remove(0)
+}
+
 fn client(ca: &Path, own: &Files) -> Client {
     Client::load(ca, Some((&own.cert, &own.key))).unwrap()
 }
@@ -178,7 +183,7 @@ fn an_expired_certificate_is_refused() {
         "its certificate has expired",
     );
     assert!(
-        Node::load(&expired, "n1").unwrap().1[0]
+        first_warning(&expired, "n1")
             .contains("others will refuse this node: its certificate has expired")
     );
 }
@@ -262,7 +267,7 @@ fn the_certificate_of_another_member_or_of_a_client_is_refused() {
         "not for this side",
         "a node also serverAuth",
     );
-    assert!(Node::load(&n2, "n1").unwrap().1[0].contains("does not name n1, but n2"));
+    assert!(first_warning(&n2, "n1").contains("does not name n1, but n2"));
 
     // A node that accepts a connection learns the name later, from the greeting.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -426,7 +431,7 @@ fn a_key_that_others_can_read_is_reported() {
     assert_eq!(exposed_key(&n2.key), None);
     std::fs::set_permissions(&n2.key, PermissionsExt::from_mode(0o644)).unwrap();
     assert!(exposed_key(&n2.key).unwrap().contains("chmod 600"));
-    assert!(Node::load(&n2, "n2").unwrap().1[0].contains("chmod 600"));
+    assert!(first_warning(&n2, "n2").contains("chmod 600"));
 }
 
 /// One end of a connection whose two buffers are small. It never blocks.
@@ -455,8 +460,13 @@ impl Write for End {
     }
 }
 
+struct Connected {
+    accepted: Socket<End>,
+    dialled: Socket<End>,
+}
+
 /// Connects a client to a node in memory, with buffers of `capacity` bytes.
-fn connected(capacity: usize) -> (Socket<End>, Socket<End>, Rc<RefCell<VecDeque<u8>>>) {
+fn connected(capacity: usize) -> Connected {
     let ca = Ca::new();
     let n1 = ca.node("n1");
     let here = Rc::default();
@@ -467,17 +477,19 @@ fn connected(capacity: usize) -> (Socket<End>, Socket<End>, Rc<RefCell<VecDeque<
         capacity,
     };
     let dialled = client(&ca.file(), &n1).connect(end(&here, &there), "n1").unwrap();
-    (node(&n1).accept(end(&there, &here)).unwrap(), dialled, there)
+    Connected { accepted: node(&n1).accept(end(&there, &here)).unwrap(), dialled }
 }
 
 #[test]
 fn after_an_invalid_record_nothing_is_sent_in_plain_text() {
-    let (mut accepted, mut dialled, input) = connected(100_000);
+    let Connected { mut accepted, mut dialled } = connected(100_000);
     for _ in 0..4 {
-        let _ = (dialled.write(b"hello"), accepted.read(&mut [0; 5]), dialled.read(&mut [0; 5]));
+        let _ = dialled.write(b"hello");
+        let _ = accepted.read(&mut [0; 5]);
+        let _ = dialled.read(&mut [0; 5]);
     }
     assert_eq!(accepted.write(b"a secret").unwrap(), 8);
-    input.borrow_mut().extend(b"\x17\x03\x03\x00\x05xxxxx");
+    accepted.tcp().input.borrow_mut().extend(b"\x17\x03\x03\x00\x05xxxxx");
     let error =
         std::iter::repeat_with(|| accepted.read(&mut [0; 100])).find_map(Result::err).unwrap();
     assert!(error_text(&error).contains("not valid in TLS"), "{error}");
@@ -487,7 +499,7 @@ fn after_an_invalid_record_nothing_is_sent_in_plain_text() {
 #[test]
 fn a_full_socket_neither_loses_nor_repeats_bytes_and_is_drained_is_accurate() {
     for capacity in [700, 5_000, 100_000] {
-        let (mut accepted, mut dialled, _) = connected(capacity);
+        let Connected { mut accepted, mut dialled } = connected(capacity);
         let sent: Vec<u8> = (0..300_000_u32).map(|at| (at % 251) as u8).collect();
         let mut sent_len = 0;
         let mut received = Vec::new();
