@@ -1,4 +1,7 @@
-//! Any well-formed value of each type.
+//! Generators of well-formed messages for property tests.
+//!
+//! They are written by hand, because `proptest-derive` does not support types with lifetimes, and
+//! because indexes, texts and lists have limits that it would need to be told field by field.
 //!
 //! The large strategies are boxed, so that they fit on the stack of an unoptimised test.
 
@@ -55,12 +58,12 @@ fn bytes() -> impl Strategy<Value = Vec<u8>> {
     vec(any::<u8>(), 0..40)
 }
 
-/// Mostly short, sometimes as long as allowed.
+/// Generates text that is mostly short, and sometimes as long as allowed.
 fn text(len_max: usize) -> impl Strategy<Value = String> {
     prop_oneof![8 => "\\PC{0,12}", 1 => Just("x".repeat(len_max))]
 }
 
-/// Mostly a few, sometimes as many as allowed.
+/// Generates lists that are mostly short, and sometimes as long as allowed.
 fn list<T: std::fmt::Debug + Clone + 'static>(
     item: impl Strategy<Value = T> + 'static,
 ) -> impl Strategy<Value = Vec<T>> {
@@ -144,7 +147,7 @@ pub(crate) fn hello() -> impl Strategy<Value = Hello> {
     ]
 }
 
-/// The answer to a node.
+/// Generates answers to a node's `Hello`.
 pub(crate) fn peer_welcome() -> impl Strategy<Value = Result<PeerHello, Refused>> {
     prop_oneof![peer_hello().prop_map(Ok), refused().prop_map(Err)]
 }
@@ -154,7 +157,7 @@ fn member_addresses() -> impl Strategy<Value = Vec<MemberAddress>> {
     list(member.prop_map(|(id, name, client_addr)| MemberAddress { id, name, client_addr }))
 }
 
-/// The answer to a client.
+/// Generates answers to a client's `Hello`.
 pub(crate) fn welcome() -> impl Strategy<Value = Result<Welcome, Refused>> {
     let welcome = (
         cluster_id(),
@@ -827,7 +830,7 @@ pub(crate) fn membership() -> impl Strategy<Value = Vec<Member>> {
     })
 }
 
-/// What the log may carry: an encoded command or membership.
+/// Generates payloads of log entries: encoded commands and memberships.
 pub(crate) fn payload() -> impl Strategy<Value = Vec<u8>> {
     let command = command().prop_map(|command| {
         let mut out = Vec::new();
@@ -887,7 +890,7 @@ fn append() -> impl Strategy<Value = (Message, Vec<u8>)> {
     )
 }
 
-/// A message, and the bytes of its entries.
+/// Generates Raft messages, each with the bytes of its entries.
 pub(crate) fn message() -> impl Strategy<Value = (Message, Vec<u8>)> {
     let outcome = prop_oneof![
         index().prop_map(|match_index| AppendOutcome::Accepted { match_index }),
@@ -998,7 +1001,7 @@ pub(crate) fn peer_frame() -> impl Strategy<Value = OwnedPeerFrame> {
     prop_oneof![1 => chunk, 3 => bare.prop_map(OwnedPeerFrame::Bare)].boxed()
 }
 
-/// Any frame, encoded.
+/// Generates encoded frames of every kind.
 pub(crate) fn frame() -> impl Strategy<Value = Vec<u8>> {
     let encoded = |encode: &dyn Fn(&mut Vec<u8>)| {
         let mut out = Vec::new();
