@@ -49,10 +49,8 @@ proptest! {
     #[test]
     fn any_request_survives_a_round_trip(id in any::<u64>(), request in strategies::request()) {
         let mut out = Vec::new();
-        wire::encode_request(id, &request.request(), &mut out);
-        received(
-            &out, |frame| assert_eq!(wire::decode_request(frame), Ok((id, request.request())))
-        );
+        wire::encode_request(id, &request, &mut out);
+        received(&out, |frame| assert_eq!(wire::decode_request(frame), Ok((id, request))));
     }
 
     #[test]
@@ -75,15 +73,15 @@ proptest! {
     #[test]
     fn any_other_peer_frame_survives_a_round_trip(frame in strategies::peer_frame()) {
         let mut out = Vec::new();
-        wire::encode_peer(&frame.frame(), &mut out);
-        received(&out, |received| assert_eq!(wire::decode_peer(received), Ok(frame.frame())));
+        wire::encode_peer(&frame, &mut out);
+        received(&out, |received| assert_eq!(wire::decode_peer(received), Ok(frame)));
     }
 
     #[test]
     fn any_command_survives_a_round_trip(command in strategies::command()) {
         let mut out = Vec::new();
-        command.command().encode(&mut out);
-        prop_assert_eq!(Command::decode(&out), Ok(command.command()));
+        command.encode(&mut out);
+        prop_assert_eq!(Command::decode(&out), Ok(command));
     }
 
     #[test]

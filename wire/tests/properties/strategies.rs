@@ -22,10 +22,10 @@ use wire::{
     AccessToken, Announce, At, BusyReason, ChangeKind, ClaimState, ClusterLevel, Command,
     Condition, EventsPage, EventsRead, Grant, Hello, HistoryBudget, HistoryOp, KeyEvent, KeyLease,
     KeyRecord, LeaseId, LeaseKeys, LeaseOp, LeaseStatus, LockClaim, LockOp, Member, MemberAddress,
-    MemberChange, MemberRole, MemberStatus, NewLease, NodeStatus, Op, OwnedOp, PeerFrame,
-    PeerHello, Purpose, Query, RangePage, RangeRead, Refused, RefusedReason, RejectedReason, Reply,
-    Request, Role, RoleName, SessionId, TokenHash, TxnBuilder, User, UserError, UserOp, Welcome,
-    Write, WriteError, WriteId, WriteOutcome, Written,
+    MemberChange, MemberRole, MemberStatus, NewLease, NodeStatus, Op, PeerFrame, PeerHello,
+    Purpose, Query, RangePage, RangeRead, Refused, RefusedReason, RejectedReason, Reply, Request,
+    Role, RoleName, SessionId, TokenHash, TxnBuilder, User, UserError, UserOp, Welcome, Write,
+    WriteError, WriteId, WriteOutcome, Written,
 };
 
 const LIMIT: u64 = raft::TERM_AND_INDEX_LIMIT;
@@ -56,6 +56,21 @@ fn disk_id() -> impl Strategy<Value = DiskId> {
 
 fn bytes() -> impl Strategy<Value = Vec<u8>> {
     vec(any::<u8>(), 0..40)
+}
+
+/// Generates short byte strings for messages that borrow them. They are leaked, because a generated
+/// value cannot borrow from its generator.
+fn slice() -> impl Strategy<Value = &'static [u8]> {
+    bytes().prop_map(|bytes| &*bytes.leak())
+}
+
+/// Generates names for messages that borrow them, leaked like those of [`slice`].
+fn name() -> impl Strategy<Value = &'static str> {
+    text(NAME_LEN_MAX).prop_map(|name| &*name.leak())
+}
+
+fn token_hash() -> impl Strategy<Value = TokenHash> {
+    any::<[u8; 32]>().prop_map(TokenHash)
 }
 
 /// Generates text that is mostly short, and sometimes as long as allowed.
@@ -193,27 +208,15 @@ fn refused() -> impl Strategy<Value = Refused> {
         TooManyConnections,
         BadMessage,
         Loading,
+        Invited,
+        OldCopy,
+        NoUser,
+        Fresh,
     ]);
     (reason, text(MESSAGE_LEN_MAX)).prop_map(|(reason, message)| Refused { reason, message })
 }
 
-/// A request with bytes of its own.
-#[derive(Clone, Debug)]
-pub(crate) enum OwnedRequest {
-    Write(Vec<u8>),
-    Other(Request<'static>),
-}
-
-impl OwnedRequest {
-    pub(crate) fn request(&self) -> Request<'_> {
-        match self {
-            OwnedRequest::Write(command) => Request::Write { command },
-            OwnedRequest::Other(request) => request.clone(),
-        }
-    }
-}
-
-pub(crate) fn request() -> impl Strategy<Value = OwnedRequest> {
+pub(crate) fn request() -> impl Strategy<Value = Request<'static>> {
     let other = prop_oneof![
         8 => query().prop_map(Request::Read),
         1 => select(vec![Request::Status, Request::Members]),
@@ -224,7 +227,7 @@ pub(crate) fn request() -> impl Strategy<Value = OwnedRequest> {
         1 => option::of(text(NAME_LEN_MAX)).prop_map(|to| Request::TransferLeader { to }),
         1 => any::<Option<u16>>().prop_map(|level| Request::PinLevel { level }),
     ];
-    prop_oneof![payload().prop_map(OwnedRequest::Write), other.prop_map(OwnedRequest::Other)]
+    prop_oneof![payload().prop_map(|payload| Request::Write { command: payload.leak() }), other]
         .boxed()
 }
 
@@ -315,7 +318,7 @@ fn role() -> impl Strategy<Value = Role> {
 
 fn user() -> impl Strategy<Value = User> {
     let grant = (role(), bytes()).prop_map(|(role, prefix)| Grant { role, prefix });
-    let tokens = vec(any::<[u8; 32]>().prop_map(TokenHash), 0..3);
+    let tokens = vec(token_hash(), 0..3);
     (text(NAME_LEN_MAX), tokens, vec(grant, 0..4)).prop_map(|(name, tokens, grants)| User {
         name,
         tokens,
@@ -400,6 +403,7 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
         BusyReason::Log,
         BusyReason::Changing,
         BusyReason::Unwanted,
+        BusyReason::Audit,
         BusyReason::Unconfirmed,
         BusyReason::Applying,
         BusyReason::RaisingLevel,
@@ -407,23 +411,22 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
         BusyReason::CatchingUp,
     ]);
     use RejectedReason::*;
-    let new = [Ttl, TtlsDiffer, NoSuchPosition];
-    let rejected = select(
-        [
-            &[
-                KeyEmpty,
-                KeyTooLong,
-                ValueTooLong,
-                Version,
-                Sequence,
-                Level,
-                TooLarge,
-                KeyWrittenTwice,
-            ][..],
-            &new,
-        ]
-        .concat(),
-    );
+    let rejected = select(vec![
+        KeyEmpty,
+        KeyTooLong,
+        ValueTooLong,
+        Version,
+        Sequence,
+        Level,
+        TooLarge,
+        KeyWrittenTwice,
+        Ttl,
+        NoSuchPosition,
+        TtlsDiffer,
+        LeaseId,
+        Budget,
+        UnreliableTime,
+    ]);
     prop_oneof![
         written().prop_map(Reply::Written),
         status().prop_map(|status| Reply::Status(Box::new(status))),
@@ -612,195 +615,144 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
         .boxed()
 }
 
-/// A command with bytes of its own.
-#[derive(Clone, Debug)]
-pub(crate) enum OwnedCommand {
-    Write { write_id: WriteId, op: u8, key: Vec<u8>, expect: (u8, Vec<u8>, u64), value: Vec<u8> },
-    Transaction(WriteId, OwnedOp),
-    Other(Command<'static>),
-    User(WriteId, String, u8, Role, Vec<u8>),
+fn new_lease() -> impl Strategy<Value = NewLease> {
+    prop_oneof![
+        any::<u64>().prop_map(|ttl_ms| NewLease::Ttl { ttl_ms }),
+        lease_id().prop_map(NewLease::from),
+    ]
 }
 
-impl OwnedCommand {
-    pub(crate) fn command(&self) -> Command<'_> {
-        match self {
-            OwnedCommand::Transaction(write_id, transaction) => Command::Write {
-                write_id: *write_id,
-                op: transaction.borrow().expect("it is valid"),
-            },
-            OwnedCommand::Other(command) => command.clone(),
-            OwnedCommand::User(write_id, name, which, role, prefix) => {
-                let op = match which {
-                    0 => UserOp::Add { name },
-                    1 => UserOp::Remove { name },
-                    2 => UserOp::Grant { name, role: *role, prefix },
-                    3 => UserOp::Revoke { name, role: *role, prefix },
-                    5 => UserOp::AddToken { name, token: TokenHash([*which; 32]) },
-                    6 => UserOp::RevokeTokens { name },
-                    7 => {
-                        return Command::WriteBy {
-                            author: wire::Author { user: name, host: "::1" },
-                            write_id: *write_id,
-                            op: Op::delete(prefix),
-                        };
-                    }
-                    _ => UserOp::SetToken { name, token: TokenHash([*which; 32]) },
-                };
-                Command::Write { write_id: *write_id, op: Op::User(op) }
-            }
-            OwnedCommand::Write { write_id, op, key, expect, value } => {
-                let expect = match expect {
-                    (0, ..) => Condition::Absent,
-                    (1, value, _) => Condition::Value(value),
-                    (_, _, version) => Condition::Version(*version),
-                };
-                let op = match op {
-                    0 => Op::put(key, value),
-                    1 => Op::append(key, value),
-                    2 => Op::delete(key),
-                    3 => Op::cas(key, expect, value),
-                    4 => Op::Key {
-                        key,
-                        only_if: Some(expect),
-                        write: Write::Put { lease: Some(new_lease(write_id.seq)), value },
-                    },
-                    5 => Op::put_leased(key, value, new_lease(write_id.seq)),
-                    6 => Op::Lease(lease_op(write_id.seq)),
-                    7 => Op::Key {
-                        key,
-                        only_if: Some(expect),
-                        write: Write::Update { value: Some(value), lease: Some(None) },
-                    },
-                    8 => Op::Lock(LockOp::Claim {
-                        name: key,
-                        shared: write_id.seq.is_multiple_of(2),
-                        lease: new_lease(write_id.seq),
-                    }),
-                    9 => Op::Lock(LockOp::Release { name: key, token: write_id.birth_index }),
-                    10 => Op::Lock(LockOp::Cache {
-                        prefix: key,
-                        shared: write_id.seq.is_multiple_of(2),
-                        ttl_ms: write_id.seq,
-                    }),
-                    11 => Op::History(HistoryOp::Compact {
-                        position: write_id.seq,
-                        keep_changes: true,
-                    }),
-                    12 => Op::History(HistoryOp::SetBudget { bytes: write_id.seq }),
-                    13 => Op::History(HistoryOp::SetAge { age_ms: write_id.seq }),
-                    _ => Op::incr(key, write_id.seq.cast_signed()),
-                };
-                Command::Write { write_id: *write_id, op }
-            }
-        }
-    }
+fn condition() -> impl Strategy<Value = Condition<'static>> {
+    (slice(), any::<u64>(), index())
+        .prop_flat_map(|(value, version, index)| {
+            select(vec![
+                Condition::Absent,
+                Condition::Present,
+                Condition::Value(value),
+                Condition::Version(version),
+                Condition::UnchangedSince(index),
+                Condition::Locked(index),
+                Condition::AbsentSince(index),
+            ])
+        })
+        .boxed()
 }
 
-fn new_lease(number: u64) -> NewLease {
-    match NonZeroU64::new(number).map(LeaseId) {
-        Some(lease) if number.is_multiple_of(2) => NewLease::Existing { lease },
-        _ => NewLease::Ttl { ttl_ms: number },
-    }
+fn write(lease: impl Strategy<Value = NewLease> + 'static) -> BoxedStrategy<Write<'static>> {
+    prop_oneof![
+        (option::of(lease), slice()).prop_map(|(lease, value)| Write::Put { lease, value }),
+        slice().prop_map(|value| Write::Append { value }),
+        Just(Write::Delete),
+        any::<i64>().prop_map(|amount| Write::Incr { amount }),
+        (option::of(slice()), option::of(option::of(lease_id())))
+            .prop_map(|(value, lease)| Write::Update { value, lease }),
+    ]
+    .boxed()
 }
 
-fn lease_op(number: u64) -> LeaseOp {
-    match (new_lease(number), number % 3) {
-        (NewLease::Ttl { ttl_ms }, _) => LeaseOp::Grant { ttl_ms },
-        (NewLease::Existing { lease }, 0) => LeaseOp::Keep { lease },
-        (NewLease::Existing { lease }, 1) => LeaseOp::GrantAs { lease, ttl_ms: 500 },
-        (NewLease::Existing { lease }, _) => LeaseOp::Revoke { lease },
-    }
-}
-
-fn transaction() -> impl Strategy<Value = OwnedOp> {
-    let checks = vec((bytes(), 0..6, bytes(), index()), 0..4);
-    let writes = vec((bytes(), 0..5, bytes(), any::<i64>()), 0..4);
+/// Generates valid transactions: their keys are not empty, none is written twice, and all new
+/// leases have the same TTL.
+fn transaction() -> impl Strategy<Value = Op<'static>> {
+    let checks = vec((slice(), condition()), 0..4);
+    let writes = vec((slice(), write(Just(NewLease::Ttl { ttl_ms: 500 }))), 0..4);
     (checks, writes).prop_map(|(checks, writes)| {
         let mut transaction = TxnBuilder::default();
-        for (key, which, value, index) in &checks {
-            let condition = match which {
-                0 => Condition::Absent,
-                1 => Condition::Present,
-                2 => Condition::Value(value),
-                3 => Condition::Version(index.0),
-                4 => Condition::Locked(*index),
-                _ => Condition::UnchangedSince(*index),
-            };
-            transaction.check(&[b"k", &key[..]].concat(), condition);
+        for (key, condition) in checks {
+            transaction.check(&[b"k", key].concat(), condition);
         }
-        for (number, (key, which, value, amount)) in (0..).zip(&writes) {
-            let write = match which {
-                0 => Write::put(value),
-                1 => Write::Append { value },
-                2 => Write::Delete,
-                3 => Write::Put { lease: Some(NewLease::Ttl { ttl_ms: 500 }), value },
-                _ => Write::Incr { amount: *amount },
-            };
-            transaction.write(&[&[number], &key[..]].concat(), write);
+        for (number, (key, write)) in (0..).zip(writes) {
+            transaction.write(&[&[number], key].concat(), write);
         }
-        transaction.build()
+        Box::leak(Box::new(transaction.build())).borrow().expect("it is valid")
     })
 }
 
-pub(crate) fn command() -> impl Strategy<Value = OwnedCommand> {
-    let write_id = || {
-        (any::<u128>(), index(), any::<[u64; 2]>()).prop_map(
-            |(session, birth_index, [seq, first_unanswered])| WriteId {
-                session: SessionId(session),
-                birth_index,
-                seq,
-                first_unanswered,
-            },
-        )
-    };
-    let write = (write_id(), 0_u8..15, bytes(), (0_u8..3, bytes(), any::<u64>()), bytes())
-        .prop_map(|(write_id, op, key, expect, value)| OwnedCommand::Write {
-            write_id,
-            op,
-            key,
-            expect,
-            value,
-        });
-    let announce = (
-        node(),
-        disk_id(),
-        text(ADDRESS_LEN_MAX),
-        text(ADDRESS_LEN_MAX),
-        any::<u16>(),
-        start(),
-        option::of(start()),
-    )
-        .prop_map(|(node, disk_id, client_addr, peer_addr, level, start, refused_start)| {
-            Command::Announce(Announce {
-                node,
-                disk_id,
-                client_addr,
-                peer_addr,
-                level,
-                start,
-                refused_start,
-            })
-        });
-    let user = (write_id(), text(NAME_LEN_MAX), 0_u8..8, role(), bytes()).prop_map(
-        |(write_id, name, which, role, prefix)| {
-            OwnedCommand::User(write_id, name, which, role, prefix)
+fn op() -> impl Strategy<Value = Op<'static>> {
+    let key = (slice(), option::of(condition()), write(new_lease()))
+        .prop_map(|(key, only_if, write)| Op::Key { key, only_if, write });
+    let lease = (lease_id(), any::<u64>()).prop_flat_map(|(lease, ttl_ms)| {
+        select(vec![
+            LeaseOp::Grant { ttl_ms },
+            LeaseOp::Keep { lease },
+            LeaseOp::Revoke { lease },
+            LeaseOp::GrantAs { lease, ttl_ms },
+        ])
+    });
+    let lock = (slice(), any::<bool>(), new_lease(), index(), any::<u64>()).prop_flat_map(
+        |(name, shared, lease, token, ttl_ms)| {
+            select(vec![
+                LockOp::Claim { name, shared, lease },
+                LockOp::Release { name, token },
+                LockOp::Cache { prefix: name, shared, ttl_ms },
+            ])
         },
     );
-    let other = prop_oneof![
-        announce,
-        any::<[u8; 32]>().prop_map(|hash| Command::AddAdmin { token: TokenHash(hash) }),
-        level().prop_map(Command::SetLevel),
-        Just(Command::Expire),
-        vec(index(), 0..4).prop_map(|tokens| Command::EndCaches { tokens }),
-        any::<[u32; 3]>().prop_map(|[memory_bytes, disk_bytes, free_space_bytes]| {
-            Command::TrimHistory {
-                room: HistoryBudget { memory_bytes, disk_bytes, free_space_bytes },
-            }
-        }),
-    ];
-    let transaction = (write_id(), transaction())
-        .prop_map(|(write_id, transaction)| OwnedCommand::Transaction(write_id, transaction));
-    prop_oneof![4 => write, 2 => transaction, 1 => user, 5 => other.prop_map(OwnedCommand::Other)]
+    let user =
+        (name(), role(), slice(), token_hash()).prop_flat_map(|(name, role, prefix, token)| {
+            select(vec![
+                UserOp::Add { name },
+                UserOp::Remove { name },
+                UserOp::Grant { name, role, prefix },
+                UserOp::Revoke { name, role, prefix },
+                UserOp::SetToken { name, token },
+                UserOp::AddToken { name, token },
+                UserOp::RevokeTokens { name },
+            ])
+        });
+    let history = any::<(u64, bool)>().prop_flat_map(|(number, keep_changes)| {
+        select(vec![
+            HistoryOp::Compact { position: number, keep_changes },
+            HistoryOp::SetBudget { bytes: number },
+            HistoryOp::SetAge { age_ms: number },
+        ])
+    });
+    prop_oneof![
+        3 => key,
+        2 => transaction(),
+        1 => lease.prop_map(Op::Lease),
+        1 => lock.prop_map(Op::Lock),
+        1 => user.prop_map(Op::User),
+        1 => history.prop_map(Op::History),
+    ]
+    .boxed()
+}
+
+prop_compose! {
+    fn write_id()(
+        session in any::<u128>(), birth_index in index(),
+        [seq, first_unanswered] in any::<[u64; 2]>(),
+    ) -> WriteId {
+        WriteId { session: SessionId(session), birth_index, seq, first_unanswered }
+    }
+}
+
+prop_compose! {
+    fn announce()(
+        node in node(), disk_id in disk_id(), client_addr in text(ADDRESS_LEN_MAX),
+        peer_addr in text(ADDRESS_LEN_MAX), level in any::<u16>(), start in start(),
+        refused_start in option::of(start()),
+    ) -> Announce {
+        Announce { node, disk_id, client_addr, peer_addr, level, start, refused_start }
+    }
+}
+
+pub(crate) fn command() -> impl Strategy<Value = Command<'static>> {
+    let author = (name(), name()).prop_map(|(user, host)| wire::Author { user, host });
+    let budget = any::<[u32; 3]>().prop_map(|[memory_bytes, disk_bytes, free_space_bytes]| {
+        HistoryBudget { memory_bytes, disk_bytes, free_space_bytes }
+    });
+    prop_oneof![
+        8 => (write_id(), op()).prop_map(|(write_id, op)| Command::Write { write_id, op }),
+        1 => (author, write_id(), op())
+            .prop_map(|(author, write_id, op)| Command::WriteBy { author, write_id, op }),
+        1 => announce().prop_map(Command::Announce),
+        1 => token_hash().prop_map(|token| Command::AddAdmin { token }),
+        1 => level().prop_map(Command::SetLevel),
+        1 => Just(Command::Expire),
+        1 => vec(index(), 0..4).prop_map(|tokens| Command::EndCaches { tokens }),
+        1 => budget.prop_map(|room| Command::TrimHistory { room }),
+    ]
+    .boxed()
 }
 
 fn member_role() -> impl Strategy<Value = MemberRole> {
@@ -808,12 +760,19 @@ fn member_role() -> impl Strategy<Value = MemberRole> {
 }
 
 fn member_change() -> impl Strategy<Value = MemberChange> {
-    (0..4, text(NAME_LEN_MAX), text(NAME_LEN_MAX), text(ADDRESS_LEN_MAX), any::<bool>()).prop_map(
-        |(way, old, name, peer_addr, force)| match way {
-            0 => MemberChange::Add { name, peer_addr, learner: force },
-            1 => MemberChange::Promote { name, force },
-            2 => MemberChange::Remove { name, force },
-            _ => MemberChange::Replace { old, name, peer_addr, force },
+    let name = || text(NAME_LEN_MAX);
+    (name(), name(), text(ADDRESS_LEN_MAX), any::<bool>()).prop_flat_map(
+        |(old, name, peer_addr, force)| {
+            select(vec![
+                MemberChange::Add {
+                    name: name.clone(),
+                    peer_addr: peer_addr.clone(),
+                    learner: force,
+                },
+                MemberChange::Promote { name: name.clone(), force },
+                MemberChange::Remove { name: name.clone(), force },
+                MemberChange::Replace { old, name, peer_addr, force },
+            ])
         },
     )
 }
@@ -834,7 +793,7 @@ pub(crate) fn membership() -> impl Strategy<Value = Vec<Member>> {
 pub(crate) fn payload() -> impl Strategy<Value = Vec<u8>> {
     let command = command().prop_map(|command| {
         let mut out = Vec::new();
-        command.command().encode(&mut out);
+        command.encode(&mut out);
         out
     });
     let membership = membership().prop_map(|members| {
@@ -934,33 +893,13 @@ pub(crate) fn message() -> impl Strategy<Value = (Message, Vec<u8>)> {
     prop_oneof![2 => append(), 5 => bare.prop_map(|message| (message, Vec::new()))]
 }
 
-/// A frame between nodes besides those of raft, with bytes of its own.
-#[derive(Clone, Debug)]
-pub(crate) enum OwnedPeerFrame {
-    Bare(PeerFrame<'static>),
-    Chunk { last: EntryId, file_len: u64, offset: u64, bytes: Vec<u8> },
-}
-
-impl OwnedPeerFrame {
-    pub(crate) fn frame(&self) -> PeerFrame<'_> {
-        match self {
-            OwnedPeerFrame::Bare(frame) => frame.clone(),
-            OwnedPeerFrame::Chunk { last, file_len, offset, bytes } => PeerFrame::SnapshotChunk {
-                last: *last,
-                file_len: *file_len,
-                offset: *offset,
-                bytes,
-            },
-        }
-    }
-}
-
-pub(crate) fn peer_frame() -> impl Strategy<Value = OwnedPeerFrame> {
+/// Generates frames between nodes, except Raft messages.
+pub(crate) fn peer_frame() -> impl Strategy<Value = PeerFrame<'static>> {
     let file = prop_oneof![3 => 0_u64..100, 1 => 0..=u64::MAX - 40]
-        .prop_flat_map(|offset| (Just(offset), bytes(), 0..=u64::MAX - 40 - offset));
+        .prop_flat_map(|offset| (Just(offset), slice(), 0..=u64::MAX - 40 - offset));
     let chunk = (entry_id(), file).prop_map(|(last, (offset, bytes, behind))| {
         let file_len = offset + bytes.len() as u64 + behind;
-        OwnedPeerFrame::Chunk { last, file_len, offset, bytes }
+        PeerFrame::SnapshotChunk { last, file_len, offset, bytes }
     });
     let bare = prop_oneof![
         Just(PeerFrame::Ping),
@@ -998,7 +937,7 @@ pub(crate) fn peer_frame() -> impl Strategy<Value = OwnedPeerFrame> {
             }
         ),
     ];
-    prop_oneof![1 => chunk, 3 => bare.prop_map(OwnedPeerFrame::Bare)].boxed()
+    prop_oneof![1 => chunk, 3 => bare].boxed()
 }
 
 /// Generates encoded frames of every kind.
@@ -1033,13 +972,13 @@ pub(crate) fn frame() -> impl Strategy<Value = Vec<u8>> {
             }
         )),
         (any::<u64>(), request()).prop_map(move |(id, request)| encoded(&|out| {
-            wire::encode_request(id, &request.request(), out)
+            wire::encode_request(id, &request, out)
         })),
         (any::<u64>(), reply())
             .prop_map(move |(id, reply)| encoded(&|out| wire::encode_reply(id, &reply, out))),
         message().prop_map(move |(message, entries)| encoded(&|out| wire::encode_raft(
             &message, &entries, out
         ))),
-        peer_frame().prop_map(move |frame| encoded(&|out| wire::encode_peer(&frame.frame(), out))),
+        peer_frame().prop_map(move |frame| encoded(&|out| wire::encode_peer(&frame, out))),
     ]
 }
