@@ -5,7 +5,7 @@
 //! timeout ignores both kinds of request. A leader steps down if no majority has answered it for
 //! that long.
 //!
-//! While the embedding cannot tell the members' disks apart ([`Raft::require_every_vote`]), a
+//! While the caller cannot tell the members' disks apart ([`Raft::require_every_vote`]), a
 //! candidate needs every vote. Then a wiped node may vote twice in a term without harm: two leaders
 //! of one term would need two votes of every member. So all members would have been wiped, and
 //! nothing of the first leader would be left.

@@ -20,7 +20,7 @@ use crate::types::{EntryId, Index, Term};
 /// The log without payloads.
 #[derive(Clone, Debug)]
 pub struct LogPositions {
-    /// The entry before the first: (0, t0), or the last one that a snapshot covers.
+    /// The entry before the first: the last one that was compacted, or (0, t0).
     base: EntryId,
     terms: Terms,
     /// Length and kind of each entry after the base. A log may have a million, so their indexes and

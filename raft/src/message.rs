@@ -30,7 +30,7 @@ pub enum Message {
     },
     /// Answers `PreVote`.
     PreVoteReply {
-        /// If granted, the requested term; if refused, the sender's own.
+        /// The requested term if the pre-vote is granted, and otherwise the sender's own.
         term: Term,
         /// Whether the sender would vote for the candidate.
         vote_granted: bool,

@@ -206,8 +206,8 @@ impl Saves {
     }
 }
 
-/// Whether a later message replaces an earlier one. A granted vote does not replace a refused one,
-/// nor the other way round.
+/// Whether two messages are of the same kind, so that the later may replace the earlier in the
+/// queue. A granted and a refused vote are of different kinds.
 fn is_same_kind(one: &Message, other: &Message) -> bool {
     let is_yes = |message| {
         acknowledged(message).is_some()

@@ -149,7 +149,7 @@ encoded! {
             /// The names of the members that have not been up yet.
             missing: Vec<String> as Vec<Name>,
         } = 7,
-        /// This attempt was appended, but another entry has replaced it, so it will never take
+        /// The write was appended, but another entry has replaced it, so this attempt never takes
         /// effect. It is safe to retry.
         ///
         /// Present nodes never send it. Only a leader has pending writes, and only another leader
@@ -157,7 +157,7 @@ encoded! {
         /// still compares applied entries with the pending writes: if that order is ever broken,
         /// the client gets a reply that it may retry, not a false *done*.
         Replaced = 8,
-        /// This attempt was appended and then leadership was lost, or it was forwarded and no reply
+        /// The write was appended and then leadership was lost, or it was forwarded and no reply
         /// came: it may still take effect. Retry with the same sequence number to find out.
         LeadershipLost = 9,
         /// Refused: the session was evicted, or is unknown and was born at or before the horizon.
@@ -235,7 +235,7 @@ encoded! {
             /// The present cluster time, in milliseconds.
             time_ms: u64,
         } = 23,
-        /// All users.
+        /// The list of all users, in reply to `Query::Users`.
         Users {
             /// The log index at which the users were read.
             position: Index,

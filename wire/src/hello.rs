@@ -63,7 +63,7 @@ encoded! {
 }
 
 impl Purpose {
-    /// All three.
+    /// All purposes, in the order of [`Purpose::number`].
     pub const ALL: [Purpose; 3] = [Purpose::Control, Purpose::Entries, Purpose::Snapshot];
 
     /// Returns a number from 0 to 2, for arrays with one element per purpose.

@@ -423,8 +423,7 @@ impl Cluster {
         self.turn(node);
     }
 
-    /// Like `campaign`, with all following messages, and a tick of the new leader, which sends the
-    /// commit index.
+    /// Runs a whole election for `node`, and then a heartbeat that announces its commit index.
     pub(crate) fn elect(&mut self, node: u64) {
         self.campaign(node);
         self.settle();

@@ -293,8 +293,8 @@ impl Node {
         accept(&self.for_anyone, socket)
     }
 
-    /// Like `accept_anyone`, but also with TLS 1.2: by default, nginx before 1.23.4 offers its
-    /// backends nothing newer.
+    /// Accepts an HTTPS connection, with or without a certificate. It also allows TLS 1.2: by
+    /// default, nginx before 1.23.4 offers its backends nothing newer.
     ///
     /// # Errors
     /// If no session can be created. A failed handshake is reported by a later read.

@@ -15,7 +15,7 @@ encoded! {
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub enum At {
-        /// The present.
+        /// The current state.
         #[default]
         Now = 0,
         /// The state after the log entry with this index. It need not have changed a key.
