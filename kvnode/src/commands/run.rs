@@ -12,16 +12,18 @@ use std::process::Command;
 use std::time::Instant;
 
 use cli::Service;
-use data::{Identity, OpenError, Options, Promised, SnapshotDamage, SnapshotFault, Store};
+use data::{
+    Identity, OpenError, Options, Promised, RealDisk, SnapshotDamage, SnapshotFault, Store,
+};
 use loading::Loading;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use node::{Bounds, MaxLogBytes, Node, NodeConfig, NodeError, SnapshotContentError};
 use raft::Incarnation;
 use wire::address::Address;
-use wire::{DecodeError, LEVEL_MAX, SessionId};
+use wire::{DecodeError, LEVEL_MAX, SessionId, TokenHash};
 
 use crate::commands::first_admin;
-use crate::commands::init::{lock, open_disk, read_identity};
+use crate::commands::init::{lock, open_disk, random_id, read_identity};
 use crate::config::flags::{AddressArgs, LogBytes, RunArgs, Tuning};
 use crate::config::memory;
 use crate::config::settings::exposed;
@@ -35,6 +37,10 @@ use crate::server::{Certificates, Listener, Parts, SelfCheck, Server, fatal, not
 
 /// Interval of retries while this machine does not have the listen address yet.
 const LISTEN_RETRY_MS: u16 = 1000;
+/// A hash that no token has. It keeps access closed while the first admin's hash is unreadable.
+const HASH_OF_NO_TOKEN: TokenHash = TokenHash([0; 32]);
+/// The usual limit of open files, which is assumed if the real one cannot be read.
+const DESCRIPTORS_DEFAULT: u64 = 1024;
 
 /// The addresses that a node listens on, those that it advertises, and its bootstrap addresses.
 pub(crate) struct Addresses {
@@ -176,6 +182,10 @@ pub(crate) fn own_program() -> PathBuf {
     path.unwrap_or_else(|| "/proc/self/exe".into())
 }
 
+/// Locks the directory, opens the ports, loads the node and builds its server, without running it.
+///
+/// The ports come before the data, so that a wrong address fails at once and health probes are
+/// answered during a long load. `ready` is called with the address for clients.
 pub(crate) fn start(
     dir: &Path,
     identity: &Identity,
@@ -192,134 +202,36 @@ pub(crate) fn start(
     let audit = tuning.audit_log.as_deref().map(AuditLog::open).transpose()?;
     let descriptors = raise_descriptor_limit();
     let self_check = SelfCheck::new(dir, tuning, descriptors);
-    let client = listen(
-        "client",
-        &addresses.listen_client,
-        addresses.advertise_client.as_ref(),
-        &signals,
-        log,
-    )?;
-    let peer =
-        listen("peer", &addresses.listen_peer, addresses.advertise_peer.as_ref(), &signals, log)?;
-    let (Some((client, client_addr)), Some((peer, peer_addr))) = (client, peer) else {
-        return Ok(Started::Stopped);
-    };
-    let mut listeners = vec![client, peer];
-    let mut http_addr = String::new();
-    if let Some(address) = &addresses.listen_http {
-        let Some((http, advertised)) =
-            listen("http", address, addresses.advertise_http.as_ref(), &signals, log)?
-        else {
-            return Ok(Started::Stopped);
-        };
-        http_addr = advertised;
-        tracing::info!("HTTP at {}", http.address);
-        listeners.push(http);
-    }
-    if let Some(message) = exposed(
-        listeners.iter().map(|listener| listener.address),
-        certificates.is_some(),
-        tuning.insecure,
-    ) {
-        return Err(Exit::Config.with_message(message));
-    }
-    if tuning.insecure {
-        tracing::warn!(
-            "--insecure: connections without TLS are accepted, and anyone who can connect can \
-             read and write everything"
-        );
-    }
 
+    let Some(ports) = open_ports(addresses, &signals, log)? else { return Ok(Started::Stopped) };
+    check_exposure(&ports, certificates.as_ref(), tuning)?;
     let loading = Loading::begin(
-        Some(&listeners[0].socket),
-        listeners.get(2).map(|http| &http.socket),
+        Some(&ports.client.listener.socket),
+        ports.http.as_ref().map(|http| &http.listener.socket),
         &identity.name,
         certificates.clone(),
     )
     .or_exit(Exit::Io, || "cannot use the listening sockets")?;
+
     let disk = open_disk(dir)?;
     let loading = loading.between_reads_of(&disk);
-    match disk.restrict() {
-        Ok(false) => {}
-        Ok(true) => tracing::warn!(
-            "other users could read {}; their permissions were removed",
-            dir.display()
-        ),
-        Err(error) => tracing::warn!(
-            "other users may be able to read {}, and this cannot be changed: {error}",
-            dir.display()
-        ),
-    }
-    let max_log_bytes = match tuning.max_log_bytes {
-        None => MaxLogBytes::Default,
-        Some(LogBytes::Never) => MaxLogBytes::Never,
-        Some(LogBytes::Above(bytes)) => MaxLogBytes::Above(bytes),
-    };
-    let segments_for = if let MaxLogBytes::Above(bytes) = max_log_bytes {
-        bytes
-    } else {
-        data::limits::LOG_BYTES_DEFAULT
-    };
-    let disk_bytes = disk.total_bytes();
-    let segments_for = Some(
-        segments_for.min(disk_bytes.map_or(u64::MAX, |total| total / node::limits::DISK_PARTS)),
-    );
-    let (max_data_bytes, memory) = memory::bounds(tuning.max_data_bytes);
-    let opened =
-        Store::open(disk, identity, Options { max_log_bytes: segments_for, ..Options::default() });
-    let (store, recovered) = opened.map_err(|error| open_failure(dir, &error))?;
-    let first = recovered.base.index.next();
-    let last = recovered.entries.last().map_or(recovered.base, |meta| meta.id());
-    if let Some((snapshot, memory)) = store.snapshot().zip(memory)
-        && memory / 2 < snapshot.len
-    {
-        tracing::warn!(
-            "its snapshot has {}, and may not fit into its memory. If the start fails, give it its \
-             former memory, and first delete keys or shrink the history: kvcli cluster \
-             history 32MiB",
-            bytesize::ByteSize(snapshot.len)
-        );
-    }
-    let [incarnation, seed, link_seed, session @ ..] = random()?;
+    restrict_permissions(dir, &disk);
+    // A damaged file matters only if the cluster turns out to have no admin yet.
     let first_admin = first_admin::read(dir);
-    let config = NodeConfig {
-        identity: identity.clone(),
-        incarnation: Incarnation(incarnation),
-        seed,
-        client_addr: client_addr.clone(),
-        peer_addr: peer_addr.clone(),
-        http_addr,
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        // No token has this hash.
-        first_admin: *first_admin.as_ref().unwrap_or(&Some(wire::TokenHash([0; 32]))),
-        level_max: LEVEL_MAX,
-        election_ticks: tuning.election_ticks,
-        heartbeat_ticks: tuning.heartbeat_ticks,
-        tick_us: u64::try_from(tuning.tick.as_micros()).unwrap_or(u64::MAX),
-        avoids_leading: tuning.avoid_leading,
-        max_data_bytes,
-        memory_bytes: memory,
-        disk_bytes,
-        max_log_bytes,
-        max_log_entries: tuning.max_log_entries,
-        bounds: Bounds::default(),
-    };
-    let mut node =
-        Node::new(config, recovered, store, 0).map_err(|error| load_failure(dir, &error))?;
+    let admin_token = *first_admin.as_ref().unwrap_or(&Some(HASH_OF_NO_TOKEN));
+    let config = node_config(identity, tuning, &ports, &disk, admin_token)?;
+    let memory = config.memory_bytes;
+    let mut node = load_node(dir, disk, config, log)?;
     node.process.settings.clone_from(&tuning.reported);
     node.process.service = Service::of(dir).map(|Service(name)| name);
     if audit.is_some() {
         node.keep_audit();
     }
-    log.set_fields(&identity.name, node.raft().role(), node.raft().term());
-    tracing::info!(
-        "node {} of cluster {}, data in {}, log {first} to {last}",
-        identity.node.0,
-        identity.cluster_id,
-        dir.display()
-    );
-    tracing::info!("kvnode {}, which supports level {LEVEL_MAX}", env!("CARGO_PKG_VERSION"));
-    let client_socket = listeners[0].address;
+
+    let Ports { client, peer, http } = ports;
+    let client_socket = client.listener.address;
+    let mut listeners = vec![client.listener, peer.listener];
+    listeners.extend(http.map(|http| http.listener));
     let server = Server::new(Parts {
         node,
         cluster_id: identity.cluster_id,
@@ -336,10 +248,8 @@ pub(crate) fn start(
         tick: tuning.tick,
         heartbeat_ticks: tuning.heartbeat_ticks,
         election_ticks: tuning.election_ticks,
-        seed: link_seed,
-        first_session: SessionId(
-            session.into_iter().fold(0, |bits, next| bits << 64 | u128::from(next)),
-        ),
+        seed: random_u64()?,
+        first_session: SessionId(random_id()?),
         bootstrap_addresses: addresses.bootstrap_addresses.clone(),
         descriptors,
         memory,
@@ -350,13 +260,162 @@ pub(crate) fn start(
     }
     drop(loading);
     tracing::info!(
-        "clients at {client_addr}, peers at {peer_addr}, ready after {} ms",
+        "clients at {}, peers at {}, ready after {} ms",
+        client.advertised,
+        peer.advertised,
         begun.elapsed().as_millis()
     );
     log.flush();
     notify::ready(&format!("{} waits for a leader", identity.name));
     ready(client_socket);
     Ok(Started::Running { server: Box::new(server), _lock: lock })
+}
+
+/// A listening socket, and the address that is advertised for it.
+struct Port {
+    listener: Listener,
+    advertised: String,
+}
+
+/// All listening sockets of a node.
+struct Ports {
+    client: Port,
+    peer: Port,
+    http: Option<Port>,
+}
+
+/// Opens all listening sockets. Returns `None` if a signal stops the node while it waits for one.
+fn open_ports(
+    addresses: &Addresses,
+    signals: &Signals,
+    log: &Log,
+) -> Result<Option<Ports>, Failure> {
+    let open = |kind, address, advertise| listen(kind, address, advertise, signals, log);
+    let client = open("client", &addresses.listen_client, addresses.advertise_client.as_ref())?;
+    let peer = open("peer", &addresses.listen_peer, addresses.advertise_peer.as_ref())?;
+    let Some(client) = client else { return Ok(None) };
+    let Some(peer) = peer else { return Ok(None) };
+    let mut ports = Ports { client, peer, http: None };
+    if let Some(address) = &addresses.listen_http {
+        let Some(http) = open("http", address, addresses.advertise_http.as_ref())? else {
+            return Ok(None);
+        };
+        tracing::info!("HTTP at {}", http.listener.address);
+        ports.http = Some(http);
+    }
+    Ok(Some(ports))
+}
+
+/// Fails if other machines could reach a port without TLS. With `--insecure`, it only warns.
+fn check_exposure(
+    ports: &Ports,
+    certificates: Option<&Certificates>,
+    tuning: &Tuning,
+) -> Result<(), Failure> {
+    let ports = [&ports.client, &ports.peer].into_iter().chain(&ports.http);
+    let sockets = ports.map(|port| port.listener.address);
+    if let Some(message) = exposed(sockets, certificates.is_some(), tuning.insecure) {
+        return Err(Exit::Config.with_message(message));
+    }
+    if tuning.insecure {
+        tracing::warn!(
+            "--insecure: connections without TLS are accepted, and anyone who can connect can \
+             read and write everything"
+        );
+    }
+
+    Ok(())
+}
+
+/// Removes the access of other users to the data directory. A failure is only logged.
+fn restrict_permissions(dir: &Path, disk: &RealDisk) {
+    match disk.restrict() {
+        Ok(false) => {}
+        Ok(true) => tracing::warn!(
+            "other users could read {}; their permissions were removed",
+            dir.display()
+        ),
+        Err(error) => tracing::warn!(
+            "other users may be able to read {}, and this cannot be changed: {error}",
+            dir.display()
+        ),
+    }
+}
+
+/// Builds the configuration of the node from its settings and the size of its memory and disk.
+fn node_config(
+    identity: &Identity,
+    tuning: &Tuning,
+    ports: &Ports,
+    disk: &RealDisk,
+    first_admin: Option<TokenHash>,
+) -> Result<NodeConfig, Failure> {
+    let max_log_bytes = match tuning.max_log_bytes {
+        None => MaxLogBytes::Default,
+        Some(LogBytes::Never) => MaxLogBytes::Never,
+        Some(LogBytes::Above(bytes)) => MaxLogBytes::Above(bytes),
+    };
+    let memory::Limits { max_data_bytes, memory_bytes } = memory::bounds(tuning.max_data_bytes);
+    Ok(NodeConfig {
+        identity: identity.clone(),
+        incarnation: Incarnation(random_u64()?),
+        seed: random_u64()?,
+        client_addr: ports.client.advertised.clone(),
+        peer_addr: ports.peer.advertised.clone(),
+        http_addr: ports.http.as_ref().map(|http| http.advertised.clone()).unwrap_or_default(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        first_admin,
+        level_max: LEVEL_MAX,
+        election_ticks: tuning.election_ticks,
+        heartbeat_ticks: tuning.heartbeat_ticks,
+        tick_us: u64::try_from(tuning.tick.as_micros()).unwrap_or(u64::MAX),
+        avoids_leading: tuning.avoid_leading,
+        max_data_bytes,
+        memory_bytes,
+        disk_bytes: disk.total_bytes(),
+        max_log_bytes,
+        max_log_entries: tuning.max_log_entries,
+        bounds: Bounds::default(),
+    })
+}
+
+/// Returns the options of the store, which sizes its segments by how long the log may grow.
+fn store_options(config: &NodeConfig) -> Options {
+    let configured = match config.max_log_bytes {
+        MaxLogBytes::Above(bytes) => bytes,
+        MaxLogBytes::Default | MaxLogBytes::Never => data::limits::LOG_BYTES_DEFAULT,
+    };
+    let disk_share = config.disk_bytes.map_or(u64::MAX, |total| total / node::limits::DISK_PARTS);
+    Options { max_log_bytes: Some(configured.min(disk_share)), ..Options::default() }
+}
+
+/// Recovers the log, loads the snapshot, and logs what was found.
+fn load_node(dir: &Path, disk: RealDisk, config: NodeConfig, log: &Log) -> Result<Node, Failure> {
+    let identity = config.identity.clone();
+    let opened = Store::open(disk, &identity, store_options(&config));
+    let (store, recovered) = opened.map_err(|error| open_failure(dir, &error))?;
+    let first = recovered.base.index.next();
+    let last = recovered.entries.last().map_or(recovered.base, |meta| meta.id());
+    if let Some((snapshot, memory)) = store.snapshot().zip(config.memory_bytes)
+        && memory / 2 < snapshot.len
+    {
+        tracing::warn!(
+            "its snapshot has {}, and may not fit into its memory. If the start fails, give it its \
+             former memory, and first delete keys or shrink the history: kvcli cluster \
+             history 32MiB",
+            bytesize::ByteSize(snapshot.len)
+        );
+    }
+    let node = Node::new(config, recovered, store, 0).map_err(|error| load_failure(dir, &error))?;
+    log.set_fields(&identity.name, node.raft().role(), node.raft().term());
+    tracing::info!(
+        "node {} of cluster {}, data in {}, log {first} to {last}",
+        identity.node.0,
+        identity.cluster_id,
+        dir.display()
+    );
+    tracing::info!("kvnode {}, which supports level {LEVEL_MAX}", env!("CARGO_PKG_VERSION"));
+    Ok(node)
 }
 
 /// The result of `start`: a running server, unless a signal stopped the node during the start.
@@ -381,13 +440,13 @@ impl Started {
 ///
 /// Retries while the name does not resolve or the machine lacks the address, and returns `None` if
 /// a signal stops the node meanwhile.
-pub(crate) fn listen(
+fn listen(
     who: &str,
     listen: &Address,
     advertise: Option<&Address>,
     signals: &Signals,
     log: &Log,
-) -> Result<Option<(Listener, String)>, Failure> {
+) -> Result<Option<Port>, Failure> {
     // At boot the address may be configured after this process has started.
     let mut told = String::new();
     let listener = loop {
@@ -416,13 +475,13 @@ pub(crate) fn listen(
             return Ok(None);
         }
     };
-    let announced = match advertise {
+    let advertised = match advertise {
         Some(advertise) => advertise.to_string(),
         // only `kvnode dev` allows that
         None if listen.is_wildcard() => reachable(listener.address).to_string(),
         None => listen.with_port(listener.address.port()).to_string(),
     };
-    Ok(Some((listener, announced)))
+    Ok(Some(Port { listener, advertised }))
 }
 
 /// Returns the address at which local clients reach a listening socket: loopback for a wildcard.
@@ -481,7 +540,7 @@ pub(crate) fn open_failure(dir: &Path, error: &OpenError) -> Failure {
 /// Raises the limit of open files as far as the system allows, and returns the limit. Every
 /// connection needs a file descriptor.
 fn raise_descriptor_limit() -> u64 {
-    let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return 1024 };
+    let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return DESCRIPTORS_DEFAULT };
     if hard <= soft {
         return soft;
     }
@@ -494,12 +553,7 @@ fn raise_descriptor_limit() -> u64 {
     }
 }
 
-fn random() -> Result<[u64; 5], Failure> {
-    let mut numbers = [0; 5];
-    for number in &mut numbers {
-        *number = getrandom::u64().map_err(|error| {
-            Exit::Io.with_message(format!("the system has no random bytes: {error}"))
-        })?;
-    }
-    Ok(numbers)
+fn random_u64() -> Result<u64, Failure> {
+    getrandom::u64()
+        .map_err(|error| Exit::Io.with_message(format!("the system has no random bytes: {error}")))
 }

@@ -13,14 +13,22 @@ use nix::unistd::{SysconfVar, sysconf};
 /// and fragmentation.
 const PARTS: u64 = 4;
 
+/// The memory limits of a node. Each is `None` if it cannot be determined.
+pub(crate) struct Limits {
+    /// The limit for keys and values.
+    pub(crate) max_data_bytes: Option<u64>,
+    /// The memory that the whole process may use.
+    pub(crate) memory_bytes: Option<u64>,
+}
+
 /// Returns the limit for keys and values, as given or the default, and the memory of this process.
 /// Logs both.
-pub(crate) fn bounds(given: Option<u64>) -> (Option<u64>, Option<u64>) {
+pub(crate) fn bounds(given: Option<u64>) -> Limits {
     let Some((limit, source)) = limit() else {
         tracing::warn!(
             "cannot determine the size of the memory: only --max-data-bytes limits keys and values"
         );
-        return (given, None);
+        return Limits { max_data_bytes: given, memory_bytes: None };
     };
     let (max, why) = match given {
         Some(max) => (max, "as --max-data-bytes says"),
@@ -31,7 +39,7 @@ pub(crate) fn bounds(given: Option<u64>) -> (Option<u64>, Option<u64>) {
         ByteSize(max),
         ByteSize(limit)
     );
-    (Some(max), Some(limit))
+    Limits { max_data_bytes: Some(max), memory_bytes: Some(limit) }
 }
 
 /// Gives memory back to the system after the state has shrunk. By itself, the C library's allocator

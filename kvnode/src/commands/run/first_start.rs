@@ -267,10 +267,10 @@ fn decide<T>(
         ("http", addresses.listen_http.as_ref(), &mut http),
     ] {
         if let Some(address) = address {
-            let Some((listener, _)) = listen(who, address, None, signals, &log)? else {
+            let Some(port) = listen(who, address, None, signals, &log)? else {
                 return Ok(Decision::Stop);
             };
-            *socket = Some(listener.socket);
+            *socket = Some(port.listener.socket);
         }
     }
     let mut probes =
