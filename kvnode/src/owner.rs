@@ -10,13 +10,16 @@ use nix::unistd::{Gid, Uid, User, getgrouplist, setegid, seteuid, setgroups};
 /// A guard that restores the previous effective user and group when it is dropped. If root has not
 /// started this process, it changes nothing.
 #[must_use]
-pub(crate) struct ActingAs(Uid, Gid);
+pub(crate) struct ActingAs {
+    previous_user: Uid,
+    previous_group: Gid,
+}
 
 impl ActingAs {
     /// Switches to the owner of the data in `dir`, or else of `dir` or its nearest existing parent.
     /// Root stays root if that user cannot reach it, as with a copy in `/root`.
     pub(crate) fn owner_of(dir: &Path) -> ActingAs {
-        let previous = ActingAs::caller();
+        let guard = ActingAs::caller();
         let identity = std::path::absolute(dir.join("identity")).unwrap_or_default();
         let nearest = identity.ancestors().find_map(|path| Some((path, path.metadata().ok()?)));
         if let Some((path, file)) = nearest.filter(|(_, file)| file.uid() != 0)
@@ -29,10 +32,10 @@ impl ActingAs {
             let _ = setgroups(&groups.unwrap_or_default());
             switch(file.uid().into(), group);
             if !path.exists() {
-                switch(previous.0, previous.1);
+                switch(guard.previous_user, guard.previous_group);
             }
         }
-        previous
+        guard
     }
 
     /// Switches to the user who should own new data in `dir`. If root has made that directory in
@@ -54,15 +57,15 @@ impl ActingAs {
     /// Switches back to the user who has started this process, for the other files that its command
     /// line names.
     pub(crate) fn caller() -> ActingAs {
-        let previous = ActingAs(Uid::effective(), Gid::effective());
+        let guard = ActingAs { previous_user: Uid::effective(), previous_group: Gid::effective() };
         switch(Uid::current(), Gid::current());
-        previous
+        guard
     }
 }
 
 impl Drop for ActingAs {
     fn drop(&mut self) {
-        switch(self.0, self.1);
+        switch(self.previous_user, self.previous_group);
     }
 }
 

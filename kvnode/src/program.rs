@@ -32,7 +32,9 @@ pub fn main() -> ExitCode {
 }
 
 fn run_command() -> Result<ExitCode, Failure> {
-    unknown_variables().into_iter().for_each(warn);
+    for warning in unknown_variables() {
+        warn(warning);
+    }
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let file = ConfigFile::named_by(&arguments)?;
     let matches = crate::config::flags::definition(|flag| file.complete(flag))

@@ -28,7 +28,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-pub(crate) use admission::certificates::Certificates;
+pub(crate) use admission::certificates::{Certificates, TlsMode};
 use admission::error_limits::ErrorLimits;
 use admission::greeting_slots::GreetingSlots;
 pub(crate) use admission::listener::Listener;
@@ -36,7 +36,7 @@ use connection::{
     Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, ReadStatus,
 };
 use data::StoreError;
-pub(crate) use http::response::Response;
+pub(crate) use http::response::{Delivery, Response};
 use idle::IdleConnections;
 use limits::{
     DESCRIPTORS_MIN, POLL_EVENTS_MAX, STOP_FLUSH_MAX, TURN_POLLS_MAX, clients_max, incoming_max,
@@ -112,6 +112,12 @@ pub(crate) struct Parts {
     pub(crate) start: Instant,
 }
 
+/// A member of a formed cluster that has invited this unused node to join.
+pub(crate) struct Inviter {
+    pub(crate) address: String,
+    pub(crate) name: String,
+}
+
 /// A node with its sockets and its disk.
 pub(crate) struct Server {
     poll: Poll,
@@ -159,7 +165,7 @@ pub(crate) struct Server {
     due: Vec<ConnectionAction>,
     /// The member that has invited this unused node to replace a lost one. Setting it stops the
     /// server.
-    invited_by: Option<(String, String)>,
+    invited_by: Option<Inviter>,
 }
 
 impl Server {
@@ -257,7 +263,7 @@ impl Server {
 
     /// Runs until a signal or an error stops the node, or until a member invites it to join with
     /// its new disk: returns that member.
-    pub(crate) fn run(mut self) -> Result<Option<(String, String)>, Failure> {
+    pub(crate) fn run(mut self) -> Result<Option<Inviter>, Failure> {
         let mut events = Events::with_capacity(POLL_EVENTS_MAX);
         self.update_members(Instant::now());
         self.log_access();
@@ -657,10 +663,10 @@ impl Server {
             && let ConnectionState::Dialled { peer, .. } = connection.state
             && self.node.is_new()
         {
-            self.invited_by = Some((
-                connection.remote.to_string(),
-                self.links.name(peer).unwrap_or_default().to_owned(),
-            ));
+            self.invited_by = Some(Inviter {
+                address: connection.remote.to_string(),
+                name: self.links.name(peer).unwrap_or_default().to_owned(),
+            });
         }
         tracing::debug!("closed {} ({:?}): {reason}", connection.remote, connection.state);
         if matches!(
@@ -718,7 +724,9 @@ impl Server {
             }
             self.take_events(&mut events, Duration::from_millis(10))?;
         }
-        self.network.audit.take().into_iter().for_each(AuditLog::finish);
+        if let Some(audit) = self.network.audit.take() {
+            audit.finish();
+        }
         Ok(())
     }
 }

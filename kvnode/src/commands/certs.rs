@@ -37,7 +37,9 @@ pub(crate) fn certs(command: &CertsCommand) -> Result<(), Failure> {
             let next = if cluster.is_none() { " Next: kvnode certs node NAME HOST" } else { "" };
             init(&args.certs_dir, next)?;
             let Some(Cluster(members)) = cluster else { return Ok(()) };
-            members.iter().try_for_each(|(name, address)| node(args, name, &[address.host()]))?;
+            for (name, address) in members {
+                node(args, name, &[address.host()])?;
+            }
             client(args, "admin")
         }
         CertsCommand::Node { name, host, args } => node(args, name, host),
@@ -105,7 +107,7 @@ fn init(dir: &Path, next: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let mut params = ca(&key);
-    (params.not_before, params.not_after) = valid_for(CA_VALID);
+    set_validity(&mut params, CA_VALID);
     replace(
         &cert,
         &params.self_signed(&key).or_exit(Exit::Internal, || "cannot sign the CA")?.pem(),
@@ -158,7 +160,7 @@ fn sign(
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = purposes;
     params.use_authority_key_identifier_extension = true;
-    (params.not_before, params.not_after) = valid_for(VALID);
+    set_validity(&mut params, VALID);
     let (key, _) = key(&dir.join(format!("{file}.key")))?;
     let ca_path = dir.join("ca.crt");
     let cas = std::fs::read_to_string(&ca_path)
@@ -236,9 +238,10 @@ fn ca(key: &KeyPair) -> CertificateParams {
     params
 }
 
-fn valid_for(time: Duration) -> (OffsetDateTime, OffsetDateTime) {
+fn set_validity(params: &mut CertificateParams, time: Duration) {
     let now = OffsetDateTime::now_utc();
-    (now - BEGINS_BEFORE, now + time)
+    params.not_before = now - BEGINS_BEFORE;
+    params.not_after = now + time;
 }
 
 /// Reads the private key in `path`, or generates it in a file that only its owner can read. Also

@@ -97,12 +97,12 @@ impl<W: Write> Printer<W> {
                     "promised: {}{vote}, the log {reach} {last}, at offset {offset} of {}",
                     hard_state.term, segment.name
                 ));
-                floor.iter().for_each(|floor| {
+                if let Some(floor) = floor {
                     self.line(format!(
                         "  {}",
                         data::Missing { first: last.index.next(), floor: *floor }
-                    ))
-                });
+                    ));
+                }
             }
             Record::BadCopy(file) => {
                 self.line(format!("BAD {file}"));

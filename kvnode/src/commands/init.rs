@@ -17,7 +17,7 @@ use crate::commands::join::invitation;
 use crate::config::flags::{Cluster, InitArgs};
 use crate::exit::{Exit, Failure, OrExit, say};
 use crate::owner::ActingAs;
-use crate::server::Certificates;
+use crate::server::{Certificates, TlsMode};
 
 /// A file that exists in a data directory while `kvnode restore` writes to it. No node starts
 /// there, so the restore can always be repeated.
@@ -32,7 +32,9 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
     if let Some(present) = read_identity(dir, &mut disk)? {
         return compare(dir, &present, &identity);
     }
-    args.admin_token_file.iter().try_for_each(|file| first_admin::keep(dir, file).map(drop))?;
+    if let Some(file) = &args.admin_token_file {
+        first_admin::keep(dir, file)?;
+    }
     if write(dir, &mut disk, &identity, Some(&first_entry(&identity.members)))? {
         say(format_args!("initialised {} as {}", dir.display(), description(&identity)));
         return Ok(());
@@ -51,7 +53,7 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
 fn join(args: &InitArgs) -> Result<(), Failure> {
     let dir = &args.data_dir;
     let members: Vec<_> = args.join.iter().map(|member| (member.clone(), member.host())).collect();
-    let certificates = Certificates::given(&args.tls, &args.name, false)?;
+    let certificates = Certificates::given(&args.tls, &args.name, TlsMode::Required)?;
     let invitation =
         invitation(&members, &args.name, certificates.as_ref().map(Certificates::client));
     let _owner = ActingAs::owner_of_new(dir);

@@ -21,7 +21,8 @@ use crate::exit::{Exit, Failure, OrExit, say, warn};
 use crate::owner::ActingAs;
 
 pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
-    let (dir, (name, address)) = (&args.data_dir, &args.new_cluster);
+    let dir = &args.data_dir;
+    let (name, address) = &args.new_cluster;
     // The whole backup is read and verified before the directory is touched.
     let (mut survivor, summary) = read(&args.backup)?;
     let position = first_position::choose(

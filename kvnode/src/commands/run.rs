@@ -33,7 +33,9 @@ use crate::logs::audit_log::AuditLog;
 use crate::logs::logging;
 use crate::logs::logging::Log;
 use crate::server::signals::{OnHangup, Signals};
-use crate::server::{Certificates, Listener, Parts, SelfCheck, Server, fatal, notify};
+use crate::server::{
+    Certificates, Inviter, Listener, Parts, SelfCheck, Server, TlsMode, fatal, notify,
+};
 
 /// Interval of retries while this machine does not have the listen address yet.
 const LISTEN_RETRY_MS: u16 = 1000;
@@ -141,7 +143,7 @@ pub(crate) enum End {
     Stopped,
     /// The node has never used its directory, and this member of a formed cluster has invited it to
     /// join.
-    Invited((String, String)),
+    Invited(Inviter),
     /// The node has found damage in its files that only a restart can repair.
     Damaged(Failure),
 }
@@ -197,7 +199,8 @@ pub(crate) fn start(
 ) -> Result<Started, Failure> {
     let begun = Instant::now();
     let lock = lock(dir)?;
-    let certificates = Certificates::given(&tuning.tls, &identity.name, tuning.insecure)?;
+    let certificates =
+        Certificates::given(&tuning.tls, &identity.name, TlsMode::optional_if(tuning.insecure))?;
     let trace = tuning.apply_trace.as_deref().map(ApplyTrace::open).transpose()?;
     let audit = tuning.audit_log.as_deref().map(AuditLog::open).transpose()?;
     let descriptors = raise_descriptor_limit();

@@ -34,7 +34,9 @@ pub(crate) fn check(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure
         ActingAs::owner_of(Service::of(dir).map_or(dir, |_| Path::new(Service::STATE_DIR)))
     });
 
-    file.path.iter().try_for_each(|path| needs(path, access(path, AccessFlags::R_OK)))?;
+    if let Some(path) = &file.path {
+        needs(path, access(path, AccessFlags::R_OK))?;
+    }
     let identity = dir.map(|dir| check_directory(dir, &first_start)).transpose()?.flatten();
     for path in tuning.audit_log.iter().chain(&tuning.apply_trace) {
         // The start creates the data directory first.
@@ -111,7 +113,9 @@ fn check_certificate(tuning: &Tuning, name: Option<String>) -> Result<(), Failur
     if node.valid_until_s.is_none() {
         return Err(Exit::Config.with_message(warnings.join("\n")));
     }
-    warnings.iter().for_each(|warning| say(format_args!("warning: {warning}")));
+    for warning in &warnings {
+        say(format_args!("warning: {warning}"));
+    }
     Ok(())
 }
 

@@ -110,7 +110,8 @@ fn control_groups(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Optio
     let mut limits = Vec::new();
     for line in groups.lines() {
         let mut fields = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
+        let Some(controllers) = fields.next() else { continue };
+        let Some(group) = fields.next() else { continue };
         let (root, files) = match controllers {
             // cgroup v2 lists no controllers.
             "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"][..]),

@@ -36,7 +36,15 @@ pub(crate) struct AuditLog {
     /// The number of bytes passed to the writer thread since the log was opened.
     added_len: usize,
     /// The records whose lines are not in the file yet, oldest first.
-    unwritten: VecDeque<(usize, Instant, Hold)>,
+    unwritten: VecDeque<Unwritten>,
+}
+
+/// An audit record whose lines wait for the writer thread.
+struct Unwritten {
+    /// The value that `written_len` has once the record is written.
+    end: usize,
+    since: Instant,
+    _quota: Hold,
 }
 
 #[derive(Default)]
@@ -81,8 +89,18 @@ impl<'a> Line<'a> {
     /// Returns a line that records an event of the node itself, such as `started`.
     fn event(event: &'static str) -> Line<'a> {
         let time = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
-        let (user, from, op, key, key_b64, what, position, outcome) = Default::default();
-        Line { time, event: Some(event), user, from, op, key, key_b64, what, position, outcome }
+        Line {
+            time,
+            event: Some(event),
+            user: None,
+            from: None,
+            op: None,
+            key: None,
+            key_b64: None,
+            what: None,
+            position: None,
+            outcome: None,
+        }
     }
 
     fn of(record: &'a AuditRecord, operation: &'a Operation) -> Line<'a> {
@@ -124,16 +142,22 @@ impl AuditLog {
     }
 
     pub(crate) fn add(&mut self, record: AuditRecord) {
-        record.operations.iter().for_each(|operation| self.add_line(&Line::of(&record, operation)));
-        self.unwritten.push_back((self.added_len, Instant::now(), record.room));
+        for operation in &record.operations {
+            self.add_line(&Line::of(&record, operation));
+        }
+        self.unwritten.push_back(Unwritten {
+            end: self.added_len,
+            since: Instant::now(),
+            _quota: record.room,
+        });
     }
 
     /// Releases the quota held by the records that have been written. Returns whether the oldest
     /// unwritten record has waited for `STALLED` or longer.
     pub(crate) fn release_written(&mut self, now: Instant) -> bool {
         let written_len = self.shared.written_len.load(Ordering::Relaxed);
-        while self.unwritten.pop_front_if(|(end, ..)| *end <= written_len).is_some() {}
-        self.unwritten.front().is_some_and(|(_, since, _)| now.duration_since(*since) >= STALLED)
+        while self.unwritten.pop_front_if(|record| record.end <= written_len).is_some() {}
+        self.unwritten.front().is_some_and(|record| now.duration_since(record.since) >= STALLED)
     }
 
     pub(crate) fn waiting_bytes(&self) -> usize {
@@ -335,7 +359,9 @@ mod tests {
             added_len: 0,
             unwritten: VecDeque::new(),
         };
-        (0..100).for_each(|_| log.add(record(&vec![b'k'; 64 << 10])));
+        for _ in 0..100 {
+            log.add(record(&vec![b'k'; 64 << 10]));
+        }
         assert!(log.release_written(Instant::now() + STALLED));
         assert_eq!(log.unwritten.len(), 100);
         disk_works.send(()).unwrap();

@@ -205,7 +205,8 @@ impl Lines {
             fields: &'a LogFields,
             message: &'a str,
         }
-        let (priority, LogFields { node, role, term }) = (self.priority(level), &self.fields);
+        let priority = self.priority(level);
+        let LogFields { node, role, term } = &self.fields;
         let time = || humantime::format_rfc3339_micros(SystemTime::now()).to_string();
         if self.format == LogFormat::Json {
             let document =
@@ -272,14 +273,11 @@ fn priority(level: Level) -> u8 {
 /// Escapes control characters, so that text from clients or peers can neither forge a log line nor
 /// control the terminal.
 fn one_line(message: &str) -> String {
-    message.chars().fold(String::with_capacity(message.len()), |mut line, c| {
-        if c.is_control() {
-            line.extend(c.escape_default())
-        } else {
-            line.push(c)
-        }
-        line
-    })
+    let mut line = String::with_capacity(message.len());
+    for c in message.chars() {
+        if c.is_control() { line.extend(c.escape_default()) } else { line.push(c) }
+    }
+    line
 }
 
 /// Reopens stderr in non-blocking mode if it is a pipe or a terminal.

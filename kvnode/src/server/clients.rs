@@ -21,7 +21,6 @@ use super::limits::{
 };
 use super::network::client_id;
 use super::stream::StreamEnd;
-use crate::server::admission::greeting_slots::GreetingSlots;
 
 impl Server {
     /// Reads requests of a client, within its limits.
@@ -110,7 +109,7 @@ impl Server {
             Ok(if stopped { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         });
         connection.note_request(whole, stopped, now);
-        network.client_bytes[0] += bytes;
+        network.client_traffic.received_bytes += bytes;
         network.update_usage(key);
         if answered {
             network.mark_unsent(key);
@@ -127,7 +126,9 @@ impl Server {
     /// Closes connections that have timed out. Runs once a second.
     pub(crate) fn close_timed_out(&mut self, now: Instant) {
         self.network.release_buffers();
-        self.greeting_slots.iter_mut().for_each(GreetingSlots::forget_unused);
+        for slots in &mut self.greeting_slots {
+            slots.forget_unused();
+        }
         if !self.network.queues(ListenerKind::Client).closing.is_empty() {
             return; // The connections of the last run are not all closed yet.
         }

@@ -19,7 +19,7 @@ mod tests;
 use std::time::Instant;
 
 use body::Framing;
-use exchange::{Exchange, HttpRequestKind};
+use exchange::{Exchange, HttpRequestKind, Upload};
 use head::Head;
 use node::shares::Resource;
 use node::work::REQUEST_WORK;
@@ -115,7 +115,7 @@ impl Server {
             self.node.requests.shares.charge(client.account(), work + taken);
         }
         self.request_bytes += taken;
-        self.network.client_bytes[0] += taken as u64;
+        self.network.client_traffic.received_bytes += taken as u64;
         if let Some(task) = task {
             self.carry_out(key, task, received);
         }
@@ -133,7 +133,9 @@ impl Server {
             Ok(head) => head?,
             Err(response) => {
                 let (exchange, _) = self.network.exchange(key)?;
-                (exchange.is_new, exchange.is_head, exchange.closes) = (false, false, true);
+                exchange.is_new = false;
+                exchange.is_head = false;
+                exchange.closes = true;
                 return Some(Task::Respond(response));
             }
         };
@@ -164,7 +166,7 @@ impl Server {
             current.closes |= body != Framing::END; // the next request would begin after the body
             return Some(task);
         };
-        current.upload = Some((write, body, Vec::new()));
+        current.upload = Some(Upload { write, framing: body, value: Vec::new() });
         if awaits_continue {
             output.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n");
         }
@@ -226,16 +228,17 @@ impl Server {
         else {
             return None;
         };
-        let (_, framing, value) = exchange.upload.as_mut()?;
+        let Upload { framing, value, .. } = exchange.upload.as_mut()?;
         match framing.read(stream.input.pending(), value) {
             Ok(len) => stream.input.consume(len),
             Err(response) => {
-                (exchange.upload, exchange.closes) = (None, true);
+                exchange.upload = None;
+                exchange.closes = true;
                 return Some(Task::Respond(response));
             }
         }
-        let (write, _, value) =
-            exchange.upload.take_if(|(_, framing, _)| *framing == Framing::END)?;
+        let Upload { write, value, .. } =
+            exchange.upload.take_if(|upload| upload.framing == Framing::END)?;
         self.next_session = SessionId(self.next_session.0.wrapping_add(1));
         let birth_index = self.node.state().last_applied().index;
         Some(write.with_value(
@@ -264,7 +267,9 @@ impl Server {
 
     fn ask_node(&mut self, key: ConnectionKey, now: Instant) {
         if let Some(Client { http: Some(exchange), in_flight, .. }) = self.network.client(key) {
-            (*in_flight, exchange.since, exchange.goes_on) = (1, now, false);
+            *in_flight = 1;
+            exchange.since = now;
+            exchange.goes_on = false;
             self.node.request(client_id(key), 0, exchange.ask.request(), self.clock.micros(now));
         }
     }

@@ -236,7 +236,8 @@ impl Links {
             if peer.reachability == Reachability::Lost {
                 tracing::info!("{} is back", peer.name);
             }
-            (peer.reachability, peer.logged_error) = (Reachability::Reached, None);
+            peer.reachability = Reachability::Reached;
+            peer.logged_error = None;
         }
         peer.links[purpose].greeted(incarnation, now)
     }

@@ -42,7 +42,7 @@ pub(crate) struct Network {
     /// Clients with replies that wait for output capacity, oldest first.
     awaiting_room: VecDeque<ConnectionKey>,
     /// Clients that are not read because their user has had its share of the turn, by account.
-    deferred: BTreeMap<u64, (Rc<Account>, Vec<ConnectionKey>)>,
+    deferred: BTreeMap<u64, Deferred>,
     /// HTTP requests that are made again at the next tick.
     pub(crate) retries: Vec<ConnectionKey>,
     /// The time added to timeouts while the cluster is slow, from `Node::extra_timeout_us`.
@@ -66,10 +66,23 @@ pub(crate) struct Network {
     /// Bytes to and from peers since the node last counted them.
     pub(crate) peer_bytes: u64,
     /// Bytes received from clients, and sent to them.
-    pub(crate) client_bytes: [u64; 2],
+    pub(crate) client_traffic: Traffic,
     trace: Option<ApplyTrace>,
     pub(crate) audit: Option<AuditLog>,
     now: Instant,
+}
+
+/// Counts of the bytes transferred since the start, for the metrics.
+#[derive(Default)]
+pub(crate) struct Traffic {
+    pub(crate) received_bytes: u64,
+    pub(crate) sent_bytes: u64,
+}
+
+/// The connections of one user that are not read until the user has an allowance of work again.
+struct Deferred {
+    account: Rc<Account>,
+    keys: Vec<ConnectionKey>,
 }
 
 /// Returns the mio token of a connection. Keys are at least 2^32 as numbers, so small tokens are
@@ -117,7 +130,7 @@ impl Network {
             accepted: BTreeMap::new(),
             overflowed: BTreeSet::new(),
             peer_bytes: 0,
-            client_bytes: [0; 2],
+            client_traffic: Traffic::default(),
             trace,
             audit: None,
             extra_timeout: Duration::ZERO,
@@ -248,7 +261,9 @@ impl Network {
     /// Queues connections of one kind before all others, in this order.
     pub(crate) fn queue_first(&mut self, kind: ListenerKind, keys: &[ConnectionKey]) {
         let others = self.queues(kind).ready.len();
-        keys.iter().for_each(|&key| self.queue(key));
+        for &key in keys {
+            self.queue(key);
+        }
         self.queues(kind).ready.rotate_left(others);
     }
 
@@ -295,7 +310,11 @@ impl Network {
             && !std::mem::replace(&mut client.is_deferred, true)
         {
             let account = Rc::clone(client.account());
-            self.deferred.entry(account.id).or_insert((account, Vec::new())).1.push(key);
+            self.deferred
+                .entry(account.id)
+                .or_insert(Deferred { account, keys: Vec::new() })
+                .keys
+                .push(key);
         }
     }
 
@@ -304,11 +323,13 @@ impl Network {
     pub(crate) fn resume_deferred(&mut self) {
         let due: Vec<_> = self
             .deferred
-            .extract_if(.., |_, (account, _)| account.may_work())
-            .flat_map(|(_, (_, keys))| keys)
+            .extract_if(.., |_, deferred| deferred.account.may_work())
+            .flat_map(|(_, deferred)| deferred.keys)
             .collect();
         for key in &due {
-            self.client(*key).into_iter().for_each(|client| client.is_deferred = false);
+            if let Some(client) = self.client(*key) {
+                client.is_deferred = false;
+            }
         }
         self.queue_first(ListenerKind::Client, &due);
     }
@@ -400,8 +421,9 @@ impl Network {
             [(ListenerKind::Peer, Duration::MAX), (ListenerKind::Client, self.slice)]
         {
             work_for(time, || {
-                let next = self.queues(kind).unsent.pop_front();
-                next.inspect(|key| self.flush(*key)).is_some()
+                let Some(key) = self.queues(kind).unsent.pop_front() else { return false };
+                self.flush(key);
+                true
             });
         }
     }
@@ -415,7 +437,7 @@ impl Network {
         match sent {
             Ok(count) => match &mut connection.state {
                 ConnectionState::Client(client) => {
-                    self.client_bytes[1] += count as u64;
+                    self.client_traffic.sent_bytes += count as u64;
                     client.used = self.now;
                     if client.paused && client.may_send_request(connection.stream.output.len()) {
                         client.paused = false;

@@ -25,7 +25,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct SelfCheck {
     /// The configuration and certificate files that are watched. A change causes a check at once.
     watched: Vec<PathBuf>,
-    versions: Vec<Option<(u64, i64, i64)>>,
+    versions: Vec<Option<FileVersion>>,
     /// The variables that the environment file had at the start. It may have lost them since.
     from_file: Vec<(String, String)>,
     /// The warnings that last as long as this process.
@@ -33,6 +33,14 @@ pub(crate) struct SelfCheck {
     key: Option<PathBuf>,
     child: Option<Child>,
     due: Instant,
+}
+
+/// The metadata by which a change of a file is detected.
+#[derive(PartialEq, Eq)]
+struct FileVersion {
+    inode: u64,
+    changed_s: i64,
+    changed_ns: i64,
 }
 
 impl SelfCheck {
@@ -83,7 +91,9 @@ impl SelfCheck {
         match &mut self.child {
             Some(child) if self.due <= now => _ = child.kill(),
             None if self.due <= now || versions != self.versions => {
-                (self.child, self.versions, self.due) = (self.spawn(), versions, now + INTERVAL);
+                self.child = self.spawn();
+                self.versions = versions;
+                self.due = now + INTERVAL;
             }
             _ => {}
         }
@@ -92,10 +102,15 @@ impl SelfCheck {
     fn spawn(&self) -> Option<Child> {
         let mut command = Command::new(own_program());
         command.args(["config", "check"]).args(std::env::args_os().skip(2)).env(RUN_BY_NODE, "1");
-        self.from_file.iter().for_each(|(name, _)| _ = command.env_remove(name));
+        for (name, _) in &self.from_file {
+            command.env_remove(name);
+        }
         let child =
             command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
-        child.inspect_err(|error| tracing::warn!("cannot run `kvnode config check`: {error}")).ok()
+        if let Err(error) = &child {
+            tracing::warn!("cannot run `kvnode config check`: {error}");
+        }
+        child.ok()
     }
 
     /// Returns the first error of a check that has ended by itself, or an empty text if it has
@@ -114,7 +129,11 @@ impl SelfCheck {
 
 /// Returns a fingerprint of each file, which differs after a file was replaced, written, or given
 /// other permissions.
-fn versions(paths: &[PathBuf]) -> Vec<Option<(u64, i64, i64)>> {
-    let version = |file: std::fs::Metadata| (file.ino(), file.ctime(), file.ctime_nsec());
+fn versions(paths: &[PathBuf]) -> Vec<Option<FileVersion>> {
+    let version = |file: std::fs::Metadata| FileVersion {
+        inode: file.ino(),
+        changed_s: file.ctime(),
+        changed_ns: file.ctime_nsec(),
+    };
     paths.iter().map(|path| path.metadata().ok().map(version)).collect()
 }

@@ -46,7 +46,9 @@ impl Signals {
     /// that receives them. Call it before any other thread exists.
     pub(crate) fn block(on_hangup: OnHangup) -> io::Result<Signals> {
         let mut mask = SigSet::all();
-        LEFT_ALONE.into_iter().for_each(|signal| mask.remove(signal));
+        for signal in LEFT_ALONE {
+            mask.remove(signal);
+        }
         mask.thread_block()?;
         Ok(Signals {
             fd: SignalFd::with_flags(&mask, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?,

@@ -4,12 +4,16 @@
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
+use strum::{EnumCount, VariantNames};
+
 /// The number of slowest turns that are kept.
 const KEPT_MAX: usize = 3;
 /// How long a slow turn is kept. It is longer than the usual interval between two scrapes.
 const AGE_MAX: Duration = Duration::from_secs(120);
 
-#[derive(Clone, Copy)]
+/// A step of a turn. Its name is a label of the metric `slow_turn_seconds`.
+#[derive(Clone, Copy, EnumCount, VariantNames)]
+#[strum(serialize_all = "lowercase")]
 pub(crate) enum Step {
     /// Reading and handling the messages of peers.
     Peers,
@@ -25,13 +29,19 @@ pub(crate) enum Step {
     Files,
 }
 
-const STEP_NAMES: [&str; 6] = ["peers", "clients", "sync", "apply", "send", "files"];
+/// The duration of one step in one of the slowest turns.
+pub(crate) struct StepTime {
+    /// The rank of the turn, where 1 is the slowest.
+    pub(crate) rank: usize,
+    pub(crate) name: &'static str,
+    pub(crate) time: Duration,
+}
 
 pub(crate) struct Turn {
     /// The end of the last step.
     at: Instant,
     /// The time spent in each step, indexed by `Step`.
-    times: [Duration; STEP_NAMES.len()],
+    times: [Duration; Step::COUNT],
 }
 
 impl Turn {
@@ -69,11 +79,14 @@ impl SlowTurns {
         }
     }
 
-    /// Returns each step of each kept turn: the turn's rank from 1, the step's name, and its
-    /// duration.
-    pub(crate) fn steps(&self) -> impl Iterator<Item = (usize, &'static str, Duration)> {
+    /// Returns the duration of each step of each kept turn.
+    pub(crate) fn steps(&self) -> impl Iterator<Item = StepTime> {
         self.0.iter().zip(1..).flat_map(|(turn, rank)| {
-            STEP_NAMES.into_iter().zip(turn.times).map(move |(name, time)| (rank, name, time))
+            Step::VARIANTS.iter().zip(turn.times).map(move |(name, time)| StepTime {
+                rank,
+                name,
+                time,
+            })
         })
     }
 }
@@ -91,7 +104,7 @@ mod tests {
             turn.add(step, Duration::from_millis(ms));
             slow.add(turn);
             slow.steps()
-                .map(|(rank, name, time)| (rank, name, time.as_millis()))
+                .map(|StepTime { rank, name, time }| (rank, name, time.as_millis()))
                 .filter(|(.., ms)| *ms > 0)
                 .collect::<Vec<_>>()
         };

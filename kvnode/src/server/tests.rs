@@ -67,7 +67,9 @@ fn many_busy_clients_delay_neither_peers_nor_new_clients() {
     server.network.slice = Duration::ZERO;
     let mut hello = Vec::new();
     wire::encode_hello(&wire::Hello::Client { cluster_id: None, token: None }, &mut hello);
-    streams.iter_mut().for_each(|stream| stream.write_all(&hello).unwrap());
+    for stream in &mut streams {
+        stream.write_all(&hello).unwrap();
+    }
     let mut turns = 0;
     while greeted(&server, ListenerKind::Peer) < CROWD {
         server.turn(&mut events).unwrap();
@@ -89,7 +91,7 @@ fn many_busy_clients_delay_neither_peers_nor_new_clients() {
         .filter(|(_, connection)| connection.accepted_by == Some(ListenerKind::Client))
         .min_by_key(|(_, of)| of.idle_since());
     let (longest, remote) = longest.map(|(key, connection)| (key, connection.remote)).unwrap();
-    let mut newest = TcpStream::connect(server.listeners[0].address).unwrap();
+    let mut newest = TcpStream::connect(server.listeners[CLIENT_LISTENER.0].address).unwrap();
     for _ in 0..1000 {
         if server.network.get(longest).is_some() {
             server.turn(&mut events).unwrap();
@@ -163,7 +165,7 @@ pub(crate) fn in_flight(server: &Server) -> Vec<u64> {
 
 pub(crate) fn greeted_client(server: &mut Server) -> TcpStream {
     let before = greeted(server, ListenerKind::Client);
-    let mut stream = TcpStream::connect(server.listeners[0].address).unwrap();
+    let mut stream = TcpStream::connect(server.listeners[CLIENT_LISTENER.0].address).unwrap();
     stream.set_nodelay(true).unwrap();
     let mut hello = Vec::new();
     wire::encode_hello(&wire::Hello::Client { cluster_id: None, token: None }, &mut hello);
@@ -176,9 +178,9 @@ pub(crate) fn greeted_client(server: &mut Server) -> TcpStream {
 fn pipelining_client(server: &mut Server, count: u64) -> TcpStream {
     let mut stream = greeted_client(server);
     let mut gets = Vec::new();
-    (1..=count).for_each(|id| {
-        wire::encode_request(id, &wire::Request::Read(Query::get([b'k'; 100])), &mut gets)
-    });
+    for id in 1..=count {
+        wire::encode_request(id, &wire::Request::Read(Query::get([b'k'; 100])), &mut gets);
+    }
     stream.write_all(&gets).unwrap();
     full_turns_until(server, |server| !in_flight(server).contains(&0));
     stream

@@ -29,12 +29,14 @@ use crate::commands::run::loading::Loading;
 use crate::config::flags::{FirstStartArgs, RunArgs};
 use crate::exit::{Exit, Failure, OrExit};
 use crate::logs::logging::Log;
-use crate::server::Certificates;
 use crate::server::notify::{self, Watchdog};
 use crate::server::signals::{OnHangup, Signals};
+use crate::server::{Certificates, Inviter, TlsMode};
 
-/// The pause between two questions to a member grows from the first to the second.
-const ASK_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
+/// The first pause between two requests for an invitation. It doubles with each attempt.
+const ASK_PAUSE_MIN: Duration = Duration::from_millis(100);
+/// The longest pause between two requests for an invitation.
+const ASK_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// How long, beyond one election timeout, a node listens for unlisted members before it may found a
 /// cluster. An election timeout is the longest pause between their dials.
@@ -137,7 +139,9 @@ pub(crate) fn prepare(args: &RunArgs, signals: &Signals) -> Result<ControlFlow<(
         }
         Decision::Other((identity, request)) => {
             tracing::info!("becomes a first member of cluster {}", identity.cluster_id);
-            admin_token_file.iter().try_for_each(|file| first_admin::keep(dir, file).map(drop))?;
+            if let Some(file) = admin_token_file {
+                first_admin::keep(dir, file)?;
+            }
             if write(dir, &mut disk, &identity, Some(&first_entry(&identity.members)))?
                 && let Some(request) = request
             {
@@ -204,7 +208,9 @@ fn founding(
             )
         }
     };
-    request.into_iter().for_each(|request| request.refuse(&why));
+    if let Some(request) = request {
+        request.refuse(&why);
+    }
     ControlFlow::Continue(why)
 }
 
@@ -216,7 +222,7 @@ fn founding(
 pub(crate) fn join_anew(
     args: &RunArgs,
     identity: &Identity,
-    (address, member): &(String, String),
+    Inviter { address, name: member }: &Inviter,
 ) -> Result<ControlFlow<()>, Failure> {
     let signals =
         Signals::block(OnHangup::Reload).or_exit(Exit::Internal, || "cannot block signals")?;
@@ -256,7 +262,8 @@ fn decide<T>(
     let RunArgs { data_dir, addresses, tuning, .. } = args;
     let _lock = lock(data_dir)?;
     let log = Log::start(name, &tuning.logging).map_err(|error| Exit::Io.with_message(error))?;
-    let certificates = Certificates::given(&tuning.tls, name, tuning.insecure)?;
+    let certificates =
+        Certificates::given(&tuning.tls, name, TlsMode::optional_if(tuning.insecure))?;
     let own = addresses.listen_peer.as_ref().or(own);
     let mut clients = None;
     let mut peers = None;
@@ -282,7 +289,8 @@ fn decide<T>(
     let (sender, received) = channel();
     let ask = |(place, (member, address)): (usize, (String, Address))| {
         let question = Question {
-            member: (member.clone(), address.clone()),
+            member: member.clone(),
+            address: address.clone(),
             name: name.to_owned(),
             tls: certificates.as_ref().map(|certificates| certificates.client().clone()),
             or_plain: tuning.insecure,
@@ -371,7 +379,8 @@ fn occupied(name: &str, members: &[Asked], listen_time: Duration) -> Option<Stri
 
 /// A request to one member for an invitation. Asking blocks, so each request has its own thread.
 struct Question {
-    member: (String, Address),
+    member: String,
+    address: Address,
     name: String,
     tls: Option<tls::Client>,
     /// Whether to retry without TLS, which the member may not have enabled yet.
@@ -382,7 +391,7 @@ impl Question {
     /// Asks the member repeatedly and sends each answer to the channel, until its receiver is
     /// dropped.
     fn repeat(&self, place: usize, answers: &Sender<(usize, Answer)>) {
-        let [mut pause, pause_max] = ASK_PAUSES;
+        let mut pause = ASK_PAUSE_MIN;
         loop {
             let answer = match self.ask(self.tls.as_ref()) {
                 Answer::Unknown(_) | Answer::Unclear(_) if self.or_plain && self.tls.is_some() => {
@@ -398,12 +407,12 @@ impl Question {
             if !send() {
                 return;
             }
-            pause = pause_max.min(2 * pause);
+            pause = ASK_PAUSE_MAX.min(2 * pause);
         }
     }
 
     fn ask(&self, tls: Option<&tls::Client>) -> Answer {
-        let (member, address) = &self.member;
+        let Question { member, address, .. } = self;
         match greet(
             address,
             member,

@@ -14,7 +14,7 @@ use data::RealDisk;
 use tls::Socket;
 use wire::{Refused, RefusedReason};
 
-use crate::server::{Certificates, Response, notify};
+use crate::server::{Certificates, Delivery, Response, notify};
 
 /// How long a loading node leaves its clients waiting before it refuses them. After a faster start,
 /// a refusal would have delayed them for longer.
@@ -134,7 +134,8 @@ impl Loading {
                 &self.message,
             );
             let mut out = Vec::new();
-            response.with("Retry-After: 1").write(!request.starts_with(b"HEAD "), true, &mut out);
+            let delivery = Delivery { has_body: !request.starts_with(b"HEAD "), closes: true };
+            response.with("Retry-After: 1").write(delivery, &mut out);
             self.send(socket, &out);
         }
     }
@@ -178,6 +179,7 @@ mod tests {
 
     use super::*;
     use crate::config::flags::{CertsArgs, CertsCommand, Cluster};
+    use crate::server::TlsMode;
 
     /// Simulates a loading node by reading from a disk until `client` has finished.
     fn load_during(loading: Loading, client: impl FnOnce() + Send) {
@@ -196,7 +198,9 @@ mod tests {
     #[test]
     fn clients_are_refused_while_a_node_loads_its_data_and_accepted_afterwards() {
         let [listener, http] = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
-        [&listener, &http].into_iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
+        for listener in [&listener, &http] {
+            listener.set_nonblocking(true).unwrap();
+        }
         let address = listener.local_addr().unwrap();
         let loading = Loading::begin(Some(&listener), Some(&http), "n1", None).unwrap();
         load_during(loading, || {
@@ -240,9 +244,12 @@ mod tests {
         })
         .unwrap();
         let [cert, key, ca] = [(); 3].map(|()| dir.path().join("node-n1.pem"));
-        let certificates = Certificates::load(tls::Files { cert, key, ca }, "n1", false).unwrap();
+        let certificates =
+            Certificates::load(tls::Files { cert, key, ca }, "n1", TlsMode::Required).unwrap();
         let [listener, http] = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
-        [&listener, &http].into_iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
+        for listener in [&listener, &http] {
+            listener.set_nonblocking(true).unwrap();
+        }
         let loading =
             Loading::begin(Some(&listener), Some(&http), "n1", Some(certificates.clone())).unwrap();
         load_during(loading, || {

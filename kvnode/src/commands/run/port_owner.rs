@@ -29,14 +29,15 @@ fn listener_inode(table: &str, address: SocketAddr) -> Option<u64> {
     const LISTEN: &str = "0A";
     table.lines().skip(1).find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        let (local_ip, local_port) = fields.get(1)?.rsplit_once(':')?;
+        let [_, local, _, state, _, _, _, _, _, inode, ..] = fields[..] else { return None };
+        let (local_ip, local_port) = local.rsplit_once(':')?;
         let is_same_ip = address.ip().is_unspecified()
             || local_ip == hex(address.ip())
             || local_ip.bytes().all(|digit| digit == b'0');
-        let matches = *fields.get(3)? == LISTEN
+        let matches = state == LISTEN
             && u16::from_str_radix(local_port, 16) == Ok(address.port())
             && is_same_ip;
-        if matches { fields.get(9)?.parse().ok() } else { None }
+        if matches { inode.parse().ok() } else { None }
     })
 }
 

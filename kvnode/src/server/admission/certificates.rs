@@ -16,6 +16,19 @@ use crate::server::{CLIENT_LISTENER, HTTP_LISTENER, Server, notify};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// Whether a node with certificates also allows connections without TLS.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TlsMode {
+    Required,
+    Optional,
+}
+
+impl TlsMode {
+    pub(crate) fn optional_if(insecure: bool) -> TlsMode {
+        if insecure { TlsMode::Optional } else { TlsMode::Required }
+    }
+}
+
 /// The certificate, key and CAs of this node.
 #[derive(Clone)]
 pub(crate) struct Certificates {
@@ -31,37 +44,34 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    /// Loads the TLS files that the command line names, or returns `None` if it names none. With
-    /// `or_plain`, connections without TLS are allowed as well.
+    /// Loads the TLS files that the command line names, or returns `None` if it names none.
     pub(crate) fn given(
         args: &TlsArgs,
         name: &str,
-        or_plain: bool,
+        mode: TlsMode,
     ) -> Result<Option<Certificates>, Failure> {
         let files = args.files().map_err(|error| Exit::Usage.with_message(error))?;
         files
-            .map(|files| Certificates::load(files, name, or_plain))
+            .map(|files| Certificates::load(files, name, mode))
             .transpose()
             .map_err(|error| Exit::Config.with_message(error))
     }
 
     /// Loads the certificate, key and CAs of the node `name`. Logs a warning if others will refuse
     /// the certificate, now or soon.
-    pub(crate) fn load(
-        files: Files,
-        name: &str,
-        or_plain: bool,
-    ) -> Result<Certificates, FileError> {
+    pub(crate) fn load(files: Files, name: &str, mode: TlsMode) -> Result<Certificates, FileError> {
         let versions = Versions::of(&files);
         let (node, warnings) = tls::Node::load(&files, name)?;
-        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        for warning in &warnings {
+            tracing::warn!("{warning}");
+        }
         Ok(Certificates {
             files,
             name: name.to_owned(),
             node,
             read: Instant::now(),
             versions,
-            or_plain,
+            or_plain: mode == TlsMode::Optional,
         })
     }
 
@@ -138,11 +148,9 @@ impl Server {
         };
         let check = || {
             let known = node.and_then(|node| self.links.name(node));
-            [name]
-                .into_iter()
-                .chain(known)
-                .try_for_each(|name| socket.check_name(name))
-                .map_err(|Refusal(why)| why)?;
+            for name in [name].into_iter().chain(known) {
+                socket.check_name(name).map_err(|Refusal(why)| why)?;
+            }
             let certificate = socket
                 .certificate()
                 .filter(tls::Certificate::is_for_servers)
@@ -201,11 +209,12 @@ impl Server {
     /// unless these are revoked. Returns whether the files can be used.
     fn reload_certificates(&mut self, now: Instant) -> bool {
         let Some(certificates) = &mut self.certificates else { return false };
-        (certificates.read, certificates.versions) = (now, Versions::of(&certificates.files));
+        certificates.read = now;
+        certificates.versions = Versions::of(&certificates.files);
         match Certificates::load(
             certificates.files.clone(),
             &certificates.name,
-            certificates.or_plain,
+            TlsMode::optional_if(certificates.or_plain),
         ) {
             Ok(new) => {
                 self.node.process.certificate_until_s = Some(new.valid_until_s());

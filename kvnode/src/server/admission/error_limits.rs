@@ -31,7 +31,13 @@ pub(crate) struct AddressErrors {
     /// them.
     max: u32,
     period: Duration,
-    sources: BTreeMap<IpAddr, (Instant, u32)>,
+    sources: BTreeMap<IpAddr, Window>,
+}
+
+/// The errors of one address in its current period.
+struct Window {
+    since: Instant,
+    count: u32,
 }
 
 impl AddressErrors {
@@ -39,20 +45,22 @@ impl AddressErrors {
         let is_recent = |since: Instant| now.duration_since(since) < self.period;
         self.sources
             .get(&source)
-            .is_some_and(|(since, count)| *count >= self.max && is_recent(*since))
+            .is_some_and(|window| window.count >= self.max && is_recent(window.since))
     }
 
     pub(crate) fn add(&mut self, source: IpAddr, now: Instant) {
         let AddressErrors { period, sources, .. } = self;
         if sources.len() >= SOURCES_MAX {
-            sources.retain(|_, (since, _)| now.duration_since(*since) < *period);
+            sources.retain(|_, window| now.duration_since(window.since) < *period);
         }
         if sources.len() >= SOURCES_MAX {
             sources.clear(); // this many addresses are not a single attacker
         }
-        let (since, count) = sources.entry(source).or_insert((now, 0));
+        let Window { since, count } =
+            sources.entry(source).or_insert(Window { since: now, count: 0 });
         if now.duration_since(*since) >= *period {
-            (*since, *count) = (now, 0);
+            *since = now;
+            *count = 0;
         }
         *count += 1;
     }
@@ -64,7 +72,8 @@ mod tests {
 
     #[test]
     fn a_source_with_many_errors_is_blocked_for_a_while_and_others_are_not() {
-        let ([mut wrong, _], start) = (ErrorLimits::default().greetings, Instant::now());
+        let [mut wrong, _] = ErrorLimits::default().greetings;
+        let start = Instant::now();
         let [guesser, other] = [1, 2].map(|last| IpAddr::from([127, 0, 0, last]));
         for _ in 0..GREETINGS_FAILED_MAX {
             assert!(!wrong.is_blocked(guesser, start));
@@ -79,7 +88,8 @@ mod tests {
 
     #[test]
     fn the_memory_for_sources_is_limited() {
-        let ([mut wrong, _], start) = (ErrorLimits::default().greetings, Instant::now());
+        let [mut wrong, _] = ErrorLimits::default().greetings;
+        let start = Instant::now();
         for number in 0..=SOURCES_MAX {
             wrong.add(IpAddr::from(u32::try_from(number).unwrap().to_be_bytes()), start);
         }

@@ -13,11 +13,11 @@ use super::listener::enable_keepalive;
 use crate::server::connection::{
     Client, CloseReason, ConnectionKey, ConnectionState, ListenerKind, ReadStatus,
 };
-use crate::server::http::response::Response;
+use crate::server::http::response::{Delivery, Response};
 use crate::server::limits::{REFUSAL_REPEATED, REFUSALS_MAX};
 use crate::server::network::client_id;
 use crate::server::stream::StreamEnd;
-use crate::server::{HTTP_LISTENER, Server};
+use crate::server::{CLIENT_LISTENER, HTTP_LISTENER, Inviter, PEER_LISTENER, Server};
 
 fn refuse(reason: RefusedReason, message: String) -> CloseReason {
     CloseReason::Refuse(Refused { reason, message })
@@ -76,8 +76,9 @@ impl Server {
                 "400 Bad Request",
                 format!("this port is for {whom}, not for HTTP: {elsewhere}"),
             )
-            .write(true, true, connection.stream.output.buffer());
-            let (_, remote) = (connection.stream.send(now), connection.remote);
+            .write(Delivery::LAST, connection.stream.output.buffer());
+            let _ = connection.stream.send(now);
+            let remote = connection.remote;
             self.network.linger(key);
             self.log_closed(
                 remote,
@@ -120,7 +121,8 @@ impl Server {
             (Some(Hello::Peer { cluster_id, purpose, peer }), ListenerKind::Peer) => {
                 self.check_certificate(key, &peer.name, None)?;
                 if cluster_id != self.cluster_id && self.node.is_expected_by(&peer) {
-                    self.invited_by = Some((peer.peer_addr.clone(), peer.name.clone()));
+                    self.invited_by =
+                        Some(Inviter { address: peer.peer_addr.clone(), name: peer.name.clone() });
                 }
                 self.node.check_peer(cluster_id, &peer).map_err(CloseReason::Refuse)?;
                 self.check_certificate(key, &peer.name, Some(peer.node))?;
@@ -157,7 +159,7 @@ impl Server {
                 });
             }
             (Some(Hello::Client { .. }), ListenerKind::Peer) => {
-                let clients = self.listeners[0].address;
+                let clients = self.listeners[CLIENT_LISTENER.0].address;
                 return Err(refuse(
                     RefusedReason::NotHello,
                     format!(
@@ -167,7 +169,7 @@ impl Server {
                 ));
             }
             (Some(Hello::Peer { .. }), ListenerKind::Client) => {
-                let peers = self.listeners[1].address;
+                let peers = self.listeners[PEER_LISTENER.0].address;
                 return Err(refuse(
                     RefusedReason::NotHello,
                     format!("this address is for clients; nodes connect to {peers}"),
@@ -246,7 +248,8 @@ impl Server {
         self.network.write(key, |out| wire::encode_hello(&hello, out));
         // Data that came with the same event causes no other event.
         if let Some(connection) = self.network.get_mut(key) {
-            (connection.stream.readable, connection.stream.read_closed) = (true, read_closed);
+            connection.stream.readable = true;
+            connection.stream.read_closed = read_closed;
         }
         self.network.queue(key);
     }
@@ -305,7 +308,7 @@ impl Server {
                 "400 Bad Request",
                 "this address needs TLS, and a certificate or a token: use https://",
             );
-            response.write(true, true, connection.stream.output.buffer());
+            response.write(Delivery::LAST, connection.stream.output.buffer());
             let remote = connection.remote;
             let _ = connection.stream.send(now);
             self.network.linger(key);

@@ -39,7 +39,8 @@ impl Framing {
             {
                 let (content, later) = rest.split_at(rest.len().min(*left));
                 body.extend_from_slice(content);
-                (*left, rest) = (*left - content.len(), later);
+                *left -= content.len();
+                rest = later;
                 continue;
             }
             let line = match rest.iter().take(LINE_LEN_MAX).position(|byte| *byte == b'\n') {

@@ -16,7 +16,7 @@ use super::keys::Write;
 use super::lines;
 use super::lists::List;
 use super::refusal::{refusal, too_long, unavailable, unknown};
-use super::response::{self, Response};
+use super::response::{self, Delivery, Response};
 use crate::server::limits::{
     HTTP_ANSWER_MAX, HTTP_RETRY_BYTES_PER_MS, HTTP_RETRY_MAX, HTTP_WATCH_MS, HTTP_WATCH_RETRY_MAX,
 };
@@ -31,7 +31,7 @@ pub(crate) struct Exchange {
     /// Whether the connection has yet to send the complete head of its first request.
     pub(crate) is_new: bool,
     /// A write whose body is arriving, and the value so far.
-    pub(crate) upload: Option<(Write, Framing, Vec<u8>)>,
+    pub(crate) upload: Option<Upload>,
     /// When the current series of failed attempts began, if the request is being retried.
     failing_since: Option<Instant>,
     /// The earliest time for the next retry of the request.
@@ -48,6 +48,14 @@ pub(crate) struct Exchange {
     is_begun: bool,
     /// Whether to ask the node for the next part of the response once the output is sent.
     pub(crate) goes_on: bool,
+}
+
+/// An HTTP write whose body is still arriving.
+#[derive(Debug)]
+pub(crate) struct Upload {
+    pub(crate) write: Write,
+    pub(crate) framing: Framing,
+    pub(crate) value: Vec<u8>,
 }
 
 /// What an HTTP request asks of the node.
@@ -86,21 +94,19 @@ impl HttpRequestKind {
 
 impl Exchange {
     pub(crate) fn new(now: Instant) -> Exchange {
-        let (upload, failing_since, may_be_done, is_head, closes, is_begun, goes_on) =
-            Default::default();
         Exchange {
             since: now,
             retry_at: now,
             ask: HttpRequestKind::IsReady,
             is_new: true,
-            upload,
-            failing_since,
-            may_be_done,
+            upload: None,
+            failing_since: None,
+            may_be_done: false,
             is_chunked: true,
-            is_head,
-            closes,
-            is_begun,
-            goes_on,
+            is_head: false,
+            closes: false,
+            is_begun: false,
+            goes_on: false,
         }
     }
 
@@ -118,9 +124,8 @@ impl Exchange {
     /// Returns the memory of the value of a write, in bytes.
     pub(crate) fn body_len(&self) -> usize {
         match (&self.upload, &self.ask) {
-            (Some((.., bytes)), _) | (_, HttpRequestKind::Write { command: bytes, .. }) => {
-                bytes.capacity()
-            }
+            (Some(Upload { value: bytes, .. }), _)
+            | (_, HttpRequestKind::Write { command: bytes, .. }) => bytes.capacity(),
             _ => 0,
         }
     }
@@ -156,7 +161,7 @@ impl Exchange {
     }
 
     pub(crate) fn respond(&self, response: &Response<'_>, out: &mut Vec<u8>) {
-        response.write(!self.is_head, self.closes, out);
+        response.write(Delivery { has_body: !self.is_head, closes: self.closes }, out);
     }
 
     /// Responds with the reply of the node.
@@ -232,7 +237,10 @@ impl Exchange {
     /// response.
     fn continue_with(&mut self, next: Option<HttpRequestKind>, out: &mut Vec<u8>) {
         match next {
-            Some(next) => (self.ask, self.goes_on) = (next, true),
+            Some(next) => {
+                self.ask = next;
+                self.goes_on = true;
+            }
             None if self.is_chunked => response::end(out),
             None => {}
         }
@@ -311,11 +319,10 @@ fn found<'a>(value: Option<&'a KeyRecord>, position: Index, known: &str) -> Resp
         .any(|known| known.trim().trim_start_matches("W/") == tag || known.trim() == "*");
     let (status, body) =
         if is_known { ("304 Not Modified", &[][..]) } else { ("200 OK", &value.value[..]) };
-    let response = Response { status, fields: String::new(), body: Cow::Borrowed(body) };
-    let response = value
-        .remaining_ms
-        .iter()
-        .fold(response, |response, ms| response.with(&format!("Kvraft-Ttl-Ms: {ms}")));
+    let mut response = Response { status, fields: String::new(), body: Cow::Borrowed(body) };
+    if let Some(ms) = value.remaining_ms {
+        response = response.with(&format!("Kvraft-Ttl-Ms: {ms}"));
+    }
     response
         .with("Content-Type: application/octet-stream")
         .with(&format!("ETag: {tag}"))

@@ -25,7 +25,10 @@ impl<'a> Line<'a> {
     }
 
     fn optional(self, name: &str, value: Option<impl Serialize>) -> Self {
-        value.into_iter().fold(self, |line, value| line.field(name, value))
+        match value {
+            Some(value) => self.field(name, value),
+            None => self,
+        }
     }
 
     fn bytes(self, name: &str, bytes: &[u8]) -> Self {
@@ -38,11 +41,13 @@ impl<'a> Line<'a> {
     /// Adds the fields for a key, its value and its version. A value of more than `cut` bytes is
     /// cut, and comes with its length.
     fn pair(self, key: &[u8], value: Option<&[u8]>, version: u64, cut: usize) -> Self {
-        let with_value = |line: Self, value: &[u8]| {
-            line.bytes("value", &value[..value.len().min(cut)])
-                .optional("length", (cut < value.len()).then_some(value.len()))
-        };
-        value.into_iter().fold(self.bytes("key", key), with_value).field("version", version)
+        let mut line = self.bytes("key", key);
+        if let Some(value) = value {
+            line = line
+                .bytes("value", &value[..value.len().min(cut)])
+                .optional("length", (cut < value.len()).then_some(value.len()));
+        }
+        line.field("version", version)
     }
 
     fn change(self, change: &Change, cut: usize) -> Self {

@@ -27,11 +27,15 @@ impl List {
         let List { cut, mut end, .. } = *self;
         let (position, next) = match (&self.query, reply) {
             (Query::Range { view: false, read, stale }, Reply::Range(page)) => {
-                page.records.iter().for_each(|record| lines::record(record, cut, out));
+                for record in &page.records {
+                    lines::record(record, cut, out);
+                }
                 (page.position, read.after(page).map(|read| Query::range(read, *stale)))
             }
             (_, Reply::Range(page)) => {
-                page.records.iter().for_each(|record| lines::item(record, cut, out));
+                for record in &page.records {
+                    lines::item(record, cut, out);
+                }
                 (page.position, page.scan.map(|scan| Query::ScanNext { scan }))
             }
             (Query::Events(read), Reply::Events(page)) => {
@@ -57,7 +61,9 @@ impl List {
                 (*position, end.map(|end| Query::Leases { after: end.lease.0.get() }))
             }
             (&Query::LeaseKeys { lease, .. }, Reply::LeaseKeys(page)) if page.status.is_some() => {
-                page.keys.iter().for_each(|key| lines::key(key, out));
+                for key in &page.keys {
+                    lines::key(key, out);
+                }
                 (
                     page.revision,
                     page.rest.clone().map(|from| Query::LeaseKeys { lease, from: Some(from) }),

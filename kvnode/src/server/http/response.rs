@@ -12,6 +12,20 @@ pub(crate) struct Response<'a> {
     pub(crate) body: Cow<'a, [u8]>,
 }
 
+/// How a response is sent.
+#[derive(Clone, Copy)]
+pub(crate) struct Delivery {
+    /// Whether the body is sent. The response to `HEAD` has none.
+    pub(crate) has_body: bool,
+    /// Whether the response announces that the connection is closed after it.
+    pub(crate) closes: bool,
+}
+
+impl Delivery {
+    /// A complete response, after which the connection is closed.
+    pub(crate) const LAST: Delivery = Delivery { has_body: true, closes: true };
+}
+
 impl Response<'static> {
     /// Returns a response whose body is one line of plain text.
     pub(crate) fn text(status: &'static str, line: impl Into<String>) -> Response<'static> {
@@ -40,7 +54,7 @@ impl Response<'_> {
         if version == 0 { self } else { self.with(&format!("ETag: \"{version}\"")) }
     }
 
-    pub(crate) fn write(&self, has_body: bool, closes: bool, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, Delivery { has_body, closes }: Delivery, out: &mut Vec<u8>) {
         let Response { status, fields, body } = self;
         // These two never have a body, and no length.
         let length = match status.get(..3) {

@@ -14,6 +14,7 @@ use super::response::Response;
 use crate::config::memory;
 use crate::server::Server;
 use crate::server::connection::{ConnectionState, ListenerKind};
+use crate::server::slow_turns::StepTime;
 
 impl Server {
     /// Builds the response to `/metrics`. `origin` is the status page of a member, if its script
@@ -65,15 +66,17 @@ impl Server {
             is_held_back.into(),
         );
 
-        let mut connections = [("client", 0), ("http", 0), ("peer", 0)];
+        let mut client_count = 0;
+        let mut http_count = 0;
+        let mut peer_count = 0;
         for (_, connection) in self.network.iter() {
-            let kind = match (&connection.state, connection.kind()) {
-                (ConnectionState::Client(client), _) if client.http.is_some() => 1,
-                (_, ListenerKind::Client) => 0,
-                (_, ListenerKind::Peer) => 2,
-            };
-            connections[kind].1 += 1;
+            match (&connection.state, connection.kind()) {
+                (ConnectionState::Client(client), _) if client.http.is_some() => http_count += 1,
+                (_, ListenerKind::Client) => client_count += 1,
+                (_, ListenerKind::Peer) => peer_count += 1,
+            }
         }
+        let connections = [("client", client_count), ("http", http_count), ("peer", peer_count)];
         let label = |name: &'static str| {
             move |(value, count): (&str, u64)| (vec![(name, value.to_owned())], count)
         };
@@ -111,11 +114,13 @@ impl Server {
             "Lines that are not in the file of --audit-log yet",
             waiting.into_iter(),
         );
-        let [received, sent] = self.network.client_bytes;
+        let traffic = &self.network.client_traffic;
         metrics.counters(
             "client_bytes",
             "Bytes from and to clients",
-            [("received", received), ("sent", sent)].into_iter().map(label("direction")),
+            [("received", traffic.received_bytes), ("sent", traffic.sent_bytes)]
+                .into_iter()
+                .map(label("direction")),
         );
         let peers = self.node.peers();
         let is_connected = |(peer, name, _): &(_, String, _)| {
@@ -130,8 +135,8 @@ impl Server {
             peers.iter().map(is_connected),
         );
 
-        let steps = self.slow_turns.steps().map(|(rank, step, time)| {
-            (vec![("rank", rank.to_string()), ("step", step.to_owned())], time)
+        let steps = self.slow_turns.steps().map(|StepTime { rank, name, time }| {
+            (vec![("rank", rank.to_string()), ("step", name.to_owned())], time)
         });
         metrics.times(
             "slow_turn_seconds",

@@ -20,7 +20,7 @@ use crate::server::limits::{
     HTTP_HEADERS_MAX,
 };
 use crate::server::network::client_id;
-use crate::server::{HTTP_LISTENER, Server, tests};
+use crate::server::{CLIENT_LISTENER, HTTP_LISTENER, Server, tests};
 
 /// A node that leads its cluster of one.
 struct Host {
@@ -248,7 +248,8 @@ fn half_a_request_and_a_request_without_an_answer_end_in_time() {
     else {
         panic!("it is a client")
     };
-    (client.in_flight, client.paused) = (1, true);
+    client.in_flight = 1;
+    client.paused = true;
     host.server.end_late_requests(Instant::now() + HTTP_ANSWER_MAX);
     host.server.network.reply(client_id(key), 0, &Reply::ScanLost);
     let answer = host.read_to_end(waiting);
@@ -354,7 +355,7 @@ fn ttl_incr_stale_and_limit_do_what_they_say() {
 #[test]
 fn http_at_another_port_is_told_the_right_one() {
     let mut host = Host::start();
-    let mut stream = TcpStream::connect(host.server.listeners[0].address).unwrap();
+    let mut stream = TcpStream::connect(host.server.listeners[CLIENT_LISTENER.0].address).unwrap();
     stream.set_nonblocking(true).unwrap();
     host.send(&mut stream, b"GET /kv/k HTTP/1.1\r\n\r\n");
     let expected = format!(
@@ -411,7 +412,9 @@ fn no_input_harms_the_node() {
         TestRunner::new(config).run(&(vec(part(), 0..20), 1..200_usize), |(parts, piece_len)| {
             let mut host = host.borrow_mut();
             let mut stream = host.connect();
-            parts.concat().chunks(piece_len).for_each(|piece| host.send(&mut stream, piece));
+            for piece in parts.concat().chunks(piece_len) {
+                host.send(&mut stream, piece);
+            }
             let _ = stream.shutdown(Shutdown::Write);
             host.read_to_end(stream);
             prop_assert_eq!(host.say(b"GET /livez HTTP/1.1\r\n\r\n"), ALIVE);
@@ -465,7 +468,10 @@ fn the_past_is_read_across_several_replies() {
         );
         text.lines().find_map(|line| line.strip_prefix("Kvraft-Position: ")).unwrap().to_owned()
     };
-    let [.., then, _] = [put("a", "w"), put("b", "x"), put("c", "y"), put("b", "z")];
+    put("a", "w");
+    put("b", "x");
+    let then = put("c", "y");
+    put("b", "z");
     let mut get = |target: &str| host.say(format!("GET {target} HTTP/1.0\r\n\r\n").as_bytes());
     assert!(get(&format!("/kv/b?at={then}")).ends_with("xxx"));
     for (target, expected) in [
