@@ -48,25 +48,30 @@ pub(crate) struct Buffer {
 }
 
 /// A response together with the buffer that accounts for its memory.
-pub(crate) struct Buffered<T>(pub(crate) T, pub(crate) Arc<Buffer>);
+pub(crate) struct Buffered<T> {
+    pub(crate) value: T,
+    pub(crate) buffer: Arc<Buffer>,
+}
 
 /// A guard that lists a chunk of a response as unsent until it is dropped.
-pub(crate) struct Unsent(Arc<Buffers>, u64);
+pub(crate) struct Unsent {
+    all: Arc<Buffers>,
+    chunk_id: u64,
+}
 
 impl Buffers {
     /// Creates the state for one kind of buffers. A response waits for memory for `wait_max`, and
     /// may stay unread for `unread_max` meanwhile.
     pub(crate) fn new(wait_max: Duration, unread_max: Duration) -> Arc<Buffers> {
-        let (unsent, next_chunk, oversize_peer) = Default::default();
         let oversize = Arc::new(Semaphore::new(1));
         let poorest_bytes = usize::MAX.into();
         Arc::new(Buffers {
             wait_max,
             unread_max,
             oversize,
-            oversize_peer,
-            unsent,
-            next_chunk,
+            oversize_peer: AtomicU64::new(0),
+            unsent: Mutex::default(),
+            next_chunk: AtomicU64::new(0),
             poorest_bytes,
         })
     }
@@ -124,7 +129,9 @@ impl Buffer {
 
     /// Empties the buffer, and waits until it has memory for this many bytes.
     pub(crate) async fn wait_for(&mut self, len: usize) -> Result<()> {
-        (self.len, self.reserved, self.share) = (0, len, self.share.account.charge(0));
+        self.len = 0;
+        self.reserved = len;
+        self.share = self.share.account.charge(0);
         let Buffer { all, share, oversize: oversize @ None, .. } = self else { return Ok(()) };
         let room = async {
             while share.grow_to(len).is_err() {
@@ -143,24 +150,26 @@ impl Buffer {
     /// Attaches the buffer to its complete response. If it fits its share after all, another may
     /// exceed the limit.
     pub(crate) fn with<T>(mut self, response: T) -> Buffered<T> {
-        self.oversize.take_if(|_| self.share.grow_to(self.len).is_ok());
+        if self.oversize.is_some() && self.share.grow_to(self.len).is_ok() {
+            self.oversize = None;
+        }
         if self.oversize.is_some() {
             self.all.oversize_peer.store(self.peer.id, Relaxed);
         }
-        Buffered(response, Arc::new(self))
+        Buffered { value: response, buffer: Arc::new(self) }
     }
 
     /// Notes that a chunk of its response waits for the client.
     pub(crate) fn unsent(self: &Arc<Buffer>) -> Unsent {
         let id = self.all.next_chunk.fetch_add(1, Relaxed);
         locked(&self.all.unsent).insert(id, (Instant::now(), self.clone()));
-        Unsent(self.all.clone(), id)
+        Unsent { all: self.all.clone(), chunk_id: id }
     }
 }
 
 impl Drop for Unsent {
     fn drop(&mut self) {
-        locked(&self.0.unsent).remove(&self.1);
+        locked(&self.all.unsent).remove(&self.chunk_id);
     }
 }
 

@@ -88,9 +88,19 @@ struct Batch {
     memory: Share,
 }
 
+/// The events that a read has returned. They are complete only up to `position`.
+pub(crate) struct EventsUpTo {
+    pub(crate) events: Vec<KeyEvent>,
+    position: u64,
+}
+
 impl Topic {
-    pub(crate) fn new(RangeRead { from, to, .. }: RangeRead, prev_kv: bool) -> Topic {
-        Topic { from, to, prev_kv }
+    pub(crate) fn new(RangeRead { from, to, .. }: RangeRead) -> Topic {
+        Topic { from, to, prev_kv: false }
+    }
+
+    pub(crate) fn with_prev_kv(self, prev_kv: bool) -> Topic {
+        Topic { prev_kv, ..self }
     }
 
     pub(crate) fn keys(&self) -> RangeRead {
@@ -120,7 +130,7 @@ impl Topic {
         user: &User,
         since: u64,
         buffer: &mut Buffer,
-    ) -> Result<(Vec<KeyEvent>, u64)> {
+    ) -> Result<EventsUpTo> {
         let mut read = self.after(since);
         let mut events = Vec::new();
         loop {
@@ -129,7 +139,7 @@ impl Topic {
             buffer.grow(memory_of(&page.events))?;
             events.extend(page.events);
             if page.cursor.is_none() || since < page.position.0 {
-                return Ok((events, page.position.0));
+                return Ok(EventsUpTo { events, position: page.position.0 });
             }
         }
     }
@@ -207,7 +217,7 @@ impl Watcher {
                 None => self.topic().read(&self.caller, since, &mut buffer).await,
             };
             match read {
-                Ok((mut events, position)) => {
+                Ok(EventsUpTo { mut events, position }) => {
                     let end = end.min(position);
                     let since = self.since.fetch_max(end, Relaxed);
                     events.retain(|event| (since + 1..=end).contains(&event.position.0));
@@ -240,8 +250,13 @@ impl Feed {
         // The table, the feed and the clerk each have the keys.
         let keys_len = 3 * (topic.from.len() + topic.to.as_ref().map_or(0, Vec::len));
         let _memory = caller.memory.watchers.child(caller.peer.id).take(FEED_BYTES + keys_len)?;
-        let (revision, state) = Default::default();
-        let feed = Arc::new(Feed { topic, user: caller.user.clone(), revision, state, _memory });
+        let feed = Arc::new(Feed {
+            topic,
+            user: caller.user.clone(),
+            revision: AtomicU64::new(0),
+            state: Mutex::new(None),
+            _memory,
+        });
         feeds.insert(feed.topic.clone(), Arc::downgrade(&feed));
         caller.gateway.metrics.feeds.inc();
         Ok(feed)
@@ -276,7 +291,10 @@ impl Feed {
             let bytes_max = Some(FEED_PAGES_BYTES_MAX / feeds);
             let read = EventsRead { wait_ms, bytes_max, ..self.topic.after(since) };
             match self.user.clerk.events(read).await.map_err(Error::from) {
-                Ok(page) => (is_behind, since) = (!page.is_last(), self.push(page)),
+                Ok(page) => {
+                    is_behind = !page.is_last();
+                    since = self.push(page);
+                }
                 Err(error) => {
                     sleep(RETRY_PAUSE).await;
                     if error != Error::NoLeader {
@@ -285,7 +303,9 @@ impl Feed {
                 }
             }
         }
-        locked(&self.state).take().iter_mut().for_each(Following::wake_all);
+        if let Some(mut following) = locked(&self.state).take() {
+            following.wake_all();
+        }
     }
 
     /// Adds a page of events to the feed, wakes the watchers if needed, and returns the new
@@ -304,7 +324,9 @@ impl Feed {
             feed.wake_all();
         }
         feed.parked.retain(|parked| {
-            parked.upgrade().map(|watcher| watcher.since.fetch_max(position, Relaxed)).is_some()
+            let Some(watcher) = parked.upgrade() else { return false };
+            watcher.since.fetch_max(position, Relaxed);
+            true
         });
         match (memory, feed.batches.back_mut()) {
             // Watchers read these events from the cluster, each within its own share of memory.
@@ -325,7 +347,7 @@ impl Feed {
 
     /// Copies the next events after `since` from the feed, with the position that they reach.
     /// Returns `None` if the feed does not have them.
-    fn copy_after(&self, since: u64, buffer: &mut Buffer) -> Option<Result<(Vec<KeyEvent>, u64)>> {
+    fn copy_after(&self, since: u64, buffer: &mut Buffer) -> Option<Result<EventsUpTo>> {
         let state = locked(&self.state);
         let batches = &state.as_ref()?.batches;
         let first = batches.partition_point(|batch| batch.position <= since);
@@ -345,7 +367,7 @@ impl Feed {
             position = batch.position;
             events.extend(batch.events.iter().filter(|one| one.position.0 <= position).cloned());
         }
-        Some(Ok((events, position)))
+        Some(Ok(EventsUpTo { events, position }))
     }
 
     /// Returns whether the feed has the events after this position, or is waiting for them.
@@ -364,7 +386,9 @@ impl Drop for Feed {
 
 impl Following {
     fn wake_all(&mut self) {
-        self.parked.drain(..).filter_map(|parked| parked.upgrade()).for_each(|one| one.wake());
+        for watcher in self.parked.drain(..).filter_map(|parked| parked.upgrade()) {
+            watcher.wake();
+        }
     }
 
     fn forget_what_all_have(&mut self, feed: &Arc<Feed>) {

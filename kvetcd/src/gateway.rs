@@ -66,6 +66,13 @@ impl std::fmt::Display for Replaced {
     }
 }
 
+/// What a stream does while the cluster has no leader.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WithoutLeader {
+    Wait,
+    Fail,
+}
+
 impl Gateway {
     pub(crate) fn new(options: Options) -> anyhow::Result<Gateway> {
         let name = options.advertise.first().cloned().unwrap_or(options.listen.to_string());
@@ -110,7 +117,7 @@ impl Gateway {
         // Wait for as long as any other request would.
         let failed = async {
             sleep(self.options.timeout).await;
-            self.interruption(true).await
+            self.interruption(WithoutLeader::Fail).await
         };
         tokio::select! {
             _ = node.wait_for(Option::is_some) => Ok(()),
@@ -139,9 +146,10 @@ impl Gateway {
     }
 
     /// Waits until a stream must end, and returns why.
-    pub(crate) async fn interruption(&self, needs_leader: bool) -> Error {
-        let [mut is_stopping, mut is_cut_off] =
-            [&self.is_stopping, &self.is_cut_off].map(watch::Sender::subscribe);
+    pub(crate) async fn interruption(&self, without_leader: WithoutLeader) -> Error {
+        let needs_leader = without_leader == WithoutLeader::Fail;
+        let mut is_stopping = self.is_stopping.subscribe();
+        let mut is_cut_off = self.is_cut_off.subscribe();
         tokio::select! {
             _ = is_stopping.wait_for(|is| *is) => Error::Stopped,
             _ = is_cut_off.wait_for(|is| *is), if needs_leader => Error::NoLeader,
@@ -213,7 +221,9 @@ impl Gateway {
                     None => log("the cluster answers again"),
                 }
                 let tried = error.iter().flat_map(ClerkError::endpoints);
-                tried.filter(|tried| tried.reason.is_other_cluster()).for_each(log);
+                for foreign in tried.filter(|tried| tried.reason.is_other_cluster()) {
+                    log(foreign);
+                }
             }
             if !has_cluster || meets_others != Some(true) {
                 last_seen = Instant::now();

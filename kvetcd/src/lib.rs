@@ -40,7 +40,9 @@ pub fn main() -> ExitCode {
     }
     let flags = options::Options::command();
     let known: Vec<_> = flags.get_arguments().filter_map(|flag| flag.get_env()?.to_str()).collect();
-    cli::unknown_variables("KVETCD_", &known).into_iter().for_each(log);
+    for warning in cli::unknown_variables("KVETCD_", &known) {
+        log(warning);
+    }
     let options = match options::Options::try_parse() {
         Ok(options) => options,
         Err(error) => {

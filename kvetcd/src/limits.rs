@@ -18,6 +18,9 @@ pub(crate) const CONNECTIONS_MAX: usize = 32_768;
 /// The limit of connections that have made no call as a user. They are closed after
 /// `--client-timeout`.
 pub(crate) const NEW_CONNECTIONS_MAX: usize = 4_096;
+/// The limit of connections that wait to be accepted. It equals Linux's default `somaxconn`.
+pub(crate) const LISTEN_BACKLOG: u32 = 4_096;
+
 /// The timeout of the TLS handshake.
 pub(crate) const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// The limit of gRPC calls in progress on one connection. A Go client makes all its calls on one.

@@ -153,7 +153,9 @@ impl Metrics {
         all.register("stalled_streams", "Streams ended as nobody read them", self.stalled.clone());
         all.register("refused_connections", "Over a limit, or bad TLS", self.refused.clone());
         all.register("counted_keys", "Keys counted beyond a list's limit", self.counted.clone());
-        gauges.iter().for_each(|&(name, help, value)| gauge(all, name, help, value));
+        for &(name, help, value) in gauges {
+            gauge(all, name, help, value);
+        }
     }
 
     fn add_etcd(&self, all: &mut Registry, gateway: &Gateway) {

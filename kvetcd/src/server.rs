@@ -25,9 +25,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Duration, sleep, timeout};
 
 use self::certificates::Certificates;
-use crate::gateway::{Gateway, RETRY_PAUSE, Replaced};
+use crate::gateway::{Gateway, RETRY_PAUSE, Replaced, WithoutLeader};
 use crate::limits::{
-    CONNECTION_WINDOW_LEN, CONNECTIONS_MAX, HANDSHAKE_MAX, HEAD_LEN_MAX, IDLE_MAX,
+    CONNECTION_WINDOW_LEN, CONNECTIONS_MAX, HANDSHAKE_MAX, HEAD_LEN_MAX, IDLE_MAX, LISTEN_BACKLOG,
     NEW_CONNECTIONS_MAX, OPEN_BYTES_MAX, PROBE_AFTER_S, STREAM_WINDOW_LEN, STREAMS_MAX,
 };
 use crate::options::Options;
@@ -119,7 +119,7 @@ fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
     setsockopt(&socket, sockopt::TcpKeepIdle, &PROBE_AFTER_S)?;
     setsockopt(&socket, sockopt::TcpUserTimeout, &(2 * 1000 * PROBE_AFTER_S))?;
     socket.bind(address)?;
-    socket.listen(4096)
+    socket.listen(LISTEN_BACKLOG)
 }
 
 fn http() -> auto::Builder<TokioExecutor> {
@@ -169,13 +169,12 @@ impl Server {
             let is_encrypted = self.certificates.is_some();
             let peer = Arc::new(Peer { id, close, ip, reached, is_encrypted, name });
             let open_memory = self.open_memory.child(ip).child(id);
-            let (gzip_turn, is_suspect) = Default::default();
             Arc::new(Connection {
                 server: self.clone(),
                 peer,
                 open_memory,
-                gzip_turn,
-                is_suspect,
+                gzip_turn: Arc::default(),
+                is_suspect: AtomicBool::new(false),
                 as_new,
             })
         };
@@ -203,7 +202,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
 impl Connection {
     async fn serve(self: Arc<Connection>, socket: Box<dyn Socket>) {
-        let (Server { gateway, http, .. }, connection) = (&*self.server, self.clone());
+        let Server { gateway, http, .. } = &*self.server;
+        let connection = self.clone();
         let service = service_fn(move |request| {
             let connection = connection.clone();
             async move { Ok::<_, Infallible>(routes::respond(&connection, request).await) }
@@ -219,7 +219,7 @@ impl Connection {
                 gateway.metrics.stalled.inc();
                 return;
             }
-            _ = gateway.interruption(false) => {}
+            _ = gateway.interruption(WithoutLeader::Wait) => {}
             true = stays_new => {}
         }
         // Calls in progress may finish, and the client makes new ones on another connection.

@@ -71,7 +71,14 @@ pub(crate) struct Users {
     pub(crate) own: Arc<User>,
     pub(crate) memory: Arc<Account>,
     /// The users whose tokens were verified, by the hash of the token.
-    known: Mutex<BTreeMap<TokenHash, (Arc<User>, Instant)>>,
+    known: Mutex<BTreeMap<TokenHash, KnownUser>>,
+}
+
+/// The user of a verified token.
+struct KnownUser {
+    user: Arc<User>,
+    /// The time of the last call, by which idle users are evicted.
+    used: Instant,
 }
 
 impl Users {
@@ -88,7 +95,8 @@ impl Users {
     /// Returns the user of an already verified token. After `None`, call `check`.
     pub(crate) fn find(&self, peer: &Peer, token: &AccessToken) -> Option<Arc<User>> {
         let mut known = locked(&self.known);
-        let (user, used) = known.get_mut(&token.hash()).filter(|_| peer.is_private())?;
+        let KnownUser { user, used } =
+            known.get_mut(&token.hash()).filter(|_| peer.is_private())?;
         *used = Instant::now();
         Some(user.clone())
     }
@@ -113,15 +121,17 @@ impl Users {
         }
         let mut known = locked(&self.known);
         if known.len() >= TOKENS_MAX {
-            let idle = known.iter().filter(|(_, (user, _))| Arc::strong_count(user) == 1);
-            let oldest = *idle.min_by_key(|(_, (_, used))| used).ok_or(Error::TooManyRequests)?.0;
+            let idle = known.iter().filter(|(_, known)| Arc::strong_count(&known.user) == 1);
+            let (&oldest, _) =
+                idle.min_by_key(|(_, known)| known.used).ok_or(Error::TooManyRequests)?;
             known.remove(&oldest);
         }
         // A token takes precedence over the gateway's certificate.
-        let (hash, User { gateway, settings, .. }) = (token.hash(), &*self.own);
+        let hash = token.hash();
+        let User { gateway, settings, .. } = &*self.own;
         let settings = settings.clone().with_token(token).with_token_file(None);
         let user = User::new(gateway, settings.clone(), gateway.connect(settings)?, &self.memory);
-        known.insert(hash, (user.clone(), Instant::now()));
+        known.insert(hash, KnownUser { user: user.clone(), used: Instant::now() });
         Ok(user)
     }
 
@@ -142,7 +152,7 @@ impl Users {
             tokio::time::sleep(TOKEN_RECHECK).await;
             let checks: Vec<_> = locked(&self.known)
                 .iter()
-                .map(|(hash, (user, _))| self.recheck(*hash, user.clone()))
+                .map(|(hash, known)| self.recheck(*hash, known.user.clone()))
                 .collect();
             join_all(checks).await;
         }
@@ -211,15 +221,14 @@ impl User {
         let [calls, watchers, backlog, replies, events] =
             std::array::from_fn(|purpose| all_memory.child((token, purpose)));
         let memory = Memory { calls, watchers, backlog, replies, events };
-        let (feeds, counts, is_revoked) = Default::default();
         Arc::new(User {
             gateway: gateway.clone(),
             settings,
             clerk,
             memory,
-            feeds,
-            counts,
-            is_revoked,
+            feeds: Feeds::default(),
+            counts: Counts::default(),
+            is_revoked: watch::Sender::new(false),
         })
     }
 
@@ -313,7 +322,8 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn a_token_from_another_machine_needs_tls_even_if_it_is_known() {
-        let ((_cluster, users), remote) = (start(1).await, peer([192, 0, 2, 1]));
+        let (_cluster, users) = start(1).await;
+        let remote = peer([192, 0, 2, 1]);
         users.check(&peer([127, 0, 0, 1]), token(0)).await.unwrap();
         assert!(users.find(&remote, &token(0)).is_none());
         assert!(users.check(&remote, token(0)).await.is_err());
@@ -323,7 +333,8 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn one_token_too_many_replaces_only_an_idle_one() {
         ::tests::connections::allow_connections(5 * TOKENS_MAX);
-        let ((_cluster, users), local) = (start(TOKENS_MAX + 1).await, peer([127, 0, 0, 1]));
+        let (_cluster, users) = start(TOKENS_MAX + 1).await;
+        let local = peer([127, 0, 0, 1]);
         let check = |number| users.check(&local, token(number));
         let mut in_use = join_all((0..TOKENS_MAX).map(check)).await;
         assert_eq!(check(TOKENS_MAX).await.err(), Some(Error::TooManyRequests));

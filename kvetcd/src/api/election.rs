@@ -31,14 +31,15 @@ pub(crate) async fn lock(caller: &Caller, request: LockRequest) -> Result<LockRe
 }
 
 pub(crate) async fn unlock(caller: &Caller, request: UnlockRequest) -> Result<HeaderResponse> {
-    Ok(HeaderResponse { header: txn::delete(caller, deletion(request.key)).await?.0.header })
+    Ok(HeaderResponse { header: txn::delete(caller, deletion(request.key)).await?.value.header })
 }
 
 pub(crate) async fn campaign(
     caller: &Caller,
     request: CampaignRequest,
 ) -> Result<CampaignResponse> {
-    let (caller, (mut client, result)) = (caller.clone(), oneshot::channel());
+    let caller = caller.clone();
+    let (mut client, result) = oneshot::channel();
     // A task of its own, since it must withdraw if the call is dropped.
     tokio::spawn(async move {
         let result = stand(&caller, request, client.closed()).await;
@@ -60,7 +61,7 @@ async fn stand(
     let suffix = format!("/{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
     let key = [&name, suffix.as_bytes()].concat();
     let put = PutRequest { key: key.clone(), value, lease, prev_kv: true, ..Default::default() };
-    let put = txn::put(caller, put).await?.0;
+    let put = txn::put(caller, put).await?.value;
     let mod_revision = revision_of(&put.header);
     let rev = put.prev_kv.map_or(mod_revision, |earlier| earlier.create_revision);
     let own = LeaderKey { name, key: key.clone(), rev, lease };
@@ -93,7 +94,7 @@ async fn wait_for_turn(
         || RangeRequest { max_create_revision: own.rev, keys_only: true, ..candidates(&own.name) };
     loop {
         let RangeResponse { header, kvs, .. } =
-            patiently(|| range::range(caller, up_to_own())).await?.0;
+            patiently(|| range::range(caller, up_to_own())).await?.value;
         let ahead = match kvs.iter().position(|kv| kv.key == own.key) {
             None => return Err(failure("mutex: session is expired")),
             Some(0) => return Ok(header),
@@ -187,7 +188,7 @@ impl Changes {
     fn new(caller: &Caller, keys: RangeRead, since: i64) -> Result<Changes> {
         let (due, woken) = mpsc::unbounded_channel();
         let since = since.cast_unsigned();
-        let watcher = Watcher::new(caller, 0, Topic::new(keys, false), since, since, due)?;
+        let watcher = Watcher::new(caller, 0, Topic::new(keys), since, since, due)?;
         Ok(Changes { watcher, woken, revisions: VecDeque::new() })
     }
 
@@ -197,7 +198,7 @@ impl Changes {
                 return Ok(revision);
             }
             self.woken.recv().await;
-            let events = self.watcher.step().await?.0;
+            let events = self.watcher.step().await?.value;
             self.revisions.extend(events.iter().map(|event| event.position.0.cast_signed()));
         }
     }
@@ -205,7 +206,7 @@ impl Changes {
 
 async fn leader_at(caller: &Caller, name: &[u8], revision: i64) -> Result<LeaderResponse> {
     let mut first =
-        range::range(caller, RangeRequest { limit: 1, revision, ..candidates(name) }).await?.0;
+        range::range(caller, RangeRequest { limit: 1, revision, ..candidates(name) }).await?.value;
     Ok(LeaderResponse { header: first.header, kv: first.kvs.pop() })
 }
 
@@ -226,7 +227,7 @@ fn created_at(key: &[u8], create_revision: i64) -> Compare {
 }
 
 async fn only_if(caller: &Caller, compare: Vec<Compare>, op: RequestOp) -> Result<TxnResponse> {
-    Ok(txn::txn(caller, TxnRequest { compare, success: vec![op], failure: vec![] }).await?.0)
+    Ok(txn::txn(caller, TxnRequest { compare, success: vec![op], failure: vec![] }).await?.value)
 }
 
 fn deletion(key: Vec<u8>) -> DeleteRangeRequest {

@@ -79,7 +79,7 @@ async fn renew(caller: Caller, id: i64) -> Result<LeaseResponse> {
     let keep = async { caller.apply(Op::Lease(LeaseOp::Keep { lease: existing(id)? })).await };
     // Both at once: on a slow cluster the lease could expire during the read.
     let (status, renewed) = tokio::join!(read, keep);
-    let LeaseTimeToLiveResponse { header, granted_ttl, .. } = status?.0;
+    let LeaseTimeToLiveResponse { header, granted_ttl, .. } = status?.value;
     match renewed {
         _ if granted_ttl == 0 => Ok(LeaseResponse { header, id, ttl: 0 }),
         Ok(_) => Ok(LeaseResponse { header, id, ttl: granted_ttl }),
@@ -117,7 +117,9 @@ async fn read_lease(
         let page = user.clerk.lease_keys(lease, from).await?;
         let header = user.gateway.header(page.revision.0);
         let Some(status) = page.status else { return ended(header) };
-        page.keys.iter().try_for_each(|key| buffer.grow(size_of::<Vec<u8>>() + key.len()))?;
+        for key in &page.keys {
+            buffer.grow(size_of::<Vec<u8>>() + key.len())?;
+        }
         keys.extend(page.keys);
         from = page.rest;
         if from.is_none() {

@@ -62,12 +62,13 @@ fn parts(caller: Caller, request: RangeRequest) -> Result<Messages<Buffered<Rang
     let pages = Pages::new(read_for(&request)?, request.serializable);
     let parts = stream::try_unfold(Some((caller, request, pages)), |state| async {
         let Some((caller, request, mut pages)) = state else { return Ok(None) };
-        let Buffered(part, buffer) = match is_in_key_order(&request) {
+        let Buffered { value: part, buffer } = match is_in_key_order(&request) {
             true => next_part(&caller, &request, &mut pages).await?,
             false => range(&caller, request.clone()).await?,
         };
         let state = part.header.is_none().then_some((caller, request, pages));
-        Ok(Some((Buffered(RangeStreamResponse { range_response: Some(part) }, buffer), state)))
+        let value = RangeStreamResponse { range_response: Some(part) };
+        Ok(Some((Buffered { value, buffer }, state)))
     });
     Ok(parts.boxed())
 }
@@ -89,8 +90,8 @@ async fn next_part(
     let kvs = records.into_iter().map(KeyValue::from).collect();
     let mut part = RangeResponse { kvs, ..RangeResponse::default() };
     if pages.rest.is_none() {
-        (part.header, part.count) =
-            (caller.gateway.header(revision), pages.total.count.cast_signed());
+        part.header = caller.gateway.header(revision);
+        part.count = pages.total.count.cast_signed();
         part.more = !request.count_only && (1..part.count).contains(&request.limit);
     }
     Ok(buffer.with(part))
@@ -141,7 +142,8 @@ impl Pages {
         }
         buffer.grow(memory_of(&page.records))?;
         if std::mem::take(&mut self.is_first) {
-            (self.total.position, self.total.revision) = (page.position, page.revision);
+            self.total.position = page.position;
+            self.total.revision = page.revision;
         }
         self.total.count += page.count;
         let rest = self.rest.take().and_then(|read| RangeRead { count: true, ..read }.after(&page));
@@ -235,28 +237,30 @@ pub(super) fn read_for(request: &RangeRequest) -> Result<RangeRead> {
 /// Returns whether the request sorts by key and has no filter, so that the nodes can apply its
 /// limit.
 fn is_in_key_order(request: &RangeRequest) -> bool {
-    request.sort_target == SortTarget::Key as i32 && filters(request) == [[0; 2]; 2]
+    request.sort_target == SortTarget::Key as i32 && !has_filter(request)
 }
 
 fn positive(number: i64) -> Option<u64> {
     (number > 0).then_some(number.cast_unsigned())
 }
 
-/// Returns the bounds of the revisions of creation and of the last write. 0 is none.
-fn filters(request: &RangeRequest) -> [[i64; 2]; 2] {
-    [
-        [request.min_create_revision, request.max_create_revision],
-        [request.min_mod_revision, request.max_mod_revision],
-    ]
+/// Returns whether the request bounds the revision of creation or of the last write. 0 is no bound.
+fn has_filter(request: &RangeRequest) -> bool {
+    request.min_create_revision != 0
+        || request.max_create_revision != 0
+        || request.min_mod_revision != 0
+        || request.max_mod_revision != 0
 }
 
 /// Returns the response without its header, from the whole result of `read_for`.
 pub(super) fn response(request: &RangeRequest, page: RangePage) -> RangeResponse {
     let is_cut = !request.count_only && (page.records.len() as u64) < page.count;
-    let [created, modified] = filters(request);
-    let within = |[min, max]: [i64; 2], revision| min <= revision && (max == 0 || revision <= max);
+    let within = |min: i64, max: i64, revision| min <= revision && (max == 0 || revision <= max);
     let mut kvs: Vec<KeyValue> = page.records.into_iter().map(KeyValue::from).collect();
-    kvs.retain(|kv| within(created, kv.create_revision) && within(modified, kv.mod_revision));
+    kvs.retain(|kv| {
+        within(request.min_create_revision, request.max_create_revision, kv.create_revision)
+            && within(request.min_mod_revision, request.max_mod_revision, kv.mod_revision)
+    });
     let target = SortTarget::of(request.sort_target);
     kvs.sort_by(|one, other| {
         let order = match target {
@@ -273,7 +277,9 @@ pub(super) fn response(request: &RangeRequest, page: RangePage) -> RangeResponse
     let more = is_cut || limit < kvs.len();
     kvs.truncate(limit);
     if request.keys_only {
-        kvs.iter_mut().for_each(|kv| kv.value = Vec::new());
+        for kv in &mut kvs {
+            kv.value = Vec::new();
+        }
     }
     RangeResponse { header: None, kvs, more, count: page.count.cast_signed() }
 }

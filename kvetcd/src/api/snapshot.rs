@@ -31,7 +31,7 @@ pub(crate) fn snapshot(
     let parts = stream::poll_fn(move |context| sent.poll_recv(context)).map(Ok).chain(end);
     parts
         .try_filter(|part| std::future::ready(!part.blob.is_empty()))
-        .map_ok(move |part| Buffered(part, buffer.clone()))
+        .map_ok(move |part| Buffered { value: part, buffer: buffer.clone() })
         .boxed()
 }
 

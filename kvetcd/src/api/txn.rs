@@ -27,8 +27,8 @@ use crate::users::{Caller, User};
 
 pub(crate) async fn put(caller: &Caller, request: PutRequest) -> Result<Buffered<PutResponse>> {
     check_put(&request)?;
-    if let (Step::Write { key, write: write @ Write::Put { .. } }, false) =
-        (put_step(&request), request.prev_kv)
+    if let Step::Write { key, write: write @ Write::Put { .. } } = put_step(&request)
+        && !request.prev_kv
     {
         let header =
             caller.gateway.header(caller.apply(Op::Key { key, only_if: None, write }).await?);
@@ -51,8 +51,9 @@ async fn alone<T>(
     response: fn(ResponseOp) -> Option<T>,
 ) -> Result<Buffered<T>> {
     let request = TxnRequest { success: vec![op], ..TxnRequest::default() };
-    let Buffered(mut done, buffer) = Box::pin(txn(caller, request)).await?;
-    Ok(Buffered(done.responses.pop().and_then(response).ok_or(Error::TimedOut)?, buffer))
+    let Buffered { value: mut done, buffer } = Box::pin(txn(caller, request)).await?;
+    let value = done.responses.pop().and_then(response).ok_or(Error::TimedOut)?;
+    Ok(Buffered { value, buffer })
 }
 
 pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<Buffered<TxnResponse>> {
@@ -152,20 +153,21 @@ async fn read_from_history(
     position: Index,
     buffer: &mut Buffer,
 ) -> Result<Vec<RangePage>> {
+    let stale = false; // a lagging node may not have the transaction yet
     let mut pages = Vec::new();
     for (number, step) in steps.iter().enumerate() {
         let Step::Read(read) = step else { continue };
         let (earlier, later) = steps.split_at(number);
         if read.at != At::Now || !later.iter().any(|step| writes_in(step, read)) {
             let at = if read.at == At::Now { position.into() } else { read.at };
-            pages.push(range::read_all(user, read.clone().at(at), false, buffer).await?);
+            pages.push(range::read_all(user, read.clone().at(at), stale, buffer).await?);
             continue;
         }
         let whole = range::whole_range(read).at(position);
-        let topic = Topic::new(whole.clone(), !whole.keys_only);
-        let after = range::read_all(user, whole, false, buffer).await?.records;
+        let topic = Topic::new(whole.clone()).with_prev_kv(!whole.keys_only);
+        let after = range::read_all(user, whole, stale, buffer).await?.records;
         let mut records = BTreeMap::from_iter(after.into_iter().map(|one| (one.key.clone(), one)));
-        for event in topic.read(user, position.prev().0, buffer).await?.0 {
+        for event in topic.read(user, position.prev().0, buffer).await?.events {
             let key = RangeRead::key(event.key());
             // Leases expire before the transaction of the same position begins.
             let was_seen = event.kind == ChangeKind::Expire
@@ -295,7 +297,9 @@ impl Checked {
                 match operation {
                     Operation::Range(_, read) => steps.push(Step::Read(read.clone())),
                     Operation::Put(put) => {
-                        steps.extend(put.prev_kv.then(|| Step::Read(RangeRead::key(&put.key))));
+                        if put.prev_kv {
+                            steps.push(Step::Read(RangeRead::key(&put.key)));
+                        }
                         steps.push(put_step(put));
                     }
                     Operation::Delete { keys, prev_kv } => {
@@ -426,20 +430,24 @@ impl Outcome<'_> {
         match operation {
             Operation::Range(request, _) => {
                 let response = range::response(request, self.pages.next()?);
-                op.response_range = Some(RangeResponse { header: self.header(false), ..response });
+                op.response_range = Some(RangeResponse { header: self.header(), ..response });
             }
             Operation::Put(put) => {
                 let previous = if put.prev_kv { self.pages.next()?.records.pop() } else { None };
                 let prev_kv = previous.map(KeyValue::from);
-                op.response_put = Some(PutResponse { header: self.header(true), prev_kv });
+                self.note_change();
+                op.response_put = Some(PutResponse { header: self.header(), prev_kv });
             }
             Operation::Delete { prev_kv, .. } => {
                 let page = match *prev_kv || !self.has_one_delete {
                     true => self.pages.next()?,
                     false => RangePage { count: self.done.deleted.into(), ..RangePage::default() },
                 };
+                if page.count > 0 {
+                    self.note_change();
+                }
                 op.response_delete_range = Some(DeleteRangeResponse {
-                    header: self.header(page.count > 0),
+                    header: self.header(),
                     deleted: page.count.cast_signed(),
                     prev_kvs: page.records.into_iter().map(KeyValue::from).collect(),
                 });
@@ -449,10 +457,12 @@ impl Outcome<'_> {
         Some(op)
     }
 
-    fn header(&mut self, has_changed: bool) -> Option<ResponseHeader> {
-        if has_changed {
-            self.revision = self.done.revision.0;
-        }
+    /// Advances to the revision of the transaction, which etcd reports from its first change on.
+    fn note_change(&mut self) {
+        self.revision = self.done.revision.0;
+    }
+
+    fn header(&self) -> Option<ResponseHeader> {
         self.gateway.header(self.revision)
     }
 }

@@ -67,7 +67,8 @@ pub(crate) fn watch(
 ) -> Messages<Buffered<WatchResponse>> {
     let (responses, mut sent) = mpsc::channel(1);
     tokio::spawn(async move {
-        let ((due, woken), client) = (mpsc::unbounded_channel(), responses.clone());
+        let (due, woken) = mpsc::unbounded_channel();
+        let client = responses.clone();
         let mut stream = Stream { caller, responses, watches: BTreeMap::new(), next_id: 0, due };
         let result = tokio::select! {
             result = stream.run(requests, woken) => result,
@@ -163,7 +164,9 @@ impl Stream {
             let revision = self.catch_up().await?;
             if self.watches.values().all(|watch| watch.has_begun(revision)) {
                 self.send(self.response(NO_ID, revision)).await?;
-                self.watches.values_mut().for_each(|watch| watch.sent = revision);
+                for watch in self.watches.values_mut() {
+                    watch.sent = revision;
+                }
             }
         }
         Ok(())
@@ -182,7 +185,7 @@ impl Stream {
         if keys.to.as_ref() == Some(&keys.from) {
             return Err(refused("watcher range is empty"));
         }
-        let topic = Topic::new(keys.clone(), request.prev_kv);
+        let topic = Topic::new(keys.clone()).with_prev_kv(request.prev_kv);
         let past = async {
             match request.start_revision {
                 0 => Ok(None),
@@ -252,7 +255,7 @@ impl Stream {
     /// Sends what a watcher has read, or cancels it.
     async fn deliver(&mut self, id: i64, read: Result<Events>) -> Result<()> {
         let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
-        let Buffered(events, buffer) = match read {
+        let Buffered { value: events, buffer } = match read {
             Ok(events) => events,
             Err(error) => return self.cancel(id, error).await,
         };
@@ -268,9 +271,11 @@ impl Stream {
         for (parts_left, events) in (0..parts.len()).rev().zip(parts) {
             let fragment = parts_left > 0;
             let response = WatchResponse { events, fragment, ..self.response(id, revision) };
-            self.send_buffered(Buffered(response, buffer.clone())).await?;
+            self.send_buffered(Buffered { value: response, buffer: buffer.clone() }).await?;
         }
-        self.watches.entry(id).and_modify(|watch| watch.sent = revision);
+        if let Some(watch) = self.watches.get_mut(&id) {
+            watch.sent = revision;
+        }
         Ok(())
     }
 

@@ -107,7 +107,9 @@ impl<T: Json> Json for Option<T> {
     }
 
     fn write(&self, names: &[&str], out: &mut String) {
-        self.iter().for_each(|present| present.write(names, out));
+        if let Some(present) = self {
+            present.write(names, out);
+        }
     }
 }
 

@@ -9,6 +9,10 @@ use super::Json;
 use crate::buffers::{Buffer, Buffered};
 use crate::limits::CHUNK_LEN;
 
+/// The length of the head of a gRPC frame: a compression flag, and the message length in four
+/// bytes.
+pub(crate) const FRAME_HEAD_LEN: usize = 5;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
     Grpc,
@@ -33,9 +37,15 @@ pub(crate) trait Response: Send + 'static {
 pub(crate) struct LongField {
     name: &'static str,
     tag: u32,
-    brackets: [&'static str; 2],
+    brackets: Brackets,
     is_first: bool,
     items: Box<dyn Iterator<Item = Box<dyn Response>> + Send>,
+}
+
+/// The text before and after the items of a field in JSON.
+pub(super) struct Brackets {
+    open: &'static str,
+    close: &'static str,
 }
 
 /// The type of a long field: a list of messages, or an optional message.
@@ -43,15 +53,15 @@ pub(super) trait Items:
     IntoIterator<Item: Response, IntoIter: Send + 'static> + Default
 {
     /// The opening and the closing bracket of the field in JSON.
-    const BRACKETS: [&'static str; 2];
+    const BRACKETS: Brackets;
 }
 
 impl<T: Response> Items for Vec<T> {
-    const BRACKETS: [&'static str; 2] = ["[", "]"];
+    const BRACKETS: Brackets = Brackets { open: "[", close: "]" };
 }
 
 impl<T: Response> Items for Option<T> {
-    const BRACKETS: [&'static str; 2] = ["", ""];
+    const BRACKETS: Brackets = Brackets { open: "", close: "" };
 }
 
 impl LongField {
@@ -87,8 +97,11 @@ pub(crate) struct Chunks {
 impl Chunks {
     pub(crate) fn new(response: &mut dyn Response, format: Format) -> Chunks {
         let len = response.encoded_len();
-        let mut chunks =
-            Chunks { format, next: Vec::with_capacity(5 + len.min(CHUNK_LEN)), open: Vec::new() };
+        let mut chunks = Chunks {
+            format,
+            next: Vec::with_capacity(FRAME_HEAD_LEN + len.min(CHUNK_LEN)),
+            open: Vec::new(),
+        };
         if format == Format::Grpc {
             chunks.next.push(0); // not compressed
             chunks.next.extend(u32::try_from(len).expect("a buffer is smaller").to_be_bytes());
@@ -106,7 +119,7 @@ impl Chunks {
     fn begin(&mut self, message: &mut dyn Response, len: usize) {
         let long = if len > CHUNK_LEN { message.take_long_field() } else { None };
         message.encode(self.format, &mut self.next);
-        if let (Some(LongField { name, brackets: [open, _], .. }), Format::Json) =
+        if let (Some(LongField { name, brackets: Brackets { open, .. }, .. }), Format::Json) =
             (&long, self.format)
         {
             self.next.pop(); // the closing brace
@@ -124,7 +137,7 @@ impl Iterator for Chunks {
         while let Some(field) = self.open.last_mut().filter(|_| self.next.len() < CHUNK_LEN) {
             let Some(mut item) = field.items.next() else {
                 if self.format == Format::Json {
-                    self.next.extend(field.brackets[1].bytes().chain(*b"}"));
+                    self.next.extend(field.brackets.close.bytes().chain(*b"}"));
                 }
                 self.open.pop();
                 continue;
@@ -144,19 +157,19 @@ impl Iterator for Chunks {
 
 impl<T: Response> Response for Buffered<T> {
     fn encoded_len(&self) -> usize {
-        self.0.encoded_len()
+        self.value.encoded_len()
     }
 
     fn encode(&self, format: Format, out: &mut Vec<u8>) {
-        self.0.encode(format, out);
+        self.value.encode(format, out);
     }
 
     fn take_long_field(&mut self) -> Option<LongField> {
-        self.0.take_long_field()
+        self.value.take_long_field()
     }
 
     fn buffer(&self) -> Option<Arc<Buffer>> {
-        Some(self.1.clone())
+        Some(self.buffer.clone())
     }
 }
 

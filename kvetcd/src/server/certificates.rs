@@ -21,7 +21,9 @@ pub(super) struct Certificates {
 impl Certificates {
     pub(super) fn load(files: Files) -> Result<Certificates, FileError> {
         let first_versions = Versions::of(&files);
-        tls::exposed_key(&files.key).into_iter().for_each(log);
+        if let Some(warning) = tls::exposed_key(&files.key) {
+            log(warning);
+        }
         let loaded = watch::Sender::new(tls::Node::load(&files, None)?.0);
         Ok(Certificates { files, first_versions, loaded })
     }

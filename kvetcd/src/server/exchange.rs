@@ -17,6 +17,7 @@ use super::requests::{Request, Requests};
 use crate::api::Messages;
 use crate::buffers::Buffer;
 use crate::errors::{Error, Result};
+use crate::gateway::WithoutLeader;
 use crate::limits::{CALL_BYTES, SHORT_LEN_MAX};
 use crate::messages::parts::{self, Chunks, Format};
 use crate::metrics::CallTimer;
@@ -33,7 +34,7 @@ pub(super) struct Exchange<'a> {
     pub(super) timer: &'a Arc<CallTimer>,
     pub(super) requests: Requests,
     /// Whether the client wants an error instead of a silent stream while there is no leader.
-    pub(super) needs_leader: bool,
+    pub(super) without_leader: WithoutLeader,
     /// The memory that `admit` has charged for the call. It is held until the last byte is sent.
     pub(super) call: Arc<Share>,
 }
@@ -88,7 +89,7 @@ impl Exchange<'_> {
         self,
         handle: impl FnOnce(Messages<Q>) -> Messages<R>,
     ) -> Result<Response> {
-        let Exchange { caller, requests, needs_leader, call, timer } = self;
+        let Exchange { caller, requests, without_leader, call, timer } = self;
         let format = requests.format;
         let requests = stream::try_unfold(requests, |mut requests| async {
             Ok(requests.next().await?.map(|request| (request, requests)))
@@ -98,7 +99,7 @@ impl Exchange<'_> {
             let (mut responses, caller, call, timer) = running?;
             let next = tokio::select! {
                 biased;
-                error = caller.gateway.interruption(needs_leader) => Err(error),
+                error = caller.gateway.interruption(without_leader) => Err(error),
                 () = caller.revoked() => Err(Error::InvalidToken),
                 next = responses.next() => next.transpose(),
             };
@@ -152,7 +153,9 @@ fn frames_of(
     }
     // Some clients expect one message in each chunk of HTTP.
     let mut line = br#"{"result":"#.to_vec();
-    chunks.for_each(|chunk| line.extend(chunk));
+    for chunk in chunks {
+        line.extend(chunk);
+    }
     line.extend(b"}\n");
     Ok(Box::new(std::iter::once(frame(line))))
 }
@@ -206,13 +209,16 @@ fn unsent(chunk: Vec<u8>, call: &Arc<Share>, buffer: Option<&Arc<Buffer>>) -> By
 
 /// Wraps `bytes` so that `memory` is kept until these bytes are sent.
 pub(super) fn holding(bytes: Vec<u8>, memory: impl Send + 'static) -> Bytes {
-    struct Holding<T>(Vec<u8>, T);
+    struct Holding<T> {
+        bytes: Vec<u8>,
+        _memory: T,
+    }
     impl<T> AsRef<[u8]> for Holding<T> {
         fn as_ref(&self) -> &[u8] {
-            &self.0
+            &self.bytes
         }
     }
-    Bytes::from_owner(Holding(bytes, memory))
+    Bytes::from_owner(Holding { bytes, _memory: memory })
 }
 
 fn streamed(

@@ -16,13 +16,9 @@ use wire::limits::TXN_ITEMS_MAX;
 use crate::errors::{Error, Result};
 use crate::limits::{JSON_VALUES_MAX, SHORT_LEN_MAX};
 use crate::messages::json::Splitter;
-use crate::messages::parts::Format;
+use crate::messages::parts::{FRAME_HEAD_LEN, Format};
 use crate::messages::{Json, TxnRequest};
 use crate::shares::Share;
-
-/// The length of the head of a gRPC frame: a compression flag, and the message length in four
-/// bytes.
-const FRAME_HEAD_LEN: usize = 5;
 
 pub(super) trait Request: prost::Message + Json + 'static {}
 impl<T: prost::Message + Json + 'static> Request for T {}
@@ -168,21 +164,32 @@ fn malformed(why: impl std::fmt::Display) -> Error {
 
 /// Refuses an encoded transaction with too many items. An item of two bytes takes 112 when decoded.
 fn check_txn_items(txn: &[u8]) -> Result<()> {
-    // Each is a `TxnRequest`, or else a `RequestOp`.
-    let mut messages = vec![(txn, true)];
+    // The field numbers in `TxnRequest`, and that of the nested transaction in `RequestOp`.
+    const COMPARE: u32 = 1;
+    const SUCCESS: u32 = 2;
+    const FAILURE: u32 = 3;
+    const REQUEST_TXN: u32 = 4;
+    #[derive(Clone, Copy, PartialEq)]
+    enum Message {
+        Txn,
+        Op,
+    }
+
+    let mut messages = vec![(txn, Message::Txn)];
     let mut count = 0;
-    while let Some((mut rest, is_txn)) = messages.pop() {
+    while let Some((mut rest, message)) = messages.pop() {
         while !rest.is_empty() {
             let (tag, kind) = decode_key(&mut rest).map_err(malformed)?;
             let start = rest;
             skip_field(kind, tag, &mut rest, DecodeContext::default()).map_err(malformed)?;
-            match (is_txn, tag, kind) {
-                (true, 1, _) => {}
-                (true, 2 | 3, WireType::LengthDelimited)
-                | (false, 4, WireType::LengthDelimited) => {
+            match (message, tag, kind) {
+                (Message::Txn, COMPARE, _) => {}
+                (Message::Txn, SUCCESS | FAILURE, WireType::LengthDelimited)
+                | (Message::Op, REQUEST_TXN, WireType::LengthDelimited) => {
                     let mut inner = &start[..start.len() - rest.len()];
                     prost::decode_length_delimiter(&mut inner).map_err(malformed)?;
-                    messages.push((inner, !is_txn));
+                    let nested = if message == Message::Txn { Message::Op } else { Message::Txn };
+                    messages.push((inner, nested));
                 }
                 _ => continue,
             }

@@ -15,6 +15,7 @@ use super::requests::Requests;
 use super::{Connection, Server};
 use crate::api::{cluster, election, lease, range, snapshot, txn, watch};
 use crate::errors::{Error, Result};
+use crate::gateway::WithoutLeader;
 use crate::limits::{CALL_BYTES, GUESSES_MAX, MESSAGE_LEN_MAX, OPEN_MESSAGE_LEN_MAX};
 use crate::locked;
 use crate::messages::parts::Format;
@@ -142,7 +143,9 @@ fn is_from_web_page(head: &Parts) -> bool {
 }
 
 fn unimplemented(path: &str) -> Error {
-    let (path, lower) = (&path[..path.floor_char_boundary(100)], path.to_ascii_lowercase());
+    const SHOWN_LEN_MAX: usize = 100;
+    let lower = path.to_ascii_lowercase();
+    let path = &path[..path.floor_char_boundary(SHOWN_LEN_MAX)];
     match REPLACEMENTS.iter().find(|(word, _)| lower.contains(word)) {
         Some((_, advice)) => Error::unimplemented(format!("{path} is not implemented: {advice}")),
         None => Error::unimplemented(format!("unknown method {path}")),
@@ -157,7 +160,8 @@ async fn call(
     timer: &Arc<CallTimer>,
 ) -> Result<Response> {
     use Method as M;
-    let (Server { gateway, users, .. }, peer) = (&*connection.server, &connection.peer);
+    let Server { gateway, users, .. } = &*connection.server;
+    let peer = &connection.peer;
     let (user, memory, len_max) = match method {
         M::MemberList
         | M::Status
@@ -206,7 +210,8 @@ async fn call(
         unread: Default::default(),
     };
     let caller = &Caller { user, peer: peer.clone() };
-    let call = Exchange { caller, requests, needs_leader, call, timer };
+    let without_leader = if needs_leader { WithoutLeader::Fail } else { WithoutLeader::Wait };
+    let call = Exchange { caller, requests, without_leader, call, timer };
     // Boxed, so that each call needs only the memory of its own method.
     let response = match method {
         M::Range => call.unary(|request| range::range(caller, request)).boxed(),
@@ -304,7 +309,8 @@ async fn page(
         }
         "/livez" | "/livez/serializable_read" => ok("text/plain", "ok\n".into()),
         "/readyz" | "/readyz/linearizable_read" => {
-            cluster::check_read(own, false).await.map(|()| ok("text/plain", "ok\n".into()))?
+            let stale = false;
+            cluster::check_read(own, stale).await.map(|()| ok("text/plain", "ok\n".into()))?
         }
         "/health" => {
             let is_full = cluster::has_alarm(&server.gateway) && !has("exclude=NOSPACE");

@@ -24,7 +24,8 @@ const USERS: &str = "for user in app admin; do
 
 /// Runs commands in the directory of the cluster.
 fn run(cluster: &Cluster, script: &str) {
-    let (programs, mut shell) = (programs::kvcli().with_file_name(""), programs::command("sh"));
+    let programs = programs::kvcli().with_file_name("");
+    let mut shell = programs::command("sh");
     shell
         .args(["-ec", &format!("PATH=$0:$PATH; {script}")])
         .arg(programs)

@@ -7,7 +7,7 @@ use serde_json::json;
 use tests::wait::WAIT_MAX;
 use tests::{CommandOutput, wait_until};
 
-use crate::client::{frame, revision};
+use crate::client::{COMPRESSED, frame, revision};
 use crate::server::{kvetcd, start};
 
 #[test]
@@ -150,7 +150,9 @@ fn a_compressed_request_is_limited_by_its_plain_size() {
     let send = |encoding: &str, plain: &[u8]| {
         let mut gzip = Vec::new();
         flate2::read::GzEncoder::new(plain, Default::default()).read_to_end(&mut gzip).unwrap();
-        gateway.with(&format!("grpc-encoding: {encoding}")).raw_grpc("KV/Put", frame(true, &gzip))
+        gateway
+            .with(&format!("grpc-encoding: {encoding}"))
+            .raw_grpc("KV/Put", frame(COMPRESSED, &gzip))
     };
     let put = b"\x0a\x01k\x12\x01v";
     assert!(send("zstd", put).unwrap_err().starts_with("12 "));

@@ -124,7 +124,7 @@ impl Client {
         request: Value,
     ) -> Result<Vec<R>, String> {
         let message = Q::read(&encoded(request), &[]).unwrap().encode_to_vec();
-        let mut body = self.raw_grpc(method, frame(false, &message))?;
+        let mut body = self.raw_grpc(method, frame(PLAIN, &message))?;
         let mut all = Vec::new();
         while !body.is_empty() {
             let len = u32::from_be_bytes(body.split_to(5)[1..].try_into().unwrap());
@@ -174,12 +174,14 @@ impl Streams {
     /// end.
     pub(crate) async fn first_of(&self, count: usize, method: &str, token: Option<&str>) -> Code {
         let call = async || {
-            let head = hyper::Request::post(format!("http://h/etcdserverpb.{method}"));
-            let head = token.into_iter().fold(head, |head, token| head.header("token", token));
+            let mut head = hyper::Request::post(format!("http://h/etcdserverpb.{method}"));
+            if let Some(token) = token {
+                head = head.header("token", token);
+            }
             let head = head.header("content-type", "application/grpc").body(()).unwrap();
             let mut sender = self.0.clone().ready().await.unwrap();
             let (response, mut request) = sender.send_request(head, false).unwrap();
-            let _may_be_refused = request.send_data(frame(false, b"").into(), true);
+            let _may_be_refused = request.send_data(frame(PLAIN, b"").into(), true);
             let (head, mut body) = response.await.unwrap().into_parts();
             if let Some(status) = Status::from_header_map(&head.headers) {
                 return status.code();
@@ -254,9 +256,14 @@ impl Call {
     }
 }
 
-pub(crate) fn frame(is_compressed: bool, message: &[u8]) -> Vec<u8> {
+/// The flag byte of a gRPC frame whose message is not compressed.
+pub(crate) const PLAIN: u8 = 0;
+/// The flag byte of a gRPC frame whose message is compressed.
+pub(crate) const COMPRESSED: u8 = 1;
+
+pub(crate) fn frame(flag: u8, message: &[u8]) -> Vec<u8> {
     let len = u32::try_from(message.len()).unwrap().to_be_bytes();
-    [&[is_compressed.into()][..], &len, message].concat()
+    [&[flag][..], &len, message].concat()
 }
 
 pub(crate) fn revision(response: &Value) -> i64 {

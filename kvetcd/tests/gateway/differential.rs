@@ -41,7 +41,8 @@ fn random_requests_get_the_same_replies_as_from_etcd() {
     }
     for step in 0..effort::share(1500) {
         draw.now = i64::try_from(revisions.len()).unwrap() - 1;
-        let ((path, request), as_grpc) = (draw.request(), draw.random.bool());
+        let (path, request) = draw.request();
+        let as_grpc = draw.random.bool();
         let translated = mapped(request.clone(), "", &|name, value| match value.as_u64() {
             Some(theirs) if name.ends_with("revision") => {
                 (*revisions.get(usize::try_from(theirs).unwrap()).unwrap_or(&(1 << 40))).into()
@@ -51,7 +52,9 @@ fn random_requests_get_the_same_replies_as_from_etcd() {
         let theirs = send(&etcd, path, request.clone(), as_grpc);
         let ours = send(&gateway, path, translated, as_grpc);
         if let (Ok(theirs), Ok(ours)) = (&theirs, &ours) {
-            revisions.extend((draw.now < revision(theirs)).then(|| revision(ours)));
+            if draw.now < revision(theirs) {
+                revisions.push(revision(ours));
+            }
             if path == "kv/compaction" {
                 draw.compacted = request["revision"].as_i64().unwrap();
             }
@@ -77,10 +80,9 @@ fn send(server: &Client, path: &str, request: Value, as_grpc: bool) -> Reply {
         ("lease/timetolive" | "lease/leases", _) => server.call(path, request).map(|mut reply| {
             reply["TTL"] = reply["TTL"].as_i64().map(i64::signum).into();
             for list in ["keys", "leases"] {
-                reply[list]
-                    .as_array_mut()
-                    .into_iter()
-                    .for_each(|all| all.sort_by_key(Value::to_string));
+                if let Some(all) = reply[list].as_array_mut() {
+                    all.sort_by_key(Value::to_string);
+                }
             }
             reply
         }),
@@ -118,10 +120,14 @@ fn comparable(mut reply: Value, revisions: Option<&[i64]>) -> Value {
 }
 
 fn strip_headers(value: &mut Value) {
-    value.as_array_mut().into_iter().flatten().for_each(strip_headers);
+    for item in value.as_array_mut().into_iter().flatten() {
+        strip_headers(item);
+    }
     if let Some(fields) = value.as_object_mut() {
         fields.retain(|name, _| !["cluster_id", "member_id", "raft_term"].contains(&&name[..]));
-        fields.values_mut().for_each(strip_headers);
+        for field in fields.values_mut() {
+            strip_headers(field);
+        }
     }
 }
 

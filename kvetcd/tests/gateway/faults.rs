@@ -128,7 +128,9 @@ fn a_serializable_read_never_goes_back_in_time() {
     let gateway = Server::gateway(&cluster, "--timeout 2s");
     cluster.kill(0);
     wait_for("a put succeeds", WAIT_MAX, || gateway.put("k", "new"));
-    (1..3).for_each(|node| cluster.kill(node));
+    for node in 1..3 {
+        cluster.kill(node);
+    }
     cluster.start_node(0);
     let health = || gateway.call("/health?serializable=true", json!({})).unwrap()["health"].take();
     tests::wait_until("the node that lags answers", WAIT_MAX, || health() == "true");

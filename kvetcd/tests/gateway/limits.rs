@@ -6,7 +6,7 @@ use serde_json::json;
 use tests::{Cluster, unique};
 use tonic::Code;
 
-use crate::client::{Streams, frame};
+use crate::client::{PLAIN, Streams, frame};
 use crate::server::{Server, all_keys, fill, start};
 
 #[test]
@@ -114,9 +114,9 @@ async fn a_burst_of_tiny_requests_keeps_its_connection_and_waits_when_its_memory
     let (response, mut requests) = sender.send_request(head, false).unwrap();
     let create = b"\x0a\x03\x0a\x01k";
     let cancel = b"\x12\x02\x08\x00";
-    requests.send_data(frame(false, create).into(), false).unwrap();
+    requests.send_data(frame(PLAIN, create).into(), false).unwrap();
     for left in (0..20_000).rev() {
-        requests.send_data(frame(false, cancel).into(), left == 0).unwrap();
+        requests.send_data(frame(PLAIN, cancel).into(), left == 0).unwrap();
     }
     let client = gateway.clone();
     tokio::task::spawn_blocking(move || client.wait_for_backlog(4_000)).await.unwrap();

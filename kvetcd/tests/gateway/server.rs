@@ -32,7 +32,8 @@ pub(crate) fn fill(cluster: &Cluster, count: usize, value_len: usize) {
 
 /// Sets the range of `request` to all keys that begin with `k`.
 pub(crate) fn all_keys(mut request: Value) -> Value {
-    (request["key"], request["range_end"]) = ("k".into(), "l".into());
+    request["key"] = "k".into();
+    request["range_end"] = "l".into();
     request
 }
 

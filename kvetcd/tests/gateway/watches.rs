@@ -27,7 +27,9 @@ fn a_flood_of_other_keys_ends_no_quiet_watch_even_across_a_restart_of_its_gatewa
     cluster.kvcli(["cluster", "history", "4MiB"]).expect_code(0);
     let create = json!({"key": "quiet", "start_revision": gateway.put("quiet", "").unwrap() + 1});
     let mut connected = gateway.watch(create.clone());
-    (0..3).for_each(|_| fill(&cluster, 4, 1 << 20));
+    for _ in 0..3 {
+        fill(&cluster, 4, 1 << 20);
+    }
     let restarted = Server::gateway(&cluster, "");
     let mut resumed = restarted.watch(create);
     gateway.put("quiet", "after").unwrap();
@@ -58,7 +60,8 @@ fn a_revision_is_split_only_for_a_watcher_that_wants_fragments() {
     }
     let watch = |start: i64, fragment: bool| {
         let mut create = json!({"key": "k", "range_end": "l", "prev_kv": true});
-        (create["start_revision"], create["fragment"]) = (start.into(), fragment.into());
+        create["start_revision"] = start.into();
+        create["fragment"] = fragment.into();
         gateway.watch(create)
     };
     let small = gateway.put("k", "small").unwrap();
@@ -98,10 +101,13 @@ fn an_idle_watcher_is_told_the_revision_if_it_has_asked() {
     stream.send(json!({"create_request": {"key": "k", "progress_notify": true, "watch_id": 7}}));
     stream.next().unwrap();
     let written = gateway.put("other", "").unwrap();
-    let notifications = std::iter::repeat_with(|| stream.next().unwrap());
-    notifications
-        .inspect(|one| assert_eq!(one["watch_id"], 7))
-        .find(|one| revision(one) == written);
+    loop {
+        let notification = stream.next().unwrap();
+        assert_eq!(notification["watch_id"], 7);
+        if revision(&notification) == written {
+            break;
+        }
+    }
 }
 
 #[test]
