@@ -6,17 +6,17 @@
 //! connections that hold much and read nothing are closed.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Duration, Instant, sleep, timeout};
 
 use crate::errors::{Error, Result};
 use crate::gateway::RETRY_PAUSE;
 use crate::limits::{CALL_BYTES, OVERSIZE_BYTES_MAX, SHORT_LEN_MAX};
-use crate::locked;
 use crate::shares::{Account, Share};
 use crate::users::Peer;
 
@@ -87,7 +87,7 @@ impl Buffers {
         loop {
             sleep(self.unread_max / 4).await;
             let poorest_bytes = self.poorest_bytes.swap(usize::MAX, Relaxed);
-            for (since, buffer) in locked(&self.unsent).values() {
+            for (since, buffer) in self.unsent.lock().values() {
                 let is_oversize = self.oversize.available_permits() == 0
                     && self.oversize_peer.load(Relaxed) == buffer.peer.id;
                 let held =
@@ -162,14 +162,14 @@ impl Buffer {
     /// Notes that a chunk of its response waits for the client.
     pub(crate) fn unsent(self: &Arc<Buffer>) -> Unsent {
         let id = self.all.next_chunk.fetch_add(1, Relaxed);
-        locked(&self.all.unsent).insert(id, (Instant::now(), self.clone()));
+        self.all.unsent.lock().insert(id, (Instant::now(), self.clone()));
         Unsent { all: self.all.clone(), chunk_id: id }
     }
 }
 
 impl Drop for Unsent {
     fn drop(&mut self) {
-        locked(&self.all.unsent).remove(&self.chunk_id);
+        self.all.unsent.lock().remove(&self.chunk_id);
     }
 }
 

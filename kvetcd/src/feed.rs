@@ -10,9 +10,10 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use clerk::{EventsPage, EventsRead, Index, KeyEvent, RangeRead};
+use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::sleep;
 
@@ -22,7 +23,6 @@ use crate::gateway::RETRY_PAUSE;
 use crate::limits::{
     CHUNK_LEN, FEED_BYTES, FEED_EVENTS_BYTES_MAX, FEED_PAGES_BYTES_MAX, WATCHER_BYTES,
 };
-use crate::locked;
 use crate::shares::Share;
 use crate::users::{Caller, User};
 
@@ -193,7 +193,7 @@ impl Watcher {
             position if self.since() < position => self.read(u64::MAX).await?,
             _ => self.caller.event_buffer().with(Vec::new()),
         };
-        match &mut *locked(&self.feed.state) {
+        match &mut *self.feed.state.lock() {
             Some(feed) if feed.position <= self.since() => {
                 feed.parked.push(Arc::downgrade(self));
                 feed.forget_what_all_have(&self.feed);
@@ -243,7 +243,7 @@ impl Drop for Watcher {
 impl Feed {
     /// Returns the caller's feed for a topic, and creates it if there is none.
     fn find(caller: &Caller, topic: Topic) -> Result<Arc<Feed>> {
-        let mut feeds = locked(&caller.feeds);
+        let mut feeds = caller.feeds.lock();
         if let Some(feed) = feeds.get(&topic).and_then(Weak::upgrade) {
             return Ok(feed);
         }
@@ -265,7 +265,7 @@ impl Feed {
     /// Returns the position of the feed. A feed that an error has stopped is restarted at the
     /// present.
     async fn position(self: &Arc<Feed>) -> Result<u64> {
-        if let Some(feed) = &*locked(&self.state) {
+        if let Some(feed) = &*self.state.lock() {
             return Ok(feed.position);
         }
         let keys = self.topic.keys();
@@ -278,7 +278,7 @@ impl Feed {
             tokio::spawn(self.clone().follow(position));
             Following { position, ..Following::default() }
         };
-        locked(&self.state).get_or_insert_with(begin).position
+        self.state.lock().get_or_insert_with(begin).position
     }
 
     /// Polls the cluster for events for as long as the feed has watchers. After an error each
@@ -303,7 +303,7 @@ impl Feed {
                 }
             }
         }
-        if let Some(mut following) = locked(&self.state).take() {
+        if let Some(mut following) = self.state.lock().take() {
             following.wake_all();
         }
     }
@@ -312,7 +312,7 @@ impl Feed {
     /// position.
     fn push(self: &Arc<Feed>, page: EventsPage) -> u64 {
         self.revision.fetch_max(page.revision.0, Relaxed);
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         let feed = state.as_mut().expect("its task runs");
         let EventsPage { position: Index(position), events, revision, .. } = page;
         let since = std::mem::replace(&mut feed.position, position);
@@ -348,7 +348,7 @@ impl Feed {
     /// Copies the next events after `since` from the feed, with the position that they reach.
     /// Returns `None` if the feed does not have them.
     fn copy_after(&self, since: u64, buffer: &mut Buffer) -> Option<Result<EventsUpTo>> {
-        let state = locked(&self.state);
+        let state = self.state.lock();
         let batches = &state.as_ref()?.batches;
         let first = batches.partition_point(|batch| batch.position <= since);
         batches.get(first).filter(|batch| batch.since <= since)?;
@@ -373,13 +373,13 @@ impl Feed {
     /// Returns whether the feed has the events after this position, or is waiting for them.
     fn will_cover(&self, since: u64) -> bool {
         let start = |feed: &Following| feed.batches.front().map_or(feed.position, |one| one.since);
-        locked(&self.state).as_ref().is_some_and(|feed| start(feed) <= since)
+        self.state.lock().as_ref().is_some_and(|feed| start(feed) <= since)
     }
 }
 
 impl Drop for Feed {
     fn drop(&mut self) {
-        locked(&self.user.feeds).remove(&self.topic);
+        self.user.feeds.lock().remove(&self.topic);
         self.user.gateway.metrics.feeds.dec();
     }
 }

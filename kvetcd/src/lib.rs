@@ -24,7 +24,6 @@ mod users; // callers and their clients of the cluster
 
 use std::io::Write as _;
 use std::process::ExitCode;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use clap::{CommandFactory as _, Parser as _};
 
@@ -62,9 +61,4 @@ pub fn main() -> ExitCode {
 /// Writes a log line to stderr. Clients cannot cause lines, so there is no rate limit.
 fn log(line: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "kvetcd: {line}");
-}
-
-/// No holder of a mutex of this crate leaves its value half changed.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use nix::sys::resource::{Resource, getrlimit};
 use nix::time::ClockId;
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
@@ -18,7 +19,6 @@ use tonic::{Code, Status};
 
 use crate::api::cluster::leading_member;
 use crate::gateway::Gateway;
-use crate::locked;
 
 /// The labels of a method of gRPC.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,7 +110,7 @@ impl Metrics {
                 .inc();
         }
         let Some(name @ MethodName { method, service, kind }) = name else { return };
-        let mut series = locked(&self.series);
+        let mut series = self.series.lock();
         let (seconds, handled) = series.entry((name, code as i32)).or_insert_with(|| {
             let labels = [("grpc_method", method), ("grpc_service", service), ("grpc_type", kind)];
             let mut labels = labels.map(|(label, value)| (label, value.to_owned())).to_vec();

@@ -8,8 +8,8 @@ mod routes; // which path does what
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 
 use anyhow::{Context as _, Result};
 use hyper::service::service_fn;
@@ -17,6 +17,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::socket::{setsockopt, sockopt};
+use parking_lot::Mutex;
 use sd_notify::NotifyState;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -30,10 +31,10 @@ use crate::limits::{
     CONNECTION_WINDOW_LEN, CONNECTIONS_MAX, HANDSHAKE_MAX, HEAD_LEN_MAX, IDLE_MAX, LISTEN_BACKLOG,
     NEW_CONNECTIONS_MAX, OPEN_BYTES_MAX, PROBE_AFTER_S, STREAM_WINDOW_LEN, STREAMS_MAX,
 };
+use crate::log;
 use crate::options::Options;
 use crate::shares::{Account, Share};
 use crate::users::{Peer, Users};
-use crate::{locked, log};
 
 struct Server {
     gateway: Arc<Gateway>,
@@ -211,7 +212,7 @@ impl Connection {
         let mut serving = pin!(http.serve_connection(TokioIo::new(socket), service));
         let stays_new = async {
             sleep(gateway.options.client_timeout).await;
-            locked(&self.as_new).is_some()
+            self.as_new.lock().is_some()
         };
         tokio::select! {
             _ = &mut serving => return,

@@ -5,10 +5,11 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher as _, Hash};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 use crate::errors::{Error, Result};
-use crate::locked;
 
 /// A quota in a tree of quotas: a whole resource, or the part of a token, an address or a
 /// connection.
@@ -41,7 +42,7 @@ impl Account {
 
     /// Returns the child account with this name, which exists for as long as it is in use.
     pub(crate) fn child(self: &Arc<Account>, name: impl Hash) -> Arc<Account> {
-        let mut children = locked(&self.children);
+        let mut children = self.children.lock();
         let name = children.hasher().hash_one(name);
         children.get(&name).and_then(Weak::upgrade).unwrap_or_else(|| {
             let child = Account::new(Limit::PartOf { parent: self.clone(), name });
@@ -100,7 +101,7 @@ impl Share {
 impl Drop for Account {
     fn drop(&mut self) {
         if let Limit::PartOf { parent, name } = &self.limit {
-            locked(&parent.children).remove(name);
+            parent.children.lock().remove(name);
         }
     }
 }
@@ -128,6 +129,6 @@ mod tests {
         let connections = [1, 2].map(|id| greedy(pool.child("a").child(id)));
         assert_eq!(connections.each_ref().map(Share::amount), [16, 8]);
         drop(connections);
-        assert_eq!((pool.held(), locked(&pool.children).len()), (0, 0));
+        assert_eq!((pool.held(), pool.children.lock().len()), (0, 0));
     }
 }

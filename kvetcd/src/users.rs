@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 
 use clerk::internal::{Identity, Page, TypedRequest, requests};
 use clerk::{AccessToken, AsyncClerk, RangePage, RangeRead};
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use wire::{Op, TokenHash};
 
@@ -20,7 +21,6 @@ use crate::errors::{Error, Result};
 use crate::feed::Feeds;
 use crate::gateway::Gateway;
 use crate::limits::{TOKEN_RECHECK, TOKENS_MAX};
-use crate::locked;
 use crate::messages::{AuthenticateRequest, AuthenticateResponse};
 use crate::shares::Account;
 
@@ -89,12 +89,12 @@ impl Users {
     }
 
     pub(crate) fn token_count(&self) -> usize {
-        locked(&self.known).len()
+        self.known.lock().len()
     }
 
     /// Returns the user of an already verified token. After `None`, call `check`.
     pub(crate) fn find(&self, peer: &Peer, token: &AccessToken) -> Option<Arc<User>> {
-        let mut known = locked(&self.known);
+        let mut known = self.known.lock();
         let KnownUser { user, used } =
             known.get_mut(&token.hash()).filter(|_| peer.is_private())?;
         *used = Instant::now();
@@ -119,7 +119,7 @@ impl Users {
         if let Some(user) = self.find(peer, &token) {
             return Ok(user);
         }
-        let mut known = locked(&self.known);
+        let mut known = self.known.lock();
         if known.len() >= TOKENS_MAX {
             let idle = known.iter().filter(|(_, known)| Arc::strong_count(&known.user) == 1);
             let (&oldest, _) =
@@ -150,7 +150,9 @@ impl Users {
     pub(crate) async fn poll_tokens(&self) {
         loop {
             tokio::time::sleep(TOKEN_RECHECK).await;
-            let checks: Vec<_> = locked(&self.known)
+            let checks: Vec<_> = self
+                .known
+                .lock()
                 .iter()
                 .map(|(hash, known)| self.recheck(*hash, known.user.clone()))
                 .collect();
@@ -163,7 +165,7 @@ impl Users {
             user.identity(requests::who_am_i()).await,
             Ok(Identity { user: None, .. }) | Err(Error::InvalidToken)
         ) {
-            locked(&self.known).remove(&hash);
+            self.known.lock().remove(&hash);
             user.is_revoked.send_replace(true);
         }
     }

@@ -4,14 +4,13 @@
 //! the list has passed since this gateway saw it last, and to subtract them.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 
 use clerk::RangeRead;
 use clerk::internal::{Page, requests};
+use parking_lot::Mutex;
 
 use crate::errors::Result;
 use crate::limits::{COUNTS_MAX, SHORT_LEN_MAX};
-use crate::locked;
 use crate::users::User;
 
 /// The ranges that a user has counted lately, each at its revision. The newest comes first.
@@ -20,7 +19,7 @@ pub(crate) type Counts = Mutex<VecDeque<(RangeRead, u64)>>;
 /// Returns the number of keys in a range at a fixed position.
 pub(super) async fn count(user: &User, keys: RangeRead, stale: bool) -> Result<u64> {
     let known = {
-        let mut counts = locked(&user.counts);
+        let mut counts = user.counts.lock();
         let place = counts.iter().position(|(wider, _)| passed(wider, &keys).is_some());
         let known = place.and_then(|place| counts.remove(place));
         known.and_then(|(wider, count)| Some((passed(&wider, &keys)?, count)))
@@ -31,7 +30,7 @@ pub(super) async fn count(user: &User, keys: RangeRead, stale: bool) -> Result<u
         _ => walk(user, &keys, stale).await?,
     };
     if keys.from.len() + keys.to.as_ref().map_or(0, Vec::len) <= SHORT_LEN_MAX {
-        let mut counts = locked(&user.counts);
+        let mut counts = user.counts.lock();
         counts.push_front((keys, count));
         counts.truncate(COUNTS_MAX);
     }

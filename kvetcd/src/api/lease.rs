@@ -1,18 +1,18 @@
 //! The handlers of etcd's lease service. Its TTLs are whole seconds.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 
 use clerk::LeaseId;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
 use wire::limits::TTL_MS_MAX;
 use wire::{LeaseOp, Op};
 
 use super::{Messages, etcd_lease, native_lease, read_ahead};
 use crate::buffers::{Buffer, Buffered};
 use crate::errors::{Error, Result};
-use crate::locked;
 use crate::messages::{
     HeaderResponse, Lease, LeaseGrantRequest, LeaseLeasesResponse, LeaseResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
@@ -57,11 +57,11 @@ pub(crate) fn keep_alive(caller: Caller, requests: Messages<Lease>) -> Messages<
     let waiting = Arc::new(Mutex::new(BTreeMap::<i64, usize>::new()));
     let counts = waiting.clone();
     let distinct = requests.try_filter(move |lease| {
-        let count = *locked(&counts).entry(lease.id).and_modify(|count| *count += 1).or_insert(1);
+        let count = *counts.lock().entry(lease.id).and_modify(|count| *count += 1).or_insert(1);
         std::future::ready(count == 1)
     });
     let renewals = read_ahead(&caller, distinct.boxed()).map_ok(move |(Lease { id }, memory)| {
-        let count = locked(&waiting).remove(&id).unwrap_or(1);
+        let count = waiting.lock().remove(&id).unwrap_or(1);
         let caller = caller.clone();
         // As a task, it counts for as long as the clerk has it, even if the client hangs up.
         let renewal = tokio::spawn(async move { (renew(caller, id).await, memory) });

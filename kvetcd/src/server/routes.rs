@@ -17,7 +17,6 @@ use crate::api::{cluster, election, lease, range, snapshot, txn, watch};
 use crate::errors::{Error, Result};
 use crate::gateway::WithoutLeader;
 use crate::limits::{CALL_BYTES, GUESSES_MAX, MESSAGE_LEN_MAX, OPEN_MESSAGE_LEN_MAX};
-use crate::locked;
 use crate::messages::parts::Format;
 use crate::metrics::{CallTimer, MethodName};
 use crate::users::{Caller, User};
@@ -269,7 +268,7 @@ async fn identify(connection: &Connection, head: &Parts) -> Result<Arc<User>> {
             }
         }
     };
-    *locked(as_new) = None;
+    *as_new.lock() = None;
     Ok(user)
 }
 

@@ -11,14 +11,15 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
 use cli::text_or_base64;
 use node::audit::{AuditRecord, Operation};
 use node::shares::Hold;
+use parking_lot::{Condvar, Mutex};
 use serde::Serialize;
 
 use crate::exit::{Exit, Failure, OrExit};
@@ -165,7 +166,7 @@ impl AuditLog {
     }
 
     fn add_line(&mut self, line: &Line<'_>) {
-        let lines = &mut self.shared.lock().lines;
+        let lines = &mut self.shared.waiting.lock().lines;
         let before = lines.len();
         line.write(lines);
         self.added_len += lines.len() - before;
@@ -174,14 +175,14 @@ impl AuditLog {
 
     /// Reopens the file under the same path, after a rotation.
     pub(crate) fn reopen(&self) {
-        self.shared.lock().reopen = true;
+        self.shared.waiting.lock().reopen = true;
         self.shared.changed.notify_one();
     }
 
     /// Logs the stop, and waits up to `STOP_MAX` for all lines to be written.
     pub(crate) fn finish(mut self) {
         self.add_line(&Line::event("stopped"));
-        self.shared.lock().ends = true;
+        self.shared.waiting.lock().ends = true;
         self.shared.changed.notify_one();
         let until = Instant::now() + STOP_MAX;
         while !self.writer.is_finished() && Instant::now() < until {
@@ -197,12 +198,6 @@ impl AuditLog {
     }
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 struct Writer {
     path: PathBuf,
     file: File,
@@ -212,9 +207,9 @@ struct Writer {
 impl Writer {
     fn run(mut self) {
         loop {
-            let mut waiting = self.shared.lock();
+            let mut waiting = self.shared.waiting.lock();
             while waiting.lines.is_empty() && !waiting.reopen && !waiting.ends {
-                waiting = self.shared.changed.wait(waiting).unwrap_or_else(PoisonError::into_inner);
+                self.shared.changed.wait(&mut waiting);
             }
             let lines = std::mem::take(&mut waiting.lines);
             let ends = waiting.ends;
@@ -229,7 +224,7 @@ impl Writer {
     }
 
     fn reopen_if_asked(&mut self) {
-        if std::mem::take(&mut self.shared.lock().reopen) {
+        if std::mem::take(&mut self.shared.waiting.lock().reopen) {
             match open(&self.path) {
                 Ok(file) => self.file = file,
                 Err(error) => {
