@@ -517,7 +517,7 @@ impl Server {
             let extra = Duration::from_micros(self.node.extra_timeout_us());
             self.network.extra_timeout = extra;
             let lenient_now = now.checked_sub(extra).unwrap_or(now);
-            self.end_late_requests(lenient_now);
+            self.time_out_requests(lenient_now);
             self.reload_changed(now);
             if let Some(check) = &mut self.self_check {
                 check.poll(&mut self.node, now);
@@ -560,7 +560,7 @@ impl Server {
 
     /// Closes the connections in the closing queues: all those of peers, and those of clients for a
     /// limited time.
-    fn close_ended(&mut self, now: Instant) {
+    fn close_queued(&mut self, now: Instant) {
         for (kind, time) in
             [(ListenerKind::Peer, Duration::MAX), (ListenerKind::Client, self.network.slice)]
         {
@@ -591,7 +591,7 @@ impl Server {
         }
         self.due = due;
         self.network.flush_all();
-        self.close_ended(now);
+        self.close_queued(now);
     }
 
     fn dial(&mut self, peer: NodeId, purpose: Purpose, now: Instant) {
@@ -714,7 +714,7 @@ impl Server {
         let mut events = Events::with_capacity(POLL_EVENTS_MAX);
         loop {
             self.network.flush_all();
-            self.close_ended(start);
+            self.close_queued(start);
             let waiting = self.network.iter().any(|(_, connection)| {
                 matches!(connection.state, ConnectionState::Client(Client { .. }))
                     && !connection.stream.output.is_empty()

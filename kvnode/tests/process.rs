@@ -175,14 +175,14 @@ impl Client {
 
     fn put(&mut self, key: &[u8], value: &[u8]) -> Reply {
         self.seq += 1;
-        let call = WriteId {
+        let write_id = WriteId {
             session: self.session,
             birth_index: Index(1),
             seq: self.seq,
             first_unanswered: self.seq,
         };
         let mut command = Vec::new();
-        wire::encode_write(&call, &Op::put(key, value), &mut command);
+        wire::encode_write(&write_id, &Op::put(key, value), &mut command);
         // A cluster of one that has just started is without a leader for a moment.
         let start = Instant::now();
         loop {

@@ -21,7 +21,7 @@ const CA_VALID: Duration = Duration::days(3650);
 /// How long the certificate of a node, gateway or client is valid.
 const VALID: Duration = Duration::days(365);
 /// How far a new certificate is backdated, because the clocks of other machines may be behind.
-const BEGINS_BEFORE: Duration = Duration::hours(1);
+const BACKDATING: Duration = Duration::hours(1);
 
 /// The extended key usages of a node's certificate. A node is a TLS server, and also a client of
 /// the nodes that it dials.
@@ -240,7 +240,7 @@ fn ca(key: &KeyPair) -> CertificateParams {
 
 fn set_validity(params: &mut CertificateParams, time: Duration) {
     let now = OffsetDateTime::now_utc();
-    params.not_before = now - BEGINS_BEFORE;
+    params.not_before = now - BACKDATING;
     params.not_after = now + time;
 }
 

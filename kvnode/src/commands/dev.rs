@@ -7,7 +7,7 @@ use data::RealDisk;
 use node::first_entry;
 use wire::address::Address;
 
-use crate::commands::init::{lock, read_identity, wanted};
+use crate::commands::init::{initial_identity, lock, read_identity};
 use crate::commands::run::{Addresses, End, reachable, serve};
 use crate::config::flags::{Cluster, DevArgs, Tuning};
 use crate::config::settings::check_tuning;
@@ -51,8 +51,11 @@ pub(crate) fn dev(args: &DevArgs) -> Result<(), Failure> {
             return Err(Exit::Config.with_message(message));
         }
         None => {
-            let identity =
-                wanted(&Cluster(vec![(NAME.to_owned(), address(PEER_ADDR)?)]), NAME, "dev")?;
+            let identity = initial_identity(
+                &Cluster(vec![(NAME.to_owned(), address(PEER_ADDR)?)]),
+                NAME,
+                "dev",
+            )?;
             let _lock = lock(&dir)?;
             data::init(&mut disk, &identity, &first_entry(&identity.members))
                 .or_exit(Exit::Io, || format!("cannot initialise {}", dir.display()))?;

@@ -193,7 +193,7 @@ impl<W: Write> Printer<W> {
         loop {
             match decode_record(&bytes[at..]) {
                 Ok(Some((record, len))) => {
-                    self.image(&record);
+                    self.snapshot_record(&record);
                     at += len;
                 }
                 Ok(None) => {
@@ -209,7 +209,7 @@ impl<W: Write> Printer<W> {
         }
     }
 
-    fn image(&mut self, record: &snapshot::Record<'_>) {
+    fn snapshot_record(&mut self, record: &snapshot::Record<'_>) {
         match record {
             snapshot::Record::Head(head) => {
                 let digest = head.digest;
@@ -374,16 +374,16 @@ fn member(member: &Member) -> String {
 
 fn command(command: &Command<'_>) -> String {
     match command {
-        Command::Write { write_id: call, op } => {
+        Command::Write { write_id, op } => {
             let op = operation(op);
             format!(
                 "{op} session {:032x} seq {} born {}",
-                call.session.0, call.seq, call.birth_index
+                write_id.session.0, write_id.seq, write_id.birth_index
             )
         }
-        Command::WriteBy { author, write_id: call, op } => format!(
+        Command::WriteBy { author, write_id, op } => format!(
             "{} by {:?} {}",
-            self::command(&Command::Write { write_id: *call, op: *op }),
+            self::command(&Command::Write { write_id: *write_id, op: *op }),
             author.user,
             author.host
         )
@@ -560,14 +560,14 @@ mod tests {
     use super::*;
 
     fn written(op: Op<'_>) -> String {
-        let call = WriteId {
+        let write_id = WriteId {
             session: SessionId(0xab),
             birth_index: Index(3),
             seq: 2,
             first_unanswered: 1,
         };
         let mut payload = Vec::new();
-        Command::Write { write_id: call, op }.encode(&mut payload);
+        Command::Write { write_id, op }.encode(&mut payload);
         let payload_len = u32::try_from(payload.len()).unwrap();
         entry(
             Index(7),

@@ -26,7 +26,7 @@ pub(crate) const RESTORING: &str = "restoring";
 pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
     let dir = &args.data_dir;
     let Some(cluster) = &args.cluster else { return join(args) };
-    let identity = wanted(cluster, &args.name, &args.cluster_token)?;
+    let identity = initial_identity(cluster, &args.name, &args.cluster_token)?;
     let _owner = ActingAs::owner_of_new(dir);
     let mut disk = create_disk(dir)?;
     if let Some(present) = read_identity(dir, &mut disk)? {
@@ -200,7 +200,11 @@ pub(crate) fn lock(dir: &Path) -> Result<LockGuard, Failure> {
 
 /// Returns the identity of the first member `name` of a new cluster, with a new disk id. Fails if
 /// `cluster` does not list that name.
-pub(crate) fn wanted(cluster: &Cluster, name: &str, token: &str) -> Result<Identity, Failure> {
+pub(crate) fn initial_identity(
+    cluster: &Cluster,
+    name: &str,
+    token: &str,
+) -> Result<Identity, Failure> {
     let members: Vec<InitialMember> = (1..)
         .zip(&cluster.0)
         .map(|(id, (name, address))| InitialMember {
@@ -317,7 +321,7 @@ mod tests {
         let cluster = Cluster(
             members.map(|(name, address)| (name.to_owned(), address.parse().unwrap())).collect(),
         );
-        wanted(&cluster, name, token).unwrap()
+        initial_identity(&cluster, name, token).unwrap()
     }
 
     #[test]
@@ -357,7 +361,7 @@ mod tests {
     #[test]
     fn a_name_outside_the_cluster_is_a_usage_error() {
         let cluster = Cluster(vec![("n1".to_owned(), "h:1".parse().unwrap())]);
-        let failure = wanted(&cluster, "n9", "").unwrap_err();
+        let failure = initial_identity(&cluster, "n9", "").unwrap_err();
         assert_eq!(failure.exit, Exit::Usage);
         assert!(failure.to_string().contains("n9"), "{failure}");
     }

@@ -36,19 +36,19 @@ pub(crate) fn recover(args: &RecoverArgs) -> Result<(), Failure> {
 // Comparing.
 
 /// An intact data directory of a surviving member, with the log that was found in it.
-struct Copy<'a> {
+struct IntactCopy<'a> {
     dir: &'a Path,
     identity: Identity,
     recovered: Recovered,
 }
 
-impl Copy<'_> {
+impl IntactCopy<'_> {
     fn last(&self) -> EntryId {
         self.recovered.entries.last().map_or(self.recovered.base, |meta| meta.id())
     }
 }
 
-impl fmt::Display for Copy<'_> {
+impl fmt::Display for IntactCopy<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -72,13 +72,13 @@ fn compare(dirs: &[PathBuf]) -> Result<(), Failure> {
     let mut damaged = Vec::new();
     for dir in dirs {
         let _owner = ActingAs::owner_of(dir);
-        let (identity, _lock) = stopped(dir)?;
+        let (identity, _lock) = lock_stopped(dir)?;
         say(format_args!("{}: {}", dir.display(), description(&identity)));
         let mut disk = RealDisk::open_read_only(dir)
             .or_exit(Exit::Io, || format!("cannot open {}", dir.display()))?;
         match data::verify(&mut disk, &identity) {
             Ok(recovered) => {
-                let copy = Copy { dir, identity, recovered };
+                let copy = IntactCopy { dir, identity, recovered };
                 say(format_args!("  {copy}"));
                 copies.push(copy);
             }
@@ -111,7 +111,7 @@ fn compare(dirs: &[PathBuf]) -> Result<(), Failure> {
     Ok(())
 }
 
-fn advice(best: &Copy<'_>) -> String {
+fn advice(best: &IntactCopy<'_>) -> String {
     let Identity { name, node, members, .. } = &best.identity;
     let peer_addr =
         members.iter().find(|member| member.id == *node).map_or("HOST:PORT", |own| &own.peer_addr);
@@ -143,7 +143,7 @@ fn make_cluster(
     args: &RecoverArgs,
 ) -> Result<(), Failure> {
     let _owner = ActingAs::owner_of(dir);
-    let (old, _lock) = stopped(dir)?;
+    let (old, _lock) = lock_stopped(dir)?;
     // The last entries may take effect only now.
     let mut trace = args.apply_trace.as_deref().map(ApplyTrace::open).transpose()?;
     let mut traced = Ok(());
@@ -242,7 +242,7 @@ pub(crate) fn next_steps(dir: &Path, Index(position): Index) -> String {
 }
 
 /// Locks the directory of a stopped node, and returns its identity with the lock.
-fn stopped(dir: &Path) -> Result<(Identity, LockGuard), Failure> {
+fn lock_stopped(dir: &Path) -> Result<(Identity, LockGuard), Failure> {
     let identity = existing_identity(dir)?;
     let lock = lock(dir)?;
     match data::read_identity(&mut open_disk(dir)?) {

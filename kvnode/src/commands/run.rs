@@ -444,14 +444,14 @@ impl Started {
 /// Retries while the name does not resolve or the machine lacks the address, and returns `None` if
 /// a signal stops the node meanwhile.
 fn listen(
-    who: &str,
+    port_kind: &str,
     listen: &Address,
     advertise: Option<&Address>,
     signals: &Signals,
     log: &Log,
 ) -> Result<Option<Port>, Failure> {
     // At boot the address may be configured after this process has started.
-    let mut told = String::new();
+    let mut logged = String::new();
     let listener = loop {
         let why = match tls::look_up(listen) {
             Err(error) => error,
@@ -459,18 +459,18 @@ fn listen(
                 Ok(listener) => break listener,
                 Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
                     let fix = format!(
-                        "--listen-{who} with an address of this machine, and --advertise-{who} \
+                        "--listen-{port_kind} with an address of this machine, and --advertise-{port_kind} \
                          {listen}"
                     );
                     format!("{listen} is not an address of this machine. Behind NAT, use {fix}")
                 }
-                Err(error) => return Err(listen_failure(who, listen, socket, &error)),
+                Err(error) => return Err(listen_failure(port_kind, listen, socket, &error)),
             },
         };
-        if why != told {
-            tracing::warn!("--listen-{who}: {why}; trying again every second");
+        if why != logged {
+            tracing::warn!("--listen-{port_kind}: {why}; trying again every second");
             notify::status(&format!("cannot listen yet: {why}"));
-            told = why;
+            logged = why;
         }
         log.flush();
         signals.wait(LISTEN_RETRY_MS);
@@ -492,15 +492,21 @@ pub(crate) fn reachable(socket: SocketAddr) -> SocketAddr {
     if socket.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, socket.port()).into() } else { socket }
 }
 
-fn listen_failure(who: &str, listen: &Address, socket: SocketAddr, error: &io::Error) -> Failure {
-    let cannot = format!("--listen-{who}: cannot listen on {listen}");
+fn listen_failure(
+    port_kind: &str,
+    listen: &Address,
+    socket: SocketAddr,
+    error: &io::Error,
+) -> Failure {
+    let cannot = format!("--listen-{port_kind}: cannot listen on {listen}");
     match error.kind() {
         io::ErrorKind::AddrInUse => {
             let holder = port_owner::find(socket)
                 .map_or("another process".to_owned(), |(pid, name)| {
                     format!("process {pid} ({name})")
                 });
-            let fix = format!("stop that, or give this node another address with --listen-{who}");
+            let fix =
+                format!("stop that, or give this node another address with --listen-{port_kind}");
             Exit::InUse.with_message(format!("{cannot}: it is in use by {holder}; {fix}"))
         }
         io::ErrorKind::PermissionDenied => Exit::Config

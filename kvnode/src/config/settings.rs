@@ -231,21 +231,21 @@ fn incomplete_tls(tuning: &Tuning) -> Option<Conflict> {
 
 /// Returns a conflict if the node would advertise an address that others cannot connect to.
 fn unreachable(
-    who: &str,
+    port_kind: &str,
     listen: Option<&Address>,
     advertise: Option<&Address>,
 ) -> Option<Conflict> {
-    let keys = vec![format!("advertise-{who}"), format!("listen-{who}")];
+    let keys = vec![format!("advertise-{port_kind}"), format!("listen-{port_kind}")];
     let message = match (listen, advertise) {
         (_, Some(advertise)) if advertise.is_wildcard() || advertise.port == 0 => {
             format!(
-                "--advertise-{who} is {advertise}, and others cannot connect to that. Set it to \
+                "--advertise-{port_kind} is {advertise}, and others cannot connect to that. Set it to \
                  the address that others reach this node at"
             )
         }
         (Some(listen), None) if listen.is_wildcard() => format!(
-            "--listen-{who} is {listen}, every address of this machine, which cannot be announced \
-             to others. Set --advertise-{who} to HOST:{}, the address that others reach this node \
+            "--listen-{port_kind} is {listen}, every address of this machine, which cannot be announced \
+             to others. Set --advertise-{port_kind} to HOST:{}, the address that others reach this node \
              at",
             listen.port
         ),

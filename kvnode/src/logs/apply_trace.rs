@@ -116,7 +116,9 @@ impl ApplyTrace {
 
     /// Adds a line for a client's write, unless the file has it already.
     pub(crate) fn add(&mut self, applied: &Applied) -> io::Result<()> {
-        let Applied { entry, change: Change::Write(call, result) } = applied else { return Ok(()) };
+        let Applied { entry, change: Change::Write(write_id, result) } = applied else {
+            return Ok(());
+        };
         if entry.index <= self.last {
             return Ok(());
         }
@@ -132,8 +134,8 @@ impl ApplyTrace {
             if let WriteResult::Repeated(first) = result { Some(first.position.0) } else { None };
         let index = entry.index.0;
         let term = entry.term.0;
-        let seq = call.seq;
-        let session = &format!("{:032x}", call.session.0);
+        let seq = write_id.seq;
+        let session = &format!("{:032x}", write_id.session.0);
         serde_json::to_writer(
             &mut self.buffer,
             &Line { index, term, session, seq, outcome, first },
@@ -189,11 +191,11 @@ mod tests {
     use super::*;
 
     fn write(index: u64, seq: u64, result: WriteResult) -> Applied {
-        let call =
+        let write_id =
             WriteId { session: SessionId(0xab), birth_index: Index(1), seq, first_unanswered: 1 };
         Applied {
             entry: EntryId { index: Index(index), term: Term(3) },
-            change: Change::Write(call, result),
+            change: Change::Write(write_id, result),
         }
     }
 
@@ -263,13 +265,13 @@ mod tests {
         let path = dir.path().join("trace");
         let mut trace = open(&path);
         for index in [u64::MAX - 2, u64::MAX - 1] {
-            let call = WriteId {
+            let write_id = WriteId {
                 session: SessionId(u128::MAX),
                 birth_index: Index(1),
                 seq: u64::MAX,
                 first_unanswered: 1,
             };
-            let change = Change::Write(call, WriteResult::Repeated(done(u64::MAX)));
+            let change = Change::Write(write_id, WriteResult::Repeated(done(u64::MAX)));
             trace
                 .add(&Applied {
                     entry: EntryId { index: Index(index), term: Term(u64::MAX) },

@@ -60,7 +60,7 @@ struct Shared {
 struct Waiting {
     lines: Vec<u8>,
     reopen: bool,
-    ends: bool,
+    is_stopping: bool,
 }
 
 #[derive(Serialize)]
@@ -182,7 +182,7 @@ impl AuditLog {
     /// Logs the stop, and waits up to `STOP_MAX` for all lines to be written.
     pub(crate) fn finish(mut self) {
         self.add_line(&Line::event("stopped"));
-        self.shared.waiting.lock().ends = true;
+        self.shared.waiting.lock().is_stopping = true;
         self.shared.changed.notify_one();
         let until = Instant::now() + STOP_MAX;
         while !self.writer.is_finished() && Instant::now() < until {
@@ -208,16 +208,16 @@ impl Writer {
     fn run(mut self) {
         loop {
             let mut waiting = self.shared.waiting.lock();
-            while waiting.lines.is_empty() && !waiting.reopen && !waiting.ends {
+            while waiting.lines.is_empty() && !waiting.reopen && !waiting.is_stopping {
                 self.shared.changed.wait(&mut waiting);
             }
             let lines = std::mem::take(&mut waiting.lines);
-            let ends = waiting.ends;
+            let is_stopping = waiting.is_stopping;
             drop(waiting);
             self.write(&lines);
             self.shared.written_len.fetch_add(lines.len(), Ordering::Relaxed);
             self.reopen_if_asked();
-            if ends && lines.is_empty() {
+            if is_stopping && lines.is_empty() {
                 return;
             }
         }
@@ -240,13 +240,13 @@ impl Writer {
     /// Appends `lines` to the file, and retries after errors until all of them are written.
     fn write(&mut self, lines: &[u8]) {
         let mut written = 0;
-        let mut is_told = false;
+        let mut is_logged = false;
         while written < lines.len() {
             match self.file.write(&lines[written..]) {
                 Ok(count) => written += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    if !std::mem::replace(&mut is_told, true) {
+                    if !std::mem::replace(&mut is_logged, true) {
                         tracing::error!(
                             "--audit-log {}: {error}. Its lines wait in memory",
                             self.path.display()
@@ -257,7 +257,7 @@ impl Writer {
                 }
             }
         }
-        if is_told {
+        if is_logged {
             tracing::info!("--audit-log {}: the file can be written again", self.path.display());
         }
     }

@@ -120,7 +120,7 @@ impl Server {
     /// Tells the node which waiting clients have output capacity for replies again.
     pub(crate) fn resume_replies(&mut self) {
         let Server { node, network, .. } = self;
-        network.clients_with_room(|key| node.client_drained(client_id(key)));
+        network.clients_with_capacity(|key| node.client_drained(client_id(key)));
     }
 
     /// Closes connections that have timed out. Runs once a second.
@@ -191,39 +191,40 @@ fn timeout_reason(
     peer_silent_max: Duration,
     now: Instant,
 ) -> Option<CloseReason> {
-    let late = |since: Instant, max: Duration| now.duration_since(since) >= max;
+    let timed_out = |since: Instant, max: Duration| now.duration_since(since) >= max;
     let bad = |what: &str| Some(CloseReason::Violation(what.to_owned()));
     let client = match &connection.state {
-        ConnectionState::Handshaking { since } if late(*since, GREETING_MAX) => {
+        ConnectionState::Handshaking { since } if timed_out(*since, GREETING_MAX) => {
             return bad("it sent no greeting in time");
         }
-        ConnectionState::Closing { since } if late(*since, GREETING_MAX) => {
+        ConnectionState::Closing { since } if timed_out(*since, GREETING_MAX) => {
             return Some(CloseReason::Idle);
         }
-        ConnectionState::Peer { heard, .. } if late(*heard, peer_silent_max) => {
+        ConnectionState::Peer { heard, .. } if timed_out(*heard, peer_silent_max) => {
             return bad("no message from this peer in time");
         }
         ConnectionState::Client(client) => client,
         _ => return None,
     };
-    if client.is_new_since().is_some_and(|since| late(since, GREETING_MAX)) {
+    if client.is_new_since().is_some_and(|since| timed_out(since, GREETING_MAX)) {
         return Some(CloseReason::Idle);
     }
     let output = &connection.stream.output;
     // While the output of its user is at its limit, a client that does not read gets less time.
-    let is_in_the_way = output.len() > CLIENT_SMALL_REPLY_LEN
+    let blocks_others = output.len() > CLIENT_SMALL_REPLY_LEN
         && !client.account().has_room_of(Resource::Output, output_max);
-    let max = if is_in_the_way { CLIENT_STALLED_WHEN_FULL_MAX } else { CLIENT_STALLED_MAX };
-    if output.waiting_since().is_some_and(|since| late(since, max)) {
+    let max = if blocks_others { CLIENT_STALLED_WHEN_FULL_MAX } else { CLIENT_STALLED_MAX };
+    if output.waiting_since().is_some_and(|since| timed_out(since, max)) {
         return bad("it does not read its replies");
     }
     // Data that we have not read yet is not the client's delay.
     let is_ours = connection.queued || connection.stream.readable;
-    if client.unfinished_since.is_some_and(|since| !is_ours && late(since, CLIENT_REQUEST_MAX)) {
+    if client.unfinished_since.is_some_and(|since| !is_ours && timed_out(since, CLIENT_REQUEST_MAX))
+    {
         return bad("it does not finish its request");
     }
     connection
         .idle_since()
-        .is_some_and(|since| late(since, CLIENT_IDLE_MAX))
+        .is_some_and(|since| timed_out(since, CLIENT_IDLE_MAX))
         .then_some(CloseReason::Idle)
 }

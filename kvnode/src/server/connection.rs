@@ -81,11 +81,11 @@ pub(crate) struct Client {
     /// Whether reading is paused because the client is at its limit of requests or output.
     pub(crate) paused: bool,
     /// Whether a reply waits until this client has read earlier ones.
-    pub(crate) awaits_room: bool,
+    pub(crate) awaits_capacity: bool,
     /// When the first byte of an incomplete request came.
     pub(crate) unfinished_since: Option<Instant>,
     /// This connection's charge against its user's quota of connections.
-    pub(crate) place: Hold,
+    pub(crate) slot: Hold,
     /// The unsent reply bytes, charged against the user's quota.
     pub(crate) output: Hold,
     /// The memory of an incomplete request, charged against the user's quota.
@@ -98,16 +98,16 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(account: &Rc<Account>, now: Instant) -> Client {
-        let place = account.hold(Resource::Connections, 0);
+        let slot = account.hold(Resource::Connections, 0);
         let output = account.hold(Resource::Output, 0);
         let input = account.hold(Resource::Input, 0);
         Client {
             used: now,
             in_flight: 0,
             paused: false,
-            awaits_room: false,
+            awaits_capacity: false,
             unfinished_since: None,
-            place,
+            slot,
             output,
             input,
             is_deferred: false,
@@ -120,7 +120,7 @@ impl Client {
     }
 
     pub(crate) fn account(&self) -> &Rc<Account> {
-        &self.place.account
+        &self.slot.account
     }
 
     /// Charges this connection and its buffers to `account` from now on. Fails if that user already
@@ -130,7 +130,7 @@ impl Client {
         account: &Rc<Account>,
         clients_max: usize,
     ) -> Result<(), Refused> {
-        if self.place.amount() > 0 && Rc::ptr_eq(account, self.account()) {
+        if self.slot.amount() > 0 && Rc::ptr_eq(account, self.account()) {
             return Ok(());
         }
         // Only the connections of limited users are counted: the idle connections of others are
@@ -142,7 +142,7 @@ impl Client {
             );
             return Err(Refused { reason: RefusedReason::TooManyConnections, message });
         }
-        self.place = account.hold(Resource::Connections, account.is_limited().into());
+        self.slot = account.hold(Resource::Connections, account.is_limited().into());
         self.output = account.hold(Resource::Output, self.output.amount());
         self.input = account.hold(Resource::Input, self.input.amount());
         Ok(())

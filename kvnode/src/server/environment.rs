@@ -124,7 +124,7 @@ impl Environment for Sockets<'_> {
             self.server.run_timers(self.now);
             self.server.releaser.follow(self.server.node.state_bytes());
         }
-        self.server.close_ended(self.now);
+        self.server.close_queued(self.now);
         self.server.resume_replies();
         self.now = Instant::now(); // the round trip of a ping must not include the syncs before it
         self.server.serve_links(self.now);

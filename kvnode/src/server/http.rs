@@ -74,7 +74,7 @@ impl Server {
         let Some(Client { http: Some(exchange), paused, .. }) = self.network.client(key) else {
             return Ok(ReadStatus::Drained);
         };
-        if exchange.goes_on {
+        if exchange.has_next_part {
             *paused = true;
             self.ask_node(key, now);
             return Ok(ReadStatus::Drained);
@@ -269,7 +269,7 @@ impl Server {
         if let Some(Client { http: Some(exchange), in_flight, .. }) = self.network.client(key) {
             *in_flight = 1;
             exchange.since = now;
-            exchange.goes_on = false;
+            exchange.has_next_part = false;
             self.node.request(client_id(key), 0, exchange.ask.request(), self.clock.micros(now));
         }
     }
@@ -295,21 +295,21 @@ impl Server {
     }
 
     /// Times out the HTTP requests that have waited for too long. Runs once a second.
-    pub(crate) fn end_late_requests(&mut self, now: Instant) {
-        let is_late = |connection: &Connection| match &connection.state {
+    pub(crate) fn time_out_requests(&mut self, now: Instant) {
+        let has_timed_out = |connection: &Connection| match &connection.state {
             ConnectionState::Client(Client { http: Some(exchange), in_flight: 1.., .. }) => {
-                exchange.is_late(now)
+                exchange.has_timed_out(now)
             }
             _ => false,
         };
-        let late: Vec<ConnectionKey> = self
+        let timed_out: Vec<ConnectionKey> = self
             .network
             .iter()
-            .filter(|(_, connection)| is_late(connection))
+            .filter(|(_, connection)| has_timed_out(connection))
             .map(|(key, _)| key)
             .collect();
-        for key in late {
-            self.network.end_late_request(key);
+        for key in timed_out {
+            self.network.time_out_request(key);
         }
     }
 }

@@ -40,7 +40,7 @@ pub(crate) struct Network {
     /// The limit of memory for incomplete requests of all clients, beyond the first buffer of each.
     pub(crate) clients_input_max: usize,
     /// Clients with replies that wait for output capacity, oldest first.
-    awaiting_room: VecDeque<ConnectionKey>,
+    awaiting_capacity: VecDeque<ConnectionKey>,
     /// Clients that are not read because their user has had its share of the turn, by account.
     deferred: BTreeMap<u64, Deferred>,
     /// HTTP requests that are made again at the next tick.
@@ -120,7 +120,7 @@ impl Network {
             retries: Vec::new(),
             unauthenticated_bytes: 0,
             clients_input_max: clients_input_bytes_max(memory),
-            awaiting_room: VecDeque::new(),
+            awaiting_capacity: VecDeque::new(),
             peer_queues: WorkQueues::default(),
             client_queues: WorkQueues::default(),
             slice,
@@ -229,7 +229,7 @@ impl Network {
     }
 
     /// Responds to an HTTP request that has waited for too long.
-    pub(crate) fn end_late_request(&mut self, key: ConnectionKey) {
+    pub(crate) fn time_out_request(&mut self, key: ConnectionKey) {
         let Some(Connection { stream, state: ConnectionState::Client(client), .. }) =
             self.connections.get_mut(key)
         else {
@@ -384,18 +384,18 @@ impl Network {
     }
 
     /// Calls `notify` for each waiting client that has output capacity for replies again.
-    pub(crate) fn clients_with_room(&mut self, mut notify: impl FnMut(ConnectionKey)) {
-        for _ in 0..self.awaiting_room.len() {
-            let Some(key) = self.awaiting_room.pop_front() else { return };
+    pub(crate) fn clients_with_capacity(&mut self, mut notify: impl FnMut(ConnectionKey)) {
+        for _ in 0..self.awaiting_capacity.len() {
+            let Some(key) = self.awaiting_capacity.pop_front() else { return };
             let Some(connection) = self.connections.get_mut(key) else { continue };
             let ConnectionState::Client(client) = &mut connection.state else { continue };
             if connection.stream.output.len() < CLIENT_OUTPUT_BYTES_MAX
                 && client.account().has_room_of(Resource::Output, self.clients_output_max)
             {
-                client.awaits_room = false;
+                client.awaits_capacity = false;
                 notify(key);
             } else {
-                self.awaiting_room.push_back(key);
+                self.awaiting_capacity.push_back(key);
             }
         }
     }
@@ -403,7 +403,7 @@ impl Network {
     /// Frees the empty buffers of clients and the spare capacity of queues.
     pub(crate) fn release_buffers(&mut self) {
         self.client_queues.release();
-        self.awaiting_room.shrink_to(QUEUE_CAPACITY_KEPT);
+        self.awaiting_capacity.shrink_to(QUEUE_CAPACITY_KEPT);
         let keys: Vec<ConnectionKey> = self.connections.keys().collect();
         for key in keys {
             if let Some(connection) = self.connections.get_mut(key)
@@ -590,8 +590,8 @@ impl Outbox for Network {
         {
             return usize::MAX;
         }
-        if !std::mem::replace(&mut client.awaits_room, true) {
-            self.awaiting_room.push_back(key);
+        if !std::mem::replace(&mut client.awaits_capacity, true) {
+            self.awaiting_capacity.push_back(key);
         }
         // A client that reads gets small replies, however much others leave unread.
         if unsent < CLIENT_SMALL_REPLY_LEN { CLIENT_SMALL_REPLY_LEN } else { 0 }

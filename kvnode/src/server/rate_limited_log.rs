@@ -26,14 +26,14 @@ impl RateLimitedLog {
     ) -> bool {
         self.summarise(now);
         self.second.get_or_insert(now);
-        let has_room = self.written < CLOSED_LINES_PER_SECOND_MAX;
-        if has_room {
+        let is_within_limit = self.written < CLOSED_LINES_PER_SECOND_MAX;
+        if is_within_limit {
             self.written += 1;
             tracing::warn!("closed {remote}: {what}");
         } else {
             self.suppressed += 1;
         }
-        has_room
+        is_within_limit
     }
 
     /// If the second is over, logs how many lines were left out. Call it regularly.

@@ -11,7 +11,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd, siginfo};
 /// process, the request for a core dump, job control, and those that are ignored by default. (Rust
 /// ignores SIGPIPE: a broken connection is a write error.) All others would end the process without
 /// a log line.
-const LEFT_ALONE: [Signal; 15] = {
+const NOT_BLOCKED: [Signal; 15] = {
     use Signal::*;
     [
         SIGILL, SIGTRAP, SIGABRT, SIGBUS, SIGFPE, SIGSEGV, SIGSYS, SIGQUIT, SIGTSTP, SIGTTIN,
@@ -46,7 +46,7 @@ impl Signals {
     /// that receives them. Call it before any other thread exists.
     pub(crate) fn block(on_hangup: OnHangup) -> io::Result<Signals> {
         let mut mask = SigSet::all();
-        for signal in LEFT_ALONE {
+        for signal in NOT_BLOCKED {
             mask.remove(signal);
         }
         mask.thread_block()?;

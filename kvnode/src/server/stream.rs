@@ -208,19 +208,19 @@ mod tests {
 
     use super::*;
 
-    /// A writer that accepts `room` more bytes, and then fails with `WouldBlock`.
+    /// A writer that accepts `capacity` more bytes, and then fails with `WouldBlock`.
     struct Sink {
         taken: Vec<u8>,
-        room: usize,
+        capacity: usize,
     }
 
     impl Write for Sink {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            let count = bytes.len().min(self.room);
+            let count = bytes.len().min(self.capacity);
             if count == 0 {
                 return Err(io::ErrorKind::WouldBlock.into());
             }
-            self.room -= count;
+            self.capacity -= count;
             self.taken.extend_from_slice(&bytes[..count]);
             Ok(count)
         }
@@ -234,19 +234,19 @@ mod tests {
     fn partial_writes_send_every_byte_once_and_in_order() {
         let now = Instant::now();
         let mut output = Output::default();
-        let mut sink = Sink { taken: Vec::new(), room: 0 };
+        let mut sink = Sink { taken: Vec::new(), capacity: 0 };
         let mut expected = Vec::new();
         for round in 0..200_usize {
             let bytes: Vec<u8> =
                 (0..round % 37).map(|i| u8::try_from((round + i) % 251).unwrap()).collect();
             output.buffer().extend_from_slice(&bytes);
             expected.extend_from_slice(&bytes);
-            sink.room = round % 23;
+            sink.capacity = round % 23;
             output.unblock();
             output.send(&mut sink, now).unwrap();
             assert_eq!(output.len(), expected.len() - sink.taken.len());
         }
-        sink.room = usize::MAX;
+        sink.capacity = usize::MAX;
         output.unblock();
         output.send(&mut sink, now).unwrap();
         assert!(output.is_empty());
@@ -257,10 +257,10 @@ mod tests {
     fn a_full_socket_is_not_written_before_it_is_reported_writable() {
         let now = Instant::now();
         let mut output = Output::default();
-        let mut sink = Sink { taken: Vec::new(), room: 1 };
+        let mut sink = Sink { taken: Vec::new(), capacity: 1 };
         output.buffer().extend_from_slice(b"abc");
         assert_eq!(output.send(&mut sink, now).unwrap(), 1);
-        sink.room = 10;
+        sink.capacity = 10;
         assert_eq!(output.send(&mut sink, now).unwrap(), 0);
         output.unblock();
         assert_eq!(output.send(&mut sink, now).unwrap(), 2);
@@ -271,17 +271,17 @@ mod tests {
         let start = Instant::now();
         let later = start + Duration::from_secs(1);
         let mut output = Output::default();
-        let mut sink = Sink { taken: Vec::new(), room: 0 };
+        let mut sink = Sink { taken: Vec::new(), capacity: 0 };
         output.buffer().extend_from_slice(b"abc");
         output.send(&mut sink, start).unwrap();
         output.unblock();
         output.send(&mut sink, later).unwrap();
         assert_eq!(output.waiting_since(), Some(start));
-        sink.room = 1;
+        sink.capacity = 1;
         output.unblock();
         output.send(&mut sink, later).unwrap();
         assert_eq!(output.waiting_since(), Some(later));
-        sink.room = 2;
+        sink.capacity = 2;
         output.unblock();
         output.send(&mut sink, later).unwrap();
         assert_eq!(output.waiting_since(), None);
@@ -291,7 +291,7 @@ mod tests {
     fn a_large_buffer_is_released_after_it_was_sent() {
         let mut output = Output::default();
         output.buffer().resize(8 << 20, 0);
-        output.send(&mut Sink { taken: Vec::new(), room: usize::MAX }, Instant::now()).unwrap();
+        output.send(&mut Sink { taken: Vec::new(), capacity: usize::MAX }, Instant::now()).unwrap();
         assert!(output.buffer().capacity() <= OUTPUT_KEPT_LEN);
     }
 }

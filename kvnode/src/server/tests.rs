@@ -10,14 +10,15 @@ use wire::address::Address;
 use wire::limits::HELLO_BODY_LEN_MAX;
 
 use super::*;
-use crate::commands::init::wanted;
+use crate::commands::init::initial_identity;
 use crate::commands::run::{Addresses, Started, start};
 use crate::config::flags::{Cluster, LogBytes, LogFormat, Tuning};
 
 /// Starts a server that is the only member of its cluster.
 pub(crate) fn server(dir: &std::path::Path) -> Box<Server> {
     let anywhere = || "127.0.0.1:0".parse::<Address>().unwrap();
-    let identity = wanted(&Cluster(vec![("n1".to_owned(), anywhere())]), "n1", "").unwrap();
+    let identity =
+        initial_identity(&Cluster(vec![("n1".to_owned(), anywhere())]), "n1", "").unwrap();
     data::init(&mut RealDisk::create(dir).unwrap(), &identity, &first_entry(&identity.members))
         .unwrap();
     let addresses = Addresses {

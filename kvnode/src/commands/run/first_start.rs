@@ -21,7 +21,8 @@ use wire::{FrameBuffer, Hello, Invitation, PeerHello, Refused, RefusedReason};
 use crate::commands::first_admin;
 use crate::commands::found::{self, FoundListener, FoundRequest};
 use crate::commands::init::{
-    create_disk, description, joined, lock, new_disk_id, open_disk, read_identity, wanted, write,
+    create_disk, description, initial_identity, joined, lock, new_disk_id, open_disk,
+    read_identity, write,
 };
 use crate::commands::join::greet;
 use crate::commands::run::listen;
@@ -47,7 +48,7 @@ const LISTEN_TIME: Duration = Duration::from_secs(2);
 const TURN_MS: u16 = 2;
 
 /// The limit of connections per port that have not sent their greeting. One more closes the oldest.
-const CALLERS_MAX: usize = 64;
+const HANDSHAKES_MAX: usize = 64;
 
 /// What a member answers to a request for an invitation.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -121,7 +122,7 @@ pub(crate) fn prepare(args: &RunArgs, signals: &Signals) -> Result<ControlFlow<(
         .chain(args.addresses.peer.iter().map(|address| (address.host(), address.clone())))
         .collect();
     let token = cluster_token.as_deref().unwrap_or_default();
-    let founder = own.map(|_| wanted(cluster, name, token)).transpose()?;
+    let founder = own.map(|_| initial_identity(cluster, name, token)).transpose()?;
     // If that fails, the node can still join.
     let requests = FoundListener::bind(dir);
     let command = match &requests {
@@ -268,13 +269,13 @@ fn decide<T>(
     let mut clients = None;
     let mut peers = None;
     let mut http = None;
-    for (who, address, socket) in [
+    for (port_kind, address, socket) in [
         ("client", Some(&addresses.listen_client), &mut clients),
         ("peer", own, &mut peers),
         ("http", addresses.listen_http.as_ref(), &mut http),
     ] {
         if let Some(address) = address {
-            let Some(port) = listen(who, address, None, signals, &log)? else {
+            let Some(port) = listen(port_kind, address, None, signals, &log)? else {
                 return Ok(Decision::Stop);
             };
             *socket = Some(port.listener.socket);
@@ -287,8 +288,8 @@ fn decide<T>(
     notify::ready(&probes.message);
 
     let (sender, received) = channel();
-    let ask = |(place, (member, address)): (usize, (String, Address))| {
-        let question = Question {
+    let ask = |(index, (member, address)): (usize, (String, Address))| {
+        let request = JoinRequest {
             member: member.clone(),
             address: address.clone(),
             name: name.to_owned(),
@@ -298,7 +299,7 @@ fn decide<T>(
         let thread = std::thread::Builder::new().name("join".to_owned());
         let sender = sender.clone();
         thread
-            .spawn(move || question.repeat(place, &sender))
+            .spawn(move || request.repeat(index, &sender))
             .or_exit(Exit::Io, || "cannot start a thread")
             .map(|_| Asked { name: member, address, answer: None, dialled_at: None })
     };
@@ -311,25 +312,26 @@ fn decide<T>(
         .as_ref()
         .or(own)
         .map_or("HOST:PORT".to_owned(), Address::to_string);
-    let mut clients = Callers { listener: clients, accept: tls::Node::accept_anyone, open: vec![] };
-    let mut peers = Callers { listener: peers, accept: tls::Node::accept, open: vec![] };
+    let mut clients =
+        WaitingPort { listener: clients, accept: tls::Node::accept_anyone, open: vec![] };
+    let mut peers = WaitingPort { listener: peers, accept: tls::Node::accept, open: vec![] };
     let mut watchdog = Watchdog::new(began);
     while !signals.ask_to_stop() {
-        for (place, answer) in received.try_iter() {
+        for (index, answer) in received.try_iter() {
             if let Answer::Invited(invitation) = answer {
                 tracing::info!("joins the cluster as node {}", invitation.node.0);
                 return Ok(Decision::Join(invitation));
             }
-            members[place].answer = Some(answer);
+            members[index].answer = Some(answer);
         }
         // A peer that dials this node may be a member that `--cluster` does not list: ask it, too.
         for hello in peers.answer(certificates.as_ref(), &probes.message) {
             let Ok(address) = hello.peer_addr.parse() else { continue };
-            let place = members.iter().take_while(|member| member.name != hello.name).count();
-            if place == members.len() && place < CALLERS_MAX {
-                members.push(ask((place, (hello.name, address)))?);
+            let index = members.iter().take_while(|member| member.name != hello.name).count();
+            if index == members.len() && index < HANDSHAKES_MAX {
+                members.push(ask((index, (hello.name, address)))?);
             }
-            if let Some(member) = members.get_mut(place).filter(|_| hello.origin.is_some()) {
+            if let Some(member) = members.get_mut(index).filter(|_| hello.origin.is_some()) {
                 member.dialled_at = Some(Instant::now());
             }
         }
@@ -378,7 +380,7 @@ fn occupied(name: &str, members: &[Asked], listen_time: Duration) -> Option<Stri
 }
 
 /// A request to one member for an invitation. Asking blocks, so each request has its own thread.
-struct Question {
+struct JoinRequest {
     member: String,
     address: Address,
     name: String,
@@ -387,10 +389,10 @@ struct Question {
     or_plain: bool,
 }
 
-impl Question {
+impl JoinRequest {
     /// Asks the member repeatedly and sends each answer to the channel, until its receiver is
     /// dropped.
-    fn repeat(&self, place: usize, answers: &Sender<(usize, Answer)>) {
+    fn repeat(&self, index: usize, answers: &Sender<(usize, Answer)>) {
         let mut pause = ASK_PAUSE_MIN;
         loop {
             let answer = match self.ask(self.tls.as_ref()) {
@@ -399,7 +401,7 @@ impl Question {
                 }
                 answer => answer,
             };
-            let send = || answers.send((place, answer.clone())).is_ok();
+            let send = || answers.send((index, answer.clone())).is_ok();
             send();
             // sleeps because there is no notification when the answer changes
             std::thread::sleep(pause);
@@ -412,7 +414,7 @@ impl Question {
     }
 
     fn ask(&self, tls: Option<&tls::Client>) -> Answer {
-        let Question { member, address, .. } = self;
+        let JoinRequest { member, address, .. } = self;
         match greet(
             address,
             member,
@@ -442,26 +444,26 @@ impl Question {
 }
 
 /// A port of a waiting node, with the connections that have not greeted yet.
-struct Callers {
+struct WaitingPort {
     listener: Option<TcpListener>,
     accept: fn(&tls::Node, TcpStream) -> Result<Socket<TcpStream>, tls::Refusal>,
     open: Vec<(Socket<TcpStream>, FrameBuffer)>,
 }
 
-impl Callers {
+impl WaitingPort {
     /// Tells clients and other empty nodes why this one waits. Returns the greetings of members.
     /// Never blocks.
     fn answer(&mut self, certificates: Option<&Certificates>, why: &str) -> Vec<PeerHello> {
-        let Callers { listener, accept, open } = self;
+        let WaitingPort { listener, accept, open } = self;
         let accepted = std::iter::from_fn(|| listener.as_ref()?.accept().ok());
-        for (stream, _) in accepted.take(CALLERS_MAX) {
+        for (stream, _) in accepted.take(HANDSHAKES_MAX) {
             let socket = match certificates {
                 Some(certificates) => certificates.accept(stream, *accept),
                 None => Ok(Socket::Plain(stream)),
             };
             open.extend(socket.map(|socket| (socket, FrameBuffer::new(HELLO_BODY_LEN_MAX))));
         }
-        open.drain(..open.len().saturating_sub(CALLERS_MAX));
+        open.drain(..open.len().saturating_sub(HANDSHAKES_MAX));
         let mut greeted = Vec::new();
         open.retain_mut(|(socket, buffer)| {
             match socket.read(buffer.space()) {
@@ -493,7 +495,8 @@ mod tests {
     #[test]
     fn a_node_follows_a_founder_only_with_the_same_settings_and_without_doubts() {
         let address: Address = "h:1".parse().unwrap();
-        let own = wanted(&Cluster(vec![("n1".into(), address.clone())]), "n1", "").unwrap();
+        let own =
+            initial_identity(&Cluster(vec![("n1".into(), address.clone())]), "n1", "").unwrap();
         let follows = |cluster_id, has_first_admin, third| {
             let node = own.node;
             let members = Vec::new();

@@ -47,7 +47,7 @@ pub(crate) struct Exchange {
     /// Whether the head of a streamed response has been written.
     is_begun: bool,
     /// Whether to ask the node for the next part of the response once the output is sent.
-    pub(crate) goes_on: bool,
+    pub(crate) has_next_part: bool,
 }
 
 /// An HTTP write whose body is still arriving.
@@ -106,7 +106,7 @@ impl Exchange {
             is_head: false,
             closes: false,
             is_begun: false,
-            goes_on: false,
+            has_next_part: false,
         }
     }
 
@@ -135,7 +135,7 @@ impl Exchange {
     /// raised.
     pub(crate) fn retries(&mut self, reply: &Reply, extra: Duration, now: Instant) -> bool {
         self.may_be_done |= *reply == Reply::LeadershipLost;
-        let is_passing = match reply {
+        let is_transient = match reply {
             Reply::NotLeader { .. } | Reply::LeadershipLost | Reply::Replaced => true,
             Reply::Busy { reason } => matches!(
                 reason,
@@ -156,7 +156,7 @@ impl Exchange {
             HttpRequestKind::Watch(_) => HTTP_WATCH_RETRY_MAX + extra,
             _ => HTTP_RETRY_MAX + extra,
         };
-        self.failing_since = is_passing.then(|| self.failing_since.unwrap_or(now));
+        self.failing_since = is_transient.then(|| self.failing_since.unwrap_or(now));
         self.failing_since.is_some_and(|since| now.duration_since(since) < max)
     }
 
@@ -239,7 +239,7 @@ impl Exchange {
         match next {
             Some(next) => {
                 self.ask = next;
-                self.goes_on = true;
+                self.has_next_part = true;
             }
             None if self.is_chunked => response::end(out),
             None => {}
@@ -281,7 +281,7 @@ impl Exchange {
     }
 
     /// Returns whether the node should have replied by now.
-    pub(crate) fn is_late(&self, now: Instant) -> bool {
+    pub(crate) fn has_timed_out(&self, now: Instant) -> bool {
         let wait_ms = match &self.ask {
             HttpRequestKind::Watch(read) => read.wait_ms.unwrap_or(0),
             _ => 0,
@@ -445,7 +445,7 @@ mod tests {
         exchange.ask = HttpRequestKind::Lines(List::new(all, usize::MAX));
         let page = RangePage { scan: Some(7), position: Index(9), ..RangePage::default() };
         exchange.reply(&Reply::Range(page), &mut out);
-        assert!(exchange.goes_on && !exchange.closes);
+        assert!(exchange.has_next_part && !exchange.closes);
         exchange.reply(&Reply::ScanLost, &mut out);
         assert!(
             exchange.closes && out.ends_with(b"{\"error\":\"not done: try again\"}\n\r\n"),
@@ -479,6 +479,6 @@ mod tests {
         assert_eq!((ids, text.matches("data: ").count()), (vec!["5", "6", "8"], 4), "{text}");
         let next = EventsRead { cursor, ..watch(8, HTTP_WATCH_MS) };
         assert!(matches!(exchange.ask, HttpRequestKind::Watch(read) if read == next));
-        assert!(exchange.goes_on);
+        assert!(exchange.has_next_part);
     }
 }

@@ -161,7 +161,7 @@ fn of_key(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
 
 impl Write {
     /// Completes the write with the request body, and encodes it as a request to the node.
-    pub(super) fn with_value(self, value: &[u8], call: WriteId) -> Task {
+    pub(super) fn with_value(self, value: &[u8], write_id: WriteId) -> Task {
         let write = match self.verb {
             Verb::Put(lease) => wire::Write::Put { lease, value },
             // It can only create the key, which watches see as a put.
@@ -175,7 +175,7 @@ impl Write {
         };
         let mut command = Vec::new();
         encode_write(
-            &call,
+            &write_id,
             &Op::Key { key: &self.key, only_if: self.expected, write },
             &mut command,
         );

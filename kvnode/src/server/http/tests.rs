@@ -250,7 +250,7 @@ fn half_a_request_and_a_request_without_an_answer_end_in_time() {
     };
     client.in_flight = 1;
     client.paused = true;
-    host.server.end_late_requests(Instant::now() + HTTP_ANSWER_MAX);
+    host.server.time_out_requests(Instant::now() + HTTP_ANSWER_MAX);
     host.server.network.reply(client_id(key), 0, &Reply::ScanLost);
     let answer = host.read_to_end(waiting);
     assert!(
