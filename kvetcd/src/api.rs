@@ -39,7 +39,7 @@ fn read_ahead<Q: prost::Message + 'static>(
                 // Two reads at the cluster may have copies of its keys.
                 let bytes = BACKLOG_REQUEST_BYTES + 3 * request.as_ref().map_or(0, Q::encoded_len);
                 let _ = backlog.send(request.map(|request| (request, memory.charge(bytes))));
-                while memory.room() == 0 && memory.held() > 0 {
+                while memory.available() == 0 && memory.held() > 0 {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
             }

@@ -33,7 +33,7 @@ pub(crate) struct Buffers {
     next_chunk: AtomicU64,
     /// The least memory held by any connection that has waited for more since `close_unread` last
     /// ran.
-    poorest_bytes: AtomicUsize,
+    smallest_waiter_bytes: AtomicUsize,
 }
 
 /// Accounts for the memory of one response.
@@ -64,7 +64,7 @@ impl Buffers {
     /// may stay unread for `unread_max` meanwhile.
     pub(crate) fn new(wait_max: Duration, unread_max: Duration) -> Arc<Buffers> {
         let oversize = Arc::new(Semaphore::new(1));
-        let poorest_bytes = usize::MAX.into();
+        let smallest_waiter_bytes = usize::MAX.into();
         Arc::new(Buffers {
             wait_max,
             unread_max,
@@ -72,7 +72,7 @@ impl Buffers {
             oversize_peer: AtomicU64::new(0),
             unsent: Mutex::default(),
             next_chunk: AtomicU64::new(0),
-            poorest_bytes,
+            smallest_waiter_bytes,
         })
     }
 
@@ -86,13 +86,15 @@ impl Buffers {
     pub(crate) async fn close_unread(&self) {
         loop {
             sleep(self.unread_max / 4).await;
-            let poorest_bytes = self.poorest_bytes.swap(usize::MAX, Relaxed);
+            let smallest_waiter_bytes = self.smallest_waiter_bytes.swap(usize::MAX, Relaxed);
             for (since, buffer) in self.unsent.lock().values() {
                 let is_oversize = self.oversize.available_permits() == 0
                     && self.oversize_peer.load(Relaxed) == buffer.peer.id;
                 let held =
                     if is_oversize { OVERSIZE_BYTES_MAX } else { buffer.share.account.held() };
-                if poorest_bytes.max(CALL_BYTES) < held / 2 && self.unread_max < since.elapsed() {
+                if smallest_waiter_bytes.max(CALL_BYTES) < held / 2
+                    && self.unread_max < since.elapsed()
+                {
                     buffer.peer.close.notify_one();
                 }
             }
@@ -101,7 +103,7 @@ impl Buffers {
 }
 
 impl Buffer {
-    /// Accounts for `len` more bytes of the response. After `Error::NoRoom`, drop what was read and
+    /// Accounts for `len` more bytes of the response. After `Error::NoMemory`, drop what was read and
     /// call `recover`.
     pub(crate) fn grow(&mut self, len: usize) -> Result<()> {
         self.len += len;
@@ -113,15 +115,15 @@ impl Buffer {
         if !is_covered && self.share.grow_to(self.len).is_err() {
             self.share = self.share.account.charge(0);
             let permit = self.all.oversize.clone().try_acquire_owned();
-            self.oversize = Some(permit.map_err(|_| Error::NoRoom)?);
+            self.oversize = Some(permit.map_err(|_| Error::NoMemory)?);
         }
         Ok(())
     }
 
-    /// Handles `Error::NoRoom` by waiting until there is more memory for another attempt. Any error
-    /// but `NoRoom` is returned.
+    /// Handles `Error::NoMemory` by waiting until there is more memory for another attempt. Any error
+    /// but `NoMemory` is returned.
     pub(crate) async fn recover(&mut self, error: Error) -> Result<()> {
-        if error != Error::NoRoom {
+        if error != Error::NoMemory {
             return Err(error);
         }
         self.wait_for(self.len.max(2 * self.reserved)).await
@@ -133,16 +135,16 @@ impl Buffer {
         self.reserved = len;
         self.share = self.share.account.charge(0);
         let Buffer { all, share, oversize: oversize @ None, .. } = self else { return Ok(()) };
-        let room = async {
+        let available = async {
             while share.grow_to(len).is_err() {
-                all.poorest_bytes.fetch_min(share.account.held(), Relaxed);
+                all.smallest_waiter_bytes.fetch_min(share.account.held(), Relaxed);
                 sleep(RETRY_PAUSE).await;
             }
         };
         tokio::select! {
             biased;
             permit = all.oversize.clone().acquire_owned() => *oversize = permit.ok(),
-            found = timeout(all.wait_max, room) => found.map_err(|_| Error::TooManyRequests)?,
+            found = timeout(all.wait_max, available) => found.map_err(|_| Error::TooManyRequests)?,
         }
         Ok(())
     }
@@ -186,12 +188,12 @@ mod tests {
         let peer = Arc::new(crate::users::tests::peer([127, 0, 0, 1]));
         let [mut lone, mut second] = [(); 2].map(|()| all.open(&user, &peer));
         assert_eq!([lone.grow(MIB), lone.grow(999 * MIB)], [Ok(()), Ok(())]);
-        assert_eq!([second.grow(2 * MIB), second.grow(MIB)], [Ok(()), Err(Error::NoRoom)]);
+        assert_eq!([second.grow(2 * MIB), second.grow(MIB)], [Ok(()), Err(Error::NoMemory)]);
         assert_eq!(user.held(), 0);
-        assert_eq!(second.recover(Error::NoRoom).await, Err(Error::TooManyRequests));
+        assert_eq!(second.recover(Error::NoMemory).await, Err(Error::TooManyRequests));
         assert!(lone.grow(OVERSIZE_BYTES_MAX).is_err());
         drop(lone);
-        assert_eq!([second.recover(Error::NoRoom).await, second.grow(MIB)], [Ok(()), Ok(())]);
+        assert_eq!([second.recover(Error::NoMemory).await, second.grow(MIB)], [Ok(()), Ok(())]);
         let _fits_after_all = second.with(());
         assert_eq!(all.open(&user, &peer).grow(9 * MIB), Ok(()));
     }

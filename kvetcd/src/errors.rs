@@ -24,7 +24,7 @@ pub(crate) enum Error {
     NoSpace,
     TooManyRequests,
     /// A response must wait for memory: see `Buffer::recover`.
-    NoRoom,
+    NoMemory,
     NoLeader,
     /// The request has timed out. This is the only error of a write that may have taken effect.
     TimedOut,
@@ -66,7 +66,7 @@ impl From<Error> for Status {
             Error::LeaseExists => (FailedPrecondition, "lease already exists"),
             Error::TtlTooLarge => (OutOfRange, "too large lease TTL"),
             Error::NoSpace => (ResourceExhausted, "mvcc: database space exceeded"),
-            Error::TooManyRequests | Error::NoRoom => (ResourceExhausted, "too many requests"),
+            Error::TooManyRequests | Error::NoMemory => (ResourceExhausted, "too many requests"),
             Error::NoLeader => (Code::Unavailable, "no leader"),
             Error::TimedOut => (Code::Unavailable, "request timed out"),
             Error::Stopped => (Code::Unavailable, "server stopped"),

@@ -116,7 +116,7 @@ impl Topic {
     /// compacted, even if a feed still has them.
     pub(crate) async fn quiet_until(&self, user: &User, since: u64) -> Result<Option<u64>> {
         let read = || user.clerk.events(EventsRead { keys_only: true, ..self.after(since) });
-        match patiently(|| async { Ok(read().await?) }).await {
+        match retry_without_leader(|| async { Ok(read().await?) }).await {
             Ok(page) => Ok((page.events.is_empty() && page.is_last()).then_some(page.position.0)),
             Err(Error::FutureRevision) => Ok(None),
             Err(error) => Err(error),
@@ -196,7 +196,7 @@ impl Watcher {
         match &mut *self.feed.state.lock() {
             Some(feed) if feed.position <= self.since() => {
                 feed.parked.push(Arc::downgrade(self));
-                feed.forget_what_all_have(&self.feed);
+                feed.drop_delivered_events(&self.feed);
             }
             _ => self.wake(),
         }
@@ -269,7 +269,7 @@ impl Feed {
             return Ok(feed.position);
         }
         let keys = self.topic.keys();
-        Ok(self.start(patiently(|| self.user.probe(&keys)).await?.position.0))
+        Ok(self.start(retry_without_leader(|| self.user.probe(&keys)).await?.position.0))
     }
 
     /// Starts the feed's task at `position` unless it is running. Returns the position of the feed.
@@ -341,7 +341,7 @@ impl Feed {
                 feed.batches.push_back(Batch { since, position, events, memory });
             }
         }
-        feed.forget_what_all_have(self);
+        feed.drop_delivered_events(self);
         feed.position
     }
 
@@ -391,7 +391,7 @@ impl Following {
         }
     }
 
-    fn forget_what_all_have(&mut self, feed: &Arc<Feed>) {
+    fn drop_delivered_events(&mut self, feed: &Arc<Feed>) {
         // The feed's own task holds one reference.
         let watcher_count = Arc::strong_count(feed) - 1;
         if watcher_count <= self.parked.len() {
@@ -411,7 +411,9 @@ fn memory_of(events: &[KeyEvent]) -> usize {
 }
 
 /// Repeats a read for as long as the cluster has no leader.
-pub(crate) async fn patiently<T, F: Future<Output = Result<T>>>(read: impl Fn() -> F) -> Result<T> {
+pub(crate) async fn retry_without_leader<T, F: Future<Output = Result<T>>>(
+    read: impl Fn() -> F,
+) -> Result<T> {
     loop {
         match read().await {
             Err(Error::NoLeader) => sleep(RETRY_PAUSE).await,

@@ -191,7 +191,7 @@ impl Gateway {
         let rank = |node: &NodeStatus| (node.term, node.leader == Some(node.id));
         let request = requests::status(address.clone());
         let answer = self.clerk.execute(request).await;
-        let is_foreign = answer.as_ref().is_err_and(meets_only_others);
+        let is_foreign = answer.as_ref().is_err_and(reached_only_other_clusters);
         if let Ok(new) = answer
             && new.formed
             && self.node.borrow().as_ref().is_none_or(|old| rank(old) <= rank(&new))
@@ -213,7 +213,7 @@ impl Gateway {
         loop {
             let has_cluster = self.node.borrow().is_some();
             let error = self.clerk.execute(requests::who_am_i()).await.err();
-            let meets_others = error.as_ref().map(meets_only_others);
+            let meets_others = error.as_ref().map(reached_only_other_clusters);
             if std::mem::replace(&mut logged, meets_others) != meets_others {
                 self.is_cut_off.send_replace(error.is_some());
                 match &error {
@@ -269,7 +269,7 @@ fn start_clerk(
 
 /// Returns whether a request has met another cluster, and no node of its own, not even one that
 /// hangs.
-fn meets_only_others(error: &ClerkError) -> bool {
+fn reached_only_other_clusters(error: &ClerkError) -> bool {
     let ClerkError::Refused { endpoints, .. } = error else { return false };
     endpoints.iter().any(|tried| tried.reason.is_other_cluster())
         && endpoints.iter().all(|tried| tried.reason != Reason::NoGreeting)

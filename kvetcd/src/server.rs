@@ -52,11 +52,11 @@ struct Connection {
     peer: Arc<Peer>,
     /// This connection's part of the memory for calls that need no credentials.
     open_memory: Arc<Account>,
-    gzip_turn: Arc<tokio::sync::Mutex<()>>,
+    gzip_lock: Arc<tokio::sync::Mutex<()>>,
     /// Whether the last token that was checked on this connection was wrong.
     is_suspect: AtomicBool,
     /// The connection's share of `new_connections`, held until its first call as a user.
-    as_new: Mutex<Option<Share>>,
+    new_connection_slot: Mutex<Option<Share>>,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -83,7 +83,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     let scheme = if server.certificates.is_some() { "https" } else { "http" };
     log(format_args!("serving {scheme}://{address} for {}", gateway.options.endpoints.join(",")));
     let _ = sd_notify::notify(&[NotifyState::Ready]);
-    tokio::spawn(server.clone().keep_up());
+    tokio::spawn(server.clone().run_background_tasks());
 
     let mut connections = JoinSet::new();
     let mut last_id = 0;
@@ -141,7 +141,7 @@ fn http() -> auto::Builder<TokioExecutor> {
 
 impl Server {
     /// Runs the background tasks of the gateway.
-    async fn keep_up(self: Arc<Server>) {
+    async fn run_background_tasks(self: Arc<Server>) {
         let reload = async {
             if let Some(certificates) = &self.certificates {
                 certificates.reload().await;
@@ -162,8 +162,8 @@ impl Server {
     async fn admit(self: Arc<Server>, socket: TcpStream, id: u64) -> Option<()> {
         let ip = socket.peer_addr().ok()?.ip().to_canonical();
         let local = socket.local_addr().ok()?;
-        let _place = self.connections.child(ip).take(1).ok()?;
-        let as_new = Mutex::new(Some(self.new_connections.child(ip).take(1).ok()?));
+        let _slot = self.connections.child(ip).take(1).ok()?;
+        let new_connection_slot = Mutex::new(Some(self.new_connections.child(ip).take(1).ok()?));
         let reached = SocketAddr::new(local.ip().to_canonical(), local.port());
         let connection = |name| {
             let close = Default::default();
@@ -174,9 +174,9 @@ impl Server {
                 server: self.clone(),
                 peer,
                 open_memory,
-                gzip_turn: Arc::default(),
+                gzip_lock: Arc::default(),
                 is_suspect: AtomicBool::new(false),
-                as_new,
+                new_connection_slot,
             })
         };
         let Some(certificates) = &self.certificates else {
@@ -212,7 +212,7 @@ impl Connection {
         let mut serving = pin!(http.serve_connection(TokioIo::new(socket), service));
         let stays_new = async {
             sleep(gateway.options.client_timeout).await;
-            self.as_new.lock().is_some()
+            self.new_connection_slot.lock().is_some()
         };
         tokio::select! {
             _ = &mut serving => return,

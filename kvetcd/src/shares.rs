@@ -56,16 +56,16 @@ impl Account {
     }
 
     /// Returns how much more the account may take.
-    pub(crate) fn room(&self) -> usize {
+    pub(crate) fn available(&self) -> usize {
         match &self.limit {
             Limit::Total(total) => total.saturating_sub(self.held()),
             // Taking x must keep held + x <= what the parent has left - x.
-            Limit::PartOf { parent, .. } => parent.room().saturating_sub(self.held()) / 2,
+            Limit::PartOf { parent, .. } => parent.available().saturating_sub(self.held()) / 2,
         }
     }
 
     pub(crate) fn take(self: &Arc<Account>, amount: usize) -> Result<Share> {
-        (amount <= self.room()).then(|| self.charge(amount)).ok_or(Error::TooManyRequests)
+        (amount <= self.available()).then(|| self.charge(amount)).ok_or(Error::TooManyRequests)
     }
 
     /// Takes an amount even beyond the limit.
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn each_account_gets_half_of_what_the_others_leave() {
         let pool = Account::root(64);
-        let greedy = |account: Arc<Account>| account.take(account.room()).unwrap();
+        let greedy = |account: Arc<Account>| account.take(account.available()).unwrap();
         let users = ["a", "a", "b", "c"].map(|name| greedy(pool.child(name)));
         assert_eq!(users.each_ref().map(Share::amount), [32, 0, 16, 8]);
         assert!(pool.child("a").take(1).is_err());

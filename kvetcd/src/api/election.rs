@@ -12,7 +12,7 @@ use tonic::Code;
 
 use super::{Messages, lease, range, txn};
 use crate::errors::{Error, Result};
-use crate::feed::{Topic, Watcher, patiently};
+use crate::feed::{Topic, Watcher, retry_without_leader};
 use crate::messages::{
     CampaignRequest, CampaignResponse, Compare, CompareTarget, DeleteRangeRequest, HeaderResponse,
     LeaderKey, LeaderRequest, LeaderResponse, LeaseGrantRequest, LockRequest, LockResponse,
@@ -42,7 +42,7 @@ pub(crate) async fn campaign(
     let (mut client, result) = oneshot::channel();
     // A task of its own, since it must withdraw if the call is dropped.
     tokio::spawn(async move {
-        let result = stand(&caller, request, client.closed()).await;
+        let result = run_candidate(&caller, request, client.closed()).await;
         drop(client.send(result));
     });
     result.await.unwrap_or(Err(Error::TimedOut))
@@ -50,7 +50,7 @@ pub(crate) async fn campaign(
 
 /// Writes a candidate's key and waits until it wins. If the wait fails or `hangup` completes, the
 /// key is withdrawn where that is safe.
-async fn stand(
+async fn run_candidate(
     caller: &Caller,
     CampaignRequest { name, mut lease, value }: CampaignRequest,
     hangup: impl Future<Output = ()>,
@@ -94,7 +94,7 @@ async fn wait_for_turn(
         || RangeRequest { max_create_revision: own.rev, keys_only: true, ..candidates(&own.name) };
     loop {
         let RangeResponse { header, kvs, .. } =
-            patiently(|| range::range(caller, up_to_own())).await?.value;
+            retry_without_leader(|| range::range(caller, up_to_own())).await?.value;
         let ahead = match kvs.iter().position(|kv| kv.key == own.key) {
             None => return Err(failure("mutex: session is expired")),
             Some(0) => return Ok(header),
@@ -111,15 +111,15 @@ async fn wait_for_turn(
 }
 
 pub(crate) async fn proclaim(caller: &Caller, request: ProclaimRequest) -> Result<HeaderResponse> {
-    let (stands, LeaderKey { key, lease, .. }) = still_stands(request.leader)?;
+    let (exists, LeaderKey { key, lease, .. }) = candidate_exists(request.leader)?;
     let put = PutRequest { key, value: request.value, lease, ..PutRequest::default() };
-    let TxnResponse { header, succeeded, .. } = only_if(caller, vec![stands], put.into()).await?;
+    let TxnResponse { header, succeeded, .. } = only_if(caller, vec![exists], put.into()).await?;
     if succeeded { Ok(HeaderResponse { header }) } else { Err(failure("election: not leader")) }
 }
 
 pub(crate) async fn resign(caller: &Caller, request: ResignRequest) -> Result<HeaderResponse> {
-    let (stands, LeaderKey { key, .. }) = still_stands(request.leader)?;
-    Ok(HeaderResponse { header: only_if(caller, vec![stands], deletion(key).into()).await?.header })
+    let (exists, LeaderKey { key, .. }) = candidate_exists(request.leader)?;
+    Ok(HeaderResponse { header: only_if(caller, vec![exists], deletion(key).into()).await?.header })
 }
 
 pub(crate) async fn leader(caller: &Caller, request: LeaderRequest) -> Result<LeaderResponse> {
@@ -168,7 +168,8 @@ impl Observer {
     async fn after_change(&mut self) -> Result<LeaderResponse> {
         let revision =
             if let Some(changes) = &mut self.changes { changes.next().await? } else { 0 };
-        let response = patiently(|| leader_at(&self.caller, &self.name, revision)).await?;
+        let response =
+            retry_without_leader(|| leader_at(&self.caller, &self.name, revision)).await?;
         if self.changes.is_none() {
             let keys = RangeRead::prefix(candidates(&self.name).key);
             self.changes = Some(Changes::new(&self.caller, keys, revision_of(&response.header))?);
@@ -216,7 +217,7 @@ fn candidates(name: &[u8]) -> RangeRequest {
     RangeRequest { key, range_end, sort_target: SortTarget::Create as i32, ..Default::default() }
 }
 
-fn still_stands(leader: Option<LeaderKey>) -> Result<(Compare, LeaderKey)> {
+fn candidate_exists(leader: Option<LeaderKey>) -> Result<(Compare, LeaderKey)> {
     let leader = leader.ok_or_else(|| failure("\"leader\" field must be provided"))?;
     Ok((created_at(&leader.key, leader.rev), leader))
 }

@@ -107,16 +107,17 @@ async fn read_lease(
     &LeaseTimeToLiveRequest { id, keys }: &LeaseTimeToLiveRequest,
     buffer: &mut Buffer,
 ) -> Result<LeaseTimeToLiveResponse> {
-    let ended = |header| Ok(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() });
+    let not_found =
+        |header| Ok(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() });
     let Some(lease) = native_lease(id) else {
-        return ended(user.gateway.header(user.revision().await?));
+        return not_found(user.gateway.header(user.revision().await?));
     };
     let mut from = keys.then(Vec::new);
     let mut keys = Vec::new();
     loop {
         let page = user.clerk.lease_keys(lease, from).await?;
         let header = user.gateway.header(page.revision.0);
-        let Some(status) = page.status else { return ended(header) };
+        let Some(status) = page.status else { return not_found(header) };
         for key in &page.keys {
             buffer.grow(size_of::<Vec<u8>>() + key.len())?;
         }

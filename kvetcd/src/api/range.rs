@@ -129,7 +129,7 @@ impl Pages {
         Pages { rest, stale, is_first: true, total: RangePage::default() }
     }
 
-    /// Reads the next page, and charges its records to `buffer`. After `Error::NoRoom`, the next
+    /// Reads the next page, and charges its records to `buffer`. After `Error::NoMemory`, the next
     /// call reads the same page again.
     async fn next(&mut self, user: &User, buffer: &mut Buffer) -> Result<Vec<KeyRecord>> {
         let Some(read) = &self.rest else { return Ok(Vec::new()) };

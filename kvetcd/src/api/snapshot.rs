@@ -38,7 +38,7 @@ pub(crate) fn snapshot(
 /// Reads a backup from the cluster, sends all its parts but the last, and returns the last.
 async fn send(caller: &Caller, parts: mpsc::Sender<SnapshotResponse>) -> Result<SnapshotResponse> {
     let gateway = &caller.gateway;
-    let _place = gateway.snapshots.try_acquire().map_err(|_| Error::TooManyRequests)?;
+    let _slot = gateway.snapshots.try_acquire().map_err(|_| Error::TooManyRequests)?;
     let header = gateway.header(caller.revision().await?);
     // A node keeps one backup for each connection, until that is closed.
     let clerk = gateway.connect(caller.settings.clone())?;

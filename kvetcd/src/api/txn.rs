@@ -34,18 +34,18 @@ pub(crate) async fn put(caller: &Caller, request: PutRequest) -> Result<Buffered
             caller.gateway.header(caller.apply(Op::Key { key, only_if: None, write }).await?);
         return Ok(caller.reply_buffer().with(PutResponse { header, prev_kv: None }));
     }
-    alone(caller, request.into(), |op| op.response_put).await
+    run_single(caller, request.into(), |op| op.response_put).await
 }
 
 pub(crate) async fn delete(
     caller: &Caller,
     request: DeleteRangeRequest,
 ) -> Result<Buffered<DeleteRangeResponse>> {
-    alone(caller, request.into(), |op| op.response_delete_range).await
+    run_single(caller, request.into(), |op| op.response_delete_range).await
 }
 
 /// Runs one operation as a transaction, and extracts its result with `response`.
-async fn alone<T>(
+async fn run_single<T>(
     caller: &Caller,
     op: RequestOp,
     response: fn(ResponseOp) -> Option<T>,

@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 use super::{Messages, keys_of, read_ahead};
 use crate::buffers::Buffered;
 use crate::errors::{Error, Result};
-use crate::feed::{Events, Topic, Watcher, patiently};
+use crate::feed::{Events, Topic, Watcher, retry_without_leader};
 use crate::messages::{
     Event, EventKind, Filter, KeyValue, WatchCreateRequest, WatchRequest, WatchResponse,
 };
@@ -192,7 +192,8 @@ impl Stream {
                 start => topic.quiet_until(&self.caller, start.max(1).cast_unsigned() - 1).await,
             }
         };
-        let (now, quiet_until) = tokio::join!(patiently(|| self.caller.probe(&keys)), past);
+        let (now, quiet_until) =
+            tokio::join!(retry_without_leader(|| self.caller.probe(&keys)), past);
         Ok(Start { topic, now: now?, quiet_until })
     }
 
@@ -318,7 +319,7 @@ impl Stream {
     async fn present_revision(&mut self) -> Result<u64> {
         while let Some((&id, watch)) = self.watches.first_key_value() {
             let keys = watch.watcher.topic().keys();
-            match patiently(|| self.caller.probe(&keys)).await {
+            match retry_without_leader(|| self.caller.probe(&keys)).await {
                 Ok(now) => return Ok(now.revision.0),
                 Err(error) => self.cancel(id, error).await?,
             }

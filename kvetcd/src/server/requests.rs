@@ -31,7 +31,7 @@ pub(super) struct Requests {
     /// Longest request in its binary encoding, in bytes.
     pub(super) encoded_len_max: usize,
     /// The lock with which the calls of a connection take turns at decompressing.
-    pub(super) gzip_turn: Arc<Mutex<()>>,
+    pub(super) gzip_lock: Arc<Mutex<()>>,
     /// The memory charged for the latest request.
     pub(super) memory: Share,
     /// The bytes that have arrived and are not decoded yet.
@@ -108,7 +108,7 @@ impl Requests {
         if head[0] == 0 {
             return Ok(Some(message));
         }
-        decompress(&message, self.len_max, &self.gzip_turn).await.map(Some)
+        decompress(&message, self.len_max, &self.gzip_lock).await.map(Some)
     }
 
     /// Reads the text of the next JSON object. At the end of the body it returns any incomplete

@@ -177,7 +177,7 @@ async fn call(
                 if let M::Watch = method { &user.memory.watchers } else { &user.memory.calls };
             let memory = all.child(peer.id);
             // A user whose memory is full of queued writes must still be able to renew its leases.
-            if matches!(method, M::LeaseKeepAlive) && memory.room() < CALL_BYTES {
+            if matches!(method, M::LeaseKeepAlive) && memory.available() < CALL_BYTES {
                 (user, connection.open_memory.clone(), OPEN_MESSAGE_LEN_MAX)
             } else {
                 (user, memory, MESSAGE_LEN_MAX)
@@ -205,7 +205,7 @@ async fn call(
         len_max,
         encoded_len_max: gateway.options.max_request_bytes,
         memory: memory.charge(0),
-        gzip_turn: connection.gzip_turn.clone(),
+        gzip_lock: connection.gzip_lock.clone(),
         unread: Default::default(),
     };
     let caller = &Caller { user, peer: peer.clone() };
@@ -250,7 +250,7 @@ async fn call(
 
 /// Authenticates a call by its token or certificate, before any byte of its body is read.
 async fn identify(connection: &Connection, head: &Parts) -> Result<Arc<User>> {
-    let Connection { server, peer, as_new, open_memory, .. } = connection;
+    let Connection { server, peer, new_connection_slot, open_memory, .. } = connection;
     // Credentials of another scheme, such as Basic, are meant for a proxy.
     let bearer = |text| str::strip_prefix(text, "Bearer ").unwrap_or(text);
     let authorization = field(head, "authorization").map(bearer).filter(|text| !text.contains(' '));
@@ -268,7 +268,7 @@ async fn identify(connection: &Connection, head: &Parts) -> Result<Arc<User>> {
             }
         }
     };
-    *as_new.lock() = None;
+    *new_connection_slot.lock() = None;
     Ok(user)
 }
 
