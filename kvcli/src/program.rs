@@ -45,7 +45,7 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn a_panic_ends_with_70_and_is_called_a_bug() {
+    fn a_panic_exits_with_code_70_and_is_reported_as_a_bug() {
         const CHILD: &str = "KVCLI_TEST_PANICS";
         if std::env::var_os(CHILD).is_some() {
             cli::exit_70_on_panic(super::report_bug);
@@ -55,7 +55,7 @@ mod tests {
         again
             .args([
                 "--exact",
-                "program::tests::a_panic_ends_with_70_and_is_called_a_bug",
+                "program::tests::a_panic_exits_with_code_70_and_is_reported_as_a_bug",
                 "--nocapture",
             ])
             .env(CHILD, "1");

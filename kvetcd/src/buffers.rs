@@ -103,8 +103,8 @@ impl Buffers {
 }
 
 impl Buffer {
-    /// Accounts for `len` more bytes of the response. After `Error::NoMemory`, drop what was read and
-    /// call `recover`.
+    /// Accounts for `len` more bytes of the response. After `Error::NoMemory`, drop what was read
+    /// and call `recover`.
     pub(crate) fn grow(&mut self, len: usize) -> Result<()> {
         self.len += len;
         if self.len > OVERSIZE_BYTES_MAX {
@@ -120,8 +120,8 @@ impl Buffer {
         Ok(())
     }
 
-    /// Handles `Error::NoMemory` by waiting until there is more memory for another attempt. Any error
-    /// but `NoMemory` is returned.
+    /// Handles `Error::NoMemory` by waiting until there is more memory for another attempt. Any
+    /// error but `NoMemory` is returned.
     pub(crate) async fn recover(&mut self, error: Error) -> Result<()> {
         if error != Error::NoMemory {
             return Err(error);
@@ -182,7 +182,7 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     #[tokio::test]
-    async fn one_response_at_a_time_exceeds_the_limit_and_those_that_wait_hold_nothing() {
+    async fn only_one_response_may_exceed_the_memory_limit_and_waiting_responses_hold_no_memory() {
         let all = Buffers::new(Duration::ZERO, Duration::MAX);
         let user = Account::root(4 * MIB);
         let peer = Arc::new(crate::users::tests::peer([127, 0, 0, 1]));

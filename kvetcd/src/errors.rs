@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn advice_names_the_options_for_the_cluster() {
+    fn tls_advice_in_errors_uses_the_option_names_of_the_gateway() {
         let message = "set --tls-ca or --tls".to_owned();
         let text = explain(&ClerkError::Refused { message, resume: None, endpoints: Vec::new() });
         assert!(text.contains("set --cluster-ca or --cluster-tls"), "{text}");

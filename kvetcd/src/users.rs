@@ -333,7 +333,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn one_token_too_many_replaces_only_an_idle_one() {
+    async fn a_full_token_table_evicts_only_an_idle_token() {
         ::tests::connections::allow_connections(5 * TOKENS_MAX);
         let (_cluster, users) = start(TOKENS_MAX + 1).await;
         let local = peer([127, 0, 0, 1]);

@@ -93,7 +93,7 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn a_panic_ends_with_70_and_is_called_a_bug() {
+    fn a_panic_exits_with_code_70_and_is_reported_as_a_bug() {
         const CHILD: &str = "KVNODE_TEST_PANICS";
         if std::env::var_os(CHILD).is_some() {
             cli::exit_70_on_panic(super::logging::finish_with);
@@ -103,7 +103,7 @@ mod tests {
         again
             .args([
                 "--exact",
-                "program::tests::a_panic_ends_with_70_and_is_called_a_bug",
+                "program::tests::a_panic_exits_with_code_70_and_is_reported_as_a_bug",
                 "--nocapture",
             ])
             .env(CHILD, "1");

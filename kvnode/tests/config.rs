@@ -24,7 +24,7 @@ fn shown(args: &[&str], environment: &[(&str, &str)], text: &str) -> String {
 }
 
 #[test]
-fn a_wrong_file_is_refused_with_its_line_and_a_correction_that_works() {
+fn an_invalid_config_file_is_rejected_with_its_line_number_and_a_working_fix() {
     // The file, the wrong line, what is said about it, and the corrected file.
     let cases = [
         (
@@ -189,7 +189,7 @@ fn a_node_takes_its_settings_from_the_file() {
 }
 
 #[test]
-fn only_a_file_that_may_be_missing_may_be_missing() {
+fn a_missing_config_file_is_an_error_unless_its_name_starts_with_a_dash() {
     let missing =
         |name: &str| kvnode("", &["config", "check"], &[("KVNODE_CONFIG", name)]).status.code();
     assert_eq!(
@@ -199,7 +199,7 @@ fn only_a_file_that_may_be_missing_may_be_missing() {
 }
 
 #[test]
-fn an_empty_variable_is_unset_and_the_stronger_source_chooses_the_files_for_tls() {
+fn empty_variables_are_ignored_and_tls_options_of_higher_precedence_override_the_others() {
     let empty = ["KVNODE_TLS", "KVNODE_TICK", "KVNODE_INSECURE", "KVNODE_PEER", "KVNODE_CLUSTER"]
         .map(|name| (name, ""));
     assert_eq!(shown(&[], &empty, "tick = \"20ms\""), shown(&[], &[], "tick = \"20ms\""));
@@ -211,7 +211,7 @@ fn an_empty_variable_is_unset_and_the_stronger_source_chooses_the_files_for_tls(
 }
 
 #[test]
-fn a_misspelt_variable_is_named_but_not_that_of_another_subcommand() {
+fn a_misspelt_variable_causes_a_warning_but_one_of_another_subcommand_does_not() {
     let variables = [("KVNODE_AUDITLOG", "a"), ("KVNODE_CERTS_DIR", "c"), ("KVNODE_EMPTY", "")];
     let output = kvnode("", &["config", "check"], &variables);
     assert!(output.status.success());
@@ -223,7 +223,7 @@ fn a_misspelt_variable_is_named_but_not_that_of_another_subcommand() {
 }
 
 #[test]
-fn a_check_finds_what_would_stop_a_start_although_the_settings_are_valid() {
+fn config_check_detects_unusable_directories_files_and_addresses() {
     let dir = tempfile::tempdir().unwrap();
     let data = [("KVNODE_DATA_DIR", dir.path().to_str().unwrap())];
     let check = |text: &str, code: i32, said: &str| {

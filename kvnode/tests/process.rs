@@ -448,7 +448,7 @@ fn the_limit_of_open_files_is_raised_to_what_the_system_allows() {
 }
 
 #[test]
-fn a_log_that_nobody_reads_stops_neither_the_node_nor_its_end() {
+fn an_unread_stderr_blocks_neither_requests_nor_shutdown() {
     let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let (mut reader, writer) = std::io::pipe().unwrap();
     let mut command = Command::new(KVNODE);
@@ -489,7 +489,7 @@ fn a_log_that_nobody_reads_stops_neither_the_node_nor_its_end() {
 }
 
 #[test]
-fn the_journal_learns_how_important_a_line_is() {
+fn log_lines_have_a_syslog_priority_when_stderr_is_the_journal() {
     let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let mut command = Command::new("sh");
     // As systemd sets it: device and inode of stderr.

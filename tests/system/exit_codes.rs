@@ -1,8 +1,8 @@
 //! Causes every exit code in a realistic situation, and checks the message.
 //!
 //! Only 70, an internal error, is missing, because no way to cause it is known. That a panic ends
-//! with it is tested by `a_panic_ends_with_70_and_is_called_a_bug` in kvcli and in kvnode, from
-//! inside.
+//! with it is tested by `a_panic_exits_with_code_70_and_is_reported_as_a_bug` in kvcli and in
+//! kvnode, from inside.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;

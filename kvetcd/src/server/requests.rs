@@ -209,7 +209,7 @@ mod tests {
     use crate::messages::{Compare, RequestOp, TxnRequest};
 
     #[tokio::test]
-    async fn many_compressed_requests_of_one_connection_let_another_go_first() {
+    async fn decompression_on_one_connection_does_not_starve_another() {
         let call =
             |turn: Arc<Mutex<()>>| tokio::spawn(async move { decompress(b"", 1, &turn).await });
         let busy = Arc::new(Mutex::new(()));

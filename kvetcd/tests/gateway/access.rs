@@ -46,7 +46,7 @@ fn token(cluster: &Cluster, user: &str) -> String {
 }
 
 #[test]
-fn roles_hold_at_every_gateway_and_end_with_their_user() {
+fn roles_apply_at_every_gateway_and_a_removed_user_loses_access() {
     let (cluster, gateway) = start("");
     run(&cluster, USERS);
     let [admin, app] =
@@ -141,7 +141,7 @@ fn a_handshake_that_never_begins_times_out() {
 }
 
 #[test]
-fn a_gateway_lends_its_rights_only_if_it_is_told_to() {
+fn a_gateway_lends_its_rights_to_anonymous_clients_only_if_configured_to() {
     let cluster = Cluster::start(1);
     run(&cluster, USERS);
     let gateway = Server::gateway(&cluster, "--token-file admin.token");
@@ -155,7 +155,7 @@ fn a_gateway_lends_its_rights_only_if_it_is_told_to() {
 }
 
 #[test]
-fn with_tls_a_caller_needs_a_token_or_a_certificate_that_is_named() {
+fn with_tls_a_caller_needs_a_token_or_a_certificate_listed_in_lend_to() {
     let mut cluster = Cluster::prepare(1);
     let script = "kvnode certs init --cluster n1=$KVCLI_ENDPOINTS
         kvnode certs server gw localhost; kvnode certs client named; kvnode certs client other
@@ -216,7 +216,7 @@ fn a_silent_connection_and_half_a_request_time_out() {
 }
 
 #[tokio::test]
-async fn after_a_wrong_token_a_connection_gets_few_guesses_at_a_time() {
+async fn a_wrong_token_limits_the_concurrent_token_checks_of_its_connection() {
     let (mut cluster, gateway) = start("");
     run(&cluster, USERS);
     let streams = Streams::open(&gateway).await;

@@ -26,7 +26,7 @@ fn kvcli_and_clients_of_etcd_see_the_same_keys_and_leases() {
 }
 
 #[test]
-fn a_revision_in_a_gap_is_valid_and_one_after_the_last_change_is_in_the_future() {
+fn a_revision_between_changes_is_readable_and_one_after_the_last_change_is_rejected() {
     let (_cluster, gateway) = start("");
     let [_, last] = ["old", "new"].map(|value| {
         let written = gateway.put("k", value).unwrap();
@@ -166,7 +166,7 @@ fn a_compressed_request_is_limited_by_its_plain_size() {
 }
 
 #[test]
-fn the_options_of_etcd_set_the_limits_and_the_version() {
+fn options_set_the_transaction_limit_request_size_and_reported_version() {
     let (_cluster, gateway) =
         start("--max-txn-ops 200 --max-request-bytes 4096 --etcd-version 3.5.9");
     let put = |number| json!({"request_put": {"key": format!("k{number}")}});

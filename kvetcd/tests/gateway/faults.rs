@@ -87,7 +87,7 @@ fn sigterm_ends_streams_with_an_error_after_which_clients_resume() {
 }
 
 #[test]
-fn a_repeated_lock_that_is_abandoned_leaves_the_key_of_the_call_that_has_won() {
+fn cancelling_a_duplicate_lock_call_does_not_release_the_acquired_lock() {
     let (cluster, one) = start("");
     let other = Server::gateway(&cluster, "");
     let [holder, waiter] = [1, 2].map(|id| {

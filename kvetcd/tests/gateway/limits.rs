@@ -10,7 +10,7 @@ use crate::client::{PLAIN, Streams, frame};
 use crate::server::{Server, all_keys, fill, start};
 
 #[test]
-fn an_address_gets_half_of_the_connections() {
+fn an_address_gets_half_of_the_connection_limit_at_most() {
     let cluster = Cluster::start(1);
     let host = unique::loopback().to_string();
     let mut command = launcher::command("sh");
@@ -34,7 +34,7 @@ fn connections_without_a_call_are_limited_and_disturb_no_established_one() {
 }
 
 #[test]
-fn a_long_head_and_a_get_are_refused() {
+fn oversized_headers_and_http_get_of_an_api_method_are_refused() {
     let (_cluster, gateway) = start("");
     let long = format!("GET /livez HTTP/1.1\r\nOther: {}\r\n\r\n", "x".repeat(100_000));
     for (head, status) in [(&long[..], b"431"), ("GET /v3/lease/grant HTTP/1.1\r\n\r\n", b"501")] {
@@ -47,7 +47,7 @@ fn a_long_head_and_a_get_are_refused() {
 }
 
 #[test]
-fn unread_watches_keep_out_no_other_client_at_the_same_address() {
+fn an_unread_watch_does_not_block_other_clients_from_the_same_address() {
     let (cluster, gateway) = start("--max-buffer-bytes 16MiB --client-timeout 1h");
     // More than the sockets and a share hold, so the first watcher takes the place beyond the
     // limit.
@@ -63,7 +63,7 @@ fn unread_watches_keep_out_no_other_client_at_the_same_address() {
 }
 
 #[test]
-fn a_connection_full_of_watchers_leaves_room_for_another() {
+fn a_connection_at_its_watcher_quota_does_not_block_watches_on_another() {
     let (_cluster, gateway) = start("--max-buffer-bytes 16MiB");
     let mut greedy = gateway.watch(json!({"key": "k"}));
     let create = |number| json!({"key": format!("{number:5000}")});
@@ -74,7 +74,7 @@ fn a_connection_full_of_watchers_leaves_room_for_another() {
 }
 
 #[test]
-fn an_abandoned_write_counts_while_it_is_retried() {
+fn a_cancelled_write_stays_charged_to_the_memory_quota_while_it_is_retried() {
     let (mut cluster, gateway) = start("");
     gateway.put("k", "").unwrap();
     cluster.pause(0);
@@ -87,7 +87,7 @@ fn an_abandoned_write_counts_while_it_is_retried() {
 }
 
 #[tokio::test]
-async fn a_connection_is_told_its_limit_of_calls() {
+async fn the_limit_of_concurrent_http2_streams_is_advertised() {
     let (_cluster, gateway) = start("");
     let streams = Streams::open(&gateway).await;
     assert_eq!(streams.first_of(1, "Maintenance/Defragment", None).await, Code::Ok);

@@ -30,7 +30,7 @@ fn defrag_and_the_health_service_answer() {
 }
 
 #[test]
-fn the_series_of_common_alerts_have_values() {
+fn the_metrics_that_common_etcd_alerts_use_have_values() {
     let (_cluster, gateway) = start("");
     gateway.put("k", "v").unwrap();
     for name in [

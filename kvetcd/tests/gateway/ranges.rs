@@ -12,7 +12,7 @@ fn range(gateway: &Client, request: Value) -> RangeResponse {
 }
 
 #[test]
-fn replies_larger_than_the_memory_limit_take_turns() {
+fn concurrent_replies_larger_than_the_memory_limit_all_complete() {
     let (cluster, gateway) = start("--max-buffer-bytes 16MiB --client-timeout 1h");
     fill(&cluster, 17, 1 << 20);
     std::thread::scope(|scope| {
@@ -24,7 +24,7 @@ fn replies_larger_than_the_memory_limit_take_turns() {
 }
 
 #[test]
-fn a_range_of_the_present_is_not_overtaken_by_compactions() {
+fn a_range_read_at_the_current_revision_survives_concurrent_compactions() {
     let (cluster, gateway) = start("");
     fill(&cluster, 30, 256 << 10);
     let clerk = cluster.clerk();
@@ -72,7 +72,7 @@ fn a_paged_list_counts_each_key_at_most_twice_at_each_gateway() {
 }
 
 #[test]
-fn the_parts_of_a_stream_make_the_response_of_a_range() {
+fn the_merged_parts_of_a_range_stream_equal_the_unary_response() {
     let (cluster, gateway) = start("");
     fill(&cluster, 6, 200_000);
     for (request, part_count) in [

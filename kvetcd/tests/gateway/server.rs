@@ -97,7 +97,7 @@ impl Drop for Server {
 }
 
 #[test]
-fn a_misspelt_variable_is_named() {
+fn a_misspelt_environment_variable_causes_a_warning_with_a_suggestion() {
     let mut command = kvetcd("--version");
     command.env("KVETCD_LENDTO", "app");
     tests::CommandOutput::run(command, b"").expect_output(&["KVETCD_LENDTO", "KVETCD_LEND_TO?"]);

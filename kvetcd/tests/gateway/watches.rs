@@ -22,7 +22,7 @@ fn watchers_of_the_same_keys_share_one_watch_and_each_gets_only_its_keys() {
 }
 
 #[test]
-fn a_flood_of_other_keys_ends_no_quiet_watch_even_across_a_restart_of_its_gateway() {
+fn an_idle_watch_survives_heavy_writes_to_other_keys_and_resumes_at_another_gateway() {
     let (cluster, gateway) = start("");
     cluster.kvcli(["cluster", "history", "4MiB"]).expect_code(0);
     let create = json!({"key": "quiet", "start_revision": gateway.put("quiet", "").unwrap() + 1});
@@ -158,7 +158,7 @@ fn a_revision_larger_than_the_memory_limit_is_sent_whole() {
 }
 
 #[test]
-fn an_event_that_is_too_long_for_one_of_many_feeds_arrives_in_its_place() {
+fn an_event_larger_than_the_page_limit_of_its_feed_is_delivered_in_order() {
     let (cluster, gateway) = start("");
     let mut stream = gateway.watch(json!({"key": "k", "prev_kv": true}));
     let clerk = cluster.clerk();

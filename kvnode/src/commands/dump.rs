@@ -583,7 +583,7 @@ mod tests {
     }
 
     #[test]
-    fn every_command_is_one_line() {
+    fn each_kind_of_command_is_printed_on_one_line() {
         let tail = "session 000000000000000000000000000000ab seq 2 born i3";
         let mut transaction = TxnBuilder::default();
         transaction.check(b"a", Condition::UnchangedSince(Index(9)));
@@ -626,7 +626,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_recovery_is_no_damage() {
+    fn an_interrupted_recovery_is_not_reported_as_damage() {
         let mut printer = Printer::new(Vec::new());
         printer.record(&Record::NoIdentity(Some(IdentityError::Unfinished)));
         assert!(

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_position_follows_the_clock_unless_that_cannot_be_right() {
+    fn the_first_position_comes_from_the_clock_and_an_implausible_clock_is_rejected() {
         let second = Duration::from_secs(1);
         let none = Duration::ZERO;
         let now = EPOCH + 9 * second;

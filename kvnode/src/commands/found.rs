@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_interrupted_command_founds_nothing() {
+    fn a_request_to_found_a_cluster_is_ignored_if_its_sender_has_disconnected() {
         let dir = tempfile::tempdir().unwrap();
         let listener = FoundListener::bind(dir.path()).unwrap();
         connect(dir.path()).unwrap().shutdown(std::net::Shutdown::Both).unwrap();

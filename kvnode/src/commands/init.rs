@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn every_difference_is_listed() {
+    fn a_repeated_init_lists_every_argument_that_differs() {
         let present = identity("n1=h:1,n2=h:2", "n1", "");
         let lines = |cluster: &str, name: &str, token: &str| {
             differences(&present, &identity(cluster, name, token))

@@ -282,7 +282,7 @@ mod tests {
     /// Checks that `packaging/kvnode.toml` lists every setting with its help and default.
     /// `UPDATE_GOLDENFILES=1` writes the file.
     #[test]
-    fn the_packaged_file_shows_every_default() {
+    fn the_packaged_config_file_lists_every_setting_with_its_default() {
         const HEAD: &str = "\
 # Settings of a node. systemd's unit reads /etc/kvnode/NAME.toml and sets data-dir itself; \
                             otherwise: kvnode run --config FILE.

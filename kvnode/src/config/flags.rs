@@ -684,7 +684,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_times_have_units() {
+    fn sizes_and_durations_are_parsed_with_their_units() {
         assert_eq!(parse_size("64MiB"), Ok(64 << 20));
         assert_eq!(parse_log_bytes("-1"), Ok(LogBytes::Never));
         assert_eq!(parse_log_bytes("4KiB"), Ok(LogBytes::Above(4096)));
@@ -695,7 +695,7 @@ mod tests {
     }
 
     #[test]
-    fn log_levels_are_levels() {
+    fn a_log_filter_without_a_valid_level_is_rejected() {
         assert!(parse_levels("warn").is_ok() && parse_levels("info,kvnode::server=debug").is_ok());
         for wrong in ["verbose", "", "info,", "kvnode", "kvnode=loud", "a=b=info"] {
             assert!(parse_levels(wrong).unwrap_err().contains("debug or trace"), "{wrong}");

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_environment_file_has_comments_quotes_and_continued_lines() {
+    fn environment_files_are_parsed_with_comments_quotes_and_continued_lines() {
         let found = parse("#KVNODE_A=1\n KVNODE_B = \"a b\" \nPATH=/\nKVNODE_C=n1=h,\\\nn2=i\n");
         let expected = [("KVNODE_B", "a b"), ("KVNODE_C", "n1=h,n2=i")];
         assert_eq!(found, expected.map(|(name, value)| (name.to_owned(), value.to_owned())));

@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_has_all_lines_after_a_stop_and_says_when_it_began() {
+    fn the_audit_log_has_all_records_between_a_start_line_and_a_stop_line() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("audit");
         std::fs::write(&path, "{\"time").unwrap();
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_takes_nothing_is_reported_and_loses_no_line() {
+    fn a_stalled_audit_writer_is_reported_and_loses_no_line() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("audit");
         let shared = Arc::new(Shared::default());

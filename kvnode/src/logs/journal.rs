@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_has_its_node_role_and_term_as_fields_and_is_never_waited_for() {
+    fn a_journal_entry_has_node_role_and_term_as_fields_and_sending_never_blocks() {
         let (journal, reader) = UnixDatagram::pair().unwrap();
         journal.set_nonblocking(true).unwrap();
         let journal = Journal(journal);

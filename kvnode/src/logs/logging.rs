@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_buffer_loses_whole_lines_and_says_where_and_how_many() {
+    fn a_full_log_buffer_drops_whole_lines_and_reports_their_count() {
         let mut log = lines(LogFormat::Text, false);
         let message = "x".repeat(1000);
         let mut added = 0;
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn the_journal_gets_priorities_and_no_second_time() {
+    fn text_lines_for_the_journal_have_a_priority_and_no_timestamp() {
         let log = lines(LogFormat::Text, true);
         assert_eq!(log.line(Level::ERROR, "a\n<7>b"), "<3>n2 follower t3: a\\n<7>b\n");
         assert_eq!(log.line(Level::WARN, "a"), "<4>n2 follower t3: a\n");
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_json_line_is_one_document() {
+    fn a_json_log_line_escapes_quotes_and_newlines() {
         let line = lines(LogFormat::Json, false).line(Level::WARN, "a \"b\"\nc");
         let rest = line.split_once("Z\",").unwrap().1;
         assert_eq!(

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_idle_clients_are_found_first_with_one_search_for_many() {
+    fn the_longest_idle_connection_is_chosen_first_and_search_results_are_reused() {
         let start = Instant::now();
         let at = |seconds| Some(start + Duration::from_secs(seconds));
         let mut connections: SlotMap<ConnectionKey, Option<Instant>> = SlotMap::with_key();

@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_refuses_a_greeting_is_dialled_the_other_way_with_or_without_tls() {
+    fn a_refused_greeting_toggles_tls_for_the_next_dial() {
         let peer = NodeId(2);
         let start = Instant::now();
         let mut links = Links::new(PACE, 1);
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_a_long_frame_keeps_every_link_to_that_peer_open() {
+    fn progress_on_a_long_frame_keeps_all_links_to_the_peer_from_timing_out() {
         let peer = NodeId(2);
         let start = Instant::now();
         let mut links = Links::new(PACE, 1);

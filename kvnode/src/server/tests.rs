@@ -188,7 +188,7 @@ fn pipelining_client(server: &mut Server, count: u64) -> TcpStream {
 }
 
 #[test]
-fn full_turns_serve_a_short_pipeline_and_postpone_a_long_one() {
+fn a_turn_at_its_byte_limit_reads_a_short_pipeline_and_postpones_a_long_one() {
     for (sent, expected) in [(3, 3), (32, 1)] {
         let dir = tempfile::tempdir().unwrap();
         let mut server = server(dir.path());
@@ -203,7 +203,7 @@ fn full_turns_serve_a_short_pipeline_and_postpone_a_long_one() {
 }
 
 #[test]
-fn full_turns_serve_a_small_request_that_comes_in_pieces() {
+fn a_turn_at_its_byte_limit_reads_a_small_request_that_arrives_in_pieces() {
     let dir = tempfile::tempdir().unwrap();
     let mut server = server(dir.path());
     let mut stream = greeted_client(&mut server);
@@ -223,7 +223,7 @@ fn full_turns_serve_a_small_request_that_comes_in_pieces() {
 }
 
 #[test]
-fn full_turns_serve_a_small_http_request_behind_another() {
+fn a_turn_at_its_byte_limit_reads_a_small_pipelined_http_request() {
     let dir = tempfile::tempdir().unwrap();
     let mut server = server(dir.path());
     let mut stream = TcpStream::connect(server.listeners[HTTP_LISTENER.0].address).unwrap();
@@ -242,7 +242,7 @@ fn full_turns_serve_a_small_http_request_behind_another() {
 }
 
 #[test]
-fn clients_that_could_each_fill_every_turn_alternate() {
+fn clients_are_read_round_robin_when_every_turn_reaches_its_byte_limit() {
     let dir = tempfile::tempdir().unwrap();
     let mut server = server(dir.path());
     let _clients = [(); 3].map(|()| pipelining_client(&mut server, 32));

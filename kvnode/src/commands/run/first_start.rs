@@ -493,7 +493,7 @@ mod tests {
     use crate::config::flags::Cluster;
 
     #[test]
-    fn a_node_follows_a_founder_only_with_the_same_settings_and_without_doubts() {
+    fn an_empty_node_joins_a_founder_only_if_settings_match_and_no_member_answers_unclearly() {
         let address: Address = "h:1".parse().unwrap();
         let own =
             initial_identity(&Cluster(vec![("n1".into(), address.clone())]), "n1", "").unwrap();

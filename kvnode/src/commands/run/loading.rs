@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_with_tls_is_alive_while_it_loads_its_data() {
+    fn a_node_with_tls_answers_liveness_probes_while_it_loads_its_data() {
         let dir = tempfile::tempdir().unwrap();
         let cluster = Some(Cluster(vec![("n1".to_owned(), "127.0.0.1:1".parse().unwrap())]));
         crate::commands::certs::certs(&CertsCommand::Init {

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_for_sources_is_limited() {
+    fn the_number_of_tracked_addresses_is_bounded() {
         let [mut wrong, _] = ErrorLimits::default().greetings;
         let start = Instant::now();
         for number in 0..=SOURCES_MAX {

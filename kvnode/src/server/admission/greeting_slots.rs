@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_has_a_limited_number_of_slots_and_gets_them_back() {
+    fn greeting_slots_are_limited_per_address_and_freed_on_drop() {
         let mut slots = GreetingSlots::default();
         let [busy, other] = [1, 2].map(|last| IpAddr::from([127, 0, 0, last]));
         let held = [(); 2].map(|()| slots.take(busy, 2).unwrap());

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunks_are_read_wherever_the_input_is_cut() {
+    fn a_chunked_body_is_parsed_wherever_its_input_is_split() {
         let input = b"2;a=b\r\nh\n\r\nA\r\n0123456789\r\n0\r\nField: x\r\n\r\nnext";
         for cut in 0..input.len() {
             let mut framing = Framing::ChunkSize;

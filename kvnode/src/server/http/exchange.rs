@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_repeated_for_reasons_that_pass_and_a_long_one_after_a_pause() {
+    fn a_large_write_is_retried_after_a_pause_and_only_on_transient_errors() {
         use BusyReason::{Applying, CatchingUp, Full, HandingOver, RaisingLevel, Unconfirmed};
         let now = Instant::now();
         let mut exchange = Exchange::new(now);
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_that_has_begun_ends_without_its_end_if_the_node_cannot_go_on() {
+    fn a_streamed_response_that_fails_ends_with_an_error_line_and_no_final_chunk() {
         let mut exchange = Exchange::new(Instant::now());
         let mut out = Vec::new();
         let all = Query::scan(RangeRead::default(), false);
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn the_changes_of_a_transaction_have_one_id_together() {
+    fn the_watch_events_of_a_transaction_share_one_event_id() {
         let mut exchange = Exchange::new(Instant::now());
         let mut out = Vec::new();
         let watch = |since, wait_ms| EventsRead::watch(RangeRead::default(), Index(since), wait_ms);

@@ -108,7 +108,7 @@ fn requests_on_one_connection_are_answered_in_their_order() {
 }
 
 #[test]
-fn the_connection_ends_when_the_client_wants_that() {
+fn http_1_0_and_connection_close_get_one_response_before_the_connection_closes() {
     let mut host = Host::start();
     for request in
         ["GET /livez HTTP/1.0\r\n\r\n", "GET /livez HTTP/1.1\r\nconnection: te, Close\r\n\r\n"]
@@ -125,7 +125,7 @@ fn the_connection_ends_when_the_client_wants_that() {
 
 /// A request with `Connection: close` gets its complete response, even if that takes several pages.
 #[test]
-fn a_last_request_gets_its_whole_response() {
+fn a_request_with_connection_close_gets_its_complete_response() {
     let mut host = Host::start();
     let answer = host.say(b"DELETE /kv/k HTTP/1.1\r\nIf-Match: \"1\"\r\nConnection: close\r\n\r\n");
     assert!(
@@ -190,7 +190,7 @@ fn a_request_beyond_a_limit_is_refused_and_its_client_can_read_why() {
 }
 
 #[test]
-fn a_client_that_waits_for_it_is_told_once_to_send_the_body() {
+fn expect_100_continue_is_answered_exactly_once() {
     let mut host = Host::start();
     let mut stream = host.connect();
     host.send(
@@ -213,7 +213,7 @@ fn a_client_that_waits_for_it_is_told_once_to_send_the_body() {
 }
 
 #[test]
-fn half_a_request_and_a_request_without_an_answer_end_in_time() {
+fn incomplete_and_unanswered_requests_time_out() {
     let mut host = Host::start();
     let silent = host.connect();
     while host.server.network.count(ListenerKind::Client) == 0 {
@@ -261,7 +261,7 @@ fn half_a_request_and_a_request_without_an_answer_end_in_time() {
 
 /// Each invalid request for a key gets the expected error status, and none creates the key.
 #[test]
-fn a_wrong_request_for_keys_changes_nothing() {
+fn an_invalid_key_request_gets_an_error_status_and_writes_nothing() {
     let mut host = Host::start();
     for (request, status) in [
         ("PUT /kv/ HTTP/1.1\r\n", "405 "),
@@ -293,7 +293,7 @@ fn a_wrong_request_for_keys_changes_nothing() {
 }
 
 #[test]
-fn a_foreign_page_is_refused_whatever_it_asks_for() {
+fn cross_site_requests_and_unknown_hosts_are_forbidden() {
     let mut host = Host::start();
     host.server.http_hosts = vec!["*.example.org".to_owned()];
     let mut status = |path, field| {
@@ -326,7 +326,7 @@ fn a_foreign_page_is_refused_whatever_it_asks_for() {
 }
 
 #[test]
-fn ttl_incr_stale_and_limit_do_what_they_say() {
+fn the_query_parameters_ttl_incr_stale_and_limit_take_effect() {
     let mut host = Host::start();
     let mut ask = |line: &str| host.say(format!("{line} HTTP/1.0\r\n\r\n").as_bytes());
     assert!(
@@ -353,7 +353,7 @@ fn ttl_incr_stale_and_limit_do_what_they_say() {
 }
 
 #[test]
-fn http_at_another_port_is_told_the_right_one() {
+fn an_http_request_to_the_client_port_gets_an_error_that_names_the_http_port() {
     let mut host = Host::start();
     let mut stream = TcpStream::connect(host.server.listeners[CLIENT_LISTENER.0].address).unwrap();
     stream.set_nonblocking(true).unwrap();
@@ -405,7 +405,7 @@ fn the_documentation_explains_every_alert() {
 
 /// The node still responds after random fragments of requests, sent in pieces of any length.
 #[test]
-fn no_input_harms_the_node() {
+fn the_node_keeps_serving_after_random_http_input() {
     let host = RefCell::new(Host::start());
     let config = ProptestConfig { cases: 200, ..ProptestConfig::default() };
     let run =
@@ -459,7 +459,7 @@ fn part() -> impl Strategy<Value = Vec<u8>> {
 }
 
 #[test]
-fn the_past_is_read_across_several_replies() {
+fn reads_of_past_positions_and_of_key_history_span_several_pages() {
     let mut host = Host::start();
     let mut put = |key: &str, letter: &str| {
         let value = letter.repeat(300_000);
