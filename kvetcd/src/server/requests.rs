@@ -205,6 +205,11 @@ fn check_txn_items(txn: &[u8]) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read as _;
+
+    use flate2::Compression;
+    use flate2::read::GzEncoder;
+
     use super::{Arc, Error, Mutex, TXN_ITEMS_MAX, check_txn_items, decompress};
     use crate::messages::{Compare, RequestOp, TxnRequest};
 
@@ -216,6 +221,22 @@ mod tests {
         let earlier = [(); 20].map(|()| call(busy.clone()));
         let _is_no_gzip = call(Arc::default()).await.unwrap();
         assert!(earlier.iter().filter(|call| call.is_finished()).count() < 5);
+    }
+
+    /// A gzip bomb is refused without being decompressed to its end. Its trailer is cut off, so a
+    /// decoder that got there would report a malformed request instead.
+    #[tokio::test]
+    async fn decompression_stops_at_the_size_limit() {
+        const PLAIN_LEN: usize = 1 << 20;
+        let plain = vec![0; PLAIN_LEN];
+        let mut gzip = Vec::new();
+        GzEncoder::new(&plain[..], Compression::fast()).read_to_end(&mut gzip).unwrap();
+        let lock = Mutex::new(());
+        assert_eq!(decompress(&gzip, PLAIN_LEN, &lock).await.unwrap().len(), PLAIN_LEN);
+
+        gzip.pop();
+        assert!(matches!(decompress(&gzip, PLAIN_LEN, &lock).await, Err(Error::Other(..))));
+        assert_eq!(decompress(&gzip, 1024, &lock).await, Err(Error::TooLarge));
     }
 
     #[test]
