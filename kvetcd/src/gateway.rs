@@ -156,7 +156,8 @@ impl Gateway {
         }
     }
 
-    /// Keeps `node` up to date. Each node is asked at its own pace, so a dead one delays no other.
+    /// Polls the status of all nodes for ever, and keeps the most authoritative one in `node`. Each
+    /// node is asked at its own pace, so a dead one delays no other.
     pub(crate) async fn poll_nodes(&self) {
         // Any request but a status makes the client choose a cluster. This one needs no leader.
         let read = || requests::position(true);
@@ -206,7 +207,8 @@ impl Gateway {
         (address, is_foreign)
     }
 
-    /// Keeps `is_cut_off` up to date, and notices when the cluster is replaced.
+    /// Probes the cluster with linearizable reads for ever, to update `is_cut_off` and to notice
+    /// when another cluster has replaced it.
     pub(crate) async fn poll_leader(&self) {
         let mut logged = None;
         let mut last_seen = Instant::now();

@@ -174,7 +174,8 @@ pub(super) async fn read_all(
     Ok(RangePage { records, ..pages.total })
 }
 
-/// Reads the present from a view that one node keeps, whatever is written or compacted meanwhile.
+/// Reads the current keys of a range from a view that one node keeps, whatever is written or
+/// compacted meanwhile.
 async fn read_view(user: &User, read: RangeRead, buffer: &mut Buffer) -> Result<RangePage> {
     // It is too late to wait for memory once the node keeps the view.
     buffer.wait_for(usize::MAX).await?;

@@ -22,7 +22,7 @@ pub(crate) fn snapshot(
     // Its parts need no share, since there are only few snapshots at a time.
     let buffer = Arc::new(caller.reply_buffer());
     let (parts, mut sent) = mpsc::channel(1);
-    // A task of its own, so that a client that stops reading gives up its place.
+    // A task of its own, so that a client that stops reading times out and frees its permit.
     let task = tokio::spawn(async move {
         requests.try_next().await?;
         send(&caller, parts).await

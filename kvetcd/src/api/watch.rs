@@ -52,7 +52,7 @@ struct Watch {
     is_idle: bool,
 }
 
-/// What the cluster has said about the keys of a new watcher.
+/// The answers of the cluster that decide at which position a new watcher starts.
 struct Start {
     topic: Topic,
     now: RangePage,

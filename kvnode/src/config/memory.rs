@@ -8,9 +8,9 @@ use bytesize::ByteSize;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::unistd::{SysconfVar, sysconf};
 
-/// The divisor of the process's memory that gives the default of `--max-data-bytes`. Installing a
-/// snapshot from the leader needs as much again; the rest is for connections, cached log entries
-/// and fragmentation.
+/// The default of `--max-data-bytes` is the memory of the process divided by this number.
+/// Installing a snapshot from the leader needs as much again; the rest is for connections, cached
+/// log entries and fragmentation.
 const PARTS: u64 = 4;
 
 /// The memory limits of a node. Each is `None` if it cannot be determined.

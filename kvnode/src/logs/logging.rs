@@ -123,7 +123,7 @@ pub(crate) fn is_journal() -> bool {
     stderr_metadata().is_ok_and(|stderr| stream == format!("{}:{}", stderr.dev(), stderr.ino()))
 }
 
-/// The text of an event.
+/// A visitor that formats the fields of a `tracing` event as the text of a log line.
 struct Message(String);
 
 impl Visit for Message {
@@ -235,8 +235,7 @@ impl Lines {
         if self.is_journal { format!("<{}>", priority(level)) } else { String::new() }
     }
 
-    /// Writes what stderr accepts within this time. If nobody can read it any more, the lines are
-    /// lost.
+    /// Writes buffered lines to stderr for up to `wait_max`. They are dropped if stderr is closed.
     fn write(&mut self, wait_max: Duration) {
         let start = Instant::now();
         while !self.bytes.is_empty() {

@@ -9,8 +9,9 @@ use wire::limits::{READ_BUFFER_LEN, VALUE_LEN_MAX};
 /// timeout.
 pub(crate) const TURN_REQUEST_BYTES_MAX: usize = 1 << 20;
 
-/// Request bytes after which a turn reads not even small requests. Between the two limits requests
-/// that fit into a first read are still taken, so that a get does not wait behind many large puts.
+/// The request bytes per turn after which not even small requests are read. Between the two limits
+/// requests that fit into a first read are still taken, so that a get does not wait behind many
+/// large puts.
 pub(crate) const TURN_SMALL_BYTES_MAX: usize = 4 << 20;
 
 /// The number of buffered bytes from which pipelined requests wait for a turn that is not full.
@@ -109,8 +110,8 @@ pub(crate) const HTTP_WATCH_MS: u32 = 15_000;
 /// Capacity that an output buffer keeps once it is empty.
 pub(crate) const OUTPUT_KEPT_LEN: usize = 256 << 10;
 
-/// Capacity that the buffers of a connection for entries keep. A new buffer for each long append
-/// would cost a page fault every 4 KiB.
+/// The buffer capacity that a peer connection for log entries keeps while it is empty. A new buffer
+/// for each long append would cost a page fault every 4 KiB.
 pub(crate) const ENTRIES_KEPT_LEN: usize = 2 << 20;
 
 /// The timeout for a greeting to arrive. After a refusal the connection stays open for as long, so

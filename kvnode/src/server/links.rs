@@ -176,8 +176,8 @@ impl Links {
         Some(&self.peers.get(&peer)?.name)
     }
 
-    /// Returns where to dial a peer now. Calls `look_up` if its name is due for a lookup. `None`:
-    /// the name has no address yet.
+    /// Returns where to dial a peer now. Calls `look_up` if its name is due for a lookup. Returns
+    /// `None` if the name has no address yet.
     pub(crate) fn destination(
         &mut self,
         peer: NodeId,

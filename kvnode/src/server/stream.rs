@@ -65,8 +65,8 @@ impl Stream {
         }
     }
 
-    /// Reads once and returns the number of bytes. Call it when `input` has no whole frame and
-    /// `readable` is set.
+    /// Reads from the socket into `input` once, and returns the number of bytes. Call it when
+    /// `input` has no whole frame and `readable` is set.
     pub(crate) fn fill(&mut self) -> Result<usize, StreamEnd> {
         let space = self.input.space();
         let space_len = space.len();
@@ -136,7 +136,7 @@ impl Stream {
 pub(crate) struct Output {
     bytes: Vec<u8>,
     sent: usize,
-    /// When bytes began to wait, or when some were last written.
+    /// When the unsent output last made progress, or began to wait.
     waiting_since: Option<Instant>,
     /// Whether the socket was full, and the poll has not reported it as writable since.
     blocked: bool,

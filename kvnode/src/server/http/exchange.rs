@@ -110,7 +110,7 @@ impl Exchange {
         }
     }
 
-    /// Returns the exchange of a request whose head was complete at this time.
+    /// Creates the state for answering the request with this head, which was received at `now`.
     pub(crate) fn of(head: &Head<'_>, now: Instant) -> Exchange {
         Exchange {
             is_new: false,

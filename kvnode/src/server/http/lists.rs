@@ -21,8 +21,8 @@ impl List {
         List { query, cut, end: None }
     }
 
-    /// Writes the lines of a reply. Returns its position, and the rest of the list. `None`: the
-    /// reply is a refusal.
+    /// Writes the lines of a reply. Returns its position, and the rest of the list. Returns `None`
+    /// if the reply is a refusal.
     pub(crate) fn write(&self, reply: &Reply, out: &mut Vec<u8>) -> Option<(Index, Option<List>)> {
         let List { cut, mut end, .. } = *self;
         let (position, next) = match (&self.query, reply) {
