@@ -1,6 +1,6 @@
-//! The labs' raw calls, T-70 to T-79, on a single whole node with its disk: requests like those of
-//! clients, and their replies. The labs' storage corresponds to the state machine here, and to the
-//! state that a new process recovers after unsynced data was lost.
+//! The lab cases T-70 to T-79, which test plain puts, gets, deletes and scans on a single node with
+//! its disk. The labs' storage corresponds to the state machine here, and to the state that a new
+//! process recovers after unsynced data was lost.
 //!
 //! T-73, one key in two column families, has no counterpart: there is one column family, and a key
 //! is its bytes.
@@ -24,7 +24,7 @@ struct SingleNode {
     config: NodeConfig,
     disk: FakeDisk,
     running: Node,
-    /// Counts its processes.
+    /// The number of times that the node has been started.
     incarnation: u64,
     now_us: u64,
     seq: u64,
@@ -60,7 +60,7 @@ impl SingleNode {
         alone
     }
 
-    /// A power cut, and a new process on the same disk.
+    /// Simulates a power cut, and restarts the node on the same disk.
     fn lose_power(&mut self) {
         self.disk.crash_losing_all();
         self.incarnation += 1;
@@ -68,7 +68,7 @@ impl SingleNode {
         self.serve();
     }
 
-    /// Runs until it is elected and its cluster is formed.
+    /// Runs the node until it is elected and its cluster is formed.
     fn serve(&mut self) {
         for _ in 0..100 {
             self.now_us += TICK_US;
@@ -126,7 +126,7 @@ impl SingleNode {
         assert_eq!(self.write(Op::delete(key)).outcome, WriteOutcome::Deleted);
     }
 
-    /// "Not found" is a normal result, not an error.
+    /// Reads a key with a request, and returns its value, or `None` if it is not found.
     fn get(&mut self, key: &[u8]) -> Option<Vec<u8>> {
         match self.request(Request::Read(Query::get(key))) {
             Reply::Records { mut records, .. } => records.pop().map(|record| record.value),
@@ -139,7 +139,7 @@ impl SingleNode {
         page(self.request(Request::Read(Query::scan(read, false))))
     }
 
-    /// The value in the state machine, without a read request.
+    /// Returns a key's value directly from the state machine, without a read request.
     fn stored(&self, key: &[u8]) -> Option<Vec<u8>> {
         self.running.state().get(key).map(|value| value.value)
     }

@@ -1,5 +1,5 @@
-//! The memory that a single whole node uses while its disk or its clients are slow: it is bounded,
-//! requests beyond it are refused, and accepted ones are not lost.
+//! Tests that a node's memory and work stay bounded while its disk or its clients are slow.
+//! Requests beyond the limits are refused, and accepted ones are not lost.
 
 mod common;
 
@@ -19,7 +19,7 @@ use wire::{
 
 const LONG_VALUE_LEN: usize = 1 << 20;
 
-/// The replies, and the maximum length of the reply to a read.
+/// An outbox that collects the node's replies.
 struct Replies(Vec<(u64, Reply)>, usize);
 
 impl Default for Replies {
@@ -77,7 +77,7 @@ impl SingleNode {
         unreachable!()
     }
 
-    /// Each put has its own session.
+    /// Sends a put of the key `k{number}`, in a session of its own.
     fn put(&mut self, number: u64, value: &[u8]) {
         self.write(number, &Op::put(format!("k{number}").as_bytes(), value));
     }
@@ -111,7 +111,7 @@ impl SingleNode {
         }
     }
 
-    /// Returns the work of the turn.
+    /// Runs one turn of the node's event loop, and returns the work that it did.
     fn turn(&mut self) -> usize {
         let before = self.node.work_done();
         self.node.drive(&mut self.replies).expect("a disk without faults");
@@ -124,7 +124,8 @@ impl SingleNode {
     }
 }
 
-/// The maximum size of a save: the limit of unsaved bytes plus one append.
+/// Checks that the largest save, which is the limit of unsaved bytes plus one append, fits in a
+/// batch.
 const _: () = assert!(
     UNSAVED_BYTES_MAX + FRAME_BODY_LEN_MAX < BATCH_BODY_LEN_MAX as usize,
     "the longest save fits in a batch"
@@ -395,7 +396,8 @@ fn the_keys_of_waiting_reads_are_limited_and_stale_reads_still_work() {
 
 const SHORT_TURN_WORK: usize = 100_000;
 
-/// A node with short turns and the keys 100 to 199, which have long values and one lease.
+/// Returns a node with a low work limit per turn, and the lease of its keys 100 to 199, which have
+/// long values.
 fn with_long_values() -> (SingleNode, LeaseId) {
     let mut node =
         SingleNode::with(&FakeDisk::new(), |config| config.bounds.turn_work_max = SHORT_TURN_WORK);

@@ -1,5 +1,5 @@
-//! An index of the claims of caches. It finds those that a write must not ignore, with work that
-//! grows with the write and with the claims that are found.
+//! An index of the key prefixes that clients have claimed for their caches. It finds the claims
+//! that conflict with a write, in a time that grows only with the write and the claims found.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,8 +20,9 @@ struct Claims {
 #[derive(Default)]
 pub(crate) struct Caches {
     by_prefix: BTreeMap<Box<[u8]>, Claims>,
+    /// The prefix of each claim, by its token.
     prefixes: BTreeMap<Index, Box<[u8]>>,
-    /// How many each user has.
+    /// The number of claims of each user.
     counts: BTreeMap<String, usize>,
 }
 
@@ -60,9 +61,11 @@ impl Caches {
         self.prefixes.get(&token).map(|prefix| &**prefix)
     }
 
-    /// The tokens of the claims that a write must not ignore, each once: those of the keys that it
-    /// writes, except the ones that it checks. A cache, in turn, conflicts with others if one of
-    /// them is exclusive; and revoking the lease of a cache conflicts with its claim.
+    /// Returns the tokens of the cache claims that conflict with `op`, each once.
+    ///
+    /// A write conflicts with the claims that cover its keys, except the claims that it checks with
+    /// `Condition::Locked`. A new cache claim conflicts with overlapping claims unless both are
+    /// shared. Revoking the lease of a cache conflicts with that cache's claim.
     pub(crate) fn against(&self, op: &DecodedOp<'_>) -> Vec<Index> {
         if self.prefixes.is_empty() {
             return Vec::new();
@@ -98,7 +101,8 @@ impl Caches {
                     }));
                 }
                 found.extend(self.beginning_within(ranges));
-                // With a second list it would write even if its check of a claim fails.
+                // A check exempts a claim only if there is no `otherwise` list, because that list
+                // would write even if the check fails.
                 let checks = txn.compares.iter().filter(|_| txn.otherwise.is_empty());
                 checked.extend(checks.filter_map(|compare| match *compare {
                     Compare::Key { key, condition: Condition::Locked(token) }
@@ -119,7 +123,8 @@ impl Caches {
             .collect()
     }
 
-    /// The claims whose prefix is in any of the ranges. It looks at each once.
+    /// Returns the claims whose prefix lies in one of the ranges, after its start. Each claim is
+    /// visited once, even if ranges overlap.
     fn beginning_within(&self, mut ranges: Vec<KeyRange<'_>>) -> Vec<(&[u8], &Claims)> {
         ranges.sort_by_key(|range| range.from);
         let mut found: Vec<(&[u8], &Claims)> = Vec::new();
@@ -135,6 +140,7 @@ impl Caches {
         found
     }
 
+    /// Returns the greatest claimed prefix that does not sort after `key`, with its claims.
     fn floor(&self, key: &[u8]) -> Option<(&[u8], &Claims)> {
         self.by_prefix
             .range::<[u8], _>((Unbounded, Included(key)))
@@ -142,11 +148,12 @@ impl Caches {
             .map(|(prefix, claims)| (&**prefix, claims))
     }
 
+    /// Returns the claims whose prefix covers `key`.
     fn of_key<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a Claims)> {
         prefixes_of(key, |start| self.floor(start))
     }
 
-    /// The claims of any key with this prefix.
+    /// Returns the claims that cover at least one key that begins with `prefix`.
     fn overlapping<'a>(&'a self, prefix: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a Claims)> {
         let later = self
             .by_prefix

@@ -1,5 +1,5 @@
-//! The latest changes of keys. They serve watches, reads of the past, and the reads of
-//! transactions. docs/design/history.md gives the reasons.
+//! The key history: the latest changes of keys. It serves watches, reads of the past, and the reads
+//! of transactions. docs/design/history.md gives the reasons.
 //!
 //! **It is an undo log.** A change keeps only the record that it has replaced. The record after it
 //! is in the next change of its key, or else in the map. An append keeps no value at all: the old
@@ -38,18 +38,22 @@ use crate::state::map::key::KeyRange;
 use crate::state::map::slot::Slot;
 use crate::work::CHANGE_WORK;
 
-/// Keys share a leaf, and so their losses, only if it has less than this part of the older changes.
+/// A leaf of the prefix tree is split once it exceeds 1/`LEAF_PARTS` of the limit for older
+/// changes. Until then its keys share the leaf, and lose their history together.
 const LEAF_PARTS: u64 = 512;
 
-/// A reader that is more changes behind than this does not simply pass over all of them.
+/// The number of changes that is still cheap to scan. For a reader that is further behind, changes
+/// are looked up by key if possible.
 pub(crate) const FEW_CHANGES: usize = 1024;
 
-/// The time of a beginning that only the next entry can tell.
+/// A placeholder for the wall time at which the history starts. The next entry replaces it.
 const UNDATED: u64 = u64::MAX;
 
 #[derive(Debug)]
 pub(crate) struct History {
+    /// The settings and counters that all nodes agree on, even if the changes are not replicated.
     head: SavedHistory,
+    /// Where the history starts, where its two parts meet, and the budget that the leader has set.
     kept: SavedRetention,
     recent: Queue,
     older: Branch,
@@ -59,7 +63,8 @@ pub(crate) struct History {
     pub(super) bounds: Bounds,
 }
 
-/// Some changes are missing; those after this position are kept.
+/// The error that some requested changes have been dropped. All changes after the given position
+/// are still kept.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Gone(pub(crate) Index);
 
@@ -78,7 +83,7 @@ impl Default for History {
 }
 
 impl History {
-    /// An empty history with the same settings, which begins after `position`.
+    /// Returns an empty history with the same settings, which begins after `position`.
     pub(crate) fn restarted(&self, position: Index) -> History {
         // Clients may watch from the revision on, including its own changes.
         let head = SavedHistory { revision: position.next(), ..self.head };
@@ -87,7 +92,7 @@ impl History {
         history
     }
 
-    /// Notes that no change up to this position is known.
+    /// Lets the history start after `position`, so that no change up to there can be read.
     pub(super) fn begin_after(&mut self, position: Index) {
         self.kept.start = Dated { position, wall_ms: UNDATED };
     }
@@ -107,7 +112,7 @@ impl History {
         self.kept.wall_ms
     }
 
-    /// About its memory, and more than its length in a snapshot.
+    /// Returns the approximate memory of the history, which is more than its length in a snapshot.
     pub(crate) fn bytes(&self) -> u64 {
         self.recent.bytes() + self.older_bytes()
     }
@@ -125,7 +130,7 @@ impl History {
         self.index.count
     }
 
-    /// Covers what is replicated.
+    /// Returns a hash of the replicated parts of the history.
     pub(crate) fn digest(&self) -> u64 {
         let SavedRetention { start, wall_ms, older_offset, room, .. } = self.kept;
         let lost = self.oldest(KeyRange::ALL).position.0;
@@ -134,7 +139,8 @@ impl History {
         self.digest_with(kept.into_iter().chain(room).filter(|_| self.is_replicated()))
     }
 
-    /// Covers the settings, these numbers, and the replicated changes.
+    /// Returns a hash of the history's settings, of `numbers`, and of the changes if they are
+    /// replicated.
     pub(super) fn digest_with(&self, numbers: impl Iterator<Item = u64>) -> u64 {
         let SavedHistory { budget, revision, compacted, added_bytes, age_ms } = self.head;
         let head = [budget.unwrap_or(0), revision.0, compacted.0, added_bytes].into_iter();
@@ -156,12 +162,14 @@ impl History {
         }
     }
 
-    // Limits. After a change of one, `trim` drops what no longer fits.
+    // Limits. After a limit has changed, `trim` drops the changes that no longer fit.
 
-    /// The size that the history may have, and the reason for it.
+    /// Returns the maximum size of the history in bytes, and the setting or resource that imposes
+    /// it.
     pub(crate) fn limit(&self) -> (u64, HistoryLimit) {
         let Bounds { history_bytes_max, old_history_bytes, .. } = self.bounds;
         let budget = match self.head.budget {
+            // The history is turned off, but watches still need a small one.
             Some(0) => (history_bytes_max as u64).min(old_history_bytes) / 2,
             set => set.unwrap_or(history_bytes_max as u64),
         };
@@ -176,6 +184,8 @@ impl History {
         HistoryStatus::spared_bytes(self.limit().0)
     }
 
+    /// Returns the maximum size of the older changes: the bytes that the recent changes leave, but
+    /// only a small amount once all older changes have exceeded the age limit.
     fn older_limit(&self, now_ms: u64) -> u64 {
         let limit = self.limit().0;
         let left = limit - self.recent.bytes().min(HistoryStatus::spared_bytes(limit));
@@ -203,7 +213,8 @@ impl History {
         self.head.age_ms = Some(age_ms);
     }
 
-    /// `position` is that of the present entry.
+    /// Sets the configured size of the history, where 0 turns its replication off. `position` is
+    /// the index of the entry that is being applied.
     pub(super) fn set_budget(&mut self, bytes: u64, position: Index) {
         if bytes > 0 && !self.is_replicated() {
             // Nodes have kept different changes so far, but agree on when the last one was.
@@ -217,7 +228,8 @@ impl History {
         self.head.budget = Some(bytes);
     }
 
-    /// Refuses reads before `position`, and gives up the changes up to `last`.
+    /// Refuses future reads before `position`, and marks the changes up to `last` for `trim` to
+    /// drop. Fails if the history is already compacted that far.
     pub(super) fn compact(&mut self, position: Index, last: Index) -> Result<(), Gone> {
         if position <= self.head.compacted {
             return Err(Gone(self.head.compacted));
@@ -235,7 +247,7 @@ impl History {
 
     // Adding and dropping changes.
 
-    /// The next changes belong to an entry with this wall time.
+    /// Sets the wall time for the changes of the entry that is about to be applied.
     pub(super) fn begin_entry(&mut self, wall_ms: u64) {
         self.entry_wall_ms = wall_ms;
         if self.kept.first_wall_ms == 0 {
@@ -246,7 +258,7 @@ impl History {
         }
     }
 
-    /// Records a change, and drops no more than it takes to make room for that one.
+    /// Records a change of a key, and drops only as many old changes as the new one displaces.
     pub(crate) fn push(
         &mut self,
         now: Moment,
@@ -271,14 +283,15 @@ impl History {
         }
     }
 
-    /// Whether `trim` has enough to do that it is worth an entry.
+    /// Returns whether `trim` has enough to do to justify a `TrimHistory` entry in the log.
     pub(crate) fn needs_trim(&self, now_ms: u64) -> bool {
         self.has_compacted()
             || self.older_bytes() > self.older_limit(now_ms)
             || self.must_move(now_ms.saturating_sub(self.age_ms() / 16))
     }
 
-    /// Takes one short step towards the limits. Returns its work, or `None` if they are met.
+    /// Drops or moves a few changes to bring the history closer to its limits. Returns the work
+    /// done, or `None` if the limits are already met.
     pub(super) fn trim(&mut self, now_ms: u64) -> Option<usize> {
         let count = self.index.count;
         let bytes = self.bytes();
@@ -305,14 +318,15 @@ impl History {
         steps.try_fold(count * CHANGE_WORK, usize::checked_sub).is_none()
     }
 
+    /// Returns whether changes from before the start of the history still wait to be dropped.
     fn has_compacted(&self) -> bool {
         let start = self.kept.start.position;
         self.older.total.first <= start
             || self.recent.first().is_some_and(|first| first.at.position <= start)
     }
 
-    /// Whether the first recent change belongs to the older ones. Its age does not matter while
-    /// all changes would fit there.
+    /// Returns whether the oldest recent change must move to the older part. Its age does not
+    /// matter while the whole history is within the limit for old changes.
     fn must_move(&self, now_ms: u64) -> bool {
         self.recent.bytes() > self.recent_limit()
             || self.bytes() > self.bounds.old_history_bytes
@@ -333,30 +347,32 @@ impl History {
 
     // Reading.
 
-    /// All changes of these keys after this are kept. The other methods must not be asked about an
-    /// earlier time, unless the keys have not changed from then to this one.
+    /// Returns the position and time after which all changes of `range` are kept. The other methods
+    /// must not be asked about an earlier time, unless the keys did not change in between.
     pub(crate) fn oldest(&self, range: KeyRange<'_>) -> Dated {
         let start = self.kept.start;
         self.older.last_lost(range).filter(|lost| start.position < lost.position).unwrap_or(start)
     }
 
-    /// No changes up to here may be shown, of any key.
+    /// Returns the position after which the history starts. No change up to there may be shown.
     pub(super) fn start(&self) -> Index {
         self.kept.start.position
     }
 
-    /// No key may be read at an earlier position.
+    /// Returns the position of the last compaction, before which no key may be read.
     pub(super) fn compacted(&self) -> Index {
         self.head.compacted
     }
 
-    /// A position at which these keys were as at this wall time. `None`: later changes are gone.
+    /// Returns a position at which the keys of `range` were as they were at `wall_ms`, or `None` if
+    /// some of their later changes have been dropped.
     pub(super) fn position_at(&self, range: KeyRange<'_>, wall_ms: u64) -> Option<Index> {
         let is_early = |at: Dated| at.position <= self.start() || at.wall_ms <= wall_ms;
         (self.oldest(range).wall_ms <= wall_ms).then(|| self.last_where(range, is_early).position)
     }
 
-    /// The last change that `is_early`, kept or not, or else the start. Other keys may be ignored.
+    /// Returns the position and time of the last change that satisfies `is_early`, whether kept or
+    /// dropped, or else the start of the history. Changes outside `range` may be ignored.
     fn last_where(&self, range: KeyRange<'_>, is_early: impl Fn(Dated) -> bool) -> Dated {
         let last_of = |queue: &Queue| Some(queue.split(&|change| is_early(change.at)).0?.at);
         let last = last_of(&self.recent).or_else(|| {
@@ -373,7 +389,7 @@ impl History {
         since < self.kept.older_position || later.nth(FEW_CHANGES).is_some()
     }
 
-    /// The branches that a search for the changes of these keys after `since` looks at.
+    /// Returns the branches that a search for the changes of `range` after `since` looks at.
     fn branches<'a>(
         &'a self,
         range: KeyRange<'a>,
@@ -382,13 +398,14 @@ impl History {
         (since < self.kept.older_position).then(|| self.older.within(range)).into_iter().flatten()
     }
 
-    /// The number of these branches.
+    /// Returns the number of branches that a search for the changes of `range` after `since`
+    /// visits.
     pub(super) fn search_steps(&self, range: KeyRange<'_>, since: Index) -> usize {
         self.branches(range, since).count()
     }
 
-    /// The changes after `since` and after the offset `cursor`, in the order of the log. Some may
-    /// be outside the range.
+    /// Returns the changes after `since` and after the offset `cursor`, in the order of the log.
+    /// Some may be outside the range.
     pub(crate) fn after<'a>(
         &'a self,
         range: KeyRange<'a>,
@@ -403,7 +420,7 @@ impl History {
         older.chain(later(&self.recent)).map(Rc::as_ref)
     }
 
-    /// See `KeyIndex::deletes`.
+    /// Returns the first two deletes of each key of `range` after `then`; see `KeyIndex::deletes`.
     pub(super) fn deletes<'a>(
         &'a self,
         range: KeyRange<'a>,
@@ -413,17 +430,19 @@ impl History {
         self.index.deletes(range, then, descending)
     }
 
-    /// Whether every node knows that the key was deleted after `position`.
+    /// Returns whether the key was deleted after `position`. Always false if the history is not
+    /// replicated, because nodes might then disagree.
     pub(super) fn was_deleted_since(&self, key: &[u8], position: Index) -> bool {
         self.is_replicated() && self.index.next_delete(key, Stamp::after(position)).is_some()
     }
 
-    /// The first change of a record of this key after `then`. A creation is none.
+    /// Returns the first change after `then` that modified or deleted the key. Creations are
+    /// skipped.
     pub(super) fn next_change(&self, key: &[u8], then: Stamp) -> Option<&Change> {
         self.index.next(key, then)[0]
     }
 
-    /// The record of a key at `then`, given the `present` one.
+    /// Returns the record that a key had at `then`, by undoing the changes that led to `present`.
     pub(super) fn undo<'a>(
         &'a self,
         key: &[u8],
@@ -440,6 +459,7 @@ impl History {
         if first.kind != ChangeKind::Append {
             return Some(old);
         }
+        // An append keeps no value. The old one is a prefix of the next value that is stored whole.
         let longer = replacing.map_or(present, |change| change.old())?;
         Some(old.with(&longer.value[..first.kept_len as usize]))
     }

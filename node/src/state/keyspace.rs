@@ -34,9 +34,9 @@ use crate::state::map::slot::{NewValue, Slot};
 use crate::state::views::{Slice, ViewId, Views};
 use crate::work::{CHANGE_WORK, STEP_WORK, WorkMeter};
 
-/// Memory of a key besides its own bytes and its value, if it is alone in its leaf of the map. Most
-/// keys need a sixth of this. The separator of a leaf is not counted: keys of many KiB that differ
-/// only at their ends take twice their length.
+/// The memory that is counted for each key besides its own bytes and its value. It suffices for a
+/// key that is alone in its leaf of the map. Most keys need a sixth of this. The separator of a
+/// leaf is not counted: keys of many KiB that differ only at their ends take twice their length.
 pub(crate) const KEY_BYTES: u64 = 192;
 
 #[derive(Default)]
@@ -44,25 +44,29 @@ pub(crate) struct Keyspace {
     map: Map,
     views: Views,
     pub(crate) history: History,
-    /// The entry that is being applied, the keys that its command has deleted, and what it has
-    /// still to remove.
+    /// The position and cluster time of the entry that is being applied.
     now: Moment,
+    /// The number of keys that the entry's command has deleted so far.
     deleted: u64,
+    /// The removals that the entry has yet to finish.
     removals: VecDeque<removal::Removal>,
+    /// The progress of the entry's transaction, if it was interrupted.
     unfinished: Option<txn::Progress>,
     /// The progress of the entry that is being applied. `None` between entries.
     pub(super) partial: Option<super::Partial>,
-    /// The reads of the last transaction that had any, and of a few earlier ones whose own changes
-    /// were too many for the history, each with its position.
+    /// The read results of recent transactions, for replies that the history cannot reconstruct. It
+    /// holds the last transaction with reads, and a few earlier ones that overflowed the history.
     planned_reads: VecDeque<(Index, txn::Reads)>,
-    /// Counts reads and writes. An entry is interrupted when the allowance is spent.
+    /// Measures the work of reads and writes in this turn. An entry is interrupted when the
+    /// allowance is spent.
     pub(crate) work: WorkMeter,
     data_bytes: u64,
     /// Sum of the digests of all slots.
     slots_digest: u64,
-    /// The views whose values are checked. For one of all keys: the sum of the digests that are
-    /// still to be read.
+    /// The views whose values are verified as they are read. A view of all keys also has the sum of
+    /// the digests of its unread slots, which must end at 0.
     checked_views: BTreeMap<ViewId, Option<u64>>,
+    /// Whether a read has found a key or value corrupted in memory.
     pub(super) is_rotten: Cell<bool>,
     /// The highest version that any deleted key had. New keys start above it. Otherwise a deleted
     /// and recreated key would repeat its versions, and a `cas` that expects version 1 would
@@ -110,7 +114,8 @@ impl Keyspace {
         self.execute(index, time_ms, &op.decoded())
     }
 
-    /// Names the holder of the lease and the claim that `op` has just made at `index`, if it has.
+    /// Records `holder` as the owner of the lease and the lock claim that `op` has just created at
+    /// `index`, if it created any.
     pub(crate) fn set_holder(&mut self, index: Index, op: &Op<'_>, holder: Holder) {
         let holder = Rc::new(holder);
         let lease = if let Op::Lease(LeaseOp::GrantAs { lease, .. }) = *op {
@@ -124,7 +129,7 @@ impl Keyspace {
         }
     }
 
-    /// The length of the stored values that `op` must read or may have to copy.
+    /// Returns the length of the stored values that `op` must read or may have to copy.
     pub(crate) fn changed_len(&self, op: &DecodedOp<'_>) -> usize {
         let mut len = 0;
         op.for_each_write(|key, write| {
@@ -135,7 +140,8 @@ impl Keyspace {
         len
     }
 
-    /// `now_ms` is the cluster time, for the remaining time of its lease.
+    /// Returns the record of a key. The remaining time of its lease is counted from the cluster
+    /// time `now_ms`.
     pub(crate) fn get(&self, key: &[u8], now_ms: u64) -> Option<KeyRecord> {
         self.assert_between_entries();
         let mut record = KeyRecord::default();
@@ -159,6 +165,7 @@ impl Keyspace {
         self.map.get(key).map(|slot| self.check(slot))
     }
 
+    /// Verifies the checksum of a slot's value. A mismatch sets `is_rotten`, which stops the node.
     fn check<'a>(&self, slot: Slot<&'a [u8]>) -> Slot<&'a [u8]> {
         self.work.add(slot.value.len());
         self.is_rotten.update(|before| before || crc32c(slot.value) != slot.checksum);
@@ -170,13 +177,13 @@ impl Keyspace {
         self.is_rotten.get()
     }
 
-    /// Checks what is read from a view that was just opened: each value, and if it `is_whole` also
-    /// keys and versions.
+    /// Turns on verification for a view that was just opened. Each value is checked against its
+    /// checksum, and if the view `is_whole`, keys and versions are checked against the digest.
     pub(crate) fn check_view(&mut self, id: ViewId, is_whole: bool) {
         self.checked_views.insert(id, is_whole.then_some(self.slots_digest));
     }
 
-    /// Changes a value or a version as bad memory would.
+    /// Corrupts a key's value or version as faulty memory would, without updating any checksum.
     #[cfg(test)]
     pub(crate) fn rot(&mut self, key: &[u8], added: &[u8], version_change: u64) {
         self.map.write(key, |old| {
@@ -188,7 +195,7 @@ impl Keyspace {
         });
     }
 
-    /// 0 if the key does not exist.
+    /// Returns the length of a key's value, or 0 if the key does not exist.
     pub(crate) fn value_len(&self, key: &[u8]) -> usize {
         self.map.get(key).map_or(0, |slot| slot.value.len())
     }
@@ -212,7 +219,7 @@ impl Keyspace {
         id
     }
 
-    /// Continues to read a view until `take` has enough; see `Views::read`.
+    /// Passes the next keys of a view to `take` until it returns false; see `Views::read`.
     pub(crate) fn read_view(
         &mut self,
         id: ViewId,
@@ -238,7 +245,7 @@ impl Keyspace {
         Some(slice)
     }
 
-    /// See `Views::set_owner`.
+    /// Assigns a view to a user's account; see `Views::set_owner`.
     pub(crate) fn set_view_owner(&mut self, id: ViewId, owner: u64) {
         self.views.set_owner(id, owner);
     }
@@ -253,7 +260,7 @@ impl Keyspace {
         self.views.free_some(count);
     }
 
-    /// The claims of locks after this one, by name, those of a lock in order.
+    /// Returns the lock claims that follow `after`, sorted by lock name and then by token.
     pub(crate) fn claims(&self, after: ClaimId, now_ms: u64) -> impl Iterator<Item = LockClaim> {
         self.assert_between_entries();
         self.locks.list(after).map(move |Listed { name, token, lease, shared, held, cache }| {
@@ -268,8 +275,8 @@ impl Keyspace {
         })
     }
 
-    /// A key or lock of the lease that the user may not write. The keys of a prefix are skipped, so
-    /// this takes a step for each prefix, however many keys there are.
+    /// Returns a key or lock name of the lease that the user may not write, if there is one. Each
+    /// permitted prefix is skipped in one step, however many keys it has.
     pub(crate) fn outside_of(&self, lease: LeaseId, user: &User) -> Option<Vec<u8>> {
         let first = |next: &dyn Fn(&[u8]) -> Option<Vec<u8>>| {
             let mut from = Vec::new();
@@ -291,7 +298,8 @@ impl Keyspace {
         self.map.count() as u64
     }
 
-    /// Memory of keys, values, leases and locks. The same on all nodes with the same keys.
+    /// Returns the memory that is counted for keys, values, leases and locks. It is the same on all
+    /// nodes with the same state.
     pub(crate) fn data_bytes(&self) -> u64 {
         self.data_bytes + self.leases.data_bytes() + self.locks.data_bytes()
     }
@@ -301,8 +309,9 @@ impl Keyspace {
         self.deleted_version_max
     }
 
-    /// Covers every key with its value, version, position and lease, every lease and lock, and
-    /// `deleted_version_max`. Equal states have equal digests, in whatever order they were built.
+    /// Returns a hash of every key with its value, version, position and lease, every lease and
+    /// lock, and `deleted_version_max`. Equal states have equal digests, in whatever order they
+    /// were built.
     pub(crate) fn digest(&self) -> u64 {
         self.assert_between_entries();
         self.slots_digest
@@ -311,7 +320,8 @@ impl Keyspace {
             .wrapping_add(self.locks.digest())
     }
 
-    /// With the highest version of a deleted key that a snapshot gives.
+    /// Returns this keyspace with the highest version of a deleted key set, as read from a
+    /// snapshot.
     pub(crate) fn with_deleted_version_max(self, deleted_version_max: u64) -> Keyspace {
         Keyspace { deleted_version_max, ..self }
     }
@@ -334,8 +344,8 @@ impl Keyspace {
         is_valid
     }
 
-    /// Ends all claims, and lets every key count as written at `position`, with that number as its
-    /// version. An entry raises the highest version by one at most, so no version has ever been
+    /// Releases all claims, and lets every key count as written at `position`, with that number as
+    /// its version. An entry raises the highest version by one at most, so no version has ever been
     /// above its position. No view may be open.
     pub(crate) fn renumber(&mut self, position: Index) {
         const KEYS_AT_ONCE: usize = 1024;
@@ -382,7 +392,8 @@ impl Keyspace {
         self
     }
 
-    /// With these limits. A history that is not replicated begins after `position`.
+    /// Returns this keyspace with the limits of `bounds`. A history that is not replicated begins
+    /// after `position`.
     pub(crate) fn bounded(mut self, position: Index, bounds: Bounds) -> Keyspace {
         self.views.set_saved_bytes_max(bounds.view_bytes_max);
         if !self.history.is_replicated() {
@@ -416,7 +427,8 @@ impl Keyspace {
         }
     }
 
-    /// Makes a write, alone or as a step of a transaction. After an error nothing has changed.
+    /// Applies a write to one key, alone or as a step of a transaction. After an error nothing has
+    /// changed.
     fn write_key(&mut self, key: &[u8], write: &Write<'_>) -> Result<WriteOutcome, WriteError> {
         let Moment { position: index, time_ms } = self.now;
         let effect = self.effect_on(key, write, time_ms)?;
@@ -446,7 +458,7 @@ impl Keyspace {
         })
     }
 
-    /// What a write would do to the key at this cluster time, or why it is impossible.
+    /// Returns the effect that a write would have on the key at this cluster time, or its error.
     #[inline]
     fn effect_on<'a>(
         &self,
@@ -521,14 +533,14 @@ impl Keyspace {
         }
     }
 
-    /// Ends the claim of a cache, if it still exists. Its lease has the same index.
+    /// Releases the claim of a cache, if it still exists, and with it the cache's lease.
     pub(crate) fn end_cache(&mut self, token: Index) {
         if let Some(claim) = self.locks.cache(token) {
             self.release(&claim);
         }
     }
 
-    /// Ends a claim of a lock. Returns false if there is none.
+    /// Releases a lock claim. Returns false if the claim does not exist.
     fn release(&mut self, claim: &ClaimId) -> bool {
         self.work.add(CHANGE_WORK + claim.0.len());
         let lease = self.locks.remove(claim);
@@ -558,12 +570,13 @@ impl Keyspace {
         }
     }
 
-    /// 0 if the key does not exist.
+    /// Returns the version of a key, or 0 if the key does not exist.
     fn version(&self, key: &[u8]) -> u64 {
         self.map.get(key).map_or(0, |slot| slot.version)
     }
 
-    /// Puts or appends. Returns the new version.
+    /// Puts or appends a value, and updates views, leases, history and digest. Returns the new
+    /// version.
     fn write(
         &mut self,
         index: Index,
@@ -627,7 +640,7 @@ fn weight(key: &[u8], value_len: usize) -> u64 {
     KEY_BYTES + (key.len() + value_len) as u64
 }
 
-/// The parts of its slot's digest that depend only on the key.
+/// Returns the parts of a slot's digest that depend only on its key.
 fn key_sums(key: &[u8]) -> [u64; 2] {
     [u64::from(crc32c(key)) << 32, (key.len() as u64) << 32]
 }

@@ -1,6 +1,6 @@
-//! Leases, and which keys belong to them. They are part of the replicated state: a lease ends with
-//! the first entry whose cluster time has reached its end, the same entry on every node. So an
-//! election delays the end of a lease, but never advances it, and never restarts its TTL.
+//! Leases, and which keys belong to them. They are part of the replicated state: a lease expires
+//! with the first entry whose cluster time is past its deadline, the same entry on every node. So
+//! an election delays the expiry of a lease, but never advances it, and never restarts its TTL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -12,16 +12,15 @@ use wire::{Holder, KeyLease, LeaseId, LeaseStatus, NewLease};
 use crate::state::hash::{mix, mix_name};
 use crate::state::snapshot::{Table, encoded};
 
-/// Memory of a lease, in bytes.
+/// The memory that is counted for each lease.
 const LEASE_BYTES: u64 = 256;
-/// Memory of a key that belongs to a lease besides its bytes, in addition to that in the map of
-/// keys.
+/// The extra memory that is counted for a key with a lease, besides a second copy of the key.
 const LEASED_KEY_BYTES: u64 = 64;
 
 #[derive(Default)]
 pub(crate) struct Leases {
     table: Table<LeaseId, Lease>,
-    /// By the cluster time at which they end.
+    /// The leases, ordered by their deadlines in cluster time.
     by_end: BTreeSet<(u64, LeaseId)>,
     /// The leases of each user.
     by_user: BTreeMap<String, BTreeSet<LeaseId>>,
@@ -35,14 +34,15 @@ pub(crate) struct Leases {
 #[derive(Clone)]
 struct Lease {
     ttl_ms: u64,
-    /// The last millisecond of cluster time in which it is alive. It may have been granted late in
-    /// the first one, so that one does not count.
+    /// The last millisecond of cluster time in which the lease is alive. It may have been granted
+    /// late in its first millisecond, so that one does not count towards the TTL.
     end_ms: u64,
-    /// The log index at which it was granted or last renewed.
+    /// The log index at which the lease was granted or last renewed.
     renewed: Index,
-    /// It was granted with its keys, and is removed with the last of them.
+    /// Whether the lease was granted implicitly with its keys or claims, and is removed with the
+    /// last of them.
     is_own: bool,
-    /// Keys, and claims of locks.
+    /// The number of keys and lock claims that belong to the lease.
     key_count: u64,
     holder: Rc<Holder>,
 }
@@ -53,14 +53,15 @@ pub(crate) enum Ended {
     Lease(LeaseId),
 }
 
-/// A revoked lease has the deadline 0, which counts as past even while cluster time is still 0.
+/// Returns whether the deadline `end_ms` has passed at `time_ms`. A revoked lease has the deadline
+/// 0, which counts as past even while cluster time is still 0.
 fn is_past(end_ms: u64, time_ms: u64) -> bool {
     end_ms < time_ms.max(1)
 }
 
 impl Leases {
-    /// The lease for a key that is written at `index`: grants it, or finds it. `None`: it does not
-    /// exist, or has ended.
+    /// Returns the lease for a key that is written at `index`, and grants it first if `new` is a
+    /// TTL. Returns `None` if `new` names a lease that does not exist or has expired.
     pub(crate) fn open(&mut self, index: Index, time_ms: u64, new: NewLease) -> Option<LeaseId> {
         match new {
             NewLease::Existing { lease } => self.is_alive(lease, time_ms).then_some(lease),
@@ -74,12 +75,12 @@ impl Leases {
         }
     }
 
-    /// Grants a lease. `is_own`: it is removed with the last of its keys.
+    /// Grants a lease whose id is the log index.
     pub(crate) fn grant(&mut self, index: Index, time_ms: u64, ttl_ms: u64, is_own: bool) {
         self.grant_as(LeaseId::granted_at(index), index, time_ms, ttl_ms, is_own);
     }
 
-    /// Grants a lease with an id that no other has.
+    /// Grants a lease with the given id, which must be unused.
     pub(crate) fn grant_as(
         &mut self,
         id: LeaseId,
@@ -95,7 +96,7 @@ impl Leases {
         );
     }
 
-    /// Names the holder of a lease that the present entry may have granted.
+    /// Records the holder of a lease, if the entry at `index` has granted that lease.
     pub(crate) fn set_holder(&mut self, index: Index, id: LeaseId, holder: &Rc<Holder>) {
         if let Some(lease) = self.table.get(&id).filter(|lease| lease.renewed == index).cloned() {
             self.remove(id);
@@ -107,20 +108,20 @@ impl Leases {
         Some(&self.table.get(&id)?.holder)
     }
 
-    /// Renews a lease. Returns false if it does not exist, or has ended.
+    /// Renews a lease. Returns false if it does not exist, or has expired.
     pub(crate) fn keep(&mut self, index: Index, time_ms: u64, id: LeaseId) -> bool {
         self.is_alive(id, time_ms)
             && self.set_end(index, id, |lease| time_ms.saturating_add(lease.ttl_ms))
     }
 
-    /// Ends a lease. This entry and the next ones delete its keys. Returns false if it does not
-    /// exist, or has ended.
+    /// Revokes a lease by moving its deadline into the past; the caller deletes its keys. Returns
+    /// false if the lease does not exist, or has expired.
     pub(crate) fn revoke(&mut self, index: Index, time_ms: u64, id: LeaseId) -> bool {
         self.is_alive(id, time_ms) && self.set_end(index, id, |_| 0)
     }
 
-    /// Whether the lease exists and has not ended. One that has ended may still have keys, which
-    /// the next entries delete.
+    /// Returns whether the lease exists and is neither expired nor revoked. An expired lease may
+    /// still have keys, which the next entries delete.
     pub(crate) fn is_alive(&self, id: LeaseId, time_ms: u64) -> bool {
         self.table.get(&id).is_some_and(|lease| !is_past(lease.end_ms, time_ms))
     }
@@ -135,19 +136,20 @@ impl Leases {
         true
     }
 
-    /// The next key or lease to delete at this time. Keys are deleted before their lease.
+    /// Returns the next expired key or lease to delete at this cluster time. Keys are deleted
+    /// before their lease.
     pub(crate) fn next_ended(&self, time_ms: u64) -> Option<Ended> {
         let (_, id) = self.by_end.first().filter(|(end_ms, _)| is_past(*end_ms, time_ms))?;
         let first_key = self.keys.range((*id, Box::default())..).next().filter(|(of, _)| of == id);
         Some(first_key.map_or(Ended::Lease(*id), |(_, key)| Ended::Key(*id, key.clone())))
     }
 
-    /// Whether a lease has ended by this cluster time, and is still to be deleted.
+    /// Returns whether any lease has expired by this cluster time, and is still to be deleted.
     pub(crate) fn has_ended(&self, time_ms: u64) -> bool {
         self.by_end.first().is_some_and(|(end_ms, _)| is_past(*end_ms, time_ms))
     }
 
-    /// The keys of the lease from this one on.
+    /// Returns the keys of a lease in order, starting at `from`.
     pub(crate) fn keys_from(
         &self,
         id: LeaseId,
@@ -159,8 +161,8 @@ impl Leases {
             .map(|(_, key)| &**key)
     }
 
-    /// The key belongs to another lease now. If that leaves a lease of its own without keys, it is
-    /// removed.
+    /// Moves a key from the lease `before` to the lease `now`. An implicit lease that loses its
+    /// last key is removed.
     #[inline(always)]
     pub(crate) fn moved(&mut self, key: &[u8], before: Option<LeaseId>, now: Option<LeaseId>) {
         if before == now {
@@ -179,13 +181,13 @@ impl Leases {
         }
     }
 
-    /// The lease has one more key or claim of a lock.
+    /// Counts one more key or lock claim for the lease.
     pub(crate) fn joined(&mut self, id: LeaseId) {
         self.table.get_mut(&id).expect("a key gets a lease that exists").key_count += 1;
     }
 
-    /// The lease has one key or claim less. If it was granted with its keys, it is removed with the
-    /// last one.
+    /// Counts one key or lock claim less for the lease. An implicit lease is removed with its last
+    /// one.
     pub(crate) fn left(&mut self, id: LeaseId) {
         let lease = self.table.get_mut(&id).expect("a lease exists as long as it has keys");
         lease.key_count -= 1;
@@ -216,7 +218,7 @@ impl Leases {
         self.by_end.remove(&(lease.end_ms, id));
     }
 
-    /// For a reader of one of its keys.
+    /// Returns a lease's id and remaining time, as they are shown with one of its keys.
     pub(crate) fn of_key(&self, id: LeaseId, now_ms: u64) -> KeyLease {
         // A scan may show a key whose lease has gone since.
         KeyLease {
@@ -228,7 +230,7 @@ impl Leases {
         }
     }
 
-    /// Up to `count` leases with a higher id than `after`, and whether these are the last.
+    /// Returns up to `count` leases with a higher id than `after`, and whether these are the last.
     pub(crate) fn list(&self, after: u64, count: usize, now_ms: u64) -> (Vec<LeaseStatus>, bool) {
         self.page(
             next_id(after).into_iter().flat_map(|from| self.table.range(from..)).map(|(id, _)| *id),
@@ -237,8 +239,8 @@ impl Leases {
         )
     }
 
-    /// A page of the leases of a user. The one right after `after` is included if it has no owner,
-    /// so that its client can ask for it.
+    /// Returns a page of a user's leases, like `list`. The lease right after `after` is included if
+    /// it has no owner, so that its client can still look it up.
     pub(crate) fn list_of(
         &self,
         user: &str,
@@ -294,7 +296,7 @@ impl Leases {
         self.table.contains_key(&id)
     }
 
-    /// The encoded records of the leases as they are now. Later changes do not affect them.
+    /// Returns the encoded records of the leases as they are now. Later changes do not affect them.
     pub(crate) fn records(&self) -> impl Iterator<Item = Vec<u8>> + use<> {
         self.table.clone().into_iter().map(|(id, lease)| {
             let Lease { ttl_ms, end_ms, renewed, is_own, .. } = lease;
@@ -307,12 +309,13 @@ impl Leases {
         self.table.len() as u64
     }
 
-    /// Memory in bytes, the same on all nodes.
+    /// Returns the memory that is counted for the leases, which is the same on all nodes.
     pub(crate) fn data_bytes(&self) -> u64 {
         LEASE_BYTES * self.count() + self.keys_bytes
     }
 
-    /// Covers every lease; the keys' digests have the lease of each key. 0 without leases.
+    /// Returns a hash of all leases, or 0 if there are none. Which lease a key has is part of the
+    /// key's digest.
     pub(crate) fn digest(&self) -> u64 {
         self.digest
     }
@@ -338,7 +341,7 @@ mod tests {
     use super::*;
     use crate::state::keyspace::Keyspace;
 
-    /// A keyspace whose entries come one after the other.
+    /// A keyspace to which a test applies operations at consecutive log indexes.
     #[derive(Default)]
     struct Log {
         keyspace: Keyspace,
@@ -364,7 +367,7 @@ mod tests {
             self.apply(time_ms, &Op::put_leased(key.as_bytes(), b"1", lease))
         }
 
-        /// Passes time, and returns the keys that are left.
+        /// Expires the leases that are due at `time_ms`, and returns the keys that are left.
         fn keys(&mut self, time_ms: u64) -> String {
             self.keyspace.end_leases(Index(self.index), time_ms);
             let all = self.keyspace.open_view(Index(self.index), b"", None);

@@ -18,10 +18,10 @@ use crate::state::caches::Caches;
 use crate::state::hash::{mix, mix_name};
 use crate::state::snapshot::{Table, encoded};
 
-/// Memory of a claim besides the name of its lock, which it stores twice.
+/// The memory that is counted for each claim, besides two copies of its lock's name.
 const CLAIM_BYTES: u64 = 192;
 
-/// The name of a lock, and the token of a claim: its log index.
+/// Identifies a claim by the name of its lock and its token, which is its log index.
 pub(crate) type ClaimId = (Box<[u8]>, Index);
 
 #[derive(Default)]
@@ -29,14 +29,15 @@ pub(crate) struct Locks {
     claims: Table<ClaimId, Claim>,
     /// The exclusive claims of locks.
     exclusive: BTreeSet<ClaimId>,
-    /// The shared ones. Many caches may have the same name, so `claims` is not searched for them.
+    /// The shared claims of locks. Many caches may have the same name, so `claims` is not searched
+    /// for them.
     shared: BTreeSet<ClaimId>,
     /// The claims of each lease.
     by_lease: BTreeSet<(LeaseId, ClaimId)>,
     data_bytes: u64,
     pub(crate) caches: Caches,
     digest: u64,
-    /// Claims that have got their lock or ended, since they were last taken.
+    /// The claims that have acquired their lock or were released since the last `take_changed`.
     changed: Vec<ClaimId>,
 }
 
@@ -46,11 +47,11 @@ struct Claim {
     token: Index,
     lease: LeaseId,
     shared: bool,
-    /// It is the claim of a cache, for the keys that begin with the name.
+    /// Whether this claim reserves a key prefix for a client's cache, instead of a lock.
     cache: bool,
 }
 
-/// A claim that is read.
+/// A lock claim as `Locks::list` returns it.
 pub(crate) struct Listed<'a> {
     pub(crate) name: &'a [u8],
     pub(crate) token: Index,
@@ -91,7 +92,7 @@ impl Locks {
         self.claims.insert(id, claim);
     }
 
-    /// Adds the claim of a cache. Its lease has the same index.
+    /// Adds a cache's claim of a prefix, with the lease that was granted at the index `token`.
     pub(crate) fn claim_cache(&mut self, prefix: &[u8], token: Index, shared: bool) {
         self.insert(
             (prefix.into(), token),
@@ -105,12 +106,12 @@ impl Locks {
         );
     }
 
-    /// The claim of the cache with this token.
+    /// Returns the id of the cache claim that has this token.
     pub(crate) fn cache(&self, token: Index) -> Option<ClaimId> {
         Some((self.caches.prefix(token)?.into(), token))
     }
 
-    /// Names the holder of a claim that the present entry may have made.
+    /// Records the holder of a claim, if the claim exists.
     pub(crate) fn set_holder(&mut self, id: ClaimId, holder: &Rc<Holder>) {
         if let Some(claim) = self.take(&id) {
             self.insert(id, Claim { holder: Rc::clone(holder), ..claim });
@@ -121,7 +122,7 @@ impl Locks {
         Some(&self.claims.get(id)?.holder)
     }
 
-    /// The reverse of `insert`.
+    /// Removes a claim from the table, all indexes and the digest, and returns it.
     fn take(&mut self, id: &ClaimId) -> Option<Claim> {
         let claim = self.claims.remove(id)?;
         self.digest = self.digest.wrapping_sub(claim_digest(&id.0, &claim));
@@ -137,7 +138,8 @@ impl Locks {
         self.claims.get(id).is_some_and(|claim| claim.cache)
     }
 
-    /// Ends a claim, and returns its lease. `None`: there is no such claim.
+    /// Releases a claim, and returns its lease, or `None` if the claim does not exist. The claims
+    /// that acquire the lock as a result are added to `changed`.
     pub(crate) fn remove(&mut self, id: &ClaimId) -> Option<LeaseId> {
         let claim = self.take(id)?;
         self.changed.push(id.clone());
@@ -166,24 +168,24 @@ impl Locks {
         if is_held { ClaimState::Held } else { ClaimState::Waiting }
     }
 
-    /// The first lock, from this name on, of which the lease has a claim.
+    /// Returns the first lock name, starting at `from`, on which the lease has a claim.
     pub(crate) fn next_lock(&self, lease: LeaseId, from: &[u8]) -> Option<&[u8]> {
         let first = self.by_lease.range((lease, (from.into(), Index(0)))..).next();
         first.filter(|(of, _)| *of == lease).map(|(_, (name, _))| &**name)
     }
 
-    /// A claim of this lease.
+    /// Returns the first claim that belongs to the lease.
     pub(crate) fn first_of(&self, lease: LeaseId) -> Option<ClaimId> {
         let (of, id) = self.by_lease.range((lease, ClaimId::default())..).next()?;
         (*of == lease).then(|| id.clone())
     }
 
-    /// Moves the claims that have got their lock or ended to the caller.
+    /// Returns the claims that have acquired their lock or were released since the last call.
     pub(crate) fn take_changed(&mut self) -> Vec<ClaimId> {
         std::mem::take(&mut self.changed)
     }
 
-    /// The claims after this one, by name, those of a lock in order.
+    /// Returns the claims that follow `after`, sorted by lock name and then by token.
     pub(crate) fn list(&self, after: ClaimId) -> impl Iterator<Item = Listed<'_>> {
         self.claims.range((Excluded(after), Unbounded)).map(|(id, claim)| {
             let held = self.state(id) == ClaimState::Held;
@@ -219,7 +221,7 @@ impl Locks {
         is_next
     }
 
-    /// The encoded records of the claims as they are now. Later changes do not affect them.
+    /// Returns the encoded records of the claims as they are now. Later changes do not affect them.
     pub(crate) fn records(&self) -> impl Iterator<Item = Vec<u8>> + use<> {
         self.claims.clone().into_iter().map(|((name, _), claim)| {
             let Claim { token, lease, shared, cache, .. } = claim;
@@ -229,7 +231,7 @@ impl Locks {
         })
     }
 
-    /// The claims of locks, held or waiting, and those of caches.
+    /// Returns the number of lock claims, held or waiting, and the number of cache claims.
     pub(crate) fn counts(&self) -> [u64; 2] {
         let caches = self.caches.count();
         [self.claims.len() - caches, caches].map(|count| count as u64)
@@ -239,12 +241,12 @@ impl Locks {
         self.claims.is_empty()
     }
 
-    /// Memory in bytes, the same on all nodes.
+    /// Returns the memory that is counted for the claims, which is the same on all nodes.
     pub(crate) fn data_bytes(&self) -> u64 {
         self.data_bytes
     }
 
-    /// Covers every claim. 0 without claims.
+    /// Returns a hash of all claims, or 0 if there are none.
     pub(crate) fn digest(&self) -> u64 {
         self.digest
     }
@@ -279,7 +281,8 @@ mod tests {
         (b"lock"[..].into(), Index(token))
     }
 
-    /// Claims with these tokens, shared or not.
+    /// Returns a table with these claims of one lock, each given by its token and whether it is
+    /// shared.
     fn locks(claims: &[(u64, bool)]) -> Locks {
         let mut locks = Locks::default();
         for (token, shared) in claims {
@@ -296,7 +299,7 @@ mod tests {
             .collect()
     }
 
-    /// Ends a claim, and returns those that have got the lock because of that.
+    /// Releases a claim, and returns the tokens of the claims that acquire the lock as a result.
     fn remove(locks: &mut Locks, token: u64) -> Vec<u64> {
         assert_eq!(locks.remove(&id(token)), Some(LeaseId::granted_at(LEASE)));
         let changed = locks.take_changed();

@@ -1,4 +1,5 @@
-//! The ordered map of keys: wide leaves, found by their separators.
+//! The ordered map from keys to values. As in a B-tree, records are packed into wide leaves, which
+//! are found through an index of separator keys.
 //!
 //! A full leaf is split and an empty one is removed. Leaves are never merged: each but the last has
 //! only the memory that its records need.
@@ -60,7 +61,8 @@ impl Map {
         records.take_while(move |(key, _)| keys.from <= *key)
     }
 
-    /// Sets a key to what `change` makes of its present slot. Returns the new slot.
+    /// Inserts or updates a key, with the slot that `change` computes from its current slot.
+    /// Returns the new slot.
     pub(crate) fn write<'v>(
         &mut self,
         key: &[u8],
@@ -121,7 +123,7 @@ impl Map {
         self.count += 1;
     }
 
-    /// Removes a key, after `before` has seen its slot. Returns whether it existed.
+    /// Removes a key, after passing its slot to `before`. Returns whether it existed.
     pub(crate) fn remove(&mut self, key: &[u8], before: impl FnOnce(Slot<&[u8]>)) -> bool {
         let range = self.leaves.find(key);
         let leaf = self.leaves.value_mut(range);
@@ -150,8 +152,9 @@ impl Map {
             + self.leaves.values_from(RangeId::default()).map(Leaf::allocated_len).sum::<usize>()
     }
 
-    /// Removes the leaf if it is empty. Replaces a separator that is longer than the first key: it
-    /// would keep the memory of a deleted one.
+    /// Updates the index after a leaf's first key has changed. An empty leaf is removed. A
+    /// separator that is longer than the first key is replaced, since it would keep the memory of a
+    /// deleted key.
     fn first_key_changed(&mut self, range: RangeId) {
         let leaf = self.leaves.value(range);
         let first_len = if leaf.count() > 0 { leaf.key(0).len() } else { 0 };
@@ -163,7 +166,7 @@ impl Map {
         }
     }
 
-    /// Splits a leaf that has no room for this key.
+    /// Splits a leaf that is too full to take the record of `key`.
     fn split_for(&mut self, range: RangeId, key: &[u8]) {
         let leaf = self.leaves.value_mut(range);
         let count = leaf.count();
@@ -195,7 +198,7 @@ impl Map {
     }
 }
 
-/// The shortest prefix of `right` that is greater than `left`.
+/// Returns the shortest prefix of `right` that is greater than `left`.
 fn separator(left: &[u8], right: &[u8]) -> Key {
     right[..=common_len(left, right)].into()
 }
@@ -224,7 +227,7 @@ mod tests {
         }
     }
 
-    /// Short and long keys, many of which are prefixes of others.
+    /// Generates short and long keys, many of which are prefixes of others.
     fn keys() -> impl Strategy<Value = Vec<u8>> {
         vec(prop::sample::select(vec![vec![0], vec![1], vec![1; 21], vec![255]]), 1..4)
             .prop_map(|parts| parts.concat())
@@ -343,7 +346,7 @@ mod tests {
 
     #[test]
     fn ascending_keys_leave_spare_memory_only_in_the_last_leaf() {
-        // The third value begins a leaf with room for the first two, and stays alone in it.
+        // The third value begins a leaf with capacity for the first two, and stays alone in it.
         let lens = [LEAF_LEN_MAX / 2 - 50, LEAF_LEN_MAX / 2 - 50, 100, LEAF_LEN_MAX];
         let mut map = Map::default();
         let mut needed = 0;

@@ -1,5 +1,5 @@
-//! The membership after a change that an operator has asked for, or why it is impossible. Whether
-//! the members answer is checked elsewhere.
+//! Computes the membership after a change that an operator has asked for, or why it is impossible.
+//! Whether the members answer is checked elsewhere.
 
 use raft::{Index, NodeId};
 use wire::address::{Address, parse_name};
@@ -10,8 +10,9 @@ use wire::limits::MEMBERS_MAX;
 use crate::state::members::Members;
 
 impl Members {
-    /// The membership after `change`, if its entry gets this index: that is the id of a new member,
-    /// so that no id is used twice.
+    /// Returns the members after `change`, or a message that says why the change is impossible.
+    /// `index` is the log index of the change. It becomes the id of a new member, so that no id is
+    /// used twice.
     pub(crate) fn after(&self, change: &MemberChange, index: Index) -> Result<Vec<Member>, String> {
         let mut members = self.list();
         match change {
@@ -63,7 +64,8 @@ impl Members {
         Ok(members)
     }
 
-    /// Whether `change` was made after the entry at `index`.
+    /// Returns whether these members already show the effect of `change`. An added member counts
+    /// only if it was added after `index`.
     pub(crate) fn already_reflect(&self, change: &MemberChange, index: Index) -> bool {
         // The id of a member is the index of the entry that added it.
         let is_new = |name: &str| self.named(name).is_some_and(|id| index.0 < id.0);
@@ -83,7 +85,7 @@ impl Members {
         self.iter().find(|(_, other, ..)| *other == name).map(|(id, ..)| id)
     }
 
-    /// Like `named`, with an error that lists the members.
+    /// Returns the id of the member with this name, or an error message that lists all members.
     pub(crate) fn find(&self, name: &str) -> Result<NodeId, String> {
         let names = || self.iter().map(|(_, name, ..)| name).collect::<Vec<_>>().join(", ");
         self.named(name).ok_or_else(|| format!("no member is called {name}; there are {}", names()))
@@ -120,7 +122,8 @@ impl Members {
         })
     }
 
-    /// Why the present members could not connect to a new one at this address.
+    /// Returns a message if the current members evidently could not connect to a new member at
+    /// `address`.
     fn unreachable_reason(&self, address: &Address) -> Option<String> {
         let port_of = |text: &str| text.parse().map(|address: Address| address.port);
         let is_elsewhere =

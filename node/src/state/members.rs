@@ -15,7 +15,8 @@ use wire::snapshot::{SavedRemoval, SnapshotHead};
 
 use crate::state::hash::mix;
 
-/// The first of the first members. No later member gets its id.
+/// The id of the first initial member, whose disk id determines the cluster's origin. No later
+/// member gets its id.
 const FOUNDER: NodeId = NodeId(1);
 
 #[derive(Clone, Default)]
@@ -24,7 +25,7 @@ pub struct Members {
     formed: bool,
     /// The names of the last `MEMBERS_MAX` members that were removed and not added again.
     removed: Vec<String>,
-    /// The origin, once `FOUNDER` is removed.
+    /// The result of `origin`, stored here once `FOUNDER` is no longer a member.
     kept_origin: Option<u64>,
 }
 
@@ -52,7 +53,7 @@ impl Members {
         self.form_if_complete();
     }
 
-    /// From a snapshot.
+    /// Rebuilds the members from a saved list of members with their announcements.
     pub(crate) fn restored(
         formed: bool,
         members: &[(Member, Option<Announce>)],
@@ -70,7 +71,7 @@ impl Members {
         }
     }
 
-    /// From the head of a snapshot.
+    /// Rebuilds the members from the head of a snapshot.
     pub(crate) fn of_head(head: &SnapshotHead) -> Members {
         Members {
             kept_origin: head.removed.origin,
@@ -78,23 +79,24 @@ impl Members {
         }
     }
 
-    /// Distinguishes this cluster from others that were initialised with the same arguments: a hash
-    /// of the disk id of `FOUNDER`.
+    /// Returns a hash of the disk id of `FOUNDER`, which distinguishes this cluster from others
+    /// that were initialised with the same arguments.
     pub(crate) fn origin(&self) -> Option<u64> {
         self.announced(FOUNDER).map(|founder| origin_of(founder.disk_id)).or(self.kept_origin)
     }
 
-    /// The members of a new cluster that begins on this disk, whatever the id of its member.
+    /// Returns these members as a new cluster whose origin derives from `disk_id`, even if no
+    /// member has the id `FOUNDER`.
     pub(crate) fn founded_on(self, disk_id: DiskId) -> Members {
         Members { kept_origin: (!self.contains(FOUNDER)).then(|| origin_of(disk_id)), ..self }
     }
 
-    /// For a snapshot: what is kept of removed members.
+    /// Returns the data about removed members that a snapshot stores.
     pub(crate) fn removed_image(&self) -> SavedRemoval {
         SavedRemoval { names: self.removed.clone(), origin: self.kept_origin }
     }
 
-    /// For a snapshot: every member with its announcement.
+    /// Returns every member with its announcement, as a snapshot stores them.
     pub(crate) fn image(&self) -> Vec<(Member, Option<Announce>)> {
         self.records
             .iter()
@@ -106,13 +108,14 @@ impl Members {
         &self.removed
     }
 
-    /// For a membership entry.
+    /// Returns all members, as a membership entry lists them.
     pub(crate) fn list(&self) -> Vec<Member> {
         self.records.iter().map(|(id, record)| record.member(*id)).collect()
     }
 
-    /// Applies an announcement. A member keeps its first disk id for ever. One of a refused start
-    /// changes nothing: its leader did not know of the refusal yet.
+    /// Records the disk id and addresses that a member has announced. The announcement is ignored
+    /// if it changes the disk id, or comes from a start of the process that the cluster has
+    /// refused, which its leader did not know yet.
     pub(crate) fn announce(&mut self, announce: Announce) {
         let Some(record) = self.records.get_mut(&announce.node) else { return };
         if record.announced.as_ref().is_some_and(|known| {
@@ -124,7 +127,7 @@ impl Members {
         self.form_if_complete();
     }
 
-    /// Whether every first member has announced itself. Once true, it stays true.
+    /// Returns whether every initial member has announced its disk id. Once true, it stays true.
     pub(crate) fn formed(&self) -> bool {
         self.formed
     }
@@ -139,12 +142,11 @@ impl Members {
         missing.map(|(_, record)| record.name.clone()).collect()
     }
 
-    /// The role of a member.
     pub(crate) fn role(&self, node: NodeId) -> Option<MemberRole> {
         self.records.get(&node).map(|record| record.role)
     }
 
-    /// All members but this one.
+    /// Returns a copy of the members without `node`.
     pub(crate) fn without(&self, node: NodeId) -> Members {
         let mut others = self.clone();
         others.records.remove(&node);
@@ -155,22 +157,22 @@ impl Members {
         self.records.get(&node)?.announced.as_ref()
     }
 
-    /// The address for peers: the announced one, otherwise the initial one.
+    /// Returns a member's address for peers: the announced one, otherwise the initial one.
     pub fn peer_addr(&self, node: NodeId) -> &str {
         self.records.get(&node).map_or("?", Record::peer_addr)
     }
 
-    /// The address for clients; empty until it is announced.
+    /// Returns a member's address for clients, which is empty until it is announced.
     pub(crate) fn client_addr(&self, node: NodeId) -> &str {
         self.announced(node).map_or("", |announced| &announced.client_addr)
     }
 
-    /// As raft sees it.
+    /// Returns the ids of the voters and learners, as `raft` needs them.
     pub(crate) fn membership(&self) -> Membership {
         membership_of(&self.list())
     }
 
-    /// Whether all programs support this level.
+    /// Returns whether every member has announced a program that supports this cluster level.
     pub(crate) fn support(&self, level: u16) -> bool {
         self.formed
             && self.records.values().all(|record| {
@@ -178,7 +180,7 @@ impl Members {
             })
     }
 
-    /// The highest level that any program supports.
+    /// Returns the highest cluster level that the program of any member supports.
     pub(crate) fn highest_level(&self) -> u16 {
         self.records
             .values()
@@ -200,14 +202,14 @@ impl Members {
         self.records.get(&node).map_or("?", |record| &record.name)
     }
 
-    /// Id, name, address for peers (the announced one, otherwise the initial one), and role.
+    /// Iterates over the id, name, peer address and role of each member.
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, &str, &str, MemberRole)> {
         self.records
             .iter()
             .map(|(id, record)| (*id, record.name.as_str(), record.peer_addr(), record.role))
     }
 
-    /// The addresses for clients.
+    /// Returns the id, name and client address of each member.
     pub(crate) fn addresses(&self) -> Vec<MemberAddress> {
         let address = |(id, record): (&NodeId, &Record)| MemberAddress {
             id: *id,
@@ -237,7 +239,7 @@ fn origin_of(disk_id: DiskId) -> u64 {
     disk_id.0.to_le_bytes().into_iter().fold(0, |hash, byte| mix(hash ^ u64::from(byte)))
 }
 
-/// The members as raft sees them: a joining member is a learner.
+/// Converts members to the voters and learners of `raft`. A joining member is a learner.
 pub(crate) fn membership_of(members: &[Member]) -> Membership {
     let (voters, learners): (Vec<&Member>, Vec<&Member>) =
         members.iter().partition(|member| member.role == MemberRole::Voter);
@@ -245,8 +247,8 @@ pub(crate) fn membership_of(members: &[Member]) -> Membership {
     Membership { voters: ids(voters), learners: ids(learners) }
 }
 
-/// Advice when a member of a formed cluster has lost its data. It cannot start empty, because the
-/// others rely on its votes and acknowledgements.
+/// Returns advice for the operator of a member that has lost its data. It cannot start empty,
+/// because the others rely on its votes and acknowledgements.
 pub(crate) fn when_data_is_lost(name: &str, peer_addr: &str, members: &Members) -> String {
     let rest = match members.membership().voters.len() {
         2 => {
@@ -266,7 +268,7 @@ pub(crate) fn when_data_is_lost(name: &str, peer_addr: &str, members: &Members) 
     )
 }
 
-/// Log entry 1 of every node: the initial membership. `init` writes it, with the same bytes
+/// Encodes log entry 1 of every node: the initial membership. `init` writes it, with the same bytes
 /// everywhere.
 pub fn first_entry(members: &[InitialMember]) -> Vec<u8> {
     let voter = |member: &InitialMember| Member {

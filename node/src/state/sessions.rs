@@ -1,14 +1,14 @@
-//! The session table, which makes a repeated call run only once (dissertation 6.3). It is part of
+//! The session table, which makes a retried write run only once (dissertation 6.3). It is part of
 //! the replicated state: all nodes decide the same, from the log alone.
 //!
-//! A session opens with its first write. Its kept replies answer repeated calls. An evicted session
+//! A session opens with its first write. Its kept replies answer retried writes. An evicted session
 //! can never return: the *horizon* is the highest index at which an evicted session was active, and
 //! an unknown session born at or below it is refused. An unknown session born above the horizon has
 //! never written: its write would have been active after its birth, so its eviction would have
 //! raised the horizon above its birth.
 //!
 //! A session belongs to the user that has opened it. A full table evicts a session of the user with
-//! the most, and raises only that user's horizon. So a user who opens many sessions ends none of
+//! the most, and raises only that user's horizon. So a user who opens many sessions evicts none of
 //! another who has few.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,21 +28,23 @@ use crate::state::snapshot::{Table, encoded};
 
 #[derive(Default)]
 pub(crate) struct Sessions {
-    /// Boxed, because a third of the places in the tree are empty.
+    /// The sessions by id. They are boxed, because a third of the places in the tree are empty.
     table: Table<SessionId, Box<Session>>,
-    /// Every session, with index and cluster time of some call of it. A call changes nothing here:
-    /// only an eviction needs the exact order, and `evict` restores it. Cluster time never falls,
-    /// so all nodes evict the same sessions. At most one session is active at each index.
+    /// The sessions in the order of eviction, each under the log index of one of its writes. A
+    /// write changes nothing here: only an eviction needs the exact order, and `evict` restores it.
+    /// Cluster time never falls, so all nodes evict the same sessions. At most one session is
+    /// active at each index.
     by_activity: BTreeMap<Index, (u64, SessionId)>,
-    /// An unknown session born at or below this index is refused.
+    /// The highest log index at which an evicted session was active. An unknown session born at or
+    /// below this index is refused.
     horizon: Index,
-    /// The horizons of single users, where they are higher than the common one.
+    /// The eviction horizons of individual users, where they are higher than `horizon`.
     horizons: BTreeMap<Rc<str>, Index>,
-    /// The places of each user's sessions in `by_activity`. The empty name has those that were
-    /// opened without a user.
+    /// The keys of `by_activity`, grouped by user. Sessions that were opened without a user are
+    /// under the empty name.
     by_user: BTreeMap<Rc<str>, BTreeSet<Index>>,
     digest: u64,
-    /// Kept replies of all sessions.
+    /// The total number of replies that all sessions keep for retries.
     reply_count: usize,
     bounds: Bounds,
     coverage: CoverageMarks,
@@ -54,10 +56,11 @@ struct Session {
     last_active_index: Index,
     last_active_ms: u64,
     first_unanswered: u64,
-    /// By sequence number. They are small and never contain values. Most sessions have one, which
-    /// needs no allocation.
+    /// The results of recent writes with their sequence numbers, kept for retries. They are small
+    /// and never contain values. Most sessions have one, which needs no allocation.
     replies: SmallVec<[(u64, Written); 1]>,
-    /// The highest number of a reply so far. A call with a higher one is new, and needs no search.
+    /// The highest sequence number that has run. A write with a higher one is new, and needs no
+    /// search.
     seq_max: u64,
 }
 
@@ -74,7 +77,8 @@ impl Session {
         }
     }
 
-    /// Returns the number of added replies.
+    /// Keeps the result of a finished write for retries. Returns the number of added replies, 0 or
+    /// 1.
     fn keep(&mut self, write_id: &WriteId, written: Option<Written>) -> usize {
         let Some(written) = written else { return 0 };
         self.replies.push((write_id.seq, written));
@@ -89,25 +93,25 @@ fn in_window(write_id: &WriteId, first_unanswered: u64) -> Admission {
     if in_window { Admission::Run } else { Admission::OutOfWindow }
 }
 
-/// Whether a call may run.
+/// The session table's decision whether a write may run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Admission {
-    /// It is new.
+    /// The write is new, and may run.
     Run,
-    /// It ran before, with this result.
+    /// The write has run before, with this result.
     Repeated(Written),
-    /// Its session was evicted, or is unknown and too old to open. Never run it.
+    /// The write must not run, because its session was evicted, or is unknown and too old to open.
     Expired,
-    /// Its number is outside the session's window: answered long ago, or too far ahead. Never run
-    /// it.
+    /// The write must not run, because its sequence number was answered long ago, or is too far
+    /// ahead.
     OutOfWindow,
-    /// Its session belongs to another user. Never run it.
+    /// The write must not run, because its session belongs to another user.
     Foreign,
 }
 
 impl Sessions {
-    /// Decides about a call that is applied at `index`, and opens its session if it is new. If the
-    /// call may run, calls `run` and keeps its reply.
+    /// Decides whether the write at `index` may run, and opens its session if it is new. If the
+    /// write may run, calls `run` and keeps its reply.
     ///
     /// `run` returns `None` if it has done only a part. Then call this again with the same
     /// arguments.
@@ -127,7 +131,7 @@ impl Sessions {
                     self.reply_count +=
                         self.open(user, write_id, index, time_ms).keep(write_id, run())
                 }
-                // A first call may come from a client that knew only an old index. A later one
+                // A first write may come from a client that knew only an old index. A later one
                 // belongs to a session that existed and was evicted.
                 _ if write_id.seq > 1 => {
                     self.coverage.mark("a session was evicted while its calls were in flight")
@@ -168,8 +172,8 @@ impl Sessions {
         self.coverage.take(out);
     }
 
-    /// Returns what `admit` would return now, without changes. With it a leader answers a repeated
-    /// call without logging it again.
+    /// Returns what `admit` would return now, without changes. With it a leader answers a retried
+    /// write without logging it again.
     pub(crate) fn check(&self, user: &str, write_id: &WriteId) -> Admission {
         match self.table.get(&write_id.session) {
             Some(session) if session.is_foreign(user) => Admission::Foreign,
@@ -181,12 +185,12 @@ impl Sessions {
         }
     }
 
-    /// With other limits, for tests.
+    /// Returns this table with the limits of `bounds`.
     pub(crate) fn bounded(self, bounds: Bounds) -> Sessions {
         Sessions { bounds, ..self }
     }
 
-    /// An empty table, to be filled with `restore`.
+    /// Creates an empty table that refuses sessions born at or below `horizon`.
     pub(crate) fn with_horizon(horizon: Index) -> Sessions {
         Sessions { horizon, ..Sessions::default() }
     }
@@ -216,7 +220,8 @@ impl Sessions {
         is_new
     }
 
-    /// The encoded records of the sessions as they are now. Later changes do not affect them.
+    /// Returns the encoded records of the sessions as they are now. Later changes do not affect
+    /// them.
     pub(crate) fn records(&self) -> impl Iterator<Item = Vec<u8>> + use<> {
         self.table.clone().into_iter().map(|(id, session)| {
             let Session { last_active_index, last_active_ms, first_unanswered, .. } = *session;
@@ -230,12 +235,13 @@ impl Sessions {
         })
     }
 
-    /// An unknown session born at or below this index is refused.
+    /// Returns the log index at or below which the birth of an unknown session makes it count as
+    /// evicted.
     pub(crate) fn horizon(&self) -> Index {
         self.horizon
     }
 
-    /// The users with a higher horizon.
+    /// Returns the eviction horizons of the users for whom they are higher than the common one.
     pub(crate) fn horizons(&self) -> impl Iterator<Item = SavedHorizon> {
         self.horizons
             .iter()
@@ -250,7 +256,7 @@ impl Sessions {
         self.table.len() as u64
     }
 
-    /// An upper bound for their length in a snapshot.
+    /// Returns an upper bound for the length of all sessions in a snapshot.
     pub(crate) fn snapshot_len_max(&self) -> u64 {
         let names_len: usize =
             self.by_user.iter().map(|(user, sessions)| user.len() * sessions.len()).sum();
@@ -259,8 +265,8 @@ impl Sessions {
             + self.reply_count * size_of::<(u64, Written)>()) as u64
     }
 
-    /// Covers everything that decides whether a call runs: the sessions with their last activity,
-    /// and the horizon.
+    /// Returns a hash of everything that decides whether a write runs: the sessions with their last
+    /// activity, and the horizon.
     pub(crate) fn digest(&self) -> u64 {
         self.horizons
             .iter()
@@ -308,7 +314,7 @@ impl Sessions {
         }
     }
 
-    /// Evicts the session that has been idle for longest, of the user with the most.
+    /// Evicts the longest idle session of the user who has the most sessions.
     fn evict_of_largest_user(&mut self) {
         let user = Rc::clone(
             self.by_user
@@ -445,7 +451,7 @@ mod tests {
         run(&mut sessions, &write_id(7, 1, 1, 1), 10, 0);
         run(&mut sessions, &write_id(7, 1, 2, 2), 11, 0);
         // A duplicate delayed by the network. The client has its reply, so the reply is no longer
-        // kept. The call must not run.
+        // kept. The write must not run.
         assert_eq!(
             sessions.admit("", &write_id(7, 1, 1, 1), Index(12), 0, never),
             Admission::OutOfWindow
@@ -502,7 +508,8 @@ mod tests {
         );
     }
 
-    /// The client learns that the write will never run, but not whether it has run.
+    /// After an eviction, a write that has run and a write that was lost both get `Expired`. The
+    /// client learns that the write will never run, but not whether it has run.
     #[test]
     fn a_write_of_an_evicted_session_is_refused_whether_it_had_run_or_not() {
         let bounds = Bounds { sessions_max: 2, ..Bounds::default() };
@@ -581,8 +588,8 @@ mod counting {
     #[global_allocator]
     static COUNTING: Counting = Counting;
 
-    /// Memory that the system's allocator uses for a request: 8 bytes for itself, in steps of 16,
-    /// at least 32.
+    /// Returns the memory that the system's allocator uses for `size` bytes: 8 bytes for itself, in
+    /// steps of 16, at least 32.
     fn taken(size: usize) -> usize {
         (size + 8).next_multiple_of(16).max(32)
     }

@@ -24,9 +24,9 @@ use crate::error::{SnapshotContentError, TooOld};
 /// keys need a denser map, which is frozen by [views](super::views) instead.
 pub(super) type Table<K, V> = imbl::GenericOrdMap<K, V, imbl::shared_ptr::RcK>;
 
-/// The state at one log position, being encoded.
+/// Encodes the state as of one log position, in slices while writes continue.
 pub(crate) struct StateEncoder {
-    /// Until it is written.
+    /// The snapshot's first record, until it has been written.
     head: Option<SnapshotHead>,
     /// The records of users, sessions, leases and claims that are not written yet.
     tables: Box<dyn Iterator<Item = Vec<u8>>>,
@@ -41,7 +41,7 @@ pub(crate) enum SliceStatus {
 }
 
 impl StateEncoder {
-    /// Starts with the state as it is now.
+    /// Starts encoding a snapshot of the current state.
     pub(crate) fn begin(state: &mut State) -> StateEncoder {
         StateEncoder::with_history(state, None)
     }
@@ -86,7 +86,8 @@ impl StateEncoder {
         }
     }
 
-    /// Appends about `bytes_max` bytes of content.
+    /// Appends about `bytes_max` bytes of snapshot content to `out`, and returns whether more
+    /// follows.
     pub(crate) fn slice(
         &mut self,
         state: &mut State,
@@ -125,7 +126,8 @@ impl StateEncoder {
         if is_done { SliceStatus::End } else { SliceStatus::More }
     }
 
-    /// Memory of the old values that are kept for this image.
+    /// Returns the memory of the overwritten values that are kept until this snapshot has encoded
+    /// them.
     pub(crate) fn kept_bytes(&self, state: &State) -> usize {
         self.keys.map_or(0, |view| state.keyspace.views().kept_bytes(view))
     }
@@ -135,7 +137,7 @@ impl StateEncoder {
         self.history.bytes()
     }
 
-    /// Frees the view of the keys.
+    /// Abandons the encoding, and closes its frozen view of the keys.
     pub(crate) fn close(self, state: &mut State) {
         if let Some(view) = self.keys {
             state.keyspace.close_view(view);
@@ -143,7 +145,7 @@ impl StateEncoder {
     }
 }
 
-/// The bytes that `encode` appends.
+/// Returns the bytes that `encode` writes to an empty buffer.
 pub(super) fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut out = Vec::with_capacity(128);
     encode(&mut out);
@@ -153,7 +155,7 @@ pub(super) fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
 /// Builds a state from the content of a snapshot.
 #[derive(Default)]
 pub(crate) struct Loading {
-    /// The highest level that the program supports.
+    /// The highest cluster level that the program supports.
     level_max: u16,
     /// The beginning of an incomplete record.
     partial: Vec<u8>,
@@ -161,7 +163,8 @@ pub(crate) struct Loading {
     users: Users,
     sessions: Sessions,
     keyspace: Keyspace,
-    /// The digest of a backup from before the first release covers these numbers.
+    /// The numbers from the `FormerPart` records of a pre-release backup, needed only to verify its
+    /// digest.
     former_parts: Vec<u64>,
 }
 
@@ -199,7 +202,8 @@ impl Loading {
         }
     }
 
-    /// Adds the next record.
+    /// Adds the next record of the snapshot. Fails if the record is out of order, or if the
+    /// snapshot needs a newer program.
     pub(crate) fn record(&mut self, record: Record<'_>) -> Result<(), SnapshotContentError> {
         let has_keys = self.keyspace.key_count() > 0;
         let Keyspace { leases, locks, history, .. } = &mut self.keyspace;
@@ -265,7 +269,8 @@ impl Loading {
         }
     }
 
-    /// All content was added: returns the state at `position`.
+    /// Returns the loaded state at `position`, once all content has been added. Fails if the
+    /// content is incomplete, or does not match its digest.
     pub(crate) fn finish(self, position: SnapshotMeta) -> Result<State, SnapshotContentError> {
         let Loading { level_max: _, partial, head, mut users, sessions, keyspace, former_parts } =
             self;
@@ -354,7 +359,7 @@ mod tests {
             self.apply(index, &[&header.encode()[..], &command].concat()).unwrap();
         }
 
-        /// Makes the first call of a new session.
+        /// Applies `op` as the first write of a new session.
         fn run(&mut self, op: &Op<'_>) {
             self.write(u128::MAX - u128::from(self.position.last.index.0), 1, op);
         }
@@ -605,7 +610,8 @@ mod tests {
         );
     }
 
-    /// 72 of the bytes are the container of the file.
+    /// The snapshot of a minimal state takes at most 500 bytes, including 72 for the file's
+    /// framing.
     #[test]
     fn three_members_one_session_and_one_key_fit_into_500_bytes() {
         let mut state = State::with_members();

@@ -12,21 +12,23 @@ use crate::state::hash::mix;
 /// The user that `kvnode init --admin-token-file` makes.
 pub(crate) const FIRST_ADMIN: &str = "admin";
 
-/// The roles that the admin of a prefix can grant, each counted as `GRANT_BYTES` and its prefix.
-/// These decide what a command does, so they never change.
+/// The maximum size of the grants under the prefixes of an admin who administers only some keys. It
+/// decides the outcome of commands, so it must never change.
 const PREFIX_ADMIN_BYTES_MAX: usize = 32 << 10;
+/// The size that each grant counts besides its prefix. It must never change either.
 const GRANT_BYTES: usize = 64;
 
-/// Users change rarely and are few, so everything about them is recomputed after each change.
+/// The users of the cluster, with their tokens and roles. Users change rarely and are few, so
+/// everything about them is recomputed after each change.
 #[derive(Default)]
 pub struct Users {
     table: BTreeMap<String, User>,
     by_token: BTreeMap<TokenHash, String>,
     /// The encoded length of all users.
     len: usize,
-    /// How many are admins of all keys.
+    /// The number of users who are admins of all keys.
     admin_count: usize,
-    /// Covers all users. 0 without users.
+    /// A hash of all users, or 0 if there are none.
     digest: u64,
 }
 
@@ -63,8 +65,8 @@ impl Users {
         self.len
     }
 
-    /// Whether `author` administers only some keys, and the roles for these take more than its
-    /// share of the table.
+    /// Returns whether `author` administers only some prefixes, and their grants exceed its quota
+    /// in the table of users.
     fn is_above_share(&self, author: &str) -> bool {
         let Some(author) = self.get(author).filter(|author| !is_admin(author)) else {
             return false;
@@ -74,7 +76,7 @@ impl Users {
             || self.len > USERS_LEN_MAX / 2
     }
 
-    /// By name.
+    /// Returns all users, sorted by name.
     pub(crate) fn list(&self) -> Vec<User> {
         self.table.values().cloned().collect()
     }
@@ -123,6 +125,7 @@ impl Users {
                 Some(user)
             }
         };
+        // Make the change, check the resulting table, and undo the change if it is not allowed.
         let before = self.table.remove(name);
         self.table.extend(changed.map(|user| (name.to_owned(), user)));
         let is_refused = match self.update() {
@@ -188,7 +191,7 @@ impl Users {
     }
 }
 
-/// Whether it is an admin of all keys.
+/// Returns whether the user is an admin of all keys.
 pub(crate) fn is_admin(user: &User) -> bool {
     user.may(Role::Admin, b"")
 }

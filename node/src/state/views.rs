@@ -34,9 +34,9 @@ pub(crate) struct ViewId(pub(crate) u64);
 pub(crate) struct Views {
     open: BTreeMap<ViewId, View>,
     last_id: u64,
-    /// Memory of all old values. Shared ones count once.
+    /// The memory of the old values that all views keep. A shared value counts once.
     saved_bytes: usize,
-    /// The fixed part of their limit.
+    /// The fixed part of the limit on `saved_bytes`; see `keep_limit`.
     saved_bytes_max: usize,
     /// Old values of closed views, which are freed a few at a time.
     retired: Vec<btree_set::IntoIter<SavedValue>>,
@@ -51,28 +51,29 @@ struct OldValue {
 }
 
 struct View {
-    /// The account of a user with limits, or 0.
+    /// The account of the user whose quota this view counts towards, or 0 if no quota applies.
     owner: u64,
-    /// Old values since the last read that many older views of its owner have needed, too.
+    /// The number of values saved since the last read that `CLIENT_SCANS_MAX` older views of the
+    /// same owner needed, too. Above `EXTRA_SAVES_MAX` the view is dropped.
     extra_saves: usize,
     position: Index,
     /// The memory of the map when the view was opened. `None` for a snapshot.
     map_bytes: Option<usize>,
-    /// Keys before it have been read.
+    /// The cursor: all keys before this bound have been read.
     from: Bound<Key>,
     /// The end of the range, excluded.
     to: Option<Key>,
-    /// Old values of keys ahead that have changed or gone since.
+    /// The old values of unread keys that were changed or deleted after the view was opened.
     saved: BTreeSet<SavedValue>,
-    /// Includes shared values: measures how far this view has fallen behind.
+    /// The memory of the values in `saved`, including those that other views share.
     saved_bytes: usize,
 }
 
 #[derive(Debug)]
 pub(crate) struct Slice {
-    /// The position of the whole view.
+    /// The log position whose state the view shows.
     pub(crate) position: Index,
-    /// Whether the end was reached.
+    /// Whether the view has been read to its end.
     pub(crate) is_last: bool,
 }
 
@@ -89,8 +90,8 @@ impl Default for Views {
 }
 
 impl Views {
-    /// Continues the ids of another map, whose readers may still use them. Call it before any view
-    /// is opened.
+    /// Numbers new views after those of a replaced map, whose readers may still use their ids. Call
+    /// it before any view is opened.
     pub(crate) fn continue_ids_after(&mut self, others: &Views) {
         self.last_id = others.last_id;
     }
@@ -137,12 +138,13 @@ impl Views {
         id
     }
 
-    /// Views with the same owner count together when one must be dropped.
+    /// Assigns a view to a user's account. Views with the same owner count together when one must
+    /// be dropped.
     pub(crate) fn set_owner(&mut self, id: ViewId, owner: u64) {
         self.open.entry(id).and_modify(|view| view.owner = owner);
     }
 
-    /// Sets another limit of memory, for tests.
+    /// Sets the fixed part of the memory limit for old values.
     pub(crate) fn set_saved_bytes_max(&mut self, saved_bytes_max: usize) {
         self.saved_bytes_max = saved_bytes_max;
     }
@@ -158,8 +160,8 @@ impl Views {
         }
     }
 
-    /// Like `close`, but leaves the old values to `free_some`: freeing millions at once would stall
-    /// the node.
+    /// Closes a view, but leaves its old values to `free_some`: freeing millions at once would
+    /// stall the node.
     pub(crate) fn retire(&mut self, id: ViewId) {
         self.retired.extend(
             self.open
@@ -185,7 +187,8 @@ impl Views {
         self.open.get(&id).map_or(0, |view| view.saved_bytes)
     }
 
-    /// Call it before `key` changes from `value` or is removed.
+    /// Saves a key's current value for the views that have yet to read it. Call it before the key
+    /// is changed or removed.
     pub(crate) fn before_write(&mut self, key: &[u8], value: Slot<&[u8]>) {
         // A key written after the view was opened is saved already, or did not exist then.
         let is_needed = |view: &View| value.modified <= view.position && view.is_ahead(key);
@@ -200,6 +203,7 @@ impl Views {
         let mut counts = BTreeMap::new();
         let mut dropped = Vec::new();
         for (id, view) in self.open.iter_mut().filter(|(_, view)| is_needed(view)) {
+            // One user must not multiply the work of every write by opening many scans.
             if view.owner != 0
                 && *counts.entry(view.owner).and_modify(|count| *count += 1).or_insert(1)
                     > CLIENT_SCANS_MAX
@@ -216,8 +220,8 @@ impl Views {
         self.keep_limit();
     }
 
-    /// Frees old values of retired views while there are too many. If none are left, retires the
-    /// scan that keeps most.
+    /// Brings the memory of old values within its limit. It first frees the values of closed views,
+    /// and then closes the largest scan of the user who keeps most.
     fn keep_limit(&mut self) {
         let of_snapshots: usize = self
             .open
@@ -248,15 +252,15 @@ impl Views {
         }
     }
 
-    /// A view no longer needs this value. It is freed if no other does.
+    /// Releases one view's reference to an old value, which is freed with its last reference.
     fn release(&mut self, saved: SavedValue) {
         self.saved_bytes -=
             SAVED_OVERHEAD + if Rc::strong_count(&saved.0) == 1 { saved.content() } else { 0 };
     }
 
-    /// Continues to read: passes keys and values in order to `take` until it returns false, or
-    /// until many newer keys were skipped. Without `any`, reads nothing. `None`: the view was
-    /// dropped or closed.
+    /// Passes the next keys and values of a view to `take`, until it returns false or many newer
+    /// keys were skipped. Reads nothing if `any` is false. Returns `None` if the view was dropped
+    /// or closed.
     pub(crate) fn read(
         &mut self,
         id: ViewId,
@@ -317,7 +321,7 @@ impl Views {
     }
 }
 
-/// Memory of a saved value for each view, besides key and value.
+/// The memory that each view counts for a saved value, besides the key and the value.
 const SAVED_OVERHEAD: usize = 128;
 
 impl SavedValue {
@@ -455,7 +459,7 @@ mod tests {
         (0..100).for_each(|key| put(keyspace, index.into(), &[key], &[index; 1000]));
     }
 
-    /// Keys that take a hundred times the fixed limit of views.
+    /// Returns a keyspace whose values take a hundred times the fixed memory limit of views.
     fn large() -> Keyspace {
         let mut keyspace = Keyspace::default()
             .bounded(Default::default(), Bounds { view_bytes_max: 1000, ..Bounds::default() });
@@ -494,7 +498,7 @@ mod tests {
         assert_eq!(keyspace.views().saved_bytes, held(&keyspace));
     }
 
-    /// Memory of saved values, counted again; shared ones count once.
+    /// Recomputes the memory of all saved values, counting shared ones once.
     fn held(keyspace: &Keyspace) -> usize {
         let saved = || keyspace.views().open.values().flat_map(|view| &view.saved);
         let distinct: BTreeMap<_, usize> =

@@ -1,4 +1,5 @@
-//! `USER` may write `a`, and tries to harm `OTHER`, who may write `a` and `b`.
+//! Tests that users are isolated from each other. `USER` may write `a`, and tries to harm `OTHER`,
+//! who may write `a` and `b`.
 
 use wire::limits::{KEY_LEN_MAX, TOKENS_MAX};
 use wire::{

@@ -1,5 +1,5 @@
-//! No reply tells a client what its roles do not allow, and no write of it changes more, whatever
-//! else happens meanwhile. One node, an admin, and a user whose roles come and go.
+//! Tests of access control: a client can neither read nor change more than its roles allow. They
+//! use one node, an admin, and a user whose roles are granted and revoked.
 
 #[path = "../common/mod.rs"]
 mod common;
@@ -22,7 +22,7 @@ const USER: ClientId = ClientId(2);
 const KEYS: [&[u8]; 6] = [b"a", b"ab", b"abc", b"b", b"ba", b"c"];
 const PREFIXES: [&[u8]; 5] = [b"", b"a", b"ab", b"b", b"c"];
 const ROLES: [Role; 3] = [Role::Read, Role::Write, Role::Admin];
-/// Stands for any key.
+/// A placeholder key for a request that needs a role on at least one prefix, whichever it is.
 const SOME_KEY: &[u8] = b"?";
 
 #[derive(Default)]
@@ -43,14 +43,14 @@ impl Outbox for Replies {
     }
 }
 
-/// What a request needs: the role, and the keys that begin like this.
+/// The permissions that a request needs, each a role and a key or prefix.
 type Needs = Vec<(Role, Vec<u8>)>;
 
 struct World {
     node: Node,
     now_us: u64,
     last_request: u64,
-    /// Records that are not written yet.
+    /// The audit records that the node has emitted. They count as unwritten until they are dropped.
     audited: Vec<node::AuditRecord>,
     /// The roles of the user.
     grants: Vec<(Role, Vec<u8>)>,
@@ -123,7 +123,7 @@ impl World {
         world
     }
 
-    /// Returns the replies of the time until everything is done.
+    /// Sends a request, runs the node for two ticks, and returns all replies of that time.
     fn ask(&mut self, client: ClientId, request: Request<'_>) -> Vec<(ClientId, u64, Reply)> {
         self.last_request += 1;
         self.node.request(client, self.last_request, request, self.now_us);
@@ -172,7 +172,8 @@ impl World {
         })
     }
 
-    /// The user asks, and all replies to it are checked.
+    /// Runs `ask`, which sends a request as the user, and checks that the replies and the changed
+    /// keys agree with the user's roles.
     fn check(&mut self, needs: Needs, ask: impl FnOnce(&mut World) -> Vec<(ClientId, u64, Reply)>) {
         let before =
             KEYS.map(|key| self.node.state().get(key).map(|value| (value.value, value.version)));
@@ -216,7 +217,7 @@ impl World {
     }
 }
 
-/// The keys in a reply. The value of each is its key.
+/// Returns the keys that a reply reveals. In these tests, the value of each key equals the key.
 fn shown(reply: &Reply) -> Vec<Vec<u8>> {
     match reply {
         Reply::Records { records, .. } => records.iter().map(|value| value.value.clone()).collect(),
@@ -231,9 +232,9 @@ fn shown(reply: &Reply) -> Vec<Vec<u8>> {
 enum Step {
     Grant(usize, usize),
     Revoke(usize, usize),
-    /// The admin writes a key, with a lease of its own or without.
+    /// The admin writes a key, with or without a TTL.
     Put(usize, bool),
-    /// The user makes a request for these keys and this prefix.
+    /// The user sends a request, whose kind `user_asks` selects by number.
     Ask(u8, usize, usize, usize),
 }
 

@@ -1,4 +1,4 @@
-//! The only member of a cluster.
+//! The setup of a single-node cluster on a fake disk, shared by the tests.
 
 use data::{FakeDisk, Identity, InitialMember};
 use node::{Bounds, MaxLogBytes, NodeConfig};

@@ -1,7 +1,7 @@
-//! The older changes, in a tree of the prefixes of their keys. The tree decides which changes give
-//! way, and remembers which keys have lost some.
+//! The older changes, in a tree of the prefixes of their keys. The tree decides which changes are
+//! dropped first, and remembers which keys have lost some.
 //!
-//! **To make room, follow the largest branch from the root to a leaf, and drop its oldest
+//! **To free memory, follow the largest branch from the root to a leaf, and drop its oldest
 //! changes.** So the prefixes at each fork share its space equally, and one that needs less than
 //! its share loses nothing, however many keys the others have.
 //!
@@ -19,30 +19,32 @@ use super::queue::Queue;
 use crate::state::map::key::{Key, KeyRange};
 use crate::state::map::sorted_keys::common_len;
 
-/// What a branch counts besides its prefix and its changes: about its memory.
+/// The approximate memory of a branch, apart from its prefix and its changes.
 pub(super) const BRANCH_BYTES: u64 = 384;
 
-/// Keys that agree in so many bytes are not told apart. That bounds the depth of the tree.
+/// The maximum length of a branch's prefix, which bounds the depth of the tree. Keys that agree in
+/// so many bytes share a leaf.
 const PREFIX_LEN_MAX: usize = 256;
 
-/// Changes are dropped in batches of this size at most, since each needs a walk through the tree.
+/// The maximum size of the changes that are dropped from a leaf at once. Dropping in batches saves
+/// walks through the tree.
 pub(super) const BATCH_BYTES_MAX: u64 = 16 << 10;
 
-/// A walk drops at least this much for each branch that it has passed on its way down. So even keys
-/// that fork at every byte cost a bounded time per byte.
+/// The bytes that a walk down the tree must drop for each branch that it passes. So even keys that
+/// fork at every byte cost a bounded time per byte.
 const BYTES_PER_PASSED: u64 = 8;
 
-/// The keys with one prefix. A fork has children, and only a leaf has changes. Snapshots share
-/// branches with the live tree until it changes them.
+/// A node of the prefix tree, which stands for the keys with one prefix. A fork has children, and
+/// only a leaf has changes. Snapshots share branches with the live tree until it changes them.
 #[derive(Clone, Debug)]
 pub(super) struct Branch {
     pub(super) prefix: Key,
-    /// Whether it stands only for the key that equals the prefix.
+    /// Whether the branch stands only for the one key that equals its prefix.
     pub(super) is_key: bool,
-    /// Any of its keys may have lost changes up to here.
+    /// The position and time up to which any key of this branch may have lost changes.
     pub(super) lost: Option<Dated>,
     pub(super) changes: Queue,
-    /// Sorted by the byte after the prefix.
+    /// The child branches, sorted by the byte that follows this branch's prefix in their keys.
     pub(super) children: Vec<(Option<u8>, Rc<Branch>)>,
     pub(super) total: Total,
 }
@@ -52,7 +54,7 @@ pub(super) struct Branch {
 pub(super) struct Total {
     pub(super) bytes: u64,
     pub(super) last_lost: Option<Dated>,
-    /// The position of the oldest change or loss, or the highest possible one.
+    /// The position of the oldest kept or dropped change, or `u64::MAX` if there is none.
     pub(super) first: Index,
 }
 
@@ -82,7 +84,8 @@ impl Branch {
         }
     }
 
-    /// Gives this branch a shorter prefix. Its losses do not spread to the new keys.
+    /// Gives this branch a shorter prefix. If it is large or has lost changes, it becomes a child
+    /// of the wider branch, so that the other keys do not count as having lost any.
     fn widen(&mut self, prefix: &[u8], leaf_bytes: u64) {
         let narrow = std::mem::replace(self, Branch::new(prefix, false, None));
         if narrow.is_leaf() && narrow.lost.is_none() && narrow.changes.bytes() <= leaf_bytes {
@@ -119,8 +122,8 @@ impl Branch {
         }
     }
 
-    /// Adds a branch of a snapshot, `depth` forks below the last child. Returns whether it belongs
-    /// there.
+    /// Adds a branch from a snapshot, after descending `depth` times into the last child. Returns
+    /// whether the branch is valid in that place.
     pub(super) fn restore(&mut self, branch: Branch, depth: u16) -> bool {
         let byte = self.byte_of(&branch.prefix);
         self.total.add(branch.total);
@@ -140,7 +143,8 @@ impl Branch {
 
     // Dropping changes.
 
-    /// Drops a batch of changes or some branches from the busiest keys, and at least `bytes`.
+    /// Frees at least `bytes` by dropping the oldest changes of the largest branches, or by merging
+    /// empty branches. Passes each dropped change to `dropped`.
     pub(super) fn drop_busiest(
         &mut self,
         bytes: u64,
@@ -166,6 +170,7 @@ impl Branch {
         }
     }
 
+    /// Turns this fork into a leaf with the changes of all its descendants.
     fn merge_children(&mut self) {
         let all = self.within(KeyRange::ALL).map(|branch| branch.changes.split(&|_| false).1);
         let all = all.kmerge_by(|one, other| one.offset < other.offset).cloned().collect_vec();
@@ -173,7 +178,8 @@ impl Branch {
         all.into_iter().for_each(|change| self.changes.push(change));
     }
 
-    /// Drops about `bytes` of the changes and losses up to `last`, which no key needs any more.
+    /// Drops about `bytes` of the changes up to the compacted position `last`, and forgets which
+    /// keys have lost changes before it.
     pub(super) fn drop_up_to(
         &mut self,
         bytes: u64,
@@ -211,6 +217,7 @@ impl Branch {
         at
     }
 
+    /// Recomputes `total` from this branch and the totals of its children.
     fn sum_up(&mut self) {
         self.total = Total::of(&self.prefix, self.lost, &self.changes);
         self.children.iter().for_each(|(_, child)| self.total.add(child.total));
@@ -218,7 +225,7 @@ impl Branch {
 
     // Reading.
 
-    /// The last change that any of these keys may have lost.
+    /// Returns the position and time of the newest dropped change that may have been in `range`.
     pub(super) fn last_lost(&self, range: KeyRange<'_>) -> Option<Dated> {
         if range.from <= &*self.prefix && range.to.is_none_or(|to| self.is_before(to)) {
             return self.total.last_lost;
@@ -226,7 +233,7 @@ impl Branch {
         self.children_within(range).map(|child| child.last_lost(range)).fold(self.lost, Ord::max)
     }
 
-    /// This branch, and all below it that may have some of these keys.
+    /// Returns this branch and all its descendants that may hold keys of `range`.
     pub(super) fn within<'a>(&'a self, range: KeyRange<'a>) -> impl Iterator<Item = &'a Branch> {
         let mut next = vec![self];
         std::iter::from_fn(move || {
@@ -240,7 +247,7 @@ impl Branch {
         later.take_while(move |child| range.to.is_none_or(|to| *child.prefix < *to))
     }
 
-    /// Whether all its keys are less than this one.
+    /// Returns whether all keys of this branch sort before `key`.
     fn is_before(&self, key: &[u8]) -> bool {
         *self.prefix < *key && (self.is_key || !key.starts_with(&self.prefix))
     }
@@ -265,7 +272,7 @@ impl Total {
         self.first = self.first.min(other.first);
     }
 
-    /// Of a branch without children.
+    /// Returns the summary of a branch without children.
     fn of(prefix: &[u8], lost: Option<Dated>, changes: &Queue) -> Total {
         let first = changes.first().map(|first| first.at).into_iter().chain(lost).min();
         Total {

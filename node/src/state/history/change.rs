@@ -16,13 +16,14 @@ pub(crate) struct Moment {
     pub(crate) time_ms: u64,
 }
 
-/// Orders the changes of a key. An entry can change it twice: first its lease ends, then the
-/// command writes it.
+/// A point in the history that is finer than a log position. An entry can change a key twice: first
+/// the key's lease expires, and then the entry's command writes it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Stamp(u64);
 
 impl Stamp {
-    /// Leases have ended at this position, but its command has not run.
+    /// Returns the point at which the entry at `position` has expired leases, but has not yet run
+    /// its command.
     pub(crate) fn before(position: Index) -> Stamp {
         Stamp(2 * position.0)
     }
@@ -34,16 +35,18 @@ impl Stamp {
 
 #[derive(Debug)]
 pub(crate) struct Change {
-    /// The size of all changes up to this one. It identifies the change, and measures its age.
+    /// The total size of all changes ever made, up to and including this one. It identifies the
+    /// change, and measures its age.
     pub(crate) offset: u64,
     pub(crate) at: Dated,
-    /// Its cluster time, which decides how long it is kept.
+    /// The cluster time of the change, which decides how long it is kept.
     pub(super) time_ms: u64,
     pub(crate) kind: ChangeKind,
     pub(crate) key: Key,
-    /// For an append: the length of the value before it.
+    /// The length that the value had before an append, and 0 for other changes.
     pub(crate) kept_len: u32,
-    /// For an append its value is empty.
+    /// The record that the change replaced, if the key existed. For an append the value is left
+    /// empty.
     pub(super) old: Option<Slot<Box<[u8]>>>,
 }
 
@@ -70,7 +73,8 @@ impl Change {
         }
     }
 
-    /// What a change counts towards the budget. The index has its key, too.
+    /// Returns the bytes that a change counts towards the history's budget, including the copy of
+    /// its key in the index.
     pub(crate) fn bytes_for(key: &[u8], replaced: &[u8]) -> u64 {
         wire::HistoryStatus::change_bytes(key, replaced)
     }
@@ -79,7 +83,7 @@ impl Change {
         Change::bytes_for(&self.key, self.old().map_or(&[], |old| old.value))
     }
 
-    /// The record before it. For an append the value is empty.
+    /// Returns the record that the change replaced. For an append the value is left empty.
     pub(crate) fn old(&self) -> Option<Slot<&[u8]>> {
         self.old.as_ref().map(|old| old.with(&*old.value))
     }
@@ -95,7 +99,7 @@ impl Change {
         }
     }
 
-    /// Whether its value is as it was written.
+    /// Returns whether the old value still matches its checksum.
     pub(super) fn is_intact(&self) -> bool {
         self.kind == ChangeKind::Append
             || self.old().is_none_or(|old| crc32c(old.value) == old.checksum)

@@ -1,5 +1,6 @@
-//! Finds the changes of a key. Each kind has its own table, so that a search for one kind skips no
-//! others. A change that has created its key is in none, because the key's record tells of it.
+//! An index of the history by key. Puts, appends and deletes each have their own table, so a search
+//! for one kind need not skip the others. Creations are not indexed, because a key's record already
+//! says when it was created.
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
@@ -15,18 +16,21 @@ use super::queue::pop_and_shrink;
 use crate::max_tree::MaxTree;
 use crate::state::map::key::{Key, KeyRange};
 
-/// One table with millions of keys would stall the node whenever it grows.
+/// The number of hash tables over which the keys are spread. One table with millions of keys would
+/// stall the node whenever it grows.
 const SHARD_COUNT: usize = 256;
 
 #[derive(Default, Debug)]
 pub(super) struct KeyIndex {
     puts: Versions,
     appends: Versions,
-    /// In a tree, because reads of ranges need their order.
+    /// The deletes and expiries. They are in a tree because range reads need them in key order.
     deletes: MaxTree<Delete, Stamp>,
+    /// Hashes a delete's offset to the random priority that balances the tree.
     priorities: RandomState,
-    /// The number of all changes, and the sum of their digests.
+    /// The number of changes in the history, including creations.
     pub(super) count: u64,
+    /// The sum of the digests of all changes.
     pub(super) digest: u64,
 }
 
@@ -38,12 +42,12 @@ struct Versions {
     hasher: RandomState,
 }
 
-/// Ordered by key, and then by time.
+/// A change that deleted a key, ordered by key and then by time.
 #[derive(Debug)]
 struct Delete(Rc<Change>);
 
 impl KeyIndex {
-    /// Adds the newest change of its key.
+    /// Adds a change, which must be the newest of its key.
     pub(super) fn add(&mut self, change: &Rc<Change>) {
         self.count += 1;
         self.digest = self.digest.wrapping_add(change.digest());
@@ -58,7 +62,7 @@ impl KeyIndex {
         }
     }
 
-    /// Removes the oldest change of its key.
+    /// Removes a change, which must be the oldest of its key.
     pub(super) fn remove(&mut self, change: Rc<Change>) {
         self.count -= 1;
         self.digest = self.digest.wrapping_sub(change.digest());
@@ -73,8 +77,8 @@ impl KeyIndex {
         }
     }
 
-    /// The first two deletes of each of these keys after `then`, by key. Later ones have ended no
-    /// record that existed at that position.
+    /// Returns the first two deletes after `then` of each key of `range`, in key order. Later
+    /// deletes cannot have removed a record that existed at that position.
     pub(super) fn deletes<'a>(
         &'a self,
         range: KeyRange<'a>,
@@ -82,6 +86,7 @@ impl KeyIndex {
         descending: bool,
     ) -> impl Iterator<Item = &'a Change> {
         let behind = if descending { Ordering::Greater } else { Ordering::Less };
+        // Searches the part of the range that lies beyond the key `done`.
         let beyond = move |done: Option<&'a Key>| {
             let order = move |Delete(change): &Delete| match &change.key {
                 key if done.is_some_and(|done| key.cmp(done) != behind.reverse()) => behind,
@@ -101,6 +106,7 @@ impl KeyIndex {
             if rest.peek().is_none_or(|Delete(next)| next.key != change.key) {
                 return Some(&**change);
             }
+            // The key has several deletes. A new search skips them, however many they are.
             rest = beyond(Some(&change.key));
             let first = self.next_delete(&change.key, then)?;
             second = self.next_delete(&change.key, first.stamp());
@@ -113,7 +119,7 @@ impl KeyIndex {
         Some(&self.deletes.select(order, |stamp| then < *stamp, false).next()?.0)
     }
 
-    /// The first change of a record of this key after `then`, and the first that is no append.
+    /// Returns the first changes after `then` that modified or deleted the key.
     pub(super) fn next(&self, key: &[u8], then: Stamp) -> [Option<&Change>; 2] {
         let replacing = earlier(self.puts.next(key, then), self.next_delete(key, then));
         [earlier(replacing, self.appends.next(key, then)), replacing]
@@ -148,6 +154,7 @@ impl Versions {
         assert!(is_oldest, "the changes of a key are dropped in their order");
         if changes.is_empty() {
             table.remove(&change.key);
+            // Free the memory of a table that is mostly empty, unless it is tiny.
             if table.capacity() > 4 * table.len() + 8 {
                 table.shrink_to_fit();
             }

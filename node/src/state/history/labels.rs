@@ -10,10 +10,10 @@ use super::change::Change;
 use crate::limits::{CLOCK_DRIFT_PARTS, CLOCK_TOLERANCE_MS};
 use crate::state::map::key::KeyRange;
 
-/// Changes with the same right label are at most this far apart in cluster time.
+/// The maximum cluster time between two changes that rightly have the same wall time.
 pub(crate) const SAME_LABEL_MS_MAX: u64 = 10;
 
-/// The present on both clocks.
+/// The current cluster time and wall time.
 #[derive(Clone, Copy)]
 pub(crate) struct Present {
     pub(crate) time_ms: u64,
@@ -21,8 +21,8 @@ pub(crate) struct Present {
 }
 
 impl History {
-    /// Whether a wrong label may be the reason why `position_at` has found `position` for the time
-    /// `asked_ms`. Only the changes on both sides of the position matter.
+    /// Returns whether a change's wrong wall time may be the reason why `position_at` has found
+    /// `position` for the time `asked_ms`. Only the changes on both sides of the position matter.
     pub(crate) fn is_mislabelled(
         &self,
         range: KeyRange<'_>,
@@ -57,7 +57,7 @@ impl History {
     }
 }
 
-/// The wall time that must have passed between two cluster times.
+/// Returns the least wall time that must have passed between two cluster times, allowing for drift.
 fn least_wall_ms(from_ms: u64, to_ms: u64) -> u64 {
     let passed_ms = to_ms.saturating_sub(from_ms);
     passed_ms - passed_ms / CLOCK_DRIFT_PARTS

@@ -1,16 +1,17 @@
-//! Changes in the order of the log. They are kept in chunks that clones share, so a snapshot can
-//! freeze millions of them at once.
+//! A queue of key changes in the order of the log. They are kept in chunks that clones share, so a
+//! snapshot can freeze millions of them at once.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
 
 use super::change::Change;
 
+/// The maximum number of changes in a chunk. Tests use few, to cross many chunk boundaries.
 const CHUNK_COUNT_MAX: usize = if cfg!(test) { 4 } else { 1024 };
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Queue {
-    /// None of them is empty.
+    /// The changes in chunks, the oldest first. No chunk is empty.
     chunks: VecDeque<Rc<VecDeque<Rc<Change>>>>,
     bytes: u64,
 }
@@ -42,7 +43,8 @@ impl Queue {
         Some(change)
     }
 
-    /// The last change that `is_early`, and all after it. The early ones must come first.
+    /// Returns the last change that satisfies `is_early`, and an iterator over all later changes.
+    /// The early changes must all precede the others.
     pub(super) fn split<'a>(
         &'a self,
         is_early: &dyn Fn(&Change) -> bool,
@@ -58,7 +60,7 @@ impl Queue {
     }
 }
 
-/// Removes the first item, and frees memory that the others do not need.
+/// Removes the first item, and shrinks the queue if most of its capacity is unused.
 pub(super) fn pop_and_shrink<T>(items: &mut VecDeque<T>) -> Option<T> {
     if items.capacity() > 4 * items.len() {
         items.shrink_to(2 * items.len());

@@ -1,5 +1,5 @@
-//! The history in a snapshot. Changes are never modified, so a snapshot shares them with the live
-//! history.
+//! Writes the key history to a snapshot, and restores it. Changes are never modified, so a snapshot
+//! shares them with the live history.
 
 use std::rc::Rc;
 
@@ -11,17 +11,19 @@ use super::change::Change;
 use super::queue::Queue;
 use crate::state::map::slot::Slot;
 
-/// What is still to be encoded, in this order.
+/// Encodes a frozen copy of the history in slices. The fields hold the remaining parts in the order
+/// in which they are written.
 #[derive(Default, Debug)]
 pub(crate) struct HistoryEncoder {
     head: Option<SavedHistory>,
     kept: Option<SavedRetention>,
     current: Queue,
-    /// With their depths. The last is next.
+    /// A stack of the branches that remain to be encoded, each with its depth.
     branches: Vec<(u16, Rc<Branch>)>,
     recent: Queue,
+    /// The sum of the digests of the remaining changes, which must end at 0.
     changes_digest: u64,
-    /// A change differs from what was written.
+    /// Whether a change was found corrupted in memory.
     pub(crate) is_rotten: bool,
 }
 
@@ -45,7 +47,8 @@ impl HistoryEncoder {
         self.current.bytes() + older + self.recent.bytes()
     }
 
-    /// Appends records until `out` is `end` bytes long. Returns whether all are encoded.
+    /// Appends records until `out` is `end` bytes long. Returns whether the whole history is
+    /// encoded.
     pub(crate) fn slice(&mut self, end: usize, out: &mut Vec<u8>) -> bool {
         self.head.take().inspect(|head| head.encode(out));
         self.kept.take().inspect(|kept| kept.encode(out));
@@ -80,7 +83,8 @@ fn image_of(change: &Change) -> SavedChange<'_> {
     SavedChange { offset, at, time_ms, kind, kept_len, key, old }
 }
 
-/// Each method adds a record of a snapshot. False means that it is out of order or invalid.
+/// Restoring from a snapshot. Each method adds one record, and returns false if the record is out
+/// of order or invalid.
 impl History {
     pub(crate) fn restore(&mut self, head: SavedHistory) {
         self.head = head;

@@ -1,5 +1,5 @@
-//! The history as entries change it. The simulator compares random reads and transactions with a
-//! model.
+//! Tests of the key history, which apply log entries to a state. The simulator compares random
+//! reads and transactions with a model.
 
 use raft::{EntryHeader, EntryKind, Term};
 use wire::limits::ENDED_PER_ENTRY_MAX;
@@ -16,7 +16,8 @@ use crate::{Bounds, State, WriteResult};
 
 const PLENTY: Allowance = Allowance { steps: usize::MAX, bytes: usize::MAX };
 
-/// Each entry takes a millisecond of cluster time, and a second of wall time.
+/// A state to which a test applies log entries. Each entry takes a millisecond of cluster time, and
+/// a second of wall time.
 struct Log {
     state: State,
     bounds: Bounds,
@@ -46,7 +47,7 @@ impl Log {
         &self.state.keyspace.history
     }
 
-    /// Logs the entries that a leader would, and returns their number.
+    /// Applies `TrimHistory` entries for as long as a leader would, and returns their number.
     fn trim(&mut self) -> u64 {
         let first = self.last();
         while self.history().needs_trim(self.last().0) {
@@ -101,7 +102,7 @@ impl Log {
         self.write(OwnedOp::from(txn).borrow().unwrap())
     }
 
-    /// In pages of a few keys.
+    /// Reads a whole range at `position`, in pages of a few keys.
     fn read(&self, read: RangeRead, position: Index) -> Result<Vec<KeyRecord>, Gone> {
         let mut next = Some(read);
         let mut records = Vec::new();
@@ -167,6 +168,8 @@ fn every_kept_position_reads_as_it_did_while_changes_age() {
     }
 }
 
+/// Applies random writes to two states, and compares reads of the past with copies made at the
+/// time. The second state works in tiny slices, and is often reloaded from a snapshot.
 fn compare_with_copies(bounds: Bounds) {
     let mut rng = fastrand::Rng::with_seed(1);
     let mut copies = Vec::new();

@@ -1,5 +1,4 @@
-//! What each write does to its key. Single writes, the plan of a transaction and its steps all ask
-//! here.
+//! Computes what a write does to its key. Single writes and transactions share this code.
 
 use std::borrow::Cow;
 
@@ -7,7 +6,8 @@ use wire::{LeaseId, Write, WriteError};
 
 use crate::state::map::slot::Slot;
 
-/// The change of a key. `kept_lease` is its lease afterwards, unless the write names another one.
+/// The change that a write makes to its key. `kept_lease` is the key's lease afterwards, unless the
+/// write names another one.
 pub(super) enum Effect<'a> {
     Put {
         value: Cow<'a, [u8]>,
@@ -23,7 +23,7 @@ pub(super) enum Effect<'a> {
         old_len: usize,
         kept_lease: Option<LeaseId>,
     },
-    /// Puts the old value again. A plan need not read it for that.
+    /// Stores the old value again. The plan of a transaction needs only its length.
     Rewrite {
         old_len: usize,
         kept_lease: Option<LeaseId>,
@@ -31,6 +31,7 @@ pub(super) enum Effect<'a> {
     Delete,
 }
 
+/// Returns the effect of `write` on a key whose record is `old`, or why the write is impossible.
 /// `old` is `None` if the key does not exist, or if the write lacks `Traits::reads_old`. The caller
 /// checks the length of the new value, and the lease that the write names.
 #[inline]

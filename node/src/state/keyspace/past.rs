@@ -13,14 +13,16 @@ use crate::state::map::key::KeyRange;
 use crate::state::map::slot::Slot;
 use crate::work::STEP_WORK;
 
-/// Steps for a record that is returned. It may need a search of the history.
+/// The steps of a read's allowance that each returned record costs, since it may need a search of
+/// the history.
 const RECORD_STEPS: usize = 16;
 
-/// Steps for a change that is looked at. Each has its own place in memory.
+/// The steps of a read's allowance that each examined change costs, since changes are scattered in
+/// memory.
 const CHANGE_STEPS: usize = 2;
 
-/// What is left for a read. See `EXAMINED_MAX`: for transactions, the way of counting is part of
-/// the format.
+/// The steps of work and the bytes of results that a read may still spend. See `EXAMINED_MAX`: for
+/// transactions, the way of counting is part of the format.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Allowance {
     pub(crate) steps: usize,
@@ -43,7 +45,7 @@ impl Allowance {
 }
 
 impl Keyspace {
-    /// All changes of these keys after this position are kept.
+    /// Returns the position after which all changes of `range` are still in the history.
     pub(crate) fn oldest(&self, range: KeyRange<'_>) -> Index {
         let lost = self.history.oldest(range).position;
         let start = self.history.start();
@@ -59,7 +61,8 @@ impl Keyspace {
         self.oldest(range).max(self.history.compacted())
     }
 
-    /// A position at which these keys were as at this wall time.
+    /// Returns a position at which the keys of `range` were as they were at `wall_ms`. Fails if the
+    /// history does not reach back that far.
     pub(crate) fn position_at(&self, range: KeyRange<'_>, wall_ms: u64) -> Result<Index, Gone> {
         let position = self.history.position_at(range, wall_ms);
         let position = position.ok_or_else(|| Gone(self.oldest_readable(range)))?;
@@ -78,7 +81,8 @@ impl Keyspace {
         self.work.add(RECORD_STEPS * STEP_WORK * self.history.search_steps(range, since));
     }
 
-    /// The first page of a range at `position`.
+    /// Reads the first page of a range as of `position`. Fails if the history does not reach back
+    /// that far.
     pub(crate) fn read_at(
         &self,
         read: &RangeRead,
@@ -93,8 +97,9 @@ impl Keyspace {
         Ok(RangePage { position, ..self.read_page(read, then, |_, _| Some(then), allowance) })
     }
 
-    /// Reads a page with a time for each key, which is not before `earliest`. The history must go
-    /// back that far. A key without a time is left out.
+    /// Reads a page of a range, showing each key as of the stamp that `time_of` returns for it, and
+    /// leaving it out for `None`. No stamp may precede `earliest`, and the history must reach back
+    /// that far.
     pub(super) fn read_page(
         &self,
         read: &RangeRead,
@@ -109,6 +114,7 @@ impl Keyspace {
         let mut time = None;
         for (key, slot, deleted) in self.generations(KeyRange::of(read), earliest, read.descending)
         {
+            // A key may come several times, once per generation. A page ends only between keys.
             if last.replace(key).is_some_and(|last| last != key) {
                 if allowance.is_spent() {
                     return RangePage { rest: rest_from(key), ..page };
@@ -135,8 +141,8 @@ impl Keyspace {
         page
     }
 
-    /// The first times that each key of the range has existed since `earliest`: its last record,
-    /// and when it was deleted. In the order of the keys.
+    /// Returns, in key order, the live keys of `range` and the first deleted generations of its
+    /// keys after `earliest`. A generation is the life of a key from its creation to its deletion.
     fn generations<'a>(
         &'a self,
         range: KeyRange<'a>,
@@ -159,7 +165,7 @@ impl Keyspace {
         slot.record(key.to_vec(), value)
     }
 
-    /// The record that a change has left.
+    /// Returns the record that the key had right after `change`, or `None` if it was deleted.
     fn after(&self, change: &Change) -> Option<Slot<&[u8]>> {
         if change.is_delete() {
             return None;
@@ -167,7 +173,8 @@ impl Keyspace {
         self.history.undo(&change.key, self.map.get(&change.key), change.stamp())
     }
 
-    /// The changes after `since` that may be of these keys. `None`: they are gone, or many.
+    /// Returns the changes after `since`, of which some may lie outside `range`. Returns `None` if
+    /// they are compacted, or too many to scan.
     pub(crate) fn few_changes_after<'a>(
         &'a self,
         range: KeyRange<'a>,
@@ -177,8 +184,9 @@ impl Keyspace {
         are_few.then(|| self.history.after(range, since, 0))
     }
 
-    /// A position up to which these keys have not changed after `since`. If they are few, their
-    /// records tell that, so a quiet watcher need not pass over the changes of all other keys.
+    /// Returns a position up to which the keys of `range` have not changed after `since`. If the
+    /// keys are few, their records show that, so a watch of them need not scan the changes of all
+    /// other keys.
     fn unchanged_until(&self, range: KeyRange<'_>, since: Index) -> Index {
         let then = Stamp::after(since);
         let mut until = self.history.revision();
@@ -197,8 +205,9 @@ impl Keyspace {
         until.max(since)
     }
 
-    /// The changes of these keys after `since`, found key by key. So the many watchers that one
-    /// large delete wakes do not each pass over all of it. `None`: that would take many steps.
+    /// Returns the changes of `range` after `since` by looking them up key by key, or `None` if
+    /// that would take too many steps. So the many watches that one large delete wakes do not each
+    /// scan all of it.
     fn changes_by_key<'a>(&'a self, range: KeyRange<'a>, since: Index) -> Option<Vec<&'a Change>> {
         let mut steps = (0..FEW_CHANGES).inspect(|_| self.work.add(RECORD_STEPS * STEP_WORK));
         let mut changes = Vec::new();
@@ -210,6 +219,7 @@ impl Keyspace {
                 let next = self.history.next_change(key, then);
                 let record = next.map_or_else(|| self.map.get(key), Change::old);
                 let created = record.map(|record| record.generation.created);
+                // Creations are not indexed, so search the changes of the creating entry.
                 if let Some(created) = created.filter(|created| then < Stamp::after(*created)) {
                     steps.nth(self.history.search_steps(range, created.prev()))?;
                     let mut later = self.history.after(range, created.prev(), 0).zip(&mut steps);
@@ -223,8 +233,8 @@ impl Keyspace {
         Some(changes)
     }
 
-    /// An upper bound of the length of these changes with their records. `None`: finding it would
-    /// take long.
+    /// Returns an upper bound for the encoded length of the changes of `range` after `since`, or
+    /// `None` if they are compacted or too many to scan.
     pub(crate) fn changes_len(&self, range: KeyRange<'_>, since: Index) -> Option<usize> {
         let changes = self.few_changes_after(range, since)?;
         let sum = changes
@@ -240,7 +250,8 @@ impl Keyspace {
         slots.map(|slot| KeyRecord::OVERHEAD + change.key.len() + slot.value.len()).sum()
     }
 
-    /// A page of changes with their records. `now` has the last applied entry and the present time.
+    /// Returns a page of changes with their records, or `Gone` if some have been dropped. `now` has
+    /// the last applied entry and the present time.
     pub(crate) fn events(
         &self,
         read: &EventsRead,
@@ -276,6 +287,7 @@ impl Keyspace {
             });
             let last = last.replace(change);
             if is_too_long || last.is_some() && allowance.is_spent() {
+                // If the page ends within the changes of one entry, a cursor says where.
                 let cursor =
                     last.map_or(read.cursor, |last| (last.at == change.at).then_some(last.offset));
                 return Ok(EventsPage { position: change.at.position.prev(), cursor, ..page });

@@ -12,10 +12,10 @@ use crate::state::leases::Ended;
 use crate::state::map::key::{Key, KeyRange};
 use crate::work::CHANGE_WORK;
 
-/// Keys or changes that are looked up at once.
+/// The maximum number of keys that are collected for deletion at once.
 const BATCH_COUNT_MAX: usize = 256;
 
-/// What the present entry has still to remove.
+/// A deletion that the current entry has yet to finish.
 #[derive(Debug)]
 pub(super) enum Removal {
     EndedLeases { steps_left: usize, begun: Option<LeaseId> },
@@ -25,8 +25,8 @@ pub(super) enum Removal {
 }
 
 impl Keyspace {
-    /// Begins an entry. Deletes keys whose lease has ended at this time, then its claims of locks
-    /// and the lease. The next entries delete the leases above the limit.
+    /// Begins an entry by removing the leases that have expired by `time_ms`, each after its keys
+    /// and lock claims. Leases beyond `ENDED_PER_ENTRY_MAX` are left to the next entries.
     pub(crate) fn end_leases(&mut self, index: Index, time_ms: u64) {
         (self.now, self.deleted) = (Moment { position: index, time_ms }, 0);
         if self.leases.has_ended(time_ms) {
@@ -36,7 +36,8 @@ impl Keyspace {
         }
     }
 
-    /// Removes one key, claim or lease that has ended. Returns false if there is none.
+    /// Removes one key or claim of an expired lease, or else the lease itself. Returns false if
+    /// there is none.
     fn remove_ended(&mut self, begun: &mut Option<LeaseId>) -> bool {
         match self.leases.next_ended(self.now.time_ms) {
             None => return false,
@@ -55,12 +56,12 @@ impl Keyspace {
         true
     }
 
-    /// All keys of a lease end at one position.
+    /// Queues the deletion of a lease's remaining keys, so that all are deleted at one position.
     pub(super) fn finish_lease(&mut self, lease: LeaseId) {
         self.removals.push_back(Removal::KeysOf(lease));
     }
 
-    /// Leaves these keys to `remove_some`.
+    /// Queues the deletion of a range of keys, which `remove_some` carries out.
     pub(super) fn delete_later(&mut self, range: KeyRange<'_>) {
         let (from, to) = (range.from.into(), range.to.map(Key::from));
         self.removals.push_back(Removal::Keys { from, to });
@@ -85,8 +86,8 @@ impl Keyspace {
         WriteOutcome::Done
     }
 
-    /// Drops some thousand changes that no longer fit. The leader logs further entries for the
-    /// rest, so that no request waits for millions.
+    /// Queues the removal of a few thousand changes that no longer fit in the history. The leader
+    /// logs further entries for the rest, so that no request waits for millions.
     pub(crate) fn trim_history(&mut self) {
         let work_left = self.history.bounds.old_history_bytes / 16;
         self.removals.push_back(Removal::Changes { work_left });
@@ -106,9 +107,10 @@ impl Keyspace {
         self.removals.is_empty()
     }
 
-    /// Returns whether the removal is complete.
+    /// Does the next part of a removal, and returns whether the removal is complete.
     fn advance_removal(&mut self, removal: &mut Removal) -> bool {
         match removal {
+            // The entry has reached its limit, but all keys of a lease go at one position.
             Removal::EndedLeases { steps_left: 0, begun } => {
                 begun.is_none_or(|lease| self.expire_some(lease))
             }
@@ -128,7 +130,8 @@ impl Keyspace {
         }
     }
 
-    /// Adds the numbers to the result of `apply` that are known only after the last slice.
+    /// Completes the result of `apply` with the revision and the number of deleted keys, which are
+    /// known only after the last slice.
     pub(crate) fn finished(&self, mut written: Written) -> Written {
         match &mut written.outcome {
             WriteOutcome::Decided { deleted, revision, .. } => {
@@ -159,7 +162,8 @@ impl Keyspace {
         (self.work.left() / CHANGE_WORK).clamp(1, BATCH_COUNT_MAX)
     }
 
-    /// Long values may spend the allowance before the end of the batch.
+    /// Removes the keys, but stops early once the turn's allowance of work is spent, as long values
+    /// can cause.
     fn remove_batch(&mut self, keys: Vec<Key>, kind: ChangeKind) {
         for key in keys {
             self.remove(&key, kind);

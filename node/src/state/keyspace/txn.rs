@@ -1,4 +1,5 @@
-//! Transactions. A plan is made from the state before, and only a complete plan is carried out.
+//! Executes transactions. All steps are first planned against the unchanged state, and are carried
+//! out only if none would fail.
 //!
 //! A session keeps no values. The node that answers gets the reads from the history, the first time
 //! and after any retry alike.
@@ -22,18 +23,21 @@ use crate::work::{REQUEST_WORK, STEP_WORK};
 
 const ALLOWANCE: Allowance = Allowance { steps: EXAMINED_MAX, bytes: VALUES_LEN_MAX };
 
-/// Keys of ranges that are deleted in the order of the steps. Larger ranges follow after all steps.
+/// The number of keys below which a transaction's range deletes run in the order of its steps. Once
+/// it is reached, the remaining ranges are deleted after all steps.
 const DELETED_IN_ORDER_MAX: usize = 1024;
 
-/// Transactions whose reads are kept beside the history. Each may have `VALUES_LEN_MAX` bytes.
+/// The maximum number of transactions whose read results are kept outside the history. Each may
+/// have `VALUES_LEN_MAX` bytes.
 const KEPT_READS_MAX: usize = 4;
 
-/// Reads with their results, by the number of their step.
+/// The reads of a transaction with their results, by the number of their step.
 pub(super) type Reads = BTreeMap<usize, (RangeRead, RangePage)>;
 
 struct Plan<'t, 'a> {
     steps: Vec<&'t Step<'a>>,
-    /// For each transaction that was reached: its first compare that does not hold.
+    /// The number of the first failed compare, if any, of the outer transaction and of each nested
+    /// one that was reached.
     failed: Vec<Option<u16>>,
     reads: Reads,
 }
@@ -41,18 +45,21 @@ struct Plan<'t, 'a> {
 /// How far a plan has been carried out. Steps that replace long values may need several turns.
 #[derive(Default)]
 pub(super) struct Progress {
+    /// One bit for each transaction that was reached, the outer one lowest, set if its compares
+    /// held.
     branches: u64,
     steps_done: usize,
-    /// Counts up to `DELETED_IN_ORDER_MAX`.
+    /// The number of keys in the range deletes so far, capped at `DELETED_IN_ORDER_MAX`.
     deleted_in_order: usize,
-    /// The next step has deleted a part of its range.
+    /// Whether the current step has deleted only a part of its range.
     is_deleting: bool,
 }
 
-/// What the steps so far have written.
+/// The keys and ranges that the earlier steps of a transaction have written or deleted.
 #[derive(Default)]
 struct Touched<'a> {
-    /// With an upper bound of the value's length, unless the key is deleted.
+    /// The written keys, each with an upper bound for its value's length, or `None` if it is
+    /// deleted.
     keys: BTreeMap<&'a [u8], Option<usize>>,
     ranges: Vec<KeyRange<'a>>,
 }
@@ -73,11 +80,13 @@ impl Keyspace {
         }
         let branches =
             failed.iter().rfold(0, |later, failed| later << 1 | u64::from(failed.is_none()));
-        // A lease may lose its last key before it gets another. It exists until the end.
+        // Pin the leases until the last step, since one may lose its last key before it gets
+        // another.
         leases_of(&steps).for_each(|lease| self.leases.joined(lease));
         let has_reads = steps.iter().any(|step| matches!(step, Step::Read(_)));
         if has_reads {
             let lost = self.oldest(KeyRange::ALL);
+            // The previous results are not needed if the history can reconstruct them.
             self.planned_reads.pop_back_if(|(at, _)| lost < *at);
             self.planned_reads.push_back((self.now.position, reads));
             self.planned_reads.drain(..self.planned_reads.len().saturating_sub(KEPT_READS_MAX));
@@ -86,15 +95,16 @@ impl Keyspace {
         WriteOutcome::Decided { branches, deleted, has_reads, revision }
     }
 
-    /// The work of its compares and reads, if the transaction were the entry at `at`.
+    /// Returns the work that a transaction's compares and reads would take if it were applied at
+    /// `at`.
     pub(crate) fn plan_work(&self, txn: &Txn<'_>, at: Moment) -> usize {
         let mut left = ALLOWANCE;
         let _ = self.plan(txn, at, &mut left);
         spent_work(left)
     }
 
-    /// Chooses the steps, and checks that all are possible. An error has the number of the first
-    /// that is not.
+    /// Evaluates a transaction's compares to choose its steps, and checks that all are possible. An
+    /// error has the number of the first impossible step.
     fn plan<'t, 'a>(
         &self,
         txn: &'t Txn<'a>,
@@ -108,6 +118,7 @@ impl Keyspace {
             failed.push(first.map(|(number, _)| number));
             first.is_none()
         });
+        // The outcome has one bit for each transaction that was reached.
         if allowance.is_spent() || failed.len() > u64::BITS as usize {
             return Err((0, WriteError::TooLarge));
         }
@@ -147,7 +158,8 @@ impl Keyspace {
         })
     }
 
-    /// Each key is written once, so the state before tells whether a write is possible.
+    /// Checks that a step of a transaction can succeed, and adds its keys to `touched`. Each key is
+    /// written once, so the state before tells whether a write is possible.
     fn plan_step<'a>(
         &self,
         step: &Step<'a>,
@@ -167,8 +179,8 @@ impl Keyspace {
         if allowance.is_spent() { Err(WriteError::TooLarge) } else { Ok(()) }
     }
 
-    /// Spends what the read will need. Returns its result, unless an earlier step stores a key of
-    /// its range.
+    /// Charges a read step to the allowance, and returns its result. Returns `None` if an earlier
+    /// step stores a key of its range, because the result is not known yet.
     fn plan_read(
         &self,
         read: &RangeRead,
@@ -180,7 +192,7 @@ impl Keyspace {
             At::Position(position) if index.0 <= position => {
                 return Err(WriteError::NoSuchPosition);
             }
-            // What one node alone still has must not decide.
+            // Nodes keep different changes, so the outcome must not depend on them.
             At::Position(_) if !self.history.is_replicated() => {
                 return Err(WriteError::PositionGone { oldest: index.prev() });
             }
@@ -251,7 +263,7 @@ impl Keyspace {
         }
     }
 
-    /// Finds a result that the plan could not know, because it depends on earlier steps.
+    /// Runs a read step whose result the plan could not know, because it depends on earlier steps.
     fn complete_read(&mut self, number: usize, read: &RangeRead) {
         let Some((position, mut reads)) = self.planned_reads.pop_back() else { return };
         reads.entry(number).or_insert_with(|| {
@@ -264,8 +276,8 @@ impl Keyspace {
         self.planned_reads.push_back((position, reads));
     }
 
-    /// What the reads of a transaction have seen, and the steps that finding it took. `None`: the
-    /// history no longer tells.
+    /// Reconstructs the read results of an applied transaction, and returns them with the steps of
+    /// work that this took. The results are `None` if the history no longer has them.
     pub(crate) fn reads_of(
         &self,
         txn: &Txn<'_>,
@@ -324,7 +336,7 @@ fn leases_of(steps: &[&Step<'_>]) -> impl Iterator<Item = wire::LeaseId> {
     steps.iter().filter_map(|step| step.lease()?.existing())
 }
 
-/// Its encoded length without the records.
+/// Returns the encoded length of a page without its records.
 fn overhead_of(page: &RangePage) -> usize {
     KeyRecord::OVERHEAD + page.rest.as_ref().map_or(0, Vec::len)
 }

@@ -1,18 +1,20 @@
-//! A key, or a separator in the map. Short ones, which most are, need no allocation. Views compare
-//! them as two integers.
+//! Keys and ranges of keys. Short keys, which most are, need no allocation, and are compared as two
+//! integers.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 
-/// With its length and the tag, such a key takes 24 bytes, as a long one does.
+/// The maximum length of a key that is stored inline. With its length and the tag, such a key takes
+/// 24 bytes, as a long one does.
 const SHORT_LEN_MAX: usize = 22;
 
-/// Ordered like its bytes.
+/// An owned key, stored inline if it is short, and ordered like its bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Key {
-    /// The bytes, zeros, and at the end the length. So the arrays have the order of their keys.
+    /// An inline key: its bytes, padded with zeros, and then its length. So the arrays have the
+    /// order of their keys.
     Short([u8; SHORT_LEN_MAX + 1]),
     Long(Box<[u8]>),
 }
@@ -70,6 +72,7 @@ impl Ord for Key {
         let (Key::Short(one), Key::Short(other)) = (self, other) else {
             return (**self).cmp(&**other);
         };
+        // The first 16 and the last 8 bytes together cover all 23.
         let head = |bytes: &[u8]| bytes.first_chunk().copied().map(u128::from_be_bytes);
         let tail = |bytes: &[u8]| bytes.last_chunk().copied().map(u64::from_be_bytes);
         head(one).cmp(&head(other)).then_with(|| tail(one).cmp(&tail(other)))
@@ -100,7 +103,7 @@ impl<'a> KeyRange<'a> {
         KeyRange { from: &read.from, to: read.to.as_deref() }
     }
 
-    /// Whether no key but `from` can be in it.
+    /// Returns whether `from` is the only key that the range can contain.
     pub(crate) fn is_one_key(self) -> bool {
         self.to.and_then(|to| to.strip_suffix(&[0])) == Some(self.from)
     }
@@ -111,7 +114,7 @@ impl<'a> KeyRange<'a> {
 }
 
 impl Key {
-    /// Its memory on the heap.
+    /// Returns the bytes that the key occupies on the heap.
     pub(crate) fn heap_len(&self) -> usize {
         if let Key::Long(bytes) = self { bytes.len() } else { 0 }
     }

@@ -27,8 +27,8 @@ use wire::snapshot::Generation;
 
 use crate::state::map::slot::{NewValue, Slot};
 
-/// Bytes of records in a leaf, unless it has only one. An insert moves half of these bytes on
-/// average.
+/// The maximum total length of a leaf's records, unless it has only one. An insert moves half of
+/// these bytes on average.
 pub(crate) const LEAF_LEN_MAX: usize = 8 << 10;
 const _: () = assert!(LEAF_LEN_MAX < 1 << 16, "offsets have 16 bits");
 
@@ -46,15 +46,17 @@ pub(crate) struct Leaf {
     records: Vec<u8>,
 }
 
+/// A record's entry in the directory of its leaf.
 #[derive(Clone, Copy)]
 struct Place {
-    /// Finds a key without reading other records, each of which would be a miss of the processor's
-    /// cache.
+    /// A hash of the record's key. It lets a search find a key without reading other records, each
+    /// of which would be a miss of the processor's cache.
     key_hash: u16,
     offset: u16,
 }
 
-/// The number of a key's record, or as an error the number that it would get.
+/// The result of searching a leaf: `Ok` with the index of the key's record, or `Err` with the index
+/// at which it would be inserted.
 pub(crate) type Search = Result<usize, usize>;
 
 impl Leaf {
@@ -150,7 +152,7 @@ impl Leaf {
         true
     }
 
-    /// Frees the spare memory of this full leaf. Returns an empty one with room for the same
+    /// Frees the spare memory of this full leaf. Returns an empty one with capacity for the same
     /// records, since the next are often alike.
     pub(crate) fn begin_next(&mut self) -> Leaf {
         self.shrink_to_fit();
@@ -165,7 +167,7 @@ impl Leaf {
         self.places.shrink_to(2 * self.count());
     }
 
-    /// Moves the records from this one on to a new leaf.
+    /// Moves the records from index `number` on to a new leaf, and returns it.
     pub(crate) fn split_off(&mut self, number: usize) -> Leaf {
         if number == 0 {
             return std::mem::take(self); // its only value may be long
@@ -200,6 +202,8 @@ impl Leaf {
         self.records.resize(total.max(old_total), 0);
         self.records.copy_within(old.end..old_total, old.start + len);
         self.records.truncate(total);
+        // Shrink only at twice the slack that `reserve_total` adds, so that the two do not
+        // alternate.
         if total < old_total && self.records.capacity() > total + total / 4 {
             self.records.shrink_to_fit();
         }
@@ -208,8 +212,8 @@ impl Leaf {
         }
     }
 
-    /// Makes room for `total` bytes of records. By default the capacity would double, and much of
-    /// the memory would be empty.
+    /// Reserves capacity for `total` bytes of records, growing by at least an eighth. The usual
+    /// doubling would leave much of the memory unused.
     #[inline(always)]
     fn reserve_total(&mut self, total: usize) {
         if self.records.capacity() < total {
@@ -217,7 +221,8 @@ impl Leaf {
         }
     }
 
-    /// The bytes of a record; none for a missing one.
+    /// Returns the byte range of a record, or the empty range at which a missing record would be
+    /// inserted.
     fn range(&self, search: Search) -> Range<usize> {
         let (Ok(number) | Err(number)) = search;
         self.offset(number)..self.offset(number + usize::from(search.is_ok()))
@@ -233,7 +238,8 @@ impl Leaf {
     }
 }
 
-/// The fields before the key. Without a lease, only the beginning counts.
+/// Encodes the fields of a record that precede its key. Without a lease, the last field is not
+/// stored.
 fn header<V>(key: &[u8], slot: &Slot<V>) -> [u8; LEASED_KEY_OFFSET] {
     let mut header = [0; LEASED_KEY_OFFSET];
     LE::write_u32(

@@ -7,10 +7,12 @@
 use crate::state::map::key::Key;
 use crate::state::map::sorted_keys::{SortedKeys, remove_and_shrink};
 
-/// A longer group is split. With 8 KiB per leaf, a GiB of data has some 2,000 groups.
+/// The maximum number of ranges in a group, beyond which it is split. With 8 KiB per leaf, a GiB of
+/// data has some 2,000 groups.
 const GROUP_LEN_MAX: usize = if cfg!(test) { 4 } else { 128 };
 
-/// Each separator ends a range and begins the next.
+/// A partition of all keys into ranges, with a value for each range. Each separator ends a range
+/// and begins the next.
 pub(crate) struct Separators<V> {
     groups: Group<Group<V>>,
 }
@@ -35,12 +37,12 @@ impl RangeId {
 }
 
 impl<V> Separators<V> {
-    /// One range of all keys.
+    /// Creates an index with a single range, which covers all keys.
     pub(crate) fn new(value: V) -> Separators<V> {
         Separators { groups: Group::new(Group::new(value)) }
     }
 
-    /// The range of a key.
+    /// Returns the range that contains `key`.
     pub(crate) fn find(&self, key: &[u8]) -> RangeId {
         let group = self.groups.separators.count_up_to(key);
         RangeId { group, number: self.groups.values[group].separators.count_up_to(key) }
@@ -51,7 +53,7 @@ impl<V> Separators<V> {
         RangeId { group, number: self.groups.values[group].values.len() - 1 }
     }
 
-    /// Where a range begins. The first begins with the empty key.
+    /// Returns the key at which a range begins, which is empty for the first range.
     pub(crate) fn separator(&self, range: RangeId) -> &[u8] {
         self.groups.values[range.group]
             .separator(range.number)
@@ -67,12 +69,12 @@ impl<V> Separators<V> {
         &mut self.groups.values[range.group].values[range.number]
     }
 
-    /// The values of this range and all later ones.
+    /// Returns the values of this range and all later ones.
     pub(crate) fn values_from(&self, range: RangeId) -> impl Iterator<Item = &V> {
         self.groups.values[range.group..].iter().flat_map(|group| &group.values).skip(range.number)
     }
 
-    /// The values of this range and all earlier ones, backwards.
+    /// Returns the values of this range and all earlier ones, backwards.
     pub(crate) fn values_down_from(&self, range: RangeId) -> impl Iterator<Item = &V> {
         let earlier = self.groups.values[..range.group].iter().flat_map(|group| &group.values);
         earlier.chain(&self.groups.values[range.group].values[..=range.number]).rev()
@@ -95,6 +97,7 @@ impl<V> Separators<V> {
         if range.number > 0 {
             return group.remove(range.number - 1, range.number).1;
         }
+        // The separator of a group's first range is kept one level up.
         if group.values.len() == 1 {
             return self.groups.remove(range.group - 1, range.group).1.values.remove(0);
         }
@@ -129,7 +132,7 @@ impl<V> Group<V> {
         (self.separators.remove(separator), remove_and_shrink(&mut self.values, value))
     }
 
-    /// Returns the second half, and the separator before it.
+    /// Splits off the second half of the group, and returns it with the separator that precedes it.
     fn split(&mut self) -> (Key, Group<V>) {
         let middle = self.values.len() / 2;
         let ((separator, separators), values) =

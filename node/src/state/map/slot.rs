@@ -1,4 +1,4 @@
-//! What the state holds for a key.
+//! The value and metadata that the state holds for each key.
 
 use raft::Index;
 use wire::snapshot::Generation;
@@ -6,8 +6,8 @@ use wire::{KeyRecord, LeaseId};
 
 use crate::state::hash::mix;
 
-/// `V` is `&[u8]` when it is read, `NewValue` when it is written, and `Vec<u8>` when a view keeps
-/// it.
+/// The value of a key with its metadata. `V` is `&[u8]` for a read, `NewValue` for a write, and an
+/// owned type when a view or the history keeps the slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Slot<V> {
     pub(crate) value: V,
@@ -19,7 +19,7 @@ pub(crate) struct Slot<V> {
     pub(crate) lease: Option<LeaseId>,
 }
 
-/// The first `kept_len` bytes of the old value, followed by `added`.
+/// A value to be written: the first `kept_len` bytes of the old value, followed by `added`.
 #[derive(Clone, Copy)]
 pub(crate) struct NewValue<'a> {
     pub(crate) kept_len: usize,
@@ -33,7 +33,8 @@ impl NewValue<'_> {
 }
 
 impl<V> Slot<V> {
-    /// What a client gets. `value` is as much of the value as it has asked for.
+    /// Builds the record that is sent to a client. `value` is the part of the value that was
+    /// requested.
     pub(crate) fn record(&self, key: Vec<u8>, value: Vec<u8>) -> KeyRecord {
         let Slot { version, modified, generation, lease, .. } = *self;
         let created = generation.created;
@@ -41,13 +42,13 @@ impl<V> Slot<V> {
         KeyRecord { key, value, version, modified, created, writes, lease, remaining_ms: None }
     }
 
-    /// `None`: the last write has created the key.
+    /// Returns the key's creation position and write count, or `None` if its last write created it.
     pub(crate) fn generation_if_rewritten(&self) -> Option<Generation> {
         Some(self.generation)
             .filter(|generation| *generation != Generation { created: self.modified, writes: 1 })
     }
 
-    /// The first argument has the parts that depend only on the key.
+    /// Returns a hash of the key, its value and its metadata.
     pub(crate) fn digest(&self, [key_sum, key_len]: [u64; 2], value_len: usize) -> u64 {
         let sums = key_sum | u64::from(self.checksum);
         let lens = key_len | value_len as u64;
@@ -60,7 +61,7 @@ impl<V> Slot<V> {
         })
     }
 
-    /// This slot, with its value in another form.
+    /// Returns a slot with the same metadata and the given value.
     pub(crate) fn with<W>(&self, value: W) -> Slot<W> {
         Slot {
             value,

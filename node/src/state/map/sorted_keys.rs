@@ -7,7 +7,7 @@ use crate::state::map::key::Key;
 #[derive(Default)]
 pub(crate) struct SortedKeys {
     keys: Vec<Key>,
-    /// All keys begin with it.
+    /// A prefix that all keys have in common.
     prefix: Key,
     /// For each key, the eight bytes after the prefix.
     heads: Vec<u64>,
@@ -44,8 +44,8 @@ impl SortedKeys {
         start + self.keys[start..end].partition_point(|other| **other <= *key)
     }
 
-    /// Inserts a key at its place in the order. If it lacks the prefix, all heads are computed
-    /// again.
+    /// Inserts a key at index `number`, which must keep the order. If the key lacks the common
+    /// prefix, all `heads` are computed again.
     pub(crate) fn insert(&mut self, number: usize, key: Key) {
         self.keys.insert(number, key);
         match self.keys[number].strip_prefix(&*self.prefix) {
@@ -72,7 +72,8 @@ impl SortedKeys {
         key
     }
 
-    /// Returns the key with this number and those after it. Those before it stay.
+    /// Removes the keys from index `number` on, and returns the first of them and a list of the
+    /// rest.
     pub(crate) fn split_at(&mut self, number: usize) -> (Key, SortedKeys) {
         let right = self.keys.split_off(number + 1);
         let key = self.keys.remove(number);
@@ -90,7 +91,7 @@ impl SortedKeys {
     }
 }
 
-/// Frees memory once most of it is unused.
+/// Removes the item at index `number`, and shrinks the vector once most of its capacity is unused.
 pub(crate) fn remove_and_shrink<T>(items: &mut Vec<T>, number: usize) -> T {
     let item = items.remove(number);
     if items.len() <= items.capacity() / 4 {
@@ -104,8 +105,8 @@ pub(crate) fn common_len(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }
 
-/// The first eight bytes, followed by zeros if there are fewer. A greater key never has a smaller
-/// head.
+/// Returns the first eight bytes as a big-endian number, padded with zeros if there are fewer. A
+/// greater key never has a smaller head.
 fn head(bytes: &[u8]) -> u64 {
     match bytes.first_chunk() {
         Some(first) => u64::from_be_bytes(*first),
@@ -120,7 +121,8 @@ mod tests {
 
     use super::*;
 
-    /// Many have long common prefixes, or differ only in zeros at their ends.
+    /// Generates keys of which many have long common prefixes, or differ only in zeros at their
+    /// ends.
     fn keys() -> impl Strategy<Value = Vec<u8>> {
         vec(prop::sample::select(vec![vec![0], vec![1], vec![1; 7], vec![255]]), 0..6)
             .prop_map(|parts| parts.concat())
