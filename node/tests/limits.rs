@@ -132,7 +132,7 @@ const _: () = assert!(
 );
 
 #[test]
-fn the_time_of_a_slow_sync_does_not_count_as_idle_time_before_a_record() {
+fn a_slow_sync_does_not_count_as_the_idle_time_after_which_the_synced_index_is_recorded() {
     let mut alone = SingleNode::new(&FakeDisk::new());
     alone.put(1000, b"value");
     alone.drive();
@@ -241,7 +241,7 @@ fn snapshots_keep_pace_with_writes_that_come_faster_than_ticks() {
 }
 
 #[test]
-fn a_large_history_is_rarely_written_and_its_disk_space_comes_back_with_age() {
+fn a_large_history_causes_few_snapshots_and_frees_its_disk_space_as_it_ages() {
     let mut node = SingleNode::with(&FakeDisk::new(), |config| {
         config.max_log_bytes = MaxLogBytes::Default;
         let bounds = &mut config.bounds;
@@ -365,7 +365,7 @@ fn read_replies_wait_for_buffer_space_unless_their_client_is_gone() {
 }
 
 #[test]
-fn the_keys_of_waiting_reads_are_limited_and_stale_reads_still_work() {
+fn waiting_reads_beyond_the_memory_limit_get_busy_but_stale_reads_still_work() {
     let mut node = SingleNode::new(&FakeDisk::new());
     let key = vec![b'k'; KEY_LEN_MAX];
     let fit = WAITING_BYTES_MAX / KEY_LEN_MAX;
@@ -414,7 +414,7 @@ fn with_long_values() -> (SingleNode, LeaseId) {
 }
 
 #[test]
-fn a_turn_is_bounded_whatever_the_entries_do() {
+fn the_work_of_a_turn_is_bounded_for_every_kind_of_large_write() {
     let keys: Vec<String> = (100..200).map(|number| number.to_string()).collect();
     let keys = || keys.iter().map(String::as_bytes);
     let txns = [
@@ -456,7 +456,7 @@ fn many_reads_are_answered_over_several_turns() {
 }
 
 #[test]
-fn a_read_waits_for_one_entry_of_a_backlog_at_most() {
+fn a_stale_read_waits_for_at_most_one_entry_of_an_apply_backlog() {
     let (mut node, _) = with_long_values();
     node.write(1000, &Op::delete(b"199"));
     for prefix in 10..20 {

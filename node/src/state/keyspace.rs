@@ -769,7 +769,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_writes_all_or_nothing_and_names_what_stopped_it() {
+    fn a_transaction_writes_all_or_nothing_and_reports_the_failed_check_or_step() {
         let mut keyspace = Keyspace::default();
         let revision = Index(0); // only `finished` sets it
         let committed =
@@ -865,7 +865,7 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_depends_on_the_state_and_not_on_its_history() {
+    fn the_digest_depends_on_the_state_and_not_on_the_order_of_writes() {
         let mut one = Keyspace::default();
         let mut other = Keyspace::default();
         one.apply(Index(1), 0, &put(b"a", b"1"));

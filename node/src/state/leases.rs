@@ -383,7 +383,7 @@ mod tests {
     const OWN: NewLease = NewLease::Ttl { ttl_ms: 100 };
 
     #[test]
-    fn keys_go_when_the_time_of_their_lease_has_passed_since_its_last_renewal() {
+    fn keys_expire_one_ttl_after_the_last_renewal_of_their_lease() {
         let mut log = Log::default();
         let lease = log.grant(1_000, 100);
         assert_eq!(log.put(1_050, "a", lease.into()), WriteOutcome::Stored { version: 1 });
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_one_lease_does_not_take_the_last_millisecond_of_the_next() {
+    fn the_expiry_of_one_lease_does_not_expire_the_next_a_millisecond_early() {
         let mut log = Log::default();
         log.put(0, "a", OWN);
         log.put(1, "b", OWN);
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_without_a_lease_frees_the_key_and_an_addition_does_not() {
+    fn put_and_cas_detach_a_key_from_its_lease_but_append_and_incr_do_not() {
         let mut log = Log::default();
         for key in ["append", "cas", "incr", "put"] {
             log.put(0, key, OWN);
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revoked_lease_goes_with_its_keys_at_once() {
+    fn revoking_a_lease_deletes_it_and_its_keys_at_once() {
         for time_ms in [0, 1] {
             let mut log = Log::default();
             let lease = log.grant(0, 100);
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn many_leases_go_over_several_entries_but_all_have_ended_at_once() {
+    fn many_leases_expire_at_once_but_are_deleted_over_several_entries() {
         let mut log = Log::default();
         for n in 1..2 * ENDED_PER_ENTRY_MAX {
             log.put(0, &format!("{n:04}"), OWN);
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_of_a_transaction_share_a_lease_and_none_is_written_without_one() {
+    fn a_transaction_shares_one_new_lease_among_its_keys_and_fails_on_an_expired_lease() {
         let mut log = Log::default();
         let lease = log.grant(0, 50);
         let mut transaction = TxnBuilder::default();

@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_claims_hold_a_lock_together_and_do_not_overtake_the_one_that_waits_for_them() {
+    fn shared_claims_hold_a_lock_together_and_do_not_overtake_a_waiting_exclusive_claim() {
         let mut locks =
             locks(&[(1, true), (2, true), (3, false), (4, true), (5, true), (6, false)]);
         assert_eq!(held(&locks), [1, 2]);
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_claims_get_the_lock_when_the_exclusive_claim_before_them_ends() {
+    fn shared_claims_get_the_lock_when_the_exclusive_claim_before_them_is_released() {
         let mut locks = locks(&[(1, true), (2, false), (3, true), (4, true)]);
         assert_eq!(remove(&mut locks, 2), [3, 4]);
         assert_eq!(held(&locks), [1, 3, 4]);

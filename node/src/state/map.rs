@@ -246,7 +246,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(test_support::effort::share(256)))]
 
         #[test]
-        fn it_behaves_like_the_map_of_the_standard_library(
+        fn the_map_behaves_like_a_btree_map(
             steps in vec((0..5, keys(), lens(), keys()), 0..250)
         ) {
             let (mut map, mut model) = (Map::default(), BTreeMap::<Vec<u8>, Slot<Vec<u8>>>::new());
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_queue_of_ascending_keys_is_not_allocated_again_and_again() {
+    fn a_short_queue_of_ascending_keys_causes_no_repeated_reallocation() {
         // well below a power of two, so that a doubled capacity would shrink again
         const QUEUE_LEN: u8 = 20;
         let mut map = Map::default();

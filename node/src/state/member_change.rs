@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_member_has_the_index_of_its_entry_as_id_and_joins() {
+    fn a_new_member_gets_its_log_index_as_id_and_votes_only_after_promotion() {
         let mut members = three();
         changed(&mut members, &add("n4", "h4:7217"), 57);
         assert_eq!(members.iter().last(), Some((NodeId(57), "n4", "h4:7217", MemberRole::Joining)));

@@ -333,7 +333,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_refused_start_is_not_announced_and_the_next_one_clears_the_refusal() {
+    fn the_announcement_of_a_refused_start_is_ignored_and_a_later_one_clears_the_refusal() {
         let start = |number| Start { number, incarnation: Incarnation(1) };
         let mut members = three();
         members.announce(Announce { refused_start: Some(start(2)), ..announce(1, 11) });

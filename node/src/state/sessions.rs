@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_call_gets_the_first_reply_and_does_not_run() {
+    fn a_retried_write_gets_the_first_reply_and_does_not_run_again() {
         let mut sessions = Sessions::default();
         run(&mut sessions, &write_id(7, 1, 1, 1), 10, 0);
         run(&mut sessions, &write_id(7, 1, 2, 1), 11, 0);
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_runs_in_parts_leaves_the_same_table_as_one_that_runs_at_once() {
+    fn a_write_applied_in_slices_leaves_the_same_session_table_as_one_applied_at_once() {
         let mut in_parts = Sessions::default();
         let mut at_once = Sessions::default();
         for (write_id, index) in [(write_id(7, 1, 1, 1), 10), (write_id(7, 1, 2, 2), 11)] {
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_in_flight_may_be_applied_in_any_order() {
+    fn writes_within_the_session_window_may_be_applied_in_any_order() {
         let mut sessions = Sessions::default();
         for seq in [64, 2, 63, 1] {
             run(&mut sessions, &write_id(7, 1, seq, 1), 100 + seq, 0);
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answered_call_is_forgotten_and_never_runs_again() {
+    fn an_acknowledged_write_is_forgotten_and_never_runs_again() {
         let mut sessions = Sessions::default();
         run(&mut sessions, &write_id(7, 1, 1, 1), 10, 0);
         run(&mut sessions, &write_id(7, 1, 2, 2), 11, 0);
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn the_idle_time_of_a_session_starts_at_its_last_call() {
+    fn the_idle_time_of_a_session_starts_at_its_last_write() {
         let mut sessions = Sessions::default();
         run(&mut sessions, &write_id(7, 1, 1, 1), 10, 0);
         run(&mut sessions, &write_id(7, 1, 2, 2), 11, SESSION_IDLE_MS_MAX);

@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loaded_session_table_decides_like_the_original() {
+    fn a_loaded_session_table_admits_the_same_writes_as_the_original() {
         let mut state = state();
         let content = state.take(1 << 20, |_| {});
         let image = load(&content, 100).unwrap();
@@ -508,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recreated_key_repeats_no_version_after_an_installation() {
+    fn a_recreated_key_repeats_no_version_after_a_snapshot_is_loaded() {
         let mut state = state();
         for seq in 1..=3 {
             state.put(7000, seq, "key 299", b"made again");
@@ -577,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn the_backup_of_a_cluster_that_was_pinned_below_the_first_level_is_loaded_at_that_level() {
+    fn a_backup_from_below_the_minimum_level_is_loaded_at_the_minimum_level() {
         let mut state = state();
         let mut content = Vec::new();
         (state.level.level, state.level.pinned) = (4, Some(4));

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn users_and_roles_that_do_not_exist_are_not_changed() {
+    fn changing_a_missing_user_or_grant_fails_and_so_does_adding_a_user_twice() {
         let mut users = Users::default();
         for (op, outcome) in [
             (REMOVE, Err(UserError::NotFound)),
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_admin_of_all_keys_stays() {
+    fn the_last_admin_of_all_keys_cannot_be_removed_or_demoted() {
         let mut users = Users::default();
         [ADD, grant(Role::Admin, b"a")]
             .iter()

@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn newer_keys_cost_a_view_only_a_few_steps_per_slice() {
+    fn a_view_skips_a_bounded_number_of_newer_keys_per_slice() {
         let mut keyspace = Keyspace::default();
         put(&mut keyspace, 1, b"a", b"old");
         put(&mut keyspace, 2, b"z", b"old");
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_scan_is_closed_when_all_scans_hold_more_than_the_keys() {
+    fn the_largest_scan_is_closed_when_saved_values_exceed_the_memory_limit() {
         let mut keyspace = large();
         let modest = keyspace.open_view(Index(1), &[99], None);
         let greedy = keyspace.open_view(Index(1), b"", None);

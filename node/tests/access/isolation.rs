@@ -71,7 +71,7 @@ fn watch<'a>(from: &'a [u8], to: &'a [u8], since: Index, wait_ms: u32) -> Reques
 }
 
 #[test]
-fn a_lease_that_is_logged_but_not_applied_is_neither_used_nor_denied() {
+fn using_a_lease_whose_grant_is_not_yet_applied_gets_busy_instead_of_denied() {
     let mut world = World::of_two_users();
     let birth_index = world.position();
     let mut command = Vec::new();
@@ -85,7 +85,7 @@ fn a_lease_that_is_logged_but_not_applied_is_neither_used_nor_denied() {
 }
 
 #[test]
-fn only_its_owner_and_an_admin_use_a_lease_or_a_claim() {
+fn only_the_owner_or_an_admin_may_use_a_lease_or_release_a_claim() {
     let mut world = World::of_two_users();
     let lease = LeaseId::granted_at(
         world.done(OTHER, Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 })).position,
@@ -139,7 +139,7 @@ fn a_transaction_with_an_else_list_waits_for_the_cache_that_it_checks() {
 }
 
 #[test]
-fn only_its_owner_passes_or_gives_up_a_cache() {
+fn only_the_owner_of_a_cache_claim_may_write_under_it_or_release_it() {
     let mut world = World::of_two_users();
     let token = world
         .done(OTHER, Op::Lock(LockOp::Cache { prefix: b"a", shared: true, ttl_ms: 60_000 }))
@@ -190,7 +190,7 @@ fn a_user_neither_uses_nor_evicts_the_session_of_another() {
 }
 
 #[test]
-fn a_removed_user_loses_its_watches_and_scans_and_writes_nothing_but_its_lock_only_expires() {
+fn a_removed_user_loses_watches_scans_and_access_but_its_lock_stays_held() {
     let mut world = World::of_two_users();
     let token = world
         .done(USER, Op::Lock(LockOp::Claim { name: b"a", shared: false, lease: MINUTE }))
@@ -236,7 +236,7 @@ fn a_user_gets_only_its_share_of_watches_and_scans() {
 }
 
 #[test]
-fn a_user_who_fills_the_memory_leaves_room_for_others_and_can_be_removed() {
+fn a_user_at_its_memory_quota_does_not_block_others_and_can_be_removed() {
     let mut world = World::of_two_users();
     let value = vec![0; LONG_VALUE_LEN];
     let fill = |world: &mut World, client: ClientId| {
@@ -264,7 +264,7 @@ fn a_user_who_fills_the_memory_leaves_room_for_others_and_can_be_removed() {
 }
 
 #[test]
-fn a_flood_of_changes_ends_no_watch_of_other_keys() {
+fn a_flood_of_changes_does_not_break_watches_of_other_keys() {
     let mut world = World::of_two_users();
     let since = world.position();
     world.done(ADMIN, Op::put(b"c", b"new"));
@@ -291,7 +291,7 @@ fn a_flood_of_changes_ends_no_watch_of_other_keys() {
 }
 
 #[test]
-fn many_scans_do_not_multiply_the_work_of_a_delete() {
+fn a_large_delete_drops_the_excess_scans_of_one_user() {
     let mut world = World::of_two_users();
     (0..2_000)
         .for_each(|number| _ = world.done(USER, Op::put(format!("a{number}").as_bytes(), b"")));
@@ -372,7 +372,7 @@ fn the_admin_of_a_prefix_cannot_fill_the_table_of_users() {
 }
 
 #[test]
-fn writes_are_busy_until_their_audit_records_have_room() {
+fn writes_get_busy_while_the_users_unwritten_audit_records_exceed_its_quota() {
     let mut world = World::of_two_users();
     let key = vec![b'a'; KEY_LEN_MAX];
     world.node.keep_audit();
@@ -388,7 +388,7 @@ fn writes_are_busy_until_their_audit_records_have_room() {
 }
 
 #[test]
-fn a_repeated_call_forges_no_audit_record_and_denials_are_counted() {
+fn a_retry_cannot_forge_an_audit_record_and_many_denials_are_summarised() {
     let mut world = World::of_two_users();
     world.node.keep_audit();
     for key in [&b"a real"[..], b"a forged"] {
@@ -410,7 +410,7 @@ fn a_repeated_call_forges_no_audit_record_and_denials_are_counted() {
 }
 
 #[test]
-fn tokens_overlap_until_the_older_ones_are_revoked() {
+fn old_access_tokens_stay_valid_until_they_are_revoked() {
     let mut world = World::new();
     let add = |number: usize| {
         Op::User(UserOp::AddToken {
@@ -438,7 +438,7 @@ fn tokens_overlap_until_the_older_ones_are_revoked() {
 }
 
 #[test]
-fn the_present_roles_decide_about_the_past_and_about_both_lists_of_a_transaction() {
+fn current_roles_govern_reads_of_the_past_and_both_branches_of_a_transaction() {
     let mut world = World::of_two_users();
     let at = world.done(OTHER, Op::put(b"b", b"old")).position;
     world.done(ADMIN, Op::User(UserOp::Revoke { name: "other", role: Role::Write, prefix: b"b" }));
@@ -479,7 +479,7 @@ fn the_present_roles_decide_about_the_past_and_about_both_lists_of_a_transaction
 }
 
 #[test]
-fn a_chosen_lease_belongs_to_its_user_even_before_its_grant_is_applied() {
+fn a_lease_with_a_chosen_id_belongs_to_its_user_even_before_its_grant_is_applied() {
     let mut world = World::of_two_users();
     let lease = LeaseId(std::num::NonZeroU64::MAX);
     let grant = Op::Lease(LeaseOp::GrantAs { lease, ttl_ms: 60_000 });
@@ -518,7 +518,7 @@ fn a_range_delete_waits_for_the_caches_within_it() {
 }
 
 #[test]
-fn a_late_copy_of_a_removal_spares_the_next_member_of_that_name() {
+fn a_delayed_duplicate_removal_does_not_remove_a_new_member_of_the_same_name() {
     let mut world = World::new();
     let mut ask = |change: &wire::MemberChange, known| {
         let change = change.clone();

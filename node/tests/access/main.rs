@@ -342,7 +342,7 @@ fn user_asks(world: &mut World, what: u8, [key, other, prefix]: [&[u8]; 3]) {
 }
 
 #[test]
-fn a_connection_loses_its_user_with_the_token() {
+fn a_connection_loses_access_when_its_token_is_replaced() {
     let mut world = World::new();
     let [old, new] = ["old", "new"].map(|token| AccessToken(token.to_owned()).hash());
     world.write(ADMIN, &Op::User(UserOp::SetToken { name: "user", token: old }));
@@ -369,7 +369,7 @@ fn a_connection_loses_its_user_with_the_token() {
 }
 
 #[test]
-fn a_scan_goes_on_only_with_the_role_that_it_needs() {
+fn a_scan_is_dropped_when_its_read_role_is_revoked() {
     let mut world = World::new();
     let name = "user";
     let role = Role::Read;
@@ -408,7 +408,7 @@ proptest! {
     })]
 
     #[test]
-    fn no_reply_tells_a_client_what_its_roles_do_not_allow(
+    fn no_reply_reveals_keys_outside_the_clients_roles(
         steps in prop::collection::vec(step(), 1..60)
     ) {
         let mut world = World::new();

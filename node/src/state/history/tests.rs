@@ -156,13 +156,13 @@ fn steps(then: Vec<Step<'_>>) -> Txn<'_> {
 }
 
 #[test]
-fn every_kept_position_reads_as_it_did_also_at_a_node_that_loads_snapshots() {
+fn reads_of_the_past_match_earlier_states_even_after_loading_snapshots() {
     compare_with_copies(Bounds { history_bytes_max: 60_000, ..Bounds::default() });
 }
 
 #[test]
 #[ignore = "full tier"]
-fn every_kept_position_reads_as_it_did_while_changes_age() {
+fn reads_of_the_past_match_earlier_states_while_old_changes_are_trimmed() {
     for old_history_bytes in [3_000, 400_000] {
         compare_with_copies(Bounds { history_age_ms: 50, old_history_bytes, ..Bounds::default() });
     }
@@ -221,7 +221,7 @@ fn compare_with_copies(bounds: Bounds) {
 }
 
 #[test]
-fn the_oldest_changes_are_dropped_and_said_to_be_gone() {
+fn a_full_history_drops_its_oldest_changes_and_reports_them_as_gone() {
     let mut log = Log::new(10_000);
     log.fill("k", 100);
     let Gone(oldest) = log.changes(Index(1), PLENTY).unwrap_err();
@@ -232,7 +232,7 @@ fn the_oldest_changes_are_dropped_and_said_to_be_gone() {
 }
 
 #[test]
-fn an_append_does_not_copy_its_value() {
+fn an_append_does_not_copy_the_old_value_into_the_history() {
     let mut log = Log::new(1 << 20);
     let first = log.put("k", vec![1; 500_000]);
     for _ in 0..1_000 {
@@ -245,7 +245,7 @@ fn an_append_does_not_copy_its_value() {
 }
 
 #[test]
-fn a_delete_that_is_too_large_to_undo_pushes_out_no_other_changes() {
+fn a_delete_larger_than_the_history_evicts_no_changes_of_other_prefixes() {
     let mut log = Log::new(100_000);
     log.fill("large/", 1_000);
     let before = log.fill("small/", 10);
@@ -262,7 +262,7 @@ fn a_delete_that_is_too_large_to_undo_pushes_out_no_other_changes() {
 
 #[test]
 #[ignore = "full tier"]
-fn a_quiet_prefix_keeps_its_past_however_the_busy_keys_are_named() {
+fn a_rarely_written_prefix_keeps_its_history_however_the_busy_keys_are_named() {
     let names: [fn(u64) -> String; 6] = [
         |_| "svc".into(),
         |n| format!("bench/{n:08}"),
@@ -284,7 +284,7 @@ fn a_quiet_prefix_keeps_its_past_however_the_busy_keys_are_named() {
 }
 
 #[test]
-fn a_prefix_that_becomes_busy_is_parted_from_its_neighbours_again() {
+fn a_prefix_that_becomes_busy_does_not_evict_the_history_of_its_neighbours() {
     let mut log = Log::new(1 << 20);
     log.fill("tenant", 20_000);
     (0..5_000).for_each(|_| assert!(Index(0) < log.put("other", "")));
@@ -295,7 +295,7 @@ fn a_prefix_that_becomes_busy_is_parted_from_its_neighbours_again() {
 }
 
 #[test]
-fn a_key_has_its_past_since_its_last_lost_change_even_among_busy_neighbours() {
+fn a_key_among_busy_neighbours_is_readable_back_to_its_own_last_dropped_change() {
     let mut log = Log::new(10_000);
     let written = log.put("k00050x", "old");
     log.fill("k", 1_000);
@@ -305,7 +305,7 @@ fn a_key_has_its_past_since_its_last_lost_change_even_among_busy_neighbours() {
 }
 
 #[test]
-fn young_changes_stay_and_old_ones_leave_in_short_steps() {
+fn only_changes_past_the_age_limit_are_trimmed_and_over_many_entries() {
     let mut log = Log::with(Bounds { old_history_bytes: 1 << 20, ..Bounds::default() });
     let before = log.put("quiet", "1");
     log.put("quiet", "2");
@@ -321,7 +321,7 @@ fn young_changes_stay_and_old_ones_leave_in_short_steps() {
 }
 
 #[test]
-fn a_quiet_watcher_does_not_pass_over_the_changes_of_others() {
+fn a_watch_of_a_quiet_prefix_does_not_scan_the_changes_of_other_keys() {
     let mut log = Log::new(64 << 20);
     let since = log.fill("quiet/", 3);
     for op in
@@ -337,7 +337,7 @@ fn a_quiet_watcher_does_not_pass_over_the_changes_of_others() {
 }
 
 #[test]
-fn the_watcher_of_one_key_does_not_pass_over_all_of_a_large_delete() {
+fn a_watch_of_one_key_does_not_scan_all_changes_of_a_large_delete() {
     let mut log = Log::new(64 << 20);
     let read = EventsRead::watch(RangeRead::key("k01000"), log.fill("k", 2_000), 0);
     let deleted = log.write(OwnedOp::delete_prefix(b"k").borrow().unwrap()).position;
@@ -346,7 +346,7 @@ fn the_watcher_of_one_key_does_not_pass_over_all_of_a_large_delete() {
 }
 
 #[test]
-fn the_reads_of_a_transaction_take_no_step_for_earlier_deletes() {
+fn earlier_deletes_do_not_count_towards_the_read_limit_of_a_transaction() {
     let mut log = Log::new(64 << 20);
     log.fill("q/", 2_000);
     log.write(OwnedOp::delete_prefix(b"q/").borrow().unwrap());
@@ -373,7 +373,7 @@ fn a_transaction_that_overflows_the_history_gets_its_reads_but_a_forged_retry_do
 }
 
 #[test]
-fn a_transaction_that_overflows_the_history_reads_its_own_writes_also_after_others() {
+fn a_transaction_that_overflows_the_history_keeps_its_read_results_after_later_ones() {
     let mut log = Log::new(10_000);
     log.put("k", [0; 20_000]);
     let write = Step::Write { key: b"k", write: Write::put(b"short") };
@@ -383,7 +383,7 @@ fn a_transaction_that_overflows_the_history_reads_its_own_writes_also_after_othe
 }
 
 #[test]
-fn an_old_read_takes_no_step_for_each_later_delete_of_its_key() {
+fn a_read_of_the_past_does_not_scan_every_later_delete_of_its_key() {
     let mut log = Log::new(1 << 20);
     let first = log.put("k", "first");
     for _ in 0..1_000 {
@@ -399,7 +399,7 @@ fn an_old_read_takes_no_step_for_each_later_delete_of_its_key() {
 }
 
 #[test]
-fn a_long_walk_through_the_tree_drops_much() {
+fn a_deep_prefix_tree_drops_many_changes_per_walk() {
     let mut tree = Branch::new(b"", false, None);
     for (len, byte) in (0..50).cartesian_product(1..=255) {
         let key = [vec![0; len], vec![byte]].concat();
@@ -425,7 +425,7 @@ fn a_quiet_key_can_be_read_by_time_after_a_compaction_that_keeps_its_last_change
 }
 
 #[test]
-fn a_large_lease_does_not_take_the_past_of_other_keys() {
+fn revoking_a_lease_with_large_values_keeps_the_history_of_other_keys() {
     let mut log = Log::new(100_000);
     let before = log.put("other", "1");
     let lease =
@@ -439,7 +439,7 @@ fn a_large_lease_does_not_take_the_past_of_other_keys() {
 }
 
 #[test]
-fn a_key_that_was_created_and_deleted_meanwhile_is_not_absent_since_then() {
+fn absent_since_fails_for_a_key_that_was_created_and_deleted_meanwhile() {
     let mut log = Log::new(1 << 20);
     let positions = [log.put("k", "v").prev(), log.write(Op::delete(b"k")).position];
     let outcomes = positions.map(|since| {
@@ -479,7 +479,7 @@ fn a_compacted_value_is_in_no_reply_and_no_snapshot_and_a_backup_never_has_old_v
 }
 
 #[test]
-fn a_time_is_the_last_position_before_it_or_gone_but_never_a_later_one() {
+fn a_wall_time_resolves_to_the_last_change_up_to_it_or_is_reported_as_gone() {
     let mut log = Log::new(100_000);
     let first = log.put("quiet", "1");
     log.apply(&Command::Expire);
@@ -496,7 +496,7 @@ fn a_time_is_the_last_position_before_it_or_gone_but_never_a_later_one() {
 }
 
 #[test]
-fn times_do_not_fall_with_a_clock_until_all_changes_are_compacted() {
+fn wall_times_follow_a_clock_backwards_only_after_a_full_compaction() {
     let mut log = Log::new(1 << 20);
     for wall_ms in [999_000, 0] {
         log.wall_ms = wall_ms;
@@ -510,7 +510,7 @@ fn times_do_not_fall_with_a_clock_until_all_changes_are_compacted() {
 }
 
 #[test]
-fn a_reply_reaches_a_position_only_with_all_its_changes() {
+fn a_page_of_events_advances_to_a_position_only_once_it_has_all_its_changes() {
     let mut log = Log::new(64 << 20);
     let before = log.fill("k", 5);
     let deleted = log.write(OwnedOp::delete_prefix(b"k").borrow().unwrap()).position;
@@ -521,7 +521,7 @@ fn a_reply_reaches_a_position_only_with_all_its_changes() {
 }
 
 #[test]
-fn all_keys_of_a_lease_end_at_one_position_whose_events_may_take_several_replies() {
+fn all_keys_of_a_lease_are_deleted_at_one_position_whose_events_span_several_pages() {
     const COUNT: usize = 3 * ENDED_PER_ENTRY_MAX;
     for is_revoked in [false, true] {
         let mut log = Log::new(1 << 20);
@@ -579,7 +579,7 @@ fn with_a_budget_of_0_watches_work_but_snapshots_and_digests_have_no_changes() {
 }
 
 #[test]
-fn a_transaction_has_its_first_reads_until_they_are_gone() {
+fn a_transactions_read_results_stay_the_same_until_the_history_drops_them() {
     let mut log = Log::new(10_000);
     log.put("a", "1");
     let read = || Step::Read(RangeRead::default());
@@ -635,7 +635,7 @@ fn a_transaction_that_examines_or_returns_too_much_changes_nothing() {
 }
 
 #[test]
-fn the_result_of_an_entry_does_not_depend_on_where_turns_end() {
+fn the_result_of_an_entry_does_not_depend_on_the_work_limit_per_turn() {
     let results = [1, 3_000, 100_000, usize::MAX].map(|turn_work_max| {
         let mut log = Log::new(4 << 20);
         log.bounds.turn_work_max = turn_work_max;

@@ -160,7 +160,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(test_support::effort::share(256)))]
 
         #[test]
-        fn every_key_is_in_the_range_of_the_last_separator_that_is_not_greater(
+        fn find_returns_the_range_of_the_greatest_separator_up_to_the_key(
             steps in vec((0..3, 1..60_u8, 1..30_usize), 0..300)
         ) {
             let mut ranges = Separators::new(0);
