@@ -55,9 +55,9 @@ impl SingleNode {
         let disk = FakeDisk::new();
         let config = common::init(&disk);
         let running = start(&config, &disk, 1, 0);
-        let mut alone = SingleNode { config, disk, running, incarnation: 1, now_us: 0, seq: 0 };
-        alone.serve();
-        alone
+        let mut single = SingleNode { config, disk, running, incarnation: 1, now_us: 0, seq: 0 };
+        single.serve();
+        single
     }
 
     /// Simulates a power cut, and restarts the node on the same disk.

@@ -62,15 +62,15 @@ impl SingleNode {
             .expect("an intact disk");
         configure(&mut config);
         let node = Node::new(config, recovered, store, 0).expect("a recovered log can be read");
-        let mut alone = SingleNode { node, now_us: 0, replies: Replies::default() };
+        let mut single = SingleNode { node, now_us: 0, replies: Replies::default() };
         for number in 0.. {
-            alone.now_us += 10_000;
-            alone.node.tick(1, alone.now_us);
-            alone.drive();
-            alone.put(number, b"");
-            alone.drive();
-            if alone.replies.0.drain(..).any(|(_, reply)| matches!(reply, Reply::Written(_))) {
-                return alone;
+            single.now_us += 10_000;
+            single.node.tick(1, single.now_us);
+            single.drive();
+            single.put(number, b"");
+            single.drive();
+            if single.replies.0.drain(..).any(|(_, reply)| matches!(reply, Reply::Written(_))) {
+                return single;
             }
             assert!(number < 100, "a single node does not serve after 100 ticks");
         }
@@ -133,14 +133,14 @@ const _: () = assert!(
 
 #[test]
 fn a_slow_sync_does_not_count_as_the_idle_time_after_which_the_synced_index_is_recorded() {
-    let mut alone = SingleNode::new(&FakeDisk::new());
-    alone.put(1000, b"value");
-    alone.drive();
+    let mut single = SingleNode::new(&FakeDisk::new());
+    single.put(1000, b"value");
+    single.drive();
     let is_recorded = [50, 9, 1].map(|ticks| {
-        alone.now_us += u64::from(ticks) * 10_000;
-        alone.node.tick(ticks, alone.now_us);
-        alone.node.maintain().expect("a disk without faults");
-        !alone.node.store().has_unrecorded_reach()
+        single.now_us += u64::from(ticks) * 10_000;
+        single.node.tick(ticks, single.now_us);
+        single.node.maintain().expect("a disk without faults");
+        !single.node.store().has_unrecorded_reach()
     });
     assert_eq!(is_recorded, [false, false, true]);
 }

@@ -54,7 +54,7 @@ pub(crate) struct History {
     /// The settings and counters that all nodes agree on, even if the changes are not replicated.
     head: SavedHistory,
     /// Where the history starts, where its two parts meet, and the budget that the leader has set.
-    kept: SavedRetention,
+    retention: SavedRetention,
     recent: Queue,
     older: Branch,
     index: KeyIndex,
@@ -72,7 +72,7 @@ impl Default for History {
     fn default() -> History {
         History {
             head: SavedHistory { revision: Index(1), ..SavedHistory::default() },
-            kept: SavedRetention::default(),
+            retention: SavedRetention::default(),
             recent: Queue::default(),
             older: Branch::new(b"", false, None),
             index: KeyIndex::default(),
@@ -94,7 +94,7 @@ impl History {
 
     /// Lets the history start after `position`, so that no change up to there can be read.
     pub(super) fn begin_after(&mut self, position: Index) {
-        self.kept.start = Dated { position, wall_ms: UNDATED };
+        self.retention.start = Dated { position, wall_ms: UNDATED };
     }
 
     /// Whether all nodes keep the same changes.
@@ -109,7 +109,7 @@ impl History {
 
     /// The wall time of the last change.
     pub(crate) fn wall_ms(&self) -> u64 {
-        self.kept.wall_ms
+        self.retention.wall_ms
     }
 
     /// Returns the approximate memory of the history, which is more than its length in a snapshot.
@@ -132,11 +132,11 @@ impl History {
 
     /// Returns a hash of the replicated parts of the history.
     pub(crate) fn digest(&self) -> u64 {
-        let SavedRetention { start, wall_ms, older_offset, room, .. } = self.kept;
+        let SavedRetention { start, wall_ms, older_offset, room, .. } = self.retention;
         let lost = self.oldest(KeyRange::ALL).position.0;
-        let kept = [start.position.0, wall_ms, older_offset, lost, self.bytes()];
+        let retention = [start.position.0, wall_ms, older_offset, lost, self.bytes()];
         let room = [room.memory_bytes, room.disk_bytes, room.free_space_bytes].map(u64::from);
-        self.digest_with(kept.into_iter().chain(room).filter(|_| self.is_replicated()))
+        self.digest_with(retention.into_iter().chain(room).filter(|_| self.is_replicated()))
     }
 
     /// Returns a hash of the history's settings, of `numbers`, and of the changes if they are
@@ -150,7 +150,7 @@ impl History {
 
     pub(crate) fn status(&self, wall_ms: u64) -> HistoryStatus {
         let (oldest, (limit, limited_by)) = (self.oldest(KeyRange::ALL), self.limit());
-        let age_ms = wall_ms.saturating_sub(oldest.wall_ms.max(self.kept.first_wall_ms));
+        let age_ms = wall_ms.saturating_sub(oldest.wall_ms.max(self.retention.first_wall_ms));
         HistoryStatus {
             oldest: oldest.position.max(self.head.compacted),
             age_ms,
@@ -158,7 +158,9 @@ impl History {
             budget_bytes: if self.is_replicated() { limit } else { 0 },
             limited_by,
             wanted_age_ms: self.age_ms(),
-            is_short: self.is_replicated() && oldest != self.kept.start && age_ms < self.age_ms(),
+            is_short: self.is_replicated()
+                && oldest != self.retention.start
+                && age_ms < self.age_ms(),
         }
     }
 
@@ -173,7 +175,7 @@ impl History {
             Some(0) => (history_bytes_max as u64).min(old_history_bytes) / 2,
             set => set.unwrap_or(history_bytes_max as u64),
         };
-        let HistoryBudget { memory_bytes, disk_bytes, free_space_bytes } = self.kept.room;
+        let HistoryBudget { memory_bytes, disk_bytes, free_space_bytes } = self.retention.room;
         (budget, HistoryLimit::Setting)
             .min((memory_bytes.into(), HistoryLimit::Memory))
             .min((disk_bytes.into(), HistoryLimit::Disk))
@@ -189,7 +191,7 @@ impl History {
     fn older_limit(&self, now_ms: u64) -> u64 {
         let limit = self.limit().0;
         let left = limit - self.recent.bytes().min(HistoryStatus::spared_bytes(limit));
-        let are_all_old = self.is_old(self.kept.older_time_ms, now_ms);
+        let are_all_old = self.is_old(self.retention.older_time_ms, now_ms);
         if are_all_old { left.min(self.bounds.old_history_bytes) } else { left }
     }
 
@@ -202,11 +204,11 @@ impl History {
     }
 
     pub(crate) fn room(&self) -> HistoryBudget {
-        self.kept.room
+        self.retention.room
     }
 
     pub(super) fn set_room(&mut self, room: HistoryBudget) {
-        self.kept.room = room;
+        self.retention.room = room;
     }
 
     pub(super) fn set_age(&mut self, age_ms: u64) {
@@ -223,7 +225,7 @@ impl History {
             self.begin_entry(wall_ms);
         }
         if bytes == 0 {
-            self.kept.room = HistoryBudget::default(); // leaders no longer update it
+            self.retention.room = HistoryBudget::default(); // leaders no longer update it
         }
         self.head.budget = Some(bytes);
     }
@@ -239,9 +241,9 @@ impl History {
         if self.revision() <= last {
             // No time needs to stay in order, so a clock that was ahead can be forgotten.
             wall_ms = wall_ms.min(self.entry_wall_ms);
-            self.kept.wall_ms = wall_ms;
+            self.retention.wall_ms = wall_ms;
         }
-        self.kept.start = Dated { position: last.max(self.kept.start.position), wall_ms };
+        self.retention.start = Dated { position: last.max(self.retention.start.position), wall_ms };
         Ok(())
     }
 
@@ -250,11 +252,11 @@ impl History {
     /// Sets the wall time for the changes of the entry that is about to be applied.
     pub(super) fn begin_entry(&mut self, wall_ms: u64) {
         self.entry_wall_ms = wall_ms;
-        if self.kept.first_wall_ms == 0 {
-            self.kept.first_wall_ms = wall_ms;
+        if self.retention.first_wall_ms == 0 {
+            self.retention.first_wall_ms = wall_ms;
         }
-        if self.kept.start.wall_ms == UNDATED {
-            (self.kept.start.wall_ms, self.kept.wall_ms) = (wall_ms, wall_ms);
+        if self.retention.start.wall_ms == UNDATED {
+            (self.retention.start.wall_ms, self.retention.wall_ms) = (wall_ms, wall_ms);
         }
     }
 
@@ -266,8 +268,9 @@ impl History {
         key: &[u8],
         old: Option<Slot<&[u8]>>,
     ) {
-        self.kept.wall_ms = self.kept.wall_ms.max(self.entry_wall_ms);
-        let change = Change::new(self.head.added_bytes, now, self.kept.wall_ms, kind, key, old);
+        self.retention.wall_ms = self.retention.wall_ms.max(self.entry_wall_ms);
+        let change =
+            Change::new(self.head.added_bytes, now, self.retention.wall_ms, kind, key, old);
         (self.head.revision, self.head.added_bytes) = (now.position, change.offset);
         let limit = self.limit().0;
         let recent_max = self.recent.bytes().max(HistoryStatus::spared_bytes(limit));
@@ -295,7 +298,7 @@ impl History {
     pub(super) fn trim(&mut self, now_ms: u64) -> Option<usize> {
         let count = self.index.count;
         let bytes = self.bytes();
-        let start = self.kept.start.position;
+        let start = self.retention.start.position;
         if self.older.total.first <= start {
             self.older.drop_up_to(BATCH_BYTES_MAX, start, &mut |change| self.index.remove(change));
         } else if self.has_compacted() {
@@ -320,7 +323,7 @@ impl History {
 
     /// Returns whether changes from before the start of the history still wait to be dropped.
     fn has_compacted(&self) -> bool {
-        let start = self.kept.start.position;
+        let start = self.retention.start.position;
         self.older.total.first <= start
             || self.recent.first().is_some_and(|first| first.at.position <= start)
     }
@@ -335,8 +338,11 @@ impl History {
 
     fn move_to_older(&mut self, now_ms: u64) {
         let change = self.recent.pop().expect("there are recent changes");
-        (self.kept.older_offset, self.kept.older_position, self.kept.older_time_ms) =
-            (change.offset, change.at.position, change.time_ms);
+        (
+            self.retention.older_offset,
+            self.retention.older_position,
+            self.retention.older_time_ms,
+        ) = (change.offset, change.at.position, change.time_ms);
         self.older.add(change, self.older_limit(now_ms) / LEAF_PARTS);
     }
 
@@ -350,13 +356,13 @@ impl History {
     /// Returns the position and time after which all changes of `range` are kept. The other methods
     /// must not be asked about an earlier time, unless the keys did not change in between.
     pub(crate) fn oldest(&self, range: KeyRange<'_>) -> Dated {
-        let start = self.kept.start;
+        let start = self.retention.start;
         self.older.last_lost(range).filter(|lost| start.position < lost.position).unwrap_or(start)
     }
 
     /// Returns the position after which the history starts. No change up to there may be shown.
     pub(super) fn start(&self) -> Index {
-        self.kept.start.position
+        self.retention.start.position
     }
 
     /// Returns the position of the last compaction, before which no key may be read.
@@ -380,13 +386,13 @@ impl History {
                 |of: &Branch| last_of(&of.changes).max(of.lost.filter(|at| is_early(*at)));
             self.older.within(range).filter_map(of_branch).max()
         });
-        last.filter(|last| self.start() < last.position).unwrap_or(self.kept.start)
+        last.filter(|last| self.start() < last.position).unwrap_or(self.retention.start)
     }
 
     /// Whether it may take more than `FEW_CHANGES` steps to pass over the changes after `since`.
     pub(crate) fn is_far_back(&self, since: Index) -> bool {
         let mut later = self.recent.split(&|change| change.at.position <= since).1;
-        since < self.kept.older_position || later.nth(FEW_CHANGES).is_some()
+        since < self.retention.older_position || later.nth(FEW_CHANGES).is_some()
     }
 
     /// Returns the branches that a search for the changes of `range` after `since` looks at.
@@ -395,7 +401,10 @@ impl History {
         range: KeyRange<'a>,
         since: Index,
     ) -> impl Iterator<Item = &'a Branch> {
-        (since < self.kept.older_position).then(|| self.older.within(range)).into_iter().flatten()
+        (since < self.retention.older_position)
+            .then(|| self.older.within(range))
+            .into_iter()
+            .flatten()
     }
 
     /// Returns the number of branches that a search for the changes of `range` after `since`

@@ -329,17 +329,17 @@ impl Keyspace {
     /// Adds a key from a snapshot. Returns false if it is out of order, or if its lease does not
     /// exist.
     #[inline(always)]
-    pub(crate) fn restore(&mut self, image: &SavedKey<'_>, lease: Option<LeaseId>) -> bool {
-        let SavedKey { key, value, version, modified, generation } = *image;
+    pub(crate) fn restore(&mut self, saved: &SavedKey<'_>, lease: Option<LeaseId>) -> bool {
+        let SavedKey { key, value, version, modified, generation } = *saved;
         let generation = generation.unwrap_or(Generation { created: modified, writes: 1 });
         let slot = Slot { value, checksum: crc32c(value), version, modified, generation, lease };
         let is_valid =
             lease.is_none_or(|lease| self.leases.contains(lease)) && self.map.try_push(key, &slot);
         if is_valid {
-            self.leases.moved(key, None, lease);
+            self.leases.move_key(key, None, lease);
             self.slots_digest =
                 self.slots_digest.wrapping_add(slot.digest(key_sums(key), value.len()));
-            self.data_bytes += weight(key, value.len());
+            self.data_bytes += counted_bytes(key, value.len());
         }
         is_valid
     }
@@ -513,7 +513,7 @@ impl Keyspace {
                 let Some(lease) = self.leases.open(index, time_ms, lease) else {
                     return WriteError::LeaseNotFound.into();
                 };
-                self.leases.joined(lease);
+                self.leases.add_reference(lease);
                 if self.locks.claim(name, index, lease, shared) {
                     WriteOutcome::Done
                 } else {
@@ -522,7 +522,7 @@ impl Keyspace {
             }
             LockOp::Cache { prefix, shared, ttl_ms } => {
                 self.leases.grant(index, time_ms, ttl_ms, true);
-                self.leases.joined(LeaseId::granted_at(index));
+                self.leases.add_reference(LeaseId::granted_at(index));
                 self.locks.claim_cache(prefix, index, shared);
                 WriteOutcome::Done
             }
@@ -544,7 +544,7 @@ impl Keyspace {
     fn release(&mut self, claim: &ClaimId) -> bool {
         self.work.add(CHANGE_WORK + claim.0.len());
         let lease = self.locks.remove(claim);
-        lease.map(|lease| self.leases.left(lease)).is_some()
+        lease.map(|lease| self.leases.drop_reference(lease)).is_some()
     }
 
     fn holds(&self, key: &[u8], condition: Condition<'_>) -> bool {
@@ -592,9 +592,9 @@ impl Keyspace {
                 self.views.before_write(key, old);
                 self.slots_digest =
                     self.slots_digest.wrapping_sub(old.digest(key_sums, old.value.len()));
-                self.data_bytes -= weight(key, old.value.len());
+                self.data_bytes -= counted_bytes(key, old.value.len());
             }
-            self.leases.moved(key, old.and_then(|old| old.lease), lease);
+            self.leases.move_key(key, old.and_then(|old| old.lease), lease);
             let (kept_len, checksum) = old
                 .filter(|_| kind == ChangeKind::Append)
                 .map_or((0, 0), |old| (old.value.len(), old.checksum));
@@ -616,7 +616,7 @@ impl Keyspace {
             }
         });
         self.slots_digest = self.slots_digest.wrapping_add(new.digest(key_sums, new.value.len()));
-        self.data_bytes += weight(key, new.value.len());
+        self.data_bytes += counted_bytes(key, new.value.len());
         new.version
     }
 
@@ -625,18 +625,18 @@ impl Keyspace {
         self.map.remove(key, |slot| {
             self.work.add(slot.value.len());
             self.views.before_write(key, slot);
-            self.leases.moved(key, slot.lease, None);
+            self.leases.move_key(key, slot.lease, None);
             self.slots_digest =
                 self.slots_digest.wrapping_sub(slot.digest(key_sums(key), slot.value.len()));
             self.deleted_version_max = self.deleted_version_max.max(slot.version);
-            self.data_bytes -= weight(key, slot.value.len());
+            self.data_bytes -= counted_bytes(key, slot.value.len());
             self.deleted += u64::from(kind == ChangeKind::Delete);
             self.history.push(self.now, kind, key, Some(slot));
         })
     }
 }
 
-fn weight(key: &[u8], value_len: usize) -> u64 {
+fn counted_bytes(key: &[u8], value_len: usize) -> u64 {
     KEY_BYTES + (key.len() + value_len) as u64
 }
 

@@ -21,7 +21,7 @@ const LEASED_KEY_BYTES: u64 = 64;
 pub(crate) struct Leases {
     table: Table<LeaseId, Lease>,
     /// The leases, ordered by their deadlines in cluster time.
-    by_end: BTreeSet<(u64, LeaseId)>,
+    by_deadline: BTreeSet<(u64, LeaseId)>,
     /// The leases of each user.
     by_user: BTreeMap<String, BTreeSet<LeaseId>>,
     /// The keys of each lease.
@@ -48,7 +48,7 @@ struct Lease {
 }
 
 /// The next thing to delete for an expired lease.
-pub(crate) enum Ended {
+pub(crate) enum Expired {
     Key(LeaseId, Box<[u8]>),
     Lease(LeaseId),
 }
@@ -111,13 +111,13 @@ impl Leases {
     /// Renews a lease. Returns false if it does not exist, or has expired.
     pub(crate) fn keep(&mut self, index: Index, time_ms: u64, id: LeaseId) -> bool {
         self.is_alive(id, time_ms)
-            && self.set_end(index, id, |lease| time_ms.saturating_add(lease.ttl_ms))
+            && self.set_deadline(index, id, |lease| time_ms.saturating_add(lease.ttl_ms))
     }
 
     /// Revokes a lease by moving its deadline into the past; the caller deletes its keys. Returns
     /// false if the lease does not exist, or has expired.
     pub(crate) fn revoke(&mut self, index: Index, time_ms: u64, id: LeaseId) -> bool {
-        self.is_alive(id, time_ms) && self.set_end(index, id, |_| 0)
+        self.is_alive(id, time_ms) && self.set_deadline(index, id, |_| 0)
     }
 
     /// Returns whether the lease exists and is neither expired nor revoked. An expired lease may
@@ -126,27 +126,32 @@ impl Leases {
         self.table.get(&id).is_some_and(|lease| !is_past(lease.end_ms, time_ms))
     }
 
-    fn set_end(&mut self, index: Index, id: LeaseId, end_ms: impl FnOnce(&Lease) -> u64) -> bool {
+    fn set_deadline(
+        &mut self,
+        index: Index,
+        id: LeaseId,
+        end_ms: impl FnOnce(&Lease) -> u64,
+    ) -> bool {
         let Some(lease) = self.table.get_mut(&id) else { return false };
         self.digest = self.digest.wrapping_sub(lease_digest(id, lease));
-        self.by_end.remove(&(lease.end_ms, id));
+        self.by_deadline.remove(&(lease.end_ms, id));
         (lease.end_ms, lease.renewed) = (end_ms(lease), index);
-        self.by_end.insert((lease.end_ms, id));
+        self.by_deadline.insert((lease.end_ms, id));
         self.digest = self.digest.wrapping_add(lease_digest(id, lease));
         true
     }
 
     /// Returns the next expired key or lease to delete at this cluster time. Keys are deleted
     /// before their lease.
-    pub(crate) fn next_ended(&self, time_ms: u64) -> Option<Ended> {
-        let (_, id) = self.by_end.first().filter(|(end_ms, _)| is_past(*end_ms, time_ms))?;
+    pub(crate) fn next_expired(&self, time_ms: u64) -> Option<Expired> {
+        let (_, id) = self.by_deadline.first().filter(|(end_ms, _)| is_past(*end_ms, time_ms))?;
         let first_key = self.keys.range((*id, Box::default())..).next().filter(|(of, _)| of == id);
-        Some(first_key.map_or(Ended::Lease(*id), |(_, key)| Ended::Key(*id, key.clone())))
+        Some(first_key.map_or(Expired::Lease(*id), |(_, key)| Expired::Key(*id, key.clone())))
     }
 
     /// Returns whether any lease has expired by this cluster time, and is still to be deleted.
     pub(crate) fn has_ended(&self, time_ms: u64) -> bool {
-        self.by_end.first().is_some_and(|(end_ms, _)| is_past(*end_ms, time_ms))
+        self.by_deadline.first().is_some_and(|(end_ms, _)| is_past(*end_ms, time_ms))
     }
 
     /// Returns the keys of a lease in order, starting at `from`.
@@ -164,7 +169,7 @@ impl Leases {
     /// Moves a key from the lease `before` to the lease `now`. An implicit lease that loses its
     /// last key is removed.
     #[inline(always)]
-    pub(crate) fn moved(&mut self, key: &[u8], before: Option<LeaseId>, now: Option<LeaseId>) {
+    pub(crate) fn move_key(&mut self, key: &[u8], before: Option<LeaseId>, now: Option<LeaseId>) {
         if before == now {
             return;
         }
@@ -172,23 +177,23 @@ impl Leases {
         if let Some(id) = now {
             self.keys.insert((id, key.into()));
             self.keys_bytes += bytes;
-            self.joined(id);
+            self.add_reference(id);
         }
         if let Some(id) = before {
             self.keys.remove(&(id, key.into()));
             self.keys_bytes -= bytes;
-            self.left(id);
+            self.drop_reference(id);
         }
     }
 
     /// Counts one more key or lock claim for the lease.
-    pub(crate) fn joined(&mut self, id: LeaseId) {
+    pub(crate) fn add_reference(&mut self, id: LeaseId) {
         self.table.get_mut(&id).expect("a key gets a lease that exists").key_count += 1;
     }
 
     /// Counts one key or lock claim less for the lease. An implicit lease is removed with its last
     /// one.
-    pub(crate) fn left(&mut self, id: LeaseId) {
+    pub(crate) fn drop_reference(&mut self, id: LeaseId) {
         let lease = self.table.get_mut(&id).expect("a lease exists as long as it has keys");
         lease.key_count -= 1;
         if lease.is_own && lease.key_count == 0 {
@@ -198,7 +203,7 @@ impl Leases {
 
     fn insert(&mut self, id: LeaseId, lease: Lease) {
         self.digest = self.digest.wrapping_add(lease_digest(id, &lease));
-        self.by_end.insert((lease.end_ms, id));
+        self.by_deadline.insert((lease.end_ms, id));
         if !lease.holder.user.is_empty() {
             self.by_user.entry(lease.holder.user.clone()).or_default().insert(id);
         }
@@ -215,7 +220,7 @@ impl Leases {
             self.by_user.remove(&lease.holder.user);
         }
         self.digest = self.digest.wrapping_sub(lease_digest(id, &lease));
-        self.by_end.remove(&(lease.end_ms, id));
+        self.by_deadline.remove(&(lease.end_ms, id));
     }
 
     /// Returns a lease's id and remaining time, as they are shown with one of its keys.
@@ -273,8 +278,8 @@ impl Leases {
     // Snapshots.
 
     /// Adds a lease from a snapshot, before its keys. Returns false if it exists already.
-    pub(crate) fn restore(&mut self, image: &SavedLease) -> bool {
-        let SavedLease { id, ttl_ms, end_ms, renewed, is_own, ref holder } = *image;
+    pub(crate) fn restore(&mut self, saved: &SavedLease) -> bool {
+        let SavedLease { id, ttl_ms, end_ms, renewed, is_own, ref holder } = *saved;
         let is_new = !self.table.contains_key(&id);
         if is_new {
             self.insert(

@@ -203,18 +203,18 @@ impl Locks {
     // Snapshots.
 
     /// Adds a claim from a snapshot. Returns false if it does not sort after the last one.
-    pub(crate) fn restore(&mut self, image: &SavedClaim<'_>) -> bool {
-        let id: ClaimId = (image.name.into(), image.token);
+    pub(crate) fn restore(&mut self, saved: &SavedClaim<'_>) -> bool {
+        let id: ClaimId = (saved.name.into(), saved.token);
         let is_next = self.claims.get_max().is_none_or(|(last, _)| *last < id);
         if is_next {
             self.insert(
                 id,
                 Claim {
-                    token: image.token,
-                    lease: image.lease,
-                    shared: image.shared,
-                    cache: image.cache,
-                    holder: Rc::new(image.holder.clone()),
+                    token: saved.token,
+                    lease: saved.lease,
+                    shared: saved.shared,
+                    cache: saved.cache,
+                    holder: Rc::new(saved.holder.clone()),
                 },
             );
         }

@@ -197,10 +197,10 @@ impl Sessions {
 
     /// Adds a session from a snapshot. Returns false if it exists already, or another one was
     /// active at the same index.
-    pub(crate) fn restore(&mut self, user: &str, image: SavedSession) -> bool {
-        let SavedSession { id, last_active_index, last_active_ms, first_unanswered, .. } = image;
+    pub(crate) fn restore(&mut self, user: &str, saved: SavedSession) -> bool {
+        let SavedSession { id, last_active_index, last_active_ms, first_unanswered, .. } = saved;
         let replies: SmallVec<_> =
-            image.replies.iter().map(|(ahead, written)| (image.seq(*ahead), *written)).collect();
+            saved.replies.iter().map(|(ahead, written)| (saved.seq(*ahead), *written)).collect();
         let is_new =
             self.table.get(&id).is_none() && !self.by_activity.contains_key(&last_active_index);
         if is_new {
@@ -229,9 +229,9 @@ impl Sessions {
                 (u8::try_from(seq - first_unanswered).expect("it is within the window"), written)
             };
             let replies = session.replies.iter().map(relative).collect();
-            let image =
+            let saved =
                 SavedSession { id, last_active_index, last_active_ms, first_unanswered, replies };
-            encoded(|out| image.encode(&session.user, out))
+            encoded(|out| saved.encode(&session.user, out))
         })
     }
 
@@ -248,8 +248,8 @@ impl Sessions {
             .map(|(user, horizon)| SavedHorizon { user: user.to_string(), horizon: *horizon })
     }
 
-    pub(crate) fn restore_horizon(&mut self, image: SavedHorizon) {
-        self.horizons.insert(image.user.into(), image.horizon);
+    pub(crate) fn restore_horizon(&mut self, saved: SavedHorizon) {
+        self.horizons.insert(saved.user.into(), saved.horizon);
     }
 
     pub(crate) fn count(&self) -> u64 {

@@ -192,8 +192,8 @@ impl Loading {
         let mut at = 0;
         loop {
             // This loop is much of the time of a start, so the functions that it calls are inlined.
-            while let Some((image, len)) = decode_unleased_key(&bytes[at..]) {
-                self.add_key(&image, None)?;
+            while let Some((saved, len)) = decode_unleased_key(&bytes[at..]) {
+                self.add_key(&saved, None)?;
                 at += len;
             }
             let Some((record, len)) = decode_record(&bytes[at..])? else { return Ok(at) };
@@ -237,7 +237,7 @@ impl Loading {
             (Record::Claim(claim), Some(_))
                 if !has_keys && leases.contains(claim.lease) && locks.restore(&claim) =>
             {
-                leases.joined(claim.lease);
+                leases.add_reference(claim.lease);
                 Ok(())
             }
             (Record::History(head), Some(_)) => {
@@ -248,10 +248,10 @@ impl Loading {
                 self.former_parts.push(oldest.0);
                 Ok(())
             }
-            (Record::Kept(kept), Some(_)) if history.restore_kept(kept) => Ok(()),
+            (Record::Kept(kept), Some(_)) if history.restore_retention(kept) => Ok(()),
             (Record::Branch(branch), Some(_)) if history.restore_branch(&branch) => Ok(()),
             (Record::Change(change), _) if history.restore_change(&change) => Ok(()),
-            (Record::Key(lease, image), _) => self.add_key(&image, lease),
+            (Record::Key(lease, saved), _) => self.add_key(&saved, lease),
             _ => Err(SnapshotContentError::Order),
         }
     }
@@ -259,10 +259,10 @@ impl Loading {
     #[inline(always)]
     fn add_key(
         &mut self,
-        image: &SavedKey<'_>,
+        saved: &SavedKey<'_>,
         lease: Option<LeaseId>,
     ) -> Result<(), SnapshotContentError> {
-        if self.head.is_some() && self.keyspace.restore(image, lease) {
+        if self.head.is_some() && self.keyspace.restore(saved, lease) {
             Ok(())
         } else {
             Err(SnapshotContentError::Order)
@@ -462,10 +462,13 @@ mod tests {
         });
         assert!(count > 100, "{count} slices");
         assert!(busy == quiet, "other bytes than without writers");
-        let image = load(&busy, 1 << 20).unwrap();
-        assert_eq!(image.content_digest(), digest);
+        let loaded = load(&busy, 1 << 20).unwrap();
+        assert_eq!(loaded.content_digest(), digest);
         assert_ne!(state.content_digest(), digest);
-        assert_eq!((image.members.formed(), image.members.image()), (true, state.members.image()));
+        assert_eq!(
+            (loaded.members.formed(), loaded.members.image()),
+            (true, state.members.image())
+        );
     }
 
     #[test]
@@ -489,7 +492,7 @@ mod tests {
     fn a_loaded_session_table_admits_the_same_writes_as_the_original() {
         let mut state = state();
         let content = state.take(1 << 20, |_| {});
-        let image = load(&content, 100).unwrap();
+        let loaded = load(&content, 100).unwrap();
         for session in 0..41 {
             for seq in 1..10 {
                 let write_id = WriteId {
@@ -499,7 +502,7 @@ mod tests {
                     first_unanswered: 1,
                 };
                 assert_eq!(
-                    image.sessions.check("", &write_id),
+                    loaded.sessions.check("", &write_id),
                     state.sessions.check("", &write_id),
                     "session {session} call {seq}"
                 );
@@ -515,9 +518,9 @@ mod tests {
             state.write(7001, seq, &Op::delete(b"key 299"));
         }
         let content = state.take(1 << 20, |_| {});
-        let mut image = load(&content, 100).unwrap();
+        let mut loaded = load(&content, 100).unwrap();
         let again = Op::put(b"key 299", b"v");
-        let written = image.keyspace.apply(Index(9999), 0, &again);
+        let written = loaded.keyspace.apply(Index(9999), 0, &again);
         assert_eq!(written, state.keyspace.apply(Index(9999), 0, &again));
         assert!(written.version() > Some(3), "{written:?}");
     }
@@ -581,10 +584,10 @@ mod tests {
         let mut state = state();
         let mut content = Vec::new();
         (state.level.level, state.level.pinned) = (4, Some(4));
-        let mut image = StateEncoder::begin(&mut state);
-        image.history = HistoryEncoder::default();
-        image.head.as_mut().unwrap().digest = state.digest_with(0);
-        assert_eq!(image.slice(&mut state, 1 << 20, &mut content), SliceStatus::End);
+        let mut encoder = StateEncoder::begin(&mut state);
+        encoder.history = HistoryEncoder::default();
+        encoder.head.as_mut().unwrap().digest = state.digest_with(0);
+        assert_eq!(encoder.slice(&mut state, 1 << 20, &mut content), SliceStatus::End);
         assert_eq!(load(&content, 1000).unwrap().level, wire::ClusterLevel::default());
     }
 

@@ -67,7 +67,7 @@ impl Users {
 
     /// Returns whether `author` administers only some prefixes, and their grants exceed its quota
     /// in the table of users.
-    fn is_above_share(&self, author: &str) -> bool {
+    fn is_above_quota(&self, author: &str) -> bool {
         let Some(author) = self.get(author).filter(|author| !is_admin(author)) else {
             return false;
         };
@@ -128,9 +128,9 @@ impl Users {
         // Make the change, check the resulting table, and undo the change if it is not allowed.
         let before = self.table.remove(name);
         self.table.extend(changed.map(|user| (name.to_owned(), user)));
-        let is_refused = match self.update() {
+        let refusal = match self.update() {
             len if len > USERS_LEN_MAX => Err(UserError::TooMany),
-            _ if matches!(op, UserOp::Grant { .. }) && self.is_above_share(author) => {
+            _ if matches!(op, UserOp::Grant { .. }) && self.is_above_quota(author) => {
                 Err(UserError::TooMany)
             }
             _ if self.admin_count == 0 && before.as_ref().is_some_and(is_admin) => {
@@ -141,7 +141,7 @@ impl Users {
         self.table.remove(name);
         self.table.extend(before.map(|user| (name.to_owned(), user)));
         self.update();
-        is_refused
+        refusal
     }
 
     /// Adds the first admin, unless there is an admin already.

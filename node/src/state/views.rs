@@ -36,7 +36,7 @@ pub(crate) struct Views {
     last_id: u64,
     /// The memory of the old values that all views keep. A shared value counts once.
     saved_bytes: usize,
-    /// The fixed part of the limit on `saved_bytes`; see `keep_limit`.
+    /// The fixed part of the limit on `saved_bytes`; see `enforce_memory_limit`.
     saved_bytes_max: usize,
     /// Old values of closed views, which are freed a few at a time.
     retired: Vec<btree_set::IntoIter<SavedValue>>,
@@ -217,12 +217,12 @@ impl Views {
         }
         drop(saved);
         dropped.into_iter().for_each(|id| self.retire(id));
-        self.keep_limit();
+        self.enforce_memory_limit();
     }
 
     /// Brings the memory of old values within its limit. It first frees the values of closed views,
     /// and then closes the largest scan of the user who keeps most.
-    fn keep_limit(&mut self) {
+    fn enforce_memory_limit(&mut self) {
         let of_snapshots: usize = self
             .open
             .values()

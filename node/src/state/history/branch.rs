@@ -93,7 +93,7 @@ impl Branch {
         } else {
             self.children.push((self.byte_of(&narrow.prefix), Rc::new(narrow)));
         }
-        self.sum_up();
+        self.update_total();
     }
 
     fn add_to_child(&mut self, change: Rc<Change>, leaf_bytes: u64) {
@@ -118,7 +118,7 @@ impl Branch {
             while let Some(change) = self.changes.pop() {
                 self.add_to_child(change, leaf_bytes);
             }
-            self.sum_up();
+            self.update_total();
         }
     }
 
@@ -166,7 +166,7 @@ impl Branch {
                     self.lost = self.lost.max(last);
                 }
             }
-            self.sum_up();
+            self.update_total();
         }
     }
 
@@ -197,7 +197,7 @@ impl Branch {
             }
             !child.is_empty() || child.lost.is_some()
         });
-        self.sum_up();
+        self.update_total();
     }
 
     /// Drops about `bytes` of the changes up to `last`. Returns when the last of them was made.
@@ -218,7 +218,7 @@ impl Branch {
     }
 
     /// Recomputes `total` from this branch and the totals of its children.
-    fn sum_up(&mut self) {
+    fn update_total(&mut self) {
         self.total = Total::of(&self.prefix, self.lost, &self.changes);
         self.children.iter().for_each(|(_, child)| self.total.add(child.total));
     }

@@ -16,7 +16,7 @@ use crate::state::map::slot::Slot;
 #[derive(Default, Debug)]
 pub(crate) struct HistoryEncoder {
     head: Option<SavedHistory>,
-    kept: Option<SavedRetention>,
+    retention: Option<SavedRetention>,
     current: Queue,
     /// A stack of the branches that remain to be encoded, each with its depth.
     branches: Vec<(u16, Rc<Branch>)>,
@@ -34,7 +34,7 @@ impl HistoryEncoder {
             return head;
         }
         HistoryEncoder {
-            kept: Some(history.kept),
+            retention: Some(history.retention),
             branches: vec![(0, Rc::new(history.older.clone()))],
             recent: history.recent.clone(),
             changes_digest: history.index.digest,
@@ -51,14 +51,14 @@ impl HistoryEncoder {
     /// encoded.
     pub(crate) fn slice(&mut self, end: usize, out: &mut Vec<u8>) -> bool {
         self.head.take().inspect(|head| head.encode(out));
-        self.kept.take().inspect(|kept| kept.encode(out));
+        self.retention.take().inspect(|retention| retention.encode(out));
         while self.current.bytes() + self.recent.bytes() > 0 || !self.branches.is_empty() {
             if end <= out.len() {
                 return false;
             } else if let Some(change) = self.current.pop() {
                 self.is_rotten |= !change.is_intact();
                 self.changes_digest = self.changes_digest.wrapping_sub(change.digest());
-                image_of(&change).encode(out);
+                to_saved(&change).encode(out);
             } else if let Some((depth, branch)) = self.branches.pop() {
                 let Branch { prefix, is_key, lost, changes, children, .. } =
                     Rc::unwrap_or_clone(branch);
@@ -75,7 +75,7 @@ impl HistoryEncoder {
     }
 }
 
-fn image_of(change: &Change) -> SavedChange<'_> {
+fn to_saved(change: &Change) -> SavedChange<'_> {
     let Change { offset, at, time_ms, kind, ref key, kept_len, .. } = *change;
     let old = change.old().map(|Slot { value, checksum, version, modified, generation, lease }| {
         SavedOldValue { value, checksum, version, modified, generation, lease }
@@ -90,23 +90,23 @@ impl History {
         self.head = head;
     }
 
-    pub(crate) fn restore_kept(&mut self, kept: SavedRetention) -> bool {
-        self.kept = kept;
+    pub(crate) fn restore_retention(&mut self, retention: SavedRetention) -> bool {
+        self.retention = retention;
         self.is_replicated() && self.bytes() == 0
     }
 
-    pub(crate) fn restore_branch(&mut self, image: &SavedBranch<'_>) -> bool {
-        let branch = Branch::new(image.prefix, image.is_key, image.lost);
-        if let Some(depth) = image.depth.checked_sub(1) {
+    pub(crate) fn restore_branch(&mut self, saved: &SavedBranch<'_>) -> bool {
+        let branch = Branch::new(saved.prefix, saved.is_key, saved.lost);
+        if let Some(depth) = saved.depth.checked_sub(1) {
             return self.older.restore(branch, depth);
         }
-        let is_root = self.bytes() == 0 && image.prefix.is_empty() && !image.is_key;
+        let is_root = self.bytes() == 0 && saved.prefix.is_empty() && !saved.is_key;
         self.older = branch;
         is_root
     }
 
-    pub(crate) fn restore_change(&mut self, image: &SavedChange<'_>) -> bool {
-        let SavedChange { offset, at, time_ms, kind, kept_len, key, old } = *image;
+    pub(crate) fn restore_change(&mut self, saved: &SavedChange<'_>) -> bool {
+        let SavedChange { offset, at, time_ms, kind, kept_len, key, old } = *saved;
         let old =
             old.map(|SavedOldValue { value, checksum, version, modified, generation, lease }| {
                 Slot { value: value.into(), checksum, version, modified, generation, lease }
@@ -114,7 +114,7 @@ impl History {
         let change = Rc::new(Change { offset, at, time_ms, kind, key: key.into(), kept_len, old });
         let is_valid = self.is_replicated() && change.is_intact();
         self.index.add(&change);
-        if offset <= self.kept.older_offset {
+        if offset <= self.retention.older_offset {
             self.older.add(change, u64::MAX);
         } else {
             self.recent.push(change);

@@ -132,7 +132,7 @@ impl Log {
         Ok((page.position, page.events.into_iter().map(Into::into).collect()))
     }
 
-    fn image(&mut self, begin: fn(&mut State) -> StateEncoder) -> Vec<u8> {
+    fn snapshot_content(&mut self, begin: fn(&mut State) -> StateEncoder) -> Vec<u8> {
         let mut encoder = begin(&mut self.state);
         let mut content = Vec::new();
         while encoder.slice(&mut self.state, 500, &mut content) == SliceStatus::More {}
@@ -195,7 +195,7 @@ fn compare_with_copies(bounds: Bounds) {
         let log = &mut logs[1];
         copies.push((log.last(), log.read(RangeRead::default(), log.last()).unwrap()));
         if round % 97 == 0 {
-            let content = log.image(StateEncoder::begin);
+            let content = log.snapshot_content(StateEncoder::begin);
             *log = log.loaded(&content);
         }
         let (position, copy) =
@@ -278,7 +278,7 @@ fn a_rarely_written_prefix_keeps_its_history_however_the_busy_keys_are_named() {
         let start = log.last();
         (0..15_000).for_each(|n| assert!(start < log.put(&name(n), [0; 100])));
         assert!(log.count("", start).is_err() && log.history().bytes() <= 4 << 20);
-        let content = log.image(StateEncoder::begin);
+        let content = log.snapshot_content(StateEncoder::begin);
         assert_eq!(log.loaded(&content).count("svc/config/", before), Ok(10), "{}", name(7));
     }
 }
@@ -434,7 +434,7 @@ fn revoking_a_lease_with_large_values_keeps_the_history_of_other_keys() {
         log.write(Op::put_leased(key, &[0; 60_000], lease.into()));
     }
     log.write(Op::Lease(LeaseOp::Revoke { lease }));
-    let content = log.image(StateEncoder::begin);
+    let content = log.snapshot_content(StateEncoder::begin);
     assert_eq!(log.loaded(&content).count("other", before), Ok(1));
 }
 
@@ -460,9 +460,9 @@ fn a_compacted_value_is_in_no_reply_and_no_snapshot_and_a_backup_never_has_old_v
     log.fill("k", 300);
     let leaked = log.put("key", "secret");
     let replaced = log.put("key", "new");
-    let backup = log.image(StateEncoder::begin_backup);
+    let backup = log.snapshot_content(StateEncoder::begin_backup);
     assert_eq!(log.loaded(&backup).state.history_bytes(), 0);
-    assert!(has_secret(log.image(StateEncoder::begin)) && !has_secret(backup));
+    assert!(has_secret(log.snapshot_content(StateEncoder::begin)) && !has_secret(backup));
     let mut compact = |position| {
         log.write(Op::History(HistoryOp::Compact { position, keep_changes: false })).outcome
     };
@@ -475,7 +475,7 @@ fn a_compacted_value_is_in_no_reply_and_no_snapshot_and_a_backup_never_has_old_v
         (log.count("key", leaked), log.changes(leaked, PLENTY)),
         (Err(Gone(replaced)), Err(Gone(replaced)))
     );
-    assert!(!has_secret(log.image(StateEncoder::begin)));
+    assert!(!has_secret(log.snapshot_content(StateEncoder::begin)));
 }
 
 #[test]
@@ -561,7 +561,7 @@ fn with_a_budget_of_0_watches_work_but_snapshots_and_digests_have_no_changes() {
     let budget = |bytes| Op::History(HistoryOp::SetBudget { bytes });
     let since = log.write(budget(0)).position;
     (0..100).for_each(|_| assert!(since < log.put("k", [0; 100])));
-    let content = log.image(StateEncoder::begin);
+    let content = log.snapshot_content(StateEncoder::begin);
     let mut restarted = log.loaded(&content);
     assert!(content.len() < 1_000 && restarted.changes(since, PLENTY).is_err());
     assert_eq!(log.changes(since, PLENTY).unwrap().1.len(), 100);
@@ -574,7 +574,10 @@ fn with_a_budget_of_0_watches_work_but_snapshots_and_digests_have_no_changes() {
         log.write(budget(4 << 20));
         log.put("k", "last");
     }
-    assert_eq!(log.image(StateEncoder::begin), restarted.image(StateEncoder::begin));
+    assert_eq!(
+        log.snapshot_content(StateEncoder::begin),
+        restarted.snapshot_content(StateEncoder::begin)
+    );
     assert_eq!(log.changes(since, PLENTY).unwrap().1.len(), 1);
 }
 
@@ -653,7 +656,7 @@ fn the_result_of_an_entry_does_not_depend_on_the_work_limit_per_turn() {
             Step::Write { key: b"c", write: Write::put(b"") },
         ]));
         assert_eq!(log.state.keyspace.key_count(), 1);
-        (written, log.image(StateEncoder::begin))
+        (written, log.snapshot_content(StateEncoder::begin))
     });
     assert!(results.iter().all_equal());
 }

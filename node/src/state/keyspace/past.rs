@@ -154,10 +154,10 @@ impl Keyspace {
             true => Either::Right(self.map.descending(range)),
         };
         let deletes = self.history.deletes(range, earliest, descending);
-        let ended =
+        let deleted =
             deletes.filter_map(|change| Some((&*change.key, change.old()?, Some(change.stamp()))));
         live.map(|(key, slot)| (key, slot, None))
-            .merge_by(ended, move |one, other| (one.0 < other.0) != descending)
+            .merge_by(deleted, move |one, other| (one.0 < other.0) != descending)
     }
 
     fn record(&self, key: &[u8], slot: Slot<&[u8]>, with_value: bool) -> KeyRecord {

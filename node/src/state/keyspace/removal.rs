@@ -8,7 +8,7 @@ use wire::{ChangeKind, HistoryOp, LeaseId, WriteError, WriteOutcome, Written};
 use super::Keyspace;
 use crate::state::history::Gone;
 use crate::state::history::change::Moment;
-use crate::state::leases::Ended;
+use crate::state::leases::Expired;
 use crate::state::map::key::{Key, KeyRange};
 use crate::work::CHANGE_WORK;
 
@@ -18,7 +18,7 @@ const BATCH_COUNT_MAX: usize = 256;
 /// A deletion that the current entry has yet to finish.
 #[derive(Debug)]
 pub(super) enum Removal {
-    EndedLeases { steps_left: usize, begun: Option<LeaseId> },
+    ExpiredLeases { steps_left: usize, begun: Option<LeaseId> },
     Keys { from: Key, to: Option<Key> },
     KeysOf(LeaseId),
     Changes { work_left: u64 },
@@ -31,21 +31,21 @@ impl Keyspace {
         (self.now, self.deleted) = (Moment { position: index, time_ms }, 0);
         if self.leases.has_ended(time_ms) {
             self.removals
-                .push_back(Removal::EndedLeases { steps_left: ENDED_PER_ENTRY_MAX, begun: None });
+                .push_back(Removal::ExpiredLeases { steps_left: ENDED_PER_ENTRY_MAX, begun: None });
             self.remove_some();
         }
     }
 
     /// Removes one key or claim of an expired lease, or else the lease itself. Returns false if
     /// there is none.
-    fn remove_ended(&mut self, begun: &mut Option<LeaseId>) -> bool {
-        match self.leases.next_ended(self.now.time_ms) {
+    fn remove_expired(&mut self, begun: &mut Option<LeaseId>) -> bool {
+        match self.leases.next_expired(self.now.time_ms) {
             None => return false,
-            Some(Ended::Key(lease, key)) => {
+            Some(Expired::Key(lease, key)) => {
                 *begun = Some(lease);
                 self.remove(&key, ChangeKind::Expire);
             }
-            Some(Ended::Lease(lease)) => {
+            Some(Expired::Lease(lease)) => {
                 self.work.add(CHANGE_WORK);
                 match self.locks.first_of(lease) {
                     Some(claim) => drop(self.release(&claim)),
@@ -111,12 +111,12 @@ impl Keyspace {
     fn advance_removal(&mut self, removal: &mut Removal) -> bool {
         match removal {
             // The entry has reached its limit, but all keys of a lease go at one position.
-            Removal::EndedLeases { steps_left: 0, begun } => {
+            Removal::ExpiredLeases { steps_left: 0, begun } => {
                 begun.is_none_or(|lease| self.expire_some(lease))
             }
-            Removal::EndedLeases { steps_left, begun } => {
+            Removal::ExpiredLeases { steps_left, begun } => {
                 *steps_left -= 1;
-                !self.remove_ended(begun)
+                !self.remove_expired(begun)
             }
             Removal::Keys { from, to } => self.delete_some(KeyRange { from, to: to.as_deref() }),
             Removal::KeysOf(lease) => self.expire_some(*lease),

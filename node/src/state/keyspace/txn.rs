@@ -82,7 +82,7 @@ impl Keyspace {
             failed.iter().rfold(0, |later, failed| later << 1 | u64::from(failed.is_none()));
         // Pin the leases until the last step, since one may lose its last key before it gets
         // another.
-        leases_of(&steps).for_each(|lease| self.leases.joined(lease));
+        leases_of(&steps).for_each(|lease| self.leases.add_reference(lease));
         let has_reads = steps.iter().any(|step| matches!(step, Step::Read(_)));
         if has_reads {
             let lost = self.oldest(KeyRange::ALL);
@@ -235,7 +235,7 @@ impl Keyspace {
             self.take_step(step, &mut progress);
             progress.steps_done += usize::from(!progress.is_deleting);
         }
-        leases_of(steps).for_each(|lease| self.leases.left(lease));
+        leases_of(steps).for_each(|lease| self.leases.drop_reference(lease));
     }
 
     fn take_step(&mut self, step: &Step<'_>, progress: &mut Progress) {
