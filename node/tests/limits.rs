@@ -3,6 +3,7 @@
 
 mod common;
 
+use common::TICK_US;
 use data::limits::BATCH_BODY_LEN_MAX;
 use data::{FakeDisk, Options, Store};
 use node::limits::{
@@ -20,11 +21,16 @@ use wire::{
 const LONG_VALUE_LEN: usize = 1 << 20;
 
 /// An outbox that collects the node's replies.
-struct Replies(Vec<(u64, Reply)>, usize);
+struct Replies {
+    /// The replies, each with the id of its request.
+    sent: Vec<(u64, Reply)>,
+    /// The free capacity of each client's output buffer, which limits the reply to a read.
+    capacity: usize,
+}
 
 impl Default for Replies {
     fn default() -> Replies {
-        Replies(Vec::new(), usize::MAX)
+        Replies { sent: Vec::new(), capacity: usize::MAX }
     }
 }
 
@@ -36,11 +42,11 @@ impl Outbox for Replies {
     fn flush(&mut self) {}
 
     fn room(&mut self, _: ClientId) -> usize {
-        self.1
+        self.capacity
     }
 
     fn reply(&mut self, _: ClientId, request_id: u64, reply: &Reply) {
-        self.0.push((request_id, reply.clone()));
+        self.sent.push((request_id, reply.clone()));
     }
 }
 
@@ -64,12 +70,12 @@ impl SingleNode {
         let node = Node::new(config, recovered, store, 0).expect("a recovered log can be read");
         let mut single = SingleNode { node, now_us: 0, replies: Replies::default() };
         for number in 0.. {
-            single.now_us += 10_000;
+            single.now_us += TICK_US;
             single.node.tick(1, single.now_us);
             single.drive();
             single.put(number, b"");
             single.drive();
-            if single.replies.0.drain(..).any(|(_, reply)| matches!(reply, Reply::Written(_))) {
+            if single.replies.sent.drain(..).any(|(_, reply)| matches!(reply, Reply::Written(_))) {
                 return single;
             }
             assert!(number < 100, "a single node does not serve after 100 ticks");
@@ -101,7 +107,7 @@ impl SingleNode {
     /// Drives the node; returns the numbers of the answered requests.
     fn answered(&mut self) -> Vec<u64> {
         self.drive();
-        self.replies.0.drain(..).map(|(number, _)| number).collect()
+        self.replies.sent.drain(..).map(|(number, _)| number).collect()
     }
 
     fn drive(&mut self) {
@@ -137,7 +143,7 @@ fn a_slow_sync_does_not_count_as_the_idle_time_after_which_the_synced_index_is_r
     single.put(1000, b"value");
     single.drive();
     let is_recorded = [50, 9, 1].map(|ticks| {
-        single.now_us += u64::from(ticks) * 10_000;
+        single.now_us += u64::from(ticks) * TICK_US;
         single.node.tick(ticks, single.now_us);
         single.node.maintain().expect("a disk without faults");
         !single.node.store().has_unrecorded_reach()
@@ -162,7 +168,7 @@ fn writes_during_a_slow_sync_are_queued_up_to_a_limit_and_others_get_busy() {
     let busy = Reply::Busy { reason: BusyReason::Waiting };
     let refused: Vec<u64> = node
         .replies
-        .0
+        .sent
         .drain(..)
         .map(|(number, reply)| if reply == busy { number } else { panic!("{reply:?}") })
         .collect();
@@ -174,7 +180,7 @@ fn writes_during_a_slow_sync_are_queued_up_to_a_limit_and_others_get_busy() {
     node.drive();
     let mut done: Vec<u64> = node
         .replies
-        .0
+        .sent
         .drain(..)
         .map(
             |(number, reply)| {
@@ -200,20 +206,22 @@ fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values(
     let mut node = SingleNode::with(&disk, |config| config.max_data_bytes = Some(1 << 20));
     let value = vec![b'v'; 256 << 10];
     disk.hold_syncs(true);
-    (1000..1008).for_each(|number| node.put(number, &value));
+    for number in 1000..1008 {
+        node.put(number, &value);
+    }
     node.drive();
     let full = Reply::Busy { reason: BusyReason::Full };
     assert_eq!(
-        node.replies.0.drain(..).collect::<Vec<_>>(),
+        node.replies.sent.drain(..).collect::<Vec<_>>(),
         (1003..1008).map(|number| (number, full.clone())).collect::<Vec<_>>()
     );
     disk.hold_syncs(false);
     disk.finish_sync();
     assert_eq!(node.answered(), [1000, 1001, 1002]);
     node.put(1008, &value);
-    assert_eq!(node.replies.0.drain(..).collect::<Vec<_>>(), []);
+    assert_eq!(node.replies.sent.drain(..).collect::<Vec<_>>(), []);
     node.drive();
-    assert_eq!(node.replies.0.drain(..).collect::<Vec<_>>(), [(1008, full)]);
+    assert_eq!(node.replies.sent.drain(..).collect::<Vec<_>>(), [(1008, full)]);
     assert!(node.node.status().data_bytes <= 1 << 20);
 }
 
@@ -232,7 +240,7 @@ fn snapshots_keep_pace_with_writes_that_come_faster_than_ticks() {
     for number in 1000..1900 {
         node.write(number, &Op::put(format!("k{}", number * 37 % 100).as_bytes(), &[1; 10_000]));
         node.drive();
-        assert!(matches!(node.replies.0.pop(), Some((_, Reply::Written(_)))));
+        assert!(matches!(node.replies.sent.pop(), Some((_, Reply::Written(_)))));
         assert!(
             node.node.store().log_bytes() < 1_700_000,
             "little more than one and a half times the state"
@@ -245,8 +253,10 @@ fn a_large_history_causes_few_snapshots_and_frees_its_disk_space_as_it_ages() {
     let mut node = SingleNode::with(&FakeDisk::new(), |config| {
         config.max_log_bytes = MaxLogBytes::Default;
         let bounds = &mut config.bounds;
-        (bounds.log_bytes_default, bounds.log_entries_default) = (300_000, 10);
-        (bounds.history_age_ms, bounds.old_history_bytes) = (5_000, 50_000);
+        bounds.log_bytes_default = 300_000;
+        bounds.log_entries_default = 10;
+        bounds.history_age_ms = 5_000;
+        bounds.old_history_bytes = 50_000;
     });
     let mut snapshots = Vec::new();
     for number in 1000..1400 {
@@ -257,7 +267,7 @@ fn a_large_history_causes_few_snapshots_and_frees_its_disk_space_as_it_ages() {
     snapshots.dedup();
     assert!(snapshots.len() < 10 && node.node.status().snapshot_bytes > 1 << 20, "{snapshots:?}");
     for _ in 0..1_000 {
-        node.now_us += 10_000;
+        node.now_us += TICK_US;
         node.node.tick(1, node.now_us);
         node.drive();
     }
@@ -277,7 +287,7 @@ fn compaction_keeps_a_limited_number_of_short_entries() {
         }
     }
     for _ in 0..100 {
-        node.now_us += 10_000;
+        node.now_us += TICK_US;
         node.node.tick(1, node.now_us); // each writes a slice of the snapshot
         node.drive();
     }
@@ -289,17 +299,19 @@ fn compaction_keeps_a_limited_number_of_short_entries() {
 fn no_read_is_answered_between_the_slices_of_a_large_deletion() {
     let mut node = SingleNode::new(&FakeDisk::new());
     let end = 1000 + 2 * (TURN_WORK_MAX / CHANGE_WORK) as u64;
-    (1000..end).for_each(|number| node.put(number, b""));
+    for number in 1000..end {
+        node.put(number, b"");
+    }
     node.answered();
     node.drive();
     node.write(end, &OwnedOp::delete_prefix(b"k").borrow().unwrap());
     while !node.node.state().is_partial() {
-        assert!(node.node.has_work(), "it has deleted all at once: {:?}", node.replies.0);
+        assert!(node.node.has_work(), "it has deleted all at once: {:?}", node.replies.sent);
         node.node.drive(&mut node.replies).expect("a disk without faults");
     }
     node.ask(2, 1, Request::Read(Query::get_stale(b"k9999"))); // the last key
     node.drive();
-    let read = node.replies.0.iter().find(|(number, _)| *number == 1);
+    let read = node.replies.sent.iter().find(|(number, _)| *number == 1);
     assert!(
         matches!(read, Some((_, Reply::Records { records, .. })) if records.is_empty()),
         "{read:?}"
@@ -312,7 +324,9 @@ fn each_of_many_gets_has_the_value_of_its_own_key() {
     let numbers = 1000..1200u64;
     let value = |number: u64| (!number.is_multiple_of(5)).then(|| number.to_le_bytes().to_vec());
     for number in numbers.clone() {
-        value(number).inspect(|value| node.put(number, value));
+        if let Some(value) = value(number) {
+            node.put(number, &value);
+        }
     }
     node.answered();
     for number in numbers.clone() {
@@ -321,7 +335,7 @@ fn each_of_many_gets_has_the_value_of_its_own_key() {
     }
     node.node.client_gone(ClientId(2));
     node.drive();
-    let read = node.replies.0.into_iter().map(|(number, reply)| match reply {
+    let read = node.replies.sent.into_iter().map(|(number, reply)| match reply {
         Reply::Records { mut records, .. } => (number, records.pop().map(|value| value.value)),
         other => panic!("{other:?}"),
     });
@@ -337,7 +351,7 @@ fn read_replies_wait_for_buffer_space_unless_their_client_is_gone() {
     node.put(1000, &vec![b'v'; LONG_VALUE_LEN]);
     node.put(1001, b"small");
     assert_eq!(node.answered(), [1000, 1001]);
-    node.replies.1 = 1 << 10;
+    node.replies.capacity = 1 << 10;
     let scan = Query::scan(RangeRead::default(), true);
     for client in [1, 2] {
         node.ask(client, 10 * client, Request::Read(Query::get(b"k1000")));
@@ -352,14 +366,14 @@ fn read_replies_wait_for_buffer_space_unless_their_client_is_gone() {
     node.node.client_drained(ClientId(1));
     assert_eq!(node.answered(), [0; 0], "there was none after all");
     node.node.client_gone(ClientId(1));
-    node.replies.1 = usize::MAX;
+    node.replies.capacity = usize::MAX;
     node.node.client_drained(ClientId(1));
     node.node.client_drained(ClientId(2));
     let mut large = node.answered();
     large.sort_unstable();
     assert_eq!(large, [20, 22, 24]);
     // Without another kind of read before it, a get takes the fast path.
-    node.replies.1 = 1 << 10;
+    node.replies.capacity = 1 << 10;
     node.ask(2, 30, Request::Read(Query::get(b"k1000")));
     assert_eq!(node.answered(), [0; 0]);
 }
@@ -376,20 +390,20 @@ fn waiting_reads_beyond_the_memory_limit_get_busy_but_stale_reads_still_work() {
     node.drive();
     let busy = node
         .replies
-        .0
+        .sent
         .iter()
         .filter(|(_, reply)| *reply == Reply::Busy { reason: BusyReason::Waiting })
         .count();
     assert!((fit..fit + 8).contains(&busy), "{busy} of {} were refused", 2 * fit);
     assert!(
         node.replies
-            .0
+            .sent
             .iter()
             .any(|(number, reply)| *number == 1 << 20 && matches!(reply, Reply::Records { .. }))
     );
     // They are answered, and new requests are accepted again.
-    assert_eq!(node.replies.0.len(), 2 * fit + 1);
-    node.replies.0.clear();
+    assert_eq!(node.replies.sent.len(), 2 * fit + 1);
+    node.replies.sent.clear();
     node.ask(1, 7, Request::Read(Query::get(&key)));
     assert_eq!(node.answered(), [7]);
 }
@@ -437,7 +451,9 @@ fn the_work_of_a_turn_is_bounded_for_every_kind_of_large_write() {
     cases.extend(txns.iter().map(|txn| vec![txn.borrow().unwrap()]));
     for (case, ops) in cases.iter().enumerate() {
         let (mut node, _) = with_long_values();
-        (1000..).zip(ops).for_each(|(number, op)| node.write(number, op));
+        for (number, op) in (1000..).zip(ops) {
+            node.write(number, op);
+        }
         for _ in 0..10 {
             let work = node.turn();
             assert!((SHORT_TURN_WORK..2 * SHORT_TURN_WORK).contains(&work), "case {case}: {work}");
@@ -449,9 +465,11 @@ fn the_work_of_a_turn_is_bounded_for_every_kind_of_large_write() {
 #[test]
 fn many_reads_are_answered_over_several_turns() {
     let (mut node, _) = with_long_values();
-    (0..100).for_each(|number| node.ask(number, number, Request::Read(Query::get_stale(b"100"))));
+    for number in 0..100 {
+        node.ask(number, number, Request::Read(Query::get_stale(b"100")));
+    }
     node.turn();
-    assert!((1..=5).contains(&node.replies.0.len()));
+    assert!((1..=5).contains(&node.replies.sent.len()));
     assert_eq!(node.answered().len(), 100);
 }
 
@@ -467,6 +485,6 @@ fn a_stale_read_waits_for_at_most_one_entry_of_an_apply_backlog() {
     }
     node.ask(2, 1, Request::Read(Query::get_stale(b"199")));
     node.turn();
-    assert!(node.node.state().is_partial() && matches!(node.replies.0[..], [(1000, _)]));
+    assert!(node.node.state().is_partial() && matches!(node.replies.sent[..], [(1000, _)]));
     assert_eq!(node.answered()[..3], [1000, 1010, 1]);
 }

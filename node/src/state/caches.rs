@@ -37,12 +37,11 @@ impl Caches {
 
     pub(crate) fn remove(&mut self, token: Index, user: &str) {
         let Some(prefix) = self.prefixes.remove(&token) else { return };
-        if self
-            .by_prefix
-            .get_mut(&prefix)
-            .is_some_and(|claims| claims.tokens.remove(&token) && claims.tokens.is_empty())
-        {
-            self.by_prefix.remove(&prefix);
+        if let Some(claims) = self.by_prefix.get_mut(&prefix) {
+            claims.tokens.remove(&token);
+            if claims.tokens.is_empty() {
+                self.by_prefix.remove(&prefix);
+            }
         }
         if let Some((user, count @ 2..)) = self.counts.remove_entry(user) {
             self.counts.insert(user, count - 1);

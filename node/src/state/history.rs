@@ -46,6 +46,10 @@ const LEAF_PARTS: u64 = 512;
 /// are looked up by key if possible.
 pub(crate) const FEW_CHANGES: usize = 1024;
 
+/// Changes may exceed the age limit by 1/`AGE_SLACK_PARTS` of it before an entry is logged to trim
+/// them, so that one entry trims many.
+const AGE_SLACK_PARTS: u64 = 16;
+
 /// A placeholder for the wall time at which the history starts. The next entry replaces it.
 const UNDATED: u64 = u64::MAX;
 
@@ -74,7 +78,7 @@ impl Default for History {
             head: SavedHistory { revision: Index(1), ..SavedHistory::default() },
             retention: SavedRetention::default(),
             recent: Queue::default(),
-            older: Branch::new(b"", false, None),
+            older: Branch::of_prefix(b"", None),
             index: KeyIndex::default(),
             entry_wall_ms: 0,
             bounds: Bounds::default(),
@@ -132,11 +136,12 @@ impl History {
 
     /// Returns a hash of the replicated parts of the history.
     pub(crate) fn digest(&self) -> u64 {
-        let SavedRetention { start, wall_ms, older_offset, room, .. } = self.retention;
+        let SavedRetention { start, wall_ms, older_offset, room: budget, .. } = self.retention;
         let lost = self.oldest(KeyRange::ALL).position.0;
         let retention = [start.position.0, wall_ms, older_offset, lost, self.bytes()];
-        let room = [room.memory_bytes, room.disk_bytes, room.free_space_bytes].map(u64::from);
-        self.digest_with(retention.into_iter().chain(room).filter(|_| self.is_replicated()))
+        let budget =
+            [budget.memory_bytes, budget.disk_bytes, budget.free_space_bytes].map(u64::from);
+        self.digest_with(retention.into_iter().chain(budget).filter(|_| self.is_replicated()))
     }
 
     /// Returns a hash of the history's settings, of `numbers`, and of the changes if they are
@@ -149,7 +154,8 @@ impl History {
     }
 
     pub(crate) fn status(&self, wall_ms: u64) -> HistoryStatus {
-        let (oldest, (limit, limited_by)) = (self.oldest(KeyRange::ALL), self.limit());
+        let oldest = self.oldest(KeyRange::ALL);
+        let (limit, limited_by) = self.limit();
         let age_ms = wall_ms.saturating_sub(oldest.wall_ms.max(self.retention.first_wall_ms));
         HistoryStatus {
             oldest: oldest.position.max(self.head.compacted),
@@ -182,14 +188,19 @@ impl History {
             .min((free_space_bytes.into(), HistoryLimit::FreeSpace))
     }
 
+    fn limit_bytes(&self) -> u64 {
+        let (bytes, _) = self.limit();
+        bytes
+    }
+
     fn recent_limit(&self) -> u64 {
-        HistoryStatus::spared_bytes(self.limit().0)
+        HistoryStatus::spared_bytes(self.limit_bytes())
     }
 
     /// Returns the maximum size of the older changes: the bytes that the recent changes leave, but
     /// only a small amount once all older changes have exceeded the age limit.
     fn older_limit(&self, now_ms: u64) -> u64 {
-        let limit = self.limit().0;
+        let limit = self.limit_bytes();
         let left = limit - self.recent.bytes().min(HistoryStatus::spared_bytes(limit));
         let are_all_old = self.is_old(self.retention.older_time_ms, now_ms);
         if are_all_old { left.min(self.bounds.old_history_bytes) } else { left }
@@ -256,7 +267,8 @@ impl History {
             self.retention.first_wall_ms = wall_ms;
         }
         if self.retention.start.wall_ms == UNDATED {
-            (self.retention.start.wall_ms, self.retention.wall_ms) = (wall_ms, wall_ms);
+            self.retention.start.wall_ms = wall_ms;
+            self.retention.wall_ms = wall_ms;
         }
     }
 
@@ -271,8 +283,9 @@ impl History {
         self.retention.wall_ms = self.retention.wall_ms.max(self.entry_wall_ms);
         let change =
             Change::new(self.head.added_bytes, now, self.retention.wall_ms, kind, key, old);
-        (self.head.revision, self.head.added_bytes) = (now.position, change.offset);
-        let limit = self.limit().0;
+        self.head.revision = now.position;
+        self.head.added_bytes = change.offset;
+        let limit = self.limit_bytes();
         let recent_max = self.recent.bytes().max(HistoryStatus::spared_bytes(limit));
         let bytes_max = self.bytes().max(limit);
         let change = Rc::new(change);
@@ -290,7 +303,7 @@ impl History {
     pub(crate) fn needs_trim(&self, now_ms: u64) -> bool {
         self.has_compacted()
             || self.older_bytes() > self.older_limit(now_ms)
-            || self.must_move(now_ms.saturating_sub(self.age_ms() / 16))
+            || self.must_move(now_ms.saturating_sub(self.age_ms() / AGE_SLACK_PARTS))
     }
 
     /// Drops or moves a few changes to bring the history closer to its limits. Returns the work
@@ -380,7 +393,7 @@ impl History {
     /// Returns the position and time of the last change that satisfies `is_early`, whether kept or
     /// dropped, or else the start of the history. Changes outside `range` may be ignored.
     fn last_where(&self, range: KeyRange<'_>, is_early: impl Fn(Dated) -> bool) -> Dated {
-        let last_of = |queue: &Queue| Some(queue.split(&|change| is_early(change.at)).0?.at);
+        let last_of = |queue: &Queue| Some(queue.last_early(&|change| is_early(change.at))?.at);
         let last = last_of(&self.recent).or_else(|| {
             let of_branch =
                 |of: &Branch| last_of(&of.changes).max(of.lost.filter(|at| is_early(*at)));
@@ -391,7 +404,7 @@ impl History {
 
     /// Whether it may take more than `FEW_CHANGES` steps to pass over the changes after `since`.
     pub(crate) fn is_far_back(&self, since: Index) -> bool {
-        let mut later = self.recent.split(&|change| change.at.position <= since).1;
+        let mut later = self.recent.skip_early(&|change| change.at.position <= since);
         since < self.retention.older_position || later.nth(FEW_CHANGES).is_some()
     }
 
@@ -422,7 +435,7 @@ impl History {
         cursor: u64,
     ) -> impl Iterator<Item = &'a Change> {
         let later = move |queue: &'a Queue| {
-            queue.split(&|change| change.at.position <= since || change.offset <= cursor).1
+            queue.skip_early(&|change| change.at.position <= since || change.offset <= cursor)
         };
         let older = self.branches(range, since).map(move |branch| later(&branch.changes));
         let older = older.kmerge_by(|one, other| one.offset < other.offset);
@@ -448,7 +461,7 @@ impl History {
     /// Returns the first change after `then` that modified or deleted the key. Creations are
     /// skipped.
     pub(super) fn next_change(&self, key: &[u8], then: Stamp) -> Option<&Change> {
-        self.index.next(key, then)[0]
+        self.index.next(key, then).first
     }
 
     /// Returns the record that a key had at `then`, by undoing the changes that led to `present`.
@@ -462,14 +475,15 @@ impl History {
         if present.as_ref().is_some_and(is_older) {
             return present;
         }
-        let [Some(first), replacing] = self.index.next(key, then) else { return None };
+        let next = self.index.next(key, then);
+        let first = next.first?;
         // If that record is newer, the key was created in between.
         let old = first.old().filter(is_older)?;
         if first.kind != ChangeKind::Append {
             return Some(old);
         }
         // An append keeps no value. The old one is a prefix of the next value that is stored whole.
-        let longer = replacing.map_or(present, |change| change.old())?;
+        let longer = next.replacing.map_or(present, |change| change.old())?;
         Some(old.with(&longer.value[..first.kept_len as usize]))
     }
 }

@@ -26,11 +26,11 @@ use crate::limits::Bounds;
 use crate::state::hash::mix;
 use crate::state::history::History;
 use crate::state::history::change::Moment;
-use crate::state::leases::Leases;
+use crate::state::leases::{LeaseKind, Leases};
 use crate::state::locks::{ClaimId, Listed, Locks};
 use crate::state::map::Map;
 use crate::state::map::key::Key;
-use crate::state::map::slot::{NewValue, Slot};
+use crate::state::map::slot::{KeySums, NewValue, Slot};
 use crate::state::views::{Slice, ViewId, Views};
 use crate::work::{CHANGE_WORK, STEP_WORK, WorkMeter};
 
@@ -56,7 +56,7 @@ pub(crate) struct Keyspace {
     pub(super) partial: Option<super::Partial>,
     /// The read results of recent transactions, for replies that the history cannot reconstruct. It
     /// holds the last transaction with reads, and a few earlier ones that overflowed the history.
-    planned_reads: VecDeque<(Index, txn::Reads)>,
+    planned_reads: VecDeque<txn::PlannedReads>,
     /// Measures the work of reads and writes in this turn. An entry is interrupted when the
     /// allowance is spent.
     pub(crate) work: WorkMeter,
@@ -154,8 +154,11 @@ impl Keyspace {
         let Some(slot) = self.checked(key) else { return false };
         key.clone_into(&mut record.key);
         slot.value.clone_into(&mut record.value);
-        (record.version, record.modified, record.lease) = (slot.version, slot.modified, slot.lease);
-        (record.created, record.writes) = (slot.generation.created, slot.generation.writes);
+        record.version = slot.version;
+        record.modified = slot.modified;
+        record.lease = slot.lease;
+        record.created = slot.generation.created;
+        record.writes = slot.generation.writes;
         record.remaining_ms =
             slot.lease.map(|lease| self.leases.of_key(lease, now_ms).remaining_ms);
         true
@@ -233,7 +236,7 @@ impl Keyspace {
             if let Some(left) = &mut check {
                 *is_rotten |= crc32c(slot.value) != slot.checksum;
                 *left = left
-                    .map(|left| left.wrapping_sub(slot.digest(key_sums(key), slot.value.len())));
+                    .map(|left| left.wrapping_sub(slot.digest(KeySums::of(key), slot.value.len())));
             }
             self.work.add(STEP_WORK + key.len() + check.map_or(0, |_| slot.value.len()));
             take(key, slot, &self.leases)
@@ -338,7 +341,7 @@ impl Keyspace {
         if is_valid {
             self.leases.move_key(key, None, lease);
             self.slots_digest =
-                self.slots_digest.wrapping_add(slot.digest(key_sums(key), value.len()));
+                self.slots_digest.wrapping_add(slot.digest(KeySums::of(key), value.len()));
             self.data_bytes += counted_bytes(key, value.len());
         }
         is_valid
@@ -357,7 +360,8 @@ impl Keyspace {
         {
             self.release(&claim);
         }
-        (self.deleted_version_max, self.slots_digest) = (position.0, 0);
+        self.deleted_version_max = position.0;
+        self.slots_digest = 0;
         let mut keys: Vec<Key> = Vec::new();
         loop {
             let from = keys.last().map_or(Bound::Unbounded, |last| Bound::Excluded(&last[..]));
@@ -380,7 +384,7 @@ impl Keyspace {
                     }
                 });
                 self.slots_digest =
-                    self.slots_digest.wrapping_add(new.digest(key_sums(key), new.value.len()));
+                    self.slots_digest.wrapping_add(new.digest(KeySums::of(key), new.value.len()));
             }
         }
     }
@@ -486,14 +490,14 @@ impl Keyspace {
     fn change_lease(&mut self, index: Index, time_ms: u64, op: LeaseOp) -> WriteOutcome {
         let is_found = match op {
             LeaseOp::Grant { ttl_ms } => {
-                self.leases.grant(index, time_ms, ttl_ms, false);
+                self.leases.grant(index, time_ms, ttl_ms, LeaseKind::Explicit);
                 true
             }
             LeaseOp::GrantAs { lease, .. } if self.leases.contains(lease) => {
                 return WriteOutcome::LeaseExists;
             }
             LeaseOp::GrantAs { lease, ttl_ms } => {
-                self.leases.grant_as(lease, index, time_ms, ttl_ms, false);
+                self.leases.grant_as(lease, index, time_ms, ttl_ms, LeaseKind::Explicit);
                 true
             }
             LeaseOp::Keep { lease } => self.leases.keep(index, time_ms, lease),
@@ -521,7 +525,7 @@ impl Keyspace {
                 }
             }
             LockOp::Cache { prefix, shared, ttl_ms } => {
-                self.leases.grant(index, time_ms, ttl_ms, true);
+                self.leases.grant(index, time_ms, ttl_ms, LeaseKind::Implicit);
                 self.leases.add_reference(LeaseId::granted_at(index));
                 self.locks.claim_cache(prefix, index, shared);
                 WriteOutcome::Done
@@ -542,9 +546,11 @@ impl Keyspace {
 
     /// Releases a lock claim. Returns false if the claim does not exist.
     fn release(&mut self, claim: &ClaimId) -> bool {
-        self.work.add(CHANGE_WORK + claim.0.len());
-        let lease = self.locks.remove(claim);
-        lease.map(|lease| self.leases.drop_reference(lease)).is_some()
+        let (name, _) = claim;
+        self.work.add(CHANGE_WORK + name.len());
+        let Some(lease) = self.locks.remove(claim) else { return false };
+        self.leases.drop_reference(lease);
+        true
     }
 
     fn holds(&self, key: &[u8], condition: Condition<'_>) -> bool {
@@ -585,7 +591,7 @@ impl Keyspace {
         added: &[u8],
         lease: Option<LeaseId>,
     ) -> u64 {
-        let key_sums = key_sums(key);
+        let key_sums = KeySums::of(key);
         let new = self.map.write(key, |old| {
             self.work.add(CHANGE_WORK + old.map_or(0, |old| old.value.len()) + added.len());
             if let Some(old) = old {
@@ -627,7 +633,7 @@ impl Keyspace {
             self.views.before_write(key, slot);
             self.leases.move_key(key, slot.lease, None);
             self.slots_digest =
-                self.slots_digest.wrapping_sub(slot.digest(key_sums(key), slot.value.len()));
+                self.slots_digest.wrapping_sub(slot.digest(KeySums::of(key), slot.value.len()));
             self.deleted_version_max = self.deleted_version_max.max(slot.version);
             self.data_bytes -= counted_bytes(key, slot.value.len());
             self.deleted += u64::from(kind == ChangeKind::Delete);
@@ -638,11 +644,6 @@ impl Keyspace {
 
 fn counted_bytes(key: &[u8], value_len: usize) -> u64 {
     KEY_BYTES + (key.len() + value_len) as u64
-}
-
-/// Returns the parts of a slot's digest that depend only on its key.
-fn key_sums(key: &[u8]) -> [u64; 2] {
-    [u64::from(crc32c(key)) << 32, (key.len() as u64) << 32]
 }
 
 #[cfg(test)]
@@ -776,14 +777,20 @@ mod tests {
             WriteOutcome::Decided { branches: 1, deleted: 0, has_reads: false, revision };
         let mut run = |index, checks: &[(&[u8], Condition<'_>)], writes: &[(&[u8], Write<'_>)]| {
             let mut transaction = TxnBuilder::default();
-            checks.iter().for_each(|(key, condition)| transaction.check(key, *condition));
-            writes.iter().for_each(|(key, write)| transaction.write(key, *write));
+            for (key, condition) in checks {
+                transaction.check(key, *condition);
+            }
+            for (key, write) in writes {
+                transaction.write(key, *write);
+            }
             let before = keyspace.digest();
             let written = keyspace.apply(Index(index), 0, &transaction.build().borrow().unwrap());
             assert_eq!(keyspace.digest() == before, written.outcome != committed, "{written:?}");
             written.outcome
         };
-        let (a, b, c) = (b"a".as_slice(), b"b".as_slice(), b"c".as_slice());
+        let a = b"a".as_slice();
+        let b = b"b".as_slice();
+        let c = b"c".as_slice();
         let move_one = [
             (a, Write::Incr { amount: -1 }),
             (b, Write::Incr { amount: 1 }),

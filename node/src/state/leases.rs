@@ -47,6 +47,15 @@ struct Lease {
     holder: Rc<Holder>,
 }
 
+/// How a lease was granted, which decides whether it can exist without keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LeaseKind {
+    /// A client asked for the lease itself. It exists until it expires or is revoked.
+    Explicit,
+    /// The lease came with the TTL of a write or claim, and is removed with its last key or claim.
+    Implicit,
+}
+
 /// The next thing to delete for an expired lease.
 pub(crate) enum Expired {
     Key(LeaseId, Box<[u8]>),
@@ -68,7 +77,7 @@ impl Leases {
             NewLease::Ttl { ttl_ms } => {
                 let id = LeaseId::granted_at(index);
                 if !self.table.contains_key(&id) {
-                    self.grant(index, time_ms, ttl_ms, true);
+                    self.grant(index, time_ms, ttl_ms, LeaseKind::Implicit);
                 }
                 Some(id)
             }
@@ -76,8 +85,8 @@ impl Leases {
     }
 
     /// Grants a lease whose id is the log index.
-    pub(crate) fn grant(&mut self, index: Index, time_ms: u64, ttl_ms: u64, is_own: bool) {
-        self.grant_as(LeaseId::granted_at(index), index, time_ms, ttl_ms, is_own);
+    pub(crate) fn grant(&mut self, index: Index, time_ms: u64, ttl_ms: u64, kind: LeaseKind) {
+        self.grant_as(LeaseId::granted_at(index), index, time_ms, ttl_ms, kind);
     }
 
     /// Grants a lease with the given id, which must be unused.
@@ -87,9 +96,10 @@ impl Leases {
         index: Index,
         time_ms: u64,
         ttl_ms: u64,
-        is_own: bool,
+        kind: LeaseKind,
     ) {
         let end_ms = time_ms.saturating_add(ttl_ms);
+        let is_own = kind == LeaseKind::Implicit;
         self.insert(
             id,
             Lease { ttl_ms, end_ms, renewed: index, is_own, key_count: 0, holder: Rc::default() },
@@ -135,7 +145,8 @@ impl Leases {
         let Some(lease) = self.table.get_mut(&id) else { return false };
         self.digest = self.digest.wrapping_sub(lease_digest(id, lease));
         self.by_deadline.remove(&(lease.end_ms, id));
-        (lease.end_ms, lease.renewed) = (end_ms(lease), index);
+        lease.end_ms = end_ms(lease);
+        lease.renewed = index;
         self.by_deadline.insert((lease.end_ms, id));
         self.digest = self.digest.wrapping_add(lease_digest(id, lease));
         true

@@ -79,11 +79,12 @@ impl Locks {
     }
 
     fn insert(&mut self, id: ClaimId, claim: Claim) {
-        self.digest = self.digest.wrapping_add(claim_digest(&id.0, &claim));
+        let (name, token) = &id;
+        self.digest = self.digest.wrapping_add(claim_digest(name, &claim));
         self.data_bytes += data_bytes(&id);
         self.by_lease.insert((claim.lease, id.clone()));
         if claim.cache {
-            self.caches.insert(&id.0, id.1, claim.shared, &claim.holder.user);
+            self.caches.insert(name, *token, claim.shared, &claim.holder.user);
         } else if claim.shared {
             self.shared.insert(id.clone());
         } else {
@@ -124,13 +125,14 @@ impl Locks {
 
     /// Removes a claim from the table, all indexes and the digest, and returns it.
     fn take(&mut self, id: &ClaimId) -> Option<Claim> {
+        let (name, token) = id;
         let claim = self.claims.remove(id)?;
-        self.digest = self.digest.wrapping_sub(claim_digest(&id.0, &claim));
+        self.digest = self.digest.wrapping_sub(claim_digest(name, &claim));
         self.data_bytes -= data_bytes(id);
         self.by_lease.remove(&(claim.lease, id.clone()));
         self.exclusive.remove(id);
         self.shared.remove(id);
-        self.caches.remove(id.1, &claim.holder.user);
+        self.caches.remove(*token, &claim.holder.user);
         Some(claim)
     }
 
@@ -141,6 +143,7 @@ impl Locks {
     /// Releases a claim, and returns its lease, or `None` if the claim does not exist. The claims
     /// that acquire the lock as a result are added to `changed`.
     pub(crate) fn remove(&mut self, id: &ClaimId) -> Option<LeaseId> {
+        let (name, _) = id;
         let claim = self.take(id)?;
         self.changed.push(id.clone());
         if claim.cache {
@@ -150,7 +153,7 @@ impl Locks {
         let waited = |other: &Claim| !(claim.shared && other.shared);
         let behind = self
             .claims
-            .range((Excluded(id.clone()), Included((id.0.clone(), Index(u64::MAX)))))
+            .range((Excluded(id.clone()), Included((name.clone(), Index(u64::MAX)))))
             .filter(|(_, other)| !other.cache);
         let held =
             behind.take_while(|(id, other)| waited(other) && self.state(id) == ClaimState::Held);
@@ -161,7 +164,8 @@ impl Locks {
 
     pub(crate) fn state(&self, id: &ClaimId) -> ClaimState {
         let Some(claim) = self.claims.get(id) else { return ClaimState::Ended };
-        let before = (id.0.clone(), Index(0))..id.clone();
+        let (name, _) = id;
+        let before = (name.clone(), Index(0))..id.clone();
         let is_first = |claims: &BTreeSet<ClaimId>| claims.range(before.clone()).next().is_none();
         let is_held =
             claim.cache || is_first(&self.exclusive) && (claim.shared || is_first(&self.shared));
@@ -188,10 +192,11 @@ impl Locks {
     /// Returns the claims that follow `after`, sorted by lock name and then by token.
     pub(crate) fn list(&self, after: ClaimId) -> impl Iterator<Item = Listed<'_>> {
         self.claims.range((Excluded(after), Unbounded)).map(|(id, claim)| {
+            let (name, token) = id;
             let held = self.state(id) == ClaimState::Held;
             Listed {
-                name: &id.0,
-                token: id.1,
+                name,
+                token: *token,
                 lease: claim.lease,
                 shared: claim.shared,
                 held,

@@ -249,7 +249,8 @@ mod tests {
         fn the_map_behaves_like_a_btree_map(
             steps in vec((0..5, keys(), lens(), keys()), 0..250)
         ) {
-            let (mut map, mut model) = (Map::default(), BTreeMap::<Vec<u8>, Slot<Vec<u8>>>::new());
+            let mut map = Map::default();
+            let mut model = BTreeMap::<Vec<u8>, Slot<Vec<u8>>>::new();
             for (step, (action, key, len, from)) in (1..=u8::MAX).zip(steps) {
                 let added = vec![step; len];
                 let old = model.remove(&key);

@@ -34,7 +34,7 @@ pub(crate) struct Sessions {
     /// write changes nothing here: only an eviction needs the exact order, and `evict` restores it.
     /// Cluster time never falls, so all nodes evict the same sessions. At most one session is
     /// active at each index.
-    by_activity: BTreeMap<Index, (u64, SessionId)>,
+    by_activity: BTreeMap<Index, Activity>,
     /// The highest log index at which an evicted session was active. An unknown session born at or
     /// below this index is refused.
     horizon: Index,
@@ -48,6 +48,12 @@ pub(crate) struct Sessions {
     reply_count: usize,
     bounds: Bounds,
     coverage: CoverageMarks,
+}
+
+/// A session and the cluster time of one of its writes.
+struct Activity {
+    time_ms: u64,
+    id: SessionId,
 }
 
 #[derive(Clone)]
@@ -297,15 +303,16 @@ impl Sessions {
 
     fn insert(&mut self, id: SessionId, session: Session) -> &mut Session {
         self.digest = self.digest.wrapping_add(session_digest(id, &session));
-        self.by_activity.insert(session.last_active_index, (session.last_active_ms, id));
+        self.by_activity
+            .insert(session.last_active_index, Activity { time_ms: session.last_active_ms, id });
         self.by_user.entry(Rc::clone(&session.user)).or_default().insert(session.last_active_index);
         self.reply_count += session.replies.len();
         self.table.entry(id).or_insert(Box::new(session))
     }
 
     fn evict_idle(&mut self, time_ms: u64) {
-        while let Some((&place, (active_ms, _))) = self.by_activity.first_key_value() {
-            if time_ms.saturating_sub(*active_ms) <= self.bounds.session_idle_ms_max {
+        while let Some((&place, activity)) = self.by_activity.first_key_value() {
+            if time_ms.saturating_sub(activity.time_ms) <= self.bounds.session_idle_ms_max {
                 return;
             }
             if self.evict(place) {
@@ -316,13 +323,12 @@ impl Sessions {
 
     /// Evicts the longest idle session of the user who has the most sessions.
     fn evict_of_largest_user(&mut self) {
-        let user = Rc::clone(
-            self.by_user
-                .iter()
-                .max_by_key(|(_, sessions)| sessions.len())
-                .expect("there are sessions")
-                .0,
-        );
+        let (user, _) = self
+            .by_user
+            .iter()
+            .max_by_key(|(_, sessions)| sessions.len())
+            .expect("there are sessions");
+        let user = Rc::clone(user);
         loop {
             let place = *self.by_user[&user].first().expect("it has sessions");
             if !self.evict(place) {
@@ -346,12 +352,15 @@ impl Sessions {
     /// its true place instead, and returns false.
     fn evict(&mut self, place: Index) -> bool {
         const SAME: &str = "all maps hold the same sessions";
-        let (_, id) = self.by_activity.remove(&place).expect(SAME);
+        let id = self.by_activity.remove(&place).expect(SAME).id;
         let session = self.table.get(&id).expect(SAME);
         let of_user = self.by_user.get_mut(&session.user).expect(SAME);
         of_user.remove(&place);
         if place < session.last_active_index {
-            self.by_activity.insert(session.last_active_index, (session.last_active_ms, id));
+            self.by_activity.insert(
+                session.last_active_index,
+                Activity { time_ms: session.last_active_ms, id },
+            );
             of_user.insert(session.last_active_index);
             return false;
         }
@@ -398,7 +407,7 @@ mod tests {
     }
 
     fn never() -> Option<Written> {
-        panic!("the call has run")
+        panic!("the write has run")
     }
 
     #[test]

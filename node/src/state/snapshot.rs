@@ -71,8 +71,12 @@ impl StateEncoder {
             removed: members.removed_image(),
         };
         let of_users = encoded(|out| {
-            users.list().iter().for_each(|user| user.encode(out));
-            sessions.horizons().for_each(|horizon| horizon.encode(out));
+            for user in users.list().iter() {
+                user.encode(out);
+            }
+            for horizon in sessions.horizons() {
+                horizon.encode(out);
+            }
         });
         let tables = std::iter::once(of_users)
             .chain(sessions.records())
@@ -276,7 +280,8 @@ impl Loading {
             self;
         users.update();
         let counts = (sessions.count(), keyspace.key_count());
-        let found = SnapshotContentError::Count { sessions: counts.0, keys: counts.1 };
+        let found =
+            SnapshotContentError::Count { sessions: sessions.count(), keys: keyspace.key_count() };
         let Some(head) = head
             .filter(|head| partial.is_empty() && (head.session_count, head.key_count) == counts)
         else {
@@ -295,7 +300,8 @@ impl Loading {
         let mut found = state.content_digest();
         if state.level.level < wire::LEVEL_MIN {
             // A backup from before the first release, of a cluster that had no history.
-            (found, state.level) = (state.digest_with(0), wire::ClusterLevel::default());
+            found = state.digest_with(0);
+            state.level = wire::ClusterLevel::default();
         } else if !former_parts.is_empty() {
             found = state.digest_with(state.keyspace.history.digest_with(former_parts.into_iter()));
         }
@@ -504,7 +510,7 @@ mod tests {
                 assert_eq!(
                     loaded.sessions.check("", &write_id),
                     state.sessions.check("", &write_id),
-                    "session {session} call {seq}"
+                    "session {session} write {seq}"
                 );
             }
         }
@@ -583,7 +589,8 @@ mod tests {
     fn a_backup_from_below_the_minimum_level_is_loaded_at_the_minimum_level() {
         let mut state = state();
         let mut content = Vec::new();
-        (state.level.level, state.level.pinned) = (4, Some(4));
+        state.level.level = 4;
+        state.level.pinned = Some(4);
         let mut encoder = StateEncoder::begin(&mut state);
         encoder.history = HistoryEncoder::default();
         encoder.head.as_mut().unwrap().digest = state.digest_with(0);

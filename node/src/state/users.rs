@@ -174,7 +174,9 @@ impl Users {
     /// users.
     pub(crate) fn update(&mut self) -> usize {
         let mut encoded = Vec::new();
-        self.table.values().for_each(|user| user.encode(&mut encoded));
+        for user in self.table.values() {
+            user.encode(&mut encoded);
+        }
         self.admin_count = self.table.values().filter(|user| is_admin(user)).count();
         self.digest = if encoded.is_empty() { 0 } else { mix(crc32c(&encoded).into()) };
         self.by_token = self
@@ -236,9 +238,9 @@ mod tests {
     #[test]
     fn the_last_admin_of_all_keys_cannot_be_removed_or_demoted() {
         let mut users = Users::default();
-        [ADD, grant(Role::Admin, b"a")]
-            .iter()
-            .for_each(|op| assert_eq!(users.change("", op), Ok(())));
+        for op in [ADD, grant(Role::Admin, b"a")] {
+            assert_eq!(users.change("", &op), Ok(()));
+        }
         assert!(!users.are_enforced());
         users.add_admin(TOKEN);
         assert!(users.are_enforced());

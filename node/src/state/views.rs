@@ -141,7 +141,9 @@ impl Views {
     /// Assigns a view to a user's account. Views with the same owner count together when one must
     /// be dropped.
     pub(crate) fn set_owner(&mut self, id: ViewId, owner: u64) {
-        self.open.entry(id).and_modify(|view| view.owner = owner);
+        if let Some(view) = self.open.get_mut(&id) {
+            view.owner = owner;
+        }
     }
 
     /// Sets the fixed part of the memory limit for old values.
@@ -156,19 +158,20 @@ impl Views {
 
     fn close(&mut self, id: ViewId) {
         if let Some(view) = self.open.remove(&id) {
-            view.saved.into_iter().for_each(|saved| self.release(saved));
+            for saved in view.saved {
+                self.release(saved);
+            }
         }
     }
 
     /// Closes a view, but leaves its old values to `free_some`: freeing millions at once would
     /// stall the node.
     pub(crate) fn retire(&mut self, id: ViewId) {
-        self.retired.extend(
-            self.open
-                .remove(&id)
-                .filter(|view| !view.saved.is_empty())
-                .map(|view| view.saved.into_iter()),
-        );
+        if let Some(view) = self.open.remove(&id)
+            && !view.saved.is_empty()
+        {
+            self.retired.push(view.saved.into_iter());
+        }
     }
 
     /// Frees up to `count` old values of retired views.
@@ -209,14 +212,18 @@ impl Views {
                     > CLIENT_SCANS_MAX
             {
                 view.extra_saves += 1;
-                dropped.extend((view.extra_saves > EXTRA_SAVES_MAX).then_some(*id));
+                if view.extra_saves > EXTRA_SAVES_MAX {
+                    dropped.push(*id);
+                }
             }
             view.saved.insert(SavedValue(Rc::clone(&saved.0)));
             view.saved_bytes += SAVED_OVERHEAD + saved.content();
             self.saved_bytes += SAVED_OVERHEAD;
         }
         drop(saved);
-        dropped.into_iter().for_each(|id| self.retire(id));
+        for id in dropped {
+            self.retire(id);
+        }
         self.enforce_memory_limit();
     }
 
@@ -314,7 +321,9 @@ impl Views {
                 view.saved_bytes -=
                     read.iter().map(|saved| SAVED_OVERHEAD + saved.content()).sum::<usize>();
                 view.from = Bound::Excluded(key);
-                read.into_iter().for_each(|saved| self.release(saved));
+                for saved in read {
+                    self.release(saved);
+                }
             }
         }
         Some(slice)
@@ -456,7 +465,9 @@ mod tests {
 
     /// Overwrites 100 keys of 1,000 bytes.
     fn write_all(keyspace: &mut Keyspace, index: u8) {
-        (0..100).for_each(|key| put(keyspace, index.into(), &[key], &[index; 1000]));
+        for key in 0..100 {
+            put(keyspace, index.into(), &[key], &[index; 1000]);
+        }
     }
 
     /// Returns a keyspace whose values take a hundred times the fixed memory limit of views.

@@ -58,7 +58,8 @@ impl World {
 #[track_caller]
 fn only(mut replies: Vec<(ClientId, u64, Reply)>) -> Reply {
     assert_eq!(replies.len(), 1, "{replies:?}");
-    replies.remove(0).2
+    let (_, _, reply) = replies.remove(0);
+    reply
 }
 
 fn is_denied(reply: &Reply) -> bool {
@@ -283,7 +284,9 @@ fn a_flood_of_changes_does_not_break_watches_of_other_keys() {
         matches!(only(world.ask(ADMIN, watch(b"", b"z", since, 0))), Reply::PositionGone { .. }),
         "nothing is skipped silently"
     );
-    (0..50).for_each(|_| _ = world.done(ADMIN, Op::put(b"c", &[0; 100_000])));
+    for _ in 0..50 {
+        world.done(ADMIN, Op::put(b"c", &[0; 100_000]));
+    }
     assert!(
         matches!(only(world.ask(OTHER, watch(b"b", b"c", since, 0))), Reply::Events(_)),
         "not even a flood of an admin"
@@ -293,8 +296,9 @@ fn a_flood_of_changes_does_not_break_watches_of_other_keys() {
 #[test]
 fn a_large_delete_drops_the_excess_scans_of_one_user() {
     let mut world = World::of_two_users();
-    (0..2_000)
-        .for_each(|number| _ = world.done(USER, Op::put(format!("a{number}").as_bytes(), b"")));
+    for number in 0..2_000 {
+        world.done(USER, Op::put(format!("a{number}").as_bytes(), b""));
+    }
     let open = |client| {
         world.connect(ClientId(client), "user");
         let Reply::Range(page) = only(
@@ -397,9 +401,9 @@ fn a_retry_cannot_forge_an_audit_record_and_many_denials_are_summarised() {
     let keys: Vec<_> =
         world.audited.drain(..).filter_map(|mut record| record.operations.remove(0).key).collect();
     assert_eq!(keys, [b"a real"]);
-    (0..1_000).for_each(|id| {
-        world.node.request(USER, id, Request::PinLevel { level: None }, world.now_us)
-    });
+    for id in 0..1_000 {
+        world.node.request(USER, id, Request::PinLevel { level: None }, world.now_us);
+    }
     world.now_us += 1_000_000;
     world.ask(ADMIN, Request::Status);
     let (summary, single) = world.audited.split_last().unwrap();

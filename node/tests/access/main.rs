@@ -26,7 +26,10 @@ const ROLES: [Role; 3] = [Role::Read, Role::Write, Role::Admin];
 const SOME_KEY: &[u8] = b"?";
 
 #[derive(Default)]
-struct Replies(Vec<(ClientId, u64, Reply)>, Vec<node::AuditRecord>);
+struct Replies {
+    sent: Vec<(ClientId, u64, Reply)>,
+    audited: Vec<node::AuditRecord>,
+}
 
 impl Outbox for Replies {
     fn send(&mut self, _: NodeId, _: &Message, _: &[u8]) {}
@@ -36,10 +39,10 @@ impl Outbox for Replies {
     fn flush(&mut self) {}
 
     fn audited(&mut self, record: node::AuditRecord) {
-        self.1.push(record);
+        self.audited.push(record);
     }
     fn reply(&mut self, client: ClientId, request_id: u64, reply: &Reply) {
-        self.0.push((client, request_id, reply.clone()));
+        self.sent.push((client, request_id, reply.clone()));
     }
 }
 
@@ -141,8 +144,8 @@ impl World {
                 self.node.drive(&mut replies).expect("a disk without faults");
             }
         }
-        self.audited.extend(replies.1);
-        replies.0
+        self.audited.extend(replies.audited);
+        replies.sent
     }
 
     fn write(&mut self, client: ClientId, op: &Op<'_>) -> Vec<(ClientId, u64, Reply)> {
@@ -252,7 +255,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn user_asks(world: &mut World, what: u8, [key, other, prefix]: [&[u8]; 3]) {
+fn user_asks(world: &mut World, what: u8, key: &[u8], other: &[u8], prefix: &[u8]) {
     let read = |key: &[u8]| (Role::Read, key.to_vec());
     let write = |key: &[u8]| (Role::Write, key.to_vec());
     let scan = |read| Request::Read(Query::scan(read, what.is_multiple_of(2)));
@@ -415,20 +418,24 @@ proptest! {
         for step in steps {
             match step {
                 Step::Grant(role, prefix) => {
-                    let grant = (ROLES[role], PREFIXES[prefix].to_vec());
+                    let role = ROLES[role];
+                    let prefix = PREFIXES[prefix];
+                    let grant = (role, prefix.to_vec());
                     let replies = world.write(
                         ADMIN,
-                        &Op::User(UserOp::Grant { name: "user", role: grant.0, prefix: &grant.1 })
+                        &Op::User(UserOp::Grant { name: "user", role, prefix })
                     );
                     world.grants.retain(|other| *other != grant);
                     world.grants.push(grant);
                     world.check_replies(&replies);
                 }
                 Step::Revoke(role, prefix) => {
-                    let grant = (ROLES[role], PREFIXES[prefix].to_vec());
+                    let role = ROLES[role];
+                    let prefix = PREFIXES[prefix];
+                    let grant = (role, prefix.to_vec());
                     let replies = world.write(
                         ADMIN,
-                        &Op::User(UserOp::Revoke { name: "user", role: grant.0, prefix: &grant.1 })
+                        &Op::User(UserOp::Revoke { name: "user", role, prefix })
                     );
                     world.grants.retain(|other| *other != grant);
                     world.check_replies(&replies);
@@ -443,7 +450,7 @@ proptest! {
                     world.check_replies(&replies);
                 }
                 Step::Ask(what, one, other, prefix) =>
-                    user_asks(&mut world, what, [KEYS[one], KEYS[other], PREFIXES[prefix]]),
+                    user_asks(&mut world, what, KEYS[one], KEYS[other], PREFIXES[prefix]),
             }
         }
     }

@@ -60,9 +60,15 @@ pub(super) struct Total {
 
 impl Branch {
     pub(super) fn new(prefix: &[u8], is_key: bool, lost: Option<Dated>) -> Branch {
-        let (changes, children) = Default::default();
+        let changes = Queue::default();
         let total = Total::of(prefix, lost, &changes);
-        Branch { prefix: prefix.into(), is_key, lost, changes, children, total }
+        Branch { prefix: prefix.into(), is_key, lost, changes, children: Vec::new(), total }
+    }
+
+    /// Creates an empty leaf for all keys that begin with `prefix`.
+    pub(super) fn of_prefix(prefix: &[u8], lost: Option<Dated>) -> Branch {
+        let is_key = false;
+        Branch::new(prefix, is_key, lost)
     }
 
     // Adding changes.
@@ -87,7 +93,7 @@ impl Branch {
     /// Gives this branch a shorter prefix. If it is large or has lost changes, it becomes a child
     /// of the wider branch, so that the other keys do not count as having lost any.
     fn widen(&mut self, prefix: &[u8], leaf_bytes: u64) {
-        let narrow = std::mem::replace(self, Branch::new(prefix, false, None));
+        let narrow = std::mem::replace(self, Branch::of_prefix(prefix, None));
         if narrow.is_leaf() && narrow.lost.is_none() && narrow.changes.bytes() <= leaf_bytes {
             self.changes = narrow.changes;
         } else {
@@ -108,7 +114,8 @@ impl Branch {
                 self.children.insert(place, (byte, Rc::new(leaf)));
             }
         }
-        let child = Rc::make_mut(&mut self.children[place].1);
+        let (_, child) = &mut self.children[place];
+        let child = Rc::make_mut(child);
         child.add(change, leaf_bytes);
         self.total.bytes += child.total.bytes;
     }
@@ -172,10 +179,12 @@ impl Branch {
 
     /// Turns this fork into a leaf with the changes of all its descendants.
     fn merge_children(&mut self) {
-        let all = self.within(KeyRange::ALL).map(|branch| branch.changes.split(&|_| false).1);
+        let all = self.within(KeyRange::ALL).map(|branch| branch.changes.skip_early(&|_| false));
         let all = all.kmerge_by(|one, other| one.offset < other.offset).cloned().collect_vec();
-        *self = Branch::new(&self.prefix, false, self.total.last_lost);
-        all.into_iter().for_each(|change| self.changes.push(change));
+        *self = Branch::of_prefix(&self.prefix, self.total.last_lost);
+        for change in all {
+            self.changes.push(change);
+        }
     }
 
     /// Drops about `bytes` of the changes up to the compacted position `last`, and forgets which
@@ -220,7 +229,9 @@ impl Branch {
     /// Recomputes `total` from this branch and the totals of its children.
     fn update_total(&mut self) {
         self.total = Total::of(&self.prefix, self.lost, &self.changes);
-        self.children.iter().for_each(|(_, child)| self.total.add(child.total));
+        for (_, child) in &self.children {
+            self.total.add(child.total);
+        }
     }
 
     // Reading.
@@ -237,7 +248,9 @@ impl Branch {
     pub(super) fn within<'a>(&'a self, range: KeyRange<'a>) -> impl Iterator<Item = &'a Branch> {
         let mut next = vec![self];
         std::iter::from_fn(move || {
-            next.pop().inspect(|branch| next.extend(branch.children_within(range)))
+            let branch = next.pop()?;
+            next.extend(branch.children_within(range));
+            Some(branch)
         })
     }
 

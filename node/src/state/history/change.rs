@@ -7,7 +7,7 @@ use wire::snapshot::Dated;
 
 use crate::state::hash::mix;
 use crate::state::map::key::Key;
-use crate::state::map::slot::Slot;
+use crate::state::map::slot::{KeySums, Slot};
 
 /// A log entry's index and cluster time.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -106,7 +106,8 @@ impl Change {
     }
 
     pub(super) fn digest(&self) -> u64 {
-        let old = self.old().map_or(0, |old| old.digest([0, 0], self.kept_len as usize));
+        let old =
+            self.old().map_or(0, |old| old.digest(KeySums::default(), self.kept_len as usize));
         let key = u64::from(crc32c(&self.key)) << 8 | self.kind as u64;
         [key, self.offset, self.at.position.0, self.at.wall_ms ^ self.time_ms.rotate_left(32)]
             .into_iter()

@@ -46,6 +46,14 @@ struct Versions {
 #[derive(Debug)]
 struct Delete(Rc<Change>);
 
+/// The first changes of a key after some point in its history.
+pub(super) struct NextChanges<'a> {
+    /// The first put, append or delete.
+    pub(super) first: Option<&'a Change>,
+    /// The first put or delete. Unlike an append, it stores the whole old value.
+    pub(super) replacing: Option<&'a Change>,
+}
+
 impl KeyIndex {
     /// Adds a change, which must be the newest of its key.
     pub(super) fn add(&mut self, change: &Rc<Change>) {
@@ -120,9 +128,9 @@ impl KeyIndex {
     }
 
     /// Returns the first changes after `then` that modified or deleted the key.
-    pub(super) fn next(&self, key: &[u8], then: Stamp) -> [Option<&Change>; 2] {
+    pub(super) fn next(&self, key: &[u8], then: Stamp) -> NextChanges<'_> {
         let replacing = earlier(self.puts.next(key, then), self.next_delete(key, then));
-        [earlier(replacing, self.appends.next(key, then)), replacing]
+        NextChanges { first: earlier(replacing, self.appends.next(key, then)), replacing }
     }
 }
 

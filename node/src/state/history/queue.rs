@@ -43,20 +43,25 @@ impl Queue {
         Some(change)
     }
 
-    /// Returns the last change that satisfies `is_early`, and an iterator over all later changes.
-    /// The early changes must all precede the others.
-    pub(super) fn split<'a>(
+    /// Returns the last change that satisfies `is_early`. Such changes must precede all others.
+    pub(super) fn last_early(&self, is_early: &dyn Fn(&Change) -> bool) -> Option<&Change> {
+        let begun = self.chunks.partition_point(|chunk| is_early(&chunk[0]));
+        let chunk = &self.chunks[begun.checked_sub(1)?];
+        Some(&chunk[chunk.partition_point(|change| is_early(change)).saturating_sub(1)])
+    }
+
+    /// Iterates over the changes that follow those that satisfy `is_early`, which must come first.
+    pub(super) fn skip_early<'a>(
         &'a self,
         is_early: &dyn Fn(&Change) -> bool,
-    ) -> (Option<&'a Change>, impl Iterator<Item = &'a Rc<Change>> + use<'a>) {
+    ) -> impl Iterator<Item = &'a Rc<Change>> + use<'a> {
         let begun = self.chunks.partition_point(|chunk| is_early(&chunk[0]));
-        let divided = begun.checked_sub(1).map(|last| &self.chunks[last]).map(|chunk| {
-            let count = chunk.partition_point(|change| is_early(change));
-            (&*chunk[count.saturating_sub(1)], chunk.range(count..))
-        });
-        let (last, rest) = divided.unzip();
+        // Only the last chunk that begins with an early change can have both kinds.
+        let mixed = begun.checked_sub(1).map(|last| &self.chunks[last]);
+        let rest =
+            mixed.map(|chunk| chunk.range(chunk.partition_point(|change| is_early(change))..));
         let later = self.chunks.range(begun..).flat_map(|chunk| chunk.iter());
-        (last, rest.into_iter().flatten().chain(later))
+        rest.into_iter().flatten().chain(later)
     }
 }
 

@@ -50,8 +50,12 @@ impl HistoryEncoder {
     /// Appends records until `out` is `end` bytes long. Returns whether the whole history is
     /// encoded.
     pub(crate) fn slice(&mut self, end: usize, out: &mut Vec<u8>) -> bool {
-        self.head.take().inspect(|head| head.encode(out));
-        self.retention.take().inspect(|retention| retention.encode(out));
+        if let Some(head) = self.head.take() {
+            head.encode(out);
+        }
+        if let Some(retention) = self.retention.take() {
+            retention.encode(out);
+        }
         while self.current.bytes() + self.recent.bytes() > 0 || !self.branches.is_empty() {
             if end <= out.len() {
                 return false;

@@ -276,7 +276,9 @@ fn a_rarely_written_prefix_keeps_its_history_however_the_busy_keys_are_named() {
         let before = log.fill("svc/config/", 10);
         log.write(OwnedOp::delete_prefix(b"svc/config/").borrow().unwrap());
         let start = log.last();
-        (0..15_000).for_each(|n| assert!(start < log.put(&name(n), [0; 100])));
+        for n in 0..15_000 {
+            assert!(start < log.put(&name(n), [0; 100]));
+        }
         assert!(log.count("", start).is_err() && log.history().bytes() <= 4 << 20);
         let content = log.snapshot_content(StateEncoder::begin);
         assert_eq!(log.loaded(&content).count("svc/config/", before), Ok(10), "{}", name(7));
@@ -287,7 +289,9 @@ fn a_rarely_written_prefix_keeps_its_history_however_the_busy_keys_are_named() {
 fn a_prefix_that_becomes_busy_does_not_evict_the_history_of_its_neighbours() {
     let mut log = Log::new(1 << 20);
     log.fill("tenant", 20_000);
-    (0..5_000).for_each(|_| assert!(Index(0) < log.put("other", "")));
+    for _ in 0..5_000 {
+        assert!(Index(0) < log.put("other", ""));
+    }
     let before = log.last();
     log.fill("tenant00123/", 10_000);
     assert!(log.count("tenant00123", before).is_err());
@@ -400,7 +404,7 @@ fn a_read_of_the_past_does_not_scan_every_later_delete_of_its_key() {
 
 #[test]
 fn a_deep_prefix_tree_drops_many_changes_per_walk() {
-    let mut tree = Branch::new(b"", false, None);
+    let mut tree = Branch::of_prefix(b"", None);
     for (len, byte) in (0..50).cartesian_product(1..=255) {
         let key = [vec![0; len], vec![byte]].concat();
         let at = Moment::default();
@@ -560,7 +564,9 @@ fn with_a_budget_of_0_watches_work_but_snapshots_and_digests_have_no_changes() {
     let mut log = Log::new(1 << 20);
     let budget = |bytes| Op::History(HistoryOp::SetBudget { bytes });
     let since = log.write(budget(0)).position;
-    (0..100).for_each(|_| assert!(since < log.put("k", [0; 100])));
+    for _ in 0..100 {
+        assert!(since < log.put("k", [0; 100]));
+    }
     let content = log.snapshot_content(StateEncoder::begin);
     let mut restarted = log.loaded(&content);
     assert!(content.len() < 1_000 && restarted.changes(since, PLENTY).is_err());
@@ -612,8 +618,8 @@ fn a_transactions_read_results_stay_the_same_until_the_history_drops_them() {
 fn a_transaction_that_examines_or_returns_too_much_changes_nothing() {
     let mut log = Log::new(1 << 20);
     log.fill("k", 1_000);
-    let (value, put) =
-        (vec![0; 1 << 20], |value| Step::Write { key: b"new", write: Write::put(value) });
+    let value = vec![0; 1 << 20];
+    let put = |value| Step::Write { key: b"new", write: Write::put(value) };
     let all = Compare::Range {
         from: b"",
         to: None,

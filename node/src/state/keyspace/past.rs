@@ -21,6 +21,18 @@ const RECORD_STEPS: usize = 16;
 /// memory.
 const CHANGE_STEPS: usize = 2;
 
+/// The bytes of an examined key or value that cost one further step of a read's allowance.
+const BYTES_PER_STEP: usize = 256;
+
+/// The life of a key from one creation to the next deletion, or to the present.
+struct KeyGeneration<'a> {
+    key: &'a [u8],
+    /// The key's last record in this generation.
+    slot: Slot<&'a [u8]>,
+    /// When the key was deleted, or `None` if it still exists.
+    deleted: Option<Stamp>,
+}
+
 /// The steps of work and the bytes of results that a read may still spend. See `EXAMINED_MAX`: for
 /// transactions, the way of counting is part of the format.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +48,7 @@ impl Allowance {
     }
 
     pub(super) fn examine(&mut self, bytes: &[u8]) {
-        self.spend(1 + bytes.len() / 256, 0);
+        self.spend(1 + bytes.len() / BYTES_PER_STEP, 0);
     }
 
     pub(super) fn is_spent(self) -> bool {
@@ -112,7 +124,8 @@ impl Keyspace {
             |key: &[u8]| Some(if read.descending { [key, &[0]].concat() } else { key.to_vec() });
         let mut last = None;
         let mut time = None;
-        for (key, slot, deleted) in self.generations(KeyRange::of(read), earliest, read.descending)
+        for KeyGeneration { key, slot, deleted } in
+            self.generations(KeyRange::of(read), earliest, read.descending)
         {
             // A key may come several times, once per generation. A page ends only between keys.
             if last.replace(key).is_some_and(|last| last != key) {
@@ -148,16 +161,21 @@ impl Keyspace {
         range: KeyRange<'a>,
         earliest: Stamp,
         descending: bool,
-    ) -> impl Iterator<Item = (&'a [u8], Slot<&'a [u8]>, Option<Stamp>)> {
+    ) -> impl Iterator<Item = KeyGeneration<'a>> {
         let live = match descending {
             false => Either::Left(self.map.ascending(range)),
             true => Either::Right(self.map.descending(range)),
         };
         let deletes = self.history.deletes(range, earliest, descending);
-        let deleted =
-            deletes.filter_map(|change| Some((&*change.key, change.old()?, Some(change.stamp()))));
-        live.map(|(key, slot)| (key, slot, None))
-            .merge_by(deleted, move |one, other| (one.0 < other.0) != descending)
+        let deleted = deletes.filter_map(|change| {
+            Some(KeyGeneration {
+                key: &change.key,
+                slot: change.old()?,
+                deleted: Some(change.stamp()),
+            })
+        });
+        live.map(|(key, slot)| KeyGeneration { key, slot, deleted: None })
+            .merge_by(deleted, move |one, other| (one.key < other.key) != descending)
     }
 
     fn record(&self, key: &[u8], slot: Slot<&[u8]>, with_value: bool) -> KeyRecord {
@@ -190,7 +208,9 @@ impl Keyspace {
     fn unchanged_until(&self, range: KeyRange<'_>, since: Index) -> Index {
         let then = Stamp::after(since);
         let mut until = self.history.revision();
-        for (count, (key, slot, deleted)) in self.generations(range, then, false).enumerate() {
+        let descending = false;
+        let generations = self.generations(range, then, descending);
+        for (count, KeyGeneration { key, slot, deleted }) in generations.enumerate() {
             if count == FEW_CHANGES || until <= since {
                 return since;
             }
@@ -211,8 +231,9 @@ impl Keyspace {
     fn changes_by_key<'a>(&'a self, range: KeyRange<'a>, since: Index) -> Option<Vec<&'a Change>> {
         let mut steps = (0..FEW_CHANGES).inspect(|_| self.work.add(RECORD_STEPS * STEP_WORK));
         let mut changes = Vec::new();
-        for key in self.generations(range, Stamp::after(since), false).map(|(key, ..)| key).dedup()
-        {
+        let descending = false;
+        let generations = self.generations(range, Stamp::after(since), descending);
+        for key in generations.map(|generation| generation.key).dedup() {
             let mut found_until = Some(Stamp::after(since));
             while let Some(then) = found_until {
                 steps.next()?;
@@ -223,7 +244,9 @@ impl Keyspace {
                 if let Some(created) = created.filter(|created| then < Stamp::after(*created)) {
                     steps.nth(self.history.search_steps(range, created.prev()))?;
                     let mut later = self.history.after(range, created.prev(), 0).zip(&mut steps);
-                    changes.push(later.find(|(one, _)| *one.key == *key && !one.is_delete())?.0);
+                    let (creation, _) =
+                        later.find(|(one, _)| *one.key == *key && !one.is_delete())?;
+                    changes.push(creation);
                 }
                 changes.extend(next);
                 found_until = next.map(Change::stamp);
@@ -237,11 +260,13 @@ impl Keyspace {
     /// `None` if they are compacted or too many to scan.
     pub(crate) fn changes_len(&self, range: KeyRange<'_>, since: Index) -> Option<usize> {
         let changes = self.few_changes_after(range, since)?;
-        let sum = changes
-            .inspect(|_| self.work.add(CHANGE_STEPS * STEP_WORK))
-            .filter(|change| range.contains(&change.key))
-            .map(|change| self.records_len(change))
-            .sum();
+        let mut sum = 0;
+        for change in changes {
+            self.work.add(CHANGE_STEPS * STEP_WORK);
+            if range.contains(&change.key) {
+                sum += self.records_len(change);
+            }
+        }
         Some(sum)
     }
 
@@ -292,7 +317,7 @@ impl Keyspace {
                     last.map_or(read.cursor, |last| (last.at == change.at).then_some(last.offset));
                 return Ok(EventsPage { position: change.at.position.prev(), cursor, ..page });
             }
-            allowance.spend(CHANGE_STEPS + change.key.len() / 256, 0);
+            allowance.spend(CHANGE_STEPS + change.key.len() / BYTES_PER_STEP, 0);
             if is_wanted {
                 let event = self.event(change, read, now.wall_ms);
                 allowance.spend(RECORD_STEPS, event.encoded_len());

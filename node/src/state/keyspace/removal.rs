@@ -15,6 +15,10 @@ use crate::work::CHANGE_WORK;
 /// The maximum number of keys that are collected for deletion at once.
 const BATCH_COUNT_MAX: usize = 256;
 
+/// The work of one entry on trimming the history is limited to 1/`TRIM_PARTS` of the bytes that old
+/// changes may take.
+const TRIM_PARTS: u64 = 16;
+
 /// A deletion that the current entry has yet to finish.
 #[derive(Debug)]
 pub(super) enum Removal {
@@ -28,7 +32,8 @@ impl Keyspace {
     /// Begins an entry by removing the leases that have expired by `time_ms`, each after its keys
     /// and lock claims. Leases beyond `ENDED_PER_ENTRY_MAX` are left to the next entries.
     pub(crate) fn end_leases(&mut self, index: Index, time_ms: u64) {
-        (self.now, self.deleted) = (Moment { position: index, time_ms }, 0);
+        self.now = Moment { position: index, time_ms };
+        self.deleted = 0;
         if self.leases.has_ended(time_ms) {
             self.removals
                 .push_back(Removal::ExpiredLeases { steps_left: ENDED_PER_ENTRY_MAX, begun: None });
@@ -63,7 +68,8 @@ impl Keyspace {
 
     /// Queues the deletion of a range of keys, which `remove_some` carries out.
     pub(super) fn delete_later(&mut self, range: KeyRange<'_>) {
-        let (from, to) = (range.from.into(), range.to.map(Key::from));
+        let from = range.from.into();
+        let to = range.to.map(Key::from);
         self.removals.push_back(Removal::Keys { from, to });
     }
 
@@ -89,7 +95,7 @@ impl Keyspace {
     /// Queues the removal of a few thousand changes that no longer fit in the history. The leader
     /// logs further entries for the rest, so that no request waits for millions.
     pub(crate) fn trim_history(&mut self) {
-        let work_left = self.history.bounds.old_history_bytes / 16;
+        let work_left = self.history.bounds.old_history_bytes / TRIM_PARTS;
         self.removals.push_back(Removal::Changes { work_left });
     }
 
@@ -121,11 +127,10 @@ impl Keyspace {
             Removal::Keys { from, to } => self.delete_some(KeyRange { from, to: to.as_deref() }),
             Removal::KeysOf(lease) => self.expire_some(*lease),
             Removal::Changes { work_left } => {
-                self.history.trim(self.now.time_ms).is_none_or(|work| {
-                    self.work.add(work);
-                    *work_left = work_left.saturating_sub(work as u64);
-                    *work_left == 0
-                })
+                let Some(work) = self.history.trim(self.now.time_ms) else { return true };
+                self.work.add(work);
+                *work_left = work_left.saturating_sub(work as u64);
+                *work_left == 0
             }
         }
     }

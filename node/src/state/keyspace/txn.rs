@@ -32,7 +32,13 @@ const DELETED_IN_ORDER_MAX: usize = 1024;
 const KEPT_READS_MAX: usize = 4;
 
 /// The reads of a transaction with their results, by the number of their step.
-pub(super) type Reads = BTreeMap<usize, (RangeRead, RangePage)>;
+type Reads = BTreeMap<usize, (RangeRead, RangePage)>;
+
+/// The read results of the transaction that was applied at `position`.
+pub(super) struct PlannedReads {
+    position: Index,
+    reads: Reads,
+}
 
 struct Plan<'t, 'a> {
     steps: Vec<&'t Step<'a>>,
@@ -82,13 +88,15 @@ impl Keyspace {
             failed.iter().rfold(0, |later, failed| later << 1 | u64::from(failed.is_none()));
         // Pin the leases until the last step, since one may lose its last key before it gets
         // another.
-        leases_of(&steps).for_each(|lease| self.leases.add_reference(lease));
+        for lease in leases_of(&steps) {
+            self.leases.add_reference(lease);
+        }
         let has_reads = steps.iter().any(|step| matches!(step, Step::Read(_)));
         if has_reads {
             let lost = self.oldest(KeyRange::ALL);
             // The previous results are not needed if the history can reconstruct them.
-            self.planned_reads.pop_back_if(|(at, _)| lost < *at);
-            self.planned_reads.push_back((self.now.position, reads));
+            self.planned_reads.pop_back_if(|last| lost < last.position);
+            self.planned_reads.push_back(PlannedReads { position: self.now.position, reads });
             self.planned_reads.drain(..self.planned_reads.len().saturating_sub(KEPT_READS_MAX));
         }
         self.take_steps(&steps, Progress { branches, ..Progress::default() });
@@ -235,7 +243,9 @@ impl Keyspace {
             self.take_step(step, &mut progress);
             progress.steps_done += usize::from(!progress.is_deleting);
         }
-        leases_of(steps).for_each(|lease| self.leases.drop_reference(lease));
+        for lease in leases_of(steps) {
+            self.leases.drop_reference(lease);
+        }
     }
 
     fn take_step(&mut self, step: &Step<'_>, progress: &mut Progress) {
@@ -265,7 +275,9 @@ impl Keyspace {
 
     /// Runs a read step whose result the plan could not know, because it depends on earlier steps.
     fn complete_read(&mut self, number: usize, read: &RangeRead) {
-        let Some((position, mut reads)) = self.planned_reads.pop_back() else { return };
+        let Some(PlannedReads { position, mut reads }) = self.planned_reads.pop_back() else {
+            return;
+        };
         reads.entry(number).or_insert_with(|| {
             let now = Stamp::after(position);
             let mut left = Allowance { steps: usize::MAX, ..ALLOWANCE };
@@ -273,7 +285,7 @@ impl Keyspace {
             self.work.add(STEP_WORK * (usize::MAX - left.steps));
             (read.clone(), RangePage { position, ..page })
         });
-        self.planned_reads.push_back((position, reads));
+        self.planned_reads.push_back(PlannedReads { position, reads });
     }
 
     /// Reconstructs the read results of an applied transaction, and returns them with the steps of
@@ -287,7 +299,7 @@ impl Keyspace {
             return (None, 0);
         };
         let index = written.position;
-        let planned = self.planned_reads.iter().find(|(at, _)| *at == index);
+        let planned = self.planned_reads.iter().find(|planned| planned.position == index);
         // More than the plan had: keys that were deleted or created since are examined, too.
         let steps = 4 * EXAMINED_MAX;
         let mut allowance = Allowance { steps, ..ALLOWANCE };
@@ -315,7 +327,7 @@ impl Keyspace {
             };
             // A retry may ask for other keys, and its roles were checked only for those.
             let page = page.or_else(|| {
-                let (asked, page) = planned?.1.get(&number)?;
+                let (asked, page) = planned?.reads.get(&number)?;
                 (asked == read).then(|| page.clone())
             });
             allowance.spend(1, page.as_ref().map_or(0, overhead_of));

@@ -175,7 +175,9 @@ impl Leaf {
         let offset = self.offset(number);
         let mut right =
             Leaf { places: self.places.split_off(number), records: self.records.split_off(offset) };
-        right.places.iter_mut().for_each(|place| place.offset -= to_u16(offset));
+        for place in &mut right.places {
+            place.offset -= to_u16(offset);
+        }
         self.shrink_to_fit();
         right
     }

@@ -95,11 +95,13 @@ impl<V> Separators<V> {
     pub(crate) fn remove(&mut self, range: RangeId) -> V {
         let group = &mut self.groups.values[range.group];
         if range.number > 0 {
-            return group.remove(range.number - 1, range.number).1;
+            let (_, value) = group.remove(range.number - 1, range.number);
+            return value;
         }
         // The separator of a group's first range is kept one level up.
         if group.values.len() == 1 {
-            return self.groups.remove(range.group - 1, range.group).1.values.remove(0);
+            let (_, mut removed) = self.groups.remove(range.group - 1, range.group);
+            return removed.values.remove(0);
         }
         let (next, value) = group.remove(0, 0);
         self.groups.separators.replace(range.group - 1, next);
@@ -135,8 +137,8 @@ impl<V> Group<V> {
     /// Splits off the second half of the group, and returns it with the separator that precedes it.
     fn split(&mut self) -> (Key, Group<V>) {
         let middle = self.values.len() / 2;
-        let ((separator, separators), values) =
-            (self.separators.split_at(middle - 1), self.values.split_off(middle));
+        let (separator, separators) = self.separators.split_at(middle - 1);
+        let values = self.values.split_off(middle);
         self.values.shrink_to_fit();
         (separator, Group { separators, values })
     }

@@ -32,6 +32,19 @@ impl NewValue<'_> {
     }
 }
 
+/// The checksum and length of a key, computed once for the digests of its old and its new slot.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct KeySums {
+    checksum: u32,
+    len: usize,
+}
+
+impl KeySums {
+    pub(crate) fn of(key: &[u8]) -> KeySums {
+        KeySums { checksum: crc32c::crc32c(key), len: key.len() }
+    }
+}
+
 impl<V> Slot<V> {
     /// Builds the record that is sent to a client. `value` is the part of the value that was
     /// requested.
@@ -49,9 +62,9 @@ impl<V> Slot<V> {
     }
 
     /// Returns a hash of the key, its value and its metadata.
-    pub(crate) fn digest(&self, [key_sum, key_len]: [u64; 2], value_len: usize) -> u64 {
-        let sums = key_sum | u64::from(self.checksum);
-        let lens = key_len | value_len as u64;
+    pub(crate) fn digest(&self, key: KeySums, value_len: usize) -> u64 {
+        let sums = u64::from(key.checksum) << 32 | u64::from(self.checksum);
+        let lens = (key.len as u64) << 32 | value_len as u64;
         let digest = [lens, self.version, self.modified.0]
             .into_iter()
             .fold(mix(sums), |digest, part| mix(digest ^ part));
