@@ -9,9 +9,10 @@ use tests::{Cluster, programs};
 
 use crate::bench::Bench;
 
-/// The seconds for which writes continue after the follower restarts. It must catch up in this
-/// time.
-const CATCH_UP_S: u64 = 90;
+/// The time for which writes go on after the follower returns, and within which it must catch up.
+/// With ten minutes of history the snapshot has up to 1.1 GiB, and a leader that serves clients on
+/// these disks sends only 6 to 12 MiB/s.
+const CATCH_UP_S: u64 = 300;
 
 /// The arguments of `kvcli bench`. They give about 100 MB of data, so that a transfer takes a
 /// while.
