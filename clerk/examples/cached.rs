@@ -12,10 +12,10 @@ use clerk::{CacheOptions, Cached, Clerk, ClerkError, Options};
 
 const KEYS: usize = 1_000;
 const TIME: Duration = Duration::from_secs(2);
-/// Writes whose latencies are compared.
+/// The number of writes in each measurement of latency.
 const WRITES: usize = 30;
-/// The pause before each of them. Caches of keys that are written more often wait longer before
-/// they claim them again.
+/// The pause before each measured write. Caches of keys that are written more often wait longer
+/// before they claim them again.
 const BETWEEN_WRITES: Duration = Duration::from_millis(200);
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -81,8 +81,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// The time of a TCP round trip to `count` idle clients: a lower bound for the extra delay of a
-/// write of a cached key.
+/// Returns the time of a TCP round trip to `count` idle clients: a lower bound for the extra delay
+/// of a write of a cached key.
 fn bare_round(count: usize) -> io::Result<Duration> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let mut sockets = Vec::new();

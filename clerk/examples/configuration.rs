@@ -59,7 +59,8 @@ fn main() -> Result<(), ClerkError> {
     Ok(())
 }
 
-/// No service sees the new host with the old port.
+/// Changes host and port in one transaction, so that no service sees the new host with the old
+/// port.
 fn deploy(clerk: &Clerk, host: &str, port: &str) -> Result<(), ClerkError> {
     clerk.transaction(|keys| {
         keys.put("config/host", host);

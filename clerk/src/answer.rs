@@ -86,7 +86,8 @@ pub(crate) fn is_result_of(request: &Request, reply: &Reply) -> bool {
     }
 }
 
-/// The rest of a scan or a backup. It is valid only on the connection on which that began.
+/// The place at which a scan or backup continues. It is valid only on the connection on which the
+/// first page arrived.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cursor {
     pub(crate) connection: ConnectionId,

@@ -8,7 +8,7 @@
 mod buffered; // transactions that are written later
 mod cached; // the cache
 mod content; // the cached keys and values
-mod thread; // makes the calls of a cache
+mod thread; // makes the requests of a cache
 mod upkeep; // renews the claim, and fetches missed changes
 
 pub use self::buffered::Buffered;

@@ -1,5 +1,5 @@
 //! The client without I/O: events go in, actions come out. It decides which server to try next,
-//! which retries are safe, and what the outcome of a call is. It has no clock, no socket and no
+//! which retries are safe, and what the outcome of a request is. It has no clock, no socket and no
 //! random source, so the simulator runs the same code as `kvcli`.
 //!
 //! ```text
@@ -8,9 +8,9 @@
 //!
 //! **Outcomes.** An attempt of a write may take effect until a node says otherwise: *not the
 //! leader*, *busy*, *forming*, *replaced* and *session expired* do; silence, a lost connection and
-//! lost leadership do not. If every attempt was answered "no", the call is not done. If any other
-//! attempt remains, the call is unknown, unless an attempt succeeds: all attempts have the same
-//! number in the same session, so one answer settles them all.
+//! lost leadership do not. If every attempt was answered "no", the request is not done. If any
+//! other attempt remains, the request is unknown, unless an attempt succeeds: all attempts have the
+//! same number in the same session, so one answer settles them all.
 //!
 //! **Choice of a server.** First the server that is believed to lead, then connected ones, then the
 //! others in order. A server that has not answered in the usual time is avoided for a second, and
@@ -20,7 +20,7 @@
 //! pause between sweeps. Followers forward writes, so a write waits only briefly for a connection
 //! to the leader, and not at all if the last one has failed.
 //!
-//! **Timeouts.** After twice the recent latency of a server, a call goes on to the next one. The
+//! **Timeouts.** After twice the recent latency of a server, a request goes on to the next one. The
 //! connection stays open, since the greeting or reply may still come: that is how a client that has
 //! measured nothing gets its first answer from a slow cluster. A connection without any reply is
 //! closed in the end.
@@ -28,8 +28,8 @@
 //! **Overload.** A write is not repeated elsewhere while its server completes other writes, and the
 //! bytes in flight are limited. So retries add little to the load that has caused them.
 
-mod call; // one call in flight
-mod choice; // which server a call tries next
+mod call; // one request in flight
+mod choice; // which server a request tries next
 mod cluster; // checks that the endpoints are one cluster
 mod connections; // dials, greetings and frames
 mod credentials; // the token of the user
@@ -37,12 +37,12 @@ mod latency; // what timeouts follow
 mod refresh; // keeps the members and the leader up to date
 mod servers; // known servers and their connections
 mod sessions; // sessions and sequence numbers, which make retries safe
-mod settle; // what a reply or its absence means for a call
+mod settle; // what a reply or its absence means for a request
 mod timeouts; // when to try another server
-mod timers; // when each call needs attention
+mod timers; // when each request needs attention
 
 #[cfg(test)]
-mod random_networks; // a call always finishes once, with a true outcome
+mod random_networks; // a request always finishes once, with a true outcome
 #[cfg(test)]
 pub(crate) mod scenarios; // single situations
 #[cfg(test)]
@@ -73,41 +73,43 @@ use crate::resume_token::{Purpose, ResumeToken};
 use crate::timeout::Timeout;
 use crate::transport::micros;
 
-/// Further writes wait in the client while those in flight have so many bytes. More would only wait
-/// in the connection, where nothing can overtake them, and be sent again after each failure.
+/// The total size of writes in flight, in bytes, above which further writes wait in the client.
+/// More would only wait in the connection, where nothing can overtake them, and be sent again after
+/// each failure.
 const WINDOW_LEN_MAX: usize = 4 << 20;
-/// An extended call lasts for so many timeouts of a reply.
+/// The number of measured reply timeouts for which a request with an adaptive timeout may last.
 const ATTEMPTS_PER_CALL: u64 = 10;
 
-/// What the caller must do.
+/// An output of the core, which its caller must carry out.
 #[derive(Debug)]
 pub enum Action {
     /// Connect to this address, then call `connected` or `closed`.
     Dial {
         /// The id of the new connection.
         connection: ConnectionId,
-        /// `HOST:PORT`.
+        /// The server's address, as `HOST:PORT`.
         address: String,
     },
     /// Send these bytes, in order. The connection is established.
     Send {
-        /// The connection.
+        /// The connection to send on.
         connection: ConnectionId,
-        /// Whole frames.
+        /// One or more complete frames.
         bytes: Vec<u8>,
-        /// The call that they belong to. `None`: a greeting, or a request for the members.
+        /// The request that the bytes belong to, or `None` for a greeting or a refresh of the
+        /// members.
         call: Option<CallNumber>,
     },
-    /// Close the connection or stop dialling. No call is expected.
+    /// Close the connection, or stop dialling. The core needs no confirmation.
     Close {
-        /// The connection.
+        /// The connection to close.
         connection: ConnectionId,
     },
-    /// A call has finished.
+    /// A request has finished.
     Finished {
-        /// The call.
+        /// The number that `submit` or `resume` returned for the request.
         call: CallNumber,
-        /// Its result.
+        /// The node's reply, or why the request has failed.
         outcome: Result<Answer, ClerkError>,
     },
 }
@@ -115,41 +117,43 @@ pub enum Action {
 /// Settings of a core.
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
-    /// `HOST:PORT` of some members. It learns the others from them.
+    /// The addresses of some members, as `HOST:PORT`. The core learns the others from them.
     pub endpoints: Vec<String>,
-    /// 128 random bits. Two clerks with the same session would get each other's replies.
+    /// The id of the first session, which must be 128 random bits. Two clerks with the same session
+    /// would get each other's replies.
     pub session: SessionId,
-    /// For random pauses.
+    /// The seed for the jitter of pauses between retries.
     pub seed: u64,
     /// The expected cluster, if known.
     pub cluster_id: Option<ClusterId>,
-    /// The token of the user, if it has one.
+    /// The user's access token, if there is one.
     pub token: Option<AccessToken>,
-    /// See [`Timeouts`].
+    /// The timeouts of single attempts.
     pub timeouts: Timeouts,
 }
 
-/// See the [module](self).
+/// The state machine of a client, which chooses servers and retries requests without doing any I/O.
 #[derive(Debug)]
 pub struct Core {
     timeouts: Timeouts,
-    /// Of all servers together.
+    /// The recent latency of all servers together, which adaptive timeouts follow.
     latency: Latency,
-    /// The sum of `Call::sent_len`.
+    /// The total size of the writes in flight, in bytes.
     window_len: usize,
     credentials: Credentials,
-    /// `None`: not decided yet.
+    /// The cluster that this client uses, or `None` until the greetings have decided it.
     cluster_id: Option<ClusterId>,
-    /// Of the first server of that cluster that has told it.
+    /// The origin of this client's cluster, once it is known.
     pub(crate) origin: Option<u64>,
     servers: Servers,
     refresh: Refresh,
     sessions: Sessions,
     calls: BTreeMap<CallNumber, Call>,
+    /// The request that each unanswered attempt belongs to.
     requests: BTreeMap<RequestId, CallNumber>,
-    /// Calls in `Phase::Choosing`.
+    /// The requests that need a server, which are those in `Phase::Choosing`.
     choosing: BTreeSet<CallNumber>,
-    /// Calls in `Phase::Queued`.
+    /// The writes that wait for capacity in the window, which are those in `Phase::Queued`.
     queued: BTreeSet<CallNumber>,
     timers: Timers,
     actions: Vec<Action>,
@@ -160,7 +164,7 @@ pub struct Core {
 }
 
 impl Core {
-    /// Dials no server before the first call.
+    /// Creates a core, which dials no server before the first request.
     pub fn new(config: CoreConfig) -> Core {
         Core {
             timeouts: config.timeouts,
@@ -197,7 +201,7 @@ impl Core {
         let number = self.enter(Call::new(request, now_us, timeout));
         match (checked, target) {
             (Err(reason), _) => self.finish(number, Err(ClerkError::Rejected { reason })),
-            // no room for its address
+            // the list of servers is full
             (_, Some(None)) => {
                 self.finish(number, Err(ClerkError::NotDone { endpoints: Vec::new() }))
             }
@@ -251,13 +255,14 @@ impl Core {
         number
     }
 
-    /// The expected cluster, or the one that was chosen for the first call other than a status.
+    /// Returns the expected cluster, or the one that was chosen for the first request other than a
+    /// status.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.cluster_id
     }
 
-    /// Starts with the cluster, the members and the token that another core knows. Its connections
-    /// count from `first`.
+    /// Copies what another core knows of the cluster, its members and the access token. This core's
+    /// connection ids start at `first`.
     pub(crate) fn inherit(&mut self, other: &Core, first: ConnectionId) {
         (self.cluster_id, self.origin) = (other.cluster_id, other.origin);
         self.credentials.token.clone_from(&other.credentials.token);
@@ -273,7 +278,7 @@ impl Core {
 
     /// Ends the session started by `hold_session`. If the outcome of any write is unknown, returns
     /// a token for a write with this digest. Once that write was `resume`d, and is answered or the
-    /// cluster has forgotten the session (`Unknown` without a token), none of the older writes can
+    /// cluster has evicted the session (`Unknown` without a token), none of the older writes can
     /// take effect any more.
     pub fn leave_session(&mut self, op_digest: u32) -> Option<ResumeToken> {
         let CallSlot { session, birth_index, seq } = self.sessions.leave()?;
@@ -288,7 +293,7 @@ impl Core {
         })
     }
 
-    /// Ends a call now, as if it had timed out.
+    /// Cancels a request, which finishes as if it had timed out.
     pub fn give_up(&mut self, now_us: u64, call: CallNumber) {
         self.passed(now_us);
         if self.calls.contains_key(&call) {
@@ -297,13 +302,13 @@ impl Core {
         self.proceed();
     }
 
-    /// Whether greetings have a token, which must be kept secret.
+    /// Returns whether greetings carry an access token, which must be kept secret.
     pub fn has_token(&self) -> bool {
         self.credentials.token.is_some() || self.credentials.source.is_some()
     }
 
-    /// Asks `source` for the token of each greeting, and after each denial. A call that was denied
-    /// with an older token is repeated on a new connection.
+    /// Asks `source` for the token of each greeting, and after each denial. A request that was
+    /// denied with an older token is repeated on a new connection.
     pub fn set_token_source(
         &mut self,
         source: impl FnMut() -> Option<AccessToken> + Send + 'static,
@@ -311,7 +316,7 @@ impl Core {
         self.credentials.source = Some(Box::new(source));
     }
 
-    /// Handles timeouts.
+    /// Handles all timeouts that are due at `now_us`.
     pub fn tick(&mut self, now_us: u64) {
         let now_us = self.passed(now_us);
         if self.refresh_due_us().is_some_and(|due_us| due_us <= now_us) {
@@ -368,7 +373,8 @@ impl Core {
         self.proceed();
     }
 
-    /// Moves the default deadline of a call if the cluster is slow. Returns whether it did.
+    /// Postpones the deadline of a request with an adaptive timeout if the cluster is slow. Returns
+    /// whether it did.
     fn extend(&mut self, number: CallNumber) -> bool {
         let Some(&Call { began_us, timeout, .. }) = self.calls.get(&number) else {
             return false;
@@ -379,13 +385,13 @@ impl Core {
         self.now_us < deadline_us
     }
 
-    /// How long a call with this timeout may take.
+    /// Returns how long a request with this timeout may take.
     pub(crate) fn extended_timeout_us(&self, began_us: u64, timeout: Timeout) -> u64 {
         let measured_us = ATTEMPTS_PER_CALL * self.latency.timeout_us(began_us, 0);
         measured_us.clamp(micros(timeout.shortest()), micros(timeout.longest()))
     }
 
-    /// When `tick` must be called, if nothing else happens before.
+    /// Returns when `tick` must be called, if nothing else happens before.
     pub fn next_tick_us(&self) -> Option<u64> {
         let links = self.servers.ids().filter_map(|id| {
             let PendingConnection { since_us, is_left, .. } =
@@ -397,33 +403,35 @@ impl Core {
         links.chain(self.timers.first_us()).chain(self.refresh_due_us()).min()
     }
 
-    /// The actions since the last call, in order.
+    /// Takes the actions that the core has queued, in order.
     pub fn take_actions(&mut self) -> Vec<Action> {
         std::mem::take(&mut self.actions)
     }
 
-    /// The number of unfinished calls.
+    /// Returns the number of unfinished requests.
     pub fn calls_in_flight(&self) -> usize {
         self.calls.len()
     }
 
-    /// The servers that a call has tried so far, and why each did not help.
+    /// Returns the servers that a request has tried so far, and why each did not help.
     pub fn tried(&self, call: CallNumber) -> Vec<Tried> {
         self.calls.get(&call).map(|call| self.tried_by(call)).unwrap_or_default()
     }
 
-    /// Session and sequence number of an unfinished write, for tests. `None`: it was not sent yet.
-    /// They change if the cluster has forgotten the session without running the call.
+    /// Returns the session and sequence number of an unfinished write, for tests, or `None` if it
+    /// was not sent yet. They change if the cluster has evicted the session without running the
+    /// request.
     pub fn identity(&self, call: CallNumber) -> Option<(SessionId, u64)> {
         self.calls.get(&call)?.slot.map(|slot| (slot.session, slot.seq))
     }
 
-    /// Makes sure that time never goes back.
+    /// Advances the core's clock, which never goes back, and returns the current time.
     fn passed(&mut self, now_us: u64) -> u64 {
         self.now_us = self.now_us.max(now_us);
         self.now_us
     }
 
+    /// Registers a new request, and returns its number.
     fn enter(&mut self, call: Call) -> CallNumber {
         let number = CallNumber(self.next_call);
         self.next_call += 1;
@@ -433,7 +441,7 @@ impl Core {
         number
     }
 
-    /// Finds a server for every call that needs one. Runs after every event.
+    /// Finds a server for every request that needs one. Runs after every event.
     fn proceed(&mut self) {
         while let Some(number) = self.choosing.pop_first() {
             self.place(number);
@@ -453,6 +461,7 @@ impl Core {
         }
     }
 
+    /// Sends an attempt to a connected server, or queues a write while the window is full.
     fn send(&mut self, number: CallNumber, id: ServerId) {
         let Some(connection) = self.servers.get(id).link.connection() else { return };
         let Some(call) = self.calls.get_mut(&number) else { return };
@@ -488,6 +497,7 @@ impl Core {
         self.actions.push(Action::Send { connection, bytes, call: Some(number) });
     }
 
+    /// Records a new attempt, and starts its timeout.
     fn await_reply(
         &mut self,
         number: CallNumber,
@@ -506,6 +516,7 @@ impl Core {
         self.timers.set(number, call);
     }
 
+    /// Returns the last failure at each server, counting the current wait as a timeout.
     fn tried_by(&self, call: &Call) -> Vec<Tried> {
         let mut reasons = call.reasons.clone();
         match call.phase {
@@ -539,9 +550,10 @@ impl Core {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnectionId(pub u64);
 
-/// Identifies a call. Never reused.
+/// Identifies a request. Never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct CallNumber(pub u64);
 
+/// Identifies one attempt of a request. It is the request id on the wire.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct RequestId(pub(super) u64);

@@ -24,7 +24,7 @@ use crate::resume_token::ResumeToken;
 use crate::timeout::Timeout;
 use crate::transport::{Finished, Transport};
 
-/// Longest wait of one turn. Waking up once an hour costs nothing.
+/// The longest time for which one poll blocks. Waking up once an hour costs nothing.
 const TURN: Duration = Duration::from_secs(3600);
 
 /// Time for a member to catch up before it counts as behind, unless the cluster is slow. With an
@@ -33,8 +33,8 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 /// Interval between status requests to a member that is behind.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// Connections to a load balancer that may reach no new member, before the others count as not
-/// answering.
+/// The number of connections through a load balancer that may reach no new member before the
+/// remaining members count as unreachable.
 const BALANCER_TRIES: u32 = 12;
 
 /// A client for tools with their own event loop, and for operators' requests. Applications use
@@ -45,20 +45,23 @@ const BALANCER_TRIES: u32 = 12;
 ///
 /// # Errors
 /// The cluster can answer an operator's request with [`ClerkError::Declined`]. Other errors are
-/// [those of every call](crate::Clerk#errors).
+/// [the common errors](crate::Clerk#errors).
 #[derive(Debug)]
 pub struct Driver {
     pub(crate) transport: Transport,
     endpoints: Vec<String>,
     pub(crate) options: Options,
     finished: BTreeMap<CallNumber, Result<Answer, ClerkError>>,
-    /// Calls whose results are dropped.
+    /// Requests whose results are dropped.
     forgotten: BTreeSet<CallNumber>,
 }
 
 impl Driver {
-    /// `endpoints` are `HOST:PORT` (see [`parse_endpoint`](crate::parse_endpoint)). The first call
-    /// connects.
+    /// Creates a driver for these endpoints, each `HOST:PORT`. The first request connects.
+    ///
+    /// # Errors
+    /// [`ClerkError::Local`] if the token file cannot be read, or if the system provides no poll or
+    /// random numbers.
     pub fn new(
         endpoints: impl IntoIterator<Item = impl Into<String>>,
         options: Options,
@@ -76,18 +79,27 @@ impl Driver {
         })
     }
 
-    /// Makes a call, and waits for its answer.
+    /// Sends a request, and waits for its result.
+    ///
+    /// # Errors
+    /// Only [the common errors](crate::Clerk#errors).
     pub fn call<T: FromAnswer>(&mut self, request: TypedRequest<T>) -> Result<T, ClerkError> {
         let call = self.submit(request.into(), self.options.timeout);
         self.wait(call)?.decode()
     }
 
-    /// The leases that this user may see, by id.
+    /// Lists the leases that this user may see, sorted by id.
+    ///
+    /// # Errors
+    /// Only [the common errors](crate::Clerk#errors).
     pub fn leases(&mut self) -> Result<Vec<Listed<LeaseStatus>>, ClerkError> {
         block_on(lists::leases(|request| ready(self.call(request))))
     }
 
-    /// The holders and waiters of the locks with this prefix.
+    /// Lists the holders and waiters of the locks whose names begin with `prefix`.
+    ///
+    /// # Errors
+    /// Only [the common errors](crate::Clerk#errors).
     pub fn locks(
         &mut self,
         prefix: impl AsRef<[u8]>,
@@ -95,9 +107,12 @@ impl Driver {
         block_on(lists::locks(prefix.as_ref(), |request| ready(self.call(request))))
     }
 
-    /// Makes the next call for a lock or lease, or waits for at most `wait` until one is due. It
-    /// returns early when a [watched descriptor](Driver::watch_descriptor) is readable. An error is
-    /// that of one call: continue until [`KeepAlive::has_ended`].
+    /// Sends the next request that acquires or renews a lock or lease, or waits for at most `wait`
+    /// until one is due. It returns early when a [watched descriptor](Driver::watch_descriptor) is
+    /// readable.
+    ///
+    /// # Errors
+    /// The error of that one request. Continue until [`KeepAlive::has_ended`].
     pub fn keep_alive(&mut self, kept: &mut KeepAlive, wait: Duration) -> Result<(), ClerkError> {
         match kept.next(since_boot(), self.options.timeout, wait) {
             Step::Sleep(time) => self.step(time).map(drop),
@@ -118,45 +133,66 @@ impl Driver {
         }
     }
 
-    /// Releases a lock or stops waiting for it, or revokes a lease. [`ClerkError::LockLost`],
-    /// [`ClerkError::LeaseNotFound`]: it had ended.
+    /// Releases a lock or stops waiting for it, or revokes a lease.
+    ///
+    /// # Errors
+    /// [`ClerkError::LockLost`] or [`ClerkError::LeaseNotFound`] if it was already gone.
     pub fn release(&mut self, kept: &KeepAlive) -> Result<(), ClerkError> {
         let Some((request, timeout)) = kept.release(self.options.timeout) else { return Ok(()) };
         let call = self.submit(request, timeout);
         effective(self.wait(call)?.decode()?).map(drop)
     }
 
-    /// Changes the membership of the cluster. Returns the log index of the new one.
+    /// Changes the membership of the cluster, and returns the log index of the change.
+    ///
+    /// # Errors
+    /// [`ClerkError::Declined`] if the change is impossible or unsafe.
     pub fn change_members(&mut self, change: MemberChange) -> Result<Index, ClerkError> {
         self.call(requests::change_members(change))
     }
 
     /// Sets the highest level that the cluster may have; `None`: the highest that all members
     /// support. Returns the log index of the change.
+    ///
+    /// # Errors
+    /// [`ClerkError::Declined`] if the cluster cannot be held at this level.
     pub fn pin_level(&mut self, level: Option<u16>) -> Result<Index, ClerkError> {
         self.call(requests::pin_level(level))
     }
 
     /// Hands leadership to the voter with this name, or to any. Returns the new leader.
+    ///
+    /// # Errors
+    /// [`ClerkError::Declined`] if there is no such voter, or it cannot take over.
     pub fn transfer_leader(&mut self, to: Option<&str>) -> Result<NodeId, ClerkError> {
         self.call(requests::transfer_leader(to.map(str::to_owned)))
     }
 
-    /// The status of the node at this address.
+    /// Returns the status of the node at this address.
+    ///
+    /// # Errors
+    /// [`ClerkError::NotDone`] if the node cannot be reached, and [`ClerkError::Refused`] if it
+    /// refuses this client.
     pub fn status(&mut self, address: &str) -> Result<NodeStatus, ClerkError> {
         self.call(requests::status(address.into())).map(|status| *status)
     }
 
-    /// The status of the cluster. Asks all endpoints, and all members that they know, at the same
-    /// time. No member counts as behind.
+    /// Returns the status of the cluster. Asks all endpoints, and all members that they know, at
+    /// the same time. No member counts as behind.
+    ///
+    /// # Errors
+    /// Only [`ClerkError::Local`]. The failures of nodes are part of the overview.
     pub fn overview(&mut self) -> Result<Overview, ClerkError> {
         let mut answers = Answers::new();
         self.ask_status(self.endpoints.iter().cloned().collect(), &mut answers)?;
         Ok(Overview::behind(&self.endpoints, answers, None))
     }
 
-    /// Like `overview`, but members that lack committed entries are asked again for a second, or
-    /// longer if the cluster is slow. If they stay behind, they cannot replace another member now.
+    /// Returns the status of the cluster, including which members lag behind. Members that lack
+    /// committed entries get a second to catch up, or longer if the cluster is slow.
+    ///
+    /// # Errors
+    /// As for [`overview`](Self::overview).
     pub fn health(&mut self) -> Result<Overview, ClerkError> {
         let mut answers = Answers::new();
         let grace = self.ask_status(self.endpoints.iter().cloned().collect(), &mut answers)?;
@@ -177,9 +213,10 @@ impl Driver {
         }
     }
 
-    /// Asks these nodes and all members that they know. Once a node has answered, the others get a
-    /// grace period, which is returned. It follows the time of the first answer and the timings
-    /// that nodes report, so a dead machine costs little time and a slow one is not missed.
+    /// Collects the status of these nodes, and of all members that they know. Once a node has
+    /// answered, the others get a grace period, which is returned. It follows the time of the first
+    /// answer and the timings that nodes report, so a dead machine costs little time and a slow one
+    /// is not missed.
     fn ask_status(
         &mut self,
         mut unasked: BTreeSet<String>,
@@ -226,8 +263,8 @@ impl Driver {
         Ok(grace.unwrap_or_default())
     }
 
-    /// An endpoint that no member announces may be a load balancer. Then new connections to it
-    /// reach members that do not answer directly.
+    /// Reconnects to an endpoint that may be a load balancer, to get the status of members that do
+    /// not answer directly. Any endpoint that no member announces may be one.
     fn ask_through_balancer(
         &self,
         endpoint: &str,
@@ -258,8 +295,9 @@ impl Driver {
         Ok(())
     }
 
-    /// Members that this client cannot reach may still follow a leader. A linearizable read proves
-    /// that a majority does.
+    /// Changes the verdict `NoQuorum` to `Partial` if the cluster still serves. Members that this
+    /// client cannot reach may still follow a leader. A linearizable read proves that a majority
+    /// does.
     fn confirm(&mut self, mut overview: Overview, timeout: Timeout) -> Overview {
         let (voters, answering) = overview.voters();
         let leader = overview.rows.iter().find_map(|row| row.status()?.leader);
@@ -272,14 +310,14 @@ impl Driver {
         overview
     }
 
-    /// Starts a call without waiting for it. Any number may be in flight; a session sends 64 writes
-    /// at a time.
+    /// Starts a request without waiting for it. Any number may be in flight; a session sends 64
+    /// writes at a time.
     pub fn submit(&mut self, request: Request, timeout: impl Into<Timeout>) -> CallNumber {
         let now_us = self.transport.now_us();
         self.transport.core_mut(0).submit(now_us, request, timeout.into())
     }
 
-    /// Like `submit`, for a write of unknown outcome.
+    /// Starts to repeat a write of unknown outcome, so that it takes effect at most once.
     ///
     /// # Panics
     /// If the token belongs to another write: see [`ResumeToken::is_of`].
@@ -303,17 +341,21 @@ impl Driver {
     /// a token for the next write, which must have this [digest](ResumeToken::digest_of). Once any
     /// clerk has [resumed](Driver::submit_resumed) it, none of the older writes can take effect any
     /// more. That holds after an answer, and after [`ClerkError::Unknown`] without a token, which
-    /// means that the cluster has forgotten the session; then repeat the next write.
+    /// means that the cluster has evicted the session; then repeat the next write.
     pub fn leave_session(&mut self, next_digest: u32) -> Option<ResumeToken> {
         self.transport.core_mut(0).leave_session(next_digest)
     }
 
-    /// The expected cluster, or the one that was chosen for the first call other than a status.
+    /// Returns the expected cluster, or the one that was chosen for the first request other than a
+    /// status.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.transport.core(0).cluster_id()
     }
 
-    /// Waits for a call.
+    /// Blocks until a submitted request has finished, and returns its answer.
+    ///
+    /// # Errors
+    /// The request's own error, or [`ClerkError::Local`] if polling fails.
     pub fn wait(&mut self, call: CallNumber) -> Result<Answer, ClerkError> {
         loop {
             if let Some(outcome) = self.finished.remove(&call) {
@@ -323,7 +365,11 @@ impl Driver {
         }
     }
 
-    /// Runs for at most `wait`, and returns calls as soon as any have finished.
+    /// Handles events for at most `wait`, and returns the finished requests as soon as there are
+    /// any.
+    ///
+    /// # Errors
+    /// [`ClerkError::Local`] if polling fails.
     pub fn turn(&mut self, wait: Duration) -> Result<Vec<Finished>, ClerkError> {
         if self.finished.is_empty() {
             self.step(wait)?;
@@ -331,36 +377,46 @@ impl Driver {
         Ok(std::mem::take(&mut self.finished).into_iter().collect())
     }
 
-    /// Ends a call as if it had timed out, with the next turn.
+    /// Cancels a request, which the next turn reports as if it had timed out.
     pub fn give_up(&mut self, call: CallNumber) {
         let now_us = self.transport.now_us();
         self.transport.core_mut(0).give_up(now_us, call);
     }
 
-    /// Whether all calls have finished and their results were taken.
+    /// Returns whether all requests have finished and their results were taken.
     pub fn is_idle(&self) -> bool {
         self.finished.is_empty() && self.transport.core(0).calls_in_flight() == 0
     }
 
-    /// The servers that a running call has tried so far.
+    /// Returns the servers that a running request has tried so far.
     pub fn tried(&self, call: CallNumber) -> Vec<Tried> {
         self.transport.core(0).tried(call)
     }
 
-    /// Lets turns end when this descriptor is readable. Use it for signals, for example.
+    /// Makes waits return early when this descriptor becomes readable, for example for signals.
+    ///
+    /// # Errors
+    /// [`ClerkError::Local`] if the descriptor cannot be polled, or is already watched.
     pub fn watch_descriptor(&mut self, descriptor: &impl AsFd) -> Result<(), ClerkError> {
         self.transport.watch(descriptor.as_fd().as_raw_fd()).map_err(local("watching a descriptor"))
     }
 
     /// Undoes `watch_descriptor`. Call it before closing the descriptor.
+    ///
+    /// # Errors
+    /// [`ClerkError::Local`] if the descriptor is not watched.
     pub fn unwatch_descriptor(&mut self, descriptor: &impl AsFd) -> Result<(), ClerkError> {
         self.transport
             .unwatch(descriptor.as_fd().as_raw_fd())
             .map_err(local("watching a descriptor"))
     }
 
-    /// Like `wait`, for a call without a deadline. Calls `stop` after every event; returns `None`
-    /// if that has ended the call.
+    /// Waits for a request that was submitted without a deadline, and applies the driver's timeout
+    /// from now on. If `stop` returns true after an event, this cancels the request and returns
+    /// `None`.
+    ///
+    /// # Errors
+    /// As for [`wait`](Self::wait).
     pub fn wait_within_timeout(
         &mut self,
         call: CallNumber,
@@ -391,7 +447,7 @@ impl Driver {
         }
     }
 
-    /// Ends a call, and drops its result.
+    /// Cancels a request, and drops its result.
     pub fn forget(&mut self, call: CallNumber) {
         if self.finished.remove(&call).is_none() {
             self.forgotten.insert(call);
@@ -399,8 +455,11 @@ impl Driver {
         }
     }
 
-    /// Like `wait`, but returns `None` after this time, or when a watched descriptor is readable.
-    /// The call continues.
+    /// Waits for a request for at most `wait`, or until a watched descriptor is readable. Returns
+    /// `None` if the request is still running.
+    ///
+    /// # Errors
+    /// As for [`wait`](Self::wait).
     pub fn wait_for(
         &mut self,
         call: CallNumber,
@@ -420,8 +479,11 @@ impl Driver {
         }
     }
 
-    /// Runs for at most `wait`, and keeps the results of calls. Returns whether a watched
-    /// descriptor is readable.
+    /// Handles events for at most `wait`, and stores the results of finished requests. Returns
+    /// whether a watched descriptor is readable.
+    ///
+    /// # Errors
+    /// [`ClerkError::Local`] if polling fails.
     pub fn step(&mut self, wait: Duration) -> Result<bool, ClerkError> {
         let finished = &mut self.finished;
         let forgotten = &mut self.forgotten;
@@ -434,7 +496,7 @@ impl Driver {
     }
 }
 
-/// How long other members may take to answer, judging by this one.
+/// Estimates from one node's measured round trips how long the other members may take to reply.
 fn reported_delay(status: &NodeStatus) -> Duration {
     let setup = &status.setup;
     let timeouts_us = setup.measured.round_trips.iter().map(|peer| peer.timeout_us);

@@ -7,11 +7,17 @@ pub const DEFAULT_PORT: u16 = 7117;
 
 /// Parses `HOST:PORT`, with the default port if there is none: `db1`, `db1:7118`, `10.0.0.1`,
 /// `::1`, `[::1]:7117`, `[fe80::1%eth0]:7117`.
+///
+/// # Errors
+/// Fails if the host or the port is malformed.
 pub fn parse_endpoint(text: &str) -> Result<String, AddressError> {
     Address::with_default_port(text.trim(), DEFAULT_PORT).map(|address| address.to_string())
 }
 
-/// Parses several, separated by commas.
+/// Parses a comma-separated list of endpoints, and drops duplicates.
+///
+/// # Errors
+/// Fails if any endpoint is empty or malformed.
 pub fn parse_endpoints(text: &str) -> Result<Vec<String>, AddressError> {
     let mut endpoints: Vec<String> = Vec::new();
     for part in text.split(',') {

@@ -1,4 +1,4 @@
-//! Errors of calls. The variants tell whether a call can simply be repeated.
+//! Errors of requests. The variants tell whether a request can simply be repeated.
 
 use std::io;
 
@@ -13,34 +13,35 @@ use wire::{RejectedReason, WriteError, WriteOutcome, Written};
 use crate::reason::Tried;
 use crate::resume_token::ResumeToken;
 
-/// Why a call failed.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClerkError {
-    /// It did not take effect and never will. It is safe to try again.
+    /// The request did not take effect and never will. It is safe to try again.
     #[error("not done: {}", last_reasons(endpoints))]
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     NotDone {
         /// Every endpoint tried, and why it did not help.
         endpoints: Vec<Tried>,
     },
-    /// It may have taken effect, or may yet.
+    /// The write may have taken effect, or may still do so.
     #[error("unknown, it may have happened: {}", last_reasons(endpoints))]
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Unknown {
-        /// Settles the call; it takes effect at most once. `None`: its session is gone, so only a
-        /// read of the key can tell.
+        /// The token with which the write can be repeated so that it takes effect at most once. If
+        /// it is `None`, only a read can tell what has happened, usually because the session was
+        /// evicted.
         resume: Option<Box<ResumeToken>>,
         /// Every endpoint tried, and why it did not help.
         endpoints: Vec<Tried>,
     },
-    /// The node that kept the open scan does not continue it. The pages so far are valid; the rest
-    /// needs a new scan.
+    /// The node that served the scan has dropped it, or can no longer be reached. The pages so far
+    /// are valid; the rest needs a new scan.
     #[error("the scan is lost: {}", last_reasons(endpoints))]
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     ScanLost {
-        /// The node, and the reason. Empty: the connection had ended when the next page was
-        /// requested.
+        /// The node and its failure. This is empty if the connection was already closed when the
+        /// next page was requested.
         endpoints: Vec<Tried>,
     },
     /// The history does not go back to the position. To watch, read the keys again, and continue
@@ -51,14 +52,15 @@ pub enum ClerkError {
         /// The oldest position from which a node can continue.
         oldest: Index,
     },
-    /// Every endpoint that answered has refused the connection: it is of another cluster, or not a
-    /// port for clients.
+    /// Every endpoint that answered has refused the connection, for example because of wrong
+    /// credentials or because it belongs to another cluster.
     #[error("refused: {message}")]
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Refused {
-        /// The last refusal.
+        /// The explanation from the last node that refused.
         message: String,
-        /// The token that was to be settled. It is still valid at its own cluster.
+        /// The resume token, if the request was a resumed write. It is still valid at its own
+        /// cluster.
         resume: Option<Box<ResumeToken>>,
         /// Every endpoint tried, and why it did not help.
         endpoints: Vec<Tried>,
@@ -67,21 +69,21 @@ pub enum ClerkError {
     #[error("{message}")]
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Declined {
-        /// Why, and what to do.
+        /// The reason for declining, with advice for the operator.
         message: String,
     },
-    /// No role of the user allows it. Nothing was changed.
+    /// The user has no role that allows the request. Nothing was changed.
     #[error("{message}")]
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Denied {
         /// What is not allowed, and who can change that.
         message: String,
     },
-    /// The call is invalid and will never be executed.
+    /// The request is invalid and will never be executed.
     #[error("{}", rejected(*reason))]
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Rejected {
-        /// The reason.
+        /// The rule or limit that the request violates.
         reason: RejectedReason,
     },
     /// In every attempt, other clients changed keys that the transaction had read. Nothing was
@@ -89,25 +91,26 @@ pub enum ClerkError {
     #[error("not done: conflicts with other clients in {attempts} attempts")]
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Conflict {
-        /// How often it was tried.
+        /// The number of times that the transaction was run.
         attempts: u32,
     },
-    /// The buffered writes of a [`Buffered`](crate::Buffered) are lost: its claim has ended, or the
-    /// cluster could not be reached.
+    /// The buffered writes of a `Buffered` are lost, because its claim has expired or the cluster
+    /// could not be reached.
     #[error("{}", buffer_lost(*unknown))]
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     BufferLost {
-        /// The last transactions may still have been committed, all of them or none.
+        /// Whether the buffered transactions may have been committed after all, either all of them
+        /// or none.
         unknown: bool,
     },
     /// The key to delete or update does not exist.
     #[error("no such key")]
     KeyNotFound,
-    /// The key is not as expected. Nothing was changed.
+    /// The condition of a compare-and-swap did not hold. Nothing was changed.
     #[error("not swapped: the key is at version {version}")]
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     NotSwapped {
-        /// Its version; 0 if it does not exist.
+        /// The key's current version, or 0 if it does not exist.
         version: u64,
     },
     /// The value is not a 64-bit number in decimal text. Nothing was changed.
@@ -116,25 +119,25 @@ pub enum ClerkError {
     /// The sum does not fit into 64 bits. Nothing was changed.
     #[error("not incremented: the sum would not fit in 64 bits")]
     Overflow,
-    /// The lease does not exist, or has ended. Nothing was changed.
+    /// The lease has expired, was revoked, or never existed. Nothing was changed.
     #[error("no such lease, or it has ended")]
     LeaseNotFound,
     /// A lease with the chosen id exists. Nothing was changed.
     #[error("a lease with this id exists")]
     LeaseExists,
-    /// Others held the lock until the wait was over.
+    /// Other clients held the lock until the wait timed out.
     #[error("the lock is held by others")]
     LockHeld,
     /// The lock has expired, or was released. Nothing was changed.
     #[error("the lock was lost")]
     LockLost,
-    /// An error of this machine.
+    /// An operation on the client's own machine has failed, such as starting a thread.
     #[error("{doing}: {source}")]
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Local {
-        /// What was attempted.
+        /// The operation that failed, such as "reading the token".
         doing: &'static str,
-        /// The cause.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
@@ -145,14 +148,15 @@ impl ClerkError {
         ClerkError::Unknown { resume: None, endpoints: Vec::new() }
     }
 
-    /// The reasons say which endpoint belongs to which cluster.
+    /// Returns the error for endpoints of two different clusters. Their reasons say which belongs
+    /// to which.
     pub(crate) fn two_clusters(endpoints: Vec<Tried>) -> ClerkError {
         let message = "these endpoints belong to two clusters. Name only those of one, or see \
                        `kvcli doctor`";
         ClerkError::Refused { message: message.to_owned(), resume: None, endpoints }
     }
 
-    /// Every endpoint tried, and why it did not help.
+    /// Returns every endpoint that was tried, with its last failure.
     pub fn endpoints(&self) -> &[Tried] {
         match self {
             ClerkError::NotDone { endpoints } | ClerkError::ScanLost { endpoints } => endpoints,
@@ -163,7 +167,7 @@ impl ClerkError {
         }
     }
 
-    /// The token that settles the call, if its outcome is unknown.
+    /// Returns the token that settles the request, if its outcome is unknown.
     pub fn resume(&self) -> Option<&ResumeToken> {
         match self {
             ClerkError::Unknown { resume, .. } | ClerkError::Refused { resume, .. } => {
@@ -174,12 +178,16 @@ impl ClerkError {
     }
 }
 
-/// An error of this process, not of the cluster.
+/// Returns a function that wraps an I/O error in [`ClerkError::Local`], for `map_err`.
 pub fn local(doing: &'static str) -> impl FnOnce(std::io::Error) -> ClerkError {
     move |source| ClerkError::Local { doing, source }
 }
 
-/// Fails if the write has changed nothing.
+/// Returns the result of a write only if the write has taken effect.
+///
+/// # Errors
+/// The error that corresponds to the outcome, such as [`ClerkError::NotSwapped`], if nothing was
+/// changed.
 pub fn effective(written: Written) -> Result<Written, ClerkError> {
     use WriteOutcome as W;
     let rejected = |reason| ClerkError::Rejected { reason };

@@ -37,13 +37,13 @@ use crate::resume_token::ResumeToken;
 use crate::timeout::Timeout;
 use crate::transport::micros;
 
-/// Writes of unknown outcome that are kept for `settle`.
+/// The number of writes of unknown outcome that a clerk keeps for `settle`.
 const UNSETTLED_MAX: usize = 512;
 
 /// A client of one cluster. It finds the leader, follows changes of the members, and retries what
 /// is safe to retry.
 ///
-/// Clones are cheap. They share one background thread and its connections, on which the calls of
+/// Clones are cheap. They share one background thread and its connections, on which the requests of
 /// all threads are pipelined.
 ///
 /// A key has 1 byte to 64 KiB, and a value at most 1.5 MiB.
@@ -57,20 +57,20 @@ const UNSETTLED_MAX: usize = 512;
 /// ```
 ///
 /// # Errors
-/// Methods name only their own errors. Every call can also fail with:
+/// Methods name only their own errors. Every request can also fail with:
 /// - [`ClerkError::NotDone`]: it had no effect within the timeout, and is safe to repeat.
 /// - [`ClerkError::Unknown`]: a write may have taken effect. See [`Clerk::settle`].
-/// - [`ClerkError::Rejected`]: the call is invalid, for example because a key is too long.
+/// - [`ClerkError::Rejected`]: the request is invalid, for example because a key is too long.
 /// - [`ClerkError::Denied`]: the user has no role that allows it.
 /// - [`ClerkError::Refused`]: the nodes refuse the connection, for example in another cluster.
 /// - [`ClerkError::Local`]: an error of this machine.
 #[derive(Clone, Debug)]
 pub struct Clerk(pub(crate) AsyncClerk);
 
-/// Like [`Clerk`], with futures for tokio or any other executor. A busy executor delays no renewal,
-/// since a thread of its own does the I/O.
+/// The async version of [`Clerk`], for tokio or any other executor. A busy executor delays no
+/// renewal, since a thread of its own does the I/O.
 ///
-/// **Dropping a future** that was polled drops only its result. The call continues until it is
+/// **Dropping a future** that was polled drops only its result. The request continues until it is
 /// answered or times out, so a write may still take effect, at most once, and even after later
 /// writes. A lock or lease that was being acquired is released. Scans and watches lose nothing.
 #[derive(Clone, Debug)]
@@ -81,11 +81,12 @@ pub struct AsyncClerk {
 }
 
 impl Clerk {
-    /// `endpoints` are `HOST[:PORT]` of some members, or of a load balancer. The first call
-    /// connects.
+    /// Creates a client for the cluster at `endpoints`, which are `HOST[:PORT]` of some members or
+    /// of a load balancer. The first request connects.
     ///
-    /// [`ClerkError::Local`]: an endpoint is invalid, there is none, or the token file cannot be
-    /// read.
+    /// # Errors
+    /// [`ClerkError::Local`] if an endpoint is invalid, if there is none, or if the token file
+    /// cannot be read.
     pub fn new(
         endpoints: impl IntoIterator<Item = impl AsRef<str>>,
         options: Options,
@@ -93,13 +94,12 @@ impl Clerk {
         AsyncClerk::new(endpoints, options).map(Clerk)
     }
 
-    /// A clone whose calls have another timeout.
+    /// Returns a clone whose requests have another timeout.
     pub fn with_timeout(&self, timeout: impl Into<Timeout>) -> Clerk {
         Clerk(self.0.with_timeout(timeout))
     }
 
-    /// A client of the same cluster with its own connections, for the status and for changes of the
-    /// members.
+    /// Creates a driver for the same cluster, with its own connections.
     pub(crate) fn new_driver(&self) -> Result<Driver, ClerkError> {
         let mut driver = self.0.worker.order(Order::Fork).wait()?;
         driver.options.timeout = self.0.timeout;
@@ -108,7 +108,10 @@ impl Clerk {
 }
 
 impl AsyncClerk {
-    /// See [`Clerk::new`].
+    /// Creates a client for the cluster at `endpoints`, and starts its background thread.
+    ///
+    /// # Errors
+    /// As for [`Clerk::new`].
     pub fn new(
         endpoints: impl IntoIterator<Item = impl AsRef<str>>,
         options: Options,
@@ -118,8 +121,11 @@ impl AsyncClerk {
         Ok(clerk)
     }
 
-    /// Like `new`, but the caller runs the event loop, which saves each call two switches between
-    /// threads. Guards are then renewed only while the caller's executor is not blocked.
+    /// Creates a client whose event loop the caller runs, which saves each request two thread
+    /// switches. Guards are then renewed only while the caller's executor is not blocked.
+    ///
+    /// # Errors
+    /// As for [`Clerk::new`].
     pub fn without_thread(
         endpoints: impl IntoIterator<Item = impl AsRef<str>>,
         options: Options,
@@ -141,12 +147,12 @@ impl AsyncClerk {
         ))
     }
 
-    /// A clone that blocks.
+    /// Returns a blocking client that shares this one's connections.
     pub fn blocking(&self) -> Clerk {
         Clerk(self.clone())
     }
 
-    /// A clone whose calls have another timeout.
+    /// Returns a clone whose requests have another timeout.
     pub fn with_timeout(&self, timeout: impl Into<Timeout>) -> AsyncClerk {
         AsyncClerk { timeout: timeout.into(), ..self.clone() }
     }
@@ -176,7 +182,8 @@ impl AsyncClerk {
         self.call_write(|| transaction.build().into()).await
     }
 
-    /// Keeps the write for `settle` if its outcome is unknown.
+    /// Sends a write, and keeps it for `settle` if its outcome is unknown. `request` builds it
+    /// again in that case, so that other writes need no copy.
     async fn call_write<T: FromAnswer>(
         &self,
         request: impl Fn() -> TypedRequest<T>,

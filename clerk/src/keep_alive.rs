@@ -1,5 +1,5 @@
-//! Acquires and renews a lock or a lease, without I/O: which call comes next, and what its answer
-//! means.
+//! Acquires and renews a lock or a lease, without I/O: which request comes next, and what its
+//! answer means.
 
 use std::time::Duration;
 
@@ -14,13 +14,14 @@ use crate::request::Request;
 use crate::timeout::Timeout;
 use crate::transport::micros;
 
-/// A node replies after this time, even if others still hold the lock.
+/// The longest time for which a node waits for a lock to become free before it replies anyway.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The longest sleep: a timeout does not advance while the machine is suspended.
+/// The longest sleep between two checks of the clock, because timers stop while the machine is
+/// suspended.
 pub(crate) const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// The clock of locks, leases and caches: the time since the machine was started. It also passes
-/// while the machine is suspended.
+/// Returns the time since the machine was started, including suspensions. Locks, leases and caches
+/// use this clock.
 #[inline]
 pub fn since_boot() -> Duration {
     clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).expect("every Linux has this clock")
@@ -30,7 +31,7 @@ pub fn since_boot() -> Duration {
 /// Applications use guards, which drive this in the background.
 #[derive(Clone, Debug)]
 pub struct KeepAlive {
-    /// The name of the lock, and whether it is shared. `None`: a lease.
+    /// The lock to acquire, or `None` for a plain lease.
     lock: Option<(Vec<u8>, bool)>,
     ttl: Duration,
     interval: Duration,
@@ -40,7 +41,7 @@ pub struct KeepAlive {
     renewal_due: Duration,
     paused_until: Duration,
     backoff: Backoff,
-    /// The last call, and when it began.
+    /// The purpose of the last request.
     call: (Job, Duration),
 }
 
@@ -49,7 +50,8 @@ enum State {
     New,
     /// Others hold the lock. A claim that ends meanwhile is made again, at the end of the queue.
     Waiting,
-    /// Until it expires. For a lock that is final.
+    /// The lock or lease was granted, and is held until it expires. An expired lock is never held
+    /// again.
     Acquired,
     Failed,
 }
@@ -63,13 +65,13 @@ enum Job {
 
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Step {
-    /// Make this call with this timeout, and pass its outcome to `finished`.
+    /// Make this request with this timeout, and pass its outcome to `finished`.
     Call(Request, Timeout),
     Sleep(Duration),
 }
 
 impl KeepAlive {
-    /// A lease that is yet to be granted.
+    /// Creates the state for a lease that is yet to be granted.
     pub fn lease(ttl: Duration) -> KeepAlive {
         let ttl = Duration::from_millis(micros(ttl) / 1000);
         let zero = Duration::ZERO;
@@ -87,13 +89,13 @@ impl KeepAlive {
         }
     }
 
-    /// A lock that is yet to be claimed.
+    /// Creates the state for a lock that is yet to be claimed.
     pub fn lock(name: impl AsRef<[u8]>, shared: bool, ttl: Duration) -> KeepAlive {
         KeepAlive { lock: Some((name.as_ref().to_vec(), shared)), ..KeepAlive::lease(ttl) }
     }
 
-    /// A lease whose status was requested at the time `asked` of [`since_boot`]. It is renewed at
-    /// once, and then at this interval.
+    /// Creates the state for an existing lease, whose status was requested at the time `asked` of
+    /// [`since_boot`]. It is renewed at once, and then at this interval.
     pub fn existing(status: &LeaseStatus, asked: Duration, interval: Duration) -> KeepAlive {
         let token = Index(status.lease.0.get());
         let expires = asked + Duration::from_millis(status.remaining_ms);
@@ -106,33 +108,33 @@ impl KeepAlive {
         }
     }
 
-    /// The fencing token of the lock, or the id of the lease. 0 before the first answer.
+    /// Returns the fencing token of the lock, or the id of the lease. 0 before the first answer.
     pub fn token(&self) -> Index {
         self.token
     }
 
-    /// How long it lasts after a renewal.
+    /// Returns how long the lock or lease lasts after a renewal.
     pub fn ttl(&self) -> Duration {
         self.ttl
     }
 
-    /// The time of [`since_boot`] before which it does not expire, if no clock of the cluster runs
-    /// faster than this one.
+    /// Returns the earliest time of [`since_boot`] at which the lock or lease can expire, if no
+    /// clock of the cluster runs faster than this machine's.
     pub fn expires(&self) -> Duration {
         self.expires
     }
 
-    /// The time until then.
+    /// Returns the time left until the lock or lease can expire.
     pub fn remaining(&self) -> Duration {
         self.expires.saturating_sub(since_boot())
     }
 
-    /// Whether it was acquired, and has not expired.
+    /// Returns whether the lock or lease was acquired, and has not expired.
     pub fn is_held(&self) -> bool {
         self.state == State::Acquired && !self.remaining().is_zero()
     }
 
-    /// Whether it was lost, or cannot be acquired.
+    /// Returns whether the lock or lease was lost, or cannot be acquired.
     pub fn has_ended(&self) -> bool {
         self.has_ended_at(since_boot())
     }
@@ -141,26 +143,27 @@ impl KeepAlive {
         self.state == State::Failed || self.state == State::Acquired && self.expires <= now
     }
 
-    /// Whether it is renewed even after it has expired by this clock. The cluster does not count an
-    /// outage, so the keys of a lease or the place in a queue may still be there. The holder of a
-    /// lock has had to stop its work, and renewals would only keep others waiting.
+    /// Returns whether renewals continue even after the TTL has passed on this machine's clock. The
+    /// cluster does not count an outage, so the keys of a lease or the place in a queue may still
+    /// be there. The holder of a lock has had to stop its work, and renewals would only keep others
+    /// waiting.
     pub(crate) fn outlasts_outages(&self) -> bool {
         let state = if self.lock.is_some() { State::Waiting } else { State::Acquired };
         self.state == state && !self.expires.is_zero()
     }
 
-    /// Whether the last call asks for a new claim or lease.
+    /// Returns whether the last request asks for a new claim or lease.
     pub(crate) fn is_acquiring(&self) -> bool {
         self.call.0 == Job::Acquire
     }
 
-    /// The error that says that it has ended.
+    /// Returns the error that reports the loss of this lock or lease.
     pub(crate) fn loss(&self) -> ClerkError {
         if self.lock.is_some() { ClerkError::LockLost } else { ClerkError::LeaseNotFound }
     }
 
-    /// `timeout` is that of the client's calls. `wait` limits sleeps, renewals and the wait at a
-    /// node.
+    /// Returns the request that is due, or how long to sleep. `timeout` is that of the client's
+    /// requests. `wait` limits sleeps, renewals and the wait at a node.
     pub(crate) fn next(&mut self, now: Duration, timeout: Timeout, wait: Duration) -> Step {
         let sleep =
             |until: Duration| Step::Sleep(until.saturating_sub(now).min(wait).min(SLEEP_MAX));
@@ -199,7 +202,7 @@ impl KeepAlive {
             }
             _ => {
                 let left = if now < self.expires { self.expires - now } else { self.ttl };
-                // The default timeout could grow beyond the expiry.
+                // The adaptive timeout could grow beyond the expiry.
                 let timeout = timeout.longest();
                 (
                     Job::Renew,
@@ -212,7 +215,8 @@ impl KeepAlive {
         Step::Call(request, timeout)
     }
 
-    /// Returns the error of a call that has failed.
+    /// Processes the outcome of the last request. Fails with its error, or if it shows that the
+    /// lock or lease is lost.
     pub(crate) fn finished(
         &mut self,
         now: Duration,
@@ -223,7 +227,7 @@ impl KeepAlive {
         match (job, outcome.map(|answer| answer.reply)) {
             (Job::Acquire, Err(error)) => {
                 let error = match error {
-                    // nobody uses it, and it expires
+                    // If it was granted after all, nobody renews it, so it expires.
                     ClerkError::Unknown { endpoints, .. } => ClerkError::NotDone { endpoints },
                     error => error,
                 };
@@ -270,19 +274,21 @@ impl KeepAlive {
         Ok(())
     }
 
-    /// The cluster counts the TTL from the entry, which came later than the first request.
+    /// Restarts the TTL from the time at which the request `began`. That is safe, because the
+    /// cluster counts from the later log entry.
     fn renewed(&mut self, began: Duration) {
         (self.expires, self.renewal_due) = (began + self.ttl, began + self.interval);
     }
 
-    /// The call that ends it, and its timeout. `None`: there is nothing to end.
+    /// Returns the request that releases the lock or revokes the lease, with its timeout, or `None`
+    /// if nothing was acquired.
     pub(crate) fn release(&self, timeout: Timeout) -> Option<(Request, Timeout)> {
         let op = match &self.lock {
             _ if self.token == Index(0) => return None,
             Some((name, _)) => Op::Lock(LockOp::Release { name, token: self.token }),
             None => Op::Lease(LeaseOp::Revoke { lease: LeaseId::granted_at(self.token) }),
         };
-        // after that it has ended anyway
+        // Waiting longer is pointless, because it expires by itself.
         Some((op.into(), timeout.shortened_to(self.remaining().max(SLEEP_MAX))))
     }
 }
@@ -293,7 +299,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Makes the next call, which is answered so. The times are in seconds.
+    /// Takes the next request, and finishes it with `outcome`. The times are in seconds.
     fn answer(kept: &mut KeepAlive, (began, ended): (u32, u32), outcome: WriteOutcome) {
         assert!(matches!(
             kept.next(began * SECOND, Duration::MAX.into(), Duration::MAX),

@@ -17,14 +17,14 @@ mod answer; // replies, and their conversion to results
 mod backoff; // pauses after failures
 mod core; // which server next, which retry is safe
 mod endpoint; // addresses of servers
-mod error; // errors of calls
+mod error; // errors of requests
 mod keep_alive; // acquires and renews a lock or lease
 mod lists; // lists that come in several replies
 mod namespace; // prefixes that separate users of a cluster
 mod overview; // the status of a whole cluster
 mod partial; // changes of one position that take several replies
 mod reason; // why a server did not help
-mod request; // calls and their limits
+mod request; // requests and their limits
 mod requests; // requests that know the type of their result
 mod results; // what the methods of a clerk return
 mod resume_token;

@@ -11,6 +11,7 @@ use crate::error::ClerkError;
 use crate::request::TypedRequest;
 use crate::requests;
 
+/// Fetches all pages of the list of leases.
 pub(crate) async fn leases<F: Future<Output = Result<ListPage<LeaseStatus>, ClerkError>>>(
     mut call: impl FnMut(TypedRequest<ListPage<LeaseStatus>>) -> F,
 ) -> Result<Vec<Listed<LeaseStatus>>, ClerkError> {
@@ -25,6 +26,7 @@ pub(crate) async fn leases<F: Future<Output = Result<ListPage<LeaseStatus>, Cler
     }
 }
 
+/// Fetches the claims of all locks whose names begin with `prefix`, page by page.
 pub(crate) async fn locks<F: Future<Output = Result<ListPage<LockClaim>, ClerkError>>>(
     prefix: &[u8],
     mut call: impl FnMut(TypedRequest<ListPage<LockClaim>>) -> F,
@@ -43,21 +45,23 @@ pub(crate) async fn locks<F: Future<Output = Result<ListPage<LockClaim>, ClerkEr
     }
 }
 
-/// A lease or a claim, and who has made it. It dereferences to the former.
+/// A lease or a lock claim in a list, with details of its owner. It dereferences to the lease or
+/// claim.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Listed<T> {
     /// The lease or the claim.
     pub item: T,
-    /// The user that owns it. `None`: there were no users.
+    /// The name of the owner, or `None` if the client was not logged in as a user.
     pub user: Option<String>,
-    /// The IP address from which its client has connected.
+    /// The IP address from which the owner has connected.
     pub host: Option<String>,
-    /// The time since it was made, without the time in which all nodes were down.
+    /// The age of the lease or claim, not counting the time in which all nodes were down.
     pub age: Option<Duration>,
 }
 
 impl<T> Listed<T> {
+    /// Pairs each item with its holder. `time_ms` is the current cluster time.
     pub(crate) fn all(items: Vec<T>, holders: Vec<Holder>, time_ms: u64) -> Vec<Listed<T>> {
         let known = |text: String| Some(text).filter(|text| !text.is_empty());
         let listed = |(item, holder): (T, Holder)| {

@@ -16,7 +16,8 @@ pub struct Namespace {
 }
 
 impl Namespace {
-    /// The namespace with this name; a `/` at its end is optional. An empty name is the default.
+    /// Creates the namespace with this name, where a trailing `/` is optional. An empty name stands
+    /// for the whole key space.
     pub fn new(name: &str) -> Namespace {
         let mut prefix = name.as_bytes().to_vec();
         if !prefix.is_empty() && !prefix.ends_with(&[SEPARATOR]) {
@@ -25,24 +26,28 @@ impl Namespace {
         Namespace { prefix }
     }
 
-    /// The prefix of its keys: its name and a `/`, or nothing for the default.
+    /// Returns the prefix of the namespace's keys: its name and a `/`, or nothing for the whole key
+    /// space.
     pub fn prefix(&self) -> &[u8] {
         &self.prefix
     }
 
-    /// The key as it is stored.
+    /// Returns `key` with the namespace's prefix, as the cluster stores it.
     pub fn key(&self, key: &[u8]) -> Vec<u8> {
         [&self.prefix, key].concat()
     }
 
-    /// The key as it is stored, if it is valid with and without the namespace.
+    /// Returns `key` with the namespace's prefix, after checking its length.
+    ///
+    /// # Errors
+    /// Fails if `key` is empty, or too long together with the prefix.
     pub fn stored_key(&self, key: &[u8]) -> Result<Vec<u8>, RejectedReason> {
         let stored = self.key(key);
         wire::validate_key(key).and_then(|()| wire::validate_key(&stored))?;
         Ok(stored)
     }
 
-    /// The range of stored keys that `range` stands for within the namespace.
+    /// Returns the range of stored keys that `range` stands for within the namespace.
     pub fn range(&self, range: Range) -> Range {
         let to = match &range.to {
             Some(to) => Some(self.key(to)),
@@ -52,6 +57,9 @@ impl Namespace {
     }
 
     /// Removes the prefix from the keys that a scan returned.
+    ///
+    /// # Panics
+    /// May panic if a key lacks the prefix.
     pub fn strip(&self, items: &mut [KeyRecord]) {
         for item in items {
             debug_assert!(item.key.starts_with(&self.prefix), "a scan stays within its range");

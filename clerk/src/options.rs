@@ -19,23 +19,23 @@ use crate::timeout::Timeout;
 pub struct Options {
     /// The time limit of a request, including all its retries.
     pub timeout: Timeout,
-    /// Timeouts after which another server is tried.
+    /// The timeouts of a single attempt, after which another server is tried.
     pub timeouts: Timeouts,
     /// The expected cluster. Nodes of another one refuse the connection.
     pub cluster_id: Option<ClusterId>,
-    /// With `cluster_id`: its [origin](wire::Origin), which differs if it was founded again.
+    /// The origin of the expected cluster: a hash that tells apart clusters that were founded with
+    /// the same `cluster_id`.
     pub origin: Option<u64>,
-    /// The certificates for TLS. `None`: without TLS.
+    /// The certificates for TLS, or `None` for plain connections.
     #[cfg(feature = "tls")]
     pub tls: Option<Tls>,
-    /// The token of the user, if it has one. It is only sent with TLS, and to nodes on this
-    /// machine.
+    /// The user's access token. It is only sent with TLS, and to nodes on this machine.
     pub token: Option<AccessToken>,
     /// A file with the token, instead of `token`. It is read again for each connection and after
     /// each denial, so the token can be rotated.
     pub token_file: Option<PathBuf>,
-    /// Addresses, `HOST:PORT` as the members announce them, that are never dialled. Other nodes
-    /// forward what these would serve.
+    /// The addresses that are never dialled, as `HOST:PORT` in the form that the members announce.
+    /// Other nodes forward the requests instead.
     pub excluded: Vec<String>,
 }
 
@@ -96,7 +96,10 @@ impl Options {
     }
 }
 
-/// A core with a new session.
+/// Creates a core with these options and a random session id.
+///
+/// # Errors
+/// [`ClerkError::Local`] if the operating system provides no random numbers.
 pub fn new_core(endpoints: &[String], options: &Options) -> Result<Core, ClerkError> {
     let random = || {
         getrandom::u64()
@@ -118,8 +121,10 @@ pub fn new_core(endpoints: &[String], options: &Options) -> Result<Core, ClerkEr
     Ok(core)
 }
 
-/// Reads a file that `kvcli user token` has written. Fails if it cannot be read, or holds anything
-/// but one word.
+/// Reads an access token from a file that `kvcli user token` has written.
+///
+/// # Errors
+/// Fails if the file cannot be read, or holds anything but one word.
 pub fn read_token(path: &Path) -> io::Result<AccessToken> {
     match std::fs::read_to_string(path)?.trim_end() {
         token

@@ -17,7 +17,7 @@ use crate::reason::{Reason, Tried};
 /// The overall state of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Verdict {
-    /// There is a leader, and every member could replace any other.
+    /// There is a leader, and no member has a problem.
     Healthy,
     /// A majority follows a leader, but some member has a problem, or refuses requests.
     Degraded,
@@ -35,7 +35,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// The name in JSON output.
+    /// Returns the verdict's name in JSON output.
     pub fn name(self) -> &'static str {
         match self {
             Verdict::Healthy => "healthy",
@@ -49,16 +49,16 @@ impl Verdict {
     }
 }
 
-/// Why a member could not replace another one that fails now.
+/// Why a member does not count towards the cluster's fault tolerance.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Problem {
-    /// It does not answer, for this reason. `None`: it has announced no address.
+    /// The node does not answer. The reason is `None` if it has never announced an address.
     NoAnswer(Option<Reason>),
-    /// It answers, but is not a member.
+    /// The node answers, but is not a member.
     NotMember,
-    /// It follows another leader than the majority.
+    /// The node follows another leader than the majority does.
     OtherLeader,
-    /// The worst finding in its status.
+    /// The node's status shows a serious fault, of which this is the worst.
     Unfit(Finding),
 }
 
@@ -74,18 +74,18 @@ impl fmt::Display for Problem {
     }
 }
 
-/// A member, or an endpoint that did not say which member it is.
+/// One row of an overview: a member, or an endpoint that is not known to be one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Row {
-    /// `None`: an endpoint that did not answer.
+    /// The node's entry in the member list, or `None` if it is not known to be a member.
     pub member: Option<MemberStatus>,
-    /// The address that was asked. Empty: it has announced none.
+    /// The address that was asked, which is empty if the member has announced none.
     pub address: String,
-    /// Its status, or why there is none.
+    /// The node's status, or why there is none.
     pub answer: Result<Box<NodeStatus>, Option<Reason>>,
-    /// `None`: it could replace any other member.
+    /// The reason why the node does not count towards fault tolerance, if there is one.
     pub problem: Option<Problem>,
-    /// What else is wrong with it.
+    /// The node's faults and warnings other than `problem`.
     pub findings: Vec<Finding>,
 }
 
@@ -98,12 +98,12 @@ impl Row {
         Row { member, address, answer, problem: None, findings: Vec::new() }
     }
 
-    /// Its status, if it has answered.
+    /// Returns the node's status, if it has answered.
     pub fn status(&self) -> Option<&NodeStatus> {
         self.answer.as_deref().ok()
     }
 
-    /// Its role in one word.
+    /// Returns the node's role in one word, or `-` if it is unknown.
     pub fn role(&self) -> &'static str {
         match &self.answer {
             Ok(status) => role_name(status.role),
@@ -113,12 +113,12 @@ impl Row {
         }
     }
 
-    /// Whether it votes.
+    /// Returns whether the node is a voting member.
     pub fn is_voter(&self) -> bool {
         self.member.as_ref().is_some_and(|member| member.role == MemberRole::Voter)
     }
 
-    /// Its name, or else its address.
+    /// Returns the node's name, or else its address.
     pub fn name(&self) -> &str {
         match (&self.member, &self.answer) {
             (Some(member), _) => &member.name,
@@ -134,6 +134,7 @@ impl Row {
             .or_else(|| self.status().map(|status| status.id))
     }
 
+    /// Sets `problem` and `findings`. A member that has not applied `goal` is behind.
     fn judge(&mut self, leader: Option<NodeId>, goal: Option<Index>, absent: &[NodeId]) {
         self.problem = match &self.answer {
             Err(reason) => Some(Problem::NoAnswer(reason.clone())),
@@ -158,7 +159,7 @@ impl Row {
         };
     }
 
-    /// Its findings that are more than warnings.
+    /// Returns the findings that are more serious than warnings.
     fn failures(&self) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(|finding| finding.rule.severity < Severity::Warning)
     }
@@ -167,21 +168,22 @@ impl Row {
 /// The status of each node, or why there is none, by address.
 pub type Answers = BTreeMap<String, Result<Box<NodeStatus>, Option<Reason>>>;
 
-/// All members in order of their ids, then endpoints of unknown members.
+/// The status of a whole cluster, combined from the answers of its nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Overview {
-    /// `None` if no server answers.
+    /// The id of the cluster, or `None` if no server answers.
     pub cluster_id: Option<ClusterId>,
-    /// The overall state.
+    /// The overall health of the cluster.
     pub verdict: Verdict,
     /// The leader of the highest term, if a majority follows it.
     pub leader: Option<NodeId>,
-    /// One for each member and unknown endpoint.
+    /// The members in the order of their ids, followed by the other endpoints.
     pub rows: Vec<Row>,
 }
 
 impl Overview {
-    /// Like `new`, for answers that may come from several clusters.
+    /// Builds the overview of the cluster behind `endpoints`, from answers that may come from
+    /// several clusters.
     pub(crate) fn behind(endpoints: &[String], mut answers: Answers, goal: Option<Index>) -> Self {
         clusters::keep_one(&mut answers, endpoints);
         let mut failures = endpoints.iter().filter_map(|one| answers.get(one)?.clone().err()?);
@@ -193,7 +195,10 @@ impl Overview {
         overview
     }
 
-    /// Fails if the endpoints belong to two clusters, and says which belongs to which.
+    /// Checks that all endpoints belong to one cluster.
+    ///
+    /// # Errors
+    /// [`ClerkError::Refused`] if they do not. It says which endpoint belongs to which cluster.
     pub fn check_one_cluster(&self) -> Result<(), ClerkError> {
         if self.verdict != Verdict::TwoClusters {
             return Ok(());
@@ -263,7 +268,7 @@ impl Overview {
         }
     }
 
-    /// Announced addresses of members that this node knows.
+    /// Returns the client addresses of all members that a node knows.
     pub fn known_addresses(status: &NodeStatus) -> impl Iterator<Item = &str> {
         status
             .members
@@ -272,8 +277,8 @@ impl Overview {
             .filter(|address| !address.is_empty())
     }
 
-    /// The number of voters, and how many of them have no problem. Without a leader: how many
-    /// answer.
+    /// Returns the number of voters, and how many of them have no problem. Without a leader: how
+    /// many answer.
     pub fn voters(&self) -> (usize, usize) {
         let voters = || self.rows.iter().filter(|row| row.is_voter());
         let up = voters().filter(|row| {
@@ -282,18 +287,18 @@ impl Overview {
         (voters().count(), up.count())
     }
 
-    /// How many more members may fail before writes stop.
+    /// Returns how many more members may fail before writes stop.
     pub fn can_lose(&self) -> usize {
         let (voters, up) = self.voters();
         up.saturating_sub(voters / 2 + 1)
     }
 
-    /// The highest term known to any node.
+    /// Returns the highest term known to any node.
     pub fn term(&self) -> Option<Term> {
         self.rows.iter().filter_map(Row::status).map(|status| status.term).max()
     }
 
-    /// The name of a member.
+    /// Returns the name of a member.
     pub fn name_of(&self, id: NodeId) -> String {
         self.rows
             .iter()
@@ -301,7 +306,7 @@ impl Overview {
             .map_or_else(|| id.to_string(), |row| row.name().to_string())
     }
 
-    /// The highest commit index of the leader.
+    /// Returns the leader's commit index, if there is a leader.
     pub fn committed(&self) -> Option<Index> {
         self.rows
             .iter()
@@ -310,7 +315,7 @@ impl Overview {
             .map(|status| status.commit_index)
     }
 
-    /// The members with a problem, and the reasons.
+    /// Returns the members with a problem, and the reasons.
     pub fn tried(&self) -> Vec<Tried> {
         let tried = self.rows.iter().filter_map(|row| {
             let reason = match row.problem.as_ref()? {
@@ -323,8 +328,8 @@ impl Overview {
         tried.collect()
     }
 
-    /// Why this client is refused, if no node tells its status and one has said that a retry cannot
-    /// help.
+    /// Returns the message with which a node has refused this client permanently, if no node has
+    /// told its status.
     pub fn refusal(&self) -> Option<&str> {
         self.rows.iter().filter(|_| self.verdict == Verdict::Unreachable).find_map(|row| match &row
             .answer
@@ -336,14 +341,14 @@ impl Overview {
         })
     }
 
-    /// The history of the keys, according to the node with the newest state. `None`: no node
-    /// answers.
+    /// Returns the status of the key history, according to the node with the newest state. `None`:
+    /// no node answers.
     pub fn history(&self) -> Option<wire::HistoryStatus> {
         let statuses = self.rows.iter().filter_map(Row::status);
         statuses.max_by_key(|status| status.applied_index).map(|status| status.setup.history)
     }
 
-    /// The state and its cause, in one line.
+    /// Returns the verdict and its cause in one line.
     pub fn headline(&self) -> String {
         let verdict = self.verdict.name();
         let (voters, up) = self.voters();
@@ -412,8 +417,8 @@ impl Overview {
         }
     }
 
-    /// The problems of all members, and then their other findings, each with the name of its
-    /// member.
+    /// Returns the problems of all members, and then their other findings, each with the name of
+    /// its member.
     pub fn problems(&self) -> impl Iterator<Item = String> {
         let problems = self
             .rows
@@ -424,13 +429,13 @@ impl Overview {
         }))
     }
 
-    /// Everything in one line.
+    /// Returns the headline and all problems in one line.
     pub fn summary(&self) -> String {
         std::iter::once(self.headline()).chain(self.problems()).collect::<Vec<_>>().join("; ")
     }
 }
 
-/// The name in JSON output.
+/// Returns a role's name in JSON output.
 pub fn role_name(role: RoleName) -> &'static str {
     match role {
         RoleName::Follower => "follower",
@@ -441,13 +446,13 @@ pub fn role_name(role: RoleName) -> &'static str {
     }
 }
 
-/// Whether this member follows `leader` or is it.
+/// Returns whether this member follows `leader` or is it.
 fn follows(row: &Row, leader: NodeId) -> bool {
     row.status().is_some_and(|status| status.id == leader || status.leader == Some(leader))
 }
 
-/// The leader of the highest term, if a majority of all voters follows it in that term. A leader
-/// that was cut off may still report itself for a moment, but has no majority.
+/// Returns the leader of the highest term, if a majority of all voters follows it in that term. A
+/// leader that was cut off may still report itself for a moment, but has no majority.
 fn leader_of(rows: &[Row]) -> Option<NodeId> {
     let voters = || rows.iter().filter(|row| row.is_voter());
     let leader = voters()

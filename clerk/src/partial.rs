@@ -1,11 +1,12 @@
-//! A reply to a watch may end within a position. Watches and caches show only whole positions.
+//! Reassembles the changes of a position that arrive in several replies, because watches and caches
+//! show only whole positions.
 
 use raft::Index;
 use wire::{EventsPage, EventsRead, KeyEvent, Query, RangeRead};
 
 use crate::request::Request;
 
-/// The first changes of a position, while the others have not arrived.
+/// The changes received so far of a position whose other changes are still to come.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct PartialPosition {
     events: Vec<KeyEvent>,
@@ -13,14 +14,14 @@ pub(crate) struct PartialPosition {
 }
 
 impl PartialPosition {
-    /// The request for the next changes. `since` is the last whole position.
+    /// Returns the request for the next changes. `since` is the last whole position.
     pub(crate) fn watch(&self, keys: RangeRead, since: Index, wait_ms: u32) -> Request {
         let mut read = EventsRead::watch(keys, since, wait_ms);
         read.cursor = self.cursor;
         Request::Read(Query::Events(read))
     }
 
-    /// About its memory, in bytes.
+    /// Returns the approximate memory of the buffered changes, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.events.iter().map(KeyEvent::encoded_len).sum()
     }

@@ -6,50 +6,51 @@ use raft::Index;
 use wire::BusyReason;
 use wire::hello::RefusedReason;
 
-/// Why a server did not help.
+/// Why a request has failed at one server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub enum Reason {
-    /// Its name has no address.
+    /// The server's host name could not be resolved.
     Unresolvable(String),
     /// The connection failed: refused, no route, and the like.
     Connect(String),
-    /// No connection in time: the machine is down or cut off.
+    /// The connection attempt timed out, so the machine may be down or cut off.
     ConnectTimeout,
-    /// Connected, but no greeting in time: the process is stopped, or it is not a kvnode.
+    /// The server accepted the connection but sent no greeting in time. It may be paused, or not a
+    /// kvnode.
     NoGreeting,
-    /// It refused the connection; or its certificate, or that of this client, was refused.
+    /// The server refused the connection, or one side rejected the other's certificate.
     Refused(RefusedReason, String),
-    /// It refused a token that has been replaced since.
+    /// The server refused an access token that the client has since replaced.
     OldToken,
-    /// It speaks another protocol.
+    /// The server sent bytes that are not valid in kvraft's protocol.
     Garbled(String),
-    /// No reply in time.
+    /// The server did not reply in time.
     NoReply,
-    /// The connection has ended.
+    /// The connection was closed or reset.
     Closed(String),
-    /// It does not lead. It may have named the leader.
+    /// The server is not the leader. The value is the leader's address, if the server knows it.
     NotLeader(Option<String>),
-    /// It lost its leadership after it had taken the request.
+    /// The server lost its leadership after it had accepted the request.
     LeadershipLost,
     /// A new leader has replaced the entry of this attempt.
     Replaced,
-    /// It is overloaded or full.
+    /// The server cannot accept the request now, for example because it is overloaded or full.
     Busy(BusyReason),
     /// These members have not been up yet, so the cluster does not serve.
     Forming(Vec<String>),
     /// The member answers but cannot serve, for this reason.
     NotReady(String),
-    /// It has forgotten the session.
+    /// The cluster has evicted this client's session.
     SessionExpired,
-    /// It has forgotten the scan.
+    /// The server has dropped the scan.
     ScanLost,
-    /// It no longer has the changes to watch, only those after this position.
+    /// The server's history no longer has the requested changes, only those after this position.
     PositionGone(Index),
 }
 
 impl Reason {
-    /// Whether it refuses this client permanently.
+    /// Returns whether the server refuses this client permanently, so that a retry cannot help.
     pub fn is_refusal(&self) -> bool {
         use RefusedReason::{Fresh, Loading, TooManyConnections};
         matches!(
@@ -58,12 +59,13 @@ impl Reason {
         )
     }
 
-    /// Whether it serves another cluster.
+    /// Returns whether the server belongs to another cluster.
     pub fn is_other_cluster(&self) -> bool {
         matches!(self, Reason::Refused(RefusedReason::WrongCluster, _))
     }
 
-    /// Whether it never got a request.
+    /// Returns whether no member has greeted the client at this address, so that no request was
+    /// sent.
     pub fn is_before_greeting(&self) -> bool {
         matches!(
             self,
@@ -75,13 +77,14 @@ impl Reason {
         )
     }
 
-    /// Whether no node serves at its address.
+    /// Returns whether the failure shows that no node is serving at the address.
     pub(crate) fn is_down(&self) -> bool {
         self.is_before_greeting()
             || matches!(self, Reason::Closed(_) | Reason::Refused(RefusedReason::Loading, _))
     }
 
-    /// Whether it was silent: trying it costs a timeout, not a round trip.
+    /// Returns whether the server was silent, so that trying it costs a timeout instead of a round
+    /// trip.
     pub(crate) fn is_silence(&self) -> bool {
         matches!(self, Reason::ConnectTimeout | Reason::NoGreeting | Reason::NoReply)
     }
@@ -177,9 +180,9 @@ impl fmt::Display for Reason {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Tried {
-    /// `HOST:PORT`.
+    /// The server's address, as `HOST:PORT`.
     pub address: String,
-    /// The last failure.
+    /// The request's last failure at this server.
     pub reason: Reason,
 }
 

@@ -1,4 +1,4 @@
-//! The calls that a clerk can make, and the checks of their limits.
+//! The requests that a clerk can make, and the checks of their limits.
 
 use std::marker::PhantomData;
 
@@ -6,7 +6,7 @@ use wire::{LeaseOp, MemberChange, Op, OwnedOp, Query, RangeRead, RejectedReason,
 
 use crate::answer::{Cursor, Page};
 
-/// A call: a write, a read, or a request to a single node.
+/// An operation that a client asks of the cluster: a write, a read, or an administrative request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
     /// A write of keys, leases, locks or users. Make it from an [`Op`]:
@@ -14,24 +14,24 @@ pub enum Request {
     Write(OwnedOp),
     /// A read. Any node can answer it.
     Read(Query),
-    /// The next page of a scan or part of a backup, from the answer with the last one. Only that
-    /// node has it, so no other is asked, and it may take the whole timeout.
+    /// A request for the next page of a scan or backup. Only that node has it, so no other is
+    /// asked, and it may take the whole timeout.
     Next(Cursor),
-    /// The status of the node at this address. Any failure but silence ends the call.
+    /// A request for the status of one node. It is retried only while that node is silent.
     Status {
-        /// `HOST:PORT`.
+        /// The node's address, as `HOST:PORT`.
         address: String,
     },
     /// Changes the membership of the cluster.
     ChangeMembers(MemberChange),
     /// Hands leadership to another voter.
     TransferLeader {
-        /// The name of that voter. `None`: the leader chooses.
+        /// The name of the voter that is to lead. `None`: the leader chooses.
         to: Option<String>,
     },
     /// Keeps the level of the cluster at or below this one.
     PinLevel {
-        /// `None`: it may rise again.
+        /// The highest level that the cluster may reach, or `None` to remove the limit.
         level: Option<u16>,
     },
 }
@@ -49,7 +49,7 @@ impl From<OwnedOp> for Request {
 }
 
 impl Request {
-    /// Whether it changes anything. Only then can its outcome be unknown.
+    /// Returns whether the request changes anything. Only then can its outcome be unknown.
     pub fn is_write(&self) -> bool {
         matches!(
             self,
@@ -60,12 +60,12 @@ impl Request {
         )
     }
 
-    /// The operation of a valid `Write`.
+    /// Returns the operation of a valid `Write`.
     pub fn op(&self) -> Option<Op<'_>> {
         if let Request::Write(op) = self { op.borrow() } else { None }
     }
 
-    /// What it reads.
+    /// Returns the query, if the request is a read.
     pub fn query(&self) -> Option<&Query> {
         match self {
             Request::Read(query) | Request::Next(Cursor { query, .. }) => Some(query),
@@ -73,17 +73,18 @@ impl Request {
         }
     }
 
-    /// Whether it renews a lease, and so must not wait behind other writes.
+    /// Returns whether the request renews a lease, and so must not wait behind other writes.
     pub(crate) fn is_renewal(&self) -> bool {
         matches!(self.op(), Some(Op::Lease(LeaseOp::Keep { .. })))
     }
 
-    /// Whether it should go to the leader. Any node can answer a stale read or a watch.
+    /// Returns whether the request should go to the leader. Any node can answer a stale read or a
+    /// watch.
     pub(crate) fn prefers_leader(&self) -> bool {
         !self.query().is_some_and(|query| query.is_stale() || matches!(query, Query::Events(_)))
     }
 
-    /// Whether only one node can answer it, so that any failure there ends it.
+    /// Returns whether only one particular node can answer the request.
     pub(crate) fn is_bound(&self) -> bool {
         matches!(self, Request::Next(_) | Request::Status { .. })
     }
@@ -146,18 +147,19 @@ impl From<Range> for TypedRequest<Page> {
 pub struct Range {
     /// The start of the range, included.
     pub from: Vec<u8>,
-    /// The end of the range, excluded. `None`: no end.
+    /// The end of the range, excluded, or `None` for no end.
     pub to: Option<Vec<u8>>,
     /// The maximum number of keys.
     pub limit: Option<u64>,
-    /// Return no values.
+    /// Whether the values are left empty.
     pub keys_only: bool,
-    /// Read what any one node has applied, leader or not. The values may be old.
+    /// Whether any node may reply from its own state, without asking the leader. The values may
+    /// then be old.
     pub stale: bool,
 }
 
 impl Range {
-    /// All keys with this prefix.
+    /// Selects all keys that begin with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Range {
         let from = prefix.as_ref().to_vec();
         Range { to: wire::prefix_end(&from), from, ..Range::default() }
@@ -198,7 +200,7 @@ impl From<Range> for RangeRead {
     }
 }
 
-/// The first page of a scan.
+/// Builds the request for the first page of a scan.
 impl From<Range> for Request {
     fn from(range: Range) -> Request {
         let stale = range.stale;

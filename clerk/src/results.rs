@@ -9,9 +9,9 @@ use crate::error::{ClerkError, effective};
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Reading {
-    /// `None`: the key does not exist.
+    /// The key's value and metadata, or `None` if the key does not exist.
     pub record: Option<KeyRecord>,
-    /// The log index at which it was read.
+    /// The log index at which the key was read.
     pub position: Index,
 }
 
@@ -19,11 +19,12 @@ pub struct Reading {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct StaleReading {
-    /// `None`: the key does not exist.
+    /// The key's value and metadata, or `None` if the key does not exist.
     pub record: Option<KeyRecord>,
-    /// The log index at which it was read. Later writes are not included.
+    /// The log index at which the key was read. Later writes are not included.
     pub position: Index,
-    /// Milliseconds since the node was up to date with its leader. `None`: not since it started.
+    /// The milliseconds since the node was last up to date with its leader, or `None` if it has not
+    /// been since it started.
     pub age_ms: Option<u64>,
 }
 
@@ -31,13 +32,13 @@ pub struct StaleReading {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Listing {
-    /// Those of a range are in byte order.
+    /// The keys that exist, with their values. The keys of a range are in byte order.
     pub items: Vec<KeyRecord>,
-    /// The log index at which they were read.
+    /// The log index at which the keys were read.
     pub position: Index,
 }
 
-/// A value was written.
+/// The result of a write that has set a key's value.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Stored {
@@ -53,21 +54,21 @@ impl Stored {
     }
 }
 
-/// Keys were deleted.
+/// The result of deleting a key or a prefix.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Deleted {
-    /// The number of keys.
+    /// The number of deleted keys.
     pub count: u64,
     /// The log index of the write.
     pub position: Index,
 }
 
-/// A number was changed.
+/// The result of [`Clerk::incr`](crate::Clerk::incr).
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Incremented {
-    /// The sum.
+    /// The number after the addition.
     pub value: i64,
     /// The key's new version.
     pub version: u64,
@@ -75,21 +76,23 @@ pub struct Incremented {
     pub position: Index,
 }
 
-/// A transaction has taken effect.
+/// The result of [`Clerk::txn`](crate::Clerk::txn).
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Transacted {
-    /// Its log index.
+    /// The log index of the transaction.
     pub position: Index,
-    /// The log index of the last change of any key: `position` if it has changed one.
+    /// The log index of the last change of any key. It equals `position` if this transaction has
+    /// changed a key.
     pub revision: Index,
-    /// A bit for each transaction that was reached, in order from the lowest: whether its compares
-    /// held. See [`wire::Txn::taken`].
+    /// A bit mask of the branches taken. Each transaction that was reached, nested ones included,
+    /// has one bit, from the lowest, which is set if its comparisons held. See
+    /// [`Txn::taken`](crate::Txn::taken).
     pub branches: u64,
-    /// The number of keys that it has deleted.
+    /// The number of keys that the transaction has deleted.
     pub deleted: u32,
-    /// A page for each read that was taken, in order. `None`: they are gone from the history, as
-    /// after a late retry.
+    /// A page for each read step that was run, in order. It is `None` if the history no longer has
+    /// the results, as after a much later retry.
     pub reads: Option<Vec<RangePage>>,
 }
 

@@ -15,7 +15,7 @@
 //! |      1 |   16 | cluster_id  | another cluster refuses it                                                    |
 //! |     17 |   16 | session     | drawn by the client                                                           |
 //! |     33 |    7 | birth_index | of the session; below 2^56                                                    |
-//! |     40 |    8 | seq         | which call of the session, from 1                                             |
+//! |     40 |    8 | seq         | which write of the session, from 1                                            |
 //! |     48 |    4 | op_digest   | CRC-32C of the write, so that the token does not settle another one by mistake |
 //! |     52 |    8 | origin      | of the cluster; left out if it is unknown                                     |
 //! |     60 |    4 | checksum    | CRC-32C of all before                                                         |
@@ -32,7 +32,7 @@ use crate::request::Request;
 const TOKEN_LEN: usize = 64;
 const PREFIX: &str = "kv";
 
-/// What a token settles.
+/// The kind of write that a resume token identifies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
     /// A write that may have been sent already.
@@ -42,23 +42,24 @@ pub enum Purpose {
     Load,
 }
 
-/// The identity of one write.
+/// The identity of a write of unknown outcome, with which it can be repeated so that it takes
+/// effect at most once.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct ResumeToken {
-    /// What it settles.
+    /// Whether the token continues a single write or an interrupted load.
     #[doc(hidden)]
     pub purpose: Purpose,
     /// The cluster of the write.
     #[doc(hidden)]
     pub cluster_id: ClusterId,
-    /// The [origin](wire::Origin) of that cluster, if it is known.
+    /// The [origin](wire::Origin) of the write's cluster, if it is known.
     #[doc(hidden)]
     pub origin: Option<u64>,
     /// The session of the write.
     #[doc(hidden)]
     pub session: SessionId,
-    /// An applied index that the client knew when it drew the session.
+    /// The highest applied index that the client knew when it created the session.
     #[doc(hidden)]
     pub birth_index: Index,
     /// The number of the write in its session.
@@ -70,14 +71,13 @@ pub struct ResumeToken {
 }
 
 impl ResumeToken {
-    /// Whether the token belongs to this call.
+    /// Returns whether the token belongs to this write.
     #[doc(hidden)]
     pub fn is_of(&self, request: &Request) -> bool {
         ResumeToken::digest_of(request) == Some(self.op_digest)
     }
 
-    /// A checksum of the write: see [`Driver::leave_session`](crate::Driver::leave_session).
-    /// `None`: it is a read.
+    /// Returns the checksum by which a token recognises its write, or `None` for any other request.
     #[doc(hidden)]
     pub fn digest_of(request: &Request) -> Option<u32> {
         if let Request::Write(op) = request { Some(op.checksum()) } else { None }
@@ -88,13 +88,13 @@ impl ResumeToken {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub enum ResumeTokenError {
-    /// It has wrong characters or a wrong length.
+    /// The text has invalid characters or the wrong length.
     #[error("not a resume token (it is `kv` and {} letters and digits, as printed)", text_len())]
     Malformed,
-    /// Its checksum is wrong.
+    /// The token's checksum does not match, as after a typing error.
     #[error("a damaged resume token: its checksum does not match")]
     Checksum,
-    /// Its version is newer.
+    /// The token has a format that only a newer client knows.
     #[error("a resume token of version {0}, made by a newer kvcli")]
     Version(u8),
 }
@@ -159,6 +159,7 @@ impl FromStr for ResumeToken {
     }
 }
 
+/// The bytes of a token that are not parsed yet.
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
@@ -169,6 +170,7 @@ impl Fields<'_> {
     }
 }
 
+/// Returns the length of a token in base 32, which has five bits per character.
 fn text_len() -> usize {
     (TOKEN_LEN * 8).div_ceil(5)
 }

@@ -29,22 +29,23 @@ use crate::reason::Reason;
 
 const RESOLVED: Token = Token(0); // sockets count from 1
 const WATCHED: Token = Token(usize::MAX);
+/// The size of the read buffer, which is about that of one page of a scan.
 const READ_LEN: usize = 256 << 10;
-/// A token grants all rights of its user.
+/// The error message for an access token that would cross the network unencrypted.
 const EXPOSED_TOKEN: &str = "a token is sent to another machine only with TLS: set --tls-ca";
-/// Reads from one connection before the others get their turn.
+/// The most reads from one connection before the others get their turn.
 const READS_MAX: usize = 8;
 
-/// A finished call and its result.
+/// A finished request and its result.
 pub type Finished = (CallNumber, Result<Answer, ClerkError>);
 
-/// Called for every finished call with the number of its client, the client's core, the time and
-/// the result. It may submit the next call to that core.
+/// A callback for each finished request, which gets the client's number, its core, the time and the
+/// result. It may submit the next request to that core.
 pub type OnFinished<'a> = dyn FnMut(usize, &mut Core, u64, Finished) + 'a;
 
-/// Clients, each with a core, and their sockets.
+/// An event loop that connects any number of cores to real sockets.
 pub struct Transport {
-    /// As in `Options`.
+    /// The addresses that are never dialled.
     excluded: Vec<String>,
     clients: Vec<Client>,
     /// When to tick each core, with the number of its client. It may be too early: an unnecessary
@@ -54,7 +55,8 @@ pub struct Transport {
     changed: BTreeSet<usize>,
     poll: Poll,
     events: Events,
-    /// By token. Tokens are never reused, so late events of a closed socket are ignored.
+    /// The open sockets, by their poll token. Tokens are never reused, so late events of a closed
+    /// socket are ignored.
     sockets: BTreeMap<usize, Socket>,
     next_socket: usize,
     /// Sockets with new output.
@@ -62,7 +64,7 @@ pub struct Transport {
     /// Sockets that may have more to read, without a new event.
     unread: BTreeSet<usize>,
     resolver: Resolver,
-    /// `None`: without TLS.
+    /// The TLS settings, or `None` for plain connections.
     tls: Option<tls::Client>,
     pub(crate) started: Instant,
     read_buffer: Vec<u8>,
@@ -70,7 +72,7 @@ pub struct Transport {
 
 struct Client {
     core: Core,
-    /// Its few connections, with their tokens.
+    /// The client's connections, each with its poll token.
     sockets: Vec<(ConnectionId, usize)>,
     timer_us: Option<u64>,
 }
@@ -79,10 +81,10 @@ struct Socket {
     client: usize,
     connection: ConnectionId,
     address: String,
-    /// `None` during the name lookup.
+    /// The TCP connection, or `None` while the name is being resolved.
     stream: Option<tls::Socket<TcpStream>>,
     connected: bool,
-    /// Addresses to try if this one fails.
+    /// The host's remaining addresses, to try if the current one fails.
     others: Vec<SocketAddr>,
     unsent: Vec<u8>,
     sent_len: usize,
@@ -90,6 +92,9 @@ struct Socket {
 
 impl Transport {
     /// Creates one client for each core, numbered from 0. All use TLS, or none.
+    ///
+    /// # Errors
+    /// Fails if the poll or its waker cannot be created.
     pub fn new(cores: impl IntoIterator<Item = Core>, options: &Options) -> io::Result<Transport> {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), RESOLVED)?);
@@ -122,38 +127,50 @@ impl Transport {
         self.clients.push(Client { core, sockets: Vec::new(), timer_us: None });
     }
 
-    /// The core of a client.
+    /// Returns the core of a client.
+    ///
+    /// # Panics
+    /// If there is no client with this number.
     pub fn core(&self, client: usize) -> &Core {
         &self.clients[client].core
     }
 
-    /// Its new actions are carried out in the next turn.
+    /// Returns the core of a client, whose new actions the next turn carries out.
+    ///
+    /// # Panics
+    /// If there is no client with this number.
     pub fn core_mut(&mut self, client: usize) -> &mut Core {
         self.changed.insert(client);
         &mut self.clients[client].core
     }
 
-    /// The time as passed to the cores.
+    /// Returns the clock of the cores: the microseconds since the transport was created.
     pub fn now_us(&self) -> u64 {
         micros(self.started.elapsed())
     }
 
-    /// Lets turns end when this descriptor is readable.
+    /// Makes turns return early when this descriptor becomes readable.
+    ///
+    /// # Errors
+    /// Fails if the descriptor cannot be polled, or is already watched.
     pub fn watch(&self, fd: RawFd) -> io::Result<()> {
         self.poll.registry().register(&mut SourceFd(&fd), WATCHED, Interest::READABLE)
     }
 
-    /// Undoes `watch`.
+    /// Stops watching a descriptor.
+    ///
+    /// # Errors
+    /// Fails if the descriptor is not watched.
     pub fn unwatch(&self, fd: RawFd) -> io::Result<()> {
         self.poll.registry().deregister(&mut SourceFd(&fd))
     }
 
-    /// It becomes readable when a turn has events to handle.
+    /// Returns the poll's descriptor, which becomes readable when a turn has events to handle.
     pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
         self.poll.registry().as_fd()
     }
 
-    /// The time after which a turn has work even without an event.
+    /// Returns the time after which a turn has work even without an event.
     pub(crate) fn until_due(&self) -> Duration {
         let may_have_more_events = self.events.iter().count() == self.events.capacity();
         if may_have_more_events || !self.changed.is_empty() || !self.unread.is_empty() {
@@ -165,6 +182,9 @@ impl Transport {
 
     /// Carries out pending actions, then waits for events for at most `wait`. Returns whether a
     /// watched descriptor is readable.
+    ///
+    /// # Errors
+    /// Fails only if polling does. The errors of sockets go to their cores.
     pub fn turn(&mut self, wait: Duration, finished: &mut OnFinished<'_>) -> io::Result<bool> {
         let mut is_any_over = false;
         for client in std::mem::take(&mut self.changed) {
@@ -201,8 +221,8 @@ impl Transport {
         Ok(is_watched_readable)
     }
 
-    /// Repeats until the core has no more actions, since a failed action or a new call causes
-    /// others. Returns whether any call has finished.
+    /// Carries out a core's actions until none is left, since a failed action or a new request
+    /// causes others. Returns whether any request has finished.
     fn act(&mut self, at: usize, now_us: u64, finished: &mut OnFinished<'_>) -> bool {
         let mut is_any_over = false;
         loop {
@@ -252,13 +272,14 @@ impl Transport {
         }
     }
 
-    /// Closing a socket also ends its events.
+    /// Removes a socket. Dropping the result closes it, which also removes it from the poll.
     fn forget(&mut self, token: usize) -> Option<Socket> {
         let socket = self.sockets.remove(&token)?;
         self.clients[socket.client].sockets.retain(|(_, known)| *known != token);
         Some(socket)
     }
 
+    /// Closes a socket that has failed, and tells its core.
     fn lose(&mut self, token: usize, reason: Reason) {
         let now_us = self.now_us();
         if let Some(socket) = self.forget(token) {
@@ -293,7 +314,7 @@ impl Transport {
     fn take_resolved(&mut self, finished: &mut OnFinished<'_>) {
         for resolved in self.resolver.finished() {
             for token in resolved.waiting {
-                // closed meanwhile
+                // The socket may have been closed during the lookup.
                 let Some(at) = self.sockets.get(&token).map(|socket| socket.client) else {
                     continue;
                 };
@@ -424,7 +445,8 @@ impl Client {
     }
 }
 
-/// `address` is `HOST:PORT`. The certificate of the node must name the host.
+/// Wraps a stream in TLS, if that is configured. The node's certificate must name the host of
+/// `address`.
 fn secure(
     stream: TcpStream,
     tls: Option<&tls::Client>,
@@ -439,7 +461,8 @@ fn lost(error: &io::Error) -> Reason {
     refusal(error).unwrap_or_else(|| Reason::Closed(without_code(error)))
 }
 
-/// The reason if one side has refused the other in the TLS handshake. Trying again will not help.
+/// Returns the reason if one side has refused the other in the TLS handshake. Trying again will not
+/// help.
 fn refusal(error: &io::Error) -> Option<Reason> {
     Refusal::of(error).map(|Refusal(why)| Reason::Refused(RefusedReason::Other, why.clone()))
 }
@@ -453,7 +476,7 @@ impl std::fmt::Debug for Transport {
     }
 }
 
-/// Microseconds, at most `u64::MAX`.
+/// Converts a duration to microseconds, saturating at `u64::MAX`.
 #[inline]
 pub fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-/// How the rules are changed.
+/// The protocol to check: the real one, or a variant with one rule broken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Rules {
     AsTheyAre,
@@ -21,36 +21,36 @@ enum Rules {
     InParts,
 }
 
-/// Claims, in all. Each has the next number, so that none is used twice.
+/// The number of claims in one run of the model. Each gets a new number.
 const CLAIMS_MAX: u8 = 3;
-/// The highest number under the keys.
+/// The highest value of the counter in the keys, which keeps the search finite.
 const SUM_MAX: u8 = 3;
 
-/// A write on its way to the cluster: late, perhaps lost, but at most once in the log.
+/// A flush on its way to the cluster. It may be delayed or lost, but is applied at most once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 struct Flush {
     client: usize,
     claim: u8,
-    /// What was read, and what is written: of both keys, or of one.
+    /// The value of the counter on which the flushed transactions were based.
     read: u8,
     sums: [Option<u8>; 2],
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 struct Client {
-    /// Its claim, until its clock says that it may have ended.
+    /// The client's claim, until its own clock says that it may have expired.
     claim: Option<u8>,
-    /// The number under both keys, as in the cluster.
+    /// The cached value of the counter, which both keys hold.
     known: Option<u8>,
-    /// What its transactions have made of that, and the claim under which they ran.
+    /// The result of the client's transactions that are not flushed yet.
     buffered: Option<(u8, u8)>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 struct World {
-    /// The numbers under the keys.
+    /// The committed values of the two keys.
     sums: [u8; 2],
-    /// The claim that holds, and whose it is.
+    /// The number of the claim that the cluster honours, and its client.
     claim: Option<(u8, usize)>,
     last_claim: u8,
     clients: [Client; 2],
@@ -58,7 +58,7 @@ struct World {
 }
 
 impl World {
-    /// What is wrong here, if anything is.
+    /// Returns the safety rule that this state violates, if any.
     fn fault(&self) -> Option<&'static str> {
         let is_old = |client: &Client| {
             client.claim.is_some() && client.known.is_some_and(|known| [known; 2] != self.sums)
@@ -69,7 +69,7 @@ impl World {
         self.clients.iter().any(is_old).then_some("an old value is read from memory")
     }
 
-    /// The worlds after one more event. `Err`: that event is wrong.
+    /// Returns all states that one more event can lead to. Fails if such an event loses a write.
     fn next(&self, rules: Rules) -> Result<Vec<World>, &'static str> {
         let mut next = Vec::new();
         let mut after = |change: &dyn Fn(&mut World)| {
@@ -162,7 +162,7 @@ impl World {
     }
 }
 
-/// Visits all worlds. Returns their number, or the first fault.
+/// Explores all reachable states. Returns their number, or the first violation.
 fn search(rules: Rules) -> Result<usize, &'static str> {
     let mut seen = HashSet::from([World::default()]);
     let mut left = vec![World::default()];

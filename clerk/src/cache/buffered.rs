@@ -20,11 +20,11 @@ use crate::results::Reading;
 
 /// The longest time that a write stays in the buffer.
 const FLUSH_AFTER: Duration = Duration::from_millis(50);
-/// Room for the check of the claim in a transaction, besides its key, in bytes.
+/// The bytes that a transaction reserves for the check of the claim, not counting its key.
 const CHECK_LEN: usize = 64;
 
-/// Keys with a prefix that only this client can write. Transactions run in memory, thousands of
-/// them between two writes to the cluster.
+/// A write buffer for a prefix that this client has claimed exclusively. Transactions run in
+/// memory, thousands of them between two writes to the cluster.
 ///
 /// Their results are *buffered*: they are durable only after [`flush`](Buffered::flush). The buffer
 /// is also written automatically, all or nothing, within 50 ms and when another client wants to
@@ -36,7 +36,8 @@ const CHECK_LEN: usize = 64;
 #[derive(Debug)]
 pub struct Buffered {
     cached: Cached,
-    /// A transaction that has panicked has changed nothing in it.
+    /// The writes that are not flushed yet. The mutex is fair, so that a busy writer cannot starve
+    /// the thread that flushes. A transaction that panics has changed nothing in it.
     buffer: Arc<FairMutex<Buffer>>,
     events: Sender<BufferEvent>,
     thread: Option<JoinHandle<()>>,
@@ -50,13 +51,13 @@ struct Lost {
 /// Writes that the cluster does not have yet.
 #[derive(Debug, Default)]
 struct Buffer {
-    /// The claim under which they were made.
+    /// The token of the claim under which the buffered writes were made.
     token: Index,
     written: Writes,
-    /// Transactions that are written to the cluster at once. Transactions in memory would not see
-    /// their writes.
+    /// The number of running transactions that bypass the buffer. Transactions in memory would not
+    /// see their writes.
     direct_count: u32,
-    /// Set if the last flush has failed, or its outcome is unknown.
+    /// The failure of the last flush, after which the buffer can no longer be used.
     lost: Option<Lost>,
 }
 
@@ -97,12 +98,13 @@ impl Clerk {
 }
 
 impl Buffered {
-    /// Runs `run` in memory, and keeps its writes in the buffer. One transaction runs at a time. If
-    /// it uses other keys, or if others are writing these, it is written to the cluster at once,
-    /// like [`Clerk::transaction`], and may run more than once.
+    /// Runs a transaction in memory, and keeps its writes in the buffer. One transaction runs at a
+    /// time. If it uses other keys, or if other clients are writing these, it is written to the
+    /// cluster at once, like [`Clerk::transaction`], and may run more than once.
     ///
-    /// [`ClerkError::BufferLost`]: this transaction has no effect, and earlier buffered ones are
-    /// lost.
+    /// # Errors
+    /// [`ClerkError::BufferLost`] if earlier buffered transactions are lost. This one then has no
+    /// effect. Otherwise as for [`Clerk::transaction`].
     pub fn transaction<T>(
         &self,
         run: impl FnMut(&mut Transaction<'_>) -> Result<T, ClerkError>,
@@ -110,7 +112,10 @@ impl Buffered {
         self.try_transaction(run)
     }
 
-    /// Like `transaction`, for a closure that can fail with an error of the application.
+    /// Runs a buffered transaction whose closure has its own error type.
+    ///
+    /// # Errors
+    /// As for [`transaction`](Self::transaction), converted to `E`.
     pub fn try_transaction<T, E: From<ClerkError>>(
         &self,
         mut run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
@@ -152,7 +157,11 @@ impl Buffered {
         self.cached.try_transaction(run)
     }
 
-    /// Reads a key. The returned value is committed in the cluster.
+    /// Reads the committed value of a key, after flushing the buffer if that holds a write of the
+    /// key.
+    ///
+    /// # Errors
+    /// [`ClerkError::BufferLost`] if this or an earlier flush has failed.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Reading, ClerkError> {
         let mut buffer = self.lock()?;
         if buffer.written.contains_key(key.as_ref()) {
@@ -170,7 +179,7 @@ impl Buffered {
         self.lock()?.write(&self.cached)
     }
 
-    /// Fails once buffered writes were lost.
+    /// Locks the buffer. Fails once buffered writes were lost.
     fn lock(&self) -> Result<FairMutexGuard<'_, Buffer>, ClerkError> {
         let buffer = self.buffer.lock();
         buffer.lost.map_or(Ok(buffer), |Lost { unknown }| Err(ClerkError::BufferLost { unknown }))
@@ -184,7 +193,7 @@ impl Drop for Buffered {
     }
 }
 
-/// A transaction that is written to the cluster at once, until it has ended.
+/// A guard that counts a transaction as bypassing the buffer until it is dropped.
 struct Direct<'a>(&'a FairMutex<Buffer>);
 
 impl Drop for Direct<'_> {
@@ -194,7 +203,7 @@ impl Drop for Direct<'_> {
 }
 
 impl Buffer {
-    /// Writes everything in one transaction that checks the claim.
+    /// Flushes the buffer in one transaction, which checks that the claim still holds.
     fn write(&mut self, cached: &Cached) -> Result<(), ClerkError> {
         let written = std::mem::take(&mut self.written);
         if written.is_empty() {
@@ -222,7 +231,8 @@ impl Buffer {
     }
 }
 
-/// Writes the buffer when it is time, or when others want the keys.
+/// Runs the thread that flushes the buffer after `FLUSH_AFTER`, when other clients want to write
+/// the keys, and when the buffer is dropped.
 fn write_in_time(cached: &Cached, buffer: &FairMutex<Buffer>, events: &Receiver<BufferEvent>) {
     let mut last = None;
     while last != Some(BufferEvent::Closed) {
@@ -240,18 +250,19 @@ fn write_in_time(cached: &Cached, buffer: &FairMutex<Buffer>, events: &Receiver<
         let mut buffer = buffer.lock();
         let _ = buffer.write(cached); // the next call returns the error
         if last == Some(BufferEvent::Unwanted) {
-            // before the next transaction begins under this claim
+            // Keep the buffer locked, so that no transaction begins under the old claim.
             let _ = cached.send(Call::Leave).recv();
         }
     }
 }
 
-/// Reads the buffer, then the memory, then the cluster. No other client can write these keys
-/// meanwhile.
+/// The store of a buffered transaction, which reads from the buffer, then the cache, then the
+/// cluster. No other client can write these keys meanwhile.
 struct InMemory<'a> {
     cached: &'a Cached,
     written: &'a Writes,
-    /// It has read a key that others can change: one without the prefix, or with a lease.
+    /// Whether the transaction has read a key that the claim does not protect: one without the
+    /// prefix, or with a lease.
     is_elsewhere: bool,
 }
 
@@ -267,7 +278,7 @@ impl Keys for InMemory<'_> {
             })),
             None => {
                 let value = self.cached.get(key)?.record;
-                // it may end at any moment
+                // A lease may expire at any moment.
                 self.is_elsewhere |= value.as_ref().is_some_and(|value| value.lease.is_some());
                 Ok(value)
             }
@@ -283,13 +294,14 @@ impl Keys for InMemory<'_> {
     }
 }
 
-/// Whether both fit into one transaction that also checks the claim.
+/// Returns whether the buffer and the new writes fit into one transaction that also checks the
+/// claim.
 fn has_room(buffer: &Writes, written: &Writes) -> bool {
     buffer.len() + written.len() < limits::KEYS_MAX
         && len(buffer) + len(written) <= limits::TRANSACTION_LEN_MAX
 }
 
-/// An upper bound of the encoded length, including the check of the claim.
+/// Returns an upper bound of the encoded length, including the check of the claim.
 fn len(written: &Writes) -> usize {
     let write = |(key, value): (&Vec<u8>, &Option<Vec<u8>>)| {
         key.len() + value.as_ref().map_or(0, Vec::len) + 16

@@ -1,4 +1,4 @@
-//! The cache: it reads from memory, and passes all other calls to its thread.
+//! The cache: it reads from memory, and passes all other requests to its thread.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,11 +27,11 @@ use crate::transport::micros;
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct CacheOptions {
-    /// If this client cannot be reached, writers of its keys wait for at most this long. The
+    /// The longest time that writers of the cached keys wait if this client cannot be reached. The
     /// default is 5 seconds.
     pub ttl: Duration,
-    /// Memory for keys and values, in bytes. The least recently read keys are evicted first. The
-    /// default is 64 MiB.
+    /// The memory limit for keys and values, in bytes. The least recently read keys are evicted
+    /// first. The default is 64 MiB.
     pub bytes_max: usize,
 }
 
@@ -55,7 +55,7 @@ impl Default for CacheOptions {
     }
 }
 
-/// Keys with a prefix, read from memory when possible. A read sees every write, by any client, that
+/// A consistent cache of the keys with a prefix. A read sees every write, by any client, that
 /// finished before the read began.
 ///
 /// Clones share their memory, and the thread that keeps it up to date. Threads read at the same
@@ -68,12 +68,12 @@ pub struct Cached {
     timeout: Duration,
 }
 
-/// The thread ends when this is dropped, after a second at the latest.
+/// The handle of a cache's thread. Dropping it stops the thread within a second.
 #[derive(Debug)]
 struct Handle {
     requests: Option<Sender<CacheCall>>,
     thread: Option<JoinHandle<()>>,
-    /// Wakes it.
+    /// An eventfd that wakes the thread when a request was queued.
     wake: Arc<EventFd>,
     misses: AtomicU64,
 }
@@ -102,8 +102,8 @@ impl Clerk {
 }
 
 impl Cached {
-    /// `buffer`: the thread that writes under the claim before it ends. With it, the claim is
-    /// exclusive.
+    /// Creates a cache, and starts its thread. With `buffer`, the claim is exclusive, and that
+    /// channel is told to flush before the claim is released.
     pub(super) fn new(
         mut clerk: Driver,
         prefix: Vec<u8>,
@@ -147,13 +147,16 @@ impl Cached {
         })
     }
 
-    /// Whether the key has the prefix.
+    /// Returns whether the key has the prefix.
     #[inline]
     pub(super) fn has(&self, key: &[u8]) -> bool {
         key.starts_with(&self.prefix)
     }
 
-    /// Reads a key.
+    /// Reads a key, from memory if possible.
+    ///
+    /// # Errors
+    /// Only [the common errors](crate::Clerk#errors).
     #[inline]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Reading, ClerkError> {
         self.memory.set_used();
@@ -170,7 +173,11 @@ impl Cached {
         self.call(Call::Plain(Request::Read(Query::get(key))))?.decode()
     }
 
-    /// Reads a range of keys. From memory, if all keys with the prefix were read before, and fit.
+    /// Reads a range of keys. They come from memory if the whole prefix was scanned before, and
+    /// fits.
+    ///
+    /// # Errors
+    /// [`ClerkError::ScanLost`] if the node drops the scan between two pages.
     pub fn scan(&self, range: Range) -> Result<Listing, ClerkError> {
         self.memory.set_used();
         let ends_within = wire::prefix_end(&self.prefix)
@@ -188,11 +195,17 @@ impl Cached {
     }
 
     /// Sets the value of a key. Returns the position of the write.
+    ///
+    /// # Errors
+    /// Only [the common errors](crate::Clerk#errors).
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Index, ClerkError> {
         self.write(key.as_ref(), Write::put(value.as_ref()))
     }
 
     /// Deletes a key, if it exists. Returns the position of the write.
+    ///
+    /// # Errors
+    /// Only [the common errors](crate::Clerk#errors).
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<Index, ClerkError> {
         self.write(key.as_ref(), Write::Delete)
     }
@@ -208,7 +221,10 @@ impl Cached {
         Ok(self.call(call)?.decode::<Written>()?.position)
     }
 
-    /// Like [`Clerk::transaction`], with reads from memory.
+    /// Runs an optimistic transaction whose reads come from memory if possible.
+    ///
+    /// # Errors
+    /// As for [`Clerk::transaction`].
     pub fn transaction<T>(
         &self,
         run: impl FnMut(&mut Transaction<'_>) -> Result<T, ClerkError>,
@@ -216,7 +232,10 @@ impl Cached {
         self.try_transaction(run)
     }
 
-    /// Like `transaction`, for a closure that can fail with an error of the application.
+    /// Runs a transaction whose closure has its own error type.
+    ///
+    /// # Errors
+    /// As for [`Clerk::transaction`], converted to `E`.
     pub fn try_transaction<T, E: From<ClerkError>>(
         &self,
         run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
@@ -224,13 +243,13 @@ impl Cached {
         run_until_done(&mut self.clone(), self.timeout, run)
     }
 
-    /// The number of reads, by this cache and its clones, that had to ask the cluster. Those from
-    /// memory are not counted, because that would slow them down.
+    /// Returns the number of reads, by this cache and its clones, that had to ask the cluster.
+    /// Those from memory are not counted, because that would slow them down.
     pub fn misses(&self) -> u64 {
         self.thread.misses.load(Ordering::Relaxed)
     }
 
-    /// Passes a call to the thread. Returns the channel for its answer, which stays empty if the
+    /// Passes a request to the thread. Returns the channel for its answer, which stays empty if the
     /// thread has ended.
     pub(super) fn send(&self, call: Call) -> Receiver<Result<Answer, ClerkError>> {
         if matches!(&call, Call::Plain(request) if !request.is_write()) {

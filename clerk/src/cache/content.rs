@@ -13,48 +13,50 @@ use wire::{ChangeKind, KeyEvent, KeyRecord};
 
 use crate::results::Reading;
 
-/// Memory of a key besides its own bytes and its value.
+/// The estimated memory overhead of each cached key, in bytes.
 const KEY_BYTES: usize = 300;
 
 /// The claim under which content may be read.
 #[derive(Debug)]
 pub(super) struct Claim {
     pub(super) token: Index,
-    /// No other client can write the keys before this time, unless this client has ended the claim.
+    /// The time before which no other client can write the keys, unless this client releases the
+    /// claim.
     pub(super) until_us: AtomicU64,
 }
 
-/// See the [module](self).
+/// The cached keys and values at one position. Clones share their memory.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
-    /// The keys are as they were at this position, and have not changed since.
+    /// The log index up to which all changes are applied to the content.
     pub(super) position: Index,
-    /// `None`: the content must not be read.
+    /// The claim that keeps other clients from writing the keys. Without one, the content must not
+    /// be read.
     pub(super) claim: Option<Arc<Claim>>,
     known: GenericHashMap<Arc<[u8]>, Arc<Known>, foldhash::fast::RandomState, DefaultSharedPtr>,
     /// The keys of `known`, for scans.
     ordered: OrdSet<Arc<[u8]>>,
     /// Keys that this client is writing: the cluster may have either value.
     writing: OrdSet<Vec<u8>>,
-    /// All keys are cached, so a key that is missing here does not exist.
+    /// Whether all keys with the prefix are cached, so that a missing key does not exist.
     is_whole: bool,
     bytes: usize,
-    /// Grows with every new content, to find the least recently read keys.
+    /// A counter of published versions of the content, which serves as the clock for LRU eviction.
     round: u32,
 }
 
 #[derive(Debug)]
 struct Known {
-    /// `None`: there is no such key.
+    /// The key's record, or `None` if the key is known not to exist.
     value: Option<KeyRecord>,
-    /// The changes of the key up to this position are in it.
+    /// The log index up to which `value` includes the key's changes.
     position: Index,
-    /// The last round in which it was read.
+    /// The value of `Content::round` when the key was last read.
     used: AtomicU32,
 }
 
 impl Known {
-    /// A key with a lease may be deleted at any moment.
+    /// Returns whether the key has a lease, and so may be deleted at any moment despite the claim.
     fn is_leased(&self) -> bool {
         self.value.as_ref().is_some_and(|record| record.lease.is_some())
     }
@@ -65,7 +67,7 @@ fn memory_of(key: &[u8], record: Option<&KeyRecord>) -> usize {
 }
 
 impl Content {
-    /// The cached state of a key; `None`: ask the cluster.
+    /// Returns the cached state of a key, or `None` if the cluster must be asked.
     #[inline]
     fn get(&self, key: &[u8]) -> Option<Reading> {
         if !self.writing.is_empty() && self.writing.contains(key) {
@@ -82,7 +84,7 @@ impl Content {
             .then(|| Reading { record: known.value.clone(), position: self.position })
     }
 
-    /// All keys in a range; `None`: ask the cluster.
+    /// Returns all keys in a range, or `None` if the cluster must be asked.
     fn scan(&self, from: &[u8], to: Option<&[u8]>) -> Option<Vec<KeyRecord>> {
         let range = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
         if !self.is_whole || self.writing.range::<_, [u8]>(range).next().is_some() {
@@ -113,13 +115,13 @@ impl Content {
                     _ => {}
                 }
             }
-            // Another change of the key may follow in the same entry: its lease ends there, and it
-            // is written again.
+            // Another change of the key may follow in the same entry: its lease expires there, and
+            // it is written again.
             self.set(modified.prev(), key, value);
         }
     }
 
-    /// The key has this value, or does not exist, after all its changes up to `position`.
+    /// Caches a key's record, or its absence, as of `position`.
     pub(super) fn set(&mut self, position: Index, key: Vec<u8>, value: Option<KeyRecord>) {
         self.forget(&key);
         if value.is_some() || !self.is_whole {
@@ -152,13 +154,13 @@ impl Content {
         (self.known, self.ordered, self.is_whole, self.bytes) = Default::default();
     }
 
-    /// These keys are being written.
+    /// Replaces the set of keys that this client is writing, which must be read from the cluster.
     pub(super) fn set_writing(&mut self, keys: impl Iterator<Item = Vec<u8>>) {
         self.writing = keys.collect();
     }
 
-    /// Begins the next round. Above the limit, it evicts the least recently read keys until a tenth
-    /// of the memory is free.
+    /// Advances the LRU clock and, above `bytes_max`, evicts the least recently read keys until a
+    /// tenth of the memory is free.
     pub(super) fn shrink(&mut self, bytes_max: usize) {
         self.round = self.round.wrapping_add(1);
         if self.bytes <= bytes_max {
@@ -183,7 +185,7 @@ impl Content {
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     content: ArcSwapOption<Content>,
-    /// There was a read since this was last cleared.
+    /// Whether the cache was read since its claim was last renewed or released.
     pub(super) is_used: AtomicBool,
 }
 
@@ -219,19 +221,19 @@ impl Memory {
         }
     }
 
-    /// The token of the claim, if it holds.
+    /// Returns the token of the claim, if it holds.
     pub(super) fn token(&self, now_us: impl FnOnce() -> u64) -> Option<Index> {
         self.set_used();
         self.read(now_us, |content| content.claim.as_ref().map(|claim| claim.token))
     }
 
-    /// The value of a key; `None`: ask the cluster.
+    /// Returns the value of a key, or `None` if the cluster must be asked.
     #[inline]
     pub(super) fn get(&self, key: &[u8], now_us: impl FnOnce() -> u64) -> Option<Reading> {
         self.read(now_us, |content| content.get(key))
     }
 
-    /// Several keys at one position; `None`: ask the cluster.
+    /// Reads several keys at one position, or returns `None` if the cluster must be asked.
     pub(super) fn get_many<'a>(
         &self,
         keys: impl Iterator<Item = &'a [u8]>,
@@ -240,7 +242,7 @@ impl Memory {
         self.read(now_us, |content| keys.map(|key| content.get(key)).collect())
     }
 
-    /// The keys in a range and their position; `None`: ask the cluster.
+    /// Returns the keys in a range and their position, or `None` if the cluster must be asked.
     pub(super) fn scan(
         &self,
         from: &[u8],

@@ -1,4 +1,4 @@
-//! The thread of a cache, which makes all its calls.
+//! The thread of a cache, which makes all its requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// Events for the thread that writes the buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum BufferEvent {
-    /// There is something in the buffer.
+    /// The buffer is no longer empty, so a flush must be scheduled.
     Written,
     /// Others want to write the keys.
     Unwanted,
@@ -43,13 +43,14 @@ pub(super) struct CacheCall {
 pub(super) enum Call {
     /// A read, or a write that does not fit into a transaction.
     Plain(Request),
-    /// All pages of a range.
+    /// A read of all pages of a range.
     Scan(Range),
-    /// A transaction that needs no check of the claim to be right, with the keys that it writes.
+    /// A transaction that may commit with or without the claim, and the keys that it writes.
     Write(TxnBuilder, Vec<Vec<u8>>),
-    /// Keys to write if this claim still holds; otherwise nothing happens.
+    /// A transaction that commits only if the claim with this token still holds, and the keys that
+    /// it writes.
     WriteUnder(Index, TxnBuilder, Vec<Vec<u8>>),
-    /// Ends the claim if it is unwanted.
+    /// Releases the claim if other clients wait for it, or if the cache is idle.
     Leave,
 }
 
@@ -58,7 +59,7 @@ pub(super) fn now_us() -> u64 {
     micros(since_boot())
 }
 
-/// Makes all calls of a cache.
+/// The state of the background thread that sends all requests of a cache.
 pub(super) struct Thread {
     pub(super) clerk: Driver,
     pub(super) prefix: Vec<u8>,
@@ -66,12 +67,12 @@ pub(super) struct Thread {
     pub(super) calls: BTreeMap<CallNumber, PendingCall>,
     pub(super) received: Receiver<CacheCall>,
     pub(super) wake: Arc<EventFd>,
-    /// Is notified when the claim becomes unwanted.
+    /// The channel that tells a write buffer to flush, because its claim must be released.
     pub(super) buffer: Option<Sender<BufferEvent>>,
     pub(super) was_unwanted: bool,
 }
 
-/// The channel for the result of a call.
+/// The channel for the result of a request.
 type Answered = Sender<Result<Answer, ClerkError>>;
 
 pub(super) enum PendingCall {
@@ -86,9 +87,9 @@ pub(super) enum PendingCall {
 pub(super) struct OwnWrite {
     token: Index,
     keys: Vec<Vec<u8>>,
-    /// Which check is that of the claim.
+    /// The index of the claim's check among the transaction's checks.
     own_check: usize,
-    /// Without that check, to be tried again if the claim has ended.
+    /// The transaction without the check of the claim, to be retried if the claim is gone.
     again: Option<TxnBuilder>,
 }
 
@@ -130,7 +131,7 @@ impl Thread {
                 .upkeep
                 .due_us()
                 .map(|due_us| Duration::from_micros(due_us.saturating_sub(now_us())));
-            // waiting callers see that the thread has ended
+            // If polling fails, waiting callers see that the thread has ended
             let Ok(finished) = self.clerk.turn(due.unwrap_or(LOOK_AGAIN).min(LOOK_AGAIN)) else {
                 return;
             };
@@ -156,7 +157,7 @@ impl Thread {
                 self.submit(request.clone(), PendingCall::Plain(request, answer))
             }
             Call::Write(transaction, keys) => {
-                // Without room for the check, the cluster ends the claim first.
+                // If the check does not fit, the cluster revokes the claim first.
                 let token = if has_room(&transaction, &self.prefix) {
                     self.upkeep.writes(&keys)
                 } else {
@@ -246,7 +247,7 @@ impl Thread {
     }
 }
 
-/// Whether the transaction has room for a check of the claim of this prefix.
+/// Returns whether a check of the claim of `prefix` still fits into the transaction.
 fn has_room(transaction: &TxnBuilder, prefix: &[u8]) -> bool {
     transaction.check_count() < limits::KEYS_MAX
         && transaction.encoded_len() + prefix.len() + 16 <= limits::TRANSACTION_LEN_MAX

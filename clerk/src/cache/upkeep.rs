@@ -1,6 +1,6 @@
-//! Keeps the content of a cache and the claim under which it may be read. It makes no calls itself:
-//! the caller submits them and returns their results. So the simulator runs the same code, with
-//! drifting clocks.
+//! Keeps the content of a cache and the claim under which it may be read. It makes no requests
+//! itself: the caller submits them and returns their results. So the simulator runs the same code,
+//! with drifting clocks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,76 +19,78 @@ use crate::request::Request;
 use crate::results::Reading;
 use crate::transport::micros;
 
-/// The shortest pause before an unwanted claim is made again: the writer may write several keys. If
-/// most claims soon become unwanted, the pause grows.
+/// The shortest pause before the keys are claimed again after a writer has needed them, since it
+/// may write several. The pause grows if claims keep being short.
 const UNWANTED_PAUSE_US: u64 = 10_000;
-/// The longest such pause.
+/// The longest pause before the keys are claimed again after a writer has needed them.
 const UNWANTED_PAUSE_US_MAX: u64 = 1_000_000;
-/// A claim should last for this many pauses.
+/// How many times longer than the preceding pause a claim must last, or else the next pause
+/// doubles.
 const PAUSES_PER_CLAIM: u64 = 10;
-/// The pause after a call that has failed.
+/// The pause after a request that has failed.
 const FAILED_PAUSE_US: u64 = 100_000;
-/// The client stops using a claim one part in this many before its TTL is over. So the claim ends
-/// here before it ends in the cluster, even if the clocks there run up to 5 % faster.
+/// The safety margin for clock drift, as a divisor of the TTL. The client stops using a claim that
+/// much earlier, so the cluster's clocks may run up to 5 % faster.
 const MARGIN: u64 = 20;
-/// The leader answers after this time, even if no writer waits for the claim.
+/// How long the leader waits for news of a claim before it replies anyway.
 const WAIT_MS: u32 = 1_000;
 
-/// A call for the upkeep of a cache.
+/// A request that a cache sends to maintain its claim or content.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Job {
     /// Claims the keys.
     Claim,
     /// Renews the claim with this token.
     Renew(Index),
-    /// Waits until others want the end of this claim.
+    /// Waits until a writer needs this claim to be released.
     Wait(Index),
-    /// Lets the leader end this unwanted claim, and waits until it has.
+    /// Tells the leader that this claim is no longer used, and waits until the leader has revoked
+    /// it.
     Leave(Index),
-    /// Ends this claim.
+    /// Releases the claim with this token.
     Release(Index),
     /// Asks for the changes since the content was last current.
     Refresh,
 }
 
-/// A cache without I/O. Times are those of one clock that also runs while the machine is suspended,
-/// in microseconds.
+/// The state machine of a cache, which maintains its claim and content without doing I/O. Times are
+/// those of one clock that also runs while the machine is suspended, in microseconds.
 #[derive(Debug)]
 pub struct Upkeep {
     prefix: Vec<u8>,
-    /// Others may cache the keys at the same time. Otherwise a buffer may have to be written before
-    /// the claim ends: see `leave`.
+    /// Whether other clients may cache the keys at the same time. If not, a buffer may have to be
+    /// flushed before the claim is released: see `leave`.
     shared: bool,
     ttl_us: u64,
     bytes_max: usize,
     content: Content,
-    /// Changes after the position of the content.
+    /// The changes received so far of the position after that of the content.
     partial: PartialPosition,
     pub(super) memory: Arc<Memory>,
-    /// The calls in flight, and when each was submitted.
+    /// The requests in flight, and when each was submitted.
     jobs: BTreeMap<Job, u64>,
-    /// Claims that must be ended.
+    /// The tokens of the claims for which a release must still be sent.
     released: BTreeSet<Index>,
-    /// Unwanted claims, with the time at which they end by themselves.
+    /// The claims that the leader is to revoke for a writer, with the time at which each expires
+    /// anyway.
     left: BTreeMap<Index, u64>,
-    /// The content is current from this position on.
+    /// The position that the content must reach to be current.
     needed: Index,
-    /// By key: the number of this client's writes in flight, and the position that the content must
-    /// reach after the last one.
+    /// The keys that this client is writing, or whose new values the content still lacks.
     writing: BTreeMap<Vec<u8>, (u32, Index)>,
-    /// No new call before this time, except those that end a claim.
+    /// The time before which no request is sent, except to release a claim.
     paused_until_us: u64,
     refusals: Backoff,
-    /// When the last claim was requested, and the pause before it.
+    /// The time at which the last claim was requested.
     claimed_us: u64,
     unwanted_pause_us: u64,
-    /// The claim is not shared, and must end: `leave` is due.
+    /// Whether an exclusive claim must be released, which `leave` does once the buffer is flushed.
     is_unwanted: bool,
 }
 
 impl Upkeep {
-    /// For the keys with this prefix. A claim that is not renewed lasts for `ttl_us`. If it is not
-    /// `shared`, no other client can cache these keys.
+    /// Creates an empty cache for the keys with this prefix. A claim that is not renewed lasts for
+    /// `ttl_us`. If it is not `shared`, no other client can cache these keys.
     pub fn new(prefix: Vec<u8>, shared: bool, ttl_us: u64, bytes_max: usize) -> Upkeep {
         Upkeep {
             prefix,
@@ -111,8 +113,8 @@ impl Upkeep {
         }
     }
 
-    /// The next call to submit, with its timeout in microseconds. Call it until it returns `None`,
-    /// after every other method.
+    /// Returns the next request to submit. Call it until it returns `None`, after every other
+    /// method.
     pub fn next(&mut self, now_us: u64) -> Option<(Job, Request, u64)> {
         if let Some(token) = self.released.pop_first() {
             let request = Op::Lock(LockOp::Release { name: &self.prefix, token }).into();
@@ -198,7 +200,7 @@ impl Upkeep {
         Some((job, request, timeout_us))
     }
 
-    /// When to call `next` again if nothing else happens.
+    /// Returns when to call `next` again if nothing else happens.
     pub fn due_us(&self) -> Option<u64> {
         let Some(claim) = &self.content.claim else {
             let is_wanted =
@@ -221,7 +223,7 @@ impl Upkeep {
         self.content.position < self.needed && !self.jobs.contains_key(&Job::Refresh)
     }
 
-    /// A call has finished.
+    /// Processes the outcome of a request that `next` has returned.
     pub fn finished(&mut self, now_us: u64, job: Job, outcome: &Result<Reply, ClerkError>) {
         let Some(began_us) = self.jobs.remove(&job) else { return };
         let until_us = began_us + self.ttl_us - self.ttl_us / MARGIN;
@@ -292,25 +294,25 @@ impl Upkeep {
         }
     }
 
-    /// Closes the cache: the next calls end the claim. Call it until no calls are left, since a
-    /// request for a claim may be in flight.
+    /// Closes the cache, so that the next requests release its claim. Call it until no requests are
+    /// left, since a request for a claim may be in flight.
     pub fn end(&mut self) {
         self.end_claim();
         self.memory.is_used.store(false, Ordering::Relaxed);
     }
 
-    /// Whether there is no claim, and none that must be ended.
+    /// Returns whether the cache has no claim, and none that must still be released.
     pub fn has_ended(&self) -> bool {
         self.content.claim.is_none() && self.released.is_empty() && self.left.is_empty()
     }
 
-    /// Whether the claim is not shared, and others want to write the keys: flush the buffer, then
-    /// call `leave`.
+    /// Returns whether an exclusive claim must be released. If so, flush the buffer, and then
+    /// request `leave`.
     pub fn is_unwanted(&self) -> bool {
         self.is_unwanted
     }
 
-    /// Ends an unwanted claim, and makes no new one before the next read.
+    /// Releases the claim if `is_unwanted`, and makes no new one before the next read.
     pub fn leave(&mut self, now_us: u64) {
         if self.is_unwanted {
             self.end_claim();
@@ -325,7 +327,7 @@ impl Upkeep {
         }
     }
 
-    /// Stops reading, then ends the claim in the cluster.
+    /// Stops reads from memory, and schedules the release of the claim.
     fn end_claim(&mut self) {
         self.memory.replace(None);
         self.is_unwanted = false;
@@ -334,7 +336,7 @@ impl Upkeep {
         }
     }
 
-    /// Lets readers see the content, if they may.
+    /// Makes the content visible to readers, if it has caught up with its claim.
     fn publish(&mut self) {
         let is_readable =
             self.content.claim.as_ref().is_some_and(|claim| claim.token <= self.content.position);
@@ -348,19 +350,19 @@ impl Upkeep {
         self.memory.set_used();
     }
 
-    /// The value of a key, if it may be read from memory now.
+    /// Returns the value of a key, if it may be read from memory now.
     pub fn get(&self, key: &[u8], now_us: u64) -> Option<Reading> {
         self.memory.get(key, || now_us)
     }
 
-    /// Whether a value that was read at `position` is still current.
+    /// Returns whether a value that was read at `position` is still current.
     fn is_current(&self, position: Index) -> bool {
         self.content.claim.is_some()
             && self.needed <= self.content.position
             && self.content.position <= position
     }
 
-    /// A linearizable read has returned this.
+    /// Caches the result of a linearizable read, if it is still current.
     pub fn has_read(&mut self, position: Index, key: Vec<u8>, value: Option<KeyRecord>) {
         if self.is_current(position)
             && key.starts_with(&self.prefix)
@@ -371,7 +373,7 @@ impl Upkeep {
         }
     }
 
-    /// A linearizable scan has returned all keys with the prefix.
+    /// Caches the result of a linearizable scan of the whole prefix, if it is still current.
     pub fn has_read_all(&mut self, position: Index, items: Vec<KeyRecord>) {
         if self.is_current(position) && self.writing.is_empty() {
             self.partial = PartialPosition::default();
@@ -380,13 +382,13 @@ impl Upkeep {
         }
     }
 
-    /// The claim of the keys, if there is one.
+    /// Returns the token of the current claim, if there is one.
     pub fn token(&self) -> Option<Index> {
         self.content.claim.as_ref().map(|claim| claim.token)
     }
 
-    /// This client is about to write these keys. Returns the token of the claim that the write must
-    /// check, if there is one.
+    /// Announces a write of these keys by this client, which stops reading them from memory.
+    /// Returns the token of the claim that the write must check, if there is one.
     pub fn writes(&mut self, keys: &[Vec<u8>]) -> Option<Index> {
         let token = self.token()?;
         keys.iter().for_each(|key| self.writing.entry(key.clone()).or_default().0 += 1);
@@ -394,8 +396,11 @@ impl Upkeep {
         Some(token)
     }
 
-    /// A write that checks the claim `token` has ended: at this position, or without an effect.
-    /// `Err`: the outcome is unknown, so the claim must end.
+    /// Records the outcome of a write under the claim `token`: its position, or `None` if it had no
+    /// effect. `Err` means that the outcome is unknown, so that the claim must be released.
+    ///
+    /// # Panics
+    /// If `writes` has not announced the keys.
     pub fn has_written(
         &mut self,
         token: Index,
@@ -427,10 +432,10 @@ mod tests {
     use super::*;
 
     const TTL_US: u64 = 3_000_000;
-    /// A claim lasts for so long at its client.
+    /// How long the client uses a claim: the TTL without the safety margin.
     const LASTS_US: u64 = TTL_US - TTL_US / MARGIN;
 
-    /// A cache that somebody wants to read.
+    /// Returns a cache that has been read, and so wants a claim.
     fn upkeep() -> Upkeep {
         let upkeep = Upkeep::new(b"a/".to_vec(), true, TTL_US, 10_000);
         upkeep.set_used();
@@ -480,7 +485,8 @@ mod tests {
         page
     }
 
-    /// What may be read of a key: its value, or that it does not exist.
+    /// Reads a key from memory. Returns `None` for a miss, and `Some(None)` if the key is known not
+    /// to exist.
     fn read(upkeep: &Upkeep, key: &[u8], now_us: u64) -> Option<Option<String>> {
         let value = upkeep.get(key, now_us)?.record;
         Some(value.map(|value| String::from_utf8(value.value).expect("text")))
@@ -575,7 +581,8 @@ mod tests {
         assert_eq!(read(&upkeep, b"a/k", TTL_US), text("new"));
     }
 
-    /// A client that was paused reads the answer to an old request before it looks at the clock.
+    /// Returns a read has cached the result of an append, which a later refresh reports again. That
+    /// happens if a paused client handles a reply before it notices that its claim has expired.
     #[test]
     fn an_append_that_a_read_has_shown_already_is_not_added_again() {
         let mut upkeep = upkeep();

@@ -1,4 +1,4 @@
-//! One call in flight, and its attempts.
+//! One request in flight, and its attempts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,56 +14,60 @@ use crate::resume_token::Purpose;
 use crate::timeout::Timeout;
 use crate::transport::micros;
 
+/// A request that has not finished yet, with the state of its retries.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) request: Request,
     pub(super) began_us: u64,
     pub(super) timeout: Timeout,
-    /// It may move while the cluster is slow.
+    /// The time at which the request times out. An adaptive timeout can postpone it.
     pub(super) deadline_us: u64,
     /// The bytes that a write takes in the window, once it was sent.
     pub(super) sent_len: usize,
-    /// Its entry among the timers.
+    /// The time under which the request is filed in `Timers`.
     pub(super) timer_us: Option<u64>,
-    /// Its number in a session, which all attempts share.
+    /// The session and sequence number of a write, which all its attempts share.
     pub(super) slot: Option<CallSlot>,
-    /// The slot comes from a resume token, so another process has made attempts, too.
+    /// The purpose of the resume token, if the write was resumed and so may have been sent before.
     pub(super) resumed: Option<Purpose>,
     pub(super) phase: Phase,
-    /// In `Phase::Joining`: when it chooses a server again.
+    /// The time at which the request stops waiting for a connection, and chooses a server again.
     pub(super) joining_until_us: u64,
-    /// When it began to wait for the greetings of further endpoints.
+    /// The time since which the request has waited for other endpoints to say which cluster they
+    /// belong to.
     pub(super) compares_since_us: Option<u64>,
-    /// Sent and not answered: each may take effect. At most one per connection.
+    /// The attempts that were sent and not answered, at most one per connection. Each may still
+    /// take effect.
     pub(super) attempts: BTreeMap<RequestId, Attempt>,
-    /// Some attempt may have taken effect, or may yet, and will never be answered.
+    /// Whether an attempt that may take effect will never be answered.
     pub(super) lost: bool,
-    /// What the cluster had applied before the first attempt, as far as known.
+    /// The highest applied index known before the first attempt of a membership change.
     pub(super) tried_after: Option<Index>,
-    /// Servers tried in this sweep.
+    /// The servers tried in the current sweep, which is one pass over all servers.
     pub(super) tried: BTreeSet<ServerId>,
-    /// Sweeps without success since the last progress. They determine the pause.
+    /// The number of pauses so far, each after a failed sweep or a busy reply. It determines the
+    /// backoff.
     pub(super) sweeps: u32,
     /// The last failure of each server.
     pub(super) reasons: BTreeMap<ServerId, Reason>,
 }
 
-/// What a call waits for.
+/// What a request waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Phase {
-    /// For a server to be chosen.
+    /// The request needs a server for its next attempt.
     Choosing,
-    /// For room in the session's window.
+    /// The write waits until fewer writes are in flight.
     Queued,
-    /// For a connection to this server.
+    /// The request waits for a connection to this server.
     Joining(ServerId),
-    /// For the reply to this request.
+    /// The request waits for the reply to this attempt.
     Waiting { request: RequestId, server: ServerId, since_us: u64, until_us: u64 },
-    /// For the next sweep.
+    /// The request backs off before it tries the servers again.
     Pausing { until_us: u64 },
 }
 
-/// One request on one connection.
+/// One transmission of a request, on one connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Attempt {
     pub(super) server: ServerId,
@@ -75,10 +79,10 @@ pub(super) struct Attempt {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum AttemptKind {
-    /// The call itself.
+    /// The attempt carries the caller's request.
     Call,
-    /// A request for the status of a node that has forgotten our session. The next session must be
-    /// born at a later index.
+    /// The attempt asks for the applied index of a node that has evicted our session. The next
+    /// session must be born at a later index.
     News,
 }
 
@@ -105,33 +109,33 @@ impl Call {
         }
     }
 
-    /// Whether any attempt may have taken effect, or may yet.
+    /// Returns whether any attempt may have taken effect, or may yet.
     pub(super) fn maybe(&self) -> bool {
         self.request.is_write()
             && (self.lost
                 || self.attempts.values().any(|attempt| attempt.kind == AttemptKind::Call))
     }
 
-    /// This attempt will not be answered any more.
+    /// Records that an attempt will never be answered.
     pub(super) fn lose(&mut self, request: RequestId) {
         if self.attempts.remove(&request).is_some_and(|attempt| attempt.kind == AttemptKind::Call) {
             self.lost |= self.request.is_write();
         }
     }
 
-    /// The unanswered attempt at this server.
+    /// Returns the unanswered attempt at this server.
     pub(super) fn attempt_at(&self, server: ServerId) -> Option<Attempt> {
         self.attempts.values().find(|attempt| attempt.server == server).copied()
     }
 
-    /// This server did not help.
+    /// Records a failure at `server`, which is not tried again in this sweep.
     pub(super) fn failed_at(&mut self, server: ServerId, reason: Reason) {
         self.tried.insert(server);
         self.reasons.insert(server, reason);
     }
 
-    /// The oldest position from which a server can continue a watch, if some have said that they
-    /// cannot continue this one.
+    /// Returns the oldest position that any server still has, among those that replied that the
+    /// requested one is gone.
     pub(super) fn oldest_kept(&self) -> Option<Index> {
         self.reasons
             .values()
@@ -141,8 +145,8 @@ impl Call {
             .min()
     }
 
-    /// How long a server may wait for a change before it replies. Only the first one waits. If
-    /// another takes its place, an immediate reply shows that it is alive.
+    /// Returns how long a server may wait for a change before it replies. Only the first one waits.
+    /// If another takes its place, an immediate reply shows that it is alive.
     pub(super) fn wait_ms(&self) -> u32 {
         match self.request {
             Request::Read(
@@ -153,7 +157,8 @@ impl Call {
         }
     }
 
-    /// What the next attempt sends, unless this is a `Write`. The cluster has applied `known`.
+    /// Builds the message for the next attempt of any request but a `Write`. `known` is an index
+    /// that the cluster has applied.
     pub(super) fn message(&mut self, known: Index) -> wire::Request<'static> {
         match self.request.clone() {
             Request::Write(_) => unreachable!("a write is encoded with its place in a session"),
@@ -180,7 +185,7 @@ impl Call {
         }
     }
 
-    /// When a timeout is due.
+    /// Returns the time of the request's next timeout.
     pub(super) fn next_due_us(&self) -> u64 {
         match self.phase {
             // Only this node has the next page, so wait for it to the end.
@@ -193,7 +198,7 @@ impl Call {
         }
     }
 
-    /// Whether it waits for this server.
+    /// Returns whether the request waits for a connection to `server`, or for its reply.
     pub(super) fn depends_on(&self, server: ServerId) -> bool {
         match self.phase {
             Phase::Joining(at) | Phase::Waiting { server: at, .. } => at == server,

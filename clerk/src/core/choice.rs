@@ -1,4 +1,4 @@
-//! Which server a call tries next.
+//! Which server a request tries next.
 
 use wire::Query;
 
@@ -12,6 +12,7 @@ use crate::request::Request;
 pub(super) const LEADER_WAIT_US: u64 = 25_000;
 
 impl Core {
+    /// Chooses a server for a request, and sends the request or dials the server.
     pub(super) fn place(&mut self, number: CallNumber) {
         let Some(call) = self.calls.get_mut(&number) else { return };
         let Some(id) = choose(call, &self.servers, self.now_us, &self.timeouts) else {
@@ -56,7 +57,7 @@ impl Core {
                 self.choosing.insert(number);
                 return;
             }
-            // The machine may be dead, or unreachable from here for ever. Calls wait for it only
+            // The machine may be dead, or unreachable from here for ever. Requests wait for it only
             // once.
             (Link::Down, _) if server.failed_connections > 0 && !is_bound => {
                 self.dial(id);
@@ -66,7 +67,7 @@ impl Core {
             }
             (Link::Down, _) => self.dial(id),
             (link, _) => {
-                // The call has already waited for this server as long as it may.
+                // The request has already waited for this server as long as it may.
                 if let Some(PendingConnection { reason, .. }) =
                     link.awaited().filter(|awaited| awaited.is_left)
                 {
@@ -84,8 +85,8 @@ impl Core {
     }
 }
 
-/// The further wait of a write whose server still completes other writes. Any other server would
-/// only forward a copy to the same queue.
+/// Returns a longer wait for a write whose server is still completing other writes. Any other
+/// server would only forward a copy to the same queue.
 pub(super) fn behind_other_writes(
     call: &Call,
     servers: &Servers,
@@ -100,7 +101,7 @@ pub(super) fn behind_other_writes(
     })
 }
 
-/// The next server for a call. `None`: the sweep is over.
+/// Returns the next server for a request, or `None` if all were tried in this sweep.
 fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> Option<ServerId> {
     let is_avoided =
         |id: ServerId| servers.get(id).avoided_until_us.is_some_and(|until_us| now_us < until_us);

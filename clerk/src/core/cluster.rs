@@ -17,10 +17,11 @@ use super::{CallNumber, Core};
 use crate::error::ClerkError;
 use crate::reason::{Reason, Tried};
 
-/// How long a call waits at least for the last endpoints if most are known to be one cluster.
+/// The shortest wait for the greetings of the remaining endpoints, once most are known to belong to
+/// one cluster.
 const MINORITY_WAIT_US: u64 = 10_000;
 
-/// Tells a formed cluster from all others.
+/// The id and origin of a cluster, which together tell it from all others.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct ClusterName {
     pub(crate) id: ClusterId,
@@ -42,8 +43,8 @@ impl fmt::Display for ClusterName {
 }
 
 impl Core {
-    /// A call has chosen `first`, a connected node of a formed cluster. Decides for that cluster,
-    /// refuses the call, or lets it wait for other endpoints.
+    /// Decides whether the client adopts the cluster of `first`, the connected node that a request
+    /// has chosen. Otherwise the request waits for other endpoints, or is refused.
     pub(super) fn choose_cluster(&mut self, number: CallNumber, first: ServerId) {
         let (Some(welcome), Some(call)) =
             (self.welcome(first).cloned(), self.calls.get_mut(&number))
@@ -94,7 +95,8 @@ impl Core {
         }
     }
 
-    /// Uses the greeting of a formed node, once the cluster is decided.
+    /// Learns the members from a server's greeting, or disconnects it if it belongs to another
+    /// cluster. Does nothing until the client has chosen its cluster.
     pub(super) fn take_welcome(&mut self, id: ServerId) {
         let (Some(cluster_id), Some(welcome)) = (self.cluster_id, self.welcome(id).cloned()) else {
             return;
@@ -115,7 +117,8 @@ impl Core {
         server.welcome.as_ref().filter(|_| server.link.is_ready())
     }
 
-    /// A node that accepts a connection and says nothing may only be slow.
+    /// Returns whether a greeting from this server is still worth waiting for. A node that accepts
+    /// a connection and says nothing may only be slow.
     fn may_greet(&self, id: ServerId) -> bool {
         let server = self.servers.get(id);
         !server.link.is_ready()

@@ -12,7 +12,7 @@ pub(super) const HTTP_PORT: &str =
     "this port speaks HTTP: name the node's port for clients (--listen-client, 7117 by default)";
 
 impl Core {
-    /// A connection is established.
+    /// Handles a newly established connection by sending the greeting.
     pub fn connected(&mut self, now_us: u64, connection: ConnectionId) {
         let now_us = self.passed(now_us);
         let Some(id) = self.servers.advanced(connection) else { return };
@@ -27,7 +27,7 @@ impl Core {
         self.actions.push(Action::Send { connection, bytes, call: None });
     }
 
-    /// Any number of bytes has arrived.
+    /// Handles bytes from a connection, which need not be whole frames.
     pub fn received(&mut self, now_us: u64, connection: ConnectionId, bytes: &[u8]) {
         let now_us = self.passed(now_us);
         let Some(id) = self.servers.advanced(connection) else { return };
@@ -42,7 +42,7 @@ impl Core {
         self.proceed();
     }
 
-    /// A connection could not be made, or has ended.
+    /// Handles a connection that was closed, or could not be established.
     pub fn closed(&mut self, now_us: u64, connection: ConnectionId, reason: Reason) {
         self.passed(now_us);
         if let Some(id) = self.servers.by_connection(connection) {
@@ -60,8 +60,8 @@ impl Core {
         self.proceed();
     }
 
-    /// A connection is established or greeted. The time counts only if a call still needs it: a
-    /// node that continues after a pause is not slow.
+    /// Records how long a server took to accept a connection or to greet. The time counts only if a
+    /// request still needs it: a node that continues after a pause is not slow.
     fn measure_connection(&mut self, id: ServerId) {
         let server = self.servers.get_mut(id);
         let Some(PendingConnection { since_us, .. }) = server.link.awaited() else { return };
@@ -114,6 +114,8 @@ impl Core {
         }
     }
 
+    /// Handles a server's greeting: marks the connection as ready, and wakes the requests that wait
+    /// for it.
     fn welcomed(&mut self, connection: ConnectionId, id: ServerId, welcome: Welcome) {
         self.measure_connection(id);
         // A node may greet at once, between two slow syncs.
@@ -163,7 +165,7 @@ impl Core {
         self.servers.leader = self.servers.leader.or(leader);
     }
 
-    /// Calls that wait for this server try another.
+    /// Makes all requests that wait for this server try another one.
     pub(super) fn go_elsewhere(&mut self, id: ServerId, reason: &Reason) {
         for (number, call) in self.calls.iter_mut().filter(|(_, call)| call.depends_on(id)) {
             call.failed_at(id, reason.clone());
@@ -183,7 +185,8 @@ impl Core {
         self.actions.extend(connection.map(|connection| Action::Close { connection }));
     }
 
-    /// The connection is gone. Requests sent on it will not be answered.
+    /// Records that the connection to a server is gone, so that the attempts on it will not be
+    /// answered.
     pub(super) fn server_failed(&mut self, id: ServerId, reason: Reason) {
         if self.servers.leader == Some(id) {
             self.servers.leader = None;
@@ -191,7 +194,7 @@ impl Core {
         if reason.is_silence() {
             self.servers.silent(id, self.now_us + self.timeouts.avoid_us);
         } else {
-            // Something answers there, so calls wait for it again, and learn why it fails.
+            // Something answers there, so requests wait for it again, and learn why it fails.
             self.servers.get_mut(id).failed_connections = 0;
         }
         for call in self.calls.values_mut() {
@@ -210,13 +213,13 @@ impl Core {
         self.servers.get_mut(id).failed = Some((self.now_us, reason));
     }
 
-    /// Whether the token has changed since this server was last greeted.
+    /// Returns whether the token has changed since this server was last greeted.
     fn has_new_token(&mut self, id: ServerId) -> bool {
         *self.credentials.current() != self.servers.get(id).token
     }
 
-    /// How long a server is not dialled again after it has failed. Nodes count wrong tokens, so one
-    /// is not repeated with every sweep.
+    /// Returns how long a server is not dialled again after it has failed. Nodes count wrong
+    /// tokens, so one is not repeated with every sweep.
     pub(super) fn redial_us(&mut self, id: ServerId) -> u64 {
         match self.servers.get(id).failed {
             Some((_, Reason::Refused(RefusedReason::NoUser, _))) => {

@@ -12,8 +12,8 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    /// The newest token. While the source has none, as a file that is being rewritten, the last one
-    /// stays.
+    /// Returns the newest access token. If the source has none, for example while its file is being
+    /// rewritten, the previous token is kept.
     pub(super) fn current(&mut self) -> &Option<AccessToken> {
         if let Some(token) = self.source.as_mut().and_then(|source| source()) {
             self.token = Some(token);

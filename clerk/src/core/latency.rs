@@ -1,8 +1,8 @@
-//! The measurement that timeouts follow.
+//! Measures the latency of servers, from which the timeouts of attempts are derived.
 
-/// No measurement raises the timeout of an attempt beyond this.
+/// The limit up to which measured latencies can raise the timeout of an attempt.
 pub(crate) const ATTEMPT_US_MAX: u64 = 10_000_000;
-/// A latency is forgotten within so many times its length.
+/// The decay of a measured latency: it falls to zero within this many times its own length.
 const MEMORY: u64 = 4;
 
 /// The longest recent wait for an answer. It rises at once, and falls with time, also when idle.
@@ -18,13 +18,15 @@ impl Latency {
         *self = Latency { longest_us, at_us: now_us };
     }
 
-    /// A write needs the disks and links of a majority, so a fast one shows that the trouble is
-    /// ending. A fast read or refusal does not.
+    /// Records the latency of a write, after lowering the estimate by a quarter. A write needs the
+    /// disks and links of a majority, so a fast one shows that the trouble is ending. A fast read
+    /// or refusal does not.
     pub(super) fn record_write(&mut self, now_us: u64, took_us: u64) {
         self.longest_us -= self.longest_us / 4;
         self.record(now_us, took_us);
     }
 
+    /// Returns twice the recent latency, but at least `min_us`.
     pub(super) fn timeout_us(&self, now_us: u64, min_us: u64) -> u64 {
         min_us.max(2 * self.longest_us(now_us))
     }

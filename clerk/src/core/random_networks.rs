@@ -1,8 +1,8 @@
-//! Random networks: a call always finishes once, with a true outcome.
+//! Random networks: a request always finishes once, with a true outcome.
 //!
-//! The model knows what the core cannot: whether each call took effect, and whether an attempt may
-//! still do so. Like real nodes, it answers a definite "no" only to an attempt that will never take
-//! effect.
+//! The model knows what the core cannot: whether each request took effect, and whether an attempt
+//! may still do so. Like real nodes, it answers a definite "no" only to an attempt that will never
+//! take effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,9 +52,9 @@ enum Behaviour {
 struct ActualOutcome {
     /// Session and sequence number, the same in every attempt.
     id: (SessionId, u64),
-    /// It took effect; later attempts get the same reply.
+    /// Whether the write has taken effect.
     done: bool,
-    /// Attempts that a node has received and not refused.
+    /// The number of attempts that a node has received and not refused.
     open_attempts: usize,
 }
 
@@ -94,9 +94,9 @@ fn step() -> impl Strategy<Value = Step> {
 
 struct Walk {
     script: Script,
-    /// By key; each call has its own.
+    /// The actual outcome of each write, by its key, which no other write uses.
     truth: BTreeMap<Vec<u8>, ActualOutcome>,
-    /// Every call with its key and kind.
+    /// Every request with its key and kind.
     calls: Vec<(CallNumber, Vec<u8>, Kind)>,
     /// The connection of each scan, by scan number.
     scans: BTreeMap<u64, ConnectionId>,

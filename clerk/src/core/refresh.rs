@@ -1,4 +1,4 @@
-//! Keeps the members and the leader up to date. A follower forwards writes, so replies to calls
+//! Keeps the members and the leader up to date. A follower forwards writes, so replies to requests
 //! tell neither.
 
 use wire::{Reply, Request};
@@ -9,28 +9,29 @@ use crate::reason::Reason;
 
 /// The interval at which each connected node is asked for the members.
 const REFRESH_US: u64 = 2_000_000;
-/// A read that takes this long may have waited for the slow disk of a follower.
+/// The latency of a read from which the client connects to the leader, because its follower may
+/// have a slow disk.
 pub(super) const SLOW_READ_US: u64 = 20_000;
-/// The id of these requests. Those of calls count from 1.
+/// The id on the wire of every request for the member list. Other ids count from 1.
 pub(super) const MEMBERS_REQUEST: RequestId = RequestId(u64::MAX);
-/// Failed sweeps of a call before it asks a load balancer for another node. They take about as long
-/// as an election.
+/// The number of failed passes over all servers after which the client reconnects to a load
+/// balancer. They take about as long as an election.
 const SWEEPS_PER_CONNECTION: u32 = 12;
 
 #[derive(Default, Debug)]
 pub(super) struct Refresh {
-    /// `None`: no node has greeted us yet.
+    /// The time of the next refresh, or `None` until a node has greeted the client.
     due_us: Option<u64>,
     while_idle: bool,
-    /// Since the last refresh, some node has named a leader.
+    /// Whether any node has named a leader since the last refresh.
     is_informed: bool,
-    /// Only clients that write, or whose reads are slow, connect to the leader. The others stay
-    /// spread over the nodes.
+    /// Whether the client keeps a connection to the leader. Only clients that write, or whose reads
+    /// are slow, connect to the leader. The others stay spread over the nodes.
     pub(super) needs_leader: bool,
 }
 
 impl Core {
-    /// Follows changes of the members also while no call is in flight.
+    /// Makes the core refresh the member list even while no request is in flight.
     pub fn refresh_while_idle(&mut self) {
         self.refresh.while_idle = true;
     }
@@ -39,12 +40,14 @@ impl Core {
         self.refresh.due_us.filter(|_| self.refresh.while_idle || !self.calls.is_empty())
     }
 
-    /// A node has named the members, and perhaps a leader.
+    /// Records that a node has sent the member list, and schedules the first refresh.
     pub(super) fn informed(&mut self, has_leader: bool) {
         self.refresh.due_us.get_or_insert(self.now_us + REFRESH_US);
         self.refresh.is_informed |= has_leader;
     }
 
+    /// Asks every connected node for the members, and closes connections that have long been
+    /// silent.
     pub(super) fn refresh_members(&mut self) {
         self.refresh.due_us = Some(self.now_us + REFRESH_US);
         for id in self.servers.ids() {
@@ -66,7 +69,7 @@ impl Core {
                 Some(_) => {}
             }
         }
-        // Calls look for a working node by themselves.
+        // Requests look for a working node by themselves.
         if !std::mem::take(&mut self.refresh.is_informed) && self.calls.is_empty() {
             let down = self
                 .servers
@@ -88,8 +91,8 @@ impl Core {
         }
     }
 
-    /// Closes connections through a load balancer to a node that keeps failing this call. The next
-    /// one may reach another node.
+    /// Closes connections through a load balancer to a node that keeps failing this request. The
+    /// next one may reach another node.
     pub(super) fn rebalance(&mut self, number: CallNumber) {
         let Some(call) =
             self.calls.get(&number).filter(|call| call.sweeps >= SWEEPS_PER_CONNECTION)

@@ -65,7 +65,7 @@ pub(crate) fn status_at(applied_index: u64) -> Reply {
     }))
 }
 
-/// Three nodes; n1 leads and is connected.
+/// Returns a client of three nodes that has made one write, and its connection to the leader n1.
 fn with_leader() -> (Script, ConnectionId) {
     let mut script = Script::new(&["n1:1", "n2:1", "n3:1"]);
     let call = script.submit(put("first"));

@@ -39,7 +39,7 @@ pub(super) enum RequestKind {
 pub(super) struct Script {
     pub(super) core: Core,
     pub(super) now_us: u64,
-    /// Neither connected nor closed yet, in order.
+    /// The connections that are being dialled, with their addresses, the oldest first.
     pub(super) dialling: Vec<(ConnectionId, String)>,
     pub(super) open: BTreeMap<ConnectionId, String>,
     pub(super) hellos: Vec<Option<ClusterId>>,
@@ -47,11 +47,11 @@ pub(super) struct Script {
     pub(super) tokens: Vec<String>,
     /// Requests that the test has not taken yet.
     pub(super) asked: Vec<Seen>,
-    /// The connections with a request for the members.
+    /// The connections on which the core has asked for the member list.
     pub(super) refreshing: Vec<ConnectionId>,
     pub(super) finished: BTreeMap<CallNumber, Result<Answer, ClerkError>>,
     pub(super) closed_count: usize,
-    /// What nodes say in their greetings.
+    /// The extra timeout that nodes announce in their greetings, to say that they are slow.
     pub(super) extra_timeout_us: u64,
     pub(super) has_foreign_peers: bool,
 }
@@ -71,7 +71,7 @@ pub(super) fn written(position: u64) -> Reply {
     })
 }
 
-/// A page of scan 7 with this key.
+/// Returns a reply with one page of a scan, which holds only this key.
 pub(super) fn page(key: &str, last: bool) -> Reply {
     let mut record = KeyRecord::default();
     record.key = key.into();
@@ -90,7 +90,7 @@ pub(super) fn member(id: u64) -> MemberAddress {
     MemberAddress { id: NodeId(id), name: format!("n{id}"), client_addr: format!("n{id}:1") }
 }
 
-/// A refusal that names the leader.
+/// Returns a refusal that names the leader.
 pub(super) fn not_leader(leader: Option<u64>) -> Reply {
     Reply::NotLeader {
         leader: leader.map(NodeId),
@@ -155,7 +155,7 @@ impl Script {
         self.now_us = until_us;
     }
 
-    /// The addresses being dialled.
+    /// Returns the addresses being dialled.
     pub(super) fn dialled(&self) -> Vec<&str> {
         self.dialling.iter().map(|(_, address)| address.as_str()).collect()
     }
@@ -217,7 +217,7 @@ impl Script {
         self.pump();
     }
 
-    /// The node closes a connection.
+    /// Closes a connection from the node's side.
     pub(super) fn end(&mut self, connection: ConnectionId) {
         self.open.remove(&connection);
         self.core.closed(self.now_us, connection, Reason::Closed("reset".into()));
@@ -236,7 +236,7 @@ impl Script {
         self.bytes(seen.connection, &bytes);
     }
 
-    /// The result of a call that must have finished.
+    /// Returns the result of a request that must have finished.
     pub(super) fn outcome(&mut self, call: CallNumber) -> Result<Answer, ClerkError> {
         self.finished
             .remove(&call)

@@ -12,54 +12,56 @@ use super::timeouts::Timeouts;
 use crate::core::ConnectionId;
 use crate::reason::Reason;
 
-/// An address is forgotten after so many lists of members without it. A single list may come from a
-/// node that lags.
+/// The number of consecutive member lists without an address after which that address is no longer
+/// tried. A single list may come from a node that lags.
 const UNLISTED_MAX: u32 = 30;
-/// A silent connection to a node is closed after so many timeouts. A new one would reach the same
-/// node, which would have to read all requests again.
+/// The number of reply timeouts after which a silent connection to a node is closed. A new one
+/// would reach the same node, which would have to read all requests again.
 const SILENT_TIMEOUTS_MAX: u64 = 8;
 
-/// Servers are ordered as the clerk learnt of them: first its endpoints, then other members.
+/// The index of a server in the client's list, which has the endpoints first and then the other
+/// members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct ServerId(usize);
 
 #[derive(Default, Debug)]
 pub(super) struct Server {
     pub(super) address: String,
-    /// The node that last greeted us there.
+    /// The node that last greeted the client at this address.
     pub(super) node: Option<NodeId>,
-    /// It is one of the endpoints, which are never forgotten.
+    /// Whether the address is one of the configured endpoints, which are never forgotten.
     pub(super) is_given: bool,
-    /// The node announces another address, so this may be a load balancer.
+    /// Whether no member announces this address, which may therefore be a load balancer.
     pub(super) is_alias: bool,
-    /// Consecutive lists of members without it.
+    /// The number of consecutive member lists that lacked this address.
     unlisted: u32,
     pub(super) dialled_us: u64,
-    /// When it was last asked for the members.
+    /// The time at which the server was last asked for the members.
     pub(super) asked_us: Option<u64>,
     pub(super) link: Link,
     /// An earlier connection that was not ready in time. If the server is only slow, it is ready
     /// before `link`. If the address stands for several machines, `link` may reach a better one.
     overdue: Link,
     pub(super) latency: Latency,
-    /// When it last completed a write of this client.
+    /// The time at which the server last completed a write of this client.
     pub(super) wrote_us: Option<u64>,
-    /// The token of our last greeting.
+    /// The access token that the client sent in its last greeting to this server.
     pub(super) token: Option<AccessToken>,
-    /// Why its last greeting could not tell which cluster it serves. That connection is good only
-    /// for its status.
+    /// The reason why the server's last greeting named no formed cluster. Such a connection serves
+    /// only status requests.
     pub(super) unformed: Option<Reason>,
-    /// Its last greeting, if that could tell.
+    /// The server's last greeting, if it named a formed cluster.
     pub(super) welcome: Option<Welcome>,
-    /// When and how it last failed.
+    /// The time and reason of the last failure of a connection to this server.
     pub(super) failed: Option<(u64, Reason)>,
-    /// Consecutive connections without a greeting in time. Reset when it greets within the usual
-    /// time.
+    /// The number of consecutive connections that timed out before the greeting. A prompt greeting
+    /// resets it.
     pub(super) failed_connections: u32,
-    /// Consecutive connections closed without a reply. Reset when it replies within the usual time.
+    /// The number of consecutive connections that were closed for lack of a reply. A prompt reply
+    /// resets it.
     pub(super) failed_requests: u32,
-    /// It was silent for longer than others take to answer. Until then it is used only if no other
-    /// is left. After that it comes last, until it is heard again.
+    /// The time until which a server that has timed out is used only if no other is left.
+    /// Afterwards it comes last, until it sends something again.
     pub(super) avoided_until_us: Option<u64>,
 }
 
@@ -79,14 +81,14 @@ pub(super) enum Link {
         since_us: u64,
         is_left: bool,
     },
-    /// Connected; our `Hello` was sent.
+    /// The client has sent its `Hello`, and waits for the server's greeting.
     Greeting {
         connection: ConnectionId,
         since_us: u64,
         is_left: bool,
         buffer: FrameBuffer,
     },
-    /// Greeted; `heard_us` is when bytes last came.
+    /// The connection can carry requests. `heard_us` is when bytes last arrived.
     Ready {
         connection: ConnectionId,
         heard_us: u64,
@@ -98,9 +100,9 @@ pub(super) enum Link {
 #[derive(Debug)]
 pub(super) struct PendingConnection {
     pub(super) since_us: u64,
-    /// Calls have gone to other servers, but it may still succeed.
+    /// Whether requests have stopped waiting for this connection, which may still succeed.
     pub(super) is_left: bool,
-    /// The reason if it fails.
+    /// The failure to report if the connection times out in its current state.
     pub(super) reason: Reason,
 }
 
@@ -114,7 +116,7 @@ impl Link {
         }
     }
 
-    /// The buffer for received bytes.
+    /// Returns the buffer for received bytes.
     pub(super) fn buffer(&mut self) -> Option<&mut FrameBuffer> {
         match self {
             Link::Down | Link::Dialling { .. } => None,
@@ -143,13 +145,13 @@ impl Link {
 pub(super) struct Servers {
     list: Vec<Server>,
     connections: BTreeMap<ConnectionId, ServerId>,
-    /// A limit, so that the old members of a cluster that moved often are not kept for ever.
+    /// The capacity of the list, so that former members do not accumulate for ever.
     count_max: usize,
     next_connection: u64,
     pub(super) leader: Option<ServerId>,
-    /// According to the last node that knew a leader.
+    /// The ids of the members, according to the last node that knew a leader.
     members: Vec<NodeId>,
-    /// The last that has answered a watch. The next watch goes there, too.
+    /// The server that last replied to a watch. The next watch goes there, too.
     pub(super) watched: Option<ServerId>,
 }
 
@@ -188,13 +190,13 @@ impl Servers {
         (0..self.list.len()).map(ServerId)
     }
 
-    /// The servers that calls may try: all but former members.
+    /// Returns the servers that requests may try: all but former members.
     pub(super) fn candidates(&self) -> impl Iterator<Item = ServerId> {
         self.ids().filter(|id| self.get(*id).unlisted < UNLISTED_MAX)
     }
 
-    /// Whether the members are known, and each has a server for which `holds` is true. Other
-    /// endpoints may be machines that were lost.
+    /// Returns whether the members are known, and each has a server for which `holds` is true.
+    /// Other endpoints may be machines that were lost.
     pub(super) fn all_members(&self, holds: impl Fn(ServerId) -> bool) -> bool {
         !self.members.is_empty()
             && self
@@ -203,12 +205,13 @@ impl Servers {
                 .all(|member| self.ids().any(|id| self.get(id).node == Some(*member) && holds(id)))
     }
 
-    /// The number of members, or of addresses until the members are known.
+    /// Returns the number of members, or of addresses until the members are known.
     pub(super) fn member_count(&self) -> usize {
         if self.members.is_empty() { self.candidates().count() } else { self.members.len() }
     }
 
-    /// The server with this connection. `None`: it was closed already, and late events are ignored.
+    /// Returns the server with this connection, or `None` if it was closed already, and late events
+    /// are ignored.
     pub(super) fn by_connection(&self, connection: ConnectionId) -> Option<ServerId> {
         self.connections.get(&connection).copied()
     }
@@ -217,8 +220,8 @@ impl Servers {
         self.list.iter().position(|server| server.address == address).map(ServerId)
     }
 
-    /// Finds or adds the server at this address. `None` if the address is empty or there is no
-    /// room.
+    /// Finds or adds the server at this address. Returns `None` if the address is empty or the list
+    /// is full.
     pub(super) fn add(&mut self, address: &str) -> Option<ServerId> {
         if let Some(known) = self.find(address) {
             self.get_mut(known).unlisted = 0;
@@ -243,9 +246,9 @@ impl Servers {
         Some(id)
     }
 
-    /// The server of a member. An existing connection to the node takes precedence over its
-    /// address: it may have another name here, and the address that it announces may not be
-    /// reachable.
+    /// Finds or adds the server for a member. An existing connection to the node takes precedence
+    /// over its address: it may have another name here, and the address that it announces may not
+    /// be reachable.
     pub(super) fn resolve(&mut self, node: Option<NodeId>, client_addr: &str) -> Option<ServerId> {
         let connected = self
             .list
@@ -254,7 +257,8 @@ impl Servers {
         connected.map(ServerId).or_else(|| self.add(client_addr))
     }
 
-    /// A node has named the members. Returns the leader that it knows.
+    /// Updates the servers from the member list that `from` has sent. Returns the leader's server,
+    /// if it is known.
     pub(super) fn learn(
         &mut self,
         from: ServerId,
@@ -294,7 +298,7 @@ impl Servers {
         connection
     }
 
-    /// For a connection that is not ready: when calls go elsewhere, and when it is overdue.
+    /// Returns the deadlines of a connection that has been pending since `since_us`.
     pub(super) fn connect_deadlines_us(
         &self,
         id: ServerId,
@@ -308,12 +312,12 @@ impl Servers {
         (since_us + measured_us, since_us + measured_us.max(doubled_us))
     }
 
-    /// How long a call waits for a reply before it tries the next server.
+    /// Returns how long a request waits for a reply before it tries the next server.
     pub(super) fn reply_timeout_us(&self, id: ServerId, now_us: u64, timeouts: &Timeouts) -> u64 {
         self.get(id).latency.timeout_us(now_us, timeouts.reply_us)
     }
 
-    /// How long a connection may be silent before it is closed.
+    /// Returns how long a connection may be silent before it is closed.
     pub(super) fn silence_timeout_us(
         &self,
         id: ServerId,
@@ -327,8 +331,9 @@ impl Servers {
         (count * self.reply_timeout_us(id, since_us, timeouts)).min(timeouts.reply_max_us)
     }
 
-    /// Its connection is overdue. Of two such, the one that has come further is kept, or else the
-    /// older one. Returns the other, for the caller to close.
+    /// Sets a connection that has timed out aside, so that a new one can be dialled. If one was set
+    /// aside before, the one that has come further is kept, or else the older one. Returns the
+    /// other, for the caller to close.
     pub(super) fn set_aside(&mut self, id: ServerId, now_us: u64) -> Option<ConnectionId> {
         let server = self.get_mut(id);
         let rank = |link: &Link| {
@@ -342,8 +347,8 @@ impl Servers {
         self.disconnect(id)
     }
 
-    /// Like `by_connection`, for a connection that has advanced. If it was overdue, it changes
-    /// places with the later one.
+    /// Returns the server of a connection that has made progress. If the connection was set aside,
+    /// it becomes the server's current one again.
     pub(super) fn advanced(&mut self, connection: ConnectionId) -> Option<ServerId> {
         let id = self.by_connection(connection)?;
         let server = self.get_mut(id);
@@ -361,13 +366,13 @@ impl Servers {
         Some(connection)
     }
 
-    /// It replied within the usual time.
+    /// Resets a server's failure counts after a prompt reply.
     pub(super) fn replied_in_time(&mut self, id: ServerId) {
         let server = self.get_mut(id);
         (server.failed_connections, server.failed_requests) = (0, 0);
     }
 
-    /// Calls no longer wait for its connection.
+    /// Marks a server's pending connection as one that requests no longer wait for.
     pub(super) fn leave(&mut self, id: ServerId) {
         if let Link::Dialling { is_left, .. } | Link::Greeting { is_left, .. } =
             &mut self.get_mut(id).link
@@ -383,12 +388,12 @@ impl Servers {
         Some(connection)
     }
 
-    /// Whether anything has come from it since. Then it is alive, only slow.
+    /// Returns whether the server has sent anything after `since_us`, which shows that it is alive.
     pub(super) fn has_spoken_since(&self, id: ServerId, since_us: u64) -> bool {
         matches!(self.get(id).link, Link::Ready { heard_us, .. } if heard_us > since_us)
     }
 
-    /// It did not answer in time.
+    /// Marks a server that has timed out as one to avoid, and no longer as the leader.
     pub(super) fn silent(&mut self, id: ServerId, avoided_until_us: u64) {
         self.get_mut(id).avoided_until_us = Some(avoided_until_us);
         if self.leader == Some(id) {
@@ -396,7 +401,7 @@ impl Servers {
         }
     }
 
-    /// It has sent something, so it is no longer avoided.
+    /// Records that a server has sent something, so that it is no longer avoided.
     pub(super) fn heard(&mut self, id: ServerId, now_us: u64) {
         let server = self.get_mut(id);
         server.avoided_until_us = None;

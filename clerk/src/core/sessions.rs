@@ -1,4 +1,4 @@
-//! The sessions of a clerk: the sequence numbers of calls, and which replies the cluster may
+//! The sessions of a clerk: the sequence numbers of writes, and which replies the cluster may
 //! forget.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,16 +7,16 @@ use raft::Index;
 use wire::command::{SessionId, WriteId};
 use wire::limits::SESSION_WINDOW;
 
-/// The sessions with calls in flight, and the one for new writes.
+/// The sessions with writes in flight, and the one for new writes.
 #[derive(Debug)]
 pub(super) struct Sessions {
-    /// 128 random bits; later sessions count up from here, since there is no random source in this
-    /// crate.
+    /// The id of the next session. The first is random, and later ones count up, so that the core
+    /// needs no random source.
     next: SessionId,
     /// The highest index known to be applied: the birth index of the next session.
     known_index: Index,
     current: Option<SessionId>,
-    /// The current session continues even if the outcome of a call is unknown.
+    /// Whether the current session continues even after a write of unknown outcome.
     held: bool,
     sessions: BTreeMap<SessionId, Session>,
 }
@@ -26,12 +26,12 @@ struct Session {
     birth_index: Index,
     next_seq: u64,
     in_flight: BTreeSet<u64>,
-    /// Numbers of calls with an unknown outcome. Their replies must not be forgotten, or their
-    /// tokens would be useless.
+    /// The sequence numbers of the writes whose outcome is unknown. Their replies must not be
+    /// forgotten, or their tokens would be useless.
     given_up: BTreeSet<u64>,
 }
 
-/// One write of one session.
+/// The session and sequence number that identify a write.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct CallSlot {
     pub(super) session: SessionId,
@@ -50,13 +50,13 @@ impl Sessions {
         }
     }
 
-    /// Uses one session for all calls, unless the cluster forgets it.
+    /// Uses one session for all writes, unless the cluster forgets it.
     pub(super) fn hold(&mut self) {
         self.held = true;
     }
 
-    /// Ends that. If any call may have taken effect, or may yet, returns the number after all of
-    /// them, which no other call gets.
+    /// Undoes `hold`. If any write is unsettled, retires the session and returns its next sequence
+    /// number, which no other write gets.
     pub(super) fn leave(&mut self) -> Option<CallSlot> {
         self.held = false;
         let id = self.current?;
@@ -70,23 +70,23 @@ impl Sessions {
         Some(slot)
     }
 
-    /// Whether all calls have to use one session.
+    /// Returns whether all writes have to use one session.
     pub(super) fn is_held(&self) -> bool {
         self.held
     }
 
-    /// The highest index that any node is known to have applied.
+    /// Returns the highest index that any node is known to have applied.
     pub(super) fn known_index(&self) -> Index {
         self.known_index
     }
 
-    /// Some node has applied this index.
+    /// Records that some node has applied this index.
     pub(super) fn learn(&mut self, applied: Index) {
         self.known_index = self.known_index.max(applied);
     }
 
-    /// A number for a new write. `None` if `SESSION_WINDOW` numbers lie between it and the oldest
-    /// call in flight.
+    /// Assigns the next sequence number to a new write, starting a session if necessary. `None` if
+    /// `SESSION_WINDOW` numbers lie between it and the oldest write in flight.
     pub(super) fn assign(&mut self) -> Option<CallSlot> {
         let id = *self.current.get_or_insert_with(|| {
             let id = self.next;
@@ -110,16 +110,16 @@ impl Sessions {
         Some(CallSlot { session: id, birth_index: session.birth_index, seq })
     }
 
-    /// How many new writes can get a number now.
+    /// Returns how many new writes can get a number now.
     pub(super) fn room(&self) -> u64 {
         self.current.and_then(|id| self.sessions.get(&id)).map_or(SESSION_WINDOW, Session::room)
     }
 
-    /// The id sent with every attempt of a call.
+    /// Returns the id sent with every attempt of a write.
     pub(super) fn call_id(&self, slot: CallSlot) -> WriteId {
         let first_unanswered = match self.sessions.get(&slot.session) {
             Some(session) => session.first_unanswered(),
-            // Resumed from another process. There may be tokens for any call within the window, so
+            // Resumed from another process. There may be tokens for any write within the window, so
             // forget none of their replies.
             None => (slot.seq + 1).saturating_sub(SESSION_WINDOW).max(1),
         };
@@ -131,7 +131,7 @@ impl Sessions {
         }
     }
 
-    /// The id for a call after which no older one of its session may take effect.
+    /// Returns the id for a write after which no older one of its session may take effect.
     pub(super) fn fence_id(slot: CallSlot) -> WriteId {
         WriteId {
             session: slot.session,
@@ -141,7 +141,7 @@ impl Sessions {
         }
     }
 
-    /// The outcome of this call is known, so its reply may be forgotten.
+    /// Records that the outcome of a write is known, so that the cluster may forget its reply.
     pub(super) fn settled(&mut self, slot: CallSlot) {
         if let Some(session) = self.sessions.get_mut(&slot.session) {
             session.in_flight.remove(&slot.seq);
@@ -149,8 +149,8 @@ impl Sessions {
         self.drop_if_done(slot.session);
     }
 
-    /// A call ends with an unknown outcome. Its session takes no new calls, so that its token stays
-    /// valid for ever. A held session continues until its window is full.
+    /// Records that a write was abandoned with an unknown outcome. Its session takes no new writes,
+    /// so that its token stays valid for ever. A held session continues until its window is full.
     pub(super) fn given_up(&mut self, slot: CallSlot) {
         if let Some(session) = self.sessions.get_mut(&slot.session) {
             session.in_flight.remove(&slot.seq);
@@ -161,7 +161,7 @@ impl Sessions {
         }
     }
 
-    /// Ends this session for new calls.
+    /// Stops assigning new writes to this session.
     pub(super) fn retire(&mut self, session: SessionId) {
         if self.current == Some(session) {
             self.current = None;

@@ -1,4 +1,4 @@
-//! Decides the outcome of calls: what a reply or its absence means.
+//! Decides the outcome of requests: what a reply or its absence means.
 
 use wire::limits::SESSION_WINDOW;
 use wire::{BusyReason, Query, RejectedReason, Reply, WriteError, WriteOutcome};
@@ -15,20 +15,23 @@ use crate::reason::Reason;
 use crate::request::Request;
 use crate::resume_token::{Purpose, ResumeToken};
 
-/// The pause after *busy* counts once more for each so many bytes that must be sent again.
+/// The size of a write, in bytes, for which its pause after a busy reply grows by one more normal
+/// pause. Large writes cost more to send again.
 const PAUSE_LEN: usize = 64 << 10;
 
 impl Core {
+    /// Handles the reply to an attempt: finishes the request, or decides where and when to retry
+    /// it.
     pub(super) fn replied(&mut self, id: ServerId, request: RequestId, reply: Reply) {
         if request == MEMBERS_REQUEST {
             return self.members_came(id, reply);
         }
-        // answered by another server meanwhile, or timed out
+        // The request may have timed out, or another server may have answered it.
         let Some(number) = self.requests.remove(&request) else { return };
         let Some(call) = self.calls.get_mut(&number) else { return };
         let Some(attempt) = call.attempts.remove(&request) else { return };
         let took_us = (self.now_us - attempt.sent_us).saturating_sub(attempt.wait_us);
-        // A repeated call may be fast only because an earlier attempt has done the work.
+        // A repeated request may be fast only because an earlier attempt has done the work.
         let is_first = call.reasons.is_empty();
         if !call.lost && took_us < self.timeouts.reply_us {
             self.servers.replied_in_time(id);
@@ -40,7 +43,8 @@ impl Core {
         }
         let record = if is_written && is_first { Latency::record_write } else { Latency::record };
         record(&mut self.latency, self.now_us, took_us);
-        // A bound call also waits for a node that is paused.
+        // A request that only this node can answer also waits while the node is paused, which would
+        // distort its latency.
         if !call.request.is_bound() {
             record(&mut server.latency, self.now_us, took_us);
             self.refresh.needs_leader |= SLOW_READ_US <= took_us && call.request.prefers_leader();
@@ -97,7 +101,7 @@ impl Core {
                 if self.servers.leader == Some(id) {
                     self.servers.leader = None;
                 }
-                // Ignore a hint to a server that this call has just tried.
+                // Ignore a hint to a server that this request has just tried.
                 if hint.is_some_and(|hint| !call.tried.contains(&hint)) {
                     self.servers.leader = hint;
                 }
@@ -135,7 +139,7 @@ impl Core {
             (Request::Write(_), Reply::SessionExpired) => {
                 call.reasons.insert(id, Reason::SessionExpired);
                 if call.maybe() {
-                    // An earlier attempt may have taken effect before the session was forgotten.
+                    // An earlier attempt may have taken effect before the session was evicted.
                     // That can no longer be found out.
                     self.finish_unknown(number, None);
                 } else {
@@ -144,7 +148,7 @@ impl Core {
             }
             (_, Reply::Rejected { reason }) => match (call.maybe(), reason) {
                 (false, _) => self.finish(number, Err(ClerkError::Rejected { reason })),
-                // The session has moved past the call, so an earlier attempt was answered.
+                // The session has moved past the request, so an earlier attempt was answered.
                 (true, RejectedReason::Sequence) => self.finish_unknown(number, None),
                 (true, _) => {
                     let resume = self.token(number);
@@ -191,7 +195,8 @@ impl Core {
         self.finish(number, Ok(answer));
     }
 
-    /// All servers were tried in this sweep.
+    /// Handles a request that has tried every server: it fails if a retry cannot help, and
+    /// otherwise pauses.
     pub(super) fn end_sweep(&mut self, number: CallNumber) {
         let Some(call) = self.calls.get(&number) else { return };
         let is_gone = |reason: &Reason| matches!(reason, Reason::PositionGone(_));
@@ -212,8 +217,9 @@ impl Core {
         }
     }
 
-    /// Whether all servers have given such an answer, apart from a minority that is down. One that
-    /// is up may yet know better, for example by having the changes that the others have dropped.
+    /// Returns whether every server has failed for a reason that satisfies `is_such`, apart from a
+    /// minority that is down. One that is up may yet know better, for example by having the changes
+    /// that the others have dropped.
     fn is_agreed(&self, call: &Call, is_such: fn(&Reason) -> bool) -> bool {
         let (agreeing, others): (Vec<_>, Vec<_>) =
             self.servers.candidates().partition(|id| call.reasons.get(id).is_some_and(is_such));
@@ -226,7 +232,7 @@ impl Core {
                 && others.iter().all(is_down)
     }
 
-    /// A call ends without an answer.
+    /// Fails a request that has got no result, with the error that its attempts justify.
     pub(super) fn time_out(&mut self, number: CallNumber) {
         let Some(call) = self.calls.get(&number) else { return };
         let endpoints = self.tried_by(call);
@@ -259,6 +265,7 @@ impl Core {
         self.finish(number, outcome);
     }
 
+    /// Removes a request, frees its place in the session, and reports its outcome.
     pub(super) fn finish(&mut self, number: CallNumber, outcome: Result<Answer, ClerkError>) {
         let Some(mut call) = self.calls.remove(&number) else { return };
         self.timers.clear(number, &mut call);
@@ -276,8 +283,8 @@ impl Core {
                 _ => self.sessions.settled(slot),
             }
         }
-        // Also after a write that never had a number: it may have been woken in the place of
-        // another.
+        // Wake queued writes even if this one never had a sequence number: it may have been woken
+        // in the place of another.
         if call.request.is_write() {
             self.dequeue();
         }
@@ -290,8 +297,8 @@ impl Core {
         self.finish(number, Err(ClerkError::Unknown { resume, endpoints }));
     }
 
-    /// The window may have moved, or a new session begun. Wakes only as many writes as can be sent:
-    /// waking a hundred thousand with every reply would take minutes.
+    /// Wakes queued writes after the window has moved or a new session has begun. Wakes only as
+    /// many writes as can be sent: waking a hundred thousand with every reply would take minutes.
     fn dequeue(&mut self) {
         for _ in 0..self.sessions.room() {
             let Some(number) = self.queued.pop_first() else { return };
@@ -300,7 +307,8 @@ impl Core {
         }
     }
 
-    /// The server could not help. If the call was waiting for it, try the next one.
+    /// Records that an attempt has failed. If the request was waiting for it, the next server is
+    /// tried.
     fn go_on(&mut self, number: CallNumber, request: RequestId, id: ServerId, reason: Reason) {
         let Some(call) = self.calls.get_mut(&number) else { return };
         call.failed_at(id, reason);
@@ -316,6 +324,7 @@ impl Core {
         }
     }
 
+    /// Makes a request back off. `weight` multiplies the pause, up to `Timeouts::avoid_us`.
     fn pause(&mut self, number: CallNumber, weight: u64) {
         let Some(call) = self.calls.get_mut(&number) else { return };
         let pause_us =
@@ -333,8 +342,8 @@ impl Core {
         self.timers.set(number, call);
     }
 
-    /// Takes a write that may wait for seconds out of the way of shorter ones, which the leader
-    /// still accepts. It keeps its number, and later writes get a new session.
+    /// Removes a throttled write from the window, so that it does not block smaller writes that the
+    /// leader still accepts. It keeps its number, and later writes get a new session.
     fn let_others_pass(&mut self, number: CallNumber) {
         // A long queue is better held back here than refused again and again by the leader.
         if self.sessions.is_held() || SESSION_WINDOW < self.calls.len() as u64 {
@@ -348,9 +357,9 @@ impl Core {
         self.dequeue();
     }
 
-    /// The session was forgotten before any attempt of this call could take effect, so the call
-    /// moves to a new session. That must be born after everything that the cluster has forgotten.
-    /// The node that refused has applied all of that.
+    /// Moves a write to a new session, because its old one was evicted before any attempt could
+    /// take effect. The new session must be born after all evicted ones, so this first asks the
+    /// refusing node for its applied index.
     fn redraw(&mut self, number: CallNumber, id: ServerId) {
         let Some(call) = self.calls.get_mut(&number) else { return };
         self.window_len -= std::mem::take(&mut call.sent_len);
@@ -368,6 +377,7 @@ impl Core {
         self.dequeue();
     }
 
+    /// Handles the status that was requested to learn the birth index of a new session.
     fn news_came(&mut self, number: CallNumber, request: RequestId, id: ServerId, reply: Reply) {
         match reply {
             Reply::Status(status) => {
@@ -383,6 +393,7 @@ impl Core {
         }
     }
 
+    /// Returns the resume token of a write that has a sequence number.
     fn token(&self, number: CallNumber) -> Option<Box<ResumeToken>> {
         let call = self.calls.get(&number)?;
         let op_digest = ResumeToken::digest_of(&call.request)?;

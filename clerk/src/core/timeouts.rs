@@ -1,24 +1,29 @@
-/// When to try another server, in microseconds. The first two are minimums: they rise to twice the
-/// longest recent latency of a server, up to 10 seconds.
+/// The timeouts of single attempts and the pauses between them, in microseconds.
+/// [`Timeout`](crate::Timeout) limits a request as a whole.
+///
+/// `connect_us` and `reply_us` are minimums: they rise to twice the longest recent latency of a
+/// server, up to 10 seconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Timeouts {
-    /// For a connection, and again for its greeting.
+    /// How long a request waits for a connection, and again for its greeting, before it tries
+    /// another server.
     pub connect_us: u64,
-    /// For a reply.
+    /// How long a request waits for a reply before it tries another server.
     pub reply_us: u64,
-    /// A connection attempt is repeated after `connect_us`, doubled with each failure in a row, up
-    /// to this. When a server is back, a new connection reaches it sooner than an old attempt.
+    /// The longest wait before a connection attempt is repeated. The wait starts at `connect_us`,
+    /// and doubles with each failure. When a server is back, a new connection reaches it sooner
+    /// than an old attempt.
     pub connect_max_us: u64,
     /// The longest time after which a connection without a reply is closed.
     pub reply_max_us: u64,
-    /// The first pause between sweeps. It doubles each time.
+    /// The first pause after a request has failed at all servers. It doubles each time.
     pub pause_min_us: u64,
-    /// The longest pause between sweeps.
+    /// The longest pause after a request has failed at all servers.
     pub pause_max_us: u64,
-    /// A server that refused a connection is not dialled again for this long.
+    /// How long a server that has refused a connection is not dialled again.
     pub redial_us: u64,
-    /// A silent server is avoided for this long while others answer.
+    /// How long a silent server is avoided while others reply.
     pub avoid_us: u64,
 }
 

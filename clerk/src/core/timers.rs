@@ -1,18 +1,17 @@
-//! When each call needs attention although nothing happens. Sorted, so that a turn costs nothing
-//! for calls that are not due: a hundred thousand may wait, and there is a turn for every few
-//! replies.
+//! The next timeout of each request. They are sorted, so that a turn costs nothing for requests
+//! that are not due: a hundred thousand may wait, and there is a turn for every few replies.
 
 use std::collections::BTreeSet;
 
 use super::call::Call;
 use crate::core::CallNumber;
 
-/// Has one entry for each unfinished call.
+/// The unfinished requests, sorted by the time of their next timeout.
 #[derive(Debug, Default)]
 pub(super) struct Timers(BTreeSet<(u64, CallNumber)>);
 
 impl Timers {
-    /// Call it whenever the phase of the call may have changed.
+    /// Updates the timer of a request. Call it whenever the request's phase may have changed.
     pub(super) fn set(&mut self, number: CallNumber, call: &mut Call) {
         let due_us = call.next_due_us();
         if call.timer_us != Some(due_us) {
@@ -22,14 +21,14 @@ impl Timers {
         }
     }
 
-    /// The call has finished.
+    /// Removes the timer of a request.
     pub(super) fn clear(&mut self, number: CallNumber, call: &mut Call) {
         if let Some(due_us) = call.timer_us.take() {
             self.0.remove(&(due_us, number));
         }
     }
 
-    /// All calls that are due.
+    /// Returns the requests whose timers have expired.
     pub(super) fn due(&self, now_us: u64) -> BTreeSet<CallNumber> {
         self.0
             .iter()
@@ -38,7 +37,7 @@ impl Timers {
             .collect()
     }
 
-    /// When the first one is due.
+    /// Returns the time of the earliest timer.
     pub(super) fn first_us(&self) -> Option<u64> {
         self.0.first().map(|(due_us, _)| *due_us)
     }

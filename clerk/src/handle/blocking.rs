@@ -24,7 +24,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     block_within(Duration::MAX, future).expect("the wait has no end")
 }
 
-/// `None`: the future was not ready within this time.
+/// Blocks on a future for at most `wait`. Returns `None` if it is not ready by then.
 pub(crate) fn block_within<T>(wait: Duration, future: impl Future<Output = T>) -> Option<T> {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut future = pin!(future);

@@ -14,21 +14,22 @@ use crate::handle::worker::{Order, Pending, Worker};
 use crate::handle::{AsyncClerk, Clerk};
 use crate::keep_alive::KeepAlive;
 
+/// The default TTL of a lock, which lets a renewal be retried through an election.
 const DEFAULT_TTL: Duration = Duration::from_secs(15);
 
-/// A lock that is held.
+/// The guard of an acquired lock, which releases the lock when it is dropped.
 pub type LockGuard = Guard<Fence>;
-/// A lease that is alive. Its keys are deleted when it ends.
+/// The guard of a lease. Dropping it revokes the lease, which deletes its keys.
 pub type LeaseGuard = Guard<LeaseId>;
 
-/// One tenure of a lock. A transaction can [require](crate::Transaction::require) it, also in
-/// another process.
+/// The name and fencing token that identify one acquisition of a lock. A transaction can
+/// [require](crate::Transaction::require) it, also in another process.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Fence {
     /// The name of the lock.
     pub name: Vec<u8>,
-    /// Later holders have higher tokens.
+    /// The fencing token. Later holders of the lock have higher ones.
     pub token: Index,
 }
 
@@ -110,12 +111,15 @@ impl Clerk {
 }
 
 impl AsyncClerk {
-    /// See [`Clerk::lock`].
+    /// Prepares a request for the lock with this name. See [`Clerk::lock`].
     pub fn lock(&self, name: impl AsRef<[u8]>) -> LockRequest<AsyncClerk> {
         LockRequest::new(self.clone(), name.as_ref())
     }
 
-    /// See [`Clerk::lease`].
+    /// Grants a lease that is renewed for as long as its guard exists.
+    ///
+    /// # Errors
+    /// As for [`Clerk::lease`].
     pub async fn lease(&self, ttl: Duration) -> Result<LeaseGuard, ClerkError> {
         self.acquire(KeepAlive::lease(ttl), self.timeout.shortest(), LeaseId::granted_at).await
     }
@@ -149,7 +153,7 @@ impl<C> LockRequest<C> {
         LockRequest { clerk, name: name.to_vec(), shared: false, ttl: DEFAULT_TTL }
     }
 
-    /// How long the lock lasts without a renewal, for example after this process has died. The
+    /// Sets how long the lock lasts without a renewal, for example after this process has died. The
     /// default is 15 seconds.
     pub fn ttl(self, ttl: Duration) -> LockRequest<C> {
         LockRequest { ttl, ..self }
@@ -171,16 +175,21 @@ impl<C> LockRequest<C> {
 }
 
 impl LockRequest<Clerk> {
-    /// Waits for the lock, and fails with [`ClerkError::LockHeld`] after `wait`. `Duration::ZERO`
-    /// tries once; `Duration::MAX` waits for ever.
+    /// Waits for the lock for at most `wait`. `Duration::ZERO` tries once, and `Duration::MAX`
+    /// waits for ever.
+    ///
+    /// # Errors
+    /// [`ClerkError::LockHeld`] if other clients still hold the lock after `wait`.
     pub fn acquire(self, wait: Duration) -> Result<LockGuard, ClerkError> {
         block_on(self.send(&self.clerk.0, wait)).map(Guard::blocking)
     }
 }
 
 impl LockRequest<AsyncClerk> {
-    /// Waits for the lock, and fails with [`ClerkError::LockHeld`] after `wait`. Dropping the
-    /// future leaves the queue.
+    /// Waits for the lock for at most `wait`. Dropping the future leaves the queue.
+    ///
+    /// # Errors
+    /// [`ClerkError::LockHeld`] if other clients still hold the lock after `wait`.
     pub async fn acquire(self, wait: Duration) -> Result<LockGuard, ClerkError> {
         self.send(&self.clerk, wait).await
     }
@@ -192,19 +201,19 @@ impl<T> Guard<T> {
         self
     }
 
-    /// Whether it is not known to be lost. If another client ends it, that is noticed with the next
-    /// renewal.
+    /// Returns whether the lock or lease is still held, as far as this client knows. If another
+    /// client revokes it, the next renewal notices that.
     pub fn is_held(&self) -> bool {
         !self.remaining().is_zero()
     }
 
-    /// The time before which it does not expire, if no clock of the cluster runs faster than this
-    /// one.
+    /// Returns how long the lock or lease lasts at least, provided that no clock of the cluster
+    /// runs faster than this machine's.
     pub fn remaining(&self) -> Duration {
         self.registration.kept.lock().remaining()
     }
 
-    /// Completes when it is lost.
+    /// Completes when the lock or lease is lost.
     pub async fn lost(&self) {
         let _ = self
             .registration
@@ -213,18 +222,23 @@ impl<T> Guard<T> {
             .await;
     }
 
-    /// Blocks until it is lost, or for this time. Returns whether it is lost.
+    /// Blocks until the lock or lease is lost, for at most `wait`. Returns whether it is lost.
     pub fn wait_lost(&self, wait: Duration) -> bool {
         block_within(wait, self.lost()).is_some() || !self.is_held()
     }
 
-    /// Releases it, and blocks until the answer. [`ClerkError::LockLost`],
-    /// [`ClerkError::LeaseNotFound`]: it had ended before.
+    /// Releases the lock or revokes the lease, and blocks until the cluster has replied.
+    ///
+    /// # Errors
+    /// [`ClerkError::LockLost`] or [`ClerkError::LeaseNotFound`] if it was already gone.
     pub fn release(self) -> Result<(), ClerkError> {
         block_on(self.release_async())
     }
 
-    /// Like `release`, without blocking.
+    /// Releases the lock or revokes the lease, without blocking.
+    ///
+    /// # Errors
+    /// As for [`release`](Self::release).
     pub async fn release_async(mut self) -> Result<(), ClerkError> {
         self.registration.is_blocking = false;
         self.registration.release().await
@@ -232,14 +246,14 @@ impl<T> Guard<T> {
 }
 
 impl LockGuard {
-    /// The fencing token: later holders have higher ones.
+    /// Returns the fencing token: later holders have higher ones.
     pub fn token(&self) -> Index {
         self.held.token
     }
 }
 
 impl LeaseGuard {
-    /// The id of the lease.
+    /// Returns the id of the lease.
     pub fn id(&self) -> LeaseId {
         self.held
     }
@@ -258,7 +272,7 @@ impl From<&LeaseGuard> for NewLease {
 }
 
 impl Registration {
-    /// Only the first call has an effect.
+    /// Tells the event loop to release the lock or lease. Doing so again has no effect.
     fn release(&self) -> Pending<()> {
         self.worker.order(|reply| Order::Release(self.id, reply))
     }

@@ -25,7 +25,7 @@ use crate::request::{Range, TypedRequest};
 #[derive(Debug)]
 pub struct Scan(AsyncScan);
 
-/// Like [`Scan`], as a stream.
+/// The async version of [`Scan`]: a stream of keys, all as of one point in time.
 #[derive(Debug)]
 pub struct AsyncScan {
     clerk: AsyncClerk,
@@ -36,8 +36,8 @@ pub struct AsyncScan {
 }
 
 impl Clerk {
-    /// Scans a range, with the effects of all calls that finished before this one began, unless the
-    /// range is stale. The timeout applies to each page.
+    /// Scans a range, with the effects of all requests that finished before this one began, unless
+    /// the range is stale. The timeout applies to each page.
     ///
     /// ```no_run
     /// # let clerk = clerk::Clerk::new(["127.0.0.1:7117"], Default::default())?;
@@ -48,7 +48,7 @@ impl Clerk {
     /// ```
     ///
     /// # Errors
-    /// For the first page, [those of every call](crate::Clerk#errors). Later errors are items of
+    /// For the first page, [the common errors](crate::Clerk#errors). Later errors are items of
     /// the [`Scan`].
     pub fn scan(&self, range: Range) -> Result<Scan, ClerkError> {
         block_on(self.0.scan(range)).map(Scan)
@@ -56,7 +56,10 @@ impl Clerk {
 }
 
 impl AsyncClerk {
-    /// See [`Clerk::scan`].
+    /// Scans a range of keys at one point in time.
+    ///
+    /// # Errors
+    /// As for [`Clerk::scan`].
     pub async fn scan(&self, range: Range) -> Result<AsyncScan, ClerkError> {
         let Page { page, next } = self.call(range.into()).await?;
         let RangePage { position, age_ms, records, .. } = page;
@@ -75,13 +78,13 @@ impl AsyncClerk {
 }
 
 impl Scan {
-    /// The log index of its point in time.
+    /// Returns the log index at which the scan shows the keys.
     pub fn position(&self) -> Index {
         self.0.position()
     }
 
-    /// For a stale scan: milliseconds since the node was up to date with its leader, when the scan
-    /// began. `None`: not since it started.
+    /// Returns how old a stale scan may be: the milliseconds since its node was up to date with the
+    /// leader, when the scan began. It is `None` if the node has not been since it started.
     pub fn age_ms(&self) -> Option<u64> {
         self.0.age_ms()
     }
@@ -90,24 +93,24 @@ impl Scan {
 impl Iterator for Scan {
     type Item = Result<KeyRecord, ClerkError>;
 
-    /// An error is the last item.
+    /// Returns the next key. An error is the last item.
     fn next(&mut self) -> Option<Self::Item> {
         self.0.items.pop_front().map(Ok).or_else(|| block_on(self.0.next()))
     }
 }
 
 impl AsyncScan {
-    /// See [`Scan::position`].
+    /// Returns the log index at which the scan shows the keys.
     pub fn position(&self) -> Index {
         self.position
     }
 
-    /// See [`Scan::age_ms`].
+    /// Returns how old a stale scan may be. See [`Scan::age_ms`].
     pub fn age_ms(&self) -> Option<u64> {
         self.age_ms
     }
 
-    /// The next key. An error is the last item.
+    /// Returns the next key. An error is the last item.
     pub async fn next(&mut self) -> Option<Result<KeyRecord, ClerkError>> {
         poll_fn(|context| self.poll_item(context)).await
     }

@@ -16,25 +16,25 @@ use crate::handle::blocking::block_on;
 use crate::handle::guard::Fence;
 use crate::handle::{AsyncClerk, Clerk};
 
-/// The pause after a conflict is random, up to this; after each further one up to twice as much.
+/// The upper bound of the random pause after the first conflict. It doubles with each further one.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
-/// The longest pause.
+/// The longest pause after a conflict.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// Where a transaction reads and writes.
+/// The store that a transaction runs against: the cluster, a cache, or a write buffer.
 pub(crate) trait Keys {
     /// Reads a key.
     fn read(&mut self, key: Vec<u8>) -> Result<Option<KeyRecord>, ClerkError>;
 
-    /// The versions of those of these keys that exist, at one position.
+    /// Reads the versions of these keys at one position, and leaves out keys that do not exist.
     fn versions(&mut self, keys: Vec<Vec<u8>>) -> Result<Versions, ClerkError>;
 
-    /// Checks and writes.
+    /// Sends a transaction's checks and writes to the cluster.
     fn commit(&mut self, transaction: TxnBuilder) -> Result<Written, ClerkError>;
 }
 
-/// The reads and writes of one run of the closure. Its writes are sent together, after it has
-/// returned.
+/// The handle through which the closure of a transaction reads and writes keys. Its writes are sent
+/// together, after the closure has returned.
 pub struct Transaction<'a> {
     keys: &'a mut dyn Keys,
     draft: Draft,
@@ -51,7 +51,10 @@ impl<'a> Transaction<'a> {
         (run(&mut transaction), transaction.draft.into_plain_writes())
     }
 
-    /// The value of a key, as this run has written it, or else as it is in the cluster.
+    /// Reads the value of a key, taking this transaction's own writes into account.
+    ///
+    /// # Errors
+    /// Only [the common errors](crate::Clerk#errors).
     pub fn get(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, ClerkError> {
         match self.draft.known(key.as_ref()) {
             Some(value) => Ok(value),
@@ -64,8 +67,8 @@ impl<'a> Transaction<'a> {
         self.draft.write(key.as_ref(), Some(value.as_ref()), None);
     }
 
-    /// Sets the value of a key with a lease. If that has ended, the transaction fails with
-    /// [`ClerkError::LeaseNotFound`].
+    /// Sets the value of a key with a lease. If the lease no longer exists, the transaction fails
+    /// with [`ClerkError::LeaseNotFound`].
     pub fn put_leased(
         &mut self,
         key: impl AsRef<[u8]>,
@@ -80,14 +83,15 @@ impl<'a> Transaction<'a> {
         self.draft.write(key.as_ref(), None, None);
     }
 
-    /// Commits only while this guard holds its lock. Otherwise the transaction fails with
-    /// [`ClerkError::LockLost`].
+    /// Makes the commit depend on the guard still holding its lock. Otherwise the transaction fails
+    /// with [`ClerkError::LockLost`].
     pub fn require(&mut self, guard: impl Into<Fence>) {
         self.draft.required.push(guard.into());
     }
 }
 
-/// Like [`Transaction`]. Calls after the end of its run have no effect.
+/// The async version of [`Transaction`]. Writes made after the closure's future has completed have
+/// no effect.
 #[derive(Debug)]
 pub struct AsyncTransaction {
     clerk: AsyncClerk,
@@ -95,7 +99,10 @@ pub struct AsyncTransaction {
 }
 
 impl AsyncTransaction {
-    /// See [`Transaction::get`].
+    /// Reads the value of a key, taking this transaction's own writes into account.
+    ///
+    /// # Errors
+    /// Only [the common errors](crate::Clerk#errors).
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, ClerkError> {
         if let Some(value) = self.draft.lock().known(key.as_ref()) {
             return Ok(value);
@@ -104,12 +111,12 @@ impl AsyncTransaction {
         Ok(self.draft.lock().has_read(key.as_ref(), value))
     }
 
-    /// See [`Transaction::put`].
+    /// Sets the value of a key when the transaction commits.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         self.draft.lock().write(key.as_ref(), Some(value.as_ref()), None);
     }
 
-    /// See [`Transaction::put_leased`].
+    /// Sets the value of a key with a lease. See [`Transaction::put_leased`].
     pub fn put_leased(
         &self,
         key: impl AsRef<[u8]>,
@@ -119,19 +126,22 @@ impl AsyncTransaction {
         self.draft.lock().write(key.as_ref(), Some(value.as_ref()), Some(lease.into()));
     }
 
-    /// See [`Transaction::delete`].
+    /// Deletes a key, if it exists, when the transaction commits.
     pub fn delete(&self, key: impl AsRef<[u8]>) {
         self.draft.lock().write(key.as_ref(), None, None);
     }
 
-    /// See [`Transaction::require`].
+    /// Makes the commit depend on a lock. See [`Transaction::require`].
     pub fn require(&self, guard: impl Into<Fence>) {
         self.draft.lock().required.push(guard.into());
     }
 }
 
 impl AsyncClerk {
-    /// See [`Clerk::transaction`]. The closure has the form `|keys| async move { ... }`.
+    /// Runs an optimistic transaction, whose closure has the form `|keys| async move { ... }`.
+    ///
+    /// # Errors
+    /// As for [`Clerk::transaction`].
     pub async fn transaction<T, F: Future<Output = Result<T, ClerkError>>>(
         &self,
         run: impl FnMut(AsyncTransaction) -> F,
@@ -139,7 +149,10 @@ impl AsyncClerk {
         self.try_transaction(run).await
     }
 
-    /// See [`Clerk::try_transaction`].
+    /// Runs a transaction whose closure has its own error type.
+    ///
+    /// # Errors
+    /// As for [`Clerk::transaction`], converted to `E`.
     pub async fn try_transaction<T, E: From<ClerkError>, F: Future<Output = Result<T, E>>>(
         &self,
         mut run: impl FnMut(AsyncTransaction) -> F,
@@ -173,9 +186,10 @@ impl AsyncClerk {
 }
 
 impl Clerk {
-    /// Runs `run`, and then writes everything that it has written, all or nothing, if no key that
-    /// it has read has changed meanwhile. Otherwise it runs again, with pauses, until the timeout
-    /// of this clerk. So `run` must have no other side effects. If it fails, nothing is written.
+    /// Runs the closure `run` as an optimistic transaction. Its writes take effect atomically if no
+    /// key that it has read has changed meanwhile. Otherwise it runs again, with pauses, until the
+    /// timeout of this clerk. So `run` must have no other side effects. If it fails, nothing is
+    /// written.
     ///
     /// The reads of `run` are consistent only if the transaction succeeds: a run that is repeated
     /// may have seen one key before and another one after a change.
@@ -206,7 +220,7 @@ impl Clerk {
     ///
     /// # Errors
     /// [`ClerkError::Conflict`] if other clients were faster in every attempt; the error of `run`;
-    /// and [those of every call](crate::Clerk#errors).
+    /// and [the common errors](crate::Clerk#errors).
     pub fn transaction<T>(
         &self,
         run: impl FnMut(&mut Transaction<'_>) -> Result<T, ClerkError>,
@@ -214,7 +228,10 @@ impl Clerk {
         self.try_transaction(run)
     }
 
-    /// Like `transaction`, for a closure that can fail with an error of the application.
+    /// Runs a transaction whose closure has its own error type.
+    ///
+    /// # Errors
+    /// As for [`Clerk::transaction`], converted to `E`.
     pub fn try_transaction<T, E: From<ClerkError>>(
         &self,
         run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
@@ -270,8 +287,8 @@ impl Retries {
         Retries { until: Instant::now().checked_add(timeout), attempts: 0 }
     }
 
-    /// The pause after a conflict, so that not all clients try again at once. Fails if the time is
-    /// over.
+    /// Returns the pause after a conflict, so that not all clients try again at once. Fails if the
+    /// time is over.
     fn pause(&mut self) -> Result<Duration, ClerkError> {
         let random = fastrand::Rng::with_seed(getrandom::u64().unwrap_or_default()).f64();
         let pause = PAUSE_MAX.min(PAUSE_MIN * 2u32.saturating_pow(self.attempts)).mul_f64(random);
@@ -288,7 +305,7 @@ impl Retries {
 mod tests {
     use super::*;
 
-    /// Another client is always faster.
+    /// A fake store in which every transaction conflicts.
     struct Contended;
 
     impl Keys for Contended {

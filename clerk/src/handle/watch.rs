@@ -18,25 +18,25 @@ use crate::partial::PartialPosition;
 use crate::request::{Range, Request};
 use crate::timeout::Timeout;
 
-/// A node replies after this time, even if nothing has changed. A lost node is noticed by then.
+/// How long a node waits for a change before it replies anyway. A lost node is noticed by then.
 const IDLE_MS: u32 = 5_000;
 
 /// The keys to watch, and the position to start from.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct WatchOptions {
-    /// The keys. With `keys_only` there are no values. `limit` has no effect.
+    /// The keys to watch. With `keys_only` there are no values. `limit` has no effect.
     pub range: Range,
     /// The position up to which all changes are known, such as an earlier [`Watch::position`].
     /// `None`: from now on.
     pub since: Option<Index>,
-    /// Where there is no position to continue from, begin with the keys as they are: without
-    /// `since`, and when the changes since then are no longer kept.
+    /// Whether the watch first reports the current keys when it has no position to continue from.
+    /// That is the case without `since`, and when the changes since then are no longer kept.
     pub with_state: bool,
 }
 
 impl WatchOptions {
-    /// The keys with this prefix as they are, and then their changes.
+    /// Watches the keys with this prefix: first their current values, and then their changes.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> WatchOptions {
         WatchOptions { range: Range::prefix(prefix), since: None, with_state: true }
     }
@@ -68,37 +68,37 @@ pub enum Update {
     State {
         /// The position of the keys, which all pages share.
         position: Index,
-        /// In byte order.
+        /// The keys of this page with their values, in byte order.
         items: Vec<KeyRecord>,
-        /// This is the first page. Discard all earlier state.
+        /// Whether this is the first page, before which the caller must discard its earlier state.
         first: bool,
-        /// This is the last page.
+        /// Whether this is the last page.
         last: bool,
     },
     /// All changes after the last update, up to this position. If a watch from now on begins
     /// without the state, its first update has no changes, only the position.
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Changes {
-        /// There are no others up to here.
+        /// The log index up to which all changes have now been reported.
         position: Index,
-        /// In the order of the log. Those of a transaction come together.
+        /// The changes, in the order of the log. Those of a transaction come together.
         changes: Vec<Change>,
     },
 }
 
-/// A watch without I/O: which call comes next, and what its answer means. [`Watch`] and the
-/// simulator carry out the calls.
+/// A watch without I/O: which request comes next, and what its answer means. [`Watch`] and the
+/// simulator carry out the requests.
 #[derive(Clone, Debug)]
 pub struct WatchState {
     options: WatchOptions,
     position: Option<Index>,
-    /// More pages of the state follow.
+    /// The request for the next page of the current keys, while they are being read.
     next_page: Option<Request>,
     partial: PartialPosition,
 }
 
 impl WatchState {
-    /// Begins where the options say.
+    /// Creates a watch that has sent no request yet.
     pub fn new(options: WatchOptions) -> WatchState {
         WatchState {
             position: options.since,
@@ -108,22 +108,22 @@ impl WatchState {
         }
     }
 
-    /// See [`Watch::position`].
+    /// Returns the log index up to which all changes were reported. See [`Watch::position`].
     pub fn position(&self) -> Option<Index> {
         self.position
     }
 
-    /// See [`Watch::restart`].
+    /// Forgets the position, so that the watch begins again from the present.
     pub fn restart(&mut self) {
         (self.position, self.next_page, self.partial) = Default::default();
     }
 
-    /// The timeout for its calls, which may wait at the node, if that of other calls is `usual`.
+    /// Returns the timeout for a watch request: the `usual` one plus the node's wait for a change.
     pub fn timeout(usual: Timeout) -> Timeout {
         usual.plus_wait(Duration::from_millis(IDLE_MS.into()))
     }
 
-    /// The next call. Pass its answer to `take`.
+    /// Returns the next request. Pass its answer to `take`.
     pub fn ask(&self) -> Request {
         let range = self.options.range.clone();
         match (&self.next_page, self.position) {
@@ -136,8 +136,11 @@ impl WatchState {
         }
     }
 
-    /// The update in an answer, if any. After an error, too, `ask` continues after the last
-    /// update.
+    /// Processes the outcome of the last request, and returns the update in it, if any.
+    ///
+    /// # Errors
+    /// The request's error, unless the watch can recover by reading the keys again. Even then,
+    /// `ask` continues after the last update.
     pub fn take(
         &mut self,
         answer: Result<Answer, ClerkError>,
@@ -173,14 +176,14 @@ impl WatchState {
     }
 }
 
-/// Returns every change of the watched keys, from any node.
+/// An endless iterator over the changes of some keys.
 ///
 /// A lost node is replaced by another, without gaps or repeats. An error does not end the watch
 /// either: the next call pauses, and continues after the last update.
 #[derive(Debug)]
 pub struct Watch(AsyncWatch);
 
-/// Like [`Watch`], as a stream without an end.
+/// The async version of [`Watch`]: an endless stream of the changes of some keys.
 #[derive(Debug)]
 pub struct AsyncWatch {
     clerk: AsyncClerk,
@@ -206,7 +209,7 @@ impl Clerk {
 }
 
 impl AsyncClerk {
-    /// See [`Clerk::watch`].
+    /// Watches keys for changes. See [`Clerk::watch`].
     pub fn watch(&self, options: WatchOptions) -> AsyncWatch {
         AsyncWatch {
             clerk: self.clone(),
@@ -219,22 +222,22 @@ impl AsyncClerk {
 }
 
 impl Watch {
-    /// The next update. `None`: there is none within this time.
+    /// Waits for the next update for at most `wait`. `None`: there is none within this time.
     ///
     /// # Errors
     /// [`ClerkError::PositionGone`] if the next changes are no longer kept and the options do not
-    /// ask for the state; otherwise [those of every call](crate::Clerk#errors).
+    /// ask for the state; otherwise [the common errors](crate::Clerk#errors).
     pub fn next_within(&mut self, wait: Duration) -> Result<Option<Update>, ClerkError> {
         block_within(wait, self.0.update()).transpose()
     }
 
-    /// All changes up to here were returned: the `since` of a later watch that continues this one.
-    /// `None`: not all of the state was returned yet.
+    /// Returns the log index up to which all changes were reported, which a later watch can use as
+    /// `since`. It is `None` until the initial state is complete.
     pub fn position(&self) -> Option<Index> {
         self.0.position()
     }
 
-    /// Begins again as if there had been no `since`: with the state, if it was asked for.
+    /// Restarts the watch from the present, with the current keys if the options ask for them.
     pub fn restart(&mut self) {
         self.0.restart();
     }
@@ -250,17 +253,20 @@ impl Iterator for Watch {
 }
 
 impl AsyncWatch {
-    /// The next update. Dropping the future loses none.
+    /// Waits for the next update. Dropping the future loses none.
+    ///
+    /// # Errors
+    /// As for [`Watch::next_within`].
     pub async fn update(&mut self) -> Result<Update, ClerkError> {
         poll_fn(|context| self.poll_update(context)).await
     }
 
-    /// See [`Watch::position`].
+    /// Returns the log index up to which all changes were reported. See [`Watch::position`].
     pub fn position(&self) -> Option<Index> {
         self.follow.position()
     }
 
-    /// See [`Watch::restart`].
+    /// Restarts the watch from the present. See [`Watch::restart`].
     pub fn restart(&mut self) {
         self.follow.restart();
         self.call = None;
@@ -269,7 +275,7 @@ impl AsyncWatch {
     fn poll_update(&mut self, context: &mut Context<'_>) -> Poll<Result<Update, ClerkError>> {
         loop {
             if let Some(pause) = &mut self.pause {
-                let _ = ready!(Pin::new(pause).poll(context)); // the call fails, too
+                let _ = ready!(Pin::new(pause).poll(context)); // the request fails, too
                 self.pause = None;
             }
             let call = self.call.get_or_insert_with(|| {

@@ -1,7 +1,7 @@
-//! The event loop behind a clerk and its clones. It makes their calls, and renews their locks and
-//! leases. It usually has a thread, because a guard must be renewed while its owner computes.
+//! The event loop behind a clerk and its clones. It makes their requests, and renews their locks
+//! and leases. It usually has a thread, because a guard must be renewed while its owner computes.
 
-mod lanes; // spreads calls over connections
+mod lanes; // spreads requests over connections
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
@@ -31,7 +31,7 @@ use crate::timeout::Timeout;
 /// How long the last clone of a clerk waits for the release of dropped guards.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 
-/// A call in flight. Await it, or [`wait`](Pending::wait). Dropping it drops only the result.
+/// A request in flight. Await it, or [`wait`](Pending::wait). Dropping it drops only the result.
 #[derive(Debug)]
 #[must_use = "the call may fail"]
 pub struct Pending<T = Answer>(Receiver<Result<T, ClerkError>>);
@@ -39,8 +39,11 @@ pub struct Pending<T = Answer>(Receiver<Result<T, ClerkError>>);
 type Reply<T> = Sender<Result<T, ClerkError>>;
 
 impl<T> Pending<T> {
-    /// Blocks until the call has finished. [`ClerkError::Local`]: its clerk was dropped before, and
-    /// the outcome is unknown.
+    /// Blocks until the request has finished.
+    ///
+    /// # Errors
+    /// The request's own error, or [`ClerkError::Local`] if its clerk was dropped first. The
+    /// outcome is then unknown.
     pub fn wait(self) -> Result<T, ClerkError> {
         block_on(self)
     }
@@ -59,6 +62,7 @@ impl<T> Future for Pending<T> {
     }
 }
 
+/// A message from a clerk to its event loop.
 pub(crate) enum Order {
     Call {
         request: Request,
@@ -74,14 +78,16 @@ pub(crate) enum Order {
         wait: Duration,
         reply: Reply<Index>,
     },
-    /// Drops the reply when it is lost.
+    /// Waits for the loss of the guard with this id, which is signalled by dropping the reply
+    /// channel.
     Observe(u64, Reply<()>),
     Release(u64, Reply<()>),
     Fork(Reply<Driver>),
     Close,
 }
 
-/// The event loop ends when this is dropped.
+/// The handle through which a clerk and its clones reach their event loop. Dropping it stops the
+/// loop.
 #[derive(Debug)]
 pub(crate) struct Worker {
     orders: mpsc::Sender<Order>,
@@ -139,7 +145,7 @@ impl Worker {
         Pending(result)
     }
 
-    /// An id for a guard.
+    /// Returns an unused id for a guard.
     pub(crate) fn new_id(&self) -> u64 {
         self.next_id.fetch_add(1, Ordering::Relaxed)
     }
@@ -165,24 +171,27 @@ pub struct EventLoop {
     bell: Arc<Notifier>,
     lanes: Lanes<Caller>,
     guards: BTreeMap<u64, Guarded>,
-    /// When each guard without a call in flight needs attention.
+    /// When each guard without a request in flight needs attention.
     due: BTreeSet<(Duration, u64)>,
     sleepers: BTreeMap<Duration, Vec<Reply<()>>>,
+    /// The deadline for releasing the remaining guards, once the last clerk was dropped.
     closes: Option<Duration>,
 }
 
+/// The recipient of a request's outcome.
 enum Caller {
     User(Reply<Answer>),
     Guard(u64),
     Release(Reply<()>),
 }
 
+/// The event loop's state of one guard.
 struct Guarded {
     kept: Arc<Mutex<KeepAlive>>,
-    /// Until it is acquired: the end of the wait, and who waits.
+    /// The caller that waits for the lock or lease, until it is acquired.
     acquiring: Option<(Duration, Reply<Index>)>,
     observers: Vec<Reply<()>>,
-    /// A claim or grant is in flight. Its release needs the answer.
+    /// Whether a claim or grant is in flight. A release must wait for the token in its reply.
     lacks_token: bool,
     released: Option<Reply<()>>,
 }
@@ -200,7 +209,7 @@ impl std::fmt::Debug for EventLoop {
 }
 
 impl EventLoop {
-    /// Sends new calls and handles replies, for which it blocks for at most `wait`. Returns the
+    /// Sends new requests and handles replies, for which it blocks for at most `wait`. Returns the
     /// time until the next turn is due. `None`: the clerk was dropped, or its poll has failed.
     pub fn turn(&mut self, wait: Duration) -> Option<Duration> {
         // every write of the eventfd is a new event, so it is never read
@@ -292,7 +301,8 @@ impl EventLoop {
         }
     }
 
-    /// Takes the next step for a guard, perhaps after a call.
+    /// Acquires, renews or releases a guard's lock or lease, whichever is due. `outcome` is that of
+    /// its last request.
     fn advance(&mut self, id: u64, outcome: Option<Outcome>) {
         let Some(guard) = self.guards.get_mut(&id) else { return };
         let shared = guard.kept.clone();

@@ -12,9 +12,10 @@ pub(super) fn name_of(status: &NodeStatus) -> ClusterName {
     ClusterName { id: status.cluster_id, origin: status.origin() }
 }
 
-/// Chooses among the clusters behind the endpoints, and replaces the status of every node of
-/// another one by a description. A slip makes lone and nearly empty clusters, so one with several
-/// members and keys that serves beats any lone one, and otherwise the keys count first.
+/// Chooses one of the clusters behind the endpoints, and replaces the status of all other nodes by
+/// an error. A cluster that was founded by mistake usually has one member and few keys. So a
+/// serving cluster with several members and some keys beats any single node, and otherwise the keys
+/// count first.
 pub(super) fn keep_one(answers: &mut Answers, endpoints: &[String]) {
     let given = endpoints.iter().filter_map(|endpoint| answers.get(endpoint)?.as_deref().ok());
     let mut given: Vec<&NodeStatus> = given.filter(|status| status.formed).collect();
@@ -54,8 +55,7 @@ mod tests {
 
     use super::*;
 
-    /// Each cluster is its number of members, its keys, and whether it has a leader. All members
-    /// answer. Returns the place of the one that is kept.
+    /// Returns which of two clusters `keep_one` keeps, as 0 or 1, if all their members answer.
     fn chosen(clusters: [(u64, u64, bool); 2]) -> u64 {
         let member = |id| MemberStatus {
             id: NodeId(id),

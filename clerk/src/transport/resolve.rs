@@ -12,17 +12,17 @@ use std::{io, thread};
 use mio::Waker;
 use wire::address::Address;
 
-/// A lookup that takes longer counts as hanging.
+/// The time after which a lookup counts as hanging, so that the name's previous addresses are used.
 const LOOKUP_WAIT: Duration = Duration::from_millis(250);
 
 pub(crate) enum Lookup {
-    /// Its addresses, at least one.
+    /// The addresses are known without waiting. There is at least one.
     Found(Vec<SocketAddr>),
-    /// `finished` will return the result.
+    /// A lookup is running, and `finished` will return its result.
     Pending,
 }
 
-/// A name, the result, and the tokens of the sockets that wait for it.
+/// The result of a lookup, with the poll tokens of the sockets that wait for it.
 pub(crate) struct Resolved {
     pub(crate) waiting: Vec<usize>,
     pub(crate) addresses: Result<Vec<SocketAddr>, String>,
@@ -38,7 +38,7 @@ pub(crate) struct Resolver {
 }
 
 impl Resolver {
-    /// `waker` is woken after every lookup.
+    /// Creates a resolver that wakes `waker` after every lookup.
     pub(crate) fn new(waker: Arc<Waker>) -> Resolver {
         let (sender, receiver) = channel();
         Resolver { waker, sender, receiver, pending: BTreeMap::new(), known: BTreeMap::new() }
@@ -81,7 +81,7 @@ impl Resolver {
         Lookup::Pending
     }
 
-    /// The lookups that have finished since the last call.
+    /// Takes the results of the lookups that have finished.
     pub(crate) fn finished(&mut self) -> Vec<Resolved> {
         let mut all = Vec::new();
         while let Ok((name, result)) = self.receiver.try_recv() {
@@ -96,7 +96,8 @@ impl Resolver {
         all
     }
 
-    /// The first address may be unreachable, so every attempt starts with another.
+    /// Returns the last known addresses of a name, rotated by one more place each time. The first
+    /// address may be unreachable, so every attempt starts with another.
     fn last_addresses(&mut self, name: &str) -> Option<Vec<SocketAddr>> {
         let (known, uses) = self.known.get_mut(name)?;
         let mut addresses = known.clone();
@@ -106,7 +107,8 @@ impl Resolver {
     }
 }
 
-/// "Connection refused" instead of "Connection refused (os error 111)".
+/// Formats an error for people: "connection refused" instead of "Connection refused (os error
+/// 111)".
 pub(crate) fn without_code(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.strip_prefix("failed to lookup address information: ").unwrap_or(&text);

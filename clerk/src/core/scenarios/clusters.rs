@@ -1,10 +1,10 @@
-//! Endpoints that may belong to several clusters.
+//! Tests with endpoints that may belong to several clusters.
 
 use super::*;
 
 const ENDPOINTS: [&str; 3] = ["n1:1", "n2:1", "n3:1"];
 
-/// A write has reached n1, which is the only member of another cluster.
+/// Starts a write whose first endpoint, n1, greets as the only member of another cluster.
 fn at_lone_copy() -> (Script, CallNumber, ConnectionId) {
     let mut script = Script::new(&ENDPOINTS);
     let call = script.submit(put("k"));

@@ -1,10 +1,10 @@
-//! Tokens that are refused or replaced.
+//! Tests of access tokens that are refused or rotated.
 
 use std::sync::mpsc::{Sender, channel};
 
 use super::*;
 
-/// The token is `old` until another is sent.
+/// Returns a client whose access token is `old`, and a channel through which the test replaces it.
 fn with_token(endpoints: &[&str]) -> (Script, Sender<&'static str>) {
     let (mut script, (file, written)) = (Script::new(endpoints), channel::<&str>());
     script

@@ -1,4 +1,4 @@
-//! Which server is asked, and when.
+//! Tests of which server a request tries, and when.
 
 use super::*;
 
@@ -235,14 +235,14 @@ fn a_connected_node_is_not_dialled_again_at_its_advertised_address() {
     script.core.give_up(script.now_us, call);
 }
 
-/// What the slow link delays.
+/// A connection attempt, greeting or request that is on its way over a slow link.
 enum Delayed {
     Dial(ConnectionId, String),
     Hello(ConnectionId),
     Question(Seen),
 }
 
-/// Lets time pass until the call has finished. Each request is answered a round trip later. n1
+/// Lets time pass until the request has finished. Each request is answered a round trip later. n1
 /// leads. Returns the time it took.
 fn answer_after(script: &mut Script, round_trip_us: u64, call: CallNumber) -> u64 {
     let begun_us = script.now_us;

@@ -1,4 +1,4 @@
-//! Followers that forward, load balancers, and members that change.
+//! Tests with forwarding followers, load balancers, and changing members.
 
 use super::super::refresh::MEMBERS_REQUEST;
 use super::*;

@@ -1,4 +1,4 @@
-//! The results of calls.
+//! Tests of whether a request is reported as done, not done or unknown.
 
 use wire::{Op, Written};
 

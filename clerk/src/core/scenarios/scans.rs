@@ -1,4 +1,4 @@
-//! Scans and stale reads.
+//! Tests of scans and stale reads.
 
 use super::*;
 use crate::answer::Cursor;
@@ -14,7 +14,7 @@ fn cursor(answer: Result<Answer, ClerkError>) -> Cursor {
     }
 }
 
-/// A scan whose first page came from this connection.
+/// Starts a scan, replies with its first page, and returns the cursor for the next.
 fn begun(script: &mut Script) -> Cursor {
     let call = script.submit(scan(false));
     let seen = script.take();

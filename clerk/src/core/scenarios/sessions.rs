@@ -1,4 +1,4 @@
-//! Sequence numbers, windows and tokens.
+//! Tests of sequence numbers, the window of a session, and resume tokens.
 
 use super::*;
 
@@ -77,7 +77,7 @@ fn a_queued_write_that_times_out_leaves_its_place_to_the_next() {
     script.submit(put("last"));
     script.asked.clear();
     // The leader is gone, and no other answers yet. The first write times out, and its number wakes
-    // as many as the window has room for.
+    // as many as the window has capacity for.
     script.end(n1);
     script.pass(50 * MS);
     assert!(matches!(script.outcome(first), Err(ClerkError::Unknown { .. })));

@@ -1,4 +1,4 @@
-//! Clusters that are slow or overloaded, and members that are dead.
+//! Tests with slow or overloaded clusters, and with dead members.
 
 use super::*;
 
@@ -45,7 +45,7 @@ fn write(script: &mut Script, delays: Delays) -> usize {
     requests.len()
 }
 
-/// How long a write waits for a server that does not answer.
+/// Returns how long a write waits for a server that does not answer.
 fn attempt_us(script: &mut Script) -> u64 {
     let call = script.submit_for(put("k"), u64::MAX);
     let began_us = script.now_us;

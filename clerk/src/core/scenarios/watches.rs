@@ -1,4 +1,4 @@
-//! Watches.
+//! Tests of how a watch moves between nodes, and when it reports that changes are gone.
 
 use wire::{EventsPage, EventsRead};
 
@@ -10,7 +10,7 @@ fn watch() -> Request {
     Request::Read(Query::Events(EventsRead::watch(RangeRead::prefix("a"), SINCE, 5_000)))
 }
 
-/// The request that a node gets. The answer shall come after `wait_ms` at the latest.
+/// Returns the watch request that a node should receive, with a wait of `wait_ms`.
 fn waiting(wait_ms: u32) -> RequestKind {
     RequestKind::Read(Query::Events(EventsRead::watch(RangeRead::prefix("a"), SINCE, wait_ms)))
 }

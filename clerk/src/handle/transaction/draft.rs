@@ -16,7 +16,7 @@ pub(crate) type Versions = BTreeMap<Vec<u8>, u64>;
 
 #[derive(Default, Debug)]
 pub(super) struct Draft {
-    /// `None`: the key did not exist.
+    /// The record of each key that was read, or `None` if the key did not exist.
     read: BTreeMap<Vec<u8>, Option<KeyRecord>>,
     written: Writes,
     leases: BTreeMap<Vec<u8>, NewLease>,
@@ -24,7 +24,7 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// The value of a key that this run has written or read.
+    /// Returns the value of a key that this run has written or read.
     pub(super) fn known(&self, key: &[u8]) -> Option<Option<Vec<u8>>> {
         self.written
             .get(key)
@@ -32,7 +32,8 @@ impl Draft {
             .or_else(|| Some(self.read.get(key)?.as_ref().map(|read| read.value.clone())))
     }
 
-    /// Returns the value that this run sees. Of concurrent reads, the first counts.
+    /// Records a read from the cluster, and returns the value that the transaction sees. Of
+    /// concurrent reads of one key, the first counts.
     pub(super) fn has_read(&mut self, key: &[u8], value: Option<KeyRecord>) -> Option<Vec<u8>> {
         self.read.entry(key.to_vec()).or_insert(value);
         self.known(key).flatten()
@@ -48,8 +49,8 @@ impl Draft {
         (self.leases.is_empty() && self.required.is_empty()).then_some(self.written)
     }
 
-    /// For a run that has only read: whether its keys are all unchanged at one position. `None`: it
-    /// must be committed.
+    /// Checks whether the keys of a read-only transaction are all unchanged at one position.
+    /// Returns `None` if the transaction must go through the log instead.
     pub(super) async fn verify<F: Future<Output = Result<Versions, ClerkError>>>(
         &self,
         versions: impl FnOnce(Vec<Vec<u8>>) -> F,
@@ -71,8 +72,8 @@ impl Draft {
         })))
     }
 
-    /// A transaction that checks the locks, then that the keys read are unchanged, and makes the
-    /// writes.
+    /// Returns a transaction that checks the locks, then that the keys read are unchanged, and
+    /// makes the writes.
     pub(super) fn checked(&self) -> TxnBuilder {
         let mut transaction = TxnBuilder::default();
         for fence in &self.required {
@@ -92,7 +93,8 @@ impl Draft {
         transaction
     }
 
-    /// Judges the answer to `checked`. False: a key has changed, so another run may succeed.
+    /// Returns whether the transaction from `checked` has committed. If not, a key has changed, and
+    /// another run may succeed.
     pub(super) fn is_committed(&self, written: Written) -> Result<bool, ClerkError> {
         match written.outcome {
             WriteOutcome::CheckFailed { check, .. } if usize::from(check) < self.required.len() => {

@@ -1,4 +1,4 @@
-//! Spreads calls over connections. A node reads no more from a connection with 64 unanswered
+//! Spreads requests over connections. A node reads no more from a connection with 64 unanswered
 //! requests, so watches could block writes on it, and writes could delay renewals.
 
 use std::collections::BTreeMap;
@@ -16,15 +16,17 @@ use crate::resume_token::ResumeToken;
 use crate::timeout::Timeout;
 use crate::transport::Transport;
 
-/// Calls of one lane before the next is used.
+/// The number of requests in flight on one lane before the next lane is used.
 const CALLS_MAX: usize = 64;
-/// Lanes for each kind of short calls. Further calls queue.
+/// The most lanes for plain requests, and again for pages. Further requests queue.
 const LANES_MAX: usize = 8;
-/// Renewals get more, because a lease may expire while its renewal queues.
+/// The most lanes for renewals. They get more, because a lease may expire while its renewal queues.
 const UPKEEP_LANES_MAX: usize = 32;
-/// The bits of a connection's id below the number of its lane.
+/// The number of low bits of a connection id that count within a lane. The high bits are the lane's
+/// number.
 const CONNECTION_BITS: u32 = 40;
 
+/// The class of requests that a lane carries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     Plain,
@@ -32,16 +34,18 @@ pub(super) enum Kind {
     Pages,
     /// Acquires, renews or releases a lock or lease.
     Upkeep,
-    /// Waits at the node.
+    /// Watches and waits for locks, which a node may leave unanswered for seconds.
     Waiting,
 }
 
-/// A lane is a core, with its own session and connections. `T` says who waits for a call.
+/// The lanes of a clerk, each of which is a core with its own session and connections. `T`
+/// identifies who waits for a request.
 pub(super) struct Lanes<T> {
     pub(super) transport: Transport,
     endpoints: Vec<String>,
     pub(super) options: Options,
-    /// Indexed like the clients of the transport. The first core has no kind before the first call.
+    /// The kind of each lane, indexed like the clients of the transport. The first core has no kind
+    /// before the first request.
     kinds: Vec<Kind>,
     calls: BTreeMap<(usize, CallNumber), T>,
 }
@@ -84,10 +88,12 @@ impl<T> Lanes<T> {
         self.calls.insert((lane, call), caller);
     }
 
+    /// Returns a lane of this kind with free capacity, adding one if the limit allows, or else the
+    /// least loaded.
     fn choose(&mut self, kind: Kind) -> usize {
         let lanes = || (0..self.kinds.len()).filter(|lane| self.kinds[*lane] == kind);
         let load = |lane: &usize| self.transport.core(*lane).calls_in_flight();
-        // Waiting calls leave room for requests for the members.
+        // Waiting requests leave capacity for requests for the members.
         if let Some(lane) =
             lanes().find(|lane| load(lane) + usize::from(kind == Kind::Waiting) < CALLS_MAX)
         {
@@ -110,7 +116,7 @@ impl<T> Lanes<T> {
         next
     }
 
-    /// Runs for at most `wait`, and returns the calls that have finished.
+    /// Runs for at most `wait`, and returns the requests that have finished.
     pub(super) fn turn(&mut self, wait: Duration) -> std::io::Result<Vec<(T, Outcome)>> {
         let mut finished = Vec::new();
         self.transport.turn(wait, &mut |lane, _, _, (call, outcome)| {
@@ -123,8 +129,8 @@ impl<T> Lanes<T> {
         self.calls.values()
     }
 
-    /// A client for another thread. It knows the present members, since the endpoints may have left
-    /// the cluster.
+    /// Returns a client for another thread. It knows the present members, since the endpoints may
+    /// have left the cluster.
     pub(super) fn driver(&self) -> Result<Driver, ClerkError> {
         let mut driver = Driver::new(&self.endpoints, self.options.clone())?;
         driver.transport.started = self.transport.started;
