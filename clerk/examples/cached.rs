@@ -108,7 +108,9 @@ fn bare_round(count: usize) -> io::Result<Duration> {
 /// Reads all keys once, and returns the time per key.
 fn pass(keys: &[String], get: impl Fn(&str)) -> Duration {
     let began = Instant::now();
-    keys.iter().for_each(|key| get(key));
+    for key in keys {
+        get(key);
+    }
     began.elapsed().div_f64(keys.len() as f64)
 }
 

@@ -14,4 +14,4 @@ mod upkeep; // renews the claim, and fetches missed changes
 pub use self::buffered::Buffered;
 pub use self::cached::{CacheOptions, Cached};
 #[cfg(feature = "internals")]
-pub use self::upkeep::{Job, Upkeep};
+pub use self::upkeep::{DueRequest, Job, Upkeep};

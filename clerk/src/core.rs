@@ -61,7 +61,7 @@ use self::credentials::Credentials;
 pub(crate) use self::latency::ATTEMPT_US_MAX;
 use self::latency::Latency;
 use self::refresh::Refresh;
-use self::servers::{Link, PendingConnection, ServerId, Servers};
+use self::servers::{ConnectDeadlines, Link, PendingConnection, ServerId, Servers};
 use self::sessions::{CallSlot, Sessions};
 pub use self::timeouts::Timeouts;
 use self::timers::Timers;
@@ -264,7 +264,8 @@ impl Core {
     /// Copies what another core knows of the cluster, its members and the access token. This core's
     /// connection ids start at `first`.
     pub(crate) fn inherit(&mut self, other: &Core, first: ConnectionId) {
-        (self.cluster_id, self.origin) = (other.cluster_id, other.origin);
+        self.cluster_id = other.cluster_id;
+        self.origin = other.origin;
         self.credentials.token.clone_from(&other.credentials.token);
         self.latency = other.latency;
         self.servers.inherit(&other.servers, first);
@@ -330,13 +331,14 @@ impl Core {
                 self.time_out(*number);
             }
         }
+        // Connections that are not ready in time are first skipped, and later dialled again.
         for id in self.servers.ids() {
             let Some(PendingConnection { since_us, is_left, reason }) =
                 self.servers.get(id).link.awaited()
             else {
                 continue;
             };
-            let (leave_us, overdue_us) =
+            let ConnectDeadlines { leave_us, overdue_us } =
                 self.servers.connect_deadlines_us(id, since_us, &self.timeouts);
             if overdue_us <= now_us {
                 let other = self.servers.set_aside(id, now_us);
@@ -348,6 +350,7 @@ impl Core {
                 self.go_elsewhere(id, &reason);
             }
         }
+        // Requests whose attempt or pause has timed out choose a server again.
         for number in due {
             let Some(call) = self.calls.get_mut(&number) else { continue };
             if let Some(phase) = behind_other_writes(call, &self.servers, now_us, &self.timeouts) {
@@ -396,7 +399,7 @@ impl Core {
         let links = self.servers.ids().filter_map(|id| {
             let PendingConnection { since_us, is_left, .. } =
                 self.servers.get(id).link.awaited()?;
-            let (leave_us, overdue_us) =
+            let ConnectDeadlines { leave_us, overdue_us } =
                 self.servers.connect_deadlines_us(id, since_us, &self.timeouts);
             Some(if is_left { overdue_us } else { leave_us })
         });
@@ -532,6 +535,7 @@ impl Core {
             Phase::Waiting { server, request, since_us, .. }
                 if call.attempts.contains_key(&request) =>
             {
+                // An attempt that was only just sent says less than the previous failure.
                 let is_fresh = self.now_us < since_us + self.timeouts.reply_us / 5;
                 if !is_fresh || !reasons.contains_key(&server) {
                     reasons.insert(server, Reason::NoReply);

@@ -16,7 +16,7 @@ use crate::keep_alive::{KeepAlive, Step, since_boot};
 use crate::lists;
 use crate::lists::Listed;
 use crate::options::{Options, new_core};
-use crate::overview::{Answers, Overview, Verdict};
+use crate::overview::{Answers, Overview, Verdict, VoterCount};
 use crate::reason::{Reason, Tried};
 use crate::request::{Request, TypedRequest};
 use crate::requests;
@@ -36,6 +36,8 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// The number of connections through a load balancer that may reach no new member before the
 /// remaining members count as unreachable.
 const BALANCER_TRIES: u32 = 12;
+/// How many times longer than the fastest node the others may take to send their status.
+const GRACE_FACTOR: u32 = 3;
 
 /// A client for tools with their own event loop, and for operators' requests. Applications use
 /// [`Clerk`](crate::Clerk).
@@ -233,14 +235,16 @@ impl Driver {
             let left = grace.map_or(TURN, |grace: Duration| grace.saturating_sub(began.elapsed()));
             self.step(left)?;
             if left.is_zero() {
-                calls.values().for_each(|call| self.give_up(*call));
+                for call in calls.values() {
+                    self.give_up(*call);
+                }
             }
             for (address, call) in calls.clone() {
                 let Some(outcome) = self.finished.remove(&call) else { continue };
                 let answer = match outcome.and_then(Box::<NodeStatus>::from_answer) {
                     Ok(status) => {
                         let usual = Duration::from_micros(self.options.timeouts.reply_us);
-                        let measured = grace.unwrap_or(usual.max(3 * began.elapsed()));
+                        let measured = grace.unwrap_or(usual.max(GRACE_FACTOR * began.elapsed()));
                         grace = Some(measured.max(reported_delay(&status)));
                         unasked.extend(Overview::known_addresses(&status).map(str::to_string));
                         Ok(status)
@@ -299,7 +303,7 @@ impl Driver {
     /// client cannot reach may still follow a leader. A linearizable read proves that a majority
     /// does.
     fn confirm(&mut self, mut overview: Overview, timeout: Timeout) -> Overview {
-        let (voters, answering) = overview.voters();
+        let VoterCount { voters, up: answering } = overview.voters();
         let leader = overview.rows.iter().find_map(|row| row.status()?.leader);
         if overview.verdict == Verdict::NoQuorum && answering < voters && leader.is_some() {
             let call = self.submit(Request::Read(Query::position(false)), timeout);

@@ -11,7 +11,7 @@ pub use crate::answer::{
     Answer, BackupPage, Cursor, FromAnswer, Identity, ListPage, Page, Records,
 };
 #[cfg(feature = "cache")]
-pub use crate::cache::{Job, Upkeep};
+pub use crate::cache::{DueRequest, Job, Upkeep};
 pub use crate::core::{Action, CallNumber, ConnectionId, Core, CoreConfig};
 pub use crate::driver::Driver;
 pub use crate::error::{effective, local};

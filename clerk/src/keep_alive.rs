@@ -19,6 +19,10 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The longest sleep between two checks of the clock, because timers stop while the machine is
 /// suspended.
 pub(crate) const SLEEP_MAX: Duration = Duration::from_secs(1);
+/// The number of renewals within one TTL, which leaves time to retry one that fails.
+const RENEWALS_PER_TTL: u32 = 3;
+/// The number of retries that must fit into one TTL, which limits the backoff.
+const RETRIES_PER_TTL_MIN: u32 = 10;
 
 /// Returns the time since the machine was started, including suspensions. Locks, leases and caches
 /// use this clock.
@@ -32,7 +36,7 @@ pub fn since_boot() -> Duration {
 #[derive(Clone, Debug)]
 pub struct KeepAlive {
     /// The lock to acquire, or `None` for a plain lease.
-    lock: Option<(Vec<u8>, bool)>,
+    lock: Option<Lock>,
     ttl: Duration,
     interval: Duration,
     state: State,
@@ -42,7 +46,16 @@ pub struct KeepAlive {
     paused_until: Duration,
     backoff: Backoff,
     /// The purpose of the last request.
-    call: (Job, Duration),
+    job: Job,
+    /// The time at which the last request began.
+    job_began: Duration,
+}
+
+/// The lock that a `KeepAlive` claims.
+#[derive(Clone, Debug)]
+struct Lock {
+    name: Vec<u8>,
+    shared: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,20 +91,24 @@ impl KeepAlive {
         KeepAlive {
             lock: None,
             ttl,
-            interval: ttl / 3,
+            interval: ttl / RENEWALS_PER_TTL,
             state: State::New,
             token: Index(0),
             expires: zero,
             renewal_due: zero,
             paused_until: zero,
             backoff: Backoff::default(),
-            call: (Job::Acquire, zero),
+            job: Job::Acquire,
+            job_began: zero,
         }
     }
 
     /// Creates the state for a lock that is yet to be claimed.
     pub fn lock(name: impl AsRef<[u8]>, shared: bool, ttl: Duration) -> KeepAlive {
-        KeepAlive { lock: Some((name.as_ref().to_vec(), shared)), ..KeepAlive::lease(ttl) }
+        KeepAlive {
+            lock: Some(Lock { name: name.as_ref().to_vec(), shared }),
+            ..KeepAlive::lease(ttl)
+        }
     }
 
     /// Creates the state for an existing lease, whose status was requested at the time `asked` of
@@ -154,7 +171,7 @@ impl KeepAlive {
 
     /// Returns whether the last request asks for a new claim or lease.
     pub(crate) fn is_acquiring(&self) -> bool {
-        self.call.0 == Job::Acquire
+        self.job == Job::Acquire
     }
 
     /// Returns the error that reports the loss of this lock or lease.
@@ -176,7 +193,7 @@ impl KeepAlive {
         let (job, request, timeout) = match &self.lock {
             _ if self.has_ended_at(now) && !self.outlasts_outages() => return sleep(Duration::MAX),
             _ if now < due => return sleep(due),
-            Some((name, shared)) if is_over => (
+            Some(Lock { name, shared }) if is_over => (
                 Job::Acquire,
                 Op::Lock(LockOp::Claim { name, shared: *shared, lease: self.ttl.into() }).into(),
                 timeout,
@@ -186,7 +203,7 @@ impl KeepAlive {
                 Op::Lease(LeaseOp::Grant { ttl_ms: micros(self.ttl) / 1000 }).into(),
                 timeout,
             ),
-            Some((name, _)) if now < self.renewal_due => {
+            Some(Lock { name, .. }) if now < self.renewal_due => {
                 let wait = wait.min(self.renewal_due - now).min(WAIT_MAX);
                 let wait_ms = u32::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(u32::MAX);
                 (
@@ -211,7 +228,8 @@ impl KeepAlive {
                 )
             }
         };
-        self.call = (job, now);
+        self.job = job;
+        self.job_began = now;
         Step::Call(request, timeout)
     }
 
@@ -222,9 +240,10 @@ impl KeepAlive {
         now: Duration,
         outcome: Result<Answer, ClerkError>,
     ) -> Result<(), ClerkError> {
-        let (job, began) = self.call;
-        self.paused_until = began + self.backoff.after(&outcome).min(self.ttl / 10);
-        match (job, outcome.map(|answer| answer.reply)) {
+        let began = self.job_began;
+        self.paused_until =
+            began + self.backoff.after(&outcome).min(self.ttl / RETRIES_PER_TTL_MIN);
+        match (self.job, outcome.map(|answer| answer.reply)) {
             (Job::Acquire, Err(error)) => {
                 let error = match error {
                     // If it was granted after all, nobody renews it, so it expires.
@@ -277,7 +296,8 @@ impl KeepAlive {
     /// Restarts the TTL from the time at which the request `began`. That is safe, because the
     /// cluster counts from the later log entry.
     fn renewed(&mut self, began: Duration) {
-        (self.expires, self.renewal_due) = (began + self.ttl, began + self.interval);
+        self.expires = began + self.ttl;
+        self.renewal_due = began + self.interval;
     }
 
     /// Returns the request that releases the lock or revokes the lease, with its timeout, or `None`
@@ -285,7 +305,7 @@ impl KeepAlive {
     pub(crate) fn release(&self, timeout: Timeout) -> Option<(Request, Timeout)> {
         let op = match &self.lock {
             _ if self.token == Index(0) => return None,
-            Some((name, _)) => Op::Lock(LockOp::Release { name, token: self.token }),
+            Some(Lock { name, .. }) => Op::Lock(LockOp::Release { name, token: self.token }),
             None => Op::Lease(LeaseOp::Revoke { lease: LeaseId::granted_at(self.token) }),
         };
         // Waiting longer is pointless, because it expires by itself.

@@ -40,7 +40,8 @@ pub(crate) async fn locks<F: Future<Output = Result<ListPage<LockClaim>, ClerkEr
             all.extend(claims.into_iter().filter(|claim| claim.name.starts_with(prefix)));
             return Ok(all);
         };
-        (from, after) = (end.name.clone(), end.token);
+        from = end.name.clone();
+        after = end.token;
         all.extend(claims);
     }
 }

@@ -165,6 +165,15 @@ impl Row {
     }
 }
 
+/// The number of a cluster's voters, and of those that are up.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct VoterCount {
+    /// The number of voting members.
+    pub voters: usize,
+    /// The number of voters without a problem or, if there is no leader, of those that answer.
+    pub up: usize,
+}
+
 /// The status of each node, or why there is none, by address.
 pub type Answers = BTreeMap<String, Result<Box<NodeStatus>, Option<Reason>>>;
 
@@ -277,19 +286,18 @@ impl Overview {
             .filter(|address| !address.is_empty())
     }
 
-    /// Returns the number of voters, and how many of them have no problem. Without a leader: how
-    /// many answer.
-    pub fn voters(&self) -> (usize, usize) {
+    /// Counts the voters, and those of them that are up.
+    pub fn voters(&self) -> VoterCount {
         let voters = || self.rows.iter().filter(|row| row.is_voter());
         let up = voters().filter(|row| {
             if self.leader.is_some() { row.problem.is_none() } else { row.answer.is_ok() }
         });
-        (voters().count(), up.count())
+        VoterCount { voters: voters().count(), up: up.count() }
     }
 
     /// Returns how many more members may fail before writes stop.
     pub fn can_lose(&self) -> usize {
-        let (voters, up) = self.voters();
+        let VoterCount { voters, up } = self.voters();
         up.saturating_sub(voters / 2 + 1)
     }
 
@@ -351,7 +359,7 @@ impl Overview {
     /// Returns the verdict and its cause in one line.
     pub fn headline(&self) -> String {
         let verdict = self.verdict.name();
-        let (voters, up) = self.voters();
+        let VoterCount { voters, up } = self.voters();
         let term = self.term().unwrap_or_default();
         match self.verdict {
             Verdict::Healthy | Verdict::Degraded => {

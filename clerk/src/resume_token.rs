@@ -30,6 +30,8 @@ use wire::{SessionId, checksum};
 use crate::request::Request;
 
 const TOKEN_LEN: usize = 64;
+/// The bytes of the birth index in a token. Log indexes stay below 2^56.
+const INDEX_LEN: usize = 7;
 const PREFIX: &str = "kv";
 
 /// The kind of write that a resume token identifies.
@@ -108,7 +110,7 @@ impl fmt::Display for ResumeToken {
         });
         bytes.extend_from_slice(&self.cluster_id.0.to_le_bytes());
         bytes.extend_from_slice(&self.session.0.to_le_bytes());
-        bytes.extend_from_slice(&self.birth_index.0.to_le_bytes()[..7]);
+        bytes.extend_from_slice(&self.birth_index.0.to_le_bytes()[..INDEX_LEN]);
         bytes.extend_from_slice(&self.seq.to_le_bytes());
         bytes.extend_from_slice(&self.op_digest.to_le_bytes());
         bytes.extend(self.origin.into_iter().flat_map(u64::to_le_bytes));
@@ -142,9 +144,9 @@ impl FromStr for ResumeToken {
             cluster_id: ClusterId(u128::from_le_bytes(fields.take()?)),
             session: SessionId(u128::from_le_bytes(fields.take()?)),
             birth_index: {
-                let low: [u8; 7] = fields.take()?;
+                let low: [u8; INDEX_LEN] = fields.take()?;
                 let mut whole = [0; 8];
-                whole[..7].copy_from_slice(&low);
+                whole[..INDEX_LEN].copy_from_slice(&low);
                 Index(u64::from_le_bytes(whole))
             },
             seq: u64::from_le_bytes(fields.take()?),

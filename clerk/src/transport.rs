@@ -35,6 +35,8 @@ const READ_LEN: usize = 256 << 10;
 const EXPOSED_TOKEN: &str = "a token is sent to another machine only with TLS: set --tls-ca";
 /// The most reads from one connection before the others get their turn.
 const READS_MAX: usize = 8;
+/// The most events that one poll returns. The rest follow in the next turn.
+const EVENTS_MAX: usize = 1024;
 
 /// A finished request and its result.
 pub type Finished = (CallNumber, Result<Answer, ClerkError>);
@@ -107,7 +109,7 @@ impl Transport {
             timers: BTreeSet::new(),
             changed: BTreeSet::new(),
             poll,
-            events: Events::with_capacity(1024),
+            events: Events::with_capacity(EVENTS_MAX),
             sockets: BTreeMap::new(),
             next_socket: 1,
             unsent: Vec::new(),
@@ -196,7 +198,9 @@ impl Transport {
             _ => {}
         }
         for socket in std::mem::take(&mut self.unread) {
-            self.serve(socket, true, finished);
+            // The event that left it unread may have announced the end of the stream, too.
+            let may_have_ended = true;
+            self.serve(socket, may_have_ended, finished);
         }
         // moved out, since the loop changes everything else
         let events = std::mem::replace(&mut self.events, Events::with_capacity(0));
@@ -235,7 +239,9 @@ impl Transport {
                     Action::Dial { connection, address } => self.dial(at, connection, address),
                     Action::Send { connection, bytes, .. } => self.send(at, connection, bytes),
                     Action::Close { connection } => {
-                        drop(self.clients[at].token(connection).map(|token| self.forget(token)))
+                        if let Some(token) = self.clients[at].token(connection) {
+                            self.forget(token);
+                        }
                     }
                     Action::Finished { call, outcome } => {
                         is_any_over = true;
@@ -252,7 +258,9 @@ impl Transport {
         if let Some(due_us) = client.core.next_tick_us()
             && client.timer_us.is_none_or(|timer_us| due_us < timer_us)
         {
-            client.timer_us.map(|timer_us| self.timers.remove(&(timer_us, at)));
+            if let Some(timer_us) = client.timer_us {
+                self.timers.remove(&(timer_us, at));
+            }
             self.timers.insert((due_us, at));
             client.timer_us = Some(due_us);
         }

@@ -43,7 +43,14 @@ struct Client {
     /// The cached value of the counter, which both keys hold.
     known: Option<u8>,
     /// The result of the client's transactions that are not flushed yet.
-    buffered: Option<(u8, u8)>,
+    buffered: Option<Buffer>,
+}
+
+/// The value that buffered transactions have given the counter, and the claim that they ran under.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Buffer {
+    claim: u8,
+    sum: u8,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
@@ -93,7 +100,8 @@ impl World {
                     let claim = world.last_claim;
                     let keeps = rules == Rules::OldContent;
                     of(world, &|client| {
-                        (client.claim, client.known) = (Some(claim), client.known.filter(|_| keeps))
+                        client.claim = Some(claim);
+                        client.known = client.known.filter(|_| keeps);
                     });
                 });
             }
@@ -107,22 +115,27 @@ impl World {
                 after(&|world| of(world, &|client| client.known = Some(sums[0])));
             }
             if let (Some(claim), Some(known)) = (client.claim, client.known)
-                && client.buffered.is_none_or(|(under, sum)| under == claim && sum < SUM_MAX)
+                && client
+                    .buffered
+                    .is_none_or(|buffer| buffer.claim == claim && buffer.sum < SUM_MAX)
                 && known < SUM_MAX
             {
                 after(&|world| {
                     of(world, &|client| {
-                        client.buffered =
-                            Some((claim, client.buffered.map_or(known, |(_, sum)| sum) + 1))
+                        let sum = client.buffered.map_or(known, |buffer| buffer.sum) + 1;
+                        client.buffered = Some(Buffer { claim, sum });
                     })
                 });
             }
-            if let (Some((claim, sum)), Some(read)) = (client.buffered, client.known) {
+            if let (Some(Buffer { claim, sum }), Some(read)) = (client.buffered, client.known) {
                 // The client writes its buffer, gets the answer, and goes on.
                 if self.claim == Some((claim, number)) {
                     after(&|world| {
                         world.sums = [sum; 2];
-                        of(world, &|client| (client.known, client.buffered) = (Some(sum), None));
+                        of(world, &|client| {
+                            client.known = Some(sum);
+                            client.buffered = None;
+                        });
                     });
                 }
                 // Or no answer comes: it forgets everything, and its write may still arrive.

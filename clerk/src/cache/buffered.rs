@@ -11,7 +11,7 @@ use raft::Index;
 use wire::{KeyRecord, Reply, TxnBuilder, Write, WriteOutcome, Written, limits};
 
 use super::cached::{CacheOptions, Cached};
-use super::thread::{BufferEvent, Call, now_us};
+use super::thread::{BufferEvent, Call, ITEM_OVERHEAD, now_us};
 use crate::answer::Answer;
 use crate::error::{ClerkError, local};
 use crate::handle::Clerk;
@@ -189,7 +189,10 @@ impl Buffered {
 impl Drop for Buffered {
     fn drop(&mut self) {
         let _ = self.events.send(BufferEvent::Closed);
-        self.thread.take().map(JoinHandle::join); // it writes the rest
+        // The thread flushes the rest of the buffer.
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
     }
 }
 
@@ -304,7 +307,7 @@ fn has_room(buffer: &Writes, written: &Writes) -> bool {
 /// Returns an upper bound of the encoded length, including the check of the claim.
 fn len(written: &Writes) -> usize {
     let write = |(key, value): (&Vec<u8>, &Option<Vec<u8>>)| {
-        key.len() + value.as_ref().map_or(0, Vec::len) + 16
+        key.len() + value.as_ref().map_or(0, Vec::len) + ITEM_OVERHEAD
     };
     CHECK_LEN + limits::KEY_LEN_MAX + written.iter().map(write).sum::<usize>()
 }

@@ -307,6 +307,8 @@ impl Drop for Handle {
         self.requests = None;
         self.wake();
         // The thread releases the claim, so that other clients need not wait for its expiry.
-        self.thread.take().map(JoinHandle::join);
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
     }
 }

@@ -108,6 +108,7 @@ impl Content {
                 continue;
             }
             let mut value = event.record;
+            // An append carries only the new bytes, so it needs the cached value.
             if let (ChangeKind::Append, Some(after)) = (event.kind, &mut value) {
                 match known.map(|known| &known.value) {
                     Some(Some(before)) => after.value = [&before.value[..], &after.value].concat(),
@@ -143,7 +144,8 @@ impl Content {
     /// Replaces the content with the result of a complete scan at this position.
     pub(super) fn set_all(&mut self, position: Index, items: Vec<KeyRecord>) {
         self.clear();
-        (self.is_whole, self.position) = (true, position);
+        self.is_whole = true;
+        self.position = position;
         for record in items {
             self.set(position, record.key.clone(), Some(record));
         }
@@ -151,7 +153,10 @@ impl Content {
 
     /// Removes all keys.
     pub(super) fn clear(&mut self) {
-        (self.known, self.ordered, self.is_whole, self.bytes) = Default::default();
+        self.known = GenericHashMap::default();
+        self.ordered = OrdSet::new();
+        self.is_whole = false;
+        self.bytes = 0;
     }
 
     /// Replaces the set of keys that this client is writing, which must be read from the cluster.

@@ -9,7 +9,7 @@ use nix::sys::eventfd::EventFd;
 use raft::Index;
 use wire::{Condition, KeyRecord, Query, Reply, TxnBuilder, WriteOutcome, limits};
 
-use super::upkeep::{Job, Upkeep};
+use super::upkeep::{DueRequest, Job, Upkeep};
 use crate::answer::Answer;
 use crate::core::CallNumber;
 use crate::driver::Driver;
@@ -21,6 +21,8 @@ use crate::transport::micros;
 /// The longest interval between two checks of the clock: a timeout does not advance while the
 /// machine is suspended.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// An upper bound of the encoded length of a check or write, without its key and value.
+pub(super) const ITEM_OVERHEAD: usize = 16;
 
 /// Events for the thread that writes the buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -110,7 +112,7 @@ impl Thread {
                     }
                 }
             }
-            while let Some((job, request, timeout_us)) = self.upkeep.next(now_us()) {
+            while let Some(DueRequest { job, request, timeout_us }) = self.upkeep.next(now_us()) {
                 let call = self.clerk.submit(request, Duration::from_micros(timeout_us));
                 self.calls.insert(call, PendingCall::Job(job));
             }
@@ -122,9 +124,9 @@ impl Thread {
             let is_unwanted = self.upkeep.is_unwanted();
             if is_unwanted && !self.was_unwanted {
                 // Without its thread, the claim ends by itself.
-                self.buffer
-                    .iter()
-                    .for_each(|buffer| buffer.send(BufferEvent::Unwanted).unwrap_or_default());
+                if let Some(buffer) = &self.buffer {
+                    let _ = buffer.send(BufferEvent::Unwanted);
+                }
             }
             self.was_unwanted = is_unwanted;
             let due = self
@@ -250,5 +252,5 @@ impl Thread {
 /// Returns whether a check of the claim of `prefix` still fits into the transaction.
 fn has_room(transaction: &TxnBuilder, prefix: &[u8]) -> bool {
     transaction.check_count() < limits::KEYS_MAX
-        && transaction.encoded_len() + prefix.len() + 16 <= limits::TRANSACTION_LEN_MAX
+        && transaction.encoded_len() + prefix.len() + ITEM_OVERHEAD <= limits::TRANSACTION_LEN_MAX
 }

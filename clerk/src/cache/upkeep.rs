@@ -53,6 +53,25 @@ pub enum Job {
     Refresh,
 }
 
+/// A request that a cache wants its caller to submit.
+#[derive(Debug)]
+pub struct DueRequest {
+    /// The purpose of the request, to be passed to `finished` with its outcome.
+    pub job: Job,
+    /// The request to submit.
+    pub request: Request,
+    /// The exact timeout of the request.
+    pub timeout_us: u64,
+}
+
+/// This client's recent writes of one key.
+#[derive(Default, Debug)]
+struct OwnWrites {
+    in_flight: u32,
+    /// The position that the content must reach to include the finished writes.
+    until: Index,
+}
+
 /// The state machine of a cache, which maintains its claim and content without doing I/O. Times are
 /// those of one clock that also runs while the machine is suspended, in microseconds.
 #[derive(Debug)]
@@ -77,7 +96,7 @@ pub struct Upkeep {
     /// The position that the content must reach to be current.
     needed: Index,
     /// The keys that this client is writing, or whose new values the content still lacks.
-    writing: BTreeMap<Vec<u8>, (u32, Index)>,
+    writing: BTreeMap<Vec<u8>, OwnWrites>,
     /// The time before which no request is sent, except to release a claim.
     paused_until_us: u64,
     refusals: Backoff,
@@ -115,7 +134,7 @@ impl Upkeep {
 
     /// Returns the next request to submit. Call it until it returns `None`, after every other
     /// method.
-    pub fn next(&mut self, now_us: u64) -> Option<(Job, Request, u64)> {
+    pub fn next(&mut self, now_us: u64) -> Option<DueRequest> {
         if let Some(token) = self.released.pop_first() {
             let request = Op::Lock(LockOp::Release { name: &self.prefix, token }).into();
             return self.submit(now_us, Job::Release(token), request, self.ttl_us);
@@ -153,6 +172,7 @@ impl Upkeep {
         if now_us < self.paused_until_us {
             return None;
         }
+        // A renewal is due when two thirds of the TTL are left.
         if !self.is_unwanted
             && left_us <= self.ttl_us / 3 * 2
             && !self.jobs.contains_key(&Job::Renew(token))
@@ -195,9 +215,9 @@ impl Upkeep {
         job: Job,
         request: Request,
         timeout_us: u64,
-    ) -> Option<(Job, Request, u64)> {
+    ) -> Option<DueRequest> {
         self.jobs.insert(job, now_us);
-        Some((job, request, timeout_us))
+        Some(DueRequest { job, request, timeout_us })
     }
 
     /// Returns when to call `next` again if nothing else happens.
@@ -247,9 +267,9 @@ impl Upkeep {
             }
             (Job::Renew(token), Ok(Reply::Written(written))) if is_of(token) => {
                 if written.outcome == WriteOutcome::Done {
-                    claim
-                        .iter()
-                        .for_each(|claim| claim.until_us.store(until_us, Ordering::Release));
+                    if let Some(claim) = &claim {
+                        claim.until_us.store(until_us, Ordering::Release);
+                    }
                 } else {
                     self.end_claim();
                 }
@@ -275,14 +295,15 @@ impl Upkeep {
             }
             (Job::Refresh, Ok(Reply::Events(page))) if self.partial.bytes() <= self.bytes_max => {
                 self.content.change(page.position, self.partial.complete(page.clone()));
-                self.writing.retain(|_, (count, until)| *count > 0 || page.position < *until);
+                self.writing.retain(|_, own| own.in_flight > 0 || page.position < own.until);
                 self.publish();
             }
+            // The changes are gone or too large, so start again with an empty cache.
             (Job::Refresh, Ok(_) | Err(ClerkError::PositionGone { .. })) => {
                 self.partial = PartialPosition::default();
                 self.content.clear();
                 self.content.position = self.needed;
-                self.writing.retain(|_, (count, _)| *count > 0);
+                self.writing.retain(|_, own| own.in_flight > 0);
                 self.publish();
             }
             (_, Err(ClerkError::Denied { .. } | ClerkError::Refused { .. })) => {
@@ -391,7 +412,9 @@ impl Upkeep {
     /// Returns the token of the claim that the write must check, if there is one.
     pub fn writes(&mut self, keys: &[Vec<u8>]) -> Option<Index> {
         let token = self.token()?;
-        keys.iter().for_each(|key| self.writing.entry(key.clone()).or_default().0 += 1);
+        for key in keys {
+            self.writing.entry(key.clone()).or_default().in_flight += 1;
+        }
         self.publish();
         Some(token)
     }
@@ -409,13 +432,13 @@ impl Upkeep {
     ) {
         let position = outcome.unwrap_or_default().unwrap_or_default();
         for key in keys {
-            let (count, until) = self.writing.get_mut(key).expect("the write was announced");
-            *count -= 1;
-            *until = position.max(*until);
+            let own = self.writing.get_mut(key).expect("the write was announced");
+            own.in_flight -= 1;
+            own.until = position.max(own.until);
         }
         self.needed = self.needed.max(position);
         let reached = self.content.position;
-        self.writing.retain(|_, (count, until)| *count > 0 || reached < *until);
+        self.writing.retain(|_, own| own.in_flight > 0 || reached < own.until);
         if outcome.is_err() && self.content.claim.as_ref().is_some_and(|claim| claim.token == token)
         {
             self.end_claim();
@@ -443,7 +466,7 @@ mod tests {
     }
 
     fn jobs(upkeep: &mut Upkeep, now_us: u64) -> Vec<Job> {
-        std::iter::from_fn(|| upkeep.next(now_us)).map(|(job, ..)| job).collect()
+        std::iter::from_fn(|| upkeep.next(now_us)).map(|due| due.job).collect()
     }
 
     fn written(outcome: WriteOutcome, position: u64) -> Result<Reply, ClerkError> {
@@ -627,8 +650,8 @@ mod tests {
         let item = |number: u64| record(&format!("a/{number}"), &"x".repeat(100), 1);
         upkeep.has_read_all(Index(5), (0..3).map(item).collect());
         assert_eq!(read(&upkeep, b"a/none", 0), Some(None));
-        let scanned = upkeep.memory.scan(b"a/1", None, || 0).expect("all is known");
-        assert_eq!(scanned.1, [item(1), item(2)]);
+        let (_, scanned) = upkeep.memory.scan(b"a/1", None, || 0).expect("all is known");
+        assert_eq!(scanned, [item(1), item(2)]);
         upkeep.has_read_all(Index(5), (0..100).map(item).collect());
         assert_eq!(
             (read(&upkeep, b"a/none", 0), upkeep.memory.scan(b"a/1", None, || 0)),
@@ -643,7 +666,7 @@ mod tests {
             assert!(upkeep.get(&known[0], 0).is_some(), "it is read all the time");
             upkeep.has_read(Index(5), item(number).key, Some(item(number)));
         }
-        assert!(known.iter().any(|key| upkeep.get(key, 0).is_none()), "others have made room");
+        assert!(known.iter().any(|key| upkeep.get(key, 0).is_none()), "others were evicted");
     }
 
     #[test]

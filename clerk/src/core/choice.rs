@@ -3,7 +3,7 @@
 use wire::Query;
 
 use super::call::{Attempt, Call, Phase};
-use super::servers::{Link, PendingConnection, ServerId, Servers};
+use super::servers::{Failure, Link, PendingConnection, ServerId, Servers};
 use super::{CallNumber, Core, Timeouts};
 use crate::reason::Reason;
 use crate::request::Request;
@@ -36,10 +36,9 @@ impl Core {
         }
         let redial_us = self.redial_us(id);
         let server = self.servers.get(id);
-        let failed = server
-            .failed
-            .as_ref()
-            .filter(|(_, reason)| !is_status || server.unformed.as_ref() != Some(reason));
+        let failed = server.failed.as_ref().filter(|Failure { reason, .. }| {
+            !is_status || server.unformed.as_ref() != Some(reason)
+        });
         match (&server.link, failed) {
             (Link::Ready { .. }, _) if !is_status && let Some(reason) = server.unformed.clone() => {
                 self.with_call(number, |call| call.phase = Phase::Joining(id));
@@ -49,7 +48,8 @@ impl Core {
                 return self.choose_cluster(number, id);
             }
             (Link::Ready { .. }, _) => return self.send(number, id),
-            (Link::Down, Some((at_us, reason)))
+            // The server has just failed, so reuse that result instead of dialling in a loop.
+            (Link::Down, Some(Failure { at_us, reason }))
                 if !reason.is_silence() && self.now_us < at_us + redial_us =>
             {
                 let reason = reason.clone();
@@ -80,7 +80,8 @@ impl Core {
         let until_us = Some(self.servers.get(id).dialled_us + LEADER_WAIT_US)
             .filter(|until_us| self.now_us < *until_us && self.servers.leader == Some(id));
         self.with_call(number, |call| {
-            (call.phase, call.joining_until_us) = (Phase::Joining(id), until_us.unwrap_or(u64::MAX))
+            call.phase = Phase::Joining(id);
+            call.joining_until_us = until_us.unwrap_or(u64::MAX);
         });
     }
 }
@@ -118,6 +119,7 @@ fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> O
         request if request.prefers_leader() => servers.leader,
         _ => None,
     };
+    // Followers forward writes, so wait for the leader only if that is quick or necessary.
     let is_worth_waiting = |leader: ServerId| {
         let leader = servers.get(leader);
         let is_redirected =
@@ -134,10 +136,13 @@ fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> O
     {
         return Some(preferred);
     }
+    // The lowest rank wins, and `false` sorts first.
     let rank = |id: ServerId| {
         let server = servers.get(id);
-        let failed_lately =
-            server.failed.as_ref().is_some_and(|(at_us, _)| now_us < at_us + timeouts.avoid_us);
+        let failed_lately = server
+            .failed
+            .as_ref()
+            .is_some_and(|Failure { at_us, .. }| now_us < at_us + timeouts.avoid_us);
         let is_untried = !server.is_given && server.node.is_none();
         (server.is_silent(), !server.link.is_ready(), is_untried, failed_lately, id)
     };

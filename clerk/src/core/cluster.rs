@@ -12,7 +12,7 @@ use raft::ClusterId;
 use wire::{Origin, RefusedReason, Welcome};
 
 use super::call::Phase;
-use super::servers::{Link, ServerId};
+use super::servers::{Failure, Link, ServerId};
 use super::{CallNumber, Core};
 use crate::error::ClerkError;
 use crate::reason::{Reason, Tried};
@@ -46,11 +46,8 @@ impl Core {
     /// Decides whether the client adopts the cluster of `first`, the connected node that a request
     /// has chosen. Otherwise the request waits for other endpoints, or is refused.
     pub(super) fn choose_cluster(&mut self, number: CallNumber, first: ServerId) {
-        let (Some(welcome), Some(call)) =
-            (self.welcome(first).cloned(), self.calls.get_mut(&number))
-        else {
-            return;
-        };
+        let Some(welcome) = self.welcome(first).cloned() else { return };
+        let Some(call) = self.calls.get_mut(&number) else { return };
         let since_us = *call.compares_since_us.get_or_insert(self.now_us);
         let name = ClusterName::of(&welcome);
         let is_listed = |id: ServerId| {
@@ -71,6 +68,7 @@ impl Core {
         // The first endpoint is another name of a member, so the missing ones may be, too.
         let may_be_aliases =
             !is_listed(first) && agreeing_count + missing.len() <= welcome.members.len();
+        // The more likely the missing endpoints are another cluster, the longer the wait.
         let until_us = since_us
             + match missing.len().cmp(&agreeing_count) {
                 _ if welcome.has_foreign_peers => self.timeouts.connect_max_us,
@@ -81,15 +79,21 @@ impl Core {
         match missing.first().filter(|_| self.now_us < until_us) {
             Some(&awaited) => {
                 missing.retain(|id| matches!(self.servers.get(*id).link, Link::Down));
-                missing.into_iter().for_each(|id| self.dial(id));
+                for id in missing {
+                    self.dial(id);
+                }
                 self.with_call(number, |call| {
-                    (call.phase, call.joining_until_us) = (Phase::Joining(awaited), until_us)
+                    call.phase = Phase::Joining(awaited);
+                    call.joining_until_us = until_us;
                 });
             }
             None if is_split => self.finish(number, Err(self.two_clusters())),
             None => {
-                (self.cluster_id, self.origin) = (Some(name.id), name.origin);
-                self.servers.ids().for_each(|id| self.take_welcome(id));
+                self.cluster_id = Some(name.id);
+                self.origin = name.origin;
+                for id in self.servers.ids() {
+                    self.take_welcome(id);
+                }
                 self.choosing.insert(number);
             }
         }
@@ -98,9 +102,8 @@ impl Core {
     /// Learns the members from a server's greeting, or disconnects it if it belongs to another
     /// cluster. Does nothing until the client has chosen its cluster.
     pub(super) fn take_welcome(&mut self, id: ServerId) {
-        let (Some(cluster_id), Some(welcome)) = (self.cluster_id, self.welcome(id).cloned()) else {
-            return;
-        };
+        let Some(cluster_id) = self.cluster_id else { return };
+        let Some(welcome) = self.welcome(id).cloned() else { return };
         let theirs = ClusterName::of(&welcome);
         let ours = ClusterName { id: cluster_id, origin: self.origin.or(theirs.origin) };
         if theirs != ours {
@@ -122,7 +125,7 @@ impl Core {
     fn may_greet(&self, id: ServerId) -> bool {
         let server = self.servers.get(id);
         !server.link.is_ready()
-            && server.failed.as_ref().is_none_or(|(at_us, reason)| {
+            && server.failed.as_ref().is_none_or(|Failure { at_us, reason }| {
                 *reason == Reason::NoGreeting || at_us + self.timeouts.avoid_us <= self.now_us
             })
     }

@@ -4,7 +4,7 @@ use wire::limits::{FRAME_BODY_LEN_MAX, TIMEOUT_FACTOR, WELCOME_BODY_LEN_MAX};
 use wire::{FrameBuffer, Hello, Kind, Origin, Refused, RefusedReason, Welcome};
 
 use super::call::Phase;
-use super::servers::{Link, PendingConnection, ServerId};
+use super::servers::{Failure, Link, PendingConnection, ServerId};
 use super::{Action, ConnectionId, Core, RequestId};
 use crate::reason::Reason;
 
@@ -210,7 +210,7 @@ impl Core {
             }
         }
         self.go_elsewhere(id, &reason);
-        self.servers.get_mut(id).failed = Some((self.now_us, reason));
+        self.servers.get_mut(id).failed = Some(Failure { at_us: self.now_us, reason });
     }
 
     /// Returns whether the token has changed since this server was last greeted.
@@ -222,12 +222,8 @@ impl Core {
     /// tokens, so one is not repeated with every sweep.
     pub(super) fn redial_us(&mut self, id: ServerId) -> u64 {
         match self.servers.get(id).failed {
-            Some((_, Reason::Refused(RefusedReason::NoUser, _))) => {
-                if self.has_new_token(id) {
-                    0
-                } else {
-                    self.timeouts.avoid_us
-                }
+            Some(Failure { reason: Reason::Refused(RefusedReason::NoUser, _), .. }) => {
+                if self.has_new_token(id) { 0 } else { self.timeouts.avoid_us }
             }
             _ => self.timeouts.redial_us,
         }

@@ -92,12 +92,19 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
+/// A request that the test has submitted.
+struct Submitted {
+    number: CallNumber,
+    key: Vec<u8>,
+    kind: Kind,
+}
+
 struct Walk {
     script: Script,
     /// The actual outcome of each write, by its key, which no other write uses.
     truth: BTreeMap<Vec<u8>, ActualOutcome>,
     /// Every request with its key and kind.
-    calls: Vec<(CallNumber, Vec<u8>, Kind)>,
+    calls: Vec<Submitted>,
     /// The connection of each scan, by scan number.
     scans: BTreeMap<u64, ConnectionId>,
     seen: Vec<Seen>,
@@ -124,9 +131,9 @@ impl Walk {
         walk.notice();
         assert_eq!(walk.script.core.calls_in_flight(), 0, "every call ends by its timeout");
         assert_eq!(walk.script.finished.len(), walk.calls.len());
-        for (call, key, kind) in &walk.calls {
+        for Submitted { number, key, kind } in &walk.calls {
             let truth = walk.truth.get(key);
-            match (walk.script.finished[call].as_ref().map(|answer| &answer.reply), truth) {
+            match (walk.script.finished[number].as_ref().map(|answer| &answer.reply), truth) {
                 (Ok(Reply::Written(_)), Some(truth)) => assert!(truth.done, "a false success"),
                 (Ok(Reply::Records { .. }), None) => {
                     assert!(matches!(kind, Kind::Get | Kind::GetStale))
@@ -166,18 +173,18 @@ impl Walk {
                         (Kind::Scan, Request::from(crate::Range::default()))
                     }
                 };
-                let call = self.script.submit_for(request, timeout_ms * MS);
-                self.calls.push((call, key.into_bytes(), kind));
+                let number = self.script.submit_for(request, timeout_ms * MS);
+                self.calls.push(Submitted { number, key: key.into_bytes(), kind });
             }
             Step::Connect { which, leader } => {
                 if let Some(at) = pick(which, self.script.dialling.len()) {
-                    let address = self.script.dialling[at].1.clone();
+                    let (_, address) = self.script.dialling[at].clone();
                     self.script.welcome(&address, leader);
                 }
             }
             Step::Fail { which } => {
                 if let Some(at) = pick(which, self.script.dialling.len()) {
-                    let address = self.script.dialling[at].1.clone();
+                    let (_, address) = self.script.dialling[at].clone();
                     self.script.refuse(&address);
                 }
             }
@@ -204,7 +211,7 @@ impl Walk {
             Step::Pass { ms } => self.script.pass(ms * MS),
             Step::GiveUp { which } => {
                 if let Some(at) = pick(which, self.calls.len()) {
-                    self.script.core.give_up(self.script.now_us, self.calls[at].0);
+                    self.script.core.give_up(self.script.now_us, self.calls[at].number);
                     self.script.pump();
                 }
             }

@@ -8,7 +8,7 @@ use wire::limits::MEMBERS_MAX;
 use wire::{AccessToken, FrameBuffer, Welcome};
 
 use super::latency::{ATTEMPT_US_MAX, Latency};
-use super::timeouts::Timeouts;
+use super::timeouts::{DOUBLINGS_MAX, Timeouts};
 use crate::core::ConnectionId;
 use crate::reason::Reason;
 
@@ -53,7 +53,7 @@ pub(super) struct Server {
     /// The server's last greeting, if it named a formed cluster.
     pub(super) welcome: Option<Welcome>,
     /// The time and reason of the last failure of a connection to this server.
-    pub(super) failed: Option<(u64, Reason)>,
+    pub(super) failed: Option<Failure>,
     /// The number of consecutive connections that timed out before the greeting. A prompt greeting
     /// resets it.
     pub(super) failed_connections: u32,
@@ -63,6 +63,22 @@ pub(super) struct Server {
     /// The time until which a server that has timed out is used only if no other is left.
     /// Afterwards it comes last, until it sends something again.
     pub(super) avoided_until_us: Option<u64>,
+}
+
+/// A failure of the connection to a server.
+#[derive(Clone, Debug)]
+pub(super) struct Failure {
+    pub(super) at_us: u64,
+    pub(super) reason: Reason,
+}
+
+/// The two timeouts of a connection that is not ready yet.
+#[derive(Debug)]
+pub(super) struct ConnectDeadlines {
+    /// The time at which requests stop waiting for the connection.
+    pub(super) leave_us: u64,
+    /// The time at which the connection is set aside, so that another can be dialled.
+    pub(super) overdue_us: u64,
 }
 
 impl Server {
@@ -162,7 +178,9 @@ impl Servers {
         for address in seeds {
             servers.add(&address);
         }
-        servers.list.iter_mut().for_each(|server| server.is_given = true);
+        for server in &mut servers.list {
+            server.is_given = true;
+        }
         servers
     }
 
@@ -171,9 +189,11 @@ impl Servers {
         for known in other.candidates().map(|id| other.get(id)) {
             let Some(id) = self.add(&known.address) else { continue };
             let server = self.get_mut(id);
-            (server.node, server.failed, server.failed_connections) =
-                (known.node, known.failed.clone(), known.failed_connections);
-            (server.latency, server.avoided_until_us) = (known.latency, known.avoided_until_us);
+            server.node = known.node;
+            server.failed = known.failed.clone();
+            server.failed_connections = known.failed_connections;
+            server.latency = known.latency;
+            server.avoided_until_us = known.avoided_until_us;
         }
         self.leader = other.leader.and_then(|id| self.find(&other.get(id).address));
     }
@@ -241,7 +261,9 @@ impl Servers {
         let id = former.max_by_key(|id| self.get(*id).unlisted)?;
         // The overdue connection still has to be closed.
         let overdue = std::mem::replace(&mut self.get_mut(id).overdue, Link::Down);
-        overdue.connection().map(|connection| self.connections.remove(&connection));
+        if let Some(connection) = overdue.connection() {
+            self.connections.remove(&connection);
+        }
         *self.get_mut(id) = Server { overdue, ..server };
         Some(id)
     }
@@ -304,12 +326,15 @@ impl Servers {
         id: ServerId,
         since_us: u64,
         timeouts: &Timeouts,
-    ) -> (u64, u64) {
+    ) -> ConnectDeadlines {
         let server = self.get(id);
         let measured_us = server.latency.timeout_us(since_us, timeouts.connect_us);
-        let doubled_us =
-            (timeouts.connect_us << server.failed_connections.min(16)).min(timeouts.connect_max_us);
-        (since_us + measured_us, since_us + measured_us.max(doubled_us))
+        let doubled_us = (timeouts.connect_us << server.failed_connections.min(DOUBLINGS_MAX))
+            .min(timeouts.connect_max_us);
+        ConnectDeadlines {
+            leave_us: since_us + measured_us,
+            overdue_us: since_us + measured_us.max(doubled_us),
+        }
     }
 
     /// Returns how long a request waits for a reply before it tries the next server.
@@ -327,7 +352,7 @@ impl Servers {
         let server = self.get(id);
         let failures = server.failed_connections.saturating_add(server.failed_requests);
         let count_min = if server.is_alias { 1 } else { SILENT_TIMEOUTS_MAX };
-        let count = count_min.max(1 << failures.min(16));
+        let count = count_min.max(1 << failures.min(DOUBLINGS_MAX));
         (count * self.reply_timeout_us(id, since_us, timeouts)).min(timeouts.reply_max_us)
     }
 
@@ -369,7 +394,8 @@ impl Servers {
     /// Resets a server's failure counts after a prompt reply.
     pub(super) fn replied_in_time(&mut self, id: ServerId) {
         let server = self.get_mut(id);
-        (server.failed_connections, server.failed_requests) = (0, 0);
+        server.failed_connections = 0;
+        server.failed_requests = 0;
     }
 
     /// Marks a server's pending connection as one that requests no longer wait for.

@@ -10,6 +10,7 @@ use super::servers::ServerId;
 use super::sessions::CallSlot;
 use super::{Action, Answer, CallNumber, Core, RequestId};
 use crate::answer::is_result_of;
+use crate::core::timeouts::DOUBLINGS_MAX;
 use crate::error::ClerkError;
 use crate::reason::Reason;
 use crate::request::Request;
@@ -327,8 +328,8 @@ impl Core {
     /// Makes a request back off. `weight` multiplies the pause, up to `Timeouts::avoid_us`.
     fn pause(&mut self, number: CallNumber, weight: u64) {
         let Some(call) = self.calls.get_mut(&number) else { return };
-        let pause_us =
-            (self.timeouts.pause_min_us << call.sweeps.min(16)).min(self.timeouts.pause_max_us);
+        let pause_us = (self.timeouts.pause_min_us << call.sweeps.min(DOUBLINGS_MAX))
+            .min(self.timeouts.pause_max_us);
         let pause_us = pause_us.max((weight * pause_us).min(self.timeouts.avoid_us));
         call.sweeps += 1;
         // random, so that clients do not retry together

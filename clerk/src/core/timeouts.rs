@@ -1,3 +1,8 @@
+//! The timeouts of single attempts.
+
+/// The most times that a backoff doubles, so that its shift cannot overflow.
+pub(super) const DOUBLINGS_MAX: u32 = 16;
+
 /// The timeouts of single attempts and the pauses between them, in microseconds.
 /// [`Timeout`](crate::Timeout) limits a request as a whole.
 ///

@@ -12,6 +12,9 @@ use super::blocking::blocking_methods;
 use super::{AsyncClerk, Clerk};
 use crate::{ClerkError, Transacted, requests};
 
+/// How often `history` starts again because its oldest changes were dropped during the read.
+const HISTORY_RESTARTS_MAX: u32 = 10;
+
 impl Clerk {
     blocking_methods! {
         /// Reads `key` as it was at a position (an [`Index`]) or some time ago (a `Duration`).
@@ -110,7 +113,8 @@ impl AsyncClerk {
         while let Some(next) = read.after(&all) {
             let page = self.range_page(next).await?;
             all.records.extend(page.records);
-            (all.count, all.rest) = (all.count + page.count, page.rest);
+            all.count += page.count;
+            all.rest = page.rest;
         }
         Ok(all)
     }
@@ -147,17 +151,19 @@ impl AsyncClerk {
         let mut read = first.clone();
         let mut events = Vec::new();
         let mut end = None;
-        let mut restarts = 0..10;
+        let mut restarts = 0..HISTORY_RESTARTS_MAX;
         loop {
             match self.events(read.clone()).await {
                 // The oldest changes were dropped meanwhile.
                 Err(ClerkError::PositionGone { .. }) if restarts.next().is_some() => {
-                    (read, events) = (first.clone(), Vec::new());
+                    read = first.clone();
+                    events = Vec::new();
                 }
                 Err(error) => return Err(error),
                 Ok(page) => {
                     read = read.after(&page);
                     events.extend(page.events);
+                    // Stop at the revision of the first page, or a busy key would never finish.
                     if *end.get_or_insert(page.revision) <= page.position {
                         return Ok(events);
                     }

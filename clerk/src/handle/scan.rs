@@ -123,7 +123,8 @@ impl AsyncScan {
             let answer = ready!(Pin::new(next).poll(context));
             self.next = None;
             let Page { page, next } = answer?.decode()?;
-            (self.items, self.next) = (page.records.into(), self.clerk.prefetch(next));
+            self.items = page.records.into();
+            self.next = self.clerk.prefetch(next);
         }
         Poll::Ready(self.items.pop_front().map(Ok))
     }

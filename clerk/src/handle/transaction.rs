@@ -206,7 +206,8 @@ impl Clerk {
     ///         .unwrap_or(0)
     /// };
     /// let is_paid = clerk.transaction(|keys| {
-    ///     let (alice, bob) = (amount(keys.get("alice")?), amount(keys.get("bob")?));
+    ///     let alice = amount(keys.get("alice")?);
+    ///     let bob = amount(keys.get("bob")?);
     ///     if alice < 5 {
     ///         return Ok(false);
     ///     }

@@ -115,7 +115,9 @@ impl WatchState {
 
     /// Forgets the position, so that the watch begins again from the present.
     pub fn restart(&mut self) {
-        (self.position, self.next_page, self.partial) = Default::default();
+        self.position = None;
+        self.next_page = None;
+        self.partial = PartialPosition::default();
     }
 
     /// Returns the timeout for a watch request: the `usual` one plus the node's wait for a change.
@@ -283,9 +285,10 @@ impl AsyncWatch {
             });
             let taken = self.follow.take(ready!(Pin::new(call).poll(context)));
             self.call = None;
-            self.pause = Some(self.backoff.after(&taken))
-                .filter(|pause| !pause.is_zero())
-                .map(|pause| self.clerk.sleep(pause));
+            let pause = self.backoff.after(&taken);
+            if !pause.is_zero() {
+                self.pause = Some(self.clerk.sleep(pause));
+            }
             if let Some(update) = taken.transpose() {
                 return Poll::Ready(update);
             }

@@ -112,8 +112,8 @@ impl Worker {
         let event = EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)
             .map_err(|error| local("making an eventfd")(error.into()))?;
         lanes.transport.watch(event.as_raw_fd()).map_err(local("watching a descriptor"))?;
-        let (bell, (orders, received)) =
-            (Arc::new(Notifier { event, has_rung: AtomicBool::new(false) }), mpsc::channel());
+        let bell = Arc::new(Notifier { event, has_rung: AtomicBool::new(false) });
+        let (orders, received) = mpsc::channel();
         let event_loop = EventLoop {
             orders: received,
             bell: bell.clone(),
@@ -155,10 +155,11 @@ impl Drop for Worker {
     fn drop(&mut self) {
         drop(self.order::<()>(|_| Order::Close));
         // The thread itself may drop the last clone, with a task that it has woken.
-        self.thread
-            .take()
-            .filter(|worker| worker.thread().id() != thread::current().id())
-            .map(JoinHandle::join);
+        if let Some(worker) = self.thread.take()
+            && worker.thread().id() != thread::current().id()
+        {
+            let _ = worker.join();
+        }
     }
 }
 
@@ -189,11 +190,18 @@ enum Caller {
 struct Guarded {
     kept: Arc<Mutex<KeepAlive>>,
     /// The caller that waits for the lock or lease, until it is acquired.
-    acquiring: Option<(Duration, Reply<Index>)>,
+    acquiring: Option<Acquiring>,
     observers: Vec<Reply<()>>,
     /// Whether a claim or grant is in flight. A release must wait for the token in its reply.
     lacks_token: bool,
     released: Option<Reply<()>>,
+}
+
+/// A caller that waits for a lock or lease.
+struct Acquiring {
+    /// The time of `since_boot` at which the wait times out.
+    until: Duration,
+    reply: Reply<Index>,
 }
 
 impl AsFd for EventLoop {
@@ -223,7 +231,9 @@ impl EventLoop {
             self.advance(id, None);
         }
         while let Some(woken) = self.sleepers.first_entry().filter(|first| *first.key() <= now) {
-            woken.remove().into_iter().for_each(|reply| drop(reply.send(Ok(()))));
+            for reply in woken.remove() {
+                drop(reply.send(Ok(())));
+            }
         }
         let is_releasing = || {
             !self.guards.is_empty()
@@ -268,7 +278,7 @@ impl EventLoop {
                 self.sleepers.entry(since_boot() + time).or_default().push(reply)
             }
             Order::Acquire { id, kept, wait, reply } => {
-                let acquiring = Some((since_boot().saturating_add(wait), reply));
+                let acquiring = Some(Acquiring { until: since_boot().saturating_add(wait), reply });
                 self.guards.insert(
                     id,
                     Guarded {
@@ -328,7 +338,8 @@ impl EventLoop {
             .acquiring
             .as_ref()
             .filter(|_| !kept.is_held())
-            .map_or(Duration::MAX, |(until, _)| until.saturating_sub(now));
+            .map_or(Duration::MAX, |acquiring| acquiring.until.saturating_sub(now));
+        // Stop if it is lost for good, or if the claim is still queued when the wait times out.
         if kept.has_ended() && !kept.outlasts_outages()
             || wait.is_zero() && kept.token() != Index(0)
         {
@@ -336,7 +347,9 @@ impl EventLoop {
                 if kept.remaining().is_zero() { kept.loss() } else { ClerkError::LockHeld }
             });
             drop(kept);
-            guard.acquiring.take().map(|(_, reply)| reply.send(Err(error)));
+            if let Some(acquiring) = guard.acquiring.take() {
+                drop(acquiring.reply.send(Err(error)));
+            }
             return guard.observers.clear();
         }
         match kept.next(now, timeout, wait) {
@@ -349,6 +362,8 @@ impl EventLoop {
         let acquired = guard.acquiring.take_if(|_| kept.is_held());
         let token = kept.token();
         drop(kept);
-        acquired.map(|(_, reply)| reply.send(Ok(token)));
+        if let Some(acquired) = acquired {
+            drop(acquired.reply.send(Ok(token)));
+        }
     }
 }

@@ -55,8 +55,15 @@ mod tests {
 
     use super::*;
 
+    #[derive(Clone, Copy, Debug)]
+    struct Cluster {
+        size: u64,
+        keys: u64,
+        has_leader: bool,
+    }
+
     /// Returns which of two clusters `keep_one` keeps, as 0 or 1, if all their members answer.
-    fn chosen(clusters: [(u64, u64, bool); 2]) -> u64 {
+    fn chosen(clusters: [Cluster; 2]) -> u64 {
         let member = |id| MemberStatus {
             id: NodeId(id),
             name: format!("n{id}"),
@@ -69,8 +76,9 @@ mod tests {
             unreachable!()
         };
         let mut answers = Answers::new();
-        for (origin, (size, keys, has_leader)) in (0..).zip(clusters) {
-            (status.setup.origin, status.keys) = (Some(origin), keys);
+        for (origin, Cluster { size, keys, has_leader }) in (0..).zip(clusters) {
+            status.setup.origin = Some(origin);
+            status.keys = keys;
             status.leader = has_leader.then_some(NodeId(1));
             status.members = (1..=size).map(member).collect();
             for id in 1..=size {
@@ -88,9 +96,18 @@ mod tests {
     #[test]
     fn an_empty_or_lone_copy_is_never_preferred_to_the_cluster_with_the_data() {
         for [intact, copy] in [
-            [(3, 10, true), (1, 1000, true)],
-            [(2, 1000, false), (3, 1, true)],
-            [(1, 1000, true), (2, 0, true)],
+            [
+                Cluster { size: 3, keys: 10, has_leader: true },
+                Cluster { size: 1, keys: 1000, has_leader: true },
+            ],
+            [
+                Cluster { size: 2, keys: 1000, has_leader: false },
+                Cluster { size: 3, keys: 1, has_leader: true },
+            ],
+            [
+                Cluster { size: 1, keys: 1000, has_leader: true },
+                Cluster { size: 2, keys: 0, has_leader: true },
+            ],
         ] {
             assert_eq!([chosen([intact, copy]), chosen([copy, intact])], [0, 1], "{intact:?}");
         }

@@ -14,6 +14,8 @@ use wire::address::Address;
 
 /// The time after which a lookup counts as hanging, so that the name's previous addresses are used.
 const LOOKUP_WAIT: Duration = Duration::from_millis(250);
+/// The stack size of a lookup's thread, which only calls the system's resolver.
+const STACK_LEN: usize = 256 << 10;
 
 pub(crate) enum Lookup {
     /// The addresses are known without waiting. There is at least one.
@@ -32,9 +34,24 @@ pub(crate) struct Resolver {
     waker: Arc<Waker>,
     sender: Sender<(String, io::Result<Vec<SocketAddr>>)>,
     receiver: Receiver<(String, io::Result<Vec<SocketAddr>>)>,
-    pending: BTreeMap<String, (Instant, Vec<usize>)>,
+    pending: BTreeMap<String, Running>,
     /// The last addresses of each name, and how often they were used.
-    known: BTreeMap<String, (Vec<SocketAddr>, usize)>,
+    known: BTreeMap<String, Known>,
+}
+
+/// A lookup that has not finished.
+struct Running {
+    since: Instant,
+    /// The poll tokens of the sockets that need the result.
+    waiting: Vec<usize>,
+}
+
+/// The result of the last successful lookup of a name.
+#[derive(Default)]
+struct Known {
+    addresses: Vec<SocketAddr>,
+    /// The number of times that the addresses were handed out.
+    uses: usize,
 }
 
 impl Resolver {
@@ -48,13 +65,13 @@ impl Resolver {
         if let Ok(literal) = address.parse() {
             return Lookup::Found(vec![literal]);
         }
-        if let Some((since, _)) = self.pending.get(address)
+        if let Some(Running { since, .. }) = self.pending.get(address)
             && since.elapsed() >= LOOKUP_WAIT
             && let Some(addresses) = self.last_addresses(address)
         {
             return Lookup::Found(addresses);
         }
-        if let Some((_, waiting)) = self.pending.get_mut(address) {
+        if let Some(Running { waiting, .. }) = self.pending.get_mut(address) {
             waiting.push(socket);
             return Lookup::Pending;
         }
@@ -62,7 +79,7 @@ impl Resolver {
         let waker = Arc::clone(&self.waker);
         let name = address.to_string();
         let thread =
-            thread::Builder::new().name("resolve".into()).stack_size(256 << 10).spawn(move || {
+            thread::Builder::new().name("resolve".into()).stack_size(STACK_LEN).spawn(move || {
                 let result = name
                     .parse::<Address>()
                     .map_err(io::Error::other)
@@ -73,7 +90,8 @@ impl Resolver {
                     let _ = waker.wake();
                 }
             });
-        self.pending.insert(address.into(), (Instant::now(), vec![socket]));
+        self.pending
+            .insert(address.into(), Running { since: Instant::now(), waiting: vec![socket] });
         if let Err(error) = thread {
             let _ = self.sender.send((address.into(), Err(error)));
             let _ = self.waker.wake();
@@ -87,10 +105,10 @@ impl Resolver {
         while let Ok((name, result)) = self.receiver.try_recv() {
             let why = result.as_ref().map_or_else(without_code, |_| "it has no address".into());
             if let Some(found) = result.ok().filter(|found| !found.is_empty()) {
-                self.known.entry(name.clone()).or_default().0 = found;
+                self.known.entry(name.clone()).or_default().addresses = found;
             }
             let waiting =
-                self.pending.remove(&name).map(|(_, waiting)| waiting).unwrap_or_default();
+                self.pending.remove(&name).map(|running| running.waiting).unwrap_or_default();
             all.push(Resolved { waiting, addresses: self.last_addresses(&name).ok_or(why) });
         }
         all
@@ -99,7 +117,7 @@ impl Resolver {
     /// Returns the last known addresses of a name, rotated by one more place each time. The first
     /// address may be unreachable, so every attempt starts with another.
     fn last_addresses(&mut self, name: &str) -> Option<Vec<SocketAddr>> {
-        let (known, uses) = self.known.get_mut(name)?;
+        let Known { addresses: known, uses } = self.known.get_mut(name)?;
         let mut addresses = known.clone();
         addresses.rotate_left(*uses % known.len());
         *uses += 1;
@@ -126,7 +144,7 @@ mod tests {
             Resolver::new(Arc::new(Waker::new(poll.registry(), mio::Token(0)).unwrap()));
         let old = vec![SocketAddr::from(([192, 0, 2, 1], 1))];
         for (name, is_kept) in [("localhost:1", false), ("not a name", true)] {
-            resolver.known.insert(name.into(), (old.clone(), 0));
+            resolver.known.insert(name.into(), Known { addresses: old.clone(), uses: 0 });
             assert!(matches!(resolver.look_up(name, 1), Lookup::Pending));
             poll.poll(&mut mio::Events::with_capacity(1), None).unwrap();
             assert_eq!(resolver.finished().remove(0).addresses.unwrap() == old, is_kept, "{name}");

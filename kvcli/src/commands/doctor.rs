@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use clerk::Reason;
-use clerk::internal::{Driver, Overview, Problem, Row, Verdict};
+use clerk::internal::{Driver, Overview, Problem, Row, Verdict, VoterCount};
 use serde::Serialize;
 use wire::client::health::{NO_LEADER, OTHER_CLUSTER, Rule, SHARED_SETTINGS};
 use wire::client::status::NodeSetup;
@@ -150,7 +150,7 @@ fn problems(overview: &Overview, has_tls: bool) -> Vec<Finding> {
 fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
     let problem = row.problem.as_ref()?;
     let name = row.name();
-    let (voters, up) = overview.voters();
+    let VoterCount { voters, up } = overview.voters();
     // A node that is fetching lost log entries again may be unable to vote.
     let is_refilling =
         |row: &&Row| row.status().is_some_and(|node| node.voter && node.setup.refilling);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use clerk::internal::{CallNumber, Core, Job, Request, Upkeep};
+use clerk::internal::{CallNumber, Core, DueRequest, Job, Request, Upkeep};
 use clerk::{ClerkError, Range, Reading};
 use fastrand::Rng;
 use raft::Index;
@@ -116,7 +116,9 @@ impl Cache {
         {
             self.upkeep.leave(self.clock_us(now_us));
         }
-        while let Some((job, request, timeout_us)) = self.upkeep.next(self.clock_us(now_us)) {
+        while let Some(DueRequest { job, request, timeout_us }) =
+            self.upkeep.next(self.clock_us(now_us))
+        {
             self.jobs.insert(core.submit(now_us, request, super::clerks::exact(timeout_us)), job);
         }
         let due_us =

@@ -31,7 +31,9 @@ fn nothing_is_sent_to_two_clusters_until_one_is_stopped() {
     let (mut script, call, n1) = at_lone_copy();
     let slow = ["n2:1", "n3:1"].map(|address| script.accept(address));
     script.pass(200 * MS);
-    slow.into_iter().for_each(|connection| script.greet(connection, Some(2), 10));
+    for connection in slow {
+        script.greet(connection, Some(2), 10);
+    }
     let Err(ClerkError::Refused { endpoints, .. }) = script.outcome(call) else { panic!() };
     let is_lone = endpoints.iter().map(|tried| tried.to_string().ends_with("of n1"));
     assert!(is_lone.eq([true, false, false]) && script.asked.is_empty(), "{endpoints:?}");

@@ -6,7 +6,8 @@ use super::*;
 
 /// Returns a client whose access token is `old`, and a channel through which the test replaces it.
 fn with_token(endpoints: &[&str]) -> (Script, Sender<&'static str>) {
-    let (mut script, (file, written)) = (Script::new(endpoints), channel::<&str>());
+    let mut script = Script::new(endpoints);
+    let (file, written) = channel::<&str>();
     script
         .core
         .set_token_source(move || written.try_recv().ok().map(|token| AccessToken(token.into())));

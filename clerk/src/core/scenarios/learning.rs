@@ -22,9 +22,9 @@ fn refresh(script: &mut Script, leader: u64, members: [u64; 3]) {
     let reply =
         Reply::Members { leader: Some(raft::NodeId(leader)), members: members.map(member).into() };
     wire::encode_reply(MEMBERS_REQUEST.0, &reply, &mut bytes);
-    std::mem::take(&mut script.refreshing)
-        .into_iter()
-        .for_each(|connection| script.bytes(connection, &bytes));
+    for connection in std::mem::take(&mut script.refreshing) {
+        script.bytes(connection, &bytes);
+    }
 }
 
 /// Answers the only request, and returns the node that got it.

@@ -324,7 +324,8 @@ fn a_cancelled_call_reports_what_is_known() {
 
 #[test]
 fn a_change_of_members_is_repeated_with_the_position_that_the_leader_names() {
-    let ((mut script, _), known) = (with_leader(), raft::Index(900));
+    let (mut script, _) = with_leader();
+    let known = raft::Index(900);
     let remove = wire::MemberChange::Remove { name: "n2".into(), force: false };
     script.submit(Request::ChangeMembers(remove));
     let seen = script.take();

@@ -62,25 +62,31 @@ fn a_missing_first_page_is_requested_from_another_node() {
 
 #[test]
 fn the_loss_of_a_later_page_ends_the_scan() {
-    // The node has lost it; the connection ends; the connection had ended before the request.
-    for how in 0..3 {
+    #[derive(PartialEq)]
+    enum Loss {
+        DroppedByNode,
+        ClosedDuringRequest,
+        ClosedBeforeRequest,
+    }
+    for how in [Loss::DroppedByNode, Loss::ClosedDuringRequest, Loss::ClosedBeforeRequest] {
         let (mut script, n1) = with_leader();
         let cursor = begun(&mut script);
-        if how == 2 {
+        if how == Loss::ClosedBeforeRequest {
             script.end(n1);
         }
         let call = script.submit(Request::Next(cursor));
         match how {
-            0 => {
+            Loss::DroppedByNode => {
                 let seen = script.take();
                 script.reply(&seen, &Reply::ScanLost);
             }
-            1 => script.end(n1),
-            _ => {}
+            Loss::ClosedDuringRequest => script.end(n1),
+            Loss::ClosedBeforeRequest => {}
         }
         match script.outcome(call) {
             Err(ClerkError::ScanLost { endpoints }) => {
-                assert_eq!(endpoints.len(), usize::from(how < 2), "{endpoints:?}")
+                let was_sent = how != Loss::ClosedBeforeRequest;
+                assert_eq!(endpoints.len(), usize::from(was_sent), "{endpoints:?}")
             }
             other => panic!("{other:?}"),
         }

@@ -58,6 +58,7 @@ impl Draft {
         if !self.written.is_empty() || !self.required.is_empty() {
             return Ok(None);
         }
+        // A single linearizable read is consistent by itself.
         if self.read.len() <= 1 {
             return Ok(Some(true));
         }
