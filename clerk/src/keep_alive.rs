@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ttl_counts_from_the_request_and_a_loss_is_final() {
+    fn the_ttl_of_a_lock_counts_from_the_request_and_no_later_reply_revives_it() {
         let mut kept = claimed(WriteOutcome::Done);
         assert_eq!(kept.expires(), 130 * SECOND);
         answer(&mut kept, (110, 120), WriteOutcome::Done);

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_namespace_nothing_changes() {
+    fn the_empty_namespace_leaves_keys_and_ranges_unchanged() {
         let none = Namespace::new("");
         assert_eq!(none, Namespace::default());
         assert_eq!(

@@ -221,7 +221,7 @@ mod tests {
         }
 
         #[test]
-        fn any_single_wrong_letter_is_detected(at in 0usize..90, letter in "[a-z2-7]") {
+        fn a_token_with_one_wrong_character_is_rejected(at in 0usize..90, letter in "[a-z2-7]") {
             let mut text = example().to_string();
             let at = PREFIX.len() + at % (text.len() - PREFIX.len());
             prop_assume!(text[at..=at] != letter);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_or_extra_letter_is_detected() {
+    fn a_token_with_a_missing_or_extra_character_is_rejected() {
         let text = ResumeToken { origin: Some(1), ..example() }.to_string();
         assert_eq!(text.len(), PREFIX.len() + text_len());
         assert!(text[..text.len() - 1].parse::<ResumeToken>().is_err());
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_format_is_fixed_for_ever() {
+    fn resume_tokens_keep_their_pinned_text_format() {
         assert_eq!(
             example().to_string(),
             "kvaedqaaaaaaaaaaaaaaaaaaaaaaap777777777777777777777777777777777777aeaaaaaaaaaaaciaaaamekuwre"

@@ -199,7 +199,7 @@ fn buffered_transactions_are_atomic_and_lose_nothing_in_any_order_of_events() {
 }
 
 #[test]
-fn each_rule_is_needed() {
+fn the_model_checker_finds_a_violation_for_each_broken_buffering_rule() {
     let lost = "a write of somebody else is lost";
     let old = "an old value is read from memory";
     let half = "half of a transaction is seen";

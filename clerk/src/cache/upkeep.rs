@@ -547,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_of_a_claim_counts_from_the_first_request() {
+    fn the_ttl_of_a_cache_claim_counts_from_the_request_and_not_the_reply() {
         let mut upkeep = upkeep();
         assert_eq!(jobs(&mut upkeep, 0), [Job::Claim]);
         upkeep.finished(1_000_000, Job::Claim, &written(WriteOutcome::Done, 5));
@@ -569,7 +569,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_known_before_a_claim_is_read_only_after_all_changes_up_to_it() {
+    fn cached_keys_are_served_under_a_new_claim_only_after_catching_up() {
         let mut upkeep = upkeep();
         claim(&mut upkeep, 5, 0);
         upkeep.has_read(Index(4), b"a/k".to_vec(), value("older than the claim", 1));
@@ -593,7 +593,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_one_entry_deletes_and_writes_again_exists() {
+    fn a_key_that_one_entry_deletes_and_writes_again_is_cached_with_its_new_value() {
         let mut upkeep = upkeep();
         claim(&mut upkeep, 5, 0);
         upkeep.has_read(Index(5), b"a/k".to_vec(), value("old", 1));
@@ -607,7 +607,7 @@ mod tests {
     /// Returns a read has cached the result of an append, which a later refresh reports again. That
     /// happens if a paused client handles a reply before it notices that its claim has expired.
     #[test]
-    fn an_append_that_a_read_has_shown_already_is_not_added_again() {
+    fn a_refresh_does_not_apply_an_already_cached_append_twice() {
         let mut upkeep = upkeep();
         claim(&mut upkeep, 5, 0);
         upkeep.has_read(Index(8), b"a/k".to_vec(), value("ab", 2));
@@ -644,7 +644,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_scan_of_all_keys_the_others_do_not_exist_until_memory_is_short() {
+    fn a_full_scan_lets_the_cache_report_missing_keys_until_it_evicts_some() {
         let mut upkeep = upkeep();
         claim(&mut upkeep, 5, 0);
         let item = |number: u64| record(&format!("a/{number}"), &"x".repeat(100), 1);
@@ -670,7 +670,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_that_nobody_uses_is_given_back() {
+    fn an_idle_cache_releases_its_claim() {
         let mut upkeep = upkeep();
         claim(&mut upkeep, 5, 0);
         assert_eq!(jobs(&mut upkeep, 0), [Job::Wait(Index(5))]);

@@ -320,7 +320,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(test_support::effort::share(400)))]
 
     #[test]
-    fn every_call_finishes_once_with_a_correct_outcome(
+    fn every_request_finishes_once_with_a_correct_outcome(
         steps in proptest::collection::vec(step(), 0..120)
     ) {
         Walk::run(&steps);

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_start_at_one_in_a_session_that_starts_at_the_highest_known_index() {
+    fn a_new_session_is_born_at_the_highest_known_index_and_numbers_writes_from_one() {
         let mut sessions = sessions();
         sessions.learn(Index(9));
         sessions.learn(Index(4));
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_advances_only_when_its_oldest_call_is_settled() {
+    fn the_session_window_advances_only_when_its_oldest_write_is_settled() {
         let mut sessions = sessions();
         let slots: Vec<CallSlot> =
             (0..SESSION_WINDOW).map(|_| sessions.assign().unwrap()).collect();
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn an_abandoned_call_keeps_its_reply_and_ends_its_session() {
+    fn an_abandoned_write_stays_unacknowledged_and_retires_its_session() {
         let mut sessions = sessions();
         let first = sessions.assign().unwrap();
         let second = sessions.assign().unwrap();
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_held_session_survives_an_abandoned_call_and_reserves_a_number_after_all_calls() {
+    fn a_held_session_survives_an_abandoned_write_and_reserves_a_number_for_resuming() {
         let mut sessions = sessions();
         sessions.learn(Index(9));
         sessions.hold();
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_without_unsettled_calls_is_kept() {
+    fn a_session_without_unsettled_writes_is_reused_after_a_load() {
         let mut sessions = sessions();
         sessions.hold();
         let first = sessions.assign().unwrap();
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resumed_call_lets_the_cluster_drop_no_reply_within_the_window() {
+    fn a_resumed_write_acknowledges_no_reply_within_the_session_window() {
         let sessions = sessions();
         let first_unanswered = |seq| {
             sessions

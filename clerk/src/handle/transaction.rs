@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_that_always_conflicts_pauses_and_ends_with_its_timeout() {
+    fn a_transaction_that_always_conflicts_backs_off_and_times_out() {
         let result = run_until_done(&mut Contended, Duration::from_millis(50), |keys| {
             keys.get("k").map(|_| keys.delete("k"))
         });

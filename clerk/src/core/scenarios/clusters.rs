@@ -43,7 +43,7 @@ fn nothing_is_sent_to_two_clusters_until_one_is_stopped() {
 }
 
 #[test]
-fn a_slow_majority_of_the_endpoints_is_not_taken_for_down() {
+fn no_cluster_is_chosen_while_most_endpoints_are_slow_to_greet() {
     let (mut script, ..) = at_lone_copy();
     while script.now_us < 2_000 * MS {
         for (_, address) in script.dialling.clone() {
@@ -69,7 +69,7 @@ fn endpoints_that_are_down_are_not_waited_for() {
 }
 
 #[test]
-fn endpoints_that_the_first_node_lists_are_not_asked() {
+fn other_endpoints_are_not_dialled_if_the_first_node_lists_them_as_members() {
     let mut script = Script::new(&ENDPOINTS);
     script.submit(get("k"));
     script.welcome("n1:1", Some(1));

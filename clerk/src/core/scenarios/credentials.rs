@@ -21,7 +21,7 @@ fn deny(script: &mut Script) {
 }
 
 #[test]
-fn a_denied_call_is_repeated_once_for_each_new_token() {
+fn a_denied_request_is_retried_once_for_each_new_access_token() {
     let (mut script, file) = with_token(&["n1:1"]);
     let call = script.submit(put("k"));
     script.welcome("n1:1", Some(1));

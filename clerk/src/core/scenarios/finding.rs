@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn nothing_is_dialled_before_the_first_call() {
+fn nothing_is_dialled_before_the_first_request() {
     let mut script = Script::new(&["n1:1"]);
     script.pass(10_000 * MS);
     assert!(script.dialling.is_empty());
@@ -12,7 +12,7 @@ fn nothing_is_dialled_before_the_first_call() {
 }
 
 #[test]
-fn a_welcome_that_names_the_leader_is_followed_at_once() {
+fn a_write_goes_straight_to_the_leader_named_in_the_greeting() {
     let mut script = Script::new(&["n1:1"]);
     script.submit(put("k"));
     script.welcome("n1:1", Some(3));
@@ -40,7 +40,7 @@ fn a_read_is_sent_to_any_connected_node() {
 }
 
 #[test]
-fn a_hint_is_followed_and_remembered() {
+fn a_leader_hint_redirects_the_retry_and_later_writes() {
     let mut script = Script::new(&["n1:1"]);
     let call = script.submit(put("k"));
     script.welcome("n1:1", None);
@@ -78,7 +78,7 @@ fn a_refusing_endpoint_is_skipped_at_once_and_a_silent_one_after_a_timeout() {
 }
 
 #[test]
-fn a_put_started_before_the_nodes_succeeds() {
+fn a_put_is_retried_with_backoff_until_the_nodes_have_started() {
     let mut script = Script::new(&["n1:1", "n2:1"]);
     let call = script.submit(put("k"));
     let mut dials = 0;
@@ -178,7 +178,7 @@ fn a_busy_leader_is_tried_again_after_a_delay() {
 }
 
 #[test]
-fn one_endpoint_of_another_cluster_does_not_matter() {
+fn an_endpoint_that_refuses_as_another_cluster_is_skipped() {
     let mut script = Script::new(&["n9:1", "n1:1"]);
     let call = script.submit(put("k"));
     refuse_with(&mut script, "n9:1", RefusedReason::WrongCluster);

@@ -106,7 +106,7 @@ fn an_idle_client_follows_any_number_of_new_members_and_forgets_the_old_ones() {
 }
 
 #[test]
-fn a_port_for_http_is_named_as_such() {
+fn connecting_to_an_http_port_fails_with_an_explanation() {
     let mut script = Script::new(&["n1:1"]);
     let call = script.submit(get("k"));
     let connection = script.accept("n1:1");

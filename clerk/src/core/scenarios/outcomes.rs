@@ -5,7 +5,7 @@ use wire::{Op, Written};
 use super::*;
 
 #[test]
-fn without_a_reachable_endpoint_a_call_is_not_done_and_names_each() {
+fn unreachable_endpoints_give_a_not_done_error_that_lists_them_all() {
     let mut script = Script::new(&["n1:1", "n2:1"]);
     let call = script.submit_for(put("k"), 1_000 * MS);
     while !script.finished.contains_key(&call) {
@@ -25,7 +25,7 @@ fn without_a_reachable_endpoint_a_call_is_not_done_and_names_each() {
 }
 
 #[test]
-fn a_late_reply_of_a_silent_leader_counts() {
+fn a_reply_after_the_attempt_timed_out_still_completes_the_write() {
     let (mut script, _) = with_leader();
     let call = script.submit(put("k"));
     let seen = script.take();
@@ -158,7 +158,7 @@ fn a_write_is_unknown_if_an_earlier_attempt_was_not_answered() {
 }
 
 #[test]
-fn a_read_is_never_unknown() {
+fn an_unanswered_read_fails_as_not_done_instead_of_unknown() {
     let (mut script, n1) = with_leader();
     let call = script.submit_for(get("k"), 700 * MS);
     script.take();
@@ -169,7 +169,7 @@ fn a_read_is_never_unknown() {
 }
 
 #[test]
-fn a_full_cluster_is_reported_at_once() {
+fn a_write_fails_without_retries_if_memory_or_disk_is_full() {
     for (reason, words) in
         [(BusyReason::Full, "--max-data-bytes"), (BusyReason::NoSpace, "disk full")]
     {
@@ -245,7 +245,7 @@ fn invalid_requests_are_never_sent() {
 }
 
 #[test]
-fn a_refusal_by_another_cluster_ends_the_call_at_once() {
+fn a_refusal_by_another_cluster_fails_the_request_at_once() {
     let mut script = Script::new(&["n1:1"]);
     let call = script.submit(put("k"));
     refuse_with(&mut script, "n1:1", RefusedReason::WrongCluster);
@@ -275,7 +275,7 @@ fn a_wrong_version_is_final_and_a_node_with_too_many_clients_is_retried() {
 }
 
 #[test]
-fn a_reply_of_the_wrong_type_proves_nothing() {
+fn a_reply_of_the_wrong_type_closes_the_connection_and_leaves_the_write_unknown() {
     let (mut script, _) = with_leader();
     let call = script.submit_for(put("k"), 100 * MS);
     let seen = script.take();
@@ -305,7 +305,7 @@ fn replies_may_be_reordered_duplicated_and_split() {
 }
 
 #[test]
-fn a_cancelled_call_reports_what_is_known() {
+fn a_cancelled_write_is_unknown_if_it_was_sent_and_otherwise_not_done() {
     let (mut script, _) = with_leader();
     let call = script.submit(put("k"));
     script.core.give_up(script.now_us, call);

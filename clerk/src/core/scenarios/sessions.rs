@@ -109,7 +109,7 @@ fn a_session_has_64_writes_in_flight_and_the_next_waits_for_the_oldest() {
 }
 
 #[test]
-fn an_unknown_write_ends_its_session_and_its_reply_is_kept() {
+fn after_an_unknown_write_its_reply_is_kept_and_new_writes_use_a_new_session() {
     let (mut script, _) = with_leader();
     let short = script.submit_for(put("a"), 100 * MS);
     let long = script.submit(put("b"));
@@ -207,7 +207,7 @@ fn token_of(cluster_id: ClusterId, purpose: Purpose) -> ResumeToken {
 }
 
 #[test]
-fn the_token_of_a_load_covers_all_its_writes_and_resumes_after_them() {
+fn resuming_a_load_fences_off_all_earlier_writes_of_its_session() {
     let (mut script, n1) = with_leader();
     script.core.hold_session();
     let short = script.submit_for(put("a"), 100 * MS);
@@ -249,7 +249,7 @@ fn the_token_of_a_load_covers_all_its_writes_and_resumes_after_them() {
 }
 
 #[test]
-fn a_held_session_without_an_unknown_write_has_no_token_and_continues() {
+fn leaving_a_session_whose_writes_are_all_answered_gives_no_resume_token() {
     let (mut script, _) = with_leader();
     script.core.hold_session();
     let call = script.submit(put("a"));

@@ -95,7 +95,7 @@ fn the_timeout_of_an_attempt_has_a_maximum_and_falls_with_time_and_with_fast_wri
 }
 
 #[test]
-fn only_the_default_timeout_grows_and_only_after_slow_answers() {
+fn an_adaptive_timeout_grows_on_a_slow_cluster_but_exactly_five_seconds_do_not() {
     let exact = |seconds| Timeout::Exact(std::time::Duration::from_secs(seconds));
     for (delays, timeout, lasts_s) in [
         (HEALTHY, Timeout::Adaptive, 5),

@@ -22,7 +22,7 @@ fn nothing_up_to(position: u64) -> Reply {
 }
 
 #[test]
-fn a_node_may_wait_for_a_change_and_a_silent_one_is_replaced() {
+fn a_watch_moves_to_another_node_only_after_its_long_poll_times_out() {
     let (mut script, n1) = with_leader();
     let call = script.submit_for(watch(), u64::MAX);
     let seen = script.take();
@@ -43,7 +43,7 @@ fn a_node_may_wait_for_a_change_and_a_silent_one_is_replaced() {
 }
 
 #[test]
-fn changes_are_gone_only_if_no_node_has_them() {
+fn a_watch_fails_with_position_gone_only_if_no_node_has_the_changes() {
     let (mut script, _) = with_leader();
     let gone = |oldest| Reply::PositionGone { everywhere: false, oldest: Index(oldest) };
     for last_has_them in [true, false] {
@@ -71,7 +71,7 @@ fn changes_are_gone_only_if_no_node_has_them() {
 }
 
 #[test]
-fn a_node_without_room_or_without_a_leader_is_left() {
+fn a_watch_skips_nodes_that_are_busy_or_have_no_leader() {
     let (mut script, _) = with_leader();
     let call = script.submit(watch());
     let seen = script.take();
@@ -107,7 +107,7 @@ fn changes_that_a_majority_has_dropped_are_gone_although_a_member_is_dead() {
 }
 
 #[test]
-fn a_majority_that_does_not_answer_may_still_have_the_changes() {
+fn a_watch_keeps_retrying_if_only_a_minority_reports_its_position_gone() {
     let (mut script, _) = with_leader();
     let call = script.submit(watch());
     let seen = script.take();
