@@ -44,6 +44,9 @@ mod handle; // the blocking and the async client
 #[cfg(feature = "internals")]
 pub mod internal; // the lower layers, without a promise of stability
 
+#[cfg(all(doctest, not(feature = "internals")))]
+mod promise; // what callers can and cannot write
+
 // The stable API. CONTRIBUTING.md says how to extend it.
 pub use core::Timeouts;
 

@@ -50,3 +50,45 @@ fn a_build_for_another_system_stops_with_one_sentence() {
         assert_eq!(printed.matches("cargo::error=kvraft runs only on Linux").count(), errors);
     }
 }
+
+#[test]
+fn a_client_without_default_features_builds_no_tls_library() {
+    let crates =
+        crates_with_features("--package=kvraft-clerk --edges=no-dev --no-default-features");
+    let is_for_tls = |line: &&String| line.starts_with("rustls") || line.starts_with("ring ");
+    assert_eq!(crates.iter().find(is_for_tls), None);
+}
+
+#[test]
+fn no_stable_feature_of_the_client_makes_wire_types_exhaustive() {
+    let crates = crates_with_features("--package=kvraft-clerk --features=async");
+    let wire = crates.iter().find(|line| line.starts_with("kvraft-wire ")).unwrap();
+    assert!(!wire.contains("exhaustive"), "{wire}");
+}
+
+#[test]
+fn every_enum_and_open_struct_that_the_client_exports_is_non_exhaustive() {
+    let lib = crate::read("clerk/src/lib.rs").unwrap();
+    let (own, of_wire) = lib.split_once("pub use wire::").unwrap();
+    let mut checked_count = 0;
+    for (folder, exports) in [("clerk/src/", own), ("wire/src/", of_wire)] {
+        let names: BTreeSet<&str> = exports.split(|c: char| !c.is_alphanumeric()).collect();
+        let paths = crate::workspace::files().unwrap();
+        for path in paths.iter().filter(|path| path.starts_with(folder)) {
+            // Blank lines separate the definitions, each with its attributes.
+            for item in crate::read(path).unwrap().split("\n\n") {
+                let open_struct =
+                    item.split_once("pub struct ").filter(|(_, rest)| rest.contains(" pub "));
+                let Some((attributes, rest)) = item.split_once("pub enum ").or(open_struct) else {
+                    continue;
+                };
+                let name = rest.split([' ', '<']).next().unwrap();
+                if names.contains(name) {
+                    assert!(attributes.contains("non_exhaustive"), "{name} in {path}");
+                    checked_count += 1;
+                }
+            }
+        }
+    }
+    assert!(checked_count >= 40, "only {checked_count} types were found");
+}

@@ -18,6 +18,15 @@ pub(crate) fn run() -> Result<()> {
     shell::run(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
     let without_features = "clippy --workspace --bin=chaos --no-default-features -- -D warnings";
     shell::run(cargo().args(without_features.split(' ')))?;
+    // Only when it is built alone does the client lack TLS and the feature `internals`.
+    let plain_client = ["--package=kvraft-clerk", "--no-default-features"];
+    shell::run(cargo().arg("clippy").args(plain_client).args([
+        "--all-targets",
+        "--",
+        "-D",
+        "warnings",
+    ]))?;
+    shell::run(cargo().args(["test", "--doc"]).args(plain_client))?;
     bench::lint()?;
     shell::run(cargo().args(["doc", "--workspace", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings"))
 }
