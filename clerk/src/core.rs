@@ -54,7 +54,7 @@ use raft::ClusterId;
 use wire::AccessToken;
 use wire::command::SessionId;
 
-use self::call::{Attempt, AttemptKind, Call, Phase};
+use self::call::{Attempt, AttemptKind, PendingRequest, Phase};
 use self::choice::behind_other_writes;
 pub(crate) use self::cluster::ClusterName;
 use self::credentials::Credentials;
@@ -62,7 +62,7 @@ pub(crate) use self::latency::ATTEMPT_US_MAX;
 use self::latency::Latency;
 use self::refresh::Refresh;
 use self::servers::{ConnectDeadlines, Link, PendingConnection, ServerId, Servers};
-use self::sessions::{CallSlot, Sessions};
+use self::sessions::{Sessions, WriteSlot};
 pub use self::timeouts::Timeouts;
 use self::timers::Timers;
 use crate::answer::Answer;
@@ -78,7 +78,7 @@ use crate::transport::micros;
 /// each failure.
 const WINDOW_LEN_MAX: usize = 4 << 20;
 /// The number of measured reply timeouts for which a request with an adaptive timeout may last.
-const ATTEMPTS_PER_CALL: u64 = 10;
+const ATTEMPTS_PER_REQUEST: u64 = 10;
 
 /// An output of the core, which its caller must carry out.
 #[derive(Debug)]
@@ -98,7 +98,7 @@ pub enum Action {
         bytes: Vec<u8>,
         /// The request that the bytes belong to, or `None` for a greeting or a refresh of the
         /// members.
-        call: Option<CallNumber>,
+        number: Option<RequestNumber>,
     },
     /// Close the connection, or stop dialling. The core needs no confirmation.
     Close {
@@ -108,7 +108,7 @@ pub enum Action {
     /// A request has finished.
     Finished {
         /// The number that `submit` or `resume` returned for the request.
-        call: CallNumber,
+        number: RequestNumber,
         /// The node's reply, or why the request has failed.
         outcome: Result<Answer, ClerkError>,
     },
@@ -148,19 +148,19 @@ pub struct Core {
     servers: Servers,
     refresh: Refresh,
     sessions: Sessions,
-    calls: BTreeMap<CallNumber, Call>,
+    requests: BTreeMap<RequestNumber, PendingRequest>,
     /// The request that each unanswered attempt belongs to.
-    requests: BTreeMap<RequestId, CallNumber>,
+    attempts: BTreeMap<AttemptId, RequestNumber>,
     /// The requests that need a server, which are those in `Phase::Choosing`.
-    choosing: BTreeSet<CallNumber>,
+    choosing: BTreeSet<RequestNumber>,
     /// The writes that wait for capacity in the window, which are those in `Phase::Queued`.
-    queued: BTreeSet<CallNumber>,
+    queued: BTreeSet<RequestNumber>,
     timers: Timers,
     actions: Vec<Action>,
     random: fastrand::Rng,
     now_us: u64,
-    next_call: u64,
-    next_request: u64,
+    next_number: u64,
+    next_attempt: u64,
 }
 
 impl Core {
@@ -176,29 +176,29 @@ impl Core {
             servers: Servers::new(config.endpoints),
             refresh: Refresh::default(),
             sessions: Sessions::new(config.session),
-            calls: BTreeMap::new(),
             requests: BTreeMap::new(),
+            attempts: BTreeMap::new(),
             choosing: BTreeSet::new(),
             queued: BTreeSet::new(),
             timers: Timers::default(),
             actions: Vec::new(),
             random: fastrand::Rng::with_seed(config.seed),
             now_us: 0,
-            next_call: 1,
-            next_request: 1,
+            next_number: 1,
+            next_attempt: 1,
         }
     }
 
     /// Starts a request, which finishes within `timeout`.
-    pub fn submit(&mut self, now_us: u64, request: Request, timeout: Timeout) -> CallNumber {
-        let now_us = self.passed(now_us);
+    pub fn submit(&mut self, now_us: u64, request: Request, timeout: Timeout) -> RequestNumber {
+        let now_us = self.advance_clock(now_us);
         let checked = request.check();
         let target = if let Request::Status { address } = &request {
             Some(self.servers.add(address))
         } else {
             None
         };
-        let number = self.enter(Call::new(request, now_us, timeout));
+        let number = self.enter(PendingRequest::new(request, now_us, timeout));
         match (checked, target) {
             (Err(reason), _) => self.finish(number, Err(ClerkError::Rejected { reason })),
             // the list of servers is full
@@ -221,19 +221,19 @@ impl Core {
         request: Request,
         token: ResumeToken,
         timeout: Timeout,
-    ) -> CallNumber {
+    ) -> RequestNumber {
         assert!(token.is_of(&request), "a resume token of another write");
-        let now_us = self.passed(now_us);
-        let mut call = Call::new(request, now_us, timeout);
-        call.slot = Some(CallSlot {
+        let now_us = self.advance_clock(now_us);
+        let mut pending = PendingRequest::new(request, now_us, timeout);
+        pending.slot = Some(WriteSlot {
             session: token.session,
             birth_index: token.birth_index,
             seq: token.seq,
         });
-        call.resumed = Some(token.purpose);
-        call.lost = true;
+        pending.resumed = Some(token.purpose);
+        pending.lost = true;
         let known = *self.cluster_id.get_or_insert(token.cluster_id);
-        let number = self.enter(call);
+        let number = self.enter(pending);
         if known == token.cluster_id
             && token.origin.is_none_or(|origin| *self.origin.get_or_insert(origin) == origin)
         {
@@ -282,7 +282,7 @@ impl Core {
     /// cluster has evicted the session (`Unknown` without a token), none of the older writes can
     /// take effect any more.
     pub fn leave_session(&mut self, op_digest: u32) -> Option<ResumeToken> {
-        let CallSlot { session, birth_index, seq } = self.sessions.leave()?;
+        let WriteSlot { session, birth_index, seq } = self.sessions.leave()?;
         Some(ResumeToken {
             purpose: Purpose::Load,
             cluster_id: self.cluster_id?,
@@ -295,10 +295,10 @@ impl Core {
     }
 
     /// Cancels a request, which finishes as if it had timed out.
-    pub fn give_up(&mut self, now_us: u64, call: CallNumber) {
-        self.passed(now_us);
-        if self.calls.contains_key(&call) {
-            self.time_out(call);
+    pub fn cancel(&mut self, now_us: u64, number: RequestNumber) {
+        self.advance_clock(now_us);
+        if self.requests.contains_key(&number) {
+            self.time_out(number);
         }
         self.proceed();
     }
@@ -319,13 +319,13 @@ impl Core {
 
     /// Handles all timeouts that are due at `now_us`.
     pub fn tick(&mut self, now_us: u64) {
-        let now_us = self.passed(now_us);
+        let now_us = self.advance_clock(now_us);
         if self.refresh_due_us().is_some_and(|due_us| due_us <= now_us) {
             self.refresh_members();
         }
         let due = self.timers.due(now_us);
         for number in &due {
-            if self.calls.get(number).is_some_and(|call| call.deadline_us <= now_us)
+            if self.requests.get(number).is_some_and(|pending| pending.deadline_us <= now_us)
                 && !self.extend(*number)
             {
                 self.time_out(*number);
@@ -333,44 +333,45 @@ impl Core {
         }
         // Connections that are not ready in time are first skipped, and later dialled again.
         for id in self.servers.ids() {
-            let Some(PendingConnection { since_us, is_left, reason }) =
+            let Some(PendingConnection { since_us, is_skipped, reason }) =
                 self.servers.get(id).link.awaited()
             else {
                 continue;
             };
-            let ConnectDeadlines { leave_us, overdue_us } =
+            let ConnectDeadlines { skip_us, overdue_us } =
                 self.servers.connect_deadlines_us(id, since_us, &self.timeouts);
             if overdue_us <= now_us {
                 let other = self.servers.set_aside(id, now_us);
                 self.close(other);
                 self.server_failed(id, reason);
-            } else if !is_left && leave_us <= now_us {
-                self.servers.leave(id);
+            } else if !is_skipped && skip_us <= now_us {
+                self.servers.skip(id);
                 self.servers.silent(id, now_us + self.timeouts.avoid_us);
                 self.go_elsewhere(id, &reason);
             }
         }
         // Requests whose attempt or pause has timed out choose a server again.
         for number in due {
-            let Some(call) = self.calls.get_mut(&number) else { continue };
-            if let Some(phase) = behind_other_writes(call, &self.servers, now_us, &self.timeouts) {
-                call.phase = phase;
+            let Some(pending) = self.requests.get_mut(&number) else { continue };
+            if let Some(phase) = behind_other_writes(pending, &self.servers, now_us, &self.timeouts)
+            {
+                pending.phase = phase;
                 self.choosing.remove(&number);
-                self.timers.set(number, call);
+                self.timers.set(number, pending);
                 continue;
             }
-            match call.phase {
-                Phase::Waiting { server, since_us, .. } if call.next_due_us() <= now_us => {
-                    call.failed_at(server, Reason::NoReply);
+            match pending.phase {
+                Phase::Waiting { server, since_us, .. } if pending.next_due_us() <= now_us => {
+                    pending.failed_at(server, Reason::NoReply);
                     if !self.servers.has_spoken_since(server, since_us) {
                         self.servers.silent(server, now_us + self.timeouts.avoid_us);
                     }
                 }
-                Phase::Pausing { until_us } if until_us <= now_us => call.tried.clear(),
-                Phase::Joining(_) if call.joining_until_us <= now_us => {}
+                Phase::Pausing { until_us } if until_us <= now_us => pending.tried.clear(),
+                Phase::Joining(_) if pending.joining_until_us <= now_us => {}
                 _ => continue,
             }
-            call.phase = Phase::Choosing;
+            pending.phase = Phase::Choosing;
             self.choosing.insert(number);
         }
         self.proceed();
@@ -378,30 +379,30 @@ impl Core {
 
     /// Postpones the deadline of a request with an adaptive timeout if the cluster is slow. Returns
     /// whether it did.
-    fn extend(&mut self, number: CallNumber) -> bool {
-        let Some(&Call { began_us, timeout, .. }) = self.calls.get(&number) else {
+    fn extend(&mut self, number: RequestNumber) -> bool {
+        let Some(&PendingRequest { began_us, timeout, .. }) = self.requests.get(&number) else {
             return false;
         };
         let deadline_us = began_us.saturating_add(self.extended_timeout_us(began_us, timeout));
-        self.with_call(number, |call| call.deadline_us = deadline_us);
+        self.with_request(number, |pending| pending.deadline_us = deadline_us);
         self.set_timer(number);
         self.now_us < deadline_us
     }
 
     /// Returns how long a request with this timeout may take.
     pub(crate) fn extended_timeout_us(&self, began_us: u64, timeout: Timeout) -> u64 {
-        let measured_us = ATTEMPTS_PER_CALL * self.latency.timeout_us(began_us, 0);
+        let measured_us = ATTEMPTS_PER_REQUEST * self.latency.timeout_us(began_us, 0);
         measured_us.clamp(micros(timeout.shortest()), micros(timeout.longest()))
     }
 
     /// Returns when `tick` must be called, if nothing else happens before.
     pub fn next_tick_us(&self) -> Option<u64> {
         let links = self.servers.ids().filter_map(|id| {
-            let PendingConnection { since_us, is_left, .. } =
+            let PendingConnection { since_us, is_skipped, .. } =
                 self.servers.get(id).link.awaited()?;
-            let ConnectDeadlines { leave_us, overdue_us } =
+            let ConnectDeadlines { skip_us, overdue_us } =
                 self.servers.connect_deadlines_us(id, since_us, &self.timeouts);
-            Some(if is_left { overdue_us } else { leave_us })
+            Some(if is_skipped { overdue_us } else { skip_us })
         });
         links.chain(self.timers.first_us()).chain(self.refresh_due_us()).min()
     }
@@ -412,34 +413,34 @@ impl Core {
     }
 
     /// Returns the number of unfinished requests.
-    pub fn calls_in_flight(&self) -> usize {
-        self.calls.len()
+    pub fn requests_in_flight(&self) -> usize {
+        self.requests.len()
     }
 
     /// Returns the servers that a request has tried so far, and why each did not help.
-    pub fn tried(&self, call: CallNumber) -> Vec<Tried> {
-        self.calls.get(&call).map(|call| self.tried_by(call)).unwrap_or_default()
+    pub fn tried(&self, number: RequestNumber) -> Vec<Tried> {
+        self.requests.get(&number).map(|pending| self.tried_by(pending)).unwrap_or_default()
     }
 
     /// Returns the session and sequence number of an unfinished write, for tests, or `None` if it
     /// was not sent yet. They change if the cluster has evicted the session without running the
     /// request.
-    pub fn identity(&self, call: CallNumber) -> Option<(SessionId, u64)> {
-        self.calls.get(&call)?.slot.map(|slot| (slot.session, slot.seq))
+    pub fn identity(&self, number: RequestNumber) -> Option<(SessionId, u64)> {
+        self.requests.get(&number)?.slot.map(|slot| (slot.session, slot.seq))
     }
 
     /// Advances the core's clock, which never goes back, and returns the current time.
-    fn passed(&mut self, now_us: u64) -> u64 {
+    fn advance_clock(&mut self, now_us: u64) -> u64 {
         self.now_us = self.now_us.max(now_us);
         self.now_us
     }
 
     /// Registers a new request, and returns its number.
-    fn enter(&mut self, call: Call) -> CallNumber {
-        let number = CallNumber(self.next_call);
-        self.next_call += 1;
-        self.refresh.needs_leader |= call.request.is_write();
-        self.calls.insert(number, call);
+    fn enter(&mut self, pending: PendingRequest) -> RequestNumber {
+        let number = RequestNumber(self.next_number);
+        self.next_number += 1;
+        self.refresh.needs_leader |= pending.request.is_write();
+        self.requests.insert(number, pending);
         self.choosing.insert(number);
         number
     }
@@ -452,77 +453,81 @@ impl Core {
         }
     }
 
-    fn set_timer(&mut self, number: CallNumber) {
-        if let Some(call) = self.calls.get_mut(&number) {
-            self.timers.set(number, call);
+    fn set_timer(&mut self, number: RequestNumber) {
+        if let Some(pending) = self.requests.get_mut(&number) {
+            self.timers.set(number, pending);
         }
     }
 
-    fn with_call<T>(&mut self, number: CallNumber, change: impl FnOnce(&mut Call) -> T) {
-        if let Some(call) = self.calls.get_mut(&number) {
-            change(call);
+    fn with_request<T>(
+        &mut self,
+        number: RequestNumber,
+        change: impl FnOnce(&mut PendingRequest) -> T,
+    ) {
+        if let Some(pending) = self.requests.get_mut(&number) {
+            change(pending);
         }
     }
 
     /// Sends an attempt to a connected server, or queues a write while the window is full.
-    fn send(&mut self, number: CallNumber, id: ServerId) {
+    fn send(&mut self, number: RequestNumber, id: ServerId) {
         let Some(connection) = self.servers.get(id).link.connection() else { return };
-        let Some(call) = self.calls.get_mut(&number) else { return };
-        if matches!(call.request, Request::Write(_)) && call.slot.is_none() {
-            if self.window_len < WINDOW_LEN_MAX || call.request.is_renewal() {
-                call.slot = self.sessions.assign();
+        let Some(pending) = self.requests.get_mut(&number) else { return };
+        if matches!(pending.request, Request::Write(_)) && pending.slot.is_none() {
+            if self.window_len < WINDOW_LEN_MAX || pending.request.is_renewal() {
+                pending.slot = self.sessions.assign();
             }
-            if call.slot.is_none() {
-                call.phase = Phase::Queued;
+            if pending.slot.is_none() {
+                pending.phase = Phase::Queued;
                 self.queued.insert(number);
                 return;
             }
         }
-        let request = RequestId(self.next_request);
-        self.next_request += 1;
+        let attempt_id = AttemptId(self.next_attempt);
+        self.next_attempt += 1;
         let mut bytes = Vec::new();
-        match (&call.request, call.slot) {
+        match (&pending.request, pending.slot) {
             (Request::Write(op), Some(slot)) => {
-                let id = match call.resumed {
+                let id = match pending.resumed {
                     Some(Purpose::Load) => Sessions::fence_id(slot),
-                    Some(Purpose::Write) | None => self.sessions.call_id(slot),
+                    Some(Purpose::Write) | None => self.sessions.write_id(slot),
                 };
-                wire::encode_write_request(request.0, &id, op, &mut bytes);
-                self.window_len = self.window_len - call.sent_len + bytes.len();
-                call.sent_len = bytes.len();
+                wire::encode_write_request(attempt_id.0, &id, op, &mut bytes);
+                self.window_len = self.window_len - pending.sent_len + bytes.len();
+                pending.sent_len = bytes.len();
             }
             _ => {
-                let message = call.message(self.sessions.known_index());
-                wire::encode_request(request.0, &message, &mut bytes);
+                let message = pending.message(self.sessions.known_index());
+                wire::encode_request(attempt_id.0, &message, &mut bytes);
             }
         }
-        self.await_reply(number, request, id, AttemptKind::Call);
-        self.actions.push(Action::Send { connection, bytes, call: Some(number) });
+        self.await_reply(number, attempt_id, id, AttemptKind::Request);
+        self.actions.push(Action::Send { connection, bytes, number: Some(number) });
     }
 
     /// Records a new attempt, and starts its timeout.
     fn await_reply(
         &mut self,
-        number: CallNumber,
-        request: RequestId,
+        number: RequestNumber,
+        attempt_id: AttemptId,
         server: ServerId,
         kind: AttemptKind,
     ) {
-        let Some(call) = self.calls.get_mut(&number) else { return };
+        let Some(pending) = self.requests.get_mut(&number) else { return };
         let sent_us = self.now_us;
-        let wait_us = u64::from(call.wait_ms()) * 1000;
+        let wait_us = u64::from(pending.wait_ms()) * 1000;
         let until_us =
             sent_us + wait_us + self.servers.reply_timeout_us(server, sent_us, &self.timeouts);
-        self.requests.insert(request, number);
-        call.attempts.insert(request, Attempt { server, sent_us, wait_us, kind });
-        call.phase = Phase::Waiting { request, server, since_us: sent_us, until_us };
-        self.timers.set(number, call);
+        self.attempts.insert(attempt_id, number);
+        pending.attempts.insert(attempt_id, Attempt { server, sent_us, wait_us, kind });
+        pending.phase = Phase::Waiting { attempt_id, server, since_us: sent_us, until_us };
+        self.timers.set(number, pending);
     }
 
     /// Returns the last failure at each server, counting the current wait as a timeout.
-    fn tried_by(&self, call: &Call) -> Vec<Tried> {
-        let mut reasons = call.reasons.clone();
-        match call.phase {
+    fn tried_by(&self, pending: &PendingRequest) -> Vec<Tried> {
+        let mut reasons = pending.reasons.clone();
+        match pending.phase {
             // The last failure is more informative than "connecting".
             Phase::Joining(id) => {
                 let greeting = matches!(self.servers.get(id).link, Link::Greeting { .. });
@@ -532,8 +537,8 @@ impl Core {
                     Reason::ConnectTimeout
                 });
             }
-            Phase::Waiting { server, request, since_us, .. }
-                if call.attempts.contains_key(&request) =>
+            Phase::Waiting { server, attempt_id, since_us, .. }
+                if pending.attempts.contains_key(&attempt_id) =>
             {
                 // An attempt that was only just sent says less than the previous failure.
                 let is_fresh = self.now_us < since_us + self.timeouts.reply_us / 5;
@@ -556,8 +561,8 @@ pub struct ConnectionId(pub u64);
 
 /// Identifies a request. Never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct CallNumber(pub u64);
+pub struct RequestNumber(pub u64);
 
 /// Identifies one attempt of a request. It is the request id on the wire.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct RequestId(pub(super) u64);
+pub(super) struct AttemptId(pub(super) u64);

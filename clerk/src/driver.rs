@@ -9,7 +9,7 @@ use raft::{ClusterId, Index, NodeId};
 use wire::{LeaseStatus, LockClaim, MemberChange, NodeStatus, Query};
 
 use crate::answer::{Answer, FromAnswer};
-use crate::core::{ATTEMPT_US_MAX, CallNumber, Core};
+use crate::core::{ATTEMPT_US_MAX, Core, RequestNumber};
 use crate::error::{ClerkError, effective, local};
 use crate::handle::blocking::block_on;
 use crate::keep_alive::{KeepAlive, Step, since_boot};
@@ -53,9 +53,9 @@ pub struct Driver {
     pub(crate) transport: Transport,
     endpoints: Vec<String>,
     pub(crate) options: Options,
-    finished: BTreeMap<CallNumber, Result<Answer, ClerkError>>,
+    finished: BTreeMap<RequestNumber, Result<Answer, ClerkError>>,
     /// Requests whose results are dropped.
-    forgotten: BTreeSet<CallNumber>,
+    forgotten: BTreeSet<RequestNumber>,
 }
 
 impl Driver {
@@ -85,9 +85,9 @@ impl Driver {
     ///
     /// # Errors
     /// Only [the common errors](crate::Clerk#errors).
-    pub fn call<T: FromAnswer>(&mut self, request: TypedRequest<T>) -> Result<T, ClerkError> {
-        let call = self.submit(request.into(), self.options.timeout);
-        self.wait(call)?.decode()
+    pub fn execute<T: FromAnswer>(&mut self, request: TypedRequest<T>) -> Result<T, ClerkError> {
+        let number = self.submit(request.into(), self.options.timeout);
+        self.wait(number)?.decode()
     }
 
     /// Lists the leases that this user may see, sorted by id.
@@ -95,7 +95,7 @@ impl Driver {
     /// # Errors
     /// Only [the common errors](crate::Clerk#errors).
     pub fn leases(&mut self) -> Result<Vec<Listed<LeaseStatus>>, ClerkError> {
-        block_on(lists::leases(|request| ready(self.call(request))))
+        block_on(lists::leases(|request| ready(self.execute(request))))
     }
 
     /// Lists the holders and waiters of the locks whose names begin with `prefix`.
@@ -106,7 +106,7 @@ impl Driver {
         &mut self,
         prefix: impl AsRef<[u8]>,
     ) -> Result<Vec<Listed<LockClaim>>, ClerkError> {
-        block_on(lists::locks(prefix.as_ref(), |request| ready(self.call(request))))
+        block_on(lists::locks(prefix.as_ref(), |request| ready(self.execute(request))))
     }
 
     /// Sends the next request that acquires or renews a lock or lease, or waits for at most `wait`
@@ -118,16 +118,16 @@ impl Driver {
     pub fn keep_alive(&mut self, kept: &mut KeepAlive, wait: Duration) -> Result<(), ClerkError> {
         match kept.next(since_boot(), self.options.timeout, wait) {
             Step::Sleep(time) => self.step(time).map(drop),
-            Step::Call(request, timeout) => {
-                let call = self.submit(request, timeout);
+            Step::Send(request, timeout) => {
+                let number = self.submit(request, timeout);
                 // Without its answer, a claim could not be released.
                 let outcome = if kept.is_acquiring() {
-                    Some(self.wait(call))
+                    Some(self.wait(number))
                 } else {
-                    self.wait_for(call, Duration::MAX).transpose()
+                    self.wait_for(number, Duration::MAX).transpose()
                 };
                 let Some(outcome) = outcome else {
-                    self.forget(call);
+                    self.forget(number);
                     return Ok(());
                 };
                 kept.finished(since_boot(), outcome)
@@ -141,8 +141,8 @@ impl Driver {
     /// [`ClerkError::LockLost`] or [`ClerkError::LeaseNotFound`] if it was already gone.
     pub fn release(&mut self, kept: &KeepAlive) -> Result<(), ClerkError> {
         let Some((request, timeout)) = kept.release(self.options.timeout) else { return Ok(()) };
-        let call = self.submit(request, timeout);
-        effective(self.wait(call)?.decode()?).map(drop)
+        let number = self.submit(request, timeout);
+        effective(self.wait(number)?.decode()?).map(drop)
     }
 
     /// Changes the membership of the cluster, and returns the log index of the change.
@@ -150,7 +150,7 @@ impl Driver {
     /// # Errors
     /// [`ClerkError::Declined`] if the change is impossible or unsafe.
     pub fn change_members(&mut self, change: MemberChange) -> Result<Index, ClerkError> {
-        self.call(requests::change_members(change))
+        self.execute(requests::change_members(change))
     }
 
     /// Sets the highest level that the cluster may have; `None`: the highest that all members
@@ -159,7 +159,7 @@ impl Driver {
     /// # Errors
     /// [`ClerkError::Declined`] if the cluster cannot be held at this level.
     pub fn pin_level(&mut self, level: Option<u16>) -> Result<Index, ClerkError> {
-        self.call(requests::pin_level(level))
+        self.execute(requests::pin_level(level))
     }
 
     /// Hands leadership to the voter with this name, or to any. Returns the new leader.
@@ -167,7 +167,7 @@ impl Driver {
     /// # Errors
     /// [`ClerkError::Declined`] if there is no such voter, or it cannot take over.
     pub fn transfer_leader(&mut self, to: Option<&str>) -> Result<NodeId, ClerkError> {
-        self.call(requests::transfer_leader(to.map(str::to_owned)))
+        self.execute(requests::transfer_leader(to.map(str::to_owned)))
     }
 
     /// Returns the status of the node at this address.
@@ -176,7 +176,7 @@ impl Driver {
     /// [`ClerkError::NotDone`] if the node cannot be reached, and [`ClerkError::Refused`] if it
     /// refuses this client.
     pub fn status(&mut self, address: &str) -> Result<NodeStatus, ClerkError> {
-        self.call(requests::status(address.into())).map(|status| *status)
+        self.execute(requests::status(address.into())).map(|status| *status)
     }
 
     /// Returns the status of the cluster. Asks all endpoints, and all members that they know, at
@@ -225,22 +225,22 @@ impl Driver {
         answers: &mut Answers,
     ) -> Result<Duration, ClerkError> {
         let began = Instant::now();
-        let mut calls = BTreeMap::new();
+        let mut in_flight = BTreeMap::new();
         let mut grace = None;
-        while !unasked.is_empty() || !calls.is_empty() {
+        while !unasked.is_empty() || !in_flight.is_empty() {
             for address in std::mem::take(&mut unasked) {
                 let request = Request::Status { address: address.clone() };
-                calls.insert(address, self.submit(request, self.options.timeout));
+                in_flight.insert(address, self.submit(request, self.options.timeout));
             }
             let left = grace.map_or(TURN, |grace: Duration| grace.saturating_sub(began.elapsed()));
             self.step(left)?;
             if left.is_zero() {
-                for call in calls.values() {
-                    self.give_up(*call);
+                for number in in_flight.values() {
+                    self.cancel(*number);
                 }
             }
-            for (address, call) in calls.clone() {
-                let Some(outcome) = self.finished.remove(&call) else { continue };
+            for (address, number) in in_flight.clone() {
+                let Some(outcome) = self.finished.remove(&number) else { continue };
                 let answer = match outcome.and_then(Box::<NodeStatus>::from_answer) {
                     Ok(status) => {
                         let usual = Duration::from_micros(self.options.timeouts.reply_us);
@@ -255,11 +255,12 @@ impl Driver {
                     ))),
                     Err(error) => Err(error.endpoints().last().map(|tried| tried.reason.clone())),
                 };
-                calls.remove(&address);
+                in_flight.remove(&address);
                 answers.insert(address, answer);
             }
-            unasked
-                .retain(|address| !answers.contains_key(address) && !calls.contains_key(address));
+            unasked.retain(|address| {
+                !answers.contains_key(address) && !in_flight.contains_key(address)
+            });
         }
         for endpoint in &self.endpoints {
             self.ask_through_balancer(endpoint, answers)?;
@@ -285,15 +286,15 @@ impl Driver {
             !member.client_addr.is_empty()
                 && answers.values().flatten().all(|status| status.id != member.id)
         });
-        let mut vain = 0;
-        while !missing.is_empty() && vain < BALANCER_TRIES {
+        let mut useless_tries = 0;
+        while !missing.is_empty() && useless_tries < BALANCER_TRIES {
             let options = Options { cluster_id, origin, ..self.options.clone() };
             let Ok(status) = Self::new([endpoint], options)?.status(endpoint) else { break };
             match missing.iter().position(|member| member.id == status.id) {
                 Some(at) => {
                     drop(answers.insert(missing.swap_remove(at).client_addr, Ok(Box::new(status))))
                 }
-                None => vain += 1,
+                None => useless_tries += 1,
             }
         }
         Ok(())
@@ -306,8 +307,8 @@ impl Driver {
         let VoterCount { voters, up: answering } = overview.voters();
         let leader = overview.rows.iter().find_map(|row| row.status()?.leader);
         if overview.verdict == Verdict::NoQuorum && answering < voters && leader.is_some() {
-            let call = self.submit(Request::Read(Query::position(false)), timeout);
-            if self.wait(call).is_ok() {
+            let number = self.submit(Request::Read(Query::position(false)), timeout);
+            if self.wait(number).is_ok() {
                 overview.verdict = Verdict::Partial;
             }
         }
@@ -316,7 +317,7 @@ impl Driver {
 
     /// Starts a request without waiting for it. Any number may be in flight; a session sends 64
     /// writes at a time.
-    pub fn submit(&mut self, request: Request, timeout: impl Into<Timeout>) -> CallNumber {
+    pub fn submit(&mut self, request: Request, timeout: impl Into<Timeout>) -> RequestNumber {
         let now_us = self.transport.now_us();
         self.transport.core_mut(0).submit(now_us, request, timeout.into())
     }
@@ -330,7 +331,7 @@ impl Driver {
         token: ResumeToken,
         request: Request,
         timeout: impl Into<Timeout>,
-    ) -> CallNumber {
+    ) -> RequestNumber {
         let now_us = self.transport.now_us();
         self.transport.core_mut(0).resume(now_us, request, token, timeout.into())
     }
@@ -360,9 +361,9 @@ impl Driver {
     ///
     /// # Errors
     /// The request's own error, or [`ClerkError::Local`] if polling fails.
-    pub fn wait(&mut self, call: CallNumber) -> Result<Answer, ClerkError> {
+    pub fn wait(&mut self, number: RequestNumber) -> Result<Answer, ClerkError> {
         loop {
-            if let Some(outcome) = self.finished.remove(&call) {
+            if let Some(outcome) = self.finished.remove(&number) {
                 return outcome;
             }
             self.step(TURN)?;
@@ -382,19 +383,19 @@ impl Driver {
     }
 
     /// Cancels a request, which the next turn reports as if it had timed out.
-    pub fn give_up(&mut self, call: CallNumber) {
+    pub fn cancel(&mut self, number: RequestNumber) {
         let now_us = self.transport.now_us();
-        self.transport.core_mut(0).give_up(now_us, call);
+        self.transport.core_mut(0).cancel(now_us, number);
     }
 
     /// Returns whether all requests have finished and their results were taken.
     pub fn is_idle(&self) -> bool {
-        self.finished.is_empty() && self.transport.core(0).calls_in_flight() == 0
+        self.finished.is_empty() && self.transport.core(0).requests_in_flight() == 0
     }
 
     /// Returns the servers that a running request has tried so far.
-    pub fn tried(&self, call: CallNumber) -> Vec<Tried> {
-        self.transport.core(0).tried(call)
+    pub fn tried(&self, number: RequestNumber) -> Vec<Tried> {
+        self.transport.core(0).tried(number)
     }
 
     /// Makes waits return early when this descriptor becomes readable, for example for signals.
@@ -423,7 +424,7 @@ impl Driver {
     /// As for [`wait`](Self::wait).
     pub fn wait_within_timeout(
         &mut self,
-        call: CallNumber,
+        number: RequestNumber,
         mut stop: impl FnMut() -> bool,
     ) -> Result<Option<Answer>, ClerkError> {
         let began_us = self.transport.now_us();
@@ -431,11 +432,11 @@ impl Driver {
             // Read first, then check the time: the reply may have come before the caller began to
             // wait.
             self.step(Duration::ZERO)?;
-            if let Some(outcome) = self.finished.remove(&call) {
+            if let Some(outcome) = self.finished.remove(&number) {
                 return outcome.map(Some);
             }
             if stop() {
-                self.forget(call);
+                self.forget(number);
                 return Ok(None);
             }
             let timeout_us =
@@ -444,7 +445,7 @@ impl Driver {
                 timeout_us.saturating_sub(self.transport.now_us() - began_us),
             );
             if left.is_zero() {
-                self.give_up(call);
+                self.cancel(number);
             } else {
                 self.step(left)?;
             }
@@ -452,10 +453,10 @@ impl Driver {
     }
 
     /// Cancels a request, and drops its result.
-    pub fn forget(&mut self, call: CallNumber) {
-        if self.finished.remove(&call).is_none() {
-            self.forgotten.insert(call);
-            self.give_up(call);
+    pub fn forget(&mut self, number: RequestNumber) {
+        if self.finished.remove(&number).is_none() {
+            self.forgotten.insert(number);
+            self.cancel(number);
         }
     }
 
@@ -466,13 +467,13 @@ impl Driver {
     /// As for [`wait`](Self::wait).
     pub fn wait_for(
         &mut self,
-        call: CallNumber,
+        number: RequestNumber,
         wait: Duration,
     ) -> Result<Option<Answer>, ClerkError> {
         let began = Instant::now();
         let mut is_over = false;
         loop {
-            if let Some(outcome) = self.finished.remove(&call) {
+            if let Some(outcome) = self.finished.remove(&number) {
                 return outcome.map(Some);
             }
             if is_over {
@@ -491,9 +492,9 @@ impl Driver {
     pub fn step(&mut self, wait: Duration) -> Result<bool, ClerkError> {
         let finished = &mut self.finished;
         let forgotten = &mut self.forgotten;
-        let mut keep = |_: usize, _: &mut Core, _: u64, (call, outcome): Finished| {
-            if !forgotten.remove(&call) {
-                finished.insert(call, outcome);
+        let mut keep = |_: usize, _: &mut Core, _: u64, (number, outcome): Finished| {
+            if !forgotten.remove(&number) {
+                finished.insert(number, outcome);
             }
         };
         self.transport.turn(wait, &mut keep).map_err(local("waiting for the network"))

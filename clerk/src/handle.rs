@@ -164,10 +164,10 @@ impl AsyncClerk {
         resumed: Option<ResumeToken>,
         timeout: Timeout,
     ) -> Pending {
-        self.worker.order(|reply| Order::Call { request, resumed, timeout, reply })
+        self.worker.order(|reply| Order::Send { request, resumed, timeout, reply })
     }
 
-    pub(crate) async fn call<T: FromAnswer>(
+    pub(crate) async fn send<T: FromAnswer>(
         &self,
         request: TypedRequest<T>,
     ) -> Result<T, ClerkError> {
@@ -179,16 +179,16 @@ impl AsyncClerk {
     }
 
     pub(crate) async fn attempt(&self, transaction: TxnBuilder) -> Result<Written, ClerkError> {
-        self.call_write(|| transaction.build().into()).await
+        self.send_write(|| transaction.build().into()).await
     }
 
     /// Sends a write, and keeps it for `settle` if its outcome is unknown. `request` builds it
     /// again in that case, so that other writes need no copy.
-    async fn call_write<T: FromAnswer>(
+    async fn send_write<T: FromAnswer>(
         &self,
         request: impl Fn() -> TypedRequest<T>,
     ) -> Result<T, ClerkError> {
-        self.call(request()).await.inspect_err(|error| {
+        self.send(request()).await.inspect_err(|error| {
             let mut unsettled = self.unsettled.lock();
             if let Some(token) = error.resume() {
                 unsettled.push_front((*token, request().into()));
@@ -198,7 +198,7 @@ impl AsyncClerk {
     }
 
     async fn write(&self, op: Op<'_>) -> Result<Written, ClerkError> {
-        effective(self.call_write(|| op.into()).await?)
+        effective(self.send_write(|| op.into()).await?)
     }
 }
 
@@ -339,7 +339,7 @@ impl AsyncClerk {
     /// # Errors
     /// As for [`Clerk::get`].
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Reading, ClerkError> {
-        self.call(requests::get(key)).await
+        self.send(requests::get(key)).await
     }
 
     /// Reads `key` from any one node, even without a leader.
@@ -347,7 +347,7 @@ impl AsyncClerk {
     /// # Errors
     /// As for [`Clerk::get_stale`].
     pub async fn get_stale(&self, key: impl AsRef<[u8]>) -> Result<StaleReading, ClerkError> {
-        self.call(requests::get_stale(key)).await
+        self.send(requests::get_stale(key)).await
     }
 
     /// Reads up to 1,024 keys at one position.
@@ -358,7 +358,7 @@ impl AsyncClerk {
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<Listing, ClerkError> {
-        let found = self.call(requests::get_many(keys, false)).await?;
+        let found = self.send(requests::get_many(keys, false)).await?;
         Ok(Listing { items: found.records, position: found.position })
     }
 
@@ -445,7 +445,7 @@ impl AsyncClerk {
     /// As for [`Clerk::delete_prefix`].
     pub async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<Deleted, ClerkError> {
         let op = OwnedOp::delete_prefix(prefix.as_ref());
-        let written: Written = self.call_write(|| op.clone().into()).await?;
+        let written: Written = self.send_write(|| op.clone().into()).await?;
         let done = Transacted::try_from(written)?;
         Ok(Deleted { count: done.deleted.into(), position: done.position })
     }
@@ -480,7 +480,7 @@ impl AsyncClerk {
     /// # Errors
     /// As for [`Clerk::leases`].
     pub async fn leases(&self) -> Result<Vec<Listed<LeaseStatus>>, ClerkError> {
-        lists::leases(|request| self.call(request)).await
+        lists::leases(|request| self.send(request)).await
     }
 
     /// Lists the holders and waiters of the locks whose names begin with `prefix`.
@@ -491,7 +491,7 @@ impl AsyncClerk {
         &self,
         prefix: impl AsRef<[u8]>,
     ) -> Result<Vec<Listed<LockClaim>>, ClerkError> {
-        lists::locks(prefix.as_ref(), |request| self.call(request)).await
+        lists::locks(prefix.as_ref(), |request| self.send(request)).await
     }
 
     /// Finishes a write or transaction of this clerk that failed with [`ClerkError::Unknown`].

@@ -12,7 +12,7 @@ pub use crate::answer::{
 };
 #[cfg(feature = "cache")]
 pub use crate::cache::{DueRequest, Job, Upkeep};
-pub use crate::core::{Action, CallNumber, ConnectionId, Core, CoreConfig};
+pub use crate::core::{Action, ConnectionId, Core, CoreConfig, RequestNumber};
 pub use crate::driver::Driver;
 pub use crate::error::{effective, local};
 use crate::handle::AsyncClerk;
@@ -77,6 +77,6 @@ impl AsyncClerk {
     /// # Errors
     /// Only [the common errors](Clerk#errors), and those of [`FromAnswer::from_answer`].
     pub async fn execute<T: FromAnswer>(&self, request: TypedRequest<T>) -> Result<T, ClerkError> {
-        self.call(request).await
+        self.send(request).await
     }
 }

@@ -79,7 +79,7 @@ enum Job {
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     /// Make this request with this timeout, and pass its outcome to `finished`.
-    Call(Request, Timeout),
+    Send(Request, Timeout),
     Sleep(Duration),
 }
 
@@ -230,7 +230,7 @@ impl KeepAlive {
         };
         self.job = job;
         self.job_began = now;
-        Step::Call(request, timeout)
+        Step::Send(request, timeout)
     }
 
     /// Processes the outcome of the last request. Fails with its error, or if it shows that the
@@ -323,7 +323,7 @@ mod tests {
     fn answer(kept: &mut KeepAlive, (began, ended): (u32, u32), outcome: WriteOutcome) {
         assert!(matches!(
             kept.next(began * SECOND, Duration::MAX.into(), Duration::MAX),
-            Step::Call(..)
+            Step::Send(..)
         ));
         kept.finished(
             ended * SECOND,
@@ -373,17 +373,17 @@ mod tests {
     fn denied_renewals_are_repeated_with_pauses_until_the_lock_expires() {
         let mut kept = claimed(WriteOutcome::Done);
         let mut now = 105 * SECOND;
-        let mut calls = 0;
-        while !kept.has_ended_at(now) && calls < 100 {
+        let mut renewals = 0;
+        while !kept.has_ended_at(now) && renewals < 100 {
             match kept.next(now, SECOND.into(), Duration::MAX) {
                 Step::Sleep(time) => now += time,
-                Step::Call(..) => {
+                Step::Send(..) => {
                     kept.finished(now, Err(ClerkError::Denied { message: String::new() }))
                         .unwrap_err();
-                    calls += 1;
+                    renewals += 1;
                 }
             }
         }
-        assert_eq!((now, calls), (130 * SECOND, 14));
+        assert_eq!((now, renewals), (130 * SECOND, 14));
     }
 }

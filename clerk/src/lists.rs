@@ -13,12 +13,12 @@ use crate::requests;
 
 /// Fetches all pages of the list of leases.
 pub(crate) async fn leases<F: Future<Output = Result<ListPage<LeaseStatus>, ClerkError>>>(
-    mut call: impl FnMut(TypedRequest<ListPage<LeaseStatus>>) -> F,
+    mut send: impl FnMut(TypedRequest<ListPage<LeaseStatus>>) -> F,
 ) -> Result<Vec<Listed<LeaseStatus>>, ClerkError> {
     let mut all: Vec<Listed<LeaseStatus>> = Vec::new();
     loop {
         let after = all.last().map_or(0, |last| last.lease.0.get());
-        let ListPage { items: leases, last } = call(requests::leases(after)).await?;
+        let ListPage { items: leases, last } = send(requests::leases(after)).await?;
         all.extend(leases);
         if last {
             return Ok(all);
@@ -29,13 +29,13 @@ pub(crate) async fn leases<F: Future<Output = Result<ListPage<LeaseStatus>, Cler
 /// Fetches the claims of all locks whose names begin with `prefix`, page by page.
 pub(crate) async fn locks<F: Future<Output = Result<ListPage<LockClaim>, ClerkError>>>(
     prefix: &[u8],
-    mut call: impl FnMut(TypedRequest<ListPage<LockClaim>>) -> F,
+    mut send: impl FnMut(TypedRequest<ListPage<LockClaim>>) -> F,
 ) -> Result<Vec<Listed<LockClaim>>, ClerkError> {
     let mut all = Vec::<Listed<LockClaim>>::new();
     let mut from = prefix.to_vec();
     let mut after = Index(0);
     loop {
-        let ListPage { items: claims, last } = call(requests::locks(from, after)).await?;
+        let ListPage { items: claims, last } = send(requests::locks(from, after)).await?;
         let Some(end) = claims.last().filter(|end| !last && end.name.starts_with(prefix)) else {
             all.extend(claims.into_iter().filter(|claim| claim.name.starts_with(prefix)));
             return Ok(all);

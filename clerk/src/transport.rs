@@ -22,7 +22,7 @@ use wire::address::Address;
 use wire::hello::RefusedReason;
 
 use crate::answer::Answer;
-use crate::core::{Action, CallNumber, ConnectionId, Core};
+use crate::core::{Action, ConnectionId, Core, RequestNumber};
 use crate::error::ClerkError;
 use crate::options::Options;
 use crate::reason::Reason;
@@ -39,7 +39,7 @@ const READS_MAX: usize = 8;
 const EVENTS_MAX: usize = 1024;
 
 /// A finished request and its result.
-pub type Finished = (CallNumber, Result<Answer, ClerkError>);
+pub type Finished = (RequestNumber, Result<Answer, ClerkError>);
 
 /// A callback for each finished request, which gets the client's number, its core, the time and the
 /// result. It may submit the next request to that core.
@@ -243,9 +243,9 @@ impl Transport {
                             self.forget(token);
                         }
                     }
-                    Action::Finished { call, outcome } => {
+                    Action::Finished { number, outcome } => {
                         is_any_over = true;
-                        finished(at, &mut self.clients[at].core, now_us, (call, outcome));
+                        finished(at, &mut self.clients[at].core, now_us, (number, outcome));
                     }
                 }
             }

@@ -7,7 +7,7 @@ pub(crate) mod shared_clerk; // one clerk for many commands
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use clerk::internal::{CallNumber, Driver, FromAnswer, Overview, TypedRequest};
+use clerk::internal::{Driver, FromAnswer, Overview, RequestNumber, TypedRequest};
 use clerk::{ClerkError, ResumeToken, Tried};
 use interrupts::Interrupts;
 use wire::Written;
@@ -70,7 +70,7 @@ pub(crate) fn run_write<T: FromAnswer>(
         }
         if interrupts.came() {
             interrupted = true;
-            clerk.give_up(call);
+            clerk.cancel(call);
         }
         if !told && began.elapsed() >= QUIET {
             told = true;
@@ -114,7 +114,7 @@ pub(crate) fn settle(
 }
 
 /// Returns the message for a slow request, with the nodes that were tried so far.
-fn waiting(clerk: &Driver, call: CallNumber, settings: &Settings) -> String {
+fn waiting(clerk: &Driver, call: RequestNumber, settings: &Settings) -> String {
     let mut text =
         format!("waiting up to {} (Ctrl-C ends it)", humantime::format_duration(settings.timeout));
     for tried in clerk.tried(call) {

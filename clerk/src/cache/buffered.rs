@@ -11,7 +11,7 @@ use raft::Index;
 use wire::{KeyRecord, Reply, TxnBuilder, Write, WriteOutcome, Written, limits};
 
 use super::cached::{CacheOptions, Cached};
-use super::thread::{BufferEvent, Call, ITEM_OVERHEAD, now_us};
+use super::thread::{BufferEvent, ITEM_OVERHEAD, Task, now_us};
 use crate::answer::Answer;
 use crate::error::{ClerkError, local};
 use crate::handle::Clerk;
@@ -126,18 +126,18 @@ impl Buffered {
             && (buffer.written.is_empty() || buffer.token == token)
         {
             let mut keys =
-                InMemory { cached: &self.cached, written: &buffer.written, is_elsewhere: false };
+                InMemory { cached: &self.cached, written: &buffer.written, needs_cluster: false };
             let (result, written) = Transaction::run(&mut keys, &mut run);
-            keys.is_elsewhere |= written.is_none(); // only the cluster can check a lock or lease
+            keys.needs_cluster |= written.is_none(); // only the cluster can check a lock or lease
             let written = written.unwrap_or_default();
-            let is_here = !keys.is_elsewhere
+            let is_here = !keys.needs_cluster
                 && written.keys().all(|key| self.cached.has(key))
                 && self.cached.memory.token(now_us) == Some(token);
             let is_small =
                 len(&written) <= limits::TRANSACTION_LEN_MAX && written.len() < limits::KEYS_MAX;
             if is_here && is_small {
                 let result = result?;
-                if !has_room(&buffer.written, &written) {
+                if !has_capacity(&buffer.written, &written) {
                     buffer.write(&self.cached)?;
                 }
                 let was_empty = buffer.written.is_empty();
@@ -216,7 +216,7 @@ impl Buffer {
         for (key, value) in &written {
             transaction.write(key, value.as_deref().map_or(Write::Delete, Write::put));
         }
-        let unknown = match cached.call(Call::WriteUnder(
+        let unknown = match cached.execute(Task::WriteUnder(
             self.token,
             transaction,
             written.into_keys().collect(),
@@ -254,7 +254,7 @@ fn write_in_time(cached: &Cached, buffer: &FairMutex<Buffer>, events: &Receiver<
         let _ = buffer.write(cached); // the next call returns the error
         if last == Some(BufferEvent::Unwanted) {
             // Keep the buffer locked, so that no transaction begins under the old claim.
-            let _ = cached.send(Call::Leave).recv();
+            let _ = cached.send(Task::Leave).recv();
         }
     }
 }
@@ -266,12 +266,12 @@ struct InMemory<'a> {
     written: &'a Writes,
     /// Whether the transaction has read a key that the claim does not protect: one without the
     /// prefix, or with a lease.
-    is_elsewhere: bool,
+    needs_cluster: bool,
 }
 
 impl Keys for InMemory<'_> {
     fn read(&mut self, key: Vec<u8>) -> Result<Option<KeyRecord>, ClerkError> {
-        self.is_elsewhere |= !self.cached.has(&key);
+        self.needs_cluster |= !self.cached.has(&key);
         match self.written.get(&key) {
             Some(value) => Ok(value.clone().map(|value| {
                 let mut record = KeyRecord::default();
@@ -282,7 +282,7 @@ impl Keys for InMemory<'_> {
             None => {
                 let value = self.cached.get(key)?.record;
                 // A lease may expire at any moment.
-                self.is_elsewhere |= value.as_ref().is_some_and(|value| value.lease.is_some());
+                self.needs_cluster |= value.as_ref().is_some_and(|value| value.lease.is_some());
                 Ok(value)
             }
         }
@@ -299,7 +299,7 @@ impl Keys for InMemory<'_> {
 
 /// Returns whether the buffer and the new writes fit into one transaction that also checks the
 /// claim.
-fn has_room(buffer: &Writes, written: &Writes) -> bool {
+fn has_capacity(buffer: &Writes, written: &Writes) -> bool {
     buffer.len() + written.len() < limits::KEYS_MAX
         && len(buffer) + len(written) <= limits::TRANSACTION_LEN_MAX
 }

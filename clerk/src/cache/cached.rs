@@ -12,7 +12,7 @@ use raft::Index;
 use wire::{KeyRecord, LockOp, Op, Query, TxnBuilder, Write, Written, limits};
 
 use super::content::Memory;
-use super::thread::{BufferEvent, CacheCall, Call, Thread, now_us};
+use super::thread::{BufferEvent, QueuedTask, Task, Thread, now_us};
 use super::upkeep::Upkeep;
 use crate::answer::Answer;
 use crate::driver::Driver;
@@ -71,7 +71,7 @@ pub struct Cached {
 /// The handle of a cache's thread. Dropping it stops the thread within a second.
 #[derive(Debug)]
 struct Handle {
-    requests: Option<Sender<CacheCall>>,
+    requests: Option<Sender<QueuedTask>>,
     thread: Option<JoinHandle<()>>,
     /// An eventfd that wakes the thread when a request was queued.
     wake: Arc<EventFd>,
@@ -126,7 +126,7 @@ impl Cached {
             clerk,
             prefix,
             upkeep,
-            calls: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             received,
             wake: wake.clone(),
             buffer,
@@ -170,7 +170,7 @@ impl Cached {
 
     #[cold]
     fn get_from_cluster(&self, key: &[u8]) -> Result<Reading, ClerkError> {
-        self.call(Call::Plain(Request::Read(Query::get(key))))?.decode()
+        self.execute(Task::Plain(Request::Read(Query::get(key))))?.decode()
     }
 
     /// Reads a range of keys. They come from memory if the whole prefix was scanned before, and
@@ -191,7 +191,7 @@ impl Cached {
         {
             return Ok(Listing { items, position });
         }
-        self.call(Call::Scan(range))?.decode()
+        self.execute(Task::Scan(range))?.decode()
     }
 
     /// Sets the value of a key. Returns the position of the write.
@@ -213,12 +213,12 @@ impl Cached {
     fn write(&self, key: &[u8], write: Write<'_>) -> Result<Index, ClerkError> {
         let mut transaction = TxnBuilder::default();
         transaction.write(key, write);
-        let call = if transaction.encoded_len() > limits::TRANSACTION_LEN_MAX {
-            Call::Plain(Op::Key { key, only_if: None, write }.into())
+        let task = if transaction.encoded_len() > limits::TRANSACTION_LEN_MAX {
+            Task::Plain(Op::Key { key, only_if: None, write }.into())
         } else {
-            Call::Write(transaction, vec![key.to_vec()])
+            Task::Write(transaction, vec![key.to_vec()])
         };
-        Ok(self.call(call)?.decode::<Written>()?.position)
+        Ok(self.execute(task)?.decode::<Written>()?.position)
     }
 
     /// Runs an optimistic transaction whose reads come from memory if possible.
@@ -251,19 +251,19 @@ impl Cached {
 
     /// Passes a request to the thread. Returns the channel for its answer, which stays empty if the
     /// thread has ended.
-    pub(super) fn send(&self, call: Call) -> Receiver<Result<Answer, ClerkError>> {
-        if matches!(&call, Call::Plain(request) if !request.is_write()) {
+    pub(super) fn send(&self, task: Task) -> Receiver<Result<Answer, ClerkError>> {
+        if matches!(&task, Task::Plain(request) if !request.is_write()) {
             self.thread.misses.fetch_add(1, Ordering::Relaxed);
         }
         let (answer, answered) = channel();
         let requests = self.thread.requests.as_ref().expect("they end with the last clone");
-        let _ = requests.send(CacheCall { call, answer });
+        let _ = requests.send(QueuedTask { task, answer });
         self.thread.wake();
         answered
     }
 
-    pub(super) fn call(&self, call: Call) -> Result<Answer, ClerkError> {
-        self.send(call).recv().unwrap_or_else(|_| {
+    pub(super) fn execute(&self, task: Task) -> Result<Answer, ClerkError> {
+        self.send(task).recv().unwrap_or_else(|_| {
             Err(local("using a cache")(std::io::Error::other("its thread has ended")))
         })
     }
@@ -285,14 +285,14 @@ impl Keys for Cached {
                 .collect());
         }
         let found = self
-            .call(Call::Plain(Request::Read(Query::get_many(keys, false))))?
+            .execute(Task::Plain(Request::Read(Query::get_many(keys, false))))?
             .decode::<Listing>()?;
         Ok(found.items.into_iter().map(|item| (item.key, item.version)).collect())
     }
 
     fn commit(&mut self, transaction: TxnBuilder) -> Result<Written, ClerkError> {
         let keys = transaction.build().borrow().iter().flat_map(Op::keys).map(Vec::from).collect();
-        self.call(Call::Write(transaction, keys))?.decode()
+        self.execute(Task::Write(transaction, keys))?.decode()
     }
 }
 

@@ -11,7 +11,7 @@ use wire::{Condition, KeyRecord, Query, Reply, TxnBuilder, WriteOutcome, limits}
 
 use super::upkeep::{DueRequest, Job, Upkeep};
 use crate::answer::Answer;
-use crate::core::CallNumber;
+use crate::core::RequestNumber;
 use crate::driver::Driver;
 use crate::error::ClerkError;
 use crate::keep_alive::since_boot;
@@ -36,13 +36,13 @@ pub(super) enum BufferEvent {
 }
 
 #[derive(Debug)]
-pub(super) struct CacheCall {
-    pub(super) call: Call,
+pub(super) struct QueuedTask {
+    pub(super) task: Task,
     pub(super) answer: Answered,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Call {
+pub(super) enum Task {
     /// A read, or a write that does not fit into a transaction.
     Plain(Request),
     /// A read of all pages of a range.
@@ -66,8 +66,8 @@ pub(super) struct Thread {
     pub(super) clerk: Driver,
     pub(super) prefix: Vec<u8>,
     pub(super) upkeep: Upkeep,
-    pub(super) calls: BTreeMap<CallNumber, PendingCall>,
-    pub(super) received: Receiver<CacheCall>,
+    pub(super) in_flight: BTreeMap<RequestNumber, PendingTask>,
+    pub(super) received: Receiver<QueuedTask>,
     pub(super) wake: Arc<EventFd>,
     /// The channel that tells a write buffer to flush, because its claim must be released.
     pub(super) buffer: Option<Sender<BufferEvent>>,
@@ -77,7 +77,7 @@ pub(super) struct Thread {
 /// The channel for the result of a request.
 type Answered = Sender<Result<Answer, ClerkError>>;
 
-pub(super) enum PendingCall {
+pub(super) enum PendingTask {
     Job(Job),
     Plain(Request, Answered),
     /// A scan of this range, with the pages so far.
@@ -113,11 +113,11 @@ impl Thread {
                 }
             }
             while let Some(DueRequest { job, request, timeout_us }) = self.upkeep.next(now_us()) {
-                let call = self.clerk.submit(request, Duration::from_micros(timeout_us));
-                self.calls.insert(call, PendingCall::Job(job));
+                let number = self.clerk.submit(request, Duration::from_micros(timeout_us));
+                self.in_flight.insert(number, PendingTask::Job(job));
             }
             if until.is_some_and(|until| {
-                self.calls.is_empty() && self.upkeep.has_ended() || until <= since_boot()
+                self.in_flight.is_empty() && self.upkeep.has_ended() || until <= since_boot()
             }) {
                 return;
             }
@@ -137,71 +137,71 @@ impl Thread {
             let Ok(finished) = self.clerk.turn(due.unwrap_or(LOOK_AGAIN).min(LOOK_AGAIN)) else {
                 return;
             };
-            for (call, outcome) in finished {
-                if let Some(pending) = self.calls.remove(&call) {
+            for (number, outcome) in finished {
+                if let Some(pending) = self.in_flight.remove(&number) {
                     self.finished(pending, outcome);
                 }
             }
         }
     }
 
-    fn submit(&mut self, request: Request, pending: PendingCall) {
+    fn submit(&mut self, request: Request, pending: PendingTask) {
         let timeout = self.clerk.options.timeout;
-        let call = self.clerk.submit(request, timeout);
-        self.calls.insert(call, pending);
+        let number = self.clerk.submit(request, timeout);
+        self.in_flight.insert(number, pending);
     }
 
-    fn begin(&mut self, CacheCall { call, answer }: CacheCall) {
-        match call {
-            Call::Scan(range) => self
-                .submit(Request::from(range.clone()), PendingCall::Scan(range, Vec::new(), answer)),
-            Call::Plain(request) => {
-                self.submit(request.clone(), PendingCall::Plain(request, answer))
+    fn begin(&mut self, QueuedTask { task, answer }: QueuedTask) {
+        match task {
+            Task::Scan(range) => self
+                .submit(Request::from(range.clone()), PendingTask::Scan(range, Vec::new(), answer)),
+            Task::Plain(request) => {
+                self.submit(request.clone(), PendingTask::Plain(request, answer))
             }
-            Call::Write(transaction, keys) => {
+            Task::Write(transaction, keys) => {
                 // If the check does not fit, the cluster revokes the claim first.
-                let token = if has_room(&transaction, &self.prefix) {
+                let token = if has_capacity(&transaction, &self.prefix) {
                     self.upkeep.writes(&keys)
                 } else {
                     None
                 };
                 let Some(token) = token else {
                     let request = Request::from(transaction.build());
-                    return self.submit(request.clone(), PendingCall::Plain(request, answer));
+                    return self.submit(request.clone(), PendingTask::Plain(request, answer));
                 };
                 let mut checked = transaction.clone();
                 let own_check = transaction.check_count();
                 checked.check(&self.prefix, Condition::Locked(token));
                 let write = OwnWrite { token, keys, own_check, again: Some(transaction) };
-                self.submit(checked.build().into(), PendingCall::Write(write, answer));
+                self.submit(checked.build().into(), PendingTask::Write(write, answer));
             }
-            Call::WriteUnder(token, ..) if self.upkeep.token() != Some(token) => {
+            Task::WriteUnder(token, ..) if self.upkeep.token() != Some(token) => {
                 drop(answer.send(Err(ClerkError::BufferLost { unknown: false })))
             }
-            Call::WriteUnder(token, mut transaction, keys) => {
+            Task::WriteUnder(token, mut transaction, keys) => {
                 self.upkeep.writes(&keys);
                 let own_check = transaction.check_count();
                 transaction.check(&self.prefix, Condition::Locked(token));
                 let write = OwnWrite { token, keys, own_check, again: None };
-                self.submit(transaction.build().into(), PendingCall::Write(write, answer));
+                self.submit(transaction.build().into(), PendingTask::Write(write, answer));
             }
-            Call::Leave => self.upkeep.leave(now_us()),
+            Task::Leave => self.upkeep.leave(now_us()),
         }
     }
 
-    fn finished(&mut self, pending: PendingCall, outcome: Result<Answer, ClerkError>) {
+    fn finished(&mut self, pending: PendingTask, outcome: Result<Answer, ClerkError>) {
         // A caller that does not wait any more needs no answer.
         match (pending, outcome) {
-            (PendingCall::Job(job), outcome) => {
+            (PendingTask::Job(job), outcome) => {
                 self.upkeep.finished(now_us(), job, &outcome.map(|answer| answer.reply))
             }
             (
-                PendingCall::Scan(range, mut items, answer),
+                PendingTask::Scan(range, mut items, answer),
                 Ok(Answer { reply: Reply::Range(mut page), next }),
             ) => {
                 items.append(&mut page.records);
                 if let Some(request) = next {
-                    return self.submit(request, PendingCall::Scan(range, items, answer));
+                    return self.submit(request, PendingTask::Scan(range, items, answer));
                 }
                 if range == Range::prefix(&self.prefix[..]) {
                     self.upkeep.has_read_all(page.position, items.clone());
@@ -210,7 +210,7 @@ impl Thread {
                 drop(answer.send(Ok(Reply::Range(page).into())));
             }
             (
-                PendingCall::Plain(Request::Read(Query::Get { ref keys, stale: false }), answer),
+                PendingTask::Plain(Request::Read(Query::Get { ref keys, stale: false }), answer),
                 Ok(read),
             ) if let Some(key) = keys.single() => {
                 if let Reply::Records { position, records, .. } = &read.reply {
@@ -218,10 +218,10 @@ impl Thread {
                 }
                 drop(answer.send(Ok(read)));
             }
-            (PendingCall::Plain(_, answer) | PendingCall::Scan(_, _, answer), outcome) => {
+            (PendingTask::Plain(_, answer) | PendingTask::Scan(_, _, answer), outcome) => {
                 drop(answer.send(outcome))
             }
-            (PendingCall::Write(OwnWrite { token, keys, own_check, again }, answer), outcome) => {
+            (PendingTask::Write(OwnWrite { token, keys, own_check, again }, answer), outcome) => {
                 let written = match &outcome {
                     Ok(Answer { reply: Reply::Written(written), .. }) => match written.outcome {
                         WriteOutcome::Decided { .. } => Ok(Some(written.position)),
@@ -230,8 +230,8 @@ impl Thread {
                         {
                             self.upkeep.has_written(token, &keys, Err(())); // the claim has ended
                             return match again {
-                                Some(transaction) => self.begin(CacheCall {
-                                    call: Call::Write(transaction, keys),
+                                Some(transaction) => self.begin(QueuedTask {
+                                    task: Task::Write(transaction, keys),
                                     answer,
                                 }),
                                 None => drop(answer.send(outcome)),
@@ -250,7 +250,7 @@ impl Thread {
 }
 
 /// Returns whether a check of the claim of `prefix` still fits into the transaction.
-fn has_room(transaction: &TxnBuilder, prefix: &[u8]) -> bool {
+fn has_capacity(transaction: &TxnBuilder, prefix: &[u8]) -> bool {
     transaction.check_count() < limits::KEYS_MAX
         && transaction.encoded_len() + prefix.len() + ITEM_OVERHEAD <= limits::TRANSACTION_LEN_MAX
 }

@@ -6,8 +6,8 @@ use raft::Index;
 use wire::Query;
 
 use super::servers::ServerId;
-use super::sessions::CallSlot;
-use crate::core::RequestId;
+use super::sessions::WriteSlot;
+use crate::core::AttemptId;
 use crate::reason::Reason;
 use crate::request::Request;
 use crate::resume_token::Purpose;
@@ -16,7 +16,7 @@ use crate::transport::micros;
 
 /// A request that has not finished yet, with the state of its retries.
 #[derive(Debug)]
-pub(super) struct Call {
+pub(super) struct PendingRequest {
     pub(super) request: Request,
     pub(super) began_us: u64,
     pub(super) timeout: Timeout,
@@ -27,7 +27,7 @@ pub(super) struct Call {
     /// The time under which the request is filed in `Timers`.
     pub(super) timer_us: Option<u64>,
     /// The session and sequence number of a write, which all its attempts share.
-    pub(super) slot: Option<CallSlot>,
+    pub(super) slot: Option<WriteSlot>,
     /// The purpose of the resume token, if the write was resumed and so may have been sent before.
     pub(super) resumed: Option<Purpose>,
     pub(super) phase: Phase,
@@ -38,7 +38,7 @@ pub(super) struct Call {
     pub(super) compares_since_us: Option<u64>,
     /// The attempts that were sent and not answered, at most one per connection. Each may still
     /// take effect.
-    pub(super) attempts: BTreeMap<RequestId, Attempt>,
+    pub(super) attempts: BTreeMap<AttemptId, Attempt>,
     /// Whether an attempt that may take effect will never be answered.
     pub(super) lost: bool,
     /// The highest applied index known before the first attempt of a membership change.
@@ -62,7 +62,7 @@ pub(super) enum Phase {
     /// The request waits for a connection to this server.
     Joining(ServerId),
     /// The request waits for the reply to this attempt.
-    Waiting { request: RequestId, server: ServerId, since_us: u64, until_us: u64 },
+    Waiting { attempt_id: AttemptId, server: ServerId, since_us: u64, until_us: u64 },
     /// The request backs off before it tries the servers again.
     Pausing { until_us: u64 },
 }
@@ -80,15 +80,15 @@ pub(super) struct Attempt {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum AttemptKind {
     /// The attempt carries the caller's request.
-    Call,
+    Request,
     /// The attempt asks for the applied index of a node that has evicted our session. The next
     /// session must be born at a later index.
-    News,
+    BirthIndex,
 }
 
-impl Call {
-    pub(super) fn new(request: Request, began_us: u64, timeout: Timeout) -> Call {
-        Call {
+impl PendingRequest {
+    pub(super) fn new(request: Request, began_us: u64, timeout: Timeout) -> PendingRequest {
+        PendingRequest {
             request,
             began_us,
             timeout,
@@ -110,15 +110,19 @@ impl Call {
     }
 
     /// Returns whether any attempt may have taken effect, or may yet.
-    pub(super) fn maybe(&self) -> bool {
+    pub(super) fn may_take_effect(&self) -> bool {
         self.request.is_write()
             && (self.lost
-                || self.attempts.values().any(|attempt| attempt.kind == AttemptKind::Call))
+                || self.attempts.values().any(|attempt| attempt.kind == AttemptKind::Request))
     }
 
     /// Records that an attempt will never be answered.
-    pub(super) fn lose(&mut self, request: RequestId) {
-        if self.attempts.remove(&request).is_some_and(|attempt| attempt.kind == AttemptKind::Call) {
+    pub(super) fn lose(&mut self, attempt_id: AttemptId) {
+        if self
+            .attempts
+            .remove(&attempt_id)
+            .is_some_and(|attempt| attempt.kind == AttemptKind::Request)
+        {
             self.lost |= self.request.is_write();
         }
     }
@@ -177,7 +181,7 @@ impl Call {
             Request::Status { .. } => wire::Request::Status,
             Request::ChangeMembers(change) => {
                 let before = *self.tried_after.get_or_insert(known);
-                let tried_after = self.maybe().then_some(before);
+                let tried_after = self.may_take_effect().then_some(before);
                 wire::Request::ChangeMembers { tried_after, change, known }
             }
             Request::TransferLeader { to } => wire::Request::TransferLeader { to },

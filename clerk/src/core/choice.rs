@@ -2,9 +2,9 @@
 
 use wire::Query;
 
-use super::call::{Attempt, Call, Phase};
+use super::call::{Attempt, PendingRequest, Phase};
 use super::servers::{Failure, Link, PendingConnection, ServerId, Servers};
-use super::{CallNumber, Core, Timeouts};
+use super::{Core, RequestNumber, Timeouts};
 use crate::reason::Reason;
 use crate::request::Request;
 
@@ -13,21 +13,21 @@ pub(super) const LEADER_WAIT_US: u64 = 25_000;
 
 impl Core {
     /// Chooses a server for a request, and sends the request or dials the server.
-    pub(super) fn place(&mut self, number: CallNumber) {
-        let Some(call) = self.calls.get_mut(&number) else { return };
-        let Some(id) = choose(call, &self.servers, self.now_us, &self.timeouts) else {
+    pub(super) fn place(&mut self, number: RequestNumber) {
+        let Some(pending) = self.requests.get_mut(&number) else { return };
+        let Some(id) = choose(pending, &self.servers, self.now_us, &self.timeouts) else {
             return self.end_sweep(number);
         };
-        let is_bound = call.request.is_bound();
-        let is_status = matches!(call.request, Request::Status { .. });
-        if let Some(attempt) = call.attempt_at(id) {
+        let is_bound = pending.request.is_bound();
+        let is_status = matches!(pending.request, Request::Status { .. });
+        if let Some(attempt) = pending.attempt_at(id) {
             // It has this request already. If it is alive, another copy does not help; if it has
             // fallen silent, the connection may be dead.
             let timeout_us = self.servers.silence_timeout_us(id, attempt.sent_us, &self.timeouts);
             if self.now_us < attempt.sent_us + timeout_us
                 || self.servers.has_spoken_since(id, self.now_us - timeout_us)
             {
-                self.with_call(number, |call| call.tried.insert(id));
+                self.with_request(number, |pending| pending.tried.insert(id));
                 self.choosing.insert(number);
                 return;
             }
@@ -41,7 +41,7 @@ impl Core {
         });
         match (&server.link, failed) {
             (Link::Ready { .. }, _) if !is_status && let Some(reason) = server.unformed.clone() => {
-                self.with_call(number, |call| call.phase = Phase::Joining(id));
+                self.with_request(number, |pending| pending.phase = Phase::Joining(id));
                 return self.drop_server(id, reason);
             }
             (Link::Ready { .. }, _) if !is_status && self.cluster_id.is_none() => {
@@ -53,7 +53,7 @@ impl Core {
                 if !reason.is_silence() && self.now_us < at_us + redial_us =>
             {
                 let reason = reason.clone();
-                self.with_call(number, |call| call.failed_at(id, reason));
+                self.with_request(number, |pending| pending.failed_at(id, reason));
                 self.choosing.insert(number);
                 return;
             }
@@ -61,7 +61,7 @@ impl Core {
             // once.
             (Link::Down, _) if server.failed_connections > 0 && !is_bound => {
                 self.dial(id);
-                self.servers.leave(id);
+                self.servers.skip(id);
                 self.choosing.insert(number);
                 return;
             }
@@ -69,9 +69,9 @@ impl Core {
             (link, _) => {
                 // The request has already waited for this server as long as it may.
                 if let Some(PendingConnection { reason, .. }) =
-                    link.awaited().filter(|awaited| awaited.is_left)
+                    link.awaited().filter(|awaited| awaited.is_skipped)
                 {
-                    self.with_call(number, |call| call.failed_at(id, reason));
+                    self.with_request(number, |pending| pending.failed_at(id, reason));
                     self.choosing.insert(number);
                     return;
                 }
@@ -79,9 +79,9 @@ impl Core {
         }
         let until_us = Some(self.servers.get(id).dialled_us + LEADER_WAIT_US)
             .filter(|until_us| self.now_us < *until_us && self.servers.leader == Some(id));
-        self.with_call(number, |call| {
-            call.phase = Phase::Joining(id);
-            call.joining_until_us = until_us.unwrap_or(u64::MAX);
+        self.with_request(number, |pending| {
+            pending.phase = Phase::Joining(id);
+            pending.joining_until_us = until_us.unwrap_or(u64::MAX);
         });
     }
 }
@@ -89,32 +89,37 @@ impl Core {
 /// Returns a longer wait for a write whose server is still completing other writes. Any other
 /// server would only forward a copy to the same queue.
 pub(super) fn behind_other_writes(
-    call: &Call,
+    pending: &PendingRequest,
     servers: &Servers,
     now_us: u64,
     timeouts: &Timeouts,
 ) -> Option<Phase> {
-    let may_be_queued = call.slot.is_some() && !call.request.is_renewal();
-    call.attempts.iter().find_map(|(&request, &Attempt { server, .. })| {
+    let may_be_queued = pending.slot.is_some() && !pending.request.is_renewal();
+    pending.attempts.iter().find_map(|(&attempt_id, &Attempt { server, .. })| {
         let since_us = servers.get(server).wrote_us.filter(|_| may_be_queued)?;
         let until_us = since_us + servers.reply_timeout_us(server, since_us, timeouts);
-        (now_us < until_us).then_some(Phase::Waiting { request, server, since_us, until_us })
+        (now_us < until_us).then_some(Phase::Waiting { attempt_id, server, since_us, until_us })
     })
 }
 
 /// Returns the next server for a request, or `None` if all were tried in this sweep.
-fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> Option<ServerId> {
+fn choose(
+    pending: &PendingRequest,
+    servers: &Servers,
+    now_us: u64,
+    timeouts: &Timeouts,
+) -> Option<ServerId> {
     let is_avoided =
         |id: ServerId| servers.get(id).avoided_until_us.is_some_and(|until_us| now_us < until_us);
-    let open = |id: &ServerId| !call.tried.contains(id);
-    match &call.request {
+    let open = |id: &ServerId| !pending.tried.contains(id);
+    match &pending.request {
         Request::Status { address } => return servers.find(address).filter(open),
         Request::Next(cursor) => {
             return servers.by_connection(cursor.connection).filter(open);
         }
         _ => {}
     }
-    let preferred = match &call.request {
+    let preferred = match &pending.request {
         Request::Read(Query::Events(_)) => servers.watched,
         request if request.prefers_leader() => servers.leader,
         _ => None,
@@ -123,7 +128,7 @@ fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> O
     let is_worth_waiting = |leader: ServerId| {
         let leader = servers.get(leader);
         let is_redirected =
-            call.reasons.values().any(|reason| matches!(reason, Reason::NotLeader(Some(_))));
+            pending.reasons.values().any(|reason| matches!(reason, Reason::NotLeader(Some(_))));
         let is_slow =
             leader.link.awaited().is_some() && leader.dialled_us + LEADER_WAIT_US <= now_us;
         let has_other =
@@ -132,7 +137,7 @@ fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> O
     };
     if let Some(preferred) = preferred.filter(|id| open(id) && !servers.get(*id).is_silent())
         && (servers.get(preferred).link.is_ready()
-            || call.request.is_write() && is_worth_waiting(preferred))
+            || pending.request.is_write() && is_worth_waiting(preferred))
     {
         return Some(preferred);
     }
@@ -146,10 +151,10 @@ fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> O
         let is_untried = !server.is_given && server.node.is_none();
         (server.is_silent(), !server.link.is_ready(), is_untried, failed_lately, id)
     };
-    let all_shunned = servers.candidates().all(is_avoided);
+    let all_avoided = servers.candidates().all(is_avoided);
     servers
         .candidates()
         .filter(open)
-        .filter(|id| all_shunned || !is_avoided(*id))
+        .filter(|id| all_avoided || !is_avoided(*id))
         .min_by_key(|id| rank(*id))
 }

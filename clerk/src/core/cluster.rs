@@ -13,7 +13,7 @@ use wire::{Origin, RefusedReason, Welcome};
 
 use super::call::Phase;
 use super::servers::{Failure, Link, ServerId};
-use super::{CallNumber, Core};
+use super::{Core, RequestNumber};
 use crate::error::ClerkError;
 use crate::reason::{Reason, Tried};
 
@@ -45,10 +45,10 @@ impl fmt::Display for ClusterName {
 impl Core {
     /// Decides whether the client adopts the cluster of `first`, the connected node that a request
     /// has chosen. Otherwise the request waits for other endpoints, or is refused.
-    pub(super) fn choose_cluster(&mut self, number: CallNumber, first: ServerId) {
+    pub(super) fn choose_cluster(&mut self, number: RequestNumber, first: ServerId) {
         let Some(welcome) = self.welcome(first).cloned() else { return };
-        let Some(call) = self.calls.get_mut(&number) else { return };
-        let since_us = *call.compares_since_us.get_or_insert(self.now_us);
+        let Some(pending) = self.requests.get_mut(&number) else { return };
+        let since_us = *pending.compares_since_us.get_or_insert(self.now_us);
         let name = ClusterName::of(&welcome);
         let is_listed = |id: ServerId| {
             welcome.members.iter().any(|member| member.client_addr == self.servers.get(id).address)
@@ -82,9 +82,9 @@ impl Core {
                 for id in missing {
                     self.dial(id);
                 }
-                self.with_call(number, |call| {
-                    call.phase = Phase::Joining(awaited);
-                    call.joining_until_us = until_us;
+                self.with_request(number, |pending| {
+                    pending.phase = Phase::Joining(awaited);
+                    pending.joining_until_us = until_us;
                 });
             }
             None if is_split => self.finish(number, Err(self.two_clusters())),

@@ -5,7 +5,7 @@ use wire::{FrameBuffer, Hello, Kind, Origin, Refused, RefusedReason, Welcome};
 
 use super::call::Phase;
 use super::servers::{Failure, Link, PendingConnection, ServerId};
-use super::{Action, ConnectionId, Core, RequestId};
+use super::{Action, AttemptId, ConnectionId, Core};
 use crate::reason::Reason;
 
 pub(super) const HTTP_PORT: &str =
@@ -14,22 +14,22 @@ pub(super) const HTTP_PORT: &str =
 impl Core {
     /// Handles a newly established connection by sending the greeting.
     pub fn connected(&mut self, now_us: u64, connection: ConnectionId) {
-        let now_us = self.passed(now_us);
+        let now_us = self.advance_clock(now_us);
         let Some(id) = self.servers.advanced(connection) else { return };
         self.measure_connection(id);
         let buffer = FrameBuffer::new(WELCOME_BODY_LEN_MAX);
         self.servers.get_mut(id).link =
-            Link::Greeting { connection, since_us: now_us, is_left: false, buffer };
+            Link::Greeting { connection, since_us: now_us, is_skipped: false, buffer };
         let mut bytes = Vec::new();
         let token = self.credentials.current().clone();
         self.servers.get_mut(id).token.clone_from(&token);
         wire::encode_hello(&Hello::Client { cluster_id: self.cluster_id, token }, &mut bytes);
-        self.actions.push(Action::Send { connection, bytes, call: None });
+        self.actions.push(Action::Send { connection, bytes, number: None });
     }
 
     /// Handles bytes from a connection, which need not be whole frames.
     pub fn received(&mut self, now_us: u64, connection: ConnectionId, bytes: &[u8]) {
-        let now_us = self.passed(now_us);
+        let now_us = self.advance_clock(now_us);
         let Some(id) = self.servers.advanced(connection) else { return };
         self.servers.heard(id, now_us);
         if !self.servers.get(id).link.is_ready() && bytes.starts_with(b"HTTP/") {
@@ -44,7 +44,7 @@ impl Core {
 
     /// Handles a connection that was closed, or could not be established.
     pub fn closed(&mut self, now_us: u64, connection: ConnectionId, reason: Reason) {
-        self.passed(now_us);
+        self.advance_clock(now_us);
         if let Some(id) = self.servers.by_connection(connection) {
             // A refusal in the handshake of TLS is an answer, however late.
             if reason.is_refusal() {
@@ -65,10 +65,10 @@ impl Core {
     fn measure_connection(&mut self, id: ServerId) {
         let server = self.servers.get_mut(id);
         let Some(PendingConnection { since_us, .. }) = server.link.awaited() else { return };
-        for call in self.calls.values() {
-            if call.depends_on(id) || call.reasons.contains_key(&id) {
+        for pending in self.requests.values() {
+            if pending.depends_on(id) || pending.reasons.contains_key(&id) {
                 self.latency.record(self.now_us, self.now_us - since_us);
-                if !call.request.is_bound() {
+                if !pending.request.is_bound() {
                     return server.latency.record(self.now_us, self.now_us - since_us);
                 }
             }
@@ -94,7 +94,7 @@ impl Core {
             };
             if is_ready && frame.kind != Kind::Refused {
                 match wire::decode_reply(frame) {
-                    Ok((request, reply)) => self.replied(id, RequestId(request), reply),
+                    Ok((attempt_id, reply)) => self.replied(id, AttemptId(attempt_id), reply),
                     Err(error) => self.drop_server(id, Reason::Garbled(error.to_string())),
                 }
             } else {
@@ -150,10 +150,11 @@ impl Core {
             server.welcome = Some(welcome);
             self.take_welcome(id);
         }
-        for (number, call) in &mut self.calls {
+        for (number, pending) in &mut self.requests {
             // Any greeting may decide the cluster.
-            if matches!(call.phase, Phase::Joining(at) if at == id || self.cluster_id.is_none()) {
-                call.phase = Phase::Choosing;
+            if matches!(pending.phase, Phase::Joining(at) if at == id || self.cluster_id.is_none())
+            {
+                pending.phase = Phase::Choosing;
                 self.choosing.insert(*number);
             }
         }
@@ -167,9 +168,11 @@ impl Core {
 
     /// Makes all requests that wait for this server try another one.
     pub(super) fn go_elsewhere(&mut self, id: ServerId, reason: &Reason) {
-        for (number, call) in self.calls.iter_mut().filter(|(_, call)| call.depends_on(id)) {
-            call.failed_at(id, reason.clone());
-            call.phase = Phase::Choosing;
+        for (number, pending) in
+            self.requests.iter_mut().filter(|(_, pending)| pending.depends_on(id))
+        {
+            pending.failed_at(id, reason.clone());
+            pending.phase = Phase::Choosing;
             self.choosing.insert(*number);
         }
     }
@@ -197,16 +200,16 @@ impl Core {
             // Something answers there, so requests wait for it again, and learn why it fails.
             self.servers.get_mut(id).failed_connections = 0;
         }
-        for call in self.calls.values_mut() {
-            let out: Vec<RequestId> = call
+        for pending in self.requests.values_mut() {
+            let out: Vec<AttemptId> = pending
                 .attempts
                 .iter()
                 .filter(|(_, attempt)| attempt.server == id)
-                .map(|(request, _)| *request)
+                .map(|(attempt_id, _)| *attempt_id)
                 .collect();
-            for request in out {
-                call.lose(request);
-                self.requests.remove(&request);
+            for attempt_id in out {
+                pending.lose(attempt_id);
+                self.attempts.remove(&attempt_id);
             }
         }
         self.go_elsewhere(id, &reason);

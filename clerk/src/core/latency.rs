@@ -3,7 +3,7 @@
 /// The limit up to which measured latencies can raise the timeout of an attempt.
 pub(crate) const ATTEMPT_US_MAX: u64 = 10_000_000;
 /// The decay of a measured latency: it falls to zero within this many times its own length.
-const MEMORY: u64 = 4;
+const DECAY: u64 = 4;
 
 /// The longest recent wait for an answer. It rises at once, and falls with time, also when idle.
 #[derive(Clone, Copy, Default, Debug)]
@@ -32,6 +32,6 @@ impl Latency {
     }
 
     fn longest_us(&self, now_us: u64) -> u64 {
-        self.longest_us.saturating_sub(now_us.saturating_sub(self.at_us) / MEMORY)
+        self.longest_us.saturating_sub(now_us.saturating_sub(self.at_us) / DECAY)
     }
 }

@@ -23,7 +23,7 @@ enum Step {
     Answer { which: usize, how: Behaviour },
     Repeat { which: usize },
     Pass { ms: u64 },
-    GiveUp { which: usize },
+    Cancel { which: usize },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,13 +88,13 @@ fn step() -> impl Strategy<Value = Step> {
         3 => prop_oneof![
             Just(1u64), Just(20), Just(300), Just(500)
         ].prop_map(|ms| Step::Pass { ms }),
-        1 => any::<usize>().prop_map(|which| Step::GiveUp { which }),
+        1 => any::<usize>().prop_map(|which| Step::Cancel { which }),
     ]
 }
 
 /// A request that the test has submitted.
 struct Submitted {
-    number: CallNumber,
+    number: RequestNumber,
     key: Vec<u8>,
     kind: Kind,
 }
@@ -104,7 +104,7 @@ struct Walk {
     /// The actual outcome of each write, by its key, which no other write uses.
     truth: BTreeMap<Vec<u8>, ActualOutcome>,
     /// Every request with its key and kind.
-    calls: Vec<Submitted>,
+    requests: Vec<Submitted>,
     /// The connection of each scan, by scan number.
     scans: BTreeMap<u64, ConnectionId>,
     seen: Vec<Seen>,
@@ -117,7 +117,7 @@ impl Walk {
         let mut walk = Walk {
             script: Script::new(&["n1:1", "n2:1", "n3:1"]),
             truth: BTreeMap::new(),
-            calls: Vec::new(),
+            requests: Vec::new(),
             scans: BTreeMap::new(),
             seen: Vec::new(),
             answered: Vec::new(),
@@ -129,9 +129,9 @@ impl Walk {
         }
         walk.script.pass(4_000 * MS);
         walk.notice();
-        assert_eq!(walk.script.core.calls_in_flight(), 0, "every call ends by its timeout");
-        assert_eq!(walk.script.finished.len(), walk.calls.len());
-        for Submitted { number, key, kind } in &walk.calls {
+        assert_eq!(walk.script.core.requests_in_flight(), 0, "every call ends by its timeout");
+        assert_eq!(walk.script.finished.len(), walk.requests.len());
+        for Submitted { number, key, kind } in &walk.requests {
             let truth = walk.truth.get(key);
             match (walk.script.finished[number].as_ref().map(|answer| &answer.reply), truth) {
                 (Ok(Reply::Written(_)), Some(truth)) => assert!(truth.done, "a false success"),
@@ -163,7 +163,7 @@ impl Walk {
         let pick = |which: usize, len: usize| which.checked_rem(len);
         match *step {
             Step::Submit { kind, timeout_ms } => {
-                let key = format!("{}", self.calls.len());
+                let key = format!("{}", self.requests.len());
                 let (kind, request) = match (kind, self.cursor()) {
                     (Kind::Write, _) => (kind, put(&key)),
                     (Kind::Get, _) => (kind, get(&key)),
@@ -174,7 +174,7 @@ impl Walk {
                     }
                 };
                 let number = self.script.submit_for(request, timeout_ms * MS);
-                self.calls.push(Submitted { number, key: key.into_bytes(), kind });
+                self.requests.push(Submitted { number, key: key.into_bytes(), kind });
             }
             Step::Connect { which, leader } => {
                 if let Some(at) = pick(which, self.script.dialling.len()) {
@@ -209,9 +209,9 @@ impl Walk {
                 }
             }
             Step::Pass { ms } => self.script.pass(ms * MS),
-            Step::GiveUp { which } => {
-                if let Some(at) = pick(which, self.calls.len()) {
-                    self.script.core.give_up(self.script.now_us, self.calls[at].number);
+            Step::Cancel { which } => {
+                if let Some(at) = pick(which, self.requests.len()) {
+                    self.script.core.cancel(self.script.now_us, self.requests[at].number);
                     self.script.pump();
                 }
             }
@@ -228,7 +228,7 @@ impl Walk {
     /// Takes the requests that the nodes have received.
     fn notice(&mut self) {
         for seen in std::mem::take(&mut self.script.asked) {
-            if let RequestKind::Write { call: WriteId { session, seq, .. }, key } = &seen.what {
+            if let RequestKind::Write { write_id: WriteId { session, seq, .. }, key } = &seen.what {
                 let id = (*session, *seq);
                 let truth = self.truth.entry(key.clone()).or_insert(ActualOutcome {
                     id,

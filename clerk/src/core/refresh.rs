@@ -4,7 +4,7 @@
 use wire::{Reply, Request};
 
 use super::servers::{Link, ServerId};
-use super::{Action, CallNumber, Core, RequestId};
+use super::{Action, AttemptId, Core, RequestNumber};
 use crate::reason::Reason;
 
 /// The interval at which each connected node is asked for the members.
@@ -13,7 +13,7 @@ const REFRESH_US: u64 = 2_000_000;
 /// have a slow disk.
 pub(super) const SLOW_READ_US: u64 = 20_000;
 /// The id on the wire of every request for the member list. Other ids count from 1.
-pub(super) const MEMBERS_REQUEST: RequestId = RequestId(u64::MAX);
+pub(super) const MEMBERS_REQUEST: AttemptId = AttemptId(u64::MAX);
 /// The number of failed passes over all servers after which the client reconnects to a load
 /// balancer. They take about as long as an election.
 const SWEEPS_PER_CONNECTION: u32 = 12;
@@ -37,7 +37,7 @@ impl Core {
     }
 
     pub(super) fn refresh_due_us(&self) -> Option<u64> {
-        self.refresh.due_us.filter(|_| self.refresh.while_idle || !self.calls.is_empty())
+        self.refresh.due_us.filter(|_| self.refresh.while_idle || !self.requests.is_empty())
     }
 
     /// Records that a node has sent the member list, and schedules the first refresh.
@@ -58,11 +58,14 @@ impl Core {
                     server.asked_us = Some(self.now_us);
                     let mut bytes = Vec::new();
                     wire::encode_request(MEMBERS_REQUEST.0, &Request::Members, &mut bytes);
-                    self.actions.push(Action::Send { connection, bytes, call: None });
+                    self.actions.push(Action::Send { connection, bytes, number: None });
                 }
                 Some(asked_us)
                     if asked_us + self.timeouts.reply_max_us <= self.now_us
-                        && self.calls.values().all(|call| call.attempt_at(id).is_none()) =>
+                        && self
+                            .requests
+                            .values()
+                            .all(|pending| pending.attempt_at(id).is_none()) =>
                 {
                     self.drop_server(id, Reason::NoReply);
                 }
@@ -70,7 +73,7 @@ impl Core {
             }
         }
         // Requests look for a working node by themselves.
-        if !std::mem::take(&mut self.refresh.is_informed) && self.calls.is_empty() {
+        if !std::mem::take(&mut self.refresh.is_informed) && self.requests.is_empty() {
             let down = self
                 .servers
                 .candidates()
@@ -81,7 +84,7 @@ impl Core {
         }
     }
 
-    pub(super) fn members_came(&mut self, id: ServerId, reply: Reply) {
+    pub(super) fn members_received(&mut self, id: ServerId, reply: Reply) {
         let Reply::Members { leader, members } = reply else { return };
         self.informed(leader.is_some());
         let Some(leader) = self.servers.learn(id, &members, leader) else { return };
@@ -93,13 +96,13 @@ impl Core {
 
     /// Closes connections through a load balancer to a node that keeps failing this request. The
     /// next one may reach another node.
-    pub(super) fn rebalance(&mut self, number: CallNumber) {
-        let Some(call) =
-            self.calls.get(&number).filter(|call| call.sweeps >= SWEEPS_PER_CONNECTION)
+    pub(super) fn rebalance(&mut self, number: RequestNumber) {
+        let Some(pending) =
+            self.requests.get(&number).filter(|pending| pending.sweeps >= SWEEPS_PER_CONNECTION)
         else {
             return;
         };
-        for (id, reason) in call.reasons.clone() {
+        for (id, reason) in pending.reasons.clone() {
             let server = self.servers.get(id);
             let is_stuck = server.is_alias
                 && server.link.is_ready()
@@ -111,9 +114,9 @@ impl Core {
             // The outcome of an unanswered write would become unknown.
             if is_stuck
                 && !self
-                    .calls
+                    .requests
                     .values()
-                    .any(|call| call.request.is_write() && call.attempt_at(id).is_some())
+                    .any(|pending| pending.request.is_write() && pending.attempt_at(id).is_some())
             {
                 self.drop_server(id, reason);
             }

@@ -19,9 +19,9 @@ use wire::{
 use super::script::*;
 use super::*;
 
-fn call_of(seen: &Seen) -> wire::WriteId {
+fn write_id_of(seen: &Seen) -> wire::WriteId {
     match &seen.what {
-        RequestKind::Write { call, .. } => *call,
+        RequestKind::Write { write_id, .. } => *write_id,
         other => panic!("a write, not {other:?}"),
     }
 }
@@ -68,11 +68,11 @@ pub(crate) fn status_at(applied_index: u64) -> Reply {
 /// Returns a client of three nodes that has made one write, and its connection to the leader n1.
 fn with_leader() -> (Script, ConnectionId) {
     let mut script = Script::new(&["n1:1", "n2:1", "n3:1"]);
-    let call = script.submit(put("first"));
+    let number = script.submit(put("first"));
     let n1 = script.welcome("n1:1", Some(1));
     let seen = script.take();
     script.reply(&seen, &written(11));
-    script.outcome(call).unwrap();
+    script.outcome(number).unwrap();
     (script, n1)
 }
 

@@ -29,7 +29,7 @@ pub(super) struct Seen {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum RequestKind {
-    Write { call: WriteId, key: Vec<u8> },
+    Write { write_id: WriteId, key: Vec<u8> },
     Read(Query),
     ChangeMembers { known: raft::Index },
     Status,
@@ -49,7 +49,7 @@ pub(super) struct Script {
     pub(super) asked: Vec<Seen>,
     /// The connections on which the core has asked for the member list.
     pub(super) refreshing: Vec<ConnectionId>,
-    pub(super) finished: BTreeMap<CallNumber, Result<Answer, ClerkError>>,
+    pub(super) finished: BTreeMap<RequestNumber, Result<Answer, ClerkError>>,
     pub(super) closed_count: usize,
     /// The extra timeout that nodes announce in their greetings, to say that they are slow.
     pub(super) extra_timeout_us: u64,
@@ -124,24 +124,24 @@ impl Script {
         }
     }
 
-    pub(super) fn submit(&mut self, request: Request) -> CallNumber {
+    pub(super) fn submit(&mut self, request: Request) -> RequestNumber {
         self.submit_for(request, 5_000 * MS)
     }
 
-    pub(super) fn submit_for(&mut self, request: Request, timeout_us: u64) -> CallNumber {
+    pub(super) fn submit_for(&mut self, request: Request, timeout_us: u64) -> RequestNumber {
         self.submit_with(request, Duration::from_micros(timeout_us).into())
     }
 
-    pub(super) fn submit_with(&mut self, request: Request, timeout: Timeout) -> CallNumber {
-        let call = self.core.submit(self.now_us, request, timeout);
+    pub(super) fn submit_with(&mut self, request: Request, timeout: Timeout) -> RequestNumber {
+        let number = self.core.submit(self.now_us, request, timeout);
         self.pump();
-        call
+        number
     }
 
-    pub(super) fn resume(&mut self, request: Request, token: ResumeToken) -> CallNumber {
-        let call = self.core.resume(self.now_us, request, token, Duration::from_secs(5).into());
+    pub(super) fn resume(&mut self, request: Request, token: ResumeToken) -> RequestNumber {
+        let number = self.core.resume(self.now_us, request, token, Duration::from_secs(5).into());
         self.pump();
-        call
+        number
     }
 
     /// Lets time pass, with all ticks that are due.
@@ -237,15 +237,16 @@ impl Script {
     }
 
     /// Returns the result of a request that must have finished.
-    pub(super) fn outcome(&mut self, call: CallNumber) -> Result<Answer, ClerkError> {
+    pub(super) fn outcome(&mut self, number: RequestNumber) -> Result<Answer, ClerkError> {
         self.finished
-            .remove(&call)
-            .unwrap_or_else(|| panic!("not over: {:?}", self.core.tried(call)))
+            .remove(&number)
+            .unwrap_or_else(|| panic!("not over: {:?}", self.core.tried(number)))
     }
 
     /// Carries out the core's actions.
     pub(super) fn pump(&mut self) {
-        let by_looking_at_all = self.core.calls.values().map(|call| call.next_due_us()).min();
+        let by_looking_at_all =
+            self.core.requests.values().map(|pending| pending.next_due_us()).min();
         assert_eq!(self.core.timers.first_us(), by_looking_at_all, "when a call is due");
         for action in self.core.take_actions() {
             match action {
@@ -256,10 +257,10 @@ impl Script {
                     self.dialling.retain(|(dialled, _)| *dialled != connection);
                     self.open.remove(&connection);
                 }
-                Action::Finished { call, outcome } => {
+                Action::Finished { number, outcome } => {
                     assert!(
-                        self.finished.insert(call, outcome).is_none(),
-                        "{call:?} finished twice"
+                        self.finished.insert(number, outcome).is_none(),
+                        "{number:?} finished twice"
                     );
                 }
             }
@@ -292,8 +293,8 @@ impl Script {
                 let what = match request {
                     wire::Request::Write { command } => {
                         match Command::decode(command).expect("a command") {
-                            Command::Write { write_id: call, op } => RequestKind::Write {
-                                call,
+                            Command::Write { write_id, op } => RequestKind::Write {
+                                write_id,
                                 key: op.key().unwrap_or_default().to_vec(),
                             },
                             Command::Announce(_)

@@ -76,7 +76,7 @@ pub(super) struct Failure {
 #[derive(Debug)]
 pub(super) struct ConnectDeadlines {
     /// The time at which requests stop waiting for the connection.
-    pub(super) leave_us: u64,
+    pub(super) skip_us: u64,
     /// The time at which the connection is set aside, so that another can be dialled.
     pub(super) overdue_us: u64,
 }
@@ -95,13 +95,13 @@ pub(super) enum Link {
     Dialling {
         connection: ConnectionId,
         since_us: u64,
-        is_left: bool,
+        is_skipped: bool,
     },
     /// The client has sent its `Hello`, and waits for the server's greeting.
     Greeting {
         connection: ConnectionId,
         since_us: u64,
-        is_left: bool,
+        is_skipped: bool,
         buffer: FrameBuffer,
     },
     /// The connection can carry requests. `heard_us` is when bytes last arrived.
@@ -117,7 +117,7 @@ pub(super) enum Link {
 pub(super) struct PendingConnection {
     pub(super) since_us: u64,
     /// Whether requests have stopped waiting for this connection, which may still succeed.
-    pub(super) is_left: bool,
+    pub(super) is_skipped: bool,
     /// The failure to report if the connection times out in its current state.
     pub(super) reason: Reason,
 }
@@ -142,11 +142,11 @@ impl Link {
 
     pub(super) fn awaited(&self) -> Option<PendingConnection> {
         match *self {
-            Link::Dialling { since_us, is_left, .. } => {
-                Some(PendingConnection { since_us, is_left, reason: Reason::ConnectTimeout })
+            Link::Dialling { since_us, is_skipped, .. } => {
+                Some(PendingConnection { since_us, is_skipped, reason: Reason::ConnectTimeout })
             }
-            Link::Greeting { since_us, is_left, .. } => {
-                Some(PendingConnection { since_us, is_left, reason: Reason::NoGreeting })
+            Link::Greeting { since_us, is_skipped, .. } => {
+                Some(PendingConnection { since_us, is_skipped, reason: Reason::NoGreeting })
             }
             Link::Down | Link::Ready { .. } => None,
         }
@@ -172,10 +172,10 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    pub(super) fn new(seeds: Vec<String>) -> Servers {
-        let count_max = seeds.len() + 2 * MEMBERS_MAX;
+    pub(super) fn new(endpoints: Vec<String>) -> Servers {
+        let count_max = endpoints.len() + 2 * MEMBERS_MAX;
         let mut servers = Servers { count_max, next_connection: 1, ..Servers::default() };
-        for address in seeds {
+        for address in endpoints {
             servers.add(&address);
         }
         for server in &mut servers.list {
@@ -316,7 +316,7 @@ impl Servers {
         self.next_connection += 1;
         self.connections.insert(connection, id);
         self.get_mut(id).dialled_us = now_us;
-        self.get_mut(id).link = Link::Dialling { connection, since_us: now_us, is_left: false };
+        self.get_mut(id).link = Link::Dialling { connection, since_us: now_us, is_skipped: false };
         connection
     }
 
@@ -332,7 +332,7 @@ impl Servers {
         let doubled_us = (timeouts.connect_us << server.failed_connections.min(DOUBLINGS_MAX))
             .min(timeouts.connect_max_us);
         ConnectDeadlines {
-            leave_us: since_us + measured_us,
+            skip_us: since_us + measured_us,
             overdue_us: since_us + measured_us.max(doubled_us),
         }
     }
@@ -399,11 +399,11 @@ impl Servers {
     }
 
     /// Marks a server's pending connection as one that requests no longer wait for.
-    pub(super) fn leave(&mut self, id: ServerId) {
-        if let Link::Dialling { is_left, .. } | Link::Greeting { is_left, .. } =
+    pub(super) fn skip(&mut self, id: ServerId) {
+        if let Link::Dialling { is_skipped, .. } | Link::Greeting { is_skipped, .. } =
             &mut self.get_mut(id).link
         {
-            *is_left = true;
+            *is_skipped = true;
         }
     }
 

@@ -28,12 +28,12 @@ struct Session {
     in_flight: BTreeSet<u64>,
     /// The sequence numbers of the writes whose outcome is unknown. Their replies must not be
     /// forgotten, or their tokens would be useless.
-    given_up: BTreeSet<u64>,
+    abandoned: BTreeSet<u64>,
 }
 
 /// The session and sequence number that identify a write.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct CallSlot {
+pub(super) struct WriteSlot {
     pub(super) session: SessionId,
     pub(super) birth_index: Index,
     pub(super) seq: u64,
@@ -57,15 +57,15 @@ impl Sessions {
 
     /// Undoes `hold`. If any write is unsettled, retires the session and returns its next sequence
     /// number, which no other write gets.
-    pub(super) fn leave(&mut self) -> Option<CallSlot> {
+    pub(super) fn leave(&mut self) -> Option<WriteSlot> {
         self.held = false;
         let id = self.current?;
         let session = self.sessions.get(&id)?;
-        if session.in_flight.is_empty() && session.given_up.is_empty() {
+        if session.in_flight.is_empty() && session.abandoned.is_empty() {
             return None;
         }
         let slot =
-            CallSlot { session: id, birth_index: session.birth_index, seq: session.next_seq };
+            WriteSlot { session: id, birth_index: session.birth_index, seq: session.next_seq };
         self.retire(id);
         Some(slot)
     }
@@ -87,7 +87,7 @@ impl Sessions {
 
     /// Assigns the next sequence number to a new write, starting a session if necessary. `None` if
     /// `SESSION_WINDOW` numbers lie between it and the oldest write in flight.
-    pub(super) fn assign(&mut self) -> Option<CallSlot> {
+    pub(super) fn assign(&mut self) -> Option<WriteSlot> {
         let id = *self.current.get_or_insert_with(|| {
             let id = self.next;
             self.next = SessionId(id.0.wrapping_add(1));
@@ -95,28 +95,28 @@ impl Sessions {
                 birth_index: self.known_index,
                 next_seq: 1,
                 in_flight: BTreeSet::new(),
-                given_up: BTreeSet::new(),
+                abandoned: BTreeSet::new(),
             };
             self.sessions.insert(id, session);
             id
         });
         let session = self.sessions.get_mut(&id)?;
-        if session.room() == 0 {
+        if session.capacity() == 0 {
             return None;
         }
         let seq = session.next_seq;
         session.next_seq += 1;
         session.in_flight.insert(seq);
-        Some(CallSlot { session: id, birth_index: session.birth_index, seq })
+        Some(WriteSlot { session: id, birth_index: session.birth_index, seq })
     }
 
     /// Returns how many new writes can get a number now.
-    pub(super) fn room(&self) -> u64 {
-        self.current.and_then(|id| self.sessions.get(&id)).map_or(SESSION_WINDOW, Session::room)
+    pub(super) fn capacity(&self) -> u64 {
+        self.current.and_then(|id| self.sessions.get(&id)).map_or(SESSION_WINDOW, Session::capacity)
     }
 
     /// Returns the id sent with every attempt of a write.
-    pub(super) fn call_id(&self, slot: CallSlot) -> WriteId {
+    pub(super) fn write_id(&self, slot: WriteSlot) -> WriteId {
         let first_unanswered = match self.sessions.get(&slot.session) {
             Some(session) => session.first_unanswered(),
             // Resumed from another process. There may be tokens for any write within the window, so
@@ -132,7 +132,7 @@ impl Sessions {
     }
 
     /// Returns the id for a write after which no older one of its session may take effect.
-    pub(super) fn fence_id(slot: CallSlot) -> WriteId {
+    pub(super) fn fence_id(slot: WriteSlot) -> WriteId {
         WriteId {
             session: slot.session,
             birth_index: slot.birth_index,
@@ -142,7 +142,7 @@ impl Sessions {
     }
 
     /// Records that the outcome of a write is known, so that the cluster may forget its reply.
-    pub(super) fn settled(&mut self, slot: CallSlot) {
+    pub(super) fn settled(&mut self, slot: WriteSlot) {
         if let Some(session) = self.sessions.get_mut(&slot.session) {
             session.in_flight.remove(&slot.seq);
         }
@@ -151,10 +151,10 @@ impl Sessions {
 
     /// Records that a write was abandoned with an unknown outcome. Its session takes no new writes,
     /// so that its token stays valid for ever. A held session continues until its window is full.
-    pub(super) fn given_up(&mut self, slot: CallSlot) {
+    pub(super) fn abandoned(&mut self, slot: WriteSlot) {
         if let Some(session) = self.sessions.get_mut(&slot.session) {
             session.in_flight.remove(&slot.seq);
-            session.given_up.insert(slot.seq);
+            session.abandoned.insert(slot.seq);
         }
         if !self.held || self.current != Some(slot.session) {
             self.retire(slot.session);
@@ -179,12 +179,12 @@ impl Sessions {
 }
 
 impl Session {
-    fn room(&self) -> u64 {
+    fn capacity(&self) -> u64 {
         (self.first_unanswered() + SESSION_WINDOW).saturating_sub(self.next_seq)
     }
 
     fn first_unanswered(&self) -> u64 {
-        [self.in_flight.first(), self.given_up.first()]
+        [self.in_flight.first(), self.abandoned.first()]
             .into_iter()
             .flatten()
             .min()
@@ -208,23 +208,27 @@ mod tests {
         sessions.learn(Index(4));
         let first = sessions.assign().unwrap();
         let second = sessions.assign().unwrap();
-        assert_eq!(first, CallSlot { session: SessionId(100), birth_index: Index(9), seq: 1 });
+        assert_eq!(first, WriteSlot { session: SessionId(100), birth_index: Index(9), seq: 1 });
         assert_eq!(second.seq, 2);
-        assert_eq!(sessions.call_id(second).first_unanswered, 1);
+        assert_eq!(sessions.write_id(second).first_unanswered, 1);
         sessions.settled(first);
-        assert_eq!(sessions.call_id(second).first_unanswered, 2);
+        assert_eq!(sessions.write_id(second).first_unanswered, 2);
     }
 
     #[test]
     fn the_session_window_advances_only_when_its_oldest_write_is_settled() {
         let mut sessions = sessions();
-        let slots: Vec<CallSlot> =
+        let slots: Vec<WriteSlot> =
             (0..SESSION_WINDOW).map(|_| sessions.assign().unwrap()).collect();
         assert_eq!(sessions.assign(), None);
         sessions.settled(slots[1]);
-        assert_eq!((sessions.room(), sessions.assign()), (0, None), "number 1 is still unanswered");
+        assert_eq!(
+            (sessions.capacity(), sessions.assign()),
+            (0, None),
+            "number 1 is still unanswered"
+        );
         sessions.settled(slots[0]);
-        assert_eq!(sessions.room(), 2);
+        assert_eq!(sessions.capacity(), 2);
         assert_eq!(sessions.assign().map(|slot| slot.seq), Some(65));
         assert_eq!(sessions.assign().map(|slot| slot.seq), Some(66));
         assert_eq!(sessions.assign(), None);
@@ -235,8 +239,8 @@ mod tests {
         let mut sessions = sessions();
         let first = sessions.assign().unwrap();
         let second = sessions.assign().unwrap();
-        sessions.given_up(first);
-        assert_eq!(sessions.call_id(second).first_unanswered, 1);
+        sessions.abandoned(first);
+        assert_eq!(sessions.write_id(second).first_unanswered, 1);
         assert_eq!(
             sessions.assign().map(|slot| (slot.session, slot.seq)),
             Some((SessionId(101), 1))
@@ -252,7 +256,7 @@ mod tests {
         sessions.hold();
         let first = sessions.assign().unwrap();
         let second = sessions.assign().unwrap();
-        sessions.given_up(second);
+        sessions.abandoned(second);
         assert_eq!(
             sessions.assign().map(|slot| (slot.session, slot.seq)),
             Some((SessionId(100), 3)),
@@ -268,7 +272,7 @@ mod tests {
             "the reply to number 2 is kept, and the window has an end"
         );
         let behind = sessions.leave().unwrap();
-        assert_eq!(behind, CallSlot { session: SessionId(100), birth_index: Index(9), seq: 66 });
+        assert_eq!(behind, WriteSlot { session: SessionId(100), birth_index: Index(9), seq: 66 });
         assert_eq!(Sessions::fence_id(behind).first_unanswered, 66);
         assert_eq!(
             sessions.assign().map(|slot| slot.session),
@@ -286,7 +290,7 @@ mod tests {
         assert_eq!(sessions.leave(), None);
         let second = sessions.assign().unwrap();
         assert_eq!((second.session, second.seq), (SessionId(100), 2));
-        sessions.given_up(second);
+        sessions.abandoned(second);
         assert_eq!(
             sessions.assign().map(|slot| slot.session),
             Some(SessionId(101)),
@@ -299,7 +303,7 @@ mod tests {
         let sessions = sessions();
         let first_unanswered = |seq| {
             sessions
-                .call_id(CallSlot { session: SessionId(7), birth_index: Index(1), seq })
+                .write_id(WriteSlot { session: SessionId(7), birth_index: Index(1), seq })
                 .first_unanswered
         };
         assert_eq!([first_unanswered(1), first_unanswered(64), first_unanswered(65)], [1, 1, 2]);

@@ -3,12 +3,12 @@
 use wire::limits::SESSION_WINDOW;
 use wire::{BusyReason, Query, RejectedReason, Reply, WriteError, WriteOutcome};
 
-use super::call::{AttemptKind, Call, Phase};
+use super::call::{AttemptKind, PendingRequest, Phase};
 use super::latency::Latency;
 use super::refresh::{MEMBERS_REQUEST, SLOW_READ_US};
 use super::servers::ServerId;
-use super::sessions::CallSlot;
-use super::{Action, Answer, CallNumber, Core, RequestId};
+use super::sessions::WriteSlot;
+use super::{Action, Answer, AttemptId, Core, RequestNumber};
 use crate::answer::is_result_of;
 use crate::core::timeouts::DOUBLINGS_MAX;
 use crate::error::ClerkError;
@@ -23,18 +23,18 @@ const PAUSE_LEN: usize = 64 << 10;
 impl Core {
     /// Handles the reply to an attempt: finishes the request, or decides where and when to retry
     /// it.
-    pub(super) fn replied(&mut self, id: ServerId, request: RequestId, reply: Reply) {
-        if request == MEMBERS_REQUEST {
-            return self.members_came(id, reply);
+    pub(super) fn replied(&mut self, id: ServerId, attempt_id: AttemptId, reply: Reply) {
+        if attempt_id == MEMBERS_REQUEST {
+            return self.members_received(id, reply);
         }
         // The request may have timed out, or another server may have answered it.
-        let Some(number) = self.requests.remove(&request) else { return };
-        let Some(call) = self.calls.get_mut(&number) else { return };
-        let Some(attempt) = call.attempts.remove(&request) else { return };
+        let Some(number) = self.attempts.remove(&attempt_id) else { return };
+        let Some(pending) = self.requests.get_mut(&number) else { return };
+        let Some(attempt) = pending.attempts.remove(&attempt_id) else { return };
         let took_us = (self.now_us - attempt.sent_us).saturating_sub(attempt.wait_us);
         // A repeated request may be fast only because an earlier attempt has done the work.
-        let is_first = call.reasons.is_empty();
-        if !call.lost && took_us < self.timeouts.reply_us {
+        let is_first = pending.reasons.is_empty();
+        if !pending.lost && took_us < self.timeouts.reply_us {
             self.servers.replied_in_time(id);
         }
         let server = self.servers.get_mut(id);
@@ -46,20 +46,21 @@ impl Core {
         record(&mut self.latency, self.now_us, took_us);
         // A request that only this node can answer also waits while the node is paused, which would
         // distort its latency.
-        if !call.request.is_bound() {
+        if !pending.request.is_bound() {
             record(&mut server.latency, self.now_us, took_us);
-            self.refresh.needs_leader |= SLOW_READ_US <= took_us && call.request.prefers_leader();
+            self.refresh.needs_leader |=
+                SLOW_READ_US <= took_us && pending.request.prefers_leader();
         }
-        if attempt.kind == AttemptKind::News {
-            return self.news_came(number, request, id, reply);
+        if attempt.kind == AttemptKind::BirthIndex {
+            return self.birth_index_received(number, attempt_id, id, reply);
         }
-        if is_result_of(&call.request, &reply) {
-            let answer = Answer::new(&call.request, reply, server.link.connection());
+        if is_result_of(&pending.request, &reply) {
+            let answer = Answer::new(&pending.request, reply, server.link.connection());
             return self.complete(number, id, answer);
         }
-        match (&call.request, reply) {
+        match (&pending.request, reply) {
             (Request::Read(_) | Request::Next(_), Reply::ScanLost) => {
-                self.go_on(number, request, id, Reason::ScanLost)
+                self.try_next_server(number, attempt_id, id, Reason::ScanLost)
             }
             (read, Reply::PositionGone { oldest, everywhere: true }) if !read.is_write() => {
                 self.finish(number, Err(ClerkError::PositionGone { oldest }));
@@ -67,15 +68,15 @@ impl Core {
             (
                 Request::Read(Query::Events(_) | Query::Range { .. }),
                 Reply::PositionGone { oldest, .. },
-            ) => self.go_on(number, request, id, Reason::PositionGone(oldest)),
+            ) => self.try_next_server(number, attempt_id, id, Reason::PositionGone(oldest)),
             // Other nodes may have capacity for another watch.
             (Request::Read(Query::Events(_) | Query::WaitLock { .. }), Reply::Busy { reason }) => {
-                self.go_on(number, request, id, Reason::Busy(reason))
+                self.try_next_server(number, attempt_id, id, Reason::Busy(reason))
             }
             (Request::ChangeMembers(_), Reply::PositionGone { oldest, .. }) => {
                 self.sessions.learn(oldest);
-                call.reasons.insert(id, Reason::Busy(BusyReason::Changing));
-                if call.waits_for(request) {
+                pending.reasons.insert(id, Reason::Busy(BusyReason::Changing));
+                if pending.waits_for(attempt_id) {
                     self.pause(number, 1);
                 }
             }
@@ -87,11 +88,12 @@ impl Core {
             // An operator's change that was made by an earlier attempt counts as a success, not as
             // a refusal. A denial says nothing about it.
             (request, Reply::Refused { message, denied }) => {
-                match call.maybe() && (denied || matches!(request, Request::Write(_))) {
+                match pending.may_take_effect() && (denied || matches!(request, Request::Write(_)))
+                {
                     false if denied => self.finish(number, Err(ClerkError::Denied { message })),
                     false => self.finish(number, Err(ClerkError::Declined { message })),
                     true => {
-                        call.reasons.insert(id, Reason::NotReady(message));
+                        pending.reasons.insert(id, Reason::NotReady(message));
                         let resume = self.token(number);
                         self.finish_unknown(number, resume);
                     }
@@ -103,34 +105,36 @@ impl Core {
                     self.servers.leader = None;
                 }
                 // Ignore a hint to a server that this request has just tried.
-                if hint.is_some_and(|hint| !call.tried.contains(&hint)) {
+                if hint.is_some_and(|hint| !pending.tried.contains(&hint)) {
                     self.servers.leader = hint;
                 }
                 let name = hint.map(|hint| self.servers.get(hint).address.clone());
-                self.go_on(number, request, id, Reason::NotLeader(name));
+                self.try_next_server(number, attempt_id, id, Reason::NotLeader(name));
             }
             (_, Reply::LeadershipLost) => {
-                call.lost |= call.request.is_write();
+                pending.lost |= pending.request.is_write();
                 self.no_longer_leads(id);
-                self.go_on(number, request, id, Reason::LeadershipLost);
+                self.try_next_server(number, attempt_id, id, Reason::LeadershipLost);
             }
             (_, Reply::Replaced) => {
                 self.no_longer_leads(id);
-                self.go_on(number, request, id, Reason::Replaced);
+                self.try_next_server(number, attempt_id, id, Reason::Replaced);
             }
             (_, Reply::Forming { missing }) => {
-                self.go_on(number, request, id, Reason::Forming(missing))
+                self.try_next_server(number, attempt_id, id, Reason::Forming(missing))
             }
             (_, Reply::Unavailable { message }) => {
-                self.go_on(number, request, id, Reason::NotReady(message))
+                self.try_next_server(number, attempt_id, id, Reason::NotReady(message))
             }
             (_, Reply::Busy { reason }) => {
-                call.reasons.insert(id, Reason::Busy(reason));
-                if matches!(reason, BusyReason::Full | BusyReason::NoSpace) && !call.maybe() {
+                pending.reasons.insert(id, Reason::Busy(reason));
+                if matches!(reason, BusyReason::Full | BusyReason::NoSpace)
+                    && !pending.may_take_effect()
+                {
                     self.time_out(number); // it will stay full for longer than a pause
-                } else if call.waits_for(request) {
+                } else if pending.waits_for(attempt_id) {
                     // Then ask the same server again: others would only name it.
-                    let weight = 1 + (call.sent_len / PAUSE_LEN) as u64;
+                    let weight = 1 + (pending.sent_len / PAUSE_LEN) as u64;
                     self.pause(number, weight);
                     if reason == BusyReason::CatchingUp {
                         self.let_others_pass(number);
@@ -138,16 +142,16 @@ impl Core {
                 }
             }
             (Request::Write(_), Reply::SessionExpired) => {
-                call.reasons.insert(id, Reason::SessionExpired);
-                if call.maybe() {
+                pending.reasons.insert(id, Reason::SessionExpired);
+                if pending.may_take_effect() {
                     // An earlier attempt may have taken effect before the session was evicted.
                     // That can no longer be found out.
                     self.finish_unknown(number, None);
                 } else {
-                    self.redraw(number, id);
+                    self.move_to_new_session(number, id);
                 }
             }
-            (_, Reply::Rejected { reason }) => match (call.maybe(), reason) {
+            (_, Reply::Rejected { reason }) => match (pending.may_take_effect(), reason) {
                 (false, _) => self.finish(number, Err(ClerkError::Rejected { reason })),
                 // The session has moved past the request, so an earlier attempt was answered.
                 (true, RejectedReason::Sequence) => self.finish_unknown(number, None),
@@ -159,8 +163,8 @@ impl Core {
             (_, other) => {
                 // Keep it among the attempts that the closed connection loses: it is not known what
                 // this node did with it.
-                call.attempts.insert(request, attempt);
-                self.requests.insert(request, number);
+                pending.attempts.insert(attempt_id, attempt);
+                self.attempts.insert(attempt_id, number);
                 self.drop_server(
                     id,
                     Reason::Garbled(format!("an unexpected reply: {}", name_of(&other))),
@@ -170,7 +174,7 @@ impl Core {
     }
 
     /// Finishes a request with the result from server `id`, and notes what it says of the cluster.
-    fn complete(&mut self, number: CallNumber, id: ServerId, answer: Answer) {
+    fn complete(&mut self, number: RequestNumber, id: ServerId, answer: Answer) {
         match &answer.reply {
             Reply::Written(written) | Reply::Transacted { written, .. } => {
                 self.sessions.learn(written.position);
@@ -198,16 +202,16 @@ impl Core {
 
     /// Handles a request that has tried every server: it fails if a retry cannot help, and
     /// otherwise pauses.
-    pub(super) fn end_sweep(&mut self, number: CallNumber) {
-        let Some(call) = self.calls.get(&number) else { return };
+    pub(super) fn end_sweep(&mut self, number: RequestNumber) {
+        let Some(pending) = self.requests.get(&number) else { return };
         let is_gone = |reason: &Reason| matches!(reason, Reason::PositionGone(_));
-        let is_over = match call.request {
-            Request::Status { .. } => !call.reasons.values().any(Reason::is_silence),
+        let is_over = match pending.request {
+            Request::Status { .. } => !pending.reasons.values().any(Reason::is_silence),
             _ => {
-                call.request.is_bound()
-                    || self.servers.all_members(|id| call.reasons.get(&id).is_some_and(is_gone))
-                    || self.is_agreed(call, is_gone)
-                    || self.is_agreed(call, Reason::is_refusal)
+                pending.request.is_bound()
+                    || self.servers.all_members(|id| pending.reasons.get(&id).is_some_and(is_gone))
+                    || self.is_agreed(pending, is_gone)
+                    || self.is_agreed(pending, Reason::is_refusal)
             }
         };
         if is_over {
@@ -221,44 +225,49 @@ impl Core {
     /// Returns whether every server has failed for a reason that satisfies `is_such`, apart from a
     /// minority that is down. One that is up may yet know better, for example by having the changes
     /// that the others have dropped.
-    fn is_agreed(&self, call: &Call, is_such: fn(&Reason) -> bool) -> bool {
+    fn is_agreed(&self, pending: &PendingRequest, is_such: fn(&Reason) -> bool) -> bool {
         let (agreeing, others): (Vec<_>, Vec<_>) =
-            self.servers.candidates().partition(|id| call.reasons.get(id).is_some_and(is_such));
+            self.servers.candidates().partition(|id| pending.reasons.get(id).is_some_and(is_such));
         let is_down = |id: &ServerId| {
-            self.servers.get(*id).is_silent() || call.reasons.get(id).is_some_and(Reason::is_down)
+            self.servers.get(*id).is_silent()
+                || pending.reasons.get(id).is_some_and(Reason::is_down)
         };
         others.is_empty()
-            || !call.maybe()
+            || !pending.may_take_effect()
                 && self.servers.member_count() < 2 * agreeing.len()
                 && others.iter().all(is_down)
     }
 
     /// Fails a request that has got no result, with the error that its attempts justify.
-    pub(super) fn time_out(&mut self, number: CallNumber) {
-        let Some(call) = self.calls.get(&number) else { return };
-        let endpoints = self.tried_by(call);
+    pub(super) fn time_out(&mut self, number: RequestNumber) {
+        let Some(pending) = self.requests.get(&number) else { return };
+        let endpoints = self.tried_by(pending);
         let met_no_member = endpoints
             .iter()
             .all(|tried| tried.reason.is_refusal() || tried.reason.is_before_greeting());
         let refusal = endpoints.iter().rev().find(|tried| {
-            tried.reason.is_refusal() && met_no_member && (call.resumed.is_some() || !call.maybe())
+            tried.reason.is_refusal()
+                && met_no_member
+                && (pending.resumed.is_some() || !pending.may_take_effect())
         });
         let outcome = match refusal.map(|tried| tried.reason.clone()) {
-            Some(Reason::Refused(wire::RefusedReason::WrongVersion, _)) if !call.maybe() => {
+            Some(Reason::Refused(wire::RefusedReason::WrongVersion, _))
+                if !pending.may_take_effect() =>
+            {
                 Err(ClerkError::Rejected { reason: RejectedReason::Version })
             }
             Some(Reason::Refused(_, message)) => {
-                let resume = if call.resumed.is_some() { self.token(number) } else { None };
+                let resume = if pending.resumed.is_some() { self.token(number) } else { None };
                 Err(ClerkError::Refused { message, resume, endpoints })
             }
             Some(other) => unreachable!("{other} is no refusal"),
-            None if let Some(oldest) = call.oldest_kept() => {
+            None if let Some(oldest) = pending.oldest_kept() => {
                 Err(ClerkError::PositionGone { oldest })
             }
-            None if matches!(call.request, Request::Next(_)) => {
+            None if matches!(pending.request, Request::Next(_)) => {
                 Err(ClerkError::ScanLost { endpoints })
             }
-            None if call.maybe() => {
+            None if pending.may_take_effect() => {
                 Err(ClerkError::Unknown { resume: self.token(number), endpoints })
             }
             None => Err(ClerkError::NotDone { endpoints }),
@@ -267,54 +276,60 @@ impl Core {
     }
 
     /// Removes a request, frees its place in the session, and reports its outcome.
-    pub(super) fn finish(&mut self, number: CallNumber, outcome: Result<Answer, ClerkError>) {
-        let Some(mut call) = self.calls.remove(&number) else { return };
-        self.timers.clear(number, &mut call);
-        self.window_len -= call.sent_len;
+    pub(super) fn finish(&mut self, number: RequestNumber, outcome: Result<Answer, ClerkError>) {
+        let Some(mut pending) = self.requests.remove(&number) else { return };
+        self.timers.clear(number, &mut pending);
+        self.window_len -= pending.sent_len;
         self.choosing.remove(&number);
         self.queued.remove(&number);
-        for request in call.attempts.keys() {
-            self.requests.remove(request);
+        for attempt_id in pending.attempts.keys() {
+            self.attempts.remove(attempt_id);
         }
-        if let Some(slot) = call.slot {
+        if let Some(slot) = pending.slot {
             match outcome {
                 Err(ClerkError::Unknown { .. } | ClerkError::Refused { resume: Some(_), .. }) => {
-                    self.sessions.given_up(slot)
+                    self.sessions.abandoned(slot)
                 }
                 _ => self.sessions.settled(slot),
             }
         }
         // Wake queued writes even if this one never had a sequence number: it may have been woken
         // in the place of another.
-        if call.request.is_write() {
+        if pending.request.is_write() {
             self.dequeue();
         }
-        self.actions.push(Action::Finished { call: number, outcome });
+        self.actions.push(Action::Finished { number, outcome });
     }
 
-    fn finish_unknown(&mut self, number: CallNumber, resume: Option<Box<ResumeToken>>) {
-        let Some(call) = self.calls.get(&number) else { return };
-        let endpoints = self.tried_by(call);
+    fn finish_unknown(&mut self, number: RequestNumber, resume: Option<Box<ResumeToken>>) {
+        let Some(pending) = self.requests.get(&number) else { return };
+        let endpoints = self.tried_by(pending);
         self.finish(number, Err(ClerkError::Unknown { resume, endpoints }));
     }
 
     /// Wakes queued writes after the window has moved or a new session has begun. Wakes only as
     /// many writes as can be sent: waking a hundred thousand with every reply would take minutes.
     fn dequeue(&mut self) {
-        for _ in 0..self.sessions.room() {
+        for _ in 0..self.sessions.capacity() {
             let Some(number) = self.queued.pop_first() else { return };
-            self.with_call(number, |call| call.phase = Phase::Choosing);
+            self.with_request(number, |pending| pending.phase = Phase::Choosing);
             self.choosing.insert(number);
         }
     }
 
     /// Records that an attempt has failed. If the request was waiting for it, the next server is
     /// tried.
-    fn go_on(&mut self, number: CallNumber, request: RequestId, id: ServerId, reason: Reason) {
-        let Some(call) = self.calls.get_mut(&number) else { return };
-        call.failed_at(id, reason);
-        if call.waits_for(request) {
-            call.phase = Phase::Choosing;
+    fn try_next_server(
+        &mut self,
+        number: RequestNumber,
+        attempt_id: AttemptId,
+        id: ServerId,
+        reason: Reason,
+    ) {
+        let Some(pending) = self.requests.get_mut(&number) else { return };
+        pending.failed_at(id, reason);
+        if pending.waits_for(attempt_id) {
+            pending.phase = Phase::Choosing;
             self.choosing.insert(number);
         }
     }
@@ -326,33 +341,34 @@ impl Core {
     }
 
     /// Makes a request back off. `weight` multiplies the pause, up to `Timeouts::avoid_us`.
-    fn pause(&mut self, number: CallNumber, weight: u64) {
-        let Some(call) = self.calls.get_mut(&number) else { return };
-        let pause_us = (self.timeouts.pause_min_us << call.sweeps.min(DOUBLINGS_MAX))
+    fn pause(&mut self, number: RequestNumber, weight: u64) {
+        let Some(pending) = self.requests.get_mut(&number) else { return };
+        let pause_us = (self.timeouts.pause_min_us << pending.sweeps.min(DOUBLINGS_MAX))
             .min(self.timeouts.pause_max_us);
         let pause_us = pause_us.max((weight * pause_us).min(self.timeouts.avoid_us));
-        call.sweeps += 1;
+        pending.sweeps += 1;
         // random, so that clients do not retry together
         let until_us = self.now_us + self.random.u64(pause_us / 2..=pause_us);
         // Do not send a write again shortly before its deadline: without a reply in time its
         // outcome would become unknown.
-        let is_too_late =
-            call.request.is_write() && !call.maybe() && call.deadline_us < until_us + pause_us;
-        call.phase =
-            Phase::Pausing { until_us: if is_too_late { call.deadline_us } else { until_us } };
-        self.timers.set(number, call);
+        let is_too_late = pending.request.is_write()
+            && !pending.may_take_effect()
+            && pending.deadline_us < until_us + pause_us;
+        pending.phase =
+            Phase::Pausing { until_us: if is_too_late { pending.deadline_us } else { until_us } };
+        self.timers.set(number, pending);
     }
 
     /// Removes a throttled write from the window, so that it does not block smaller writes that the
     /// leader still accepts. It keeps its number, and later writes get a new session.
-    fn let_others_pass(&mut self, number: CallNumber) {
+    fn let_others_pass(&mut self, number: RequestNumber) {
         // A long queue is better held back here than refused again and again by the leader.
-        if self.sessions.is_held() || SESSION_WINDOW < self.calls.len() as u64 {
+        if self.sessions.is_held() || SESSION_WINDOW < self.requests.len() as u64 {
             return;
         }
-        let Some(call) = self.calls.get_mut(&number) else { return };
-        self.window_len -= std::mem::take(&mut call.sent_len);
-        if let Some(slot) = call.slot {
+        let Some(pending) = self.requests.get_mut(&number) else { return };
+        self.window_len -= std::mem::take(&mut pending.sent_len);
+        if let Some(slot) = pending.slot {
             self.sessions.retire(slot.session);
         }
         self.dequeue();
@@ -361,30 +377,36 @@ impl Core {
     /// Moves a write to a new session, because its old one was evicted before any attempt could
     /// take effect. The new session must be born after all evicted ones, so this first asks the
     /// refusing node for its applied index.
-    fn redraw(&mut self, number: CallNumber, id: ServerId) {
-        let Some(call) = self.calls.get_mut(&number) else { return };
-        self.window_len -= std::mem::take(&mut call.sent_len);
-        if let Some(slot) = call.slot.take() {
+    fn move_to_new_session(&mut self, number: RequestNumber, id: ServerId) {
+        let Some(pending) = self.requests.get_mut(&number) else { return };
+        self.window_len -= std::mem::take(&mut pending.sent_len);
+        if let Some(slot) = pending.slot.take() {
             self.sessions.settled(slot);
             self.sessions.retire(slot.session);
         }
         let Some(connection) = self.servers.get(id).link.connection() else { return };
-        let request = RequestId(self.next_request);
-        self.next_request += 1;
+        let attempt_id = AttemptId(self.next_attempt);
+        self.next_attempt += 1;
         let mut bytes = Vec::new();
-        wire::encode_request(request.0, &wire::Request::Status, &mut bytes);
-        self.await_reply(number, request, id, AttemptKind::News);
-        self.actions.push(Action::Send { connection, bytes, call: Some(number) });
+        wire::encode_request(attempt_id.0, &wire::Request::Status, &mut bytes);
+        self.await_reply(number, attempt_id, id, AttemptKind::BirthIndex);
+        self.actions.push(Action::Send { connection, bytes, number: Some(number) });
         self.dequeue();
     }
 
     /// Handles the status that was requested to learn the birth index of a new session.
-    fn news_came(&mut self, number: CallNumber, request: RequestId, id: ServerId, reply: Reply) {
+    fn birth_index_received(
+        &mut self,
+        number: RequestNumber,
+        attempt_id: AttemptId,
+        id: ServerId,
+        reply: Reply,
+    ) {
         match reply {
             Reply::Status(status) => {
                 self.sessions.learn(status.applied_index);
                 // Pause first: a node that forgets every session must not be asked in a tight loop.
-                if self.calls.get(&number).is_some_and(|call| call.waits_for(request)) {
+                if self.requests.get(&number).is_some_and(|pending| pending.waits_for(attempt_id)) {
                     self.pause(number, 1);
                 }
             }
@@ -395,13 +417,13 @@ impl Core {
     }
 
     /// Returns the resume token of a write that has a sequence number.
-    fn token(&self, number: CallNumber) -> Option<Box<ResumeToken>> {
-        let call = self.calls.get(&number)?;
-        let op_digest = ResumeToken::digest_of(&call.request)?;
-        let slot = call.slot?;
+    fn token(&self, number: RequestNumber) -> Option<Box<ResumeToken>> {
+        let pending = self.requests.get(&number)?;
+        let op_digest = ResumeToken::digest_of(&pending.request)?;
+        let slot = pending.slot?;
         let cluster_id = self.cluster_id?;
-        let CallSlot { session, birth_index, seq } = slot;
-        let purpose = call.resumed.unwrap_or(Purpose::Write);
+        let WriteSlot { session, birth_index, seq } = slot;
+        let purpose = pending.resumed.unwrap_or(Purpose::Write);
         Some(Box::new(ResumeToken {
             purpose,
             cluster_id,
@@ -414,9 +436,9 @@ impl Core {
     }
 }
 
-impl Call {
-    fn waits_for(&self, request: RequestId) -> bool {
-        matches!(self.phase, Phase::Waiting { request: waited, .. } if waited == request)
+impl PendingRequest {
+    fn waits_for(&self, attempt_id: AttemptId) -> bool {
+        matches!(self.phase, Phase::Waiting { attempt_id: waited, .. } if waited == attempt_id)
     }
 }
 

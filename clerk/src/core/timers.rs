@@ -3,33 +3,33 @@
 
 use std::collections::BTreeSet;
 
-use super::call::Call;
-use crate::core::CallNumber;
+use super::call::PendingRequest;
+use crate::core::RequestNumber;
 
 /// The unfinished requests, sorted by the time of their next timeout.
 #[derive(Debug, Default)]
-pub(super) struct Timers(BTreeSet<(u64, CallNumber)>);
+pub(super) struct Timers(BTreeSet<(u64, RequestNumber)>);
 
 impl Timers {
     /// Updates the timer of a request. Call it whenever the request's phase may have changed.
-    pub(super) fn set(&mut self, number: CallNumber, call: &mut Call) {
-        let due_us = call.next_due_us();
-        if call.timer_us != Some(due_us) {
-            self.clear(number, call);
+    pub(super) fn set(&mut self, number: RequestNumber, pending: &mut PendingRequest) {
+        let due_us = pending.next_due_us();
+        if pending.timer_us != Some(due_us) {
+            self.clear(number, pending);
             self.0.insert((due_us, number));
-            call.timer_us = Some(due_us);
+            pending.timer_us = Some(due_us);
         }
     }
 
     /// Removes the timer of a request.
-    pub(super) fn clear(&mut self, number: CallNumber, call: &mut Call) {
-        if let Some(due_us) = call.timer_us.take() {
+    pub(super) fn clear(&mut self, number: RequestNumber, pending: &mut PendingRequest) {
+        if let Some(due_us) = pending.timer_us.take() {
             self.0.remove(&(due_us, number));
         }
     }
 
     /// Returns the requests whose timers have expired.
-    pub(super) fn due(&self, now_us: u64) -> BTreeSet<CallNumber> {
+    pub(super) fn due(&self, now_us: u64) -> BTreeSet<RequestNumber> {
         self.0
             .iter()
             .take_while(|(due_us, _)| *due_us <= now_us)

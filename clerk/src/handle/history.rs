@@ -124,7 +124,7 @@ impl AsyncClerk {
     /// # Errors
     /// As for [`Clerk::range_page`].
     pub async fn range_page(&self, read: RangeRead) -> Result<RangePage, ClerkError> {
-        Ok(self.call(requests::range(read, false)).await?.page)
+        Ok(self.send(requests::range(read, false)).await?.page)
     }
 
     /// Reads or awaits a page of changes with their records.
@@ -177,7 +177,7 @@ impl AsyncClerk {
     /// # Errors
     /// As for [`Clerk::txn`].
     pub async fn txn(&self, txn: &Txn<'_>) -> Result<Transacted, ClerkError> {
-        self.call_write(|| requests::txn(txn)).await
+        self.send_write(|| requests::txn(txn)).await
     }
 
     /// Drops the history before `position`.
@@ -207,6 +207,6 @@ impl AsyncClerk {
         lease: LeaseId,
         from: Option<Vec<u8>>,
     ) -> Result<LeaseKeys, ClerkError> {
-        self.call(requests::lease_keys(lease, from)).await
+        self.send(requests::lease_keys(lease, from)).await
     }
 }

@@ -61,7 +61,7 @@ impl AsyncClerk {
     /// # Errors
     /// As for [`Clerk::scan`].
     pub async fn scan(&self, range: Range) -> Result<AsyncScan, ClerkError> {
-        let Page { page, next } = self.call(range.into()).await?;
+        let Page { page, next } = self.send(range.into()).await?;
         let RangePage { position, age_ms, records, .. } = page;
         Ok(AsyncScan {
             clerk: self.clone(),

@@ -189,8 +189,8 @@ pub struct Watch(AsyncWatch);
 #[derive(Debug)]
 pub struct AsyncWatch {
     clerk: AsyncClerk,
-    follow: WatchState,
-    call: Option<Pending>,
+    state: WatchState,
+    pending: Option<Pending>,
     pause: Option<Pending<()>>,
     backoff: Backoff,
 }
@@ -215,8 +215,8 @@ impl AsyncClerk {
     pub fn watch(&self, options: WatchOptions) -> AsyncWatch {
         AsyncWatch {
             clerk: self.clone(),
-            follow: WatchState::new(options),
-            call: None,
+            state: WatchState::new(options),
+            pending: None,
             pause: None,
             backoff: Backoff::default(),
         }
@@ -265,13 +265,13 @@ impl AsyncWatch {
 
     /// Returns the log index up to which all changes were reported. See [`Watch::position`].
     pub fn position(&self) -> Option<Index> {
-        self.follow.position()
+        self.state.position()
     }
 
     /// Restarts the watch from the present. See [`Watch::restart`].
     pub fn restart(&mut self) {
-        self.follow.restart();
-        self.call = None;
+        self.state.restart();
+        self.pending = None;
     }
 
     fn poll_update(&mut self, context: &mut Context<'_>) -> Poll<Result<Update, ClerkError>> {
@@ -280,11 +280,11 @@ impl AsyncWatch {
                 let _ = ready!(Pin::new(pause).poll(context)); // the request fails, too
                 self.pause = None;
             }
-            let call = self.call.get_or_insert_with(|| {
-                self.clerk.start(self.follow.ask(), None, WatchState::timeout(self.clerk.timeout))
+            let pending = self.pending.get_or_insert_with(|| {
+                self.clerk.start(self.state.ask(), None, WatchState::timeout(self.clerk.timeout))
             });
-            let taken = self.follow.take(ready!(Pin::new(call).poll(context)));
-            self.call = None;
+            let taken = self.state.take(ready!(Pin::new(pending).poll(context)));
+            self.pending = None;
             let pause = self.backoff.after(&taken);
             if !pause.is_zero() {
                 self.pause = Some(self.clerk.sleep(pause));

@@ -64,7 +64,7 @@ impl<T> Future for Pending<T> {
 
 /// A message from a clerk to its event loop.
 pub(crate) enum Order {
-    Call {
+    Send {
         request: Request,
         resumed: Option<ResumeToken>,
         timeout: Timeout,
@@ -91,7 +91,7 @@ pub(crate) enum Order {
 #[derive(Debug)]
 pub(crate) struct Worker {
     orders: mpsc::Sender<Order>,
-    bell: Arc<Notifier>,
+    notifier: Arc<Notifier>,
     thread: OnceLock<JoinHandle<()>>,
     next_id: AtomicU64,
 }
@@ -100,7 +100,7 @@ pub(crate) struct Worker {
 #[derive(Debug)]
 struct Notifier {
     event: EventFd,
-    has_rung: AtomicBool,
+    is_notified: AtomicBool,
 }
 
 impl Worker {
@@ -112,11 +112,11 @@ impl Worker {
         let event = EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)
             .map_err(|error| local("making an eventfd")(error.into()))?;
         lanes.transport.watch(event.as_raw_fd()).map_err(local("watching a descriptor"))?;
-        let bell = Arc::new(Notifier { event, has_rung: AtomicBool::new(false) });
+        let notifier = Arc::new(Notifier { event, is_notified: AtomicBool::new(false) });
         let (orders, received) = mpsc::channel();
         let event_loop = EventLoop {
             orders: received,
-            bell: bell.clone(),
+            notifier: notifier.clone(),
             lanes,
             guards: BTreeMap::new(),
             due: BTreeSet::new(),
@@ -124,7 +124,7 @@ impl Worker {
             closes: None,
         };
         Ok((
-            Worker { orders, bell, thread: OnceLock::new(), next_id: AtomicU64::new(0) },
+            Worker { orders, notifier, thread: OnceLock::new(), next_id: AtomicU64::new(0) },
             event_loop,
         ))
     }
@@ -139,8 +139,8 @@ impl Worker {
     pub(crate) fn order<T>(&self, order: impl FnOnce(Reply<T>) -> Order) -> Pending<T> {
         let (reply, result) = channel();
         let _ = self.orders.send(order(reply)); // the result tells if the thread has ended
-        if !self.bell.has_rung.swap(true, Ordering::SeqCst) {
-            let _ = self.bell.event.write(1); // its counter cannot overflow
+        if !self.notifier.is_notified.swap(true, Ordering::SeqCst) {
+            let _ = self.notifier.event.write(1); // its counter cannot overflow
         }
         Pending(result)
     }
@@ -169,7 +169,7 @@ impl Drop for Worker {
 /// turn has returned is over.
 pub struct EventLoop {
     orders: mpsc::Receiver<Order>,
-    bell: Arc<Notifier>,
+    notifier: Arc<Notifier>,
     lanes: Lanes<Caller>,
     guards: BTreeMap<u64, Guarded>,
     /// When each guard without a request in flight needs attention.
@@ -221,7 +221,7 @@ impl EventLoop {
     /// time until the next turn is due. `None`: the clerk was dropped, or its poll has failed.
     pub fn turn(&mut self, wait: Duration) -> Option<Duration> {
         // every write of the eventfd is a new event, so it is never read
-        self.bell.has_rung.swap(false, Ordering::SeqCst);
+        self.notifier.is_notified.swap(false, Ordering::SeqCst);
         while let Ok(order) = self.orders.try_recv() {
             self.take(order);
         }
@@ -252,7 +252,7 @@ impl EventLoop {
             }
         }
         // The poll may have consumed the event of a new order.
-        if self.bell.has_rung.load(Ordering::SeqCst) {
+        if self.notifier.is_notified.load(Ordering::SeqCst) {
             return Some(Duration::ZERO);
         }
         Some(self.until_due(since_boot()).min(self.lanes.transport.until_due()))
@@ -266,12 +266,12 @@ impl EventLoop {
 
     fn take(&mut self, order: Order) {
         match order {
-            Order::Call { request, resumed: Some(token), reply, .. } if !token.is_of(&request) => {
+            Order::Send { request, resumed: Some(token), reply, .. } if !token.is_of(&request) => {
                 drop(reply.send(Err(ClerkError::Declined {
                     message: "the token was made for another write".into(),
                 })));
             }
-            Order::Call { request, resumed, timeout, reply } => {
+            Order::Send { request, resumed, timeout, reply } => {
                 self.lanes.submit(Kind::Plain, request, resumed, timeout, Caller::User(reply))
             }
             Order::Sleep(time, reply) => {
@@ -354,7 +354,7 @@ impl EventLoop {
         }
         match kept.next(now, timeout, wait) {
             Step::Sleep(time) => drop(self.due.insert((now + time, id))),
-            Step::Call(request, timeout) => {
+            Step::Send(request, timeout) => {
                 guard.lacks_token = kept.is_acquiring();
                 self.lanes.submit(Kind::Upkeep, request, None, timeout, Caller::Guard(id));
             }

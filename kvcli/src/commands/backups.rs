@@ -195,7 +195,7 @@ fn encode(
         BackupPage { part, next } = loop {
             let finished = clerk.turn(settings.timeout).map_err(plainly)?;
             if interrupts.came() {
-                clerk.give_up(call);
+                clerk.cancel(call);
                 return Err(Failure::Stopped(interrupts.last()));
             }
             if let Some((_, answer)) = finished.into_iter().find(|(number, _)| *number == call) {

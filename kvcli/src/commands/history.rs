@@ -135,7 +135,7 @@ fn fits(keys: RangeRead, settings: &Settings) -> Result<bool, Failure> {
 pub(crate) fn can_undo(prefix: &[u8], position: Index, settings: &Settings) -> Option<bool> {
     let keys = RangeRead::prefix(settings.namespace.key(prefix)).at(position.prev());
     let read = RangeRead { limit: Some(0), ..keys };
-    match clerk(settings).ok()?.call(requests::range(read, false)) {
+    match clerk(settings).ok()?.execute(requests::range(read, false)) {
         Ok(_) => Some(true),
         Err(ClerkError::PositionGone { .. }) => Some(false),
         Err(_) => None,

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 
 use anyhow::Context;
-use clerk::internal::{Answer, CallNumber, Driver, Request};
+use clerk::internal::{Answer, Driver, Request, RequestNumber};
 use clerk::{ClerkError, Index, ResumeToken};
 use cli::Progress;
 use nix::sys::signal::Signal;
@@ -187,7 +187,7 @@ struct Load<'a> {
 struct Fence {
     token: ResumeToken,
     /// The request number and content of the first line, while it is in flight.
-    first: Option<(CallNumber, Pair)>,
+    first: Option<(RequestNumber, Pair)>,
 }
 
 impl Load<'_> {
@@ -211,7 +211,7 @@ impl Load<'_> {
             }
             if interrupts.came() {
                 interrupted = true;
-                self.outcomes.in_flight.keys().for_each(|call| self.clerk.give_up(*call));
+                self.outcomes.in_flight.keys().for_each(|call| self.clerk.cancel(*call));
             }
             progress.show(|time| output::rate(self.outcomes.acknowledged, time));
         }
@@ -269,7 +269,7 @@ impl Load<'_> {
         self.outcomes.begin(call, Sent { number, key: pair.key, digest });
     }
 
-    fn settle(&mut self, call: CallNumber, outcome: Result<Answer, ClerkError>) {
+    fn settle(&mut self, call: RequestNumber, outcome: Result<Answer, ClerkError>) {
         let is_first =
             |fence: &mut Fence| fence.first.as_ref().is_some_and(|(first, _)| *first == call);
         let Some(fence) = self.fence.take_if(is_first) else {
@@ -334,7 +334,7 @@ struct LineOutcomes {
     first: u64,
     /// The number of the last line that was sent or skipped.
     last: u64,
-    in_flight: BTreeMap<CallNumber, Sent>,
+    in_flight: BTreeMap<RequestNumber, Sent>,
     /// The keys of lines in flight.
     busy: BTreeSet<Vec<u8>>,
     acknowledged: u64,
@@ -362,13 +362,13 @@ impl LineOutcomes {
         }
     }
 
-    fn begin(&mut self, call: CallNumber, sent: Sent) {
+    fn begin(&mut self, call: RequestNumber, sent: Sent) {
         self.last = sent.number;
         self.busy.insert(sent.key.clone());
         self.in_flight.insert(call, sent);
     }
 
-    fn settle(&mut self, call: CallNumber, outcome: Result<Answer, ClerkError>) {
+    fn settle(&mut self, call: RequestNumber, outcome: Result<Answer, ClerkError>) {
         let Some(sent) = self.in_flight.remove(&call) else { return };
         self.busy.remove(&sent.key);
         match outcome.and_then(Answer::decode::<Written>) {

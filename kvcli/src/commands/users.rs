@@ -155,7 +155,7 @@ fn grant(args: &RoleArgs, settings: &Settings) -> Result<(), Failure> {
     change(UserOp::Grant { name: &args.name, role, prefix }, "grant", settings)?;
     prefixes::warn_of_wildcard(prefix, settings);
     if !(role == Role::Admin && args.all)
-        && let Ok(Identity { enforced: false, .. }) = clerk(settings)?.call(requests::who_am_i())
+        && let Ok(Identity { enforced: false, .. }) = clerk(settings)?.execute(requests::who_am_i())
     {
         warn(
             settings.mode,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use clerk::internal::{CallNumber, Core, DueRequest, Job, Request, Upkeep};
+use clerk::internal::{Core, DueRequest, Job, Request, RequestNumber, Upkeep};
 use clerk::{ClerkError, Range, Reading};
 use fastrand::Rng;
 use raft::Index;
@@ -31,9 +31,9 @@ pub(crate) struct Cache {
     /// buffered.
     pub(crate) is_exclusive: bool,
     upkeep: Upkeep,
-    jobs: BTreeMap<CallNumber, Job>,
+    jobs: BTreeMap<RequestNumber, Job>,
     /// The clerk's own pending writes, with the claim that each checks.
-    writes: BTreeMap<CallNumber, OwnWrite>,
+    writes: BTreeMap<RequestNumber, OwnWrite>,
     rate_permille: u64,
     /// How far the clerk's clock has jumped ahead, like that of a machine that was suspended.
     ahead_us: u64,
@@ -186,7 +186,7 @@ impl Cache {
     }
 
     /// Returns the versions that a buffered write is based on, or nothing for any other request.
-    pub(crate) fn found_by(&self, call: CallNumber) -> &[(Vec<u8>, Option<u64>)] {
+    pub(crate) fn found_by(&self, call: RequestNumber) -> &[(Vec<u8>, Option<u64>)] {
         self.writes.get(&call).map_or(&[], |write| &write.found)
     }
 
@@ -195,7 +195,7 @@ impl Cache {
     pub(crate) fn finished(
         &mut self,
         now_us: u64,
-        call: CallNumber,
+        call: RequestNumber,
         outcome: &Result<Reply, ClerkError>,
     ) -> bool {
         if let Some(OwnWrite { token, keys, .. }) = self.writes.remove(&call) {
@@ -273,7 +273,7 @@ impl Cache {
     }
 
     /// Registers a write from `check_claim` or `take_buffer` as pending.
-    pub(crate) fn submitted(&mut self, call: CallNumber, write: OwnWrite) {
+    pub(crate) fn submitted(&mut self, call: RequestNumber, write: OwnWrite) {
         self.writes.insert(call, write);
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use clerk::internal::{Action, Answer, CallNumber, ConnectionId, Core, CoreConfig, Request};
+use clerk::internal::{Action, Answer, ConnectionId, Core, CoreConfig, Request, RequestNumber};
 use clerk::{ClerkError, RangePage, ResumeToken, Timeout};
 use fastrand::Rng;
 use raft::Index;
@@ -52,7 +52,7 @@ pub(crate) struct Clerk {
     pub(crate) core: Core,
     pub(crate) tick_us: Option<u64>,
     pub(crate) connections: BTreeMap<ConnectionId, u64>,
-    pub(crate) in_flight: BTreeMap<CallNumber, usize>,
+    pub(crate) in_flight: BTreeMap<RequestNumber, usize>,
     /// The nodes that this clerk cannot reach.
     pub(crate) cut_from: BTreeSet<usize>,
     /// The node whose reply this clerk is reading.
@@ -343,7 +343,7 @@ pub(crate) fn pump(world: &mut World, number: u64) {
         // A write gets its number when it is sent, and can get another one only when it is sent
         // again.
         for action in &actions {
-            if let Action::Send { call: Some(call), .. } = action
+            if let Action::Send { number: Some(call), .. } = action
                 && let (Some(place), Some(identity)) =
                     (clerk.in_flight.get(call), clerk.core.identity(*call))
                 && let identities = &mut world.clerks.calls[*place].identities
@@ -402,7 +402,7 @@ fn act(world: &mut World, number: u64, action: Action) {
                 connections::leave_connection(world, dialled, false);
             }
         }
-        Action::Finished { call, outcome } => finished(world, number, call, outcome),
+        Action::Finished { number: call, outcome } => finished(world, number, call, outcome),
     }
 }
 
@@ -422,7 +422,12 @@ pub(super) fn exact(timeout_us: u64) -> Timeout {
 
 /// Passes the outcome of a request to the cache or watcher that sent it, or else records and checks
 /// it.
-fn finished(world: &mut World, number: u64, call: CallNumber, outcome: Result<Answer, ClerkError>) {
+fn finished(
+    world: &mut World,
+    number: u64,
+    call: RequestNumber,
+    outcome: Result<Answer, ClerkError>,
+) {
     let (outcome, next) = match outcome {
         Ok(Answer { reply, next }) => (Ok(reply), next),
         Err(error) => (Err(error), None),
@@ -657,10 +662,10 @@ fn clerk_fault(world: &mut World) {
         2 | 3 => connections::break_connection_of_clerk(world, number),
         4 | 5 => {
             // The user interrupts the calls: each ends with what is known, and a token.
-            let calls: Vec<CallNumber> =
+            let calls: Vec<RequestNumber> =
                 world.clerks.living[&number].in_flight.keys().copied().collect();
             for call in calls {
-                record(world, number, |core, now_us| core.give_up(now_us, call));
+                record(world, number, |core, now_us| core.cancel(now_us, call));
             }
             interrupt_load(world, number);
             replace(world, place, false);

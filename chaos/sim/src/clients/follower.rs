@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use clerk::internal::{Answer, CallNumber, Request, WatchState};
+use clerk::internal::{Answer, Request, RequestNumber, WatchState};
 use clerk::{Change, ChangeKind, ClerkError, Range, Update, WatchOptions};
 use raft::Index;
 use wire::{KeyRecord, Query};
@@ -17,7 +17,7 @@ use crate::report::words::ShowQuery;
 pub(crate) struct Follower {
     range: Range,
     follow: WatchState,
-    pub(crate) call: Option<CallNumber>,
+    pub(crate) call: Option<RequestNumber>,
     /// The version and value of each key.
     view: BTreeMap<Vec<u8>, (u64, Vec<u8>)>,
     /// The last position at which the copy of the keys was checked.

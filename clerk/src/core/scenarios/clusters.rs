@@ -5,9 +5,9 @@ use super::*;
 const ENDPOINTS: [&str; 3] = ["n1:1", "n2:1", "n3:1"];
 
 /// Starts a write whose first endpoint, n1, greets as the only member of another cluster.
-fn at_lone_copy() -> (Script, CallNumber, ConnectionId) {
+fn at_lone_copy() -> (Script, RequestNumber, ConnectionId) {
     let mut script = Script::new(&ENDPOINTS);
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     let mut bytes = Vec::new();
     let welcome = wire::Welcome {
         origin: wire::Origin::Known(9),
@@ -23,23 +23,23 @@ fn at_lone_copy() -> (Script, CallNumber, ConnectionId) {
     wire::encode_welcome(&welcome, &mut bytes);
     let n1 = script.accept("n1:1");
     script.bytes(n1, &bytes);
-    (script, call, n1)
+    (script, number, n1)
 }
 
 #[test]
 fn nothing_is_sent_to_two_clusters_until_one_is_stopped() {
-    let (mut script, call, n1) = at_lone_copy();
+    let (mut script, number, n1) = at_lone_copy();
     let slow = ["n2:1", "n3:1"].map(|address| script.accept(address));
     script.pass(200 * MS);
     for connection in slow {
         script.greet(connection, Some(2), 10);
     }
-    let Err(ClerkError::Refused { endpoints, .. }) = script.outcome(call) else { panic!() };
+    let Err(ClerkError::Refused { endpoints, .. }) = script.outcome(number) else { panic!() };
     let is_lone = endpoints.iter().map(|tried| tried.to_string().ends_with("of n1"));
     assert!(is_lone.eq([true, false, false]) && script.asked.is_empty(), "{endpoints:?}");
     script.end(n1);
     script.submit(put("k"));
-    assert_eq!(call_of(&script.take()).birth_index, Index(10));
+    assert_eq!(write_id_of(&script.take()).birth_index, Index(10));
 }
 
 #[test]

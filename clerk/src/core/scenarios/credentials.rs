@@ -23,14 +23,14 @@ fn deny(script: &mut Script) {
 #[test]
 fn a_denied_request_is_retried_once_for_each_new_access_token() {
     let (mut script, file) = with_token(&["n1:1"]);
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     script.welcome("n1:1", Some(1));
     file.send("new").unwrap();
     deny(&mut script);
     until_dialled(&mut script, "n1:1");
     script.welcome("n1:1", Some(1));
     deny(&mut script);
-    assert!(matches!(script.outcome(call), Err(ClerkError::Denied { .. })));
+    assert!(matches!(script.outcome(number), Err(ClerkError::Denied { .. })));
     assert_eq!(script.tokens, ["old", "new"]);
 }
 
@@ -51,12 +51,12 @@ fn a_refused_token_is_repeated_after_a_second_and_a_new_one_is_tried_at_once() {
 fn a_denial_after_an_attempt_of_unknown_outcome_leaves_it_unknown() {
     for request in [put("k"), Request::PinLevel { level: None }] {
         let (mut script, n1) = with_leader();
-        let call = script.submit(request);
+        let number = script.submit(request);
         script.take();
         script.end(n1);
         script.welcome("n2:1", Some(2));
         deny(&mut script);
-        let error = script.outcome(call).unwrap_err();
+        let error = script.outcome(number).unwrap_err();
         assert!(
             matches!(error, ClerkError::Unknown { .. }) && error.to_string().contains("no role"),
             "{error}"

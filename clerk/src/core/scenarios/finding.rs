@@ -25,7 +25,7 @@ fn a_write_goes_straight_to_the_leader_named_in_the_greeting() {
 #[test]
 fn a_read_is_sent_to_any_connected_node() {
     let mut script = Script::new(&["n1:1"]);
-    let call = script.submit(get("k"));
+    let number = script.submit(get("k"));
     script.welcome("n1:1", Some(3));
     let seen = script.take();
     assert_eq!(
@@ -34,7 +34,7 @@ fn a_read_is_sent_to_any_connected_node() {
     );
     script.reply(&seen, &no_such_key(9));
     assert_eq!(
-        script.outcome(call).unwrap(),
+        script.outcome(number).unwrap(),
         Reply::Records { position: Index(9), age_ms: None, records: Vec::new() }.into()
     );
 }
@@ -42,16 +42,16 @@ fn a_read_is_sent_to_any_connected_node() {
 #[test]
 fn a_leader_hint_redirects_the_retry_and_later_writes() {
     let mut script = Script::new(&["n1:1"]);
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     script.welcome("n1:1", None);
     let seen = script.take();
     script.reply(&seen, &not_leader(Some(2)));
     script.welcome("n2:1", Some(2));
     let retry = script.take();
     assert_eq!(retry.address, "n2:1");
-    assert_eq!(call_of(&retry), call_of(&seen), "the same call on every server");
+    assert_eq!(write_id_of(&retry), write_id_of(&seen), "the same call on every server");
     script.reply(&retry, &written(12));
-    script.outcome(call).unwrap();
+    script.outcome(number).unwrap();
     script.submit(put("next"));
     assert_eq!(script.take().address, "n2:1");
 }
@@ -59,7 +59,7 @@ fn a_leader_hint_redirects_the_retry_and_later_writes() {
 #[test]
 fn a_refusing_endpoint_is_skipped_at_once_and_a_silent_one_after_a_timeout() {
     let mut script = Script::new(&["n1:1", "n2:1", "n3:1"]);
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     script.refuse("n1:1");
     assert_eq!(script.dialled(), ["n2:1"]);
     script.pass(299 * MS);
@@ -68,7 +68,7 @@ fn a_refusing_endpoint_is_skipped_at_once_and_a_silent_one_after_a_timeout() {
     assert_eq!(script.dialled(), ["n2:1", "n3:1"], "n2 may only be far away");
     script.accept("n3:1"); // then it is silent: a stopped process also accepts connections
     script.pass(300 * MS);
-    assert_eq!(script.core.tried(call).last().unwrap().reason, Reason::NoGreeting);
+    assert_eq!(script.core.tried(number).last().unwrap().reason, Reason::NoGreeting);
     script.pass(10 * MS);
     assert_eq!(
         script.dialled(),
@@ -80,7 +80,7 @@ fn a_refusing_endpoint_is_skipped_at_once_and_a_silent_one_after_a_timeout() {
 #[test]
 fn a_put_is_retried_with_backoff_until_the_nodes_have_started() {
     let mut script = Script::new(&["n1:1", "n2:1"]);
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     let mut dials = 0;
     while script.now_us < 1_000 * MS {
         for address in ["n1:1", "n2:1"] {
@@ -99,13 +99,13 @@ fn a_put_is_retried_with_backoff_until_the_nodes_have_started() {
     script.welcome(&address, None);
     let seen = script.take();
     script.reply(&seen, &written(11));
-    script.outcome(call).unwrap();
+    script.outcome(number).unwrap();
 }
 
 #[test]
 fn after_500_ms_without_a_reply_a_write_is_retried_with_the_same_number() {
     let (mut script, _) = with_leader();
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     let seen = script.take();
     script.pass(499 * MS);
     assert!(script.dialling.is_empty());
@@ -113,9 +113,9 @@ fn after_500_ms_without_a_reply_a_write_is_retried_with_the_same_number() {
     script.welcome("n2:1", Some(3));
     script.welcome("n3:1", Some(3));
     let retry = script.take();
-    assert_eq!((retry.address.as_str(), call_of(&retry)), ("n3:1", call_of(&seen)));
+    assert_eq!((retry.address.as_str(), write_id_of(&retry)), ("n3:1", write_id_of(&seen)));
     script.reply(&retry, &written(13));
-    assert_eq!(script.outcome(call).unwrap().reply, written(13));
+    assert_eq!(script.outcome(number).unwrap().reply, written(13));
     script.reply(&seen, &written(13)); // the old leader continues
     assert!(script.finished.is_empty());
 }
@@ -141,7 +141,7 @@ fn a_silent_leader_is_not_tried_again_while_others_answer() {
 #[test]
 fn a_dead_connection_is_eventually_replaced() {
     let mut script = Script::new(&["n1:1"]);
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     let old = script.welcome("n1:1", Some(1));
     let seen = script.take();
     // n2 and n3 refuse. The machine of n1 was restarted: it does not know the old connection and
@@ -158,34 +158,34 @@ fn a_dead_connection_is_eventually_replaced() {
     assert!(!script.open.contains_key(&old));
     script.welcome("n1:1", Some(1));
     let retry = script.take();
-    assert_eq!(call_of(&retry), call_of(&seen));
+    assert_eq!(write_id_of(&retry), write_id_of(&seen));
     script.reply(&retry, &written(12));
-    script.outcome(call).unwrap();
+    script.outcome(number).unwrap();
 }
 
 #[test]
 fn a_busy_leader_is_tried_again_after_a_delay() {
     let (mut script, _) = with_leader();
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     let seen = script.take();
     script.reply(&seen, &Reply::Busy { reason: BusyReason::Waiting });
     assert!(script.asked.is_empty() && script.dialling.is_empty());
     script.pass(10 * MS);
     let retry = script.take();
-    assert_eq!((retry.address.as_str(), call_of(&retry)), ("n1:1", call_of(&seen)));
+    assert_eq!((retry.address.as_str(), write_id_of(&retry)), ("n1:1", write_id_of(&seen)));
     script.reply(&retry, &written(12));
-    script.outcome(call).unwrap();
+    script.outcome(number).unwrap();
 }
 
 #[test]
 fn an_endpoint_that_refuses_as_another_cluster_is_skipped() {
     let mut script = Script::new(&["n9:1", "n1:1"]);
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     refuse_with(&mut script, "n9:1", RefusedReason::WrongCluster);
     script.welcome("n1:1", Some(1));
     let seen = script.take();
     script.reply(&seen, &written(12));
-    script.outcome(call).unwrap();
+    script.outcome(number).unwrap();
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn a_server_with_another_protocol_is_skipped() {
 #[test]
 fn a_connected_node_is_not_dialled_again_at_its_advertised_address() {
     let mut script = Script::new(&["localhost:7117"]);
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     let connection = script.accept("localhost:7117");
     script.open.insert(connection, "n1:1".into()); // n1 answers at that address
     script.greet(connection, Some(1), 10);
@@ -232,7 +232,7 @@ fn a_connected_node_is_not_dialled_again_at_its_advertised_address() {
     assert_eq!(seen.connection, connection);
     script.reply(&seen, &not_leader(Some(1)));
     assert!(!script.dialled().contains(&"n1:1"), "the same node");
-    script.core.give_up(script.now_us, call);
+    script.core.cancel(script.now_us, number);
 }
 
 /// A connection attempt, greeting or request that is on its way over a slow link.
@@ -244,10 +244,10 @@ enum Delayed {
 
 /// Lets time pass until the request has finished. Each request is answered a round trip later. n1
 /// leads. Returns the time it took.
-fn answer_after(script: &mut Script, round_trip_us: u64, call: CallNumber) -> u64 {
+fn answer_after(script: &mut Script, round_trip_us: u64, number: RequestNumber) -> u64 {
     let begun_us = script.now_us;
     let mut travelling: Vec<(u64, Delayed)> = Vec::new();
-    while !script.finished.contains_key(&call) {
+    while !script.finished.contains_key(&number) {
         let at_us = script.now_us + round_trip_us;
         for (connection, address) in &script.dialling {
             if !travelling
@@ -289,30 +289,30 @@ fn answer_after(script: &mut Script, round_trip_us: u64, call: CallNumber) -> u6
 fn requests_succeed_with_a_round_trip_of_2_s() {
     for endpoints in [&["n1:1"][..], &["n1:1", "n2:1", "n3:1"]] {
         let mut script = Script::new(endpoints);
-        let call = script.submit_for(put("k"), 20_000 * MS);
-        answer_after(&mut script, 2_000 * MS, call);
-        script.outcome(call).unwrap();
+        let number = script.submit_for(put("k"), 20_000 * MS);
+        answer_after(&mut script, 2_000 * MS, number);
+        script.outcome(number).unwrap();
         // The connection was kept, so the next request takes only one round trip.
-        let call = script.submit(put("k"));
-        assert_eq!(answer_after(&mut script, 2_000 * MS, call), 2_000 * MS);
-        script.outcome(call).unwrap();
+        let number = script.submit(put("k"));
+        assert_eq!(answer_after(&mut script, 2_000 * MS, number), 2_000 * MS);
+        script.outcome(number).unwrap();
     }
 }
 
 #[test]
 fn the_default_timeout_is_enough_for_a_round_trip_of_400_ms() {
     let mut script = Script::new(&["n1:1", "n2:1", "n3:1"]);
-    let call = script.submit(put("k"));
-    answer_after(&mut script, 400 * MS, call);
-    script.outcome(call).unwrap();
+    let number = script.submit(put("k"));
+    answer_after(&mut script, 400 * MS, number);
+    script.outcome(number).unwrap();
 }
 
 #[test]
 fn a_request_that_takes_10_s_to_send_is_answered() {
     let (mut script, _) = with_leader();
-    let call = script.submit_for(put("k"), 60_000 * MS);
+    let number = script.submit_for(put("k"), 60_000 * MS);
     let mut copies = BTreeMap::new();
-    while !script.finished.contains_key(&call) {
+    while !script.finished.contains_key(&number) {
         for address in ["n1:1", "n2:1", "n3:1"] {
             if script.dialled().contains(&address) {
                 script.welcome(address, None);
@@ -330,13 +330,13 @@ fn a_request_that_takes_10_s_to_send_is_answered() {
             script.reply(&seen, &written(12));
         }
     }
-    script.outcome(call).unwrap();
+    script.outcome(number).unwrap();
 }
 
 #[test]
 fn the_delay_caused_by_a_dead_endpoint_does_not_grow() {
     let mut script = Script::new(&["n1:1", "n2:1", "n3:1"]);
-    let call = script.submit_for(put("k"), 60_000 * MS);
+    let number = script.submit_for(put("k"), 60_000 * MS);
     let mut asked_us = 0;
     let mut longest_us = 0;
     let mut dials = BTreeSet::new();
@@ -365,20 +365,20 @@ fn the_delay_caused_by_a_dead_endpoint_does_not_grow() {
         (300 * MS..=360 * MS).contains(&longest_us),
         "{longest_us} us without a question to those that live"
     );
-    script.core.give_up(script.now_us, call);
+    script.core.cancel(script.now_us, number);
 }
 
 #[test]
 fn after_a_fast_reply_the_timeout_of_a_connection_is_short_again() {
     let mut script = Script::new(&["n1:1"]);
-    let call = script.submit_for(put("k"), 60_000 * MS);
+    let number = script.submit_for(put("k"), 60_000 * MS);
     script.pass(5_000 * MS);
     script.refuse("n1:1"); // the first attempt
     let n1 = script.welcome("n1:1", Some(1));
     script.pass(50 * MS); // it was skipped, and is found again with the next sweep
     let seen = script.take();
     script.reply(&seen, &written(11));
-    script.outcome(call).unwrap();
+    script.outcome(number).unwrap();
     script.end(n1);
     script.pass(2_000 * MS);
     script.submit(Request::Status { address: "n1:1".into() });

@@ -65,7 +65,7 @@ fn behind_a_balancer_only_the_first_write_waits_for_an_unreachable_leader() {
 #[test]
 fn a_balancer_is_dialled_again_if_its_node_stays_without_a_leader() {
     let mut script = Script::new(&[BALANCER]);
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     balance_to(&mut script, "n1:1", None);
     while !script.dialled().contains(&BALANCER) {
         assert!(script.now_us < 2_000 * MS);
@@ -76,7 +76,7 @@ fn a_balancer_is_dialled_again_if_its_node_stays_without_a_leader() {
     }
     balance_to(&mut script, "n2:1", Some(3));
     serve(&mut script);
-    script.outcome(call).unwrap();
+    script.outcome(number).unwrap();
 }
 
 #[test]
@@ -108,11 +108,11 @@ fn an_idle_client_follows_any_number_of_new_members_and_forgets_the_old_ones() {
 #[test]
 fn connecting_to_an_http_port_fails_with_an_explanation() {
     let mut script = Script::new(&["n1:1"]);
-    let call = script.submit(get("k"));
+    let number = script.submit(get("k"));
     let connection = script.accept("n1:1");
     script.bytes(connection, b"HTTP/1.1 400 Bad Request\r\n\r\n");
     assert!(matches!(
-        script.outcome(call), Err(ClerkError::Refused { message, .. }) if message == HTTP_PORT
+        script.outcome(number), Err(ClerkError::Refused { message, .. }) if message == HTTP_PORT
     ));
 }
 

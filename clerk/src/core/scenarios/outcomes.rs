@@ -7,15 +7,15 @@ use super::*;
 #[test]
 fn unreachable_endpoints_give_a_not_done_error_that_lists_them_all() {
     let mut script = Script::new(&["n1:1", "n2:1"]);
-    let call = script.submit_for(put("k"), 1_000 * MS);
-    while !script.finished.contains_key(&call) {
+    let number = script.submit_for(put("k"), 1_000 * MS);
+    while !script.finished.contains_key(&number) {
         if script.dialled().contains(&"n1:1") {
             script.refuse("n1:1");
         }
         script.pass(MS);
     }
     assert_eq!(script.now_us, 1_000 * MS);
-    match script.outcome(call) {
+    match script.outcome(number) {
         Err(ClerkError::NotDone { endpoints }) => {
             let said: Vec<String> = endpoints.iter().map(ToString::to_string).collect();
             assert_eq!(said, ["n1:1: connection refused", "n2:1: no connection in time"]);
@@ -27,26 +27,26 @@ fn unreachable_endpoints_give_a_not_done_error_that_lists_them_all() {
 #[test]
 fn a_reply_after_the_attempt_timed_out_still_completes_the_write() {
     let (mut script, _) = with_leader();
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     let seen = script.take();
     script.pass(500 * MS);
     script.accept("n2:1");
     script.reply(&seen, &written(12));
-    assert_eq!(script.outcome(call).unwrap().reply, written(12));
+    assert_eq!(script.outcome(number).unwrap().reply, written(12));
 }
 
 #[test]
 fn after_a_lost_connection_a_write_keeps_its_number_and_ends_as_unknown() {
     let (mut script, n1) = with_leader();
-    let call = script.submit_for(put("k"), 1_000 * MS);
+    let number = script.submit_for(put("k"), 1_000 * MS);
     let seen = script.take();
     script.end(n1);
     script.welcome("n2:1", None);
     let retry = script.take();
-    assert_eq!(call_of(&retry), call_of(&seen));
+    assert_eq!(write_id_of(&retry), write_id_of(&seen));
     script.reply(&retry, &not_leader(None));
     script.pass(1_000 * MS);
-    match script.outcome(call) {
+    match script.outcome(number) {
         Err(ClerkError::Unknown { resume: Some(token), endpoints }) => {
             assert_eq!((token.cluster_id, token.session, token.seq), (CLUSTER, SESSION, 2));
             assert!(token.is_of(&put("k")) && !token.is_of(&put("other")));
@@ -59,7 +59,7 @@ fn after_a_lost_connection_a_write_keeps_its_number_and_ends_as_unknown() {
 #[test]
 fn a_write_that_was_not_done_is_not_retried_just_before_the_timeout() {
     let (mut script, _) = with_leader();
-    let call = script.submit_for(put("k"), 400 * MS);
+    let number = script.submit_for(put("k"), 400 * MS);
     while script.now_us < 395 * MS {
         if !script.asked.is_empty() {
             let seen = script.take();
@@ -68,7 +68,7 @@ fn a_write_that_was_not_done_is_not_retried_just_before_the_timeout() {
         script.pass(MS);
     }
     script.pass(5 * MS); // a node that no longer answers
-    assert!(matches!(script.outcome(call), Err(ClerkError::NotDone { .. })));
+    assert!(matches!(script.outcome(number), Err(ClerkError::NotDone { .. })));
 }
 
 #[test]
@@ -80,9 +80,9 @@ fn a_write_that_every_node_refused_is_not_done() {
         Reply::Replaced,
     ] {
         let mut script = Script::new(&["n1:1"]);
-        let call = script.submit_for(put("k"), 400 * MS);
+        let number = script.submit_for(put("k"), 400 * MS);
         script.welcome("n1:1", Some(1));
-        while !script.finished.contains_key(&call) {
+        while !script.finished.contains_key(&number) {
             if !script.asked.is_empty() {
                 let seen = script.take();
                 script.reply(&seen, &no);
@@ -94,7 +94,7 @@ fn a_write_that_every_node_refused_is_not_done() {
             }
             script.pass(MS);
         }
-        assert!(matches!(script.outcome(call), Err(ClerkError::NotDone { .. })), "{no:?}");
+        assert!(matches!(script.outcome(number), Err(ClerkError::NotDone { .. })), "{no:?}");
     }
 }
 
@@ -102,43 +102,43 @@ fn a_write_that_every_node_refused_is_not_done() {
 fn a_write_that_is_not_allowed_is_denied_unless_an_earlier_attempt_may_have_happened() {
     let refused = Reply::Refused { message: "no permission".into(), denied: true };
     let (mut script, _) = with_leader();
-    let call = script.submit_for(put("k"), 50 * MS);
+    let number = script.submit_for(put("k"), 50 * MS);
     let seen = script.take();
     script.reply(&seen, &refused);
     assert!(matches!(
-        script.outcome(call), Err(ClerkError::Denied { message }) if message == "no permission"
+        script.outcome(number), Err(ClerkError::Denied { message }) if message == "no permission"
     ));
 
-    let call = script.submit_for(put("k"), 600 * MS);
+    let number = script.submit_for(put("k"), 600 * MS);
     script.take();
     script.pass(500 * MS);
     script.welcome("n2:1", None);
     let second = script.take();
     script.reply(&second, &refused);
-    assert!(matches!(script.outcome(call), Err(ClerkError::Unknown { resume: Some(_), .. })));
+    assert!(matches!(script.outcome(number), Err(ClerkError::Unknown { resume: Some(_), .. })));
 }
 
 #[test]
 fn a_write_is_unknown_after_the_leader_lost_its_leadership() {
     let (mut script, _) = with_leader();
-    let call = script.submit_for(put("k"), 50 * MS);
+    let number = script.submit_for(put("k"), 50 * MS);
     let seen = script.take();
     script.reply(&seen, &Reply::LeadershipLost);
     script.pass(50 * MS);
-    assert!(matches!(script.outcome(call), Err(ClerkError::Unknown { resume: Some(_), .. })));
+    assert!(matches!(script.outcome(number), Err(ClerkError::Unknown { resume: Some(_), .. })));
 }
 
 #[test]
 fn a_write_is_unknown_if_an_earlier_attempt_was_not_answered() {
     let (mut script, _) = with_leader();
-    let call = script.submit_for(put("k"), 600 * MS);
+    let number = script.submit_for(put("k"), 600 * MS);
     let first = script.take();
     script.pass(500 * MS);
     script.welcome("n2:1", None);
     let second = script.take();
     script.reply(&second, &not_leader(None));
     let mut answered = script;
-    let mut silent = call;
+    let mut silent = number;
     answered.reply(&first, &not_leader(None));
     answered.pass(100 * MS);
     assert!(
@@ -160,12 +160,12 @@ fn a_write_is_unknown_if_an_earlier_attempt_was_not_answered() {
 #[test]
 fn an_unanswered_read_fails_as_not_done_instead_of_unknown() {
     let (mut script, n1) = with_leader();
-    let call = script.submit_for(get("k"), 700 * MS);
+    let number = script.submit_for(get("k"), 700 * MS);
     script.take();
     script.pass(600 * MS);
     script.end(n1);
     script.pass(100 * MS);
-    assert!(matches!(script.outcome(call), Err(ClerkError::NotDone { .. })));
+    assert!(matches!(script.outcome(number), Err(ClerkError::NotDone { .. })));
 }
 
 #[test]
@@ -174,11 +174,11 @@ fn a_write_fails_without_retries_if_memory_or_disk_is_full() {
         [(BusyReason::Full, "--max-data-bytes"), (BusyReason::NoSpace, "disk full")]
     {
         let (mut script, _) = with_leader();
-        let call = script.submit(put("k"));
+        let number = script.submit(put("k"));
         let seen = script.take();
         script.reply(&seen, &Reply::Busy { reason });
         assert!(matches!(
-            script.outcome(call),
+            script.outcome(number),
             Err(ClerkError::NotDone { endpoints }) if endpoints[0].to_string().contains(words)
         ));
     }
@@ -187,33 +187,33 @@ fn a_write_fails_without_retries_if_memory_or_disk_is_full() {
 #[test]
 fn a_rejection_is_final_unless_an_earlier_attempt_may_have_taken_effect() {
     let (mut script, _) = with_leader();
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     let seen = script.take();
     script.reply(&seen, &Reply::Rejected { reason: RejectedReason::Version });
     assert!(matches!(
-        script.outcome(call),
+        script.outcome(number),
         Err(ClerkError::Rejected { reason: RejectedReason::Version })
     ));
 
     let (mut script, n1) = with_leader();
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     script.take();
     script.end(n1);
     script.welcome("n2:1", Some(2));
     let retry = script.take();
     script.reply(&retry, &Reply::Rejected { reason: RejectedReason::Version });
-    assert!(matches!(script.outcome(call), Err(ClerkError::Unknown { resume: Some(_), .. })));
+    assert!(matches!(script.outcome(number), Err(ClerkError::Unknown { resume: Some(_), .. })));
 }
 
 #[test]
 fn an_append_that_would_grow_too_long_is_rejected() {
     let (mut script, _) = with_leader();
-    let call = script.submit(Op::append(b"k", b"v").into());
+    let number = script.submit(Op::append(b"k", b"v").into());
     let seen = script.take();
     let too_long = Written { outcome: wire::WriteError::ValueTooLong.into(), position: Index(12) };
     script.reply(&seen, &Reply::Written(too_long));
     assert!(matches!(
-        script.outcome(call),
+        script.outcome(number),
         Err(ClerkError::Rejected { reason: RejectedReason::ValueTooLong })
     ));
 }
@@ -230,10 +230,10 @@ fn invalid_requests_are_never_sent() {
         (big(wire::limits::VALUE_LEN_MAX + 1), RejectedReason::ValueTooLong),
     ];
     for (request, expected) in cases {
-        let call = script.submit(request);
+        let number = script.submit(request);
         assert!(
             matches!(
-                script.outcome(call), Err(ClerkError::Rejected { reason }) if reason == expected
+                script.outcome(number), Err(ClerkError::Rejected { reason }) if reason == expected
             ),
             "{expected:?}"
         );
@@ -247,9 +247,9 @@ fn invalid_requests_are_never_sent() {
 #[test]
 fn a_refusal_by_another_cluster_fails_the_request_at_once() {
     let mut script = Script::new(&["n1:1"]);
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     refuse_with(&mut script, "n1:1", RefusedReason::WrongCluster);
-    match script.outcome(call) {
+    match script.outcome(number) {
         Err(ClerkError::Refused { message, resume: None, .. }) => {
             assert_eq!(message, "this is cluster 9")
         }
@@ -260,10 +260,10 @@ fn a_refusal_by_another_cluster_fails_the_request_at_once() {
 #[test]
 fn a_wrong_version_is_final_and_a_node_with_too_many_clients_is_retried() {
     let mut script = Script::new(&["n1:1"]);
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     refuse_with(&mut script, "n1:1", RefusedReason::WrongVersion);
     assert!(matches!(
-        script.outcome(call),
+        script.outcome(number),
         Err(ClerkError::Rejected { reason: RejectedReason::Version })
     ));
 
@@ -277,18 +277,18 @@ fn a_wrong_version_is_final_and_a_node_with_too_many_clients_is_retried() {
 #[test]
 fn a_reply_of_the_wrong_type_closes_the_connection_and_leaves_the_write_unknown() {
     let (mut script, _) = with_leader();
-    let call = script.submit_for(put("k"), 100 * MS);
+    let number = script.submit_for(put("k"), 100 * MS);
     let seen = script.take();
     script.reply(&seen, &no_such_key(9));
     assert_eq!(script.closed_count, 1);
     script.pass(100 * MS);
-    assert!(matches!(script.outcome(call), Err(ClerkError::Unknown { .. })));
+    assert!(matches!(script.outcome(number), Err(ClerkError::Unknown { .. })));
 }
 
 #[test]
 fn replies_may_be_reordered_duplicated_and_split() {
     let (mut script, _) = with_leader();
-    let calls = [script.submit(put("a")), script.submit(get("b"))];
+    let requests = [script.submit(put("a")), script.submit(get("b"))];
     let seen = std::mem::take(&mut script.asked);
     let mut bytes = Vec::new();
     wire::encode_reply(seen[1].id, &no_such_key(11), &mut bytes);
@@ -298,8 +298,8 @@ fn replies_may_be_reordered_duplicated_and_split() {
     for byte in bytes {
         script.bytes(seen[0].connection, &[byte]);
     }
-    for call in calls {
-        script.outcome(call).unwrap();
+    for number in requests {
+        script.outcome(number).unwrap();
     }
     assert!(script.finished.is_empty());
 }
@@ -307,19 +307,19 @@ fn replies_may_be_reordered_duplicated_and_split() {
 #[test]
 fn a_cancelled_write_is_unknown_if_it_was_sent_and_otherwise_not_done() {
     let (mut script, _) = with_leader();
-    let call = script.submit(put("k"));
-    script.core.give_up(script.now_us, call);
+    let number = script.submit(put("k"));
+    script.core.cancel(script.now_us, number);
     script.pump();
-    assert!(matches!(script.outcome(call), Err(ClerkError::Unknown { resume: Some(_), .. })));
-    script.core.give_up(script.now_us, call);
+    assert!(matches!(script.outcome(number), Err(ClerkError::Unknown { resume: Some(_), .. })));
+    script.core.cancel(script.now_us, number);
     script.pump();
     assert!(script.finished.is_empty(), "it is over already");
 
     let mut script = Script::new(&["n1:1"]);
-    let call = script.submit(put("k"));
-    script.core.give_up(script.now_us, call);
+    let number = script.submit(put("k"));
+    script.core.cancel(script.now_us, number);
     script.pump();
-    assert!(matches!(script.outcome(call), Err(ClerkError::NotDone { .. })));
+    assert!(matches!(script.outcome(number), Err(ClerkError::NotDone { .. })));
 }
 
 #[test]

@@ -16,25 +16,25 @@ fn cursor(answer: Result<Answer, ClerkError>) -> Cursor {
 
 /// Starts a scan, replies with its first page, and returns the cursor for the next.
 fn begun(script: &mut Script) -> Cursor {
-    let call = script.submit(scan(false));
+    let number = script.submit(scan(false));
     let seen = script.take();
     assert_eq!(seen.what, RequestKind::Read(Query::scan(RangeRead::prefix("a"), false)));
     script.reply(&seen, &page("a1", false));
-    cursor(script.outcome(call))
+    cursor(script.outcome(number))
 }
 
 #[test]
 fn a_scan_stays_on_its_node_until_the_last_page() {
     let (mut script, n1) = with_leader();
     let cursor = begun(&mut script);
-    let call = script.submit(Request::Next(cursor));
+    let number = script.submit(Request::Next(cursor));
     let seen = script.take();
     assert_eq!(
         (seen.connection, &seen.what),
         (n1, &RequestKind::Read(Query::ScanNext { scan: 7 }))
     );
     script.reply(&seen, &page("a2", true));
-    match script.outcome(call) {
+    match script.outcome(number) {
         Ok(Answer {
             reply: Reply::Range(wire::RangePage { records, position, .. }),
             next: None,
@@ -48,7 +48,7 @@ fn a_scan_stays_on_its_node_until_the_last_page() {
 #[test]
 fn a_missing_first_page_is_requested_from_another_node() {
     let (mut script, n1) = with_leader();
-    let call = script.submit(scan(false));
+    let number = script.submit(scan(false));
     script.take();
     script.end(n1);
     script.welcome("n2:1", None);
@@ -57,7 +57,10 @@ fn a_missing_first_page_is_requested_from_another_node() {
     script.welcome("n3:1", None);
     let seen = script.take();
     script.reply(&seen, &page("a1", true));
-    assert!(matches!(script.outcome(call), Ok(Answer { reply: Reply::Range(_), next: None, .. })));
+    assert!(matches!(
+        script.outcome(number),
+        Ok(Answer { reply: Reply::Range(_), next: None, .. })
+    ));
 }
 
 #[test]
@@ -74,7 +77,7 @@ fn the_loss_of_a_later_page_ends_the_scan() {
         if how == Loss::ClosedBeforeRequest {
             script.end(n1);
         }
-        let call = script.submit(Request::Next(cursor));
+        let number = script.submit(Request::Next(cursor));
         match how {
             Loss::DroppedByNode => {
                 let seen = script.take();
@@ -83,7 +86,7 @@ fn the_loss_of_a_later_page_ends_the_scan() {
             Loss::ClosedDuringRequest => script.end(n1),
             Loss::ClosedBeforeRequest => {}
         }
-        match script.outcome(call) {
+        match script.outcome(number) {
             Err(ClerkError::ScanLost { endpoints }) => {
                 let was_sent = how != Loss::ClosedBeforeRequest;
                 assert_eq!(endpoints.len(), usize::from(was_sent), "{endpoints:?}")
@@ -98,12 +101,12 @@ fn the_loss_of_a_later_page_ends_the_scan() {
 fn the_next_page_may_take_the_whole_timeout() {
     let (mut script, n1) = with_leader();
     let cursor = begun(&mut script);
-    let call = script.submit(Request::Next(cursor.clone()));
+    let number = script.submit(Request::Next(cursor.clone()));
     let seen = script.take();
     script.pass(4_900 * MS);
     assert!(script.dialled().is_empty() && script.open.contains_key(&n1));
     script.reply(&seen, &page("a2", true));
-    assert!(script.outcome(call).is_ok());
+    assert!(script.outcome(number).is_ok());
     let late = script.submit(Request::Next(cursor));
     script.pass(5_000 * MS);
     assert!(matches!(
@@ -124,15 +127,15 @@ fn a_scan_does_not_survive_a_new_connection() {
     script.submit(Request::Status { address: "n1:1".into() });
     let again = script.welcome("n1:1", Some(1));
     assert_eq!(script.take().connection, again, "n1 is back");
-    let call = script.submit(Request::Next(cursor));
-    assert!(matches!(script.outcome(call), Err(ClerkError::ScanLost { .. })));
+    let number = script.submit(Request::Next(cursor));
+    assert!(matches!(script.outcome(number), Err(ClerkError::ScanLost { .. })));
     assert!(script.asked.is_empty());
 }
 
 #[test]
 fn a_stale_read_is_sent_to_any_connected_node_and_needs_no_leader() {
     let (mut script, _) = with_leader();
-    let call = script.submit(Request::Read(Query::get_stale(b"k")));
+    let number = script.submit(Request::Read(Query::get_stale(b"k")));
     let seen = script.take();
     assert_eq!(
         (seen.address.as_str(), &seen.what),
@@ -140,17 +143,17 @@ fn a_stale_read_is_sent_to_any_connected_node_and_needs_no_leader() {
     );
     script
         .reply(&seen, &Reply::Records { records: Vec::new(), position: Index(9), age_ms: Some(3) });
-    let answer = script.outcome(call).unwrap();
+    let answer = script.outcome(number).unwrap();
     assert_eq!(
         answer,
         Reply::Records { records: Vec::new(), position: Index(9), age_ms: Some(3) }.into()
     );
 
     let mut script = Script::new(&["n2:1", "n1:1"]);
-    let call = script.submit(scan(true));
+    let number = script.submit(scan(true));
     script.welcome("n2:1", Some(1));
     let seen = script.take();
     assert_eq!(seen.address, "n2:1", "the leader is known, and not asked");
     script.reply(&seen, &page("a1", true));
-    assert!(script.outcome(call).is_ok());
+    assert!(script.outcome(number).is_ok());
 }

@@ -19,11 +19,11 @@ const FAR_WITH_TLS: Delays =
 
 /// Makes a write with the default timeout, which must succeed. Returns how often it was sent.
 fn write(script: &mut Script, delays: Delays) -> usize {
-    let call = script.submit_with(put("k"), Timeout::Adaptive);
+    let number = script.submit_with(put("k"), Timeout::Adaptive);
     let mut dials = BTreeMap::new();
     let mut hellos = Vec::new();
     let mut requests = Vec::new();
-    while !script.finished.contains_key(&call) {
+    while !script.finished.contains_key(&number) {
         let now_us = script.now_us;
         for (connection, address) in script.dialling.clone() {
             if *dials.entry(connection).or_insert(now_us + delays.connect_us) == now_us {
@@ -41,15 +41,15 @@ fn write(script: &mut Script, delays: Delays) -> usize {
         }
         script.pass(MS);
     }
-    script.outcome(call).unwrap_or_else(|error| panic!("{delays:?}: {error}"));
+    script.outcome(number).unwrap_or_else(|error| panic!("{delays:?}: {error}"));
     requests.len()
 }
 
 /// Returns how long a write waits for a server that does not answer.
 fn attempt_us(script: &mut Script) -> u64 {
-    let call = script.submit_for(put("k"), u64::MAX);
+    let number = script.submit_for(put("k"), u64::MAX);
     let began_us = script.now_us;
-    while script.core.calls[&call].reasons.is_empty() {
+    while script.core.requests[&number].reasons.is_empty() {
         script.pass(MS);
     }
     script.now_us - began_us
@@ -105,11 +105,11 @@ fn an_adaptive_timeout_grows_on_a_slow_cluster_but_exactly_five_seconds_do_not()
     ] {
         let mut script = Script::new(&["n1:1"]);
         write(&mut script, delays);
-        let call = script.submit_with(put("k"), timeout);
+        let number = script.submit_with(put("k"), timeout);
         script.pass(lasts_s * SECOND - 1);
         assert!(script.finished.is_empty());
         script.pass(1);
-        script.outcome(call).unwrap_err();
+        script.outcome(number).unwrap_err();
     }
 }
 
@@ -148,9 +148,9 @@ fn large_writes_wait_in_the_client_where_a_renewal_overtakes_them() {
     assert_eq!(sent.len(), 4);
     let lease = wire::LeaseId::granted_at(Index(3));
     script.submit(wire::Op::Lease(wire::LeaseOp::Keep { lease }).into());
-    assert_eq!(call_of(&script.take()).seq, 6);
+    assert_eq!(write_id_of(&script.take()).seq, 6);
     script.reply(&sent[0], &written(12));
-    assert_eq!(call_of(&script.take()).seq, 7);
+    assert_eq!(write_id_of(&script.take()).seq, 7);
 }
 
 #[test]
@@ -176,18 +176,18 @@ fn short_writes_overtake_large_ones_that_wait_for_a_member_to_catch_up() {
         script.submit(large_put());
         let seen = script.take();
         script.reply(&seen, &Reply::Busy { reason: BusyReason::CatchingUp });
-        waiting.push(call_of(&seen));
+        waiting.push(write_id_of(&seen));
     }
     for _ in 0..100 {
-        let call = script.submit(put("k"));
+        let number = script.submit(put("k"));
         let seen = script.take();
         script.reply(&seen, &written(12));
-        script.outcome(call).unwrap();
+        script.outcome(number).unwrap();
     }
     while script.asked.is_empty() {
         script.pass(MS);
     }
-    assert!(script.asked.iter().all(|retry| waiting.contains(&call_of(retry))));
+    assert!(script.asked.iter().all(|retry| waiting.contains(&write_id_of(retry))));
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn a_load_keeps_its_session_while_a_member_catches_up() {
     let first = script.take();
     script.reply(&first, &Reply::Busy { reason: BusyReason::CatchingUp });
     script.submit(put("k"));
-    assert_eq!(call_of(&script.take()).session, call_of(&first).session);
+    assert_eq!(write_id_of(&script.take()).session, write_id_of(&first).session);
 }
 
 #[test]
@@ -232,9 +232,9 @@ fn a_paused_node_delays_only_the_first_read() {
 #[test]
 fn a_refusal_by_a_majority_does_not_wait_for_a_dead_member() {
     let mut script = Script::new(&["n1:1", "n2:1", "n3:1"]);
-    let call = script.submit(put("k"));
+    let number = script.submit(put("k"));
     refuse_with(&mut script, "n1:1", RefusedReason::NoUser);
     refuse_with(&mut script, "n2:1", RefusedReason::NoUser);
     script.pass(300 * MS);
-    assert!(matches!(script.outcome(call), Err(ClerkError::Refused { .. })));
+    assert!(matches!(script.outcome(number), Err(ClerkError::Refused { .. })));
 }

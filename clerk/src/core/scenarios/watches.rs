@@ -24,7 +24,7 @@ fn nothing_up_to(position: u64) -> Reply {
 #[test]
 fn a_watch_moves_to_another_node_only_after_its_long_poll_times_out() {
     let (mut script, n1) = with_leader();
-    let call = script.submit_for(watch(), u64::MAX);
+    let number = script.submit_for(watch(), u64::MAX);
     let seen = script.take();
     assert_eq!((seen.connection, &seen.what), (n1, &waiting(5_000)));
     script.pass(5_100 * MS);
@@ -34,7 +34,7 @@ fn a_watch_moves_to_another_node_only_after_its_long_poll_times_out() {
     let seen = script.take();
     assert_eq!(seen.what, waiting(0), "it shows at once that it is alive");
     script.reply(&seen, &nothing_up_to(12));
-    assert_eq!(script.outcome(call).unwrap(), nothing_up_to(12).into());
+    assert_eq!(script.outcome(number).unwrap(), nothing_up_to(12).into());
     // The next watch stays there, although n1 comes first.
     script.pass(10_000 * MS);
     script.submit(watch());
@@ -47,7 +47,7 @@ fn a_watch_fails_with_position_gone_only_if_no_node_has_the_changes() {
     let (mut script, _) = with_leader();
     let gone = |oldest| Reply::PositionGone { everywhere: false, oldest: Index(oldest) };
     for last_has_them in [true, false] {
-        let call = script.submit(watch());
+        let number = script.submit(watch());
         let mut asked = Vec::new();
         for oldest in [30, 20, 40] {
             if let Some(address) = script.dialled().first().map(ToString::to_string) {
@@ -62,7 +62,7 @@ fn a_watch_fails_with_position_gone_only_if_no_node_has_the_changes() {
         }
         asked.sort();
         assert_eq!(asked, ["n1:1", "n2:1", "n3:1"]);
-        match script.outcome(call) {
+        match script.outcome(number) {
             Ok(Answer { reply: Reply::Events(_), .. }) => assert!(last_has_them),
             Err(ClerkError::PositionGone { oldest: Index(20) }) => assert!(!last_has_them),
             other => panic!("{other:?}"),
@@ -73,7 +73,7 @@ fn a_watch_fails_with_position_gone_only_if_no_node_has_the_changes() {
 #[test]
 fn a_watch_skips_nodes_that_are_busy_or_have_no_leader() {
     let (mut script, _) = with_leader();
-    let call = script.submit(watch());
+    let number = script.submit(watch());
     let seen = script.take();
     script.reply(&seen, &Reply::Busy { reason: BusyReason::Waiting });
     script.welcome("n2:1", None);
@@ -82,7 +82,7 @@ fn a_watch_skips_nodes_that_are_busy_or_have_no_leader() {
     script.welcome("n3:1", None);
     let seen = script.take();
     script.reply(&seen, &nothing_up_to(12));
-    assert!(script.outcome(call).is_ok());
+    assert!(script.outcome(number).is_ok());
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn changes_that_a_majority_has_dropped_are_gone_although_a_member_is_dead() {
     let gone = Reply::PositionGone { everywhere: false, oldest: Index(30) };
     for death in ["refuses", "cut off", "paused"] {
         let (mut script, _) = with_leader();
-        let call = script.submit(watch());
+        let number = script.submit(watch());
         let seen = script.take();
         script.reply(&seen, &gone);
         script.welcome("n2:1", None);
@@ -102,14 +102,14 @@ fn changes_that_a_majority_has_dropped_are_gone_although_a_member_is_dead() {
             _ => {}
         }
         script.pass(300 * MS);
-        assert!(matches!(script.outcome(call), Err(ClerkError::PositionGone { .. })), "{death}");
+        assert!(matches!(script.outcome(number), Err(ClerkError::PositionGone { .. })), "{death}");
     }
 }
 
 #[test]
 fn a_watch_keeps_retrying_if_only_a_minority_reports_its_position_gone() {
     let (mut script, _) = with_leader();
-    let call = script.submit(watch());
+    let number = script.submit(watch());
     let seen = script.take();
     script.reply(&seen, &Reply::PositionGone { everywhere: false, oldest: Index(30) });
     script.refuse("n2:1");
@@ -119,5 +119,5 @@ fn a_watch_keeps_retrying_if_only_a_minority_reports_its_position_gone() {
     script.welcome("n3:1", None);
     let seen = script.take();
     script.reply(&seen, &nothing_up_to(12));
-    assert!(script.outcome(call).is_ok());
+    assert!(script.outcome(number).is_ok());
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use wire::Query;
 
 use crate::answer::Answer;
-use crate::core::{CallNumber, ConnectionId};
+use crate::core::{ConnectionId, RequestNumber};
 use crate::driver::Driver;
 use crate::error::{ClerkError, local};
 use crate::options::{Options, new_core};
@@ -17,7 +17,7 @@ use crate::timeout::Timeout;
 use crate::transport::Transport;
 
 /// The number of requests in flight on one lane before the next lane is used.
-const CALLS_MAX: usize = 64;
+const REQUESTS_MAX: usize = 64;
 /// The most lanes for plain requests, and again for pages. Further requests queue.
 const LANES_MAX: usize = 8;
 /// The most lanes for renewals. They get more, because a lease may expire while its renewal queues.
@@ -47,7 +47,7 @@ pub(super) struct Lanes<T> {
     /// The kind of each lane, indexed like the clients of the transport. The first core has no kind
     /// before the first request.
     kinds: Vec<Kind>,
-    calls: BTreeMap<(usize, CallNumber), T>,
+    in_flight: BTreeMap<(usize, RequestNumber), T>,
 }
 
 pub(super) type Outcome = Result<Answer, ClerkError>;
@@ -56,7 +56,7 @@ impl<T> Lanes<T> {
     pub(super) fn new(endpoints: Vec<String>, options: Options) -> Result<Lanes<T>, ClerkError> {
         let transport = Transport::new([new_core(&endpoints, &options)?], &options)
             .map_err(local("making a poll"))?;
-        Ok(Lanes { transport, endpoints, options, kinds: Vec::new(), calls: BTreeMap::new() })
+        Ok(Lanes { transport, endpoints, options, kinds: Vec::new(), in_flight: BTreeMap::new() })
     }
 
     pub(super) fn submit(
@@ -81,21 +81,21 @@ impl<T> Lanes<T> {
         };
         let now_us = self.transport.now_us();
         let core = self.transport.core_mut(lane);
-        let call = match resumed {
+        let number = match resumed {
             Some(token) => core.resume(now_us, request, token, timeout),
             None => core.submit(now_us, request, timeout),
         };
-        self.calls.insert((lane, call), caller);
+        self.in_flight.insert((lane, number), caller);
     }
 
     /// Returns a lane of this kind with free capacity, adding one if the limit allows, or else the
     /// least loaded.
     fn choose(&mut self, kind: Kind) -> usize {
         let lanes = || (0..self.kinds.len()).filter(|lane| self.kinds[*lane] == kind);
-        let load = |lane: &usize| self.transport.core(*lane).calls_in_flight();
+        let load = |lane: &usize| self.transport.core(*lane).requests_in_flight();
         // Waiting requests leave capacity for requests for the members.
         if let Some(lane) =
-            lanes().find(|lane| load(lane) + usize::from(kind == Kind::Waiting) < CALLS_MAX)
+            lanes().find(|lane| load(lane) + usize::from(kind == Kind::Waiting) < REQUESTS_MAX)
         {
             return lane;
         }
@@ -119,14 +119,14 @@ impl<T> Lanes<T> {
     /// Runs for at most `wait`, and returns the requests that have finished.
     pub(super) fn turn(&mut self, wait: Duration) -> std::io::Result<Vec<(T, Outcome)>> {
         let mut finished = Vec::new();
-        self.transport.turn(wait, &mut |lane, _, _, (call, outcome)| {
-            finished.extend(self.calls.remove(&(lane, call)).map(|caller| (caller, outcome)))
+        self.transport.turn(wait, &mut |lane, _, _, (number, outcome)| {
+            finished.extend(self.in_flight.remove(&(lane, number)).map(|caller| (caller, outcome)))
         })?;
         Ok(finished)
     }
 
     pub(super) fn callers(&self) -> impl Iterator<Item = &T> {
-        self.calls.values()
+        self.in_flight.values()
     }
 
     /// Returns a client for another thread. It knows the present members, since the endpoints may
@@ -157,7 +157,7 @@ mod tests {
         ] {
             lanes.submit(Kind::Plain, request, None, Duration::MAX.into(), ());
         }
-        assert!(lanes.calls.keys().map(|(lane, _)| *lane).eq([0, 1, 1, 2]));
+        assert!(lanes.in_flight.keys().map(|(lane, _)| *lane).eq([0, 1, 1, 2]));
     }
 
     #[test]
@@ -168,6 +168,6 @@ mod tests {
             let renewal = Op::Lease(LeaseOp::Keep { lease }).into();
             lanes.submit(Kind::Plain, renewal, None, Duration::MAX.into(), ());
         }
-        assert_eq!(lanes.transport.core(0).calls_in_flight(), CALLS_MAX);
+        assert_eq!(lanes.transport.core(0).requests_in_flight(), REQUESTS_MAX);
     }
 }

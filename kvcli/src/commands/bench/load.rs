@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use clerk::internal::{CallNumber, Core, Finished, Request, Transport, adaptive_if_default};
+use clerk::internal::{Core, Finished, Request, RequestNumber, Transport, adaptive_if_default};
 use clerk::{ClerkError, Namespace, ResumeToken, Timeout};
 use wire::{Condition, Op, Query, Reply, TxnBuilder, Write, WriteOutcome, Written};
 
@@ -45,7 +45,7 @@ pub(super) struct Load {
 #[derive(Default)]
 struct BenchClient {
     /// The requests that this client has in flight.
-    pending: Vec<(CallNumber, Call)>,
+    pending: Vec<(RequestNumber, Call)>,
     /// The number of the next key that this client writes before the measurement.
     next_key: u64,
     /// The number of new requests to start in the next tick. A failed request is only replaced

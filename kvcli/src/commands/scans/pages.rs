@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clerk::internal::{CallNumber, Driver, Page, TypedRequest};
+use clerk::internal::{Driver, Page, RequestNumber, TypedRequest};
 use clerk::{ClerkError, KeyRecord, RangePage};
 
 #[derive(Debug)]
@@ -11,7 +11,7 @@ pub(crate) struct Scan<'a> {
     /// The number of keys that the pages received so far cover.
     pub(crate) count: u64,
     items: Vec<KeyRecord>,
-    next: Option<CallNumber>,
+    next: Option<RequestNumber>,
 }
 
 impl<'a> Scan<'a> {
