@@ -28,12 +28,12 @@
 //! **Overload.** A write is not repeated elsewhere while its server completes other writes, and the
 //! bytes in flight are limited. So retries add little to the load that has caused them.
 
-mod call; // one request in flight
 mod choice; // which server a request tries next
 mod cluster; // checks that the endpoints are one cluster
 mod connections; // dials, greetings and frames
 mod credentials; // the token of the user
 mod latency; // what timeouts follow
+mod pending; // one request in flight
 mod refresh; // keeps the members and the leader up to date
 mod servers; // known servers and their connections
 mod sessions; // sessions and sequence numbers, which make retries safe
@@ -54,12 +54,12 @@ use raft::ClusterId;
 use wire::AccessToken;
 use wire::command::SessionId;
 
-use self::call::{Attempt, AttemptKind, PendingRequest, Phase};
 use self::choice::behind_other_writes;
 pub(crate) use self::cluster::ClusterName;
 use self::credentials::Credentials;
 pub(crate) use self::latency::ATTEMPT_US_MAX;
 use self::latency::Latency;
+use self::pending::{Attempt, AttemptKind, PendingRequest, Phase};
 use self::refresh::Refresh;
 use self::servers::{ConnectDeadlines, Link, PendingConnection, ServerId, Servers};
 use self::sessions::{Sessions, WriteSlot};

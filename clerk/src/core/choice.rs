@@ -2,7 +2,7 @@
 
 use wire::Query;
 
-use super::call::{Attempt, PendingRequest, Phase};
+use super::pending::{Attempt, PendingRequest, Phase};
 use super::servers::{Failure, Link, PendingConnection, ServerId, Servers};
 use super::{Core, RequestNumber, Timeouts};
 use crate::reason::Reason;

@@ -11,7 +11,7 @@ use std::fmt;
 use raft::ClusterId;
 use wire::{Origin, RefusedReason, Welcome};
 
-use super::call::Phase;
+use super::pending::Phase;
 use super::servers::{Failure, Link, ServerId};
 use super::{Core, RequestNumber};
 use crate::error::ClerkError;

@@ -3,7 +3,7 @@
 use wire::limits::{FRAME_BODY_LEN_MAX, TIMEOUT_FACTOR, WELCOME_BODY_LEN_MAX};
 use wire::{FrameBuffer, Hello, Kind, Origin, Refused, RefusedReason, Welcome};
 
-use super::call::Phase;
+use super::pending::Phase;
 use super::servers::{Failure, Link, PendingConnection, ServerId};
 use super::{Action, AttemptId, ConnectionId, Core};
 use crate::reason::Reason;

@@ -3,8 +3,8 @@
 use wire::limits::SESSION_WINDOW;
 use wire::{BusyReason, Query, RejectedReason, Reply, WriteError, WriteOutcome};
 
-use super::call::{AttemptKind, PendingRequest, Phase};
 use super::latency::Latency;
+use super::pending::{AttemptKind, PendingRequest, Phase};
 use super::refresh::{MEMBERS_REQUEST, SLOW_READ_US};
 use super::servers::ServerId;
 use super::sessions::WriteSlot;

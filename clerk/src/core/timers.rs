@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::call::PendingRequest;
+use super::pending::PendingRequest;
 use crate::core::RequestNumber;
 
 /// The unfinished requests, sorted by the time of their next timeout.
