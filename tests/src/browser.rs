@@ -39,16 +39,16 @@ impl Browser {
         let mut process = process::spawn(shell).expect("it starts");
         let replies = BufReader::new(process.stdout.take().expect("a pipe"));
         let mut browser = Browser { process, replies, session: "".into() };
-        let mut tab = browser.call("Target.createTarget", json!({ "url": url }));
+        let mut tab = browser.request("Target.createTarget", json!({ "url": url }));
         tab["flatten"] = true.into();
-        browser.session = browser.call("Target.attachToTarget", tab)["sessionId"].take();
+        browser.session = browser.request("Target.attachToTarget", tab)["sessionId"].take();
         browser
     }
 
-    fn call(&mut self, method: &str, params: Value) -> Value {
-        let call =
+    fn request(&mut self, method: &str, params: Value) -> Value {
+        let request =
             json!({ "id": 1, "sessionId": self.session, "method": method, "params": params });
-        write!(self.process.stdin.as_ref().expect("a pipe"), "{call}\0").expect("it reads");
+        write!(self.process.stdin.as_ref().expect("a pipe"), "{request}\0").expect("it reads");
         let mut messages = (&mut self.replies).split(0).map(|bytes| {
             serde_json::from_slice::<Value>(&bytes.expect("a message")).expect("JSON")
         });
@@ -61,7 +61,7 @@ impl Browser {
     ///
     /// Panics if Chromium has exited.
     pub fn evaluate(&mut self, script: &str) -> Value {
-        self.call("Runtime.evaluate", json!({ "expression": script }))["result"]["value"].take()
+        self.request("Runtime.evaluate", json!({ "expression": script }))["result"]["value"].take()
     }
 
     /// Waits until the page shows all of `parts`, and returns its text.
@@ -103,7 +103,7 @@ impl Browser {
     ///
     /// Panics if Chromium has exited.
     pub fn press(&mut self, key: &str) -> &mut Browser {
-        self.call("Input.dispatchKeyEvent", json!({ "type": "keyDown", "key": key }));
+        self.request("Input.dispatchKeyEvent", json!({ "type": "keyDown", "key": key }));
         self
     }
 

@@ -16,9 +16,9 @@ use crate::client::{Client, Failed};
 const QUICK_PAUSE: Duration = Duration::from_millis(10);
 
 /// The recorded appends of a [`Load`], with one list for each client.
-pub struct AppendHistory(Vec<Vec<Op>>);
+pub struct AppendRecording(Vec<Vec<Op>>);
 
-impl AppendHistory {
+impl AppendRecording {
     /// Returns the number of acknowledged appends.
     pub fn done(&self) -> usize {
         self.0.iter().flatten().filter(|op| matches!(op.outcome, Outcome::Ok(_))).count()
@@ -56,11 +56,11 @@ impl AppendHistory {
 /// Panics on an invalid operation or a violation, and if the checker cannot decide.
 #[track_caller]
 pub fn assert_linearizable(ops: impl IntoIterator<Item = Op>) {
-    let mut history = Recording::new();
+    let mut recording = Recording::new();
     for op in ops {
-        history.push(op).expect("a valid operation");
+        recording.push(op).expect("a valid operation");
     }
-    match checker::check(&history, &Limits::default()) {
+    match checker::check(&recording, &Limits::default()) {
         Verdict::Linearizable => {}
         Verdict::Violation(violation) => panic!("{violation}"),
         Verdict::Unknown(why) => panic!("{why}"),
@@ -145,9 +145,9 @@ impl Load {
     pub fn finish_without_errors(self, endpoints: &str) {
         self.wait_progress(2 * self.clients.len());
         let reader = Client::with_options(endpoints, self.options.clone());
-        let history = self.stop();
-        assert_eq!(history.done(), history.0.iter().flatten().count(), "acknowledged appends");
-        history.check_all_with(reader);
+        let recording = self.stop();
+        assert_eq!(recording.done(), recording.0.iter().flatten().count(), "acknowledged appends");
+        recording.check_all_with(reader);
     }
 
     /// Stops the clients after their pending appends.
@@ -155,9 +155,9 @@ impl Load {
     /// # Panics
     ///
     /// Panics if the thread of a client has panicked.
-    pub fn stop(self) -> AppendHistory {
+    pub fn stop(self) -> AppendRecording {
         self.stop.store(true, Ordering::Relaxed);
-        AppendHistory(
+        AppendRecording(
             self.clients.into_iter().map(|thread| thread.join().expect("no panic")).collect(),
         )
     }

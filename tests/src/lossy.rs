@@ -121,13 +121,13 @@ fn open(listener: TcpListener, node: String, traffic: &Arc<Traffic>) {
             let to_server = server.try_clone().expect("a socket");
             let there = Arc::clone(&traffic);
             let back = Arc::clone(&traffic);
-            std::thread::spawn(move || pass_on_what_is_not_held(from_client, to_server, &there));
-            std::thread::spawn(move || pass_on_what_is_not_lost(server, client, &back));
+            std::thread::spawn(move || forward_requests(from_client, to_server, &there));
+            std::thread::spawn(move || forward_replies(server, client, &back));
         }
     });
 }
 
-fn pass_on_what_is_not_held(mut from: TcpStream, mut to: TcpStream, traffic: &Traffic) {
+fn forward_requests(mut from: TcpStream, mut to: TcpStream, traffic: &Traffic) {
     let mut buffer = FrameBuffer::new(FRAME_BODY_LEN_MAX);
     let mut holds_any = false;
     while let Ok(count @ 1..) = from.read(buffer.space()) {
@@ -151,7 +151,7 @@ fn pass_on_what_is_not_held(mut from: TcpStream, mut to: TcpStream, traffic: &Tr
     }
 }
 
-fn pass_on_what_is_not_lost(mut from: TcpStream, mut to: TcpStream, traffic: &Traffic) {
+fn forward_replies(mut from: TcpStream, mut to: TcpStream, traffic: &Traffic) {
     let mut buffer = FrameBuffer::new(FRAME_BODY_LEN_MAX);
     while let Ok(count @ 1..) = from.read(buffer.space()) {
         buffer.filled(count);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use test_support::effort;
 use tests::Cluster;
-use tests::load::{AppendHistory, Load};
+use tests::load::{AppendRecording, Load};
 use tests::wait::let_pass;
 
 const CLIENTS: usize = 4;
@@ -13,8 +13,8 @@ const ROUNDS: usize = 5;
 /// The minimum number of acknowledged appends between two kills.
 const PROGRESS: usize = 40;
 
-fn check(cluster: &Cluster, history: &AppendHistory) {
-    history.check_all(&cluster.endpoints());
+fn check(cluster: &Cluster, recording: &AppendRecording) {
+    recording.check_all(&cluster.endpoints());
     cluster.wait_equal();
 }
 
@@ -30,9 +30,9 @@ fn kill_in_a_loop(choose: impl Fn(&Cluster) -> usize) {
         cluster.start_node(victim);
     }
     load.wait_progress(PROGRESS);
-    let history = load.stop();
+    let recording = load.stop();
     cluster.wait_healthy();
-    check(&cluster, &history);
+    check(&cluster, &recording);
 }
 
 #[test]
@@ -55,9 +55,9 @@ fn appends_survive_sigkill_of_all_in_a_loop() {
         cluster.start_all();
     }
     load.wait_progress(PROGRESS);
-    let history = load.stop();
+    let recording = load.stop();
     cluster.wait_healthy();
-    check(&cluster, &history);
+    check(&cluster, &recording);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use tests::lossy::Proxies;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, host, wait_until};
 
-use crate::resumed::{finish_line, run_in_shell};
+use crate::resumed::{resume_command, run_in_shell};
 
 /// Prepares nodes with an apply trace outside their data directories, and frequent snapshots.
 fn prepare(size: usize) -> Cluster {
@@ -132,7 +132,7 @@ fn a_write_without_a_reply_is_found_by_its_token_and_does_not_run_again() {
             "1s",
         ])
     });
-    let line = finish_line(&ran);
+    let line = resume_command(&ran);
     let token: ResumeToken = line
         .split(' ')
         .nth(2)

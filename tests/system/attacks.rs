@@ -68,13 +68,13 @@ fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20
     };
     let write = |name, session, op| {
         let mut command = Vec::new();
-        let call = WriteId {
+        let write_id = WriteId {
             session: SessionId(session),
             birth_index: Index(1),
             seq: 1,
             first_unanswered: 1,
         };
-        wire::encode_write(&call, &op, &mut command);
+        wire::encode_write(&write_id, &op, &mut command);
         client(name, None, Request::Write { command: &command })
     };
     let http = |name, method, body: &str| {

@@ -30,7 +30,7 @@ fn node_with_values() -> Cluster {
 }
 
 /// Connects `count` clients, each of which sends `request` 64 times and reads no reply.
-fn askers(cluster: &Cluster, count: usize, request: &Request<'_>) -> Vec<Raw> {
+fn clients_that_do_not_read(cluster: &Cluster, count: usize, request: &Request<'_>) -> Vec<Raw> {
     (0..count)
         .map(|_| {
             let (mut raw, _) = Raw::client(&cluster.nodes[0].client_addr);
@@ -48,7 +48,7 @@ fn a_client_that_requests_64_large_values_at_once_gets_all_and_uses_little_memor
     let before = resident_mib(&cluster);
     for request in [Request::Read(Query::get(b"large")), Request::Read(Query::get_stale(b"large"))]
     {
-        let raws = askers(&cluster, 8, &request);
+        let raws = clients_that_do_not_read(&cluster, 8, &request);
         // A later client is answered, so the node has handled the earlier requests.
         cluster.kvcli(["get", "small"]).expect_code(0);
         for mut raw in raws {
@@ -77,7 +77,7 @@ fn a_client_that_requests_64_large_values_at_once_gets_all_and_uses_little_memor
 fn clients_that_do_not_read_hold_limited_memory_and_others_are_served() {
     let cluster = node_with_values();
     let before = resident_mib(&cluster);
-    let stalled = askers(&cluster, 150, &Request::Read(Query::get(b"large")));
+    let stalled = clients_that_do_not_read(&cluster, 150, &Request::Read(Query::get(b"large")));
     // Small replies are sent at once, large ones when the stalled clients have reached their time
     // limit.
     cluster.kvcli(["get", "small"]).expect_code(0);

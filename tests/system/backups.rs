@@ -80,13 +80,13 @@ fn a_restored_cluster_has_all_keys_and_leases_but_no_sessions_and_grows() {
     // A client of the old cluster whose write may still be on its way.
     let (_, welcome) = Raw::client(&old.nodes[0].client_addr);
     let mut command = Vec::new();
-    let call = WriteId {
+    let write_id = WriteId {
         session: SessionId(7),
         birth_index: welcome.applied_index,
         seq: 1,
         first_unanswered: 1,
     };
-    wire::encode_write(&call, &Op::append(b"a", b"3"), &mut command);
+    wire::encode_write(&write_id, &Op::append(b"a", b"3"), &mut command);
     let file = backup(&old, "all");
     let expected = keys(&old);
     old.kvcli_reading("later\tv\n".repeat(50).as_bytes(), ["load"]).expect_code(0);

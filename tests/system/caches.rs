@@ -289,9 +289,9 @@ fn the_buffered_writes_of_a_killed_client_are_all_applied_or_all_lost() {
 
 /// A guard that sets a stop flag when it is dropped, so that scoped threads also exit after a
 /// panic.
-struct Running<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Running<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -342,7 +342,7 @@ fn buffered_transactions_are_written_whole_and_once_though_leaders_are_killed() 
                 assert_eq!(a, b);
             }
         });
-        let running = Running(&ends);
+        let running = StopOnDrop(&ends);
         for _ in 0..2 {
             let leader = cluster.leader();
             let before = both(&client())[0];

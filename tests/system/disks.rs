@@ -10,7 +10,8 @@ use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, host, wait_until};
 
 /// The strace filter for the system calls that receive, sync and send data.
-const CALLS: &str = "trace=fdatasync,fsync,read,readv,recvfrom,recvmsg,write,writev,sendto,sendmsg";
+const SYSCALLS: &str =
+    "trace=fdatasync,fsync,read,readv,recvfrom,recvmsg,write,writev,sendto,sendmsg";
 
 /// Returns the file descriptor in a line of strace.
 fn descriptor(line: &str) -> Option<&str> {
@@ -29,7 +30,7 @@ fn the_leader_syncs_between_receiving_a_write_and_acknowledging_it() {
     let strace = Strace::attach(
         cluster.pid(leader),
         &cluster.path().join("strace"),
-        &["-e", CALLS, "-s", "4096"],
+        &["-e", SYSCALLS, "-s", "4096"],
     );
     cluster.kvcli_at([leader], ["put", "haystack", "needle-4711"]).expect_code(0);
     let lines = strace.detach();
@@ -222,7 +223,7 @@ fn a_failed_sync_stops_the_node_with_74_and_the_others_continue() {
     let_pass(Duration::from_millis(100));
     cluster.start_node(leader);
     load.wait_progress(50);
-    let history = load.stop();
+    let recording = load.stop();
     cluster.wait_healthy();
-    history.check_all(&cluster.endpoints());
+    recording.check_all(&cluster.endpoints());
 }

@@ -351,9 +351,10 @@ fn resume_all_but(cluster: &mut Cluster, leader: usize) {
 
 /// Encodes a put as the first write of a new session.
 fn put_command(session: u128, birth_index: Index, key: &[u8], value: &[u8]) -> Vec<u8> {
-    let call = WriteId { session: SessionId(session), birth_index, seq: 1, first_unanswered: 1 };
+    let write_id =
+        WriteId { session: SessionId(session), birth_index, seq: 1, first_unanswered: 1 };
     let mut command = Vec::new();
-    wire::encode_write(&call, &Op::put(key, value), &mut command);
+    wire::encode_write(&write_id, &Op::put(key, value), &mut command);
     command
 }
 

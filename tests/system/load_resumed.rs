@@ -10,7 +10,7 @@ use tests::status::Status;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, host, wait_until};
 
-use crate::resumed::{finish_line, run_in_shell};
+use crate::resumed::{resume_command, run_in_shell};
 
 const KEYS: usize = 500;
 const LINES: usize = 20_000;
@@ -85,7 +85,7 @@ fn delayed_packets_change_nothing_after_a_load_was_resumed() {
         proxies.hold_requests(stop)
     });
     proxies.hold_requests(false);
-    let line = finish_line(&ran);
+    let line = resume_command(&ran);
     run_in_shell(&line).expect_code(0);
     let dump = || cluster.kvcli(["dump"]).expect_code(0).stdout;
     assert!(dump() == loaded, "what is dumped is not what was loaded");
@@ -103,7 +103,7 @@ fn delayed_packets_change_nothing_after_a_load_was_resumed() {
 #[derive(Clone, Copy, PartialEq)]
 enum ResumeTime {
     BeforeTheNextLoad,
-    BehindTheNextLoad,
+    AfterTheNextLoad,
 }
 
 fn under_a_stopped_leader(wakes: ResumeTime) {
@@ -122,8 +122,8 @@ fn under_a_stopped_leader(wakes: ResumeTime) {
     if wakes == ResumeTime::BeforeTheNextLoad {
         cluster.resume(leader);
     }
-    run_in_shell(&finish_line(&ran)).expect_code(0);
-    if wakes == ResumeTime::BehindTheNextLoad {
+    run_in_shell(&resume_command(&ran)).expect_code(0);
+    if wakes == ResumeTime::AfterTheNextLoad {
         assert_ne!(cluster.leader(), leader, "it was asleep");
         cluster.resume(leader);
     }
@@ -141,5 +141,5 @@ fn a_load_is_resumed_after_its_paused_leader_was_resumed() {
 #[test]
 #[ignore = "full tier"]
 fn a_load_is_resumed_with_another_leader_before_the_paused_one_returns() {
-    under_a_stopped_leader(ResumeTime::BehindTheNextLoad);
+    under_a_stopped_leader(ResumeTime::AfterTheNextLoad);
 }

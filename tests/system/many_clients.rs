@@ -17,41 +17,41 @@ const SESSIONS: usize = 70_000;
 const IN_FLIGHT: usize = 2_000;
 
 /// Sends a put whose value is the id of the request.
-fn put(raw: &mut Raw, id: u64, call: &WriteId) {
+fn put(raw: &mut Raw, id: u64, write_id: &WriteId) {
     let mut command = Vec::new();
-    wire::encode_write(call, &Op::put(b"k", &id.to_le_bytes()), &mut command);
+    wire::encode_write(write_id, &Op::put(b"k", &id.to_le_bytes()), &mut command);
     raw.request(id, &Request::Write { command: &command });
 }
 
 /// Makes one write in each of `SESSIONS` new sessions, with the newest known index as birth index.
 /// Returns the id and the position of each write.
 fn put_all(raw: &mut Raw, known: Index, mut random: fastrand::Rng) -> Vec<(WriteId, Index)> {
-    let mut calls = Vec::new();
+    let mut writes = Vec::new();
     let mut answered = 0;
     let mut known = known;
     while answered < SESSIONS {
-        while calls.len() < SESSIONS && calls.len() < answered + IN_FLIGHT {
-            let call = WriteId {
+        while writes.len() < SESSIONS && writes.len() < answered + IN_FLIGHT {
+            let write_id = WriteId {
                 session: SessionId(random.u128(..)),
                 birth_index: known,
                 seq: 1,
                 first_unanswered: 1,
             };
-            put(raw, calls.len() as u64, &call);
-            calls.push((call, Index(0)));
+            put(raw, writes.len() as u64, &write_id);
+            writes.push((write_id, Index(0)));
         }
         match raw.reply() {
             (id, Reply::Written(written))
                 if matches!(written.outcome, WriteOutcome::Stored { .. }) =>
             {
-                calls[usize::try_from(id).expect("few")].1 = written.position;
+                writes[usize::try_from(id).expect("few")].1 = written.position;
                 known = known.max(written.position);
             }
             (id, other) => panic!("{id}: {other:?}"),
         }
         answered += 1;
     }
-    calls
+    writes
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn after_70_000_sessions_the_newest_65_536_are_kept_and_the_others_refused() {
     let (mut raw, welcome) = Raw::client(&cluster.nodes[leader].client_addr);
     let before = cluster.status().term();
 
-    let calls = put_all(&mut raw, welcome.applied_index, fastrand::Rng::with_seed(host::seed()));
+    let writes = put_all(&mut raw, welcome.applied_index, fastrand::Rng::with_seed(host::seed()));
     cluster.wait_equal();
     let status = cluster.status();
     for node in &cluster.nodes {
@@ -77,15 +77,15 @@ fn after_70_000_sessions_the_newest_65_536_are_kept_and_the_others_refused() {
     // The sessions with the lowest positions have been idle longest. A retry of an evicted one is
     // refused; one of the others gets the first reply again. The same holds after a leader change,
     // because evictions are part of the replicated state.
-    let mut in_order = calls;
+    let mut in_order = writes;
     in_order.sort_unstable_by_key(|(_, position)| *position);
     let evicted = in_order.len() - SESSIONS_MAX;
     let check = |raw: &mut Raw| {
         for place in
             [0, evicted / 2, evicted - 1, evicted, evicted + SESSIONS_MAX / 2, in_order.len() - 1]
         {
-            let (call, position) = &in_order[place];
-            put(raw, place as u64, call);
+            let (write_id, position) = &in_order[place];
+            put(raw, place as u64, write_id);
             match raw.reply() {
                 (_, Reply::SessionExpired) => {
                     assert!(place < evicted, "the session at place {place} was evicted too early")

@@ -43,9 +43,9 @@ fn a_leader_paused_for_5_s_under_load_answers_nothing_stale() {
         assert_eq!(ran.stdout, b"new", "a stale read\n{ran}");
     }
     load.wait_progress(20);
-    let history = load.stop();
-    history.check_all(&cluster.endpoints());
-    assert!(history.done() > 0);
+    let recording = load.stop();
+    recording.check_all(&cluster.endpoints());
+    assert!(recording.done() > 0);
     cluster.wait_healthy();
     cluster.wait_equal();
 }

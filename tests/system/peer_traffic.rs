@@ -5,7 +5,7 @@ use tests::{Cluster, Status, host};
 
 /// Returns the number of bytes sent between the nodes so far. Each is counted by its sender and by
 /// its receiver.
-fn crossed(cluster: &Cluster, status: &Status) -> u64 {
+fn peer_bytes(cluster: &Cluster, status: &Status) -> u64 {
     let of_node = |name: &str| status.number(name, "peer_bytes").expect("a counter");
     cluster.nodes.iter().map(|node| of_node(&node.name)).sum::<u64>() / 2
 }
@@ -28,13 +28,13 @@ fn r_b2_each_command_crosses_the_network_once_per_peer() {
     clerk.put("first", "99").expect("a put");
     cluster.wait_equal();
     let mut random = fastrand::Rng::with_seed(host::seed());
-    let before = crossed(&cluster, &cluster.status());
+    let before = peer_bytes(&cluster, &cluster.status());
     for count in 0..COMMANDS {
         let value: Vec<u8> = (0..COMMAND_LEN).map(|_| random.u8(..)).collect();
         clerk.put(count.to_string(), value).expect("a put");
     }
     cluster.wait_equal();
-    let grown = crossed(&cluster, &cluster.status()) - before;
+    let grown = peer_bytes(&cluster, &cluster.status()) - before;
     host::report(format!(
         "R-B2: {grown} bytes between {servers} nodes for {COMMANDS} commands of {COMMAND_LEN} \
          bytes"

@@ -15,7 +15,7 @@ const LENGTH_S: u64 = 12;
 /// The minimum number of faults for a valid run.
 const FAULTS_MIN: usize = 10;
 /// The minimum number of appends, of register writes and of reads for a valid run.
-const CALLS_MIN: u64 = 100;
+const OPERATIONS_MIN: u64 = 100;
 const CLIENTS: usize = 3;
 const READERS: usize = 2;
 
@@ -118,17 +118,17 @@ fn kill_at_random(size: usize) {
         wait_until("enough has happened, on a slow machine too", 4 * WAIT_MAX, || {
             [&register.done, &register.reads]
                 .iter()
-                .all(|count| count.load(Ordering::SeqCst) > CALLS_MIN)
-                && load.done() as u64 > CALLS_MIN
+                .all(|count| count.load(Ordering::SeqCst) > OPERATIONS_MIN)
+                && load.done() as u64 > OPERATIONS_MIN
         });
         register.stop.store(true, Ordering::SeqCst);
         faults
     });
-    let history = load.stop();
+    let recording = load.stop();
     cluster.wait_healthy();
-    history.check_all(&cluster.endpoints());
+    recording.check_all(&cluster.endpoints());
     cluster.wait_equal();
-    let done = history.done();
+    let done = recording.done();
     let writes = register.done.into_inner();
     let reads = register.reads.into_inner();
     host::report(format!(

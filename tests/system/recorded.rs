@@ -99,23 +99,23 @@ fn write_all_kinds(cluster: &Cluster, version: &Path, name: &str) {
 /// Runs `incr visits 3`, and returns its resume token.
 fn increment(cluster: &Cluster) -> ResumeToken {
     let (mut raw, welcome) = Raw::client(&cluster.nodes[0].client_addr);
-    let call = WriteId {
+    let write_id = WriteId {
         session: SessionId(7),
         birth_index: welcome.applied_index,
         seq: 1,
         first_unanswered: 1,
     };
     let mut command = Vec::new();
-    wire::encode_write(&call, &Op::incr(b"visits", 3), &mut command);
+    wire::encode_write(&write_id, &Op::incr(b"visits", 3), &mut command);
     raw.request(1, &Request::Write { command: &command });
     assert!(matches!(raw.reply(), (1, Reply::Written(_))));
     ResumeToken {
         origin: None,
         purpose: Purpose::Write,
         cluster_id: welcome.cluster_id,
-        session: call.session,
-        birth_index: call.birth_index,
-        seq: call.seq,
+        session: write_id.session,
+        birth_index: write_id.birth_index,
+        seq: write_id.seq,
         op_digest: ResumeToken::digest_of(&Op::incr(b"visits", 3).into()).expect("it is a write"),
     }
 }

@@ -23,8 +23,8 @@ fn recover(dirs: &[&Path], more: &[&str]) -> CommandOutput {
 fn incr(client_addr: &str, birth_index: Index) -> Reply {
     let (mut raw, _) = Raw::client(client_addr);
     let mut command = Vec::new();
-    let call = WriteId { session: SessionId(7), birth_index, seq: 1, first_unanswered: 1 };
-    wire::encode_write(&call, &Op::incr(b"visits", 1), &mut command);
+    let write_id = WriteId { session: SessionId(7), birth_index, seq: 1, first_unanswered: 1 };
+    wire::encode_write(&write_id, &Op::incr(b"visits", 1), &mut command);
     raw.request(1, &Request::Write { command: &command });
     raw.reply().1
 }

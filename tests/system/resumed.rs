@@ -7,7 +7,7 @@ use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, programs, wait_until};
 
 /// Returns the resume command that `kvcli` printed after "finish safely with: ".
-pub(crate) fn finish_line(ran: &CommandOutput) -> String {
+pub(crate) fn resume_command(ran: &CommandOutput) -> String {
     let line = ran.stderr.lines().find_map(|line| line.strip_prefix("finish safely with: "));
     let line = line.unwrap_or_else(|| panic!("no way to settle it\n{ran}"));
     assert!(line.starts_with("kvcli --resume kv"), "{line}");
@@ -59,7 +59,7 @@ fn append_with_two_of_three_stopped(cluster: &mut Cluster) -> (String, usize) {
         let ran = CommandOutput::run(cluster.kvcli_command(&endpoints, append), b"")
             .expect_one_of(&[4, 3]);
         if ran.code == 4 {
-            return (finish_line(&ran), leader);
+            return (resume_command(&ran), leader);
         }
         // The leader had stepped down before the request: the append is definitely not done, and
         // there is nothing to settle.
@@ -69,7 +69,7 @@ fn append_with_two_of_three_stopped(cluster: &mut Cluster) -> (String, usize) {
     panic!("twenty times the leader knew that it was alone before it was asked");
 }
 
-fn stopped_then_settled(meanwhile: Interruption) {
+fn resume_after_paused_majority(meanwhile: Interruption) {
     let mut cluster = Cluster::start(3);
     cluster.kvcli(["append", "k", "before,"]).expect_code(0);
     let (line, leader) = append_with_two_of_three_stopped(&mut cluster);
@@ -98,22 +98,22 @@ fn stopped_then_settled(meanwhile: Interruption) {
 
 #[test]
 fn an_append_sent_while_two_of_three_nodes_are_paused_is_settled_by_the_printed_command() {
-    stopped_then_settled(Interruption::Nothing);
+    resume_after_paused_majority(Interruption::Nothing);
 }
 
 #[test]
 fn an_append_sent_while_two_of_three_nodes_are_paused_is_settled_after_a_leader_change() {
-    stopped_then_settled(Interruption::LeaderChange);
+    resume_after_paused_majority(Interruption::LeaderChange);
 }
 
 #[test]
 fn an_append_sent_while_two_of_three_nodes_are_paused_is_settled_after_a_restart_of_all() {
-    stopped_then_settled(Interruption::RestartOfAll);
+    resume_after_paused_majority(Interruption::RestartOfAll);
 }
 
 /// Loses the reply to a committed append, causes `meanwhile`, and checks that resuming the append
 /// does not repeat it.
-fn done_unheard_then_settled(meanwhile: Interruption) {
+fn resume_after_lost_reply(meanwhile: Interruption) {
     let mut cluster = Cluster::prepare(3);
     let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
@@ -123,7 +123,7 @@ fn done_unheard_then_settled(meanwhile: Interruption) {
     kvcli(&["wait", "--all"]).expect_code(0);
     kvcli(&["append", "k", "before,"]).expect_code(0);
 
-    let line = finish_line(
+    let line = resume_command(
         &proxies.with_lost_reply(|| kvcli(&["append", "k", "once,", "--timeout", "1s"])),
     );
     wait_until("it takes effect, or this test shows nothing", WAIT_MAX, || {
@@ -156,15 +156,15 @@ fn done_unheard_then_settled(meanwhile: Interruption) {
 
 #[test]
 fn an_append_whose_reply_was_lost_is_not_repeated_by_the_printed_command() {
-    done_unheard_then_settled(Interruption::Nothing);
+    resume_after_lost_reply(Interruption::Nothing);
 }
 
 #[test]
 fn an_append_whose_reply_was_lost_is_not_repeated_after_a_leader_change() {
-    done_unheard_then_settled(Interruption::LeaderChange);
+    resume_after_lost_reply(Interruption::LeaderChange);
 }
 
 #[test]
 fn an_append_whose_reply_was_lost_is_not_repeated_after_a_restart_of_all() {
-    done_unheard_then_settled(Interruption::RestartOfAll);
+    resume_after_lost_reply(Interruption::RestartOfAll);
 }

@@ -76,9 +76,9 @@ fn fall_behind(
         load.wait_progress(20); // whatever is sent to it, the others serve
         if cluster.log(number).contains("caught up") { Ok(()) } else { Err(cluster.log(number)) }
     });
-    let history = load.stop();
+    let recording = load.stop();
     cluster.wait_equal();
-    history.check_all(&cluster.endpoints_of([number]));
+    recording.check_all(&cluster.endpoints_of([number]));
     check_all(cluster, 0..20, "first");
     check_all(cluster, 20..300, "second");
 }
@@ -222,11 +222,11 @@ fn the_log_stays_short_under_load_and_the_term_does_not_change() {
             assert!(log_bytes <= 8 * MAX, "{} has a log of {log_bytes} bytes", node.name);
         }
     }
-    let history = load.stop();
+    let recording = load.stop();
     host::report(format!(
         "the longest of 60 samples under load: {longest} bytes of log at --max-log-bytes {MAX}"
     ));
-    history.check_all(&cluster.endpoints());
+    recording.check_all(&cluster.endpoints());
     cluster.wait_equal();
     let status = cluster.status();
     assert_eq!(status.term(), term, "the leader was never held up for an election timeout");
@@ -255,10 +255,10 @@ fn acknowledged_appends_survive_sigkill_while_snapshots_are_taken() {
             cluster.start_node(victim);
         }
     }
-    let history = load.stop();
+    let recording = load.stop();
     cluster.wait_healthy();
     cluster.wait_equal();
-    history.check_all(&cluster.endpoints());
+    recording.check_all(&cluster.endpoints());
     assert!(snapshot_index(&cluster, 0) > 100);
 }
 

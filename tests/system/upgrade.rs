@@ -31,14 +31,14 @@ fn levels(cluster: &Cluster) -> (Value, Value) {
 /// Asks the leader for an operation that needs the next level, and that this program does not know.
 fn touch(cluster: &Cluster, seq: u64) -> Reply {
     let (mut raw, welcome) = Raw::client(&cluster.nodes[cluster.leader()].client_addr);
-    let call = WriteId {
+    let write_id = WriteId {
         session: SessionId(7),
         birth_index: welcome.applied_index,
         seq,
         first_unanswered: seq,
     };
     let mut command = Vec::new();
-    wire::encode_write(&call, &Op::delete(b"k"), &mut command);
+    wire::encode_write(&write_id, &Op::delete(b"k"), &mut command);
     // The code of the write is the last byte.
     let op_at = command.len() - 1;
     assert_eq!(command[op_at], 3, "delete");

@@ -12,7 +12,7 @@ const CLIENTS: u64 = 64;
 
 /// A single copy of the store that records its operations as if 64 concurrent clients had sent
 /// them. Each operation takes effect at a moment within its interval.
-struct Copy {
+struct SingleCopy {
     rng: Rng,
     values: BTreeMap<Vec<u8>, Vec<u8>>,
     position: u64,
@@ -20,9 +20,9 @@ struct Copy {
     recording: Recording,
 }
 
-impl Copy {
-    fn new() -> Copy {
-        Copy {
+impl SingleCopy {
+    fn new() -> SingleCopy {
+        SingleCopy {
             rng: Rng::with_seed(7),
             values: BTreeMap::new(),
             position: 0,
@@ -78,7 +78,7 @@ impl Copy {
 }
 
 fn mixed(ops: usize) -> Recording {
-    let mut copy = Copy::new();
+    let mut copy = SingleCopy::new();
     for number in 0..ops {
         let key = format!("key-{:05}", copy.rng.u64(..10_000)).into_bytes();
         let value = format!("value-{number}").into_bytes();
@@ -97,9 +97,9 @@ fn mixed(ops: usize) -> Recording {
 
 /// Generates a recording of appends to 100 keys, with one get after every fifth append.
 fn appends(appends: usize) -> Recording {
-    let mut copy = Copy::new();
+    let mut copy = SingleCopy::new();
     for number in 0..appends {
-        let key = |copy: &mut Copy| format!("key-{:02}", copy.rng.u64(..100)).into_bytes();
+        let key = |copy: &mut SingleCopy| format!("key-{:02}", copy.rng.u64(..100)).into_bytes();
         let call = Call::Append { key: key(&mut copy), value: format!(".{number}").into_bytes() };
         copy.run(call);
         if number % 5 == 0 {
@@ -112,7 +112,7 @@ fn appends(appends: usize) -> Recording {
 
 /// Generates a recording of `ops` gets, puts, deletes and compare-and-swaps on `keys` keys.
 fn without_scans(ops: usize, keys: u64) -> Recording {
-    let mut copy = Copy::new();
+    let mut copy = SingleCopy::new();
     for number in 0..ops {
         let key = format!("key-{:05}", copy.rng.u64(..keys)).into_bytes();
         let value = format!("value-{}", number % 100).into_bytes();
@@ -129,7 +129,7 @@ fn without_scans(ops: usize, keys: u64) -> Recording {
 
 /// Generates a recording of gets and of puts with unique values, on 100 keys.
 fn registers(ops: usize) -> Recording {
-    let mut copy = Copy::new();
+    let mut copy = SingleCopy::new();
     for number in 0..ops {
         let key = format!("key-{:02}", copy.rng.u64(..100)).into_bytes();
         let call = if copy.rng.bool() {
@@ -179,7 +179,7 @@ fn judge_bad(recording: &Recording) {
     let mut bad = Recording::new();
     for (number, op) in ops.iter().enumerate() {
         let outcome = if number == read { old.clone() } else { op.outcome.clone() };
-        bad.push(Op { outcome, ..op.clone() }).expect("it was in a history before");
+        bad.push(Op { outcome, ..op.clone() }).expect("it was in a recording before");
     }
     let begin = Instant::now();
     let Verdict::Violation(violation) = check(&bad, &Limits::default()) else {

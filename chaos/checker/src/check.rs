@@ -34,29 +34,29 @@ pub fn check(recording: &Recording, limits: &Limits) -> Verdict {
         _ => None,
     };
     let mut gave_up = None;
-    let mut misversioned = None;
+    let mut version_violation = None;
     let ceiling = versions::Ceiling::new(&prepared);
-    let mut left = limits.clone();
+    let mut key_limits = limits.clone();
     // Begin with the key whose replay failed, because it most likely has the violation.
     for key in suspect.into_iter().chain((0..by_key.len()).filter(|key| Some(*key) != suspect)) {
         let events = prepared.of_key(key, &by_key[key]);
-        misversioned =
-            misversioned.or_else(|| versions::contradiction(&prepared, key, &events, &ceiling));
-        match of_key(&prepared, key, &events, &refused[key], &left) {
+        version_violation = version_violation
+            .or_else(|| versions::contradiction(&prepared, key, &events, &ceiling));
+        match check_key(&prepared, key, &events, &refused[key], &key_limits) {
             Verdict::Linearizable => {}
             Verdict::Violation(violation) => return Verdict::Violation(violation),
             Verdict::Unknown(why) => {
                 gave_up = gave_up.or(Some(why));
                 // Now the verdict can only change to a violation. A smaller limit keeps many hot
                 // keys from taking many times as long.
-                left.steps_max = (left.steps_max / 4).max(limits.steps_max.min(10_000));
+                key_limits.steps_max = (key_limits.steps_max / 4).max(limits.steps_max.min(10_000));
             }
         }
     }
     // Each key is linearizable alone. Keys that share an operation must also agree on one order.
     if gave_up.is_none() {
-        for (keys, events) in connected(&prepared) {
-            match searched(&prepared, None, keys, &events, limits) {
+        for (keys, events) in connected_groups(&prepared) {
+            match search_verdict(&prepared, None, keys, &events, limits) {
                 Verdict::Linearizable => {}
                 Verdict::Violation(violation) => return Verdict::Violation(violation),
                 Verdict::Unknown(why) => gave_up = gave_up.or(Some(why)),
@@ -66,12 +66,12 @@ pub fn check(recording: &Recording, limits: &Limits) -> Verdict {
     match (claimed, gave_up) {
         // There is an order that explains the answers, but it contradicts the positions.
         (Witness::Broken { violation, certain: true, by_time, .. }, None) => {
-            Verdict::Violation(misplaced(violation, by_time))
+            Verdict::Violation(blame_positions(violation, by_time))
         }
         (Witness::Broken { violation, certain: true, .. }, Some(_)) => {
             Verdict::Violation(violation)
         }
-        (_, gave_up) => match (misversioned, gave_up) {
+        (_, gave_up) => match (version_violation, gave_up) {
             (Some(violation), Some(_)) => Verdict::Violation(violation),
             (Some(mut violation), None) => {
                 violation.sentences.push(
@@ -89,7 +89,7 @@ pub fn check(recording: &Recording, limits: &Limits) -> Verdict {
 
 /// Adjusts a violation for the case that the results are linearizable, and only the reported
 /// positions are wrong.
-fn misplaced(mut violation: Box<Violation>, by_time: bool) -> Box<Violation> {
+fn blame_positions(mut violation: Box<Violation>, by_time: bool) -> Box<Violation> {
     // A cas or a delete that contradicts the order of the log keeps its own anomaly.
     if !by_time
         && !matches!(violation.anomaly, Anomaly::WrongCas { .. } | Anomaly::WrongDelete { .. })
@@ -104,7 +104,7 @@ fn misplaced(mut violation: Box<Violation>, by_time: bool) -> Box<Violation> {
 }
 
 /// Returns the refused writes of each key. No read may show their values.
-fn refused<'h>(prepared: &Prepared<'h>) -> Vec<Vec<Refused<'h>>> {
+fn refused<'r>(prepared: &Prepared<'r>) -> Vec<Vec<Refused<'r>>> {
     let mut refused = vec![Vec::new(); prepared.keys.len()];
     for (id, op) in prepared.recording.ops().iter().enumerate() {
         for write in op.refused_writes() {
@@ -117,7 +117,7 @@ fn refused<'h>(prepared: &Prepared<'h>) -> Vec<Vec<Refused<'h>>> {
 }
 
 /// Checks the events of one key with the first tier that can decide, and otherwise searches.
-fn of_key(
+fn check_key(
     prepared: &Prepared<'_>,
     key: Key,
     events: &[Event<'_>],
@@ -128,31 +128,31 @@ fn of_key(
         match judge(prepared, key, events, refused) {
             Judged::Fits => return Verdict::Linearizable,
             Judged::Broken(violation) => return Verdict::Violation(violation),
-            Judged::NotMine => {}
+            Judged::Undecided => {}
         }
     }
-    searched(prepared, Some(key), key..key + 1, events, limits)
+    search_verdict(prepared, Some(key), key..key + 1, events, limits)
 }
 
 /// Groups the keys that are connected by scans or other multi-key operations. Returns, for each
 /// group, a range that covers its keys, and the events on these keys.
-fn connected<'h>(prepared: &Prepared<'h>) -> Vec<(Range<Key>, Vec<Event<'h>>)> {
+fn connected_groups<'r>(prepared: &Prepared<'r>) -> Vec<(Range<Key>, Vec<Event<'r>>)> {
     // A union-find forest: each key links to a lower key of its group, and a root to itself.
     let mut links: Vec<Key> = (0..prepared.keys.len()).collect();
     let mut join = |a: Key, b: Key| {
-        let a = first(&links, a);
-        let b = first(&links, b);
+        let a = group_root(&links, a);
+        let b = group_root(&links, b);
         links[a.max(b)] = a.min(b);
     };
     // Scans may be many, and their ranges long: each key is joined with the one before it once.
     let mut begins = vec![0; prepared.keys.len() + 1];
     let mut ends = begins.clone();
     for event in &prepared.events {
-        match &event.does {
+        match &event.action {
             Action::Scan { from, to, .. } if from < to => {
                 (begins[*from], ends[*to - 1]) = (begins[*from] + 1, ends[*to - 1] + 1)
             }
-            does => does.parts().windows(2).for_each(|pair| {
+            action => action.parts().windows(2).for_each(|pair| {
                 join(pair[0].key().expect("one key"), pair[1].key().expect("one key"))
             }),
         }
@@ -165,16 +165,16 @@ fn connected<'h>(prepared: &Prepared<'h>) -> Vec<(Range<Key>, Vec<Event<'h>>)> {
         }
     }
     // The group of an event, and the end of a range with its keys.
-    let place = |event: &Event<'_>| match &event.does {
-        Action::Scan { from, to, .. } => (from < to).then(|| (first(&links, *from), *to)),
-        does => does
+    let place = |event: &Event<'_>| match &event.action {
+        Action::Scan { from, to, .. } => (from < to).then(|| (group_root(&links, *from), *to)),
+        action => action
             .parts()
             .iter()
             .filter_map(Action::key)
             .max()
-            .map(|key| (first(&links, key), key + 1)),
+            .map(|key| (group_root(&links, key), key + 1)),
     };
-    let several = prepared.events.iter().filter(|event| event.does.key().is_none());
+    let several = prepared.events.iter().filter(|event| event.action.key().is_none());
     let mut groups: BTreeMap<Key, (Key, Vec<Event<'_>>)> =
         several.filter_map(place).map(|(group, _)| (group, (group, Vec::new()))).collect();
     for event in &prepared.events {
@@ -191,7 +191,7 @@ fn connected<'h>(prepared: &Prepared<'h>) -> Vec<(Range<Key>, Vec<Event<'h>>)> {
 }
 
 /// Returns the lowest key in the group of `key`, which is its root in the union-find forest.
-fn first(links: &[Key], mut key: Key) -> Key {
+fn group_root(links: &[Key], mut key: Key) -> Key {
     while links[key] != key {
         key = links[key];
     }
@@ -200,7 +200,7 @@ fn first(links: &[Key], mut key: Key) -> Key {
 
 /// Searches for a valid order of `events`, and turns the result into a verdict. `key` is `None` for
 /// a group of keys.
-fn searched(
+fn search_verdict(
     prepared: &Prepared<'_>,
     key: Option<Key>,
     keys: Range<Key>,

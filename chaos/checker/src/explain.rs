@@ -37,13 +37,13 @@ pub(crate) fn explain(
     let mut fails = ends.len();
     while fits + 1 < fails {
         let middle = usize::midpoint(fits, fails);
-        if impossible(&until(events, ends[middle - 1]), limits) {
+        if impossible(&known_at(events, ends[middle - 1]), limits) {
             fails = middle
         } else {
             fits = middle
         }
     }
-    let all = until(events, ends[fails - 1]);
+    let all = known_at(events, ends[fails - 1]);
     let mut core = all.clone();
     // If the answers show which writes they have seen, the specific checks give the explanation.
     let whole: Vec<Event<'_>> = key.map(|key| own(prepared, key)).unwrap_or_default();
@@ -54,7 +54,7 @@ pub(crate) fn explain(
     // is clearer.
     let ended = core.iter().filter(|event| event.end == ends[fails - 1]);
     let culprit = ended
-        .max_by_key(|event| (lacks(event), event.does.only_reads()))
+        .max_by_key(|event| (lacks(event), event.action.only_reads()))
         .map(|event| event.id)
         .expect("something ended then");
     // Then ignore as many operations as possible. That is sound: a read is left out, and a write
@@ -79,42 +79,45 @@ pub(crate) fn explain(
         }
         size /= 2;
     }
-    name(prepared, key, mixed.as_ref(), &all, &core, culprit)
+    classify(prepared, key, mixed.as_ref(), &all, &core, culprit)
 }
 
 /// Returns the events as they were known at `moment`: later ones are left out, and those still
 /// pending have an unknown outcome.
-fn until<'h>(events: &[Event<'h>], moment: u64) -> Vec<Event<'h>> {
+fn known_at<'r>(events: &[Event<'r>], moment: u64) -> Vec<Event<'r>> {
     events
         .iter()
         .filter(|event| event.call <= moment)
-        .filter_map(|event| if event.end <= moment { Some(event.clone()) } else { maybe(event) })
+        .filter_map(
+            |event| if event.end <= moment { Some(event.clone()) } else { unanswered(event) },
+        )
         .collect()
 }
 
 /// Returns `event` as if it had never been answered: a write then may or may not have happened.
 /// Returns `None` for a read, which proves nothing without its answer.
-fn maybe<'h>(event: &Event<'h>) -> Option<Event<'h>> {
-    let does = match event.does.clone() {
-        does if does.only_reads()
-            && !matches!(does, Action::Cas { .. } | Action::Delete { .. }) =>
+fn unanswered<'r>(event: &Event<'r>) -> Option<Event<'r>> {
+    let action = match event.action.clone() {
+        action
+            if action.only_reads()
+                && !matches!(action, Action::Cas { .. } | Action::Delete { .. }) =>
         {
             return None;
         }
         Action::Delete { key, .. } => Action::Delete { key, existed: None },
         Action::Cas { key, expect, value, .. } => Action::Cas { key, expect, value, swapped: None },
-        does => does,
+        action => action,
     };
-    Some(Event { end: u64::MAX, maybe: true, does, ..event.clone() })
+    Some(Event { end: u64::MAX, maybe: true, action, ..event.clone() })
 }
 
 /// Returns `events` without the answers of those in `which`, except that of `culprit`. Returns
 /// `None` if that changes nothing.
-fn relaxed<'h>(
-    events: &[Event<'h>],
+fn relaxed<'r>(
+    events: &[Event<'r>],
     which: Range<usize>,
     culprit: usize,
-) -> Option<Vec<Event<'h>>> {
+) -> Option<Vec<Event<'r>>> {
     let mut changed = false;
     let relaxed = events
         .iter()
@@ -124,15 +127,15 @@ fn relaxed<'h>(
                 return Some(event.clone());
             }
             changed = true;
-            maybe(event)
+            unanswered(event)
         })
         .collect();
     changed.then_some(relaxed)
 }
 
 /// Returns the value that an operation found when it took effect, according to its answer.
-fn saw<'h>(does: &Action<'h>) -> Option<Option<&'h [u8]>> {
-    match does {
+fn observed_value<'r>(action: &Action<'r>) -> Option<Option<&'r [u8]>> {
+    match action {
         Action::Read { found, .. } => Some(*found),
         Action::Cas { expect, swapped: Some(true), .. } => Some(*expect),
         _ => None,
@@ -140,8 +143,8 @@ fn saw<'h>(does: &Action<'h>) -> Option<Option<&'h [u8]>> {
 }
 
 /// Returns whether the key can have this value after the operation.
-fn leaves(does: &Action<'_>, value: Option<&[u8]>) -> bool {
-    match (does, value) {
+fn leaves(action: &Action<'_>, value: Option<&[u8]>) -> bool {
+    match (action, value) {
         (Action::Put { value: left, .. } | Action::Cas { value: left, .. }, Some(value)) => {
             left == &value
         }
@@ -153,7 +156,7 @@ fn leaves(does: &Action<'_>, value: Option<&[u8]>) -> bool {
 
 /// Classifies the anomaly that the answer of `culprit` shows, and builds its proof. `all` has the
 /// events known when that answer came, and `core` the shrunk counterexample.
-fn name(
+fn classify(
     prepared: &Prepared<'_>,
     key: Option<Key>,
     mixed: Option<&Mixed<'_, '_>>,
@@ -170,20 +173,20 @@ fn name(
     let writer = |value: Option<&[u8]>| {
         others.iter().find(|event| {
             event
-                .does
+                .action
                 .parts()
                 .iter()
-                .any(|part| part.key() == end.does.key() && leaves(part, value))
+                .any(|part| part.key() == end.action.key() && leaves(part, value))
         })
     };
     let shown = mixed.map(|mixed| mixed.ops_shown(culprit)).unwrap_or_default();
-    let anomaly = 'name: {
+    let anomaly = 'anomaly: {
         if let Some((anomaly, proof, because)) = mixed.and_then(|mixed| mixed.missing(culprit)) {
             ops.extend(proof);
             why.extend(because);
-            break 'name anomaly;
+            break 'anomaly anomaly;
         }
-        if let Some(value) = saw(&end.does) {
+        if let Some(value) = observed_value(&end.action) {
             let from = writer(value);
             if value.is_some() && from.is_none() {
                 why.push(Explanation::Of(
@@ -193,7 +196,7 @@ fn name(
                         show_value(value)
                     ),
                 ));
-                let key = end.does.key().map(|key| prepared.keys[key]);
+                let key = end.action.key().map(|key| prepared.keys[key]);
                 let is_refused = |write: &Call| {
                     write.key() == key
                         && matches!(
@@ -209,47 +212,48 @@ fn name(
                     ops.push(refused);
                     why.push(Explanation::Of(refused, "was refused".into()));
                 }
-                break 'name Anomaly::PhantomValue;
+                break 'anomaly Anomaly::PhantomValue;
             }
             ops.extend(from.map(|event| event.id));
             // Two compare-and-swaps replaced the same value: the second one cannot have found it.
             let rival = known().find(|event| {
-                matches!(event.does, Action::Cas { .. }) && saw(&event.does) == Some(value)
+                matches!(event.action, Action::Cas { .. })
+                    && observed_value(&event.action) == Some(value)
             });
-            if let (Some(rival), Action::Cas { .. }) = (rival, &end.does) {
+            if let (Some(rival), Action::Cas { .. }) = (rival, &end.action) {
                 ops.push(rival.id);
                 why.push(Explanation::Of(
                     culprit,
                     format!("found {} and replaced it", show_value(value)),
                 ));
                 why.push(Explanation::Of(rival.id, "did the same".into()));
-                break 'name Anomaly::LostWrite;
+                break 'anomaly Anomaly::LostWrite;
             }
             // An earlier read that shows a later value.
             let newer = known()
-                .filter(|event| event.does.only_reads() && event.precedes(end))
+                .filter(|event| event.action.only_reads() && event.precedes(end))
                 .find_map(|event| {
-                    let newer = saw(&event.does).filter(|newer| *newer != value)?;
+                    let newer = observed_value(&event.action).filter(|newer| *newer != value)?;
                     let write = writer(newer)?;
                     from.is_none_or(|from| from.precedes(write)).then_some((event, write))
                 });
-            if let (Some((newer, write)), true) = (newer, end.does.only_reads()) {
+            if let (Some((newer, write)), true) = (newer, end.action.only_reads()) {
                 ops.extend([newer.id, write.id]);
                 why.extend(from.map(|from| Explanation::Before(from.id, write.id)));
                 why.push(Explanation::Before(newer.id, culprit));
                 why.push(Explanation::Of(culprit, format!("found {} again", show_value(value))));
-                break 'name Anomaly::NonMonotonicRead;
+                break 'anomaly Anomaly::NonMonotonicRead;
             }
         }
-        if let Action::Many(parts) = &end.does {
+        if let Action::Many(parts) = &end.action {
             // Another transaction has found and replaced the same value.
             let replaced = |event: &Event<'_>, key: Key, value| {
-                event.does.on(key).any(|part| saw(part) == Some(value))
-                    && event.does.on(key).any(|part| !part.only_reads())
+                event.action.on(key).any(|part| observed_value(part) == Some(value))
+                    && event.action.on(key).any(|part| !part.only_reads())
             };
             let rival = parts.iter().find_map(|part| {
                 let key = part.key()?;
-                let value = saw(part)?;
+                let value = observed_value(part)?;
                 let rival = known()
                     .find(|event| replaced(end, key, value) && replaced(event, key, value))?;
                 Some((rival.id, key, value))
@@ -266,10 +270,10 @@ fn name(
                 ));
                 why.push(Explanation::Of(rival, "did the same".into()));
             }
-            break 'name Anomaly::TornRead;
+            break 'anomaly Anomaly::TornRead;
         }
         let is_unseen = |event: &&&Event<'_>| {
-            event.precedes(end) && !event.does.only_reads() && !shown.contains(&event.id)
+            event.precedes(end) && !event.action.only_reads() && !shown.contains(&event.id)
         };
         let Some(write) = known().filter(is_unseen).max_by_key(|event| (event.end, event.id))
         else {
@@ -283,20 +287,20 @@ fn name(
                     core.iter().filter(|event| event.id != culprit && event.end != u64::MAX),
                 );
                 ops.extend(scans.clone().map(|event| event.id));
-                ops.extend(scans.flat_map(|scan| items(&scan.does)).filter_map(|item| {
-                    all.iter().find(|event| writes(&event.does, item)).map(|event| event.id)
+                ops.extend(scans.flat_map(|scan| items(&scan.action)).filter_map(|item| {
+                    all.iter().find(|event| writes(&event.action, item)).map(|event| event.id)
                 }));
-                break 'name Anomaly::Fork;
+                break 'anomaly Anomaly::Fork;
             }
-            let is_read = known().any(|event| event.does.only_reads());
-            break 'name if is_read { Anomaly::NonMonotonicRead } else { Anomaly::PhantomValue };
+            let is_read = known().any(|event| event.action.only_reads());
+            break 'anomaly if is_read { Anomaly::NonMonotonicRead } else { Anomaly::PhantomValue };
         };
         ops.push(write.id);
         why.push(Explanation::Before(write.id, culprit));
         why.push(Explanation::Of(culprit, "was answered as if that had not happened".into()));
         if is_seen(prepared, write) { Anomaly::StaleRead } else { Anomaly::LostWrite }
     };
-    let anomaly = end.does.wrong_condition().unwrap_or(anomaly);
+    let anomaly = end.action.wrong_condition().unwrap_or(anomaly);
     let mut rest: Vec<&Event<'_>> =
         core.iter().filter(|event| event.end != u64::MAX && !ops.contains(&event.id)).collect();
     rest.sort_by_key(|event| std::cmp::Reverse(event.end));
@@ -311,27 +315,27 @@ fn name(
 }
 
 /// Returns the single-key events on `key`, and a read for each scan that covers it.
-fn own<'h>(prepared: &Prepared<'h>, key: Key) -> Vec<Event<'h>> {
+fn own<'r>(prepared: &Prepared<'r>, key: Key) -> Vec<Event<'r>> {
     let own: Vec<usize> = (0..prepared.events.len())
-        .filter(|index| prepared.events[*index].does.key() == Some(key))
+        .filter(|index| prepared.events[*index].action.key() == Some(key))
         .collect();
     prepared.of_key(key, &own)
 }
 
-fn items<'a, 'h>(does: &'a Action<'h>) -> &'a [(Key, &'h [u8])] {
-    match does {
+fn items<'a, 'r>(action: &'a Action<'r>) -> &'a [(Key, &'r [u8])] {
+    match action {
         Action::Scan { items, .. } => items,
         _ => &[],
     }
 }
 
-fn writes(does: &Action<'_>, (key, value): &(Key, &[u8])) -> bool {
-    does.on(*key).any(|part| leaves(part, Some(value)))
+fn writes(action: &Action<'_>, (key, value): &(Key, &[u8])) -> bool {
+    action.on(*key).any(|part| leaves(part, Some(value)))
 }
 
 /// Returns whether two events may have a key in common. That is assumed of every multi-key event.
 fn touches(a: &Event<'_>, b: &Event<'_>) -> bool {
-    match (a.does.key(), b.does.key()) {
+    match (a.action.key(), b.action.key()) {
         (Some(a), Some(b)) => a == b,
         _ => true,
     }
@@ -342,15 +346,15 @@ fn is_seen(prepared: &Prepared<'_>, write: &Event<'_>) -> bool {
     prepared.events.iter().any(|event| {
         event.id != write.id
             && !event.precedes(write)
-            && event.does.parts().iter().any(|part| {
+            && event.action.parts().iter().any(|part| {
                 let is_written = |value| {
                     write
-                        .does
+                        .action
                         .parts()
                         .iter()
                         .any(|write| write.key() == part.key() && leaves(write, value))
                 };
-                saw(part).is_some_and(is_written)
+                observed_value(part).is_some_and(is_written)
             })
     })
 }

@@ -55,12 +55,12 @@ pub use recording::{Answer, Call, Name, Op, OpError, Outcome, Recording};
 pub use verdict::{Anomaly, GaveUp, OPS_MAX, Verdict, Violation};
 
 /// A write that had no effect, and the index of its operation.
-type Refused<'h> = (usize, &'h Call);
+type Refused<'r> = (usize, &'r Call);
 
 /// The result of one tier's check of a single key.
 enum Judged {
     Fits,
     Broken(Box<Violation>),
     /// This tier cannot decide the key, so the next one must try.
-    NotMine,
+    Undecided,
 }

@@ -12,24 +12,24 @@ pub(crate) type Key = usize;
 
 /// The effect of an operation, including its answer.
 #[derive(Clone, Debug)]
-pub(crate) enum Action<'h> {
+pub(crate) enum Action<'r> {
     Read {
         key: Key,
-        found: Option<&'h [u8]>,
+        found: Option<&'r [u8]>,
     },
     /// A scan that found exactly `items` among the keys `from..to`.
     Scan {
         from: Key,
         to: Key,
-        items: Vec<(Key, &'h [u8])>,
+        items: Vec<(Key, &'r [u8])>,
     },
     Put {
         key: Key,
-        value: &'h [u8],
+        value: &'r [u8],
     },
     Append {
         key: Key,
-        value: &'h [u8],
+        value: &'r [u8],
     },
     /// A delete. `existed` is `None` if the answer did not say whether the key existed.
     Delete {
@@ -38,23 +38,23 @@ pub(crate) enum Action<'h> {
     },
     Cas {
         key: Key,
-        expect: Option<&'h [u8]>,
-        value: &'h [u8],
+        expect: Option<&'r [u8]>,
+        value: &'r [u8],
         swapped: Option<bool>,
     },
     /// Several single-key actions that happen atomically: first the reads, then the writes. A check
     /// that did not hold is a cas that did not swap.
-    Many(Vec<Action<'h>>),
+    Many(Vec<Action<'r>>),
 }
 
-impl<'h> Action<'h> {
+impl<'r> Action<'r> {
     /// Returns the parts of a `Many`, or else this action as the only part.
-    pub(crate) fn parts(&self) -> &[Action<'h>] {
+    pub(crate) fn parts(&self) -> &[Action<'r>] {
         if let Action::Many(parts) = self { parts } else { std::slice::from_ref(self) }
     }
 
     /// Returns the parts of this action that concern `key`. A scan has none.
-    pub(crate) fn on(&self, key: Key) -> impl Iterator<Item = &Action<'h>> {
+    pub(crate) fn on(&self, key: Key) -> impl Iterator<Item = &Action<'r>> {
         self.parts().iter().filter(move |part| part.key() == Some(key))
     }
 
@@ -101,7 +101,7 @@ impl<'h> Action<'h> {
 
 /// An operation that happened, or may have.
 #[derive(Clone, Debug)]
-pub(crate) struct Event<'h> {
+pub(crate) struct Event<'r> {
     /// The index of the operation in the recording.
     pub(crate) id: usize,
     /// The time at which the operation was invoked, in nanoseconds.
@@ -113,35 +113,35 @@ pub(crate) struct Event<'h> {
     pub(crate) maybe: bool,
     pub(crate) position: Option<u64>,
     pub(crate) version: Option<u64>,
-    pub(crate) does: Action<'h>,
+    pub(crate) action: Action<'r>,
 }
 
 impl Event<'_> {
     /// Returns whether this event had returned before `other` was called. Intervals are closed:
     /// with equal times either may have come first.
     pub(crate) fn precedes(&self, other: &Event<'_>) -> bool {
-        over_before(self.end, other.call)
+        returned_before(self.end, other.call)
     }
 }
 
 /// Returns whether an event that returned at `end` comes before one that was called at `call`.
-pub(crate) fn over_before(end: u64, call: u64) -> bool {
+pub(crate) fn returned_before(end: u64, call: u64) -> bool {
     end < call
 }
 
 /// A recording in the form that the checks use, with numbered keys and sorted events.
-pub(crate) struct Prepared<'h> {
-    pub(crate) recording: &'h Recording,
+pub(crate) struct Prepared<'r> {
+    pub(crate) recording: &'r Recording,
     /// All keys, in byte order.
-    pub(crate) keys: Vec<&'h [u8]>,
+    pub(crate) keys: Vec<&'r [u8]>,
     /// All events that happened or may have happened, in order of their calls.
-    pub(crate) events: Vec<Event<'h>>,
+    pub(crate) events: Vec<Event<'r>>,
     /// The indexes in `events` of all scans.
     pub(crate) scans: Vec<usize>,
 }
 
-impl<'h> Prepared<'h> {
-    pub(crate) fn new(recording: &'h Recording) -> Prepared<'h> {
+impl<'r> Prepared<'r> {
+    pub(crate) fn new(recording: &'r Recording) -> Prepared<'r> {
         let mut places: HashMap<&[u8], Key> = HashMap::new();
         for op in recording.ops() {
             places.extend(op.call.keys().into_iter().map(|key| (key, 0)));
@@ -159,15 +159,15 @@ impl<'h> Prepared<'h> {
             .collect();
         events.sort_by_key(|event| (event.call, event.id));
         let scans = (0..events.len())
-            .filter(|index| matches!(events[*index].does, Action::Scan { .. }))
+            .filter(|index| matches!(events[*index].action, Action::Scan { .. }))
             .collect();
         Prepared { recording, keys, events, scans }
     }
 
     /// Returns the id of the write to `key` whose value has the longest common prefix with `found`:
     /// if `found` was never written, it may be that value, damaged.
-    pub(crate) fn most_like(&self, key: Key, found: &[u8]) -> Option<usize> {
-        let same = |does: &Action<'_>| match does {
+    pub(crate) fn most_similar_write(&self, key: Key, found: &[u8]) -> Option<usize> {
+        let same = |action: &Action<'_>| match action {
             Action::Put { value, .. }
             | Action::Append { value, .. }
             | Action::Cas { value, .. } => common(value, found),
@@ -176,7 +176,7 @@ impl<'h> Prepared<'h> {
         let writes = self
             .events
             .iter()
-            .flat_map(|event| event.does.on(key).map(|part| (same(part), event.id)));
+            .flat_map(|event| event.action.on(key).map(|part| (same(part), event.id)));
         let (same, id) = writes.max()?;
         // A short common prefix is probably chance, and would mislead the reader of the proof.
         (same > found.len() / 4).then_some(id)
@@ -186,7 +186,7 @@ impl<'h> Prepared<'h> {
     pub(crate) fn by_key(&self) -> Vec<Vec<usize>> {
         let mut by_key = vec![Vec::new(); self.keys.len()];
         for (index, event) in self.events.iter().enumerate() {
-            for key in event.does.parts().iter().filter_map(Action::key) {
+            for key in event.action.parts().iter().filter_map(Action::key) {
                 if by_key[key].last() != Some(&index) {
                     by_key[key].push(index);
                 }
@@ -199,17 +199,17 @@ impl<'h> Prepared<'h> {
     /// range. Computed for one key at a time, because all keys times all scans may not fit into
     /// memory. Two kinds of checks are left out: those that did not hold, and those of transactions
     /// without an answer.
-    pub(crate) fn of_key(&self, key: Key, own: &[usize]) -> Vec<Event<'h>> {
-        let scans = self.scans.iter().copied().filter(|index| match &self.events[*index].does {
+    pub(crate) fn of_key(&self, key: Key, own: &[usize]) -> Vec<Event<'r>> {
+        let scans = self.scans.iter().copied().filter(|index| match &self.events[*index].action {
             Action::Scan { from, to, .. } => (*from..*to).contains(&key),
             _ => false,
         });
         let mut indexes: Vec<usize> = own.iter().copied().chain(scans).collect();
         indexes.sort_unstable();
         let is_left_out = |event: &Event<'_>, part: &Event<'_>| {
-            event.does.key().is_none()
-                && (matches!(part.does, Action::Cas { .. })
-                    || event.end == u64::MAX && part.does.only_reads())
+            event.action.key().is_none()
+                && (matches!(part.action, Action::Cas { .. })
+                    || event.end == u64::MAX && part.action.only_reads())
         };
         let at_key = |index: usize| {
             self.events[index]
@@ -220,11 +220,11 @@ impl<'h> Prepared<'h> {
     }
 }
 
-impl<'h> Event<'h> {
+impl<'r> Event<'r> {
     /// Returns the parts of this event on `key`, each as an event. A scan becomes a read of the
     /// key.
-    pub(crate) fn at_key(&self, key: Key) -> impl Iterator<Item = Event<'h>> {
-        let read = match &self.does {
+    pub(crate) fn at_key(&self, key: Key) -> impl Iterator<Item = Event<'r>> {
+        let read = match &self.action {
             Action::Scan { items, .. } => {
                 let found = items
                     .binary_search_by_key(&key, |(key, _)| *key)
@@ -234,23 +234,23 @@ impl<'h> Event<'h> {
             }
             _ => None,
         };
-        read.into_iter().chain(self.does.on(key).cloned()).map(|does| self.part(does))
+        read.into_iter().chain(self.action.on(key).cloned()).map(|action| self.part(action))
     }
 
     /// Returns a copy of this event that has only the given action.
-    pub(crate) fn part(&self, does: Action<'h>) -> Event<'h> {
-        Event { does, ..*self }
+    pub(crate) fn part(&self, action: Action<'r>) -> Event<'r> {
+        Event { action, ..*self }
     }
 }
 
 /// Converts operation `id` to an event. Returns `None` for a refused operation or an unanswered
 /// read, because neither restricts the order.
-fn event<'h>(
-    recording: &'h Recording,
+fn event<'r>(
+    recording: &'r Recording,
     keys: &[&[u8]],
     places: &HashMap<&[u8], Key>,
     id: usize,
-) -> Option<Event<'h>> {
+) -> Option<Event<'r>> {
     let op = &recording.ops()[id];
     let answer = match &op.outcome {
         Outcome::Fail => return None,
@@ -264,14 +264,14 @@ fn event<'h>(
         Some(Answer::Flag(flag)) => Some(*flag),
         _ => None,
     };
-    let read = |(key, found): (&[u8], Option<&'h [u8]>)| Action::Read { key: place(key), found };
-    let write = |write: &'h Call| match write {
+    let read = |(key, found): (&[u8], Option<&'r [u8]>)| Action::Read { key: place(key), found };
+    let write = |write: &'r Call| match write {
         Call::Put { key, value } => Action::Put { key: place(key), value },
         Call::Append { key, value } => Action::Append { key: place(key), value },
         Call::Delete { key } => Action::Delete { key: place(key), existed: None },
         _ => unreachable!("`Recording::push` lets no such transaction in"),
     };
-    let does = match (&op.call, answer) {
+    let action = match (&op.call, answer) {
         (Call::Get { key }, Some(Answer::Value(found))) => {
             Action::Read { key: place(key), found: found.as_deref() }
         }
@@ -333,8 +333,8 @@ fn event<'h>(
         end: if unknown { u64::MAX } else { op.return_ns.expect("an answered call has returned") },
         maybe: unknown && op.position.is_none(),
         position: op.position,
-        version: op.version.filter(|_| does.key().is_some()),
-        does,
+        version: op.version.filter(|_| action.key().is_some()),
+        action,
     })
 }
 
@@ -379,7 +379,7 @@ fn hash_bytes(hash: u128, bytes: &[u8]) -> u128 {
 }
 
 /// Returns a deterministic hash of `number`, built from the mixing function of SplitMix64.
-pub(crate) fn spread(number: u128) -> u128 {
+pub(crate) fn hash_number(number: u128) -> u128 {
     let lane = |bits: u128, salt: u64| {
         let mut z = u64::try_from(bits & u128::from(u64::MAX)).expect("masked").wrapping_add(salt);
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -417,8 +417,8 @@ impl Model {
     }
 
     /// Applies an operation, if its answer is possible in this state.
-    pub(crate) fn apply(&mut self, does: &Action<'_>) -> Option<Undo> {
-        match *does {
+    pub(crate) fn apply(&mut self, action: &Action<'_>) -> Option<Undo> {
+        match *action {
             Action::Read { key, found } => (self.value(key) == found).then(|| self.same(key)),
             Action::Scan { from, to, ref items } => {
                 self.scan_differs(from, to, items, |_| false).is_none().then(|| self.same(from))
@@ -526,7 +526,9 @@ impl Model {
     }
 
     fn set_hash(&mut self, key: Key, hash: u128) {
-        let mixed = |hash: u128| if hash == 0 { 0 } else { spread(hash ^ spread(key as u128 + 1)) };
+        let mixed = |hash: u128| {
+            if hash == 0 { 0 } else { hash_number(hash ^ hash_number(key as u128 + 1)) }
+        };
         // The hash of the state is the XOR over all keys, so one key's share can be swapped out.
         self.hash ^= mixed(self.hashes[key - self.base]) ^ mixed(hash);
         self.hashes[key - self.base] = hash;

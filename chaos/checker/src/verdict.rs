@@ -244,17 +244,17 @@ impl Violation {
 
 /// The number of bytes printed from each end of a long value, or on each side of the place where it
 /// differs from another value.
-const PART: usize = 24;
+const EXCERPT_LEN: usize = 24;
 
 /// Formats bytes for a proof: escaped, in quotes, without the middle of long values.
 pub(crate) fn show(bytes: &[u8]) -> String {
-    if bytes.len() <= 2 * PART + 3 {
+    if bytes.len() <= 2 * EXCERPT_LEN + 3 {
         return format!("\"{}\"", bytes.escape_ascii());
     }
     format!(
         "\"{}\" ... \"{}\" ({} bytes)",
-        bytes[..PART].escape_ascii(),
-        bytes[bytes.len() - PART..].escape_ascii(),
+        bytes[..EXCERPT_LEN].escape_ascii(),
+        bytes[bytes.len() - EXCERPT_LEN..].escape_ascii(),
         bytes.len()
     )
 }
@@ -263,9 +263,9 @@ pub(crate) fn show(bytes: &[u8]) -> String {
 /// `other`.
 pub(crate) fn show_against(bytes: &[u8], other: &[u8]) -> String {
     let same = common(bytes, other);
-    let from = same.saturating_sub(PART);
-    let to = bytes.len().min(same + PART);
-    if bytes.len() <= 2 * PART + 3 || same < PART {
+    let from = same.saturating_sub(EXCERPT_LEN);
+    let to = bytes.len().min(same + EXCERPT_LEN);
+    if bytes.len() <= 2 * EXCERPT_LEN + 3 || same < EXCERPT_LEN {
         return show(bytes);
     }
     let behind = if to < bytes.len() { " ..." } else { "" };
@@ -305,8 +305,8 @@ impl Subject<'_> {
 }
 
 /// Returns the values that an operation wrote, expected or found under a key.
-fn values<'h>(op: &'h Op, about: Option<&[u8]>) -> Vec<&'h [u8]> {
-    let written = |call: &'h Call| match call {
+fn values<'r>(op: &'r Op, about: Option<&[u8]>) -> Vec<&'r [u8]> {
+    let written = |call: &'r Call| match call {
         Call::Put { value, .. } | Call::Append { value, .. } => Some(&value[..]),
         _ => None,
     };
@@ -357,7 +357,7 @@ fn list<T>(
 }
 
 /// Returns a short text for a call.
-fn asks(call: &Call, about: &Subject<'_>) -> String {
+fn show_call(call: &Call, about: &Subject<'_>) -> String {
     match call {
         Call::Get { key } => format!("get {}", show(key)),
         Call::GetMany { keys } => {
@@ -372,7 +372,7 @@ fn asks(call: &Call, about: &Subject<'_>) -> String {
                 writes,
                 |write| write.key().unwrap_or_default(),
                 about,
-                |write| asks(write, about),
+                |write| show_call(write, about),
             )
             .join(", ");
             if checks.is_empty() {
@@ -438,7 +438,7 @@ fn summary(op: &Op, about: &Subject<'_>) -> String {
         },
         Outcome::Ok(Answer::CheckFailed(check)) => format!(" -> check {} did not hold", check + 1),
     };
-    asks(&op.call, about) + &answer
+    show_call(&op.call, about) + &answer
 }
 
 /// Formats the call and its answer: `get "x" -> "old"`. Long values are shortened.

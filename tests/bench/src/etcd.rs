@@ -10,7 +10,7 @@ use launcher::Node;
 use prost::Message;
 use tokio::net::TcpStream;
 
-use crate::load::{Call, Figures, Load, Plan};
+use crate::load::{Figures, Load, Plan, RequestArgs};
 use crate::point::{Operation, Point};
 
 pub(crate) const HOW_TO_INSTALL: &str = "put etcd 3.5 or newer into PATH, or on Debian run \
@@ -78,28 +78,28 @@ async fn connect(address: &str) -> Result<Channel> {
 
 async fn client(mut channel: Channel, load: Rc<Load>) -> Result<()> {
     let mut now = Instant::now();
-    while let Some(call) = load.next_call(now) {
+    while let Some(args) = load.next_request(now) {
         channel = channel.ready().await?; // a broken connection ends this client
         let sent = now;
-        let outcome = execute(&channel, load.point.operation, &call).await;
+        let outcome = execute(&channel, load.point.operation, &args).await;
         now = Instant::now();
         load.answered(sent, now, outcome);
     }
     Ok(())
 }
 
-async fn execute(channel: &Channel, operation: Operation, call: &Call<'_>) -> Result<()> {
-    let put = |which| PutRequest { key: call.key(which).into(), value: call.value.into() };
+async fn execute(channel: &Channel, operation: Operation, args: &RequestArgs<'_>) -> Result<()> {
+    let put = |which| PutRequest { key: args.key(which).into(), value: args.value.into() };
     match operation {
         Operation::Put => request(channel, "KV/Put", put(0)).await?,
         Operation::Get => {
             let response: RangeResponse =
-                request(channel, "KV/Range", RangeRequest { key: call.key(0).into() }).await?;
+                request(channel, "KV/Range", RangeRequest { key: args.key(0).into() }).await?;
             ensure!(response.count == 1, "no value");
         }
         Operation::Transaction => {
             let compare = [0, 1]
-                .map(|which| Compare { result: GREATER, key: call.key(which).into(), version: 0 })
+                .map(|which| Compare { result: GREATER, key: args.key(which).into(), version: 0 })
                 .into();
             let success = [0, 1].map(|which| RequestOp { request_put: put(which) }).into();
             let response: TxnResponse =

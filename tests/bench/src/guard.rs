@@ -19,7 +19,7 @@ use crate::report::in_repository;
 /// The file with the expected counts: a line with compiler and architecture, then `put N` and `get
 /// N`.
 const RECORD: &str = "tests/bench/instructions.txt";
-const CALLS: u32 = 64_000;
+const REQUESTS: u32 = 64_000;
 /// The largest accepted change from the recorded counts. It also applies downwards, because an
 /// improvement that is not recorded could be lost unnoticed.
 const CHANGE_PERCENT_MAX: f64 = 5.0;
@@ -30,9 +30,9 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     let baseline = instructions(options, Operation::Get, 0).await?;
     let mut counted = format!("{platform}\n");
     for (name, operation) in [("put", Operation::Put), ("get", Operation::Get)] {
-        let per_call =
-            (instructions(options, operation, CALLS).await? - baseline) / f64::from(CALLS);
-        counted += &format!("{name} {per_call:.0}\n");
+        let per_request =
+            (instructions(options, operation, REQUESTS).await? - baseline) / f64::from(REQUESTS);
+        counted += &format!("{name} {per_request:.0}\n");
     }
     print!("instructions per call, {counted}");
     if options.write {
@@ -60,9 +60,9 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Counts all instructions of a node that starts, is loaded with keys, answers `calls` requests,
+/// Counts all instructions of a node that starts, is loaded with keys, answers `requests` requests,
 /// and stops.
-async fn instructions(options: &Options, operation: Operation, calls: u32) -> Result<f64> {
+async fn instructions(options: &Options, operation: Operation, requests: u32) -> Result<f64> {
     let profile = tempfile::NamedTempFile::new()?;
     let out = format!("--callgrind-out-file={}", profile.path().display());
     let mut cluster = Cluster::start(options, Store::Kvraft, 1, |node| {
@@ -74,8 +74,8 @@ async fn instructions(options: &Options, operation: Operation, calls: u32) -> Re
     })?;
     // A batch of 32 fits into one read of the node.
     let puts = Point::new(Operation::Put, 1, 32);
-    cluster.run(puts, Plan::Calls(0..puts.keys)).await?;
-    cluster.run(Point { operation, ..puts }, Plan::Calls(0..calls)).await?;
+    cluster.run(puts, Plan::Requests(0..puts.keys)).await?;
+    cluster.run(Point { operation, ..puts }, Plan::Requests(0..requests)).await?;
     let node = &mut cluster.nodes[0];
     node.terminate()?;
     node.wait_until(Instant::now() + WAIT_MAX)?;

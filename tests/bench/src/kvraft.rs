@@ -9,7 +9,7 @@ use wire::{
     TxnBuilder, Write, WriteId, WriteOutcome, Written,
 };
 
-use crate::load::{Call, Figures, Plan};
+use crate::load::{Figures, Plan, RequestArgs};
 use crate::pipeline::{self, Connection, Protocol};
 use crate::point::{Operation, Point};
 
@@ -17,7 +17,7 @@ pub(crate) async fn run(address: &str, point: Point, plan: Plan) -> Result<Figur
     let status = status(address)?;
     let mut connections = Vec::new();
     for _ in 0..point.connections {
-        let session = Session { first_call: first_call(&status), command: Vec::new() };
+        let session = Session { first_write: first_write(&status), command: Vec::new() };
         connections.push((connect(address)?, session));
     }
     pipeline::run(point, plan, connections).await
@@ -29,15 +29,15 @@ pub(crate) fn leads(address: &str) -> Result<bool> {
 
 pub(crate) fn put(address: &str) -> Result<()> {
     let mut command = Vec::new();
-    wire::encode_write(&first_call(&status(address)?), &Op::put(b"key", b"value"), &mut command);
-    match call(address, &Request::Write { command: &command })? {
+    wire::encode_write(&first_write(&status(address)?), &Op::put(b"key", b"value"), &mut command);
+    match send_request(address, &Request::Write { command: &command })? {
         Reply::Written(Written { outcome: WriteOutcome::Stored { .. }, .. }) => Ok(()),
         other => bail!("{other:?}"),
     }
 }
 
 pub(crate) fn get(address: &str) -> Result<()> {
-    match call(address, &Request::Read(Query::get(b"key")))? {
+    match send_request(address, &Request::Read(Query::get(b"key")))? {
         Reply::Records { .. } => Ok(()),
         other => bail!("{other:?}"),
     }
@@ -45,7 +45,7 @@ pub(crate) fn get(address: &str) -> Result<()> {
 
 /// Returns the id of the first write of a new session. Every run uses the same ids, so that
 /// `--guard` counts the same instructions.
-fn first_call(status: &NodeStatus) -> WriteId {
+fn first_write(status: &NodeStatus) -> WriteId {
     static SESSIONS: AtomicU64 = AtomicU64::new(1);
     let id = fastrand::Rng::with_seed(SESSIONS.fetch_add(1, Ordering::Relaxed)).u128(..);
     WriteId {
@@ -69,7 +69,7 @@ fn connect(address: &str) -> Result<Connection> {
 }
 
 /// Sends one request on a new connection, and waits for the reply.
-fn call(address: &str, request: &Request<'_>) -> Result<Reply> {
+fn send_request(address: &str, request: &Request<'_>) -> Result<Reply> {
     let mut connection = connect(address)?;
     wire::encode_request(1, request, &mut connection.output);
     loop {
@@ -81,14 +81,14 @@ fn call(address: &str, request: &Request<'_>) -> Result<Reply> {
 }
 
 fn status(address: &str) -> Result<NodeStatus> {
-    match call(address, &Request::Status)? {
+    match send_request(address, &Request::Status)? {
         Reply::Status(status) => Ok(*status),
         other => bail!("{other:?}"),
     }
 }
 
 struct Session {
-    first_call: WriteId,
+    first_write: WriteId,
     /// A buffer that is reused for encoding each write.
     command: Vec<u8>,
 }
@@ -97,13 +97,13 @@ impl Protocol for Session {
     fn encode(
         &mut self,
         operation: Operation,
-        call: &Call<'_>,
+        args: &RequestArgs<'_>,
         id: u64,
         first_unanswered: u64,
         out: &mut Vec<u8>,
     ) {
-        let key = &call.key(0);
-        let value = call.value;
+        let key = &args.key(0);
+        let value = args.value;
         let mut transaction = TxnBuilder::default();
         let built;
         let op = match operation {
@@ -112,7 +112,7 @@ impl Protocol for Session {
             }
             Operation::Put => Op::put(key, value),
             Operation::Transaction => {
-                for key in [key, &call.key(1)] {
+                for key in [key, &args.key(1)] {
                     transaction.check(key, Condition::Present);
                     transaction.write(key, Write::put(value));
                 }
@@ -122,7 +122,7 @@ impl Protocol for Session {
         };
         self.command.clear();
         wire::encode_write(
-            &WriteId { seq: id, first_unanswered, ..self.first_call },
+            &WriteId { seq: id, first_unanswered, ..self.first_write },
             &op,
             &mut self.command,
         );

@@ -21,16 +21,16 @@ pub(crate) enum Plan {
     /// Sends requests for random keys for this many seconds, after a warm-up.
     Seconds(f64),
     /// Sends one request for each number in the range, going through the keys in order.
-    Calls(Range<u32>),
+    Requests(Range<u32>),
 }
 
-pub(crate) struct Call<'a> {
+pub(crate) struct RequestArgs<'a> {
     number: u32,
     keys: u32,
     pub(crate) value: &'a [u8],
 }
 
-impl Call<'_> {
+impl RequestArgs<'_> {
     /// Returns the request's key if `which` is 0, or a transaction's second key if it is 1. The
     /// digits are written by hand, because `format!` would allocate.
     pub(crate) fn key(&self, which: u32) -> [u8; 12] {
@@ -62,7 +62,7 @@ pub(crate) struct Load {
     plan: RefCell<Plan>,
     random_bytes: Vec<u8>,
     /// The period after the warm-up in which replies count towards the rate. It is empty for
-    /// `Plan::Calls`.
+    /// `Plan::Requests`.
     window: Range<Instant>,
     latency_us: RefCell<Histogram<u64>>,
     last_answer: Cell<Instant>,
@@ -125,18 +125,18 @@ impl Load {
 
     /// Returns whether the run sends a fixed number of requests, instead of lasting a fixed time.
     pub(crate) fn is_counted(&self) -> bool {
-        matches!(*self.plan.borrow(), Plan::Calls(_))
+        matches!(*self.plan.borrow(), Plan::Requests(_))
     }
 
     /// Returns the arguments of the next request, or `None` if the run is over.
-    pub(crate) fn next_call(&self, now: Instant) -> Option<Call<'_>> {
+    pub(crate) fn next_request(&self, now: Instant) -> Option<RequestArgs<'_>> {
         let number = match &mut *self.plan.borrow_mut() {
             Plan::Seconds(_) => {
                 (now < self.window.end).then(|| fastrand::u32(..self.point.keys))?
             }
-            Plan::Calls(numbers) => numbers.next()?,
+            Plan::Requests(numbers) => numbers.next()?,
         };
-        Some(Call {
+        Some(RequestArgs {
             number,
             keys: self.point.keys,
             value: &self.random_bytes[fastrand::usize(..VALUE_OFFSETS)..][..self.point.value_len],

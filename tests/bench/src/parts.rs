@@ -254,7 +254,7 @@ impl Trial<'_, '_> {
         let mut retries = 0;
         while done < count {
             let end = count.min(done + (FILL_STEP_BYTES / puts.value_len) as u32);
-            match self.cluster.run(puts, Plan::Calls(done..end)).await {
+            match self.cluster.run(puts, Plan::Requests(done..end)).await {
                 Ok(_) => done = end,
                 Err(error) if retries == FILL_RETRIES => return Err(error),
                 Err(error) => {

@@ -15,7 +15,7 @@ use anyhow::{Context, Result, ensure};
 use mio::{Events, Interest, Poll, Token, unix::SourceFd};
 use wire::{FrameBuffer, limits::FRAME_BODY_LEN_MAX};
 
-use crate::load::{Call, Figures, Load, Plan};
+use crate::load::{Figures, Load, Plan, RequestArgs};
 use crate::point::{Operation, Point};
 use crate::process::WAIT_MAX;
 
@@ -28,7 +28,7 @@ pub(crate) trait Protocol {
     fn encode(
         &mut self,
         operation: Operation,
-        call: &Call<'_>,
+        args: &RequestArgs<'_>,
         id: u64,
         first_unanswered: u64,
         out: &mut Vec<u8>,
@@ -142,13 +142,13 @@ struct Client<P> {
     protocol: P,
     first_unanswered: u64,
     /// The send time of each request from `first_unanswered` on, or `None` once it is answered.
-    calls: VecDeque<Option<Instant>>,
+    requests: VecDeque<Option<Instant>>,
 }
 
 impl<P: Protocol> Client<P> {
     fn new(mut connection: Connection, protocol: P) -> Client<P> {
         connection.input.return_memory(&mut Vec::new());
-        Client { connection, protocol, first_unanswered: 1, calls: VecDeque::new() }
+        Client { connection, protocol, first_unanswered: 1, requests: VecDeque::new() }
     }
 
     /// Reads replies, and sends the next requests. Returns whether any are unanswered. All clients
@@ -166,34 +166,34 @@ impl<P: Protocol> Client<P> {
         self.connection.input.return_memory(memory);
         // Counted requests go in whole batches, so that the server's work does not depend on
         // timing.
-        if self.calls.is_empty() || !load.is_counted() {
-            while self.calls.len() < load.point.depth
-                && let Some(call) = load.next_call(now)
+        if self.requests.is_empty() || !load.is_counted() {
+            while self.requests.len() < load.point.depth
+                && let Some(args) = load.next_request(now)
             {
-                let id = self.first_unanswered + self.calls.len() as u64;
+                let id = self.first_unanswered + self.requests.len() as u64;
                 self.protocol.encode(
                     load.point.operation,
-                    &call,
+                    &args,
                     id,
                     self.first_unanswered,
                     &mut self.connection.output,
                 );
-                self.calls.push_back(Some(now));
+                self.requests.push_back(Some(now));
             }
         }
         self.connection.send()?;
-        Ok(!self.calls.is_empty())
+        Ok(!self.requests.is_empty())
     }
 
     fn take_replies(&mut self, load: &Load, now: Instant) -> Result<()> {
         while let Some((id, outcome)) = self.protocol.decode(&mut self.connection.input)? {
             let sent = self
-                .calls
+                .requests
                 .get_mut(id.wrapping_sub(self.first_unanswered) as usize)
                 .and_then(Option::take);
             load.answered(sent.context("a reply without a request")?, now, outcome);
         }
-        while self.calls.pop_front_if(|sent| sent.is_none()).is_some() {
+        while self.requests.pop_front_if(|sent| sent.is_none()).is_some() {
             self.first_unanswered += 1;
         }
         Ok(())

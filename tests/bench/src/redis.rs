@@ -7,7 +7,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use launcher::Node;
 use wire::FrameBuffer;
 
-use crate::load::{Call, Figures, Plan};
+use crate::load::{Figures, Plan, RequestArgs};
 use crate::pipeline::{self, Connection, Protocol};
 use crate::point::{Operation, Point};
 
@@ -40,7 +40,7 @@ pub(crate) fn configure(nodes: &mut [Node]) -> Result<()> {
 /// writes.
 pub(crate) fn leads(address: &str) -> Result<bool> {
     let mut connection = Connection::open(address)?;
-    let info = call(&mut connection, &[b"INFO"])?;
+    let info = send_request(&mut connection, &[b"INFO"])?;
     for busy in ["master_link_status:down", "aof_rewrite_in_progress:1", "aof_rewrite_scheduled:1"]
     {
         ensure!(!info.contains(busy), "{busy}");
@@ -48,8 +48,8 @@ pub(crate) fn leads(address: &str) -> Result<bool> {
     let is_primary = info.contains("role:master");
     if is_primary {
         let replicas = info.matches("state=online").count().to_string();
-        call(&mut connection, &[b"SET", b"key", b"value"])?;
-        call(&mut connection, &[b"WAIT", replicas.as_bytes(), b"60000"])?;
+        send_request(&mut connection, &[b"SET", b"key", b"value"])?;
+        send_request(&mut connection, &[b"WAIT", replicas.as_bytes(), b"60000"])?;
     }
     Ok(is_primary)
 }
@@ -57,11 +57,11 @@ pub(crate) fn leads(address: &str) -> Result<bool> {
 /// Checks that the node serves reads. It reads a key that was loaded, because a replica answers
 /// even if it has no data.
 pub(crate) fn get(address: &str) -> Result<()> {
-    call(&mut Connection::open(address)?, &[b"GET", b"key/00000000"]).map(drop)
+    send_request(&mut Connection::open(address)?, &[b"GET", b"key/00000000"]).map(drop)
 }
 
 /// Sends one Redis command, and returns the reply as raw protocol text.
-fn call(connection: &mut Connection, words: &[&[u8]]) -> Result<String> {
+fn send_request(connection: &mut Connection, words: &[&[u8]]) -> Result<String> {
     encode_command(words, &mut connection.output);
     loop {
         connection.exchange()?;
@@ -87,12 +87,19 @@ struct Resp {
 }
 
 impl Protocol for Resp {
-    fn encode(&mut self, operation: Operation, call: &Call<'_>, _: u64, _: u64, out: &mut Vec<u8>) {
+    fn encode(
+        &mut self,
+        operation: Operation,
+        args: &RequestArgs<'_>,
+        _: u64,
+        _: u64,
+        out: &mut Vec<u8>,
+    ) {
         match operation {
-            Operation::Put => encode_command(&[b"SET", &call.key(0), call.value], out),
-            Operation::Get => encode_command(&[b"GET", &call.key(0)], out),
+            Operation::Put => encode_command(&[b"SET", &args.key(0), args.value], out),
+            Operation::Get => encode_command(&[b"GET", &args.key(0)], out),
             Operation::Transaction => encode_command(
-                &[b"EVAL", TRANSACTION, b"2", &call.key(0), &call.key(1), call.value],
+                &[b"EVAL", TRANSACTION, b"2", &args.key(0), &args.key(1), args.value],
                 out,
             ),
         }

@@ -34,13 +34,13 @@ pub(crate) fn run(rounds: u64) -> bool {
         }
         load.wait_progress(20);
     }
-    let history = load.stop();
+    let recording = load.stop();
     cluster.wait_healthy();
     cluster.wait_equal();
-    history.check_all(&cluster.endpoints());
+    recording.check_all(&cluster.endpoints());
     let installs: usize =
         (0..3).map(|number| cluster.log(number).matches("caught up").count()).sum();
-    let done = history.done();
+    let done = recording.done();
     let seconds = start.elapsed().as_secs();
     println!(
         "SIGKILL while snapshots are taken, seed {seed}: {one} times one node, {all} times all \

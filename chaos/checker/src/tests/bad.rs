@@ -22,7 +22,7 @@ const APPENDS: [(&str, Mutation); 9] = [
     ("lost", lost_append),
     ("twice", twice),
     ("fork", fork),
-    ("nobody's", nobodys),
+    ("nobody's", never_written),
     ("refused", refused),
     ("future", future),
     ("reordered", reordered),
@@ -35,7 +35,7 @@ const WORDS: [(&str, Mutation); 8] = [
     ("lost", lost_append),
     ("twice", twice),
     ("fork", fork_or_reordered),
-    ("nobody's", nobodys),
+    ("nobody's", never_written),
     ("refused", refused),
     ("reordered", reordered),
 ];
@@ -44,7 +44,7 @@ const REGISTERS: [(&str, Mutation); 6] = [
     ("stale", stale_put),
     ("went back", went_back_put),
     ("lost", lost_put),
-    ("nobody's", nobodys),
+    ("nobody's", never_written),
     ("refused", refused),
     ("future", future),
 ];
@@ -53,12 +53,12 @@ const OTHERS: [(&str, Mutation); 6] = [
     ("two cas from one value", two_cas),
     ("cas forgotten", cas_forgotten),
     ("deleted twice", deleted_twice),
-    ("cas of nobody's", cas_of_nobodys),
+    ("cas of nobody's", cas_of_unwritten_value),
     ("delete forgotten", delete_forgotten),
     ("torn scan", torn_scan),
 ];
 
-fn over(a: &Op, b: &Op) -> bool {
+fn precedes(a: &Op, b: &Op) -> bool {
     a.outcome != Outcome::Unknown && a.return_ns.is_some_and(|end| end < b.call_ns)
 }
 
@@ -130,10 +130,10 @@ impl Execution {
         let key = self.ops[read].call.key();
         let first = found(&ops[read]).and_then(|value| self.writer(key, words(value).first()?));
         let could_be_covered = first.is_some_and(|first| {
-            matches!(ops[first].call, Call::Put { .. }) && !over(&ops[first], &ops[append])
+            matches!(ops[first].call, Call::Put { .. }) && !precedes(&ops[first], &ops[append])
         });
         matches!(ops[append].call, Call::Append { .. })
-            && over(&ops[append], &ops[read])
+            && precedes(&ops[append], &ops[read])
             && !could_be_covered
     }
 
@@ -163,7 +163,7 @@ fn stale_append(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [An
             .collect();
         execution.had_to_show(*read, *append)
             && !others.is_empty()
-            && others.iter().all(|other| !over(&ops[*other], &ops[*read]))
+            && others.iter().all(|other| !precedes(&ops[*other], &ops[*read]))
     })?;
     let shorter = found(&execution.ops[read])?.strip_suffix(&word[..])?.to_vec();
     set(&mut execution.ops[read], &shorter);
@@ -177,7 +177,7 @@ fn went_back_append(rng: &mut Rng, execution: &mut Execution) -> Option<&'static
             let key = execution.ops[*read].call.key();
             matches!(ops[*append].call, Call::Append { .. })
                 && execution.reads().any(|other| {
-                    execution.shows(other, key, word) && over(&ops[other], &ops[*read])
+                    execution.shows(other, key, word) && precedes(&ops[other], &ops[*read])
                 })
         })?;
     execution.ops[append].outcome = Outcome::Unknown;
@@ -233,7 +233,7 @@ fn reordered(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anoma
         let shown = words(found(&execution.ops[read])?);
         shown.windows(2).find_map(|pair| {
             let [first, second] = [&pair[0], &pair[1]].map(|word| execution.writer(key, word));
-            let fits = over(&execution.ops[first?], &execution.ops[second?])
+            let fits = precedes(&execution.ops[first?], &execution.ops[second?])
                 && execution.reads().all(|other| {
                     execution.shows(other, key, &pair[0]) == execution.shows(other, key, &pair[1])
                 });
@@ -271,7 +271,7 @@ fn overwritten(
             return None;
         }
         let old = (0..new).rev().find(|put| is_put(*put))?;
-        (acked(&ops[old]) && over(&ops[old], &ops[new])).then_some((read, new, old))
+        (acked(&ops[old]) && precedes(&ops[old], &ops[new])).then_some((read, new, old))
     })
 }
 
@@ -284,7 +284,7 @@ fn stale_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anoma
             *other != read && found(&execution.ops[*other]) == Some(written(&execution.ops[new]))
         })
         .count();
-    if others == 0 || !over(&execution.ops[new], &execution.ops[read]) {
+    if others == 0 || !precedes(&execution.ops[new], &execution.ops[read]) {
         return None;
     }
     set(&mut execution.ops[read], &value);
@@ -297,7 +297,7 @@ fn went_back_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [A
     let newer = written(&execution.ops[new]).to_vec();
     execution.reads().find(|other| {
         found(&execution.ops[*other]) == Some(&newer)
-            && over(&execution.ops[*other], &execution.ops[read])
+            && precedes(&execution.ops[*other], &execution.ops[read])
     })?;
     execution.ops[new].outcome = Outcome::Unknown;
     set(&mut execution.ops[read], &value);
@@ -306,7 +306,7 @@ fn went_back_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [A
 
 fn lost_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
     let (read, new, old) = overwritten(rng, execution, true)?;
-    if !over(&execution.ops[new], &execution.ops[read]) {
+    if !precedes(&execution.ops[new], &execution.ops[read]) {
         return None;
     }
     let value = written(&execution.ops[old]).to_vec();
@@ -319,7 +319,7 @@ fn lost_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomal
     Some(&[LostWrite])
 }
 
-fn nobodys(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
+fn never_written(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
     let read = shuffled(rng, execution.reads()).pop()?;
     let mut value = found(&execution.ops[read]).unwrap_or_default().to_vec();
     value.extend(b".nobody");
@@ -331,7 +331,7 @@ fn refused(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly
     let (read, _, write) = execution.last_words(rng).pop()?;
     execution.ops[write].outcome = Outcome::Fail;
     execution.ops[write].return_ns = Some(execution.ops[write].call_ns);
-    (!over(&execution.ops[read], &execution.ops[write])).then_some(&[PhantomValue])
+    (!precedes(&execution.ops[read], &execution.ops[write])).then_some(&[PhantomValue])
 }
 
 /// Makes a read show a value that is written only after the read returned.
@@ -357,7 +357,7 @@ fn future(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]
 }
 
 /// Adds operations on new keys after all others, one after the other.
-fn behind(execution: &mut Execution, calls: Vec<(Call, Answer)>) {
+fn append_ops(execution: &mut Execution, calls: Vec<(Call, Answer)>) {
     let mut position = execution.ops.iter().filter_map(|op| op.position).max().unwrap_or(0);
     for (number, (call, answer)) in calls.into_iter().enumerate() {
         position += u64::from(!call.is_read());
@@ -382,7 +382,7 @@ fn get(value: Option<&str>) -> (Call, Answer) {
 }
 
 fn two_cas(_: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    behind(
+    append_ops(
         execution,
         vec![
             put(b"zz", "a"),
@@ -396,24 +396,24 @@ fn two_cas(_: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]>
 }
 
 fn cas_forgotten(_: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    behind(execution, vec![put(b"zz", "a"), cas(Some("a"), "b"), get(Some("a"))]);
+    append_ops(execution, vec![put(b"zz", "a"), cas(Some("a"), "b"), get(Some("a"))]);
     Some(&[LostWrite])
 }
 
 fn deleted_twice(_: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
     let delete = (Call::Delete { key: b"zz".into() }, Answer::Flag(true));
-    behind(execution, vec![put(b"zz", "a"), delete.clone(), delete]);
+    append_ops(execution, vec![put(b"zz", "a"), delete.clone(), delete]);
     Some(&[WrongDelete { existed: true }])
 }
 
-fn cas_of_nobodys(_: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    behind(execution, vec![put(b"zz", "a"), cas(Some("nobody's"), "b"), get(Some("b"))]);
+fn cas_of_unwritten_value(_: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
+    append_ops(execution, vec![put(b"zz", "a"), cas(Some("nobody's"), "b"), get(Some("b"))]);
     Some(&[WrongCas { swapped: true }])
 }
 
 fn delete_forgotten(_: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
     let delete = (Call::Delete { key: b"zz".into() }, Answer::Flag(true));
-    behind(execution, vec![put(b"zz", "a"), delete, get(None), get(Some("a"))]);
+    append_ops(execution, vec![put(b"zz", "a"), delete, get(None), get(Some("a"))]);
     Some(&[NonMonotonicRead])
 }
 
@@ -425,7 +425,7 @@ fn torn_scan(_: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly
             items.iter().map(|(key, value)| (key.to_vec(), value.as_bytes().to_vec())).collect();
         (Call::Scan { from: Some(b"y".into()), to: None, limit: None }, Answer::List(items))
     };
-    behind(
+    append_ops(
         execution,
         vec![put(b"y", "1"), put(b"zz", "1"), scan(&[(b"y", "1")]), scan(&[(b"zz", "1")])],
     );
@@ -440,7 +440,7 @@ fn torn_scan(_: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly
 }
 
 /// A recording with a planted anomaly, and the names that the checker may give to it.
-struct Bad {
+struct BadRecording {
     what: String,
     recording: Recording,
     names: &'static [Anomaly],
@@ -455,7 +455,7 @@ const KINDS: [(Workload, &[(&str, Mutation)]); 4] = [
     (Workload::Words, &WORDS),
 ];
 
-fn bad(seeds: std::ops::Range<u64>) -> Vec<Bad> {
+fn bad(seeds: std::ops::Range<u64>) -> Vec<BadRecording> {
     let mut all = Vec::new();
     for seed in seeds {
         for (workload, mutations) in KINDS {
@@ -469,7 +469,7 @@ fn bad(seeds: std::ops::Range<u64>) -> Vec<Bad> {
                     make(&mut rng, Shape { workload, ops, keys: 3, spread, unknown });
                 if let Some(names) = mutation(&mut rng, &mut execution) {
                     let recording = execution.recording();
-                    all.push(Bad {
+                    all.push(BadRecording {
                         what: format!("seed {seed} {workload:?}, {name}"),
                         recording,
                         names,
@@ -485,7 +485,7 @@ fn bad(seeds: std::ops::Range<u64>) -> Vec<Bad> {
 /// Returns a message for each planted anomaly that the checker misses, misnames or explains badly.
 fn not_caught(seeds: std::ops::Range<u64>) -> Vec<String> {
     let mut wrong = Vec::new();
-    for Bad { what, recording, names, .. } in bad(seeds) {
+    for BadRecording { what, recording, names, .. } in bad(seeds) {
         let bare = recording.clone().without_positions();
         for (how, recording) in [("with positions", &recording), ("without positions", &bare)] {
             match check(recording, &Limits::default()) {
@@ -575,7 +575,7 @@ pub(super) fn only(recording: &Recording, ops: &[usize]) -> Recording {
 
 #[test]
 fn the_reported_operations_alone_prove_the_violation() {
-    for Bad { what, recording, .. } in bad(400..400 + effort::share(100)) {
+    for BadRecording { what, recording, .. } in bad(400..400 + effort::share(100)) {
         let recording = recording.without_positions();
         let Verdict::Violation(violation) = check(&recording, &Limits::default()) else {
             panic!("{what}: not caught")
@@ -643,7 +643,7 @@ fn every_anomaly_can_be_planted_in_at_least_a_tenth_of_the_executions() {
 
 #[test]
 fn positions_alone_reveal_every_kind_of_violation() {
-    for Bad { what, recording, .. } in bad(200..260) {
+    for BadRecording { what, recording, .. } in bad(200..260) {
         assert!(
             !matches!(witness(&Prepared::new(&recording), &Limits::default()), Witness::Fits),
             "{what}"
@@ -653,7 +653,7 @@ fn positions_alone_reveal_every_kind_of_violation() {
 
 #[test]
 fn the_search_alone_finds_every_kind_of_violation() {
-    for Bad { what, recording, by_key, .. } in bad(300..330) {
+    for BadRecording { what, recording, by_key, .. } in bad(300..330) {
         let prepared = Prepared::new(&recording);
         let limits = Limits { steps_max: 300_000, states_max: 300_000 };
         let mut found = prepared

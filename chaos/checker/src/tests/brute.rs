@@ -64,7 +64,7 @@ fn some_order(ops: &[&Op], done: u32, store: &Store, by_position: bool) -> bool 
             Outcome::Unknown => {
                 !matches!(answer, Answer::CheckFailed(_)) || may_never_be(ops[index])
             }
-            Outcome::Ok(told) => *told == answer,
+            Outcome::Ok(reported) => *reported == answer,
             Outcome::Fail => false,
         };
         let version = ops[index]
@@ -72,7 +72,7 @@ fn some_order(ops: &[&Op], done: u32, store: &Store, by_position: bool) -> bool 
             .key()
             .and_then(|key| next.keys.get(key))
             .map_or(0, |(_, version)| *version);
-        fits && ops[index].version.is_none_or(|told| told == version)
+        fits && ops[index].version.is_none_or(|reported| reported == version)
             && some_order(ops, done | 1 << index, &next, by_position)
     })
 }

@@ -76,7 +76,7 @@ fn recordings_of_a_single_copy_are_linearizable() {
     let rejected = rejected(0..effort::share(300));
     assert!(
         rejected.is_empty(),
-        "{} good histories rejected, the first: {}",
+        "{} good recordings rejected, the first: {}",
         rejected.len(),
         rejected[0]
     );
@@ -92,7 +92,7 @@ fn positions_alone_prove_a_recording_linearizable() {
             // A transaction of unknown outcome has happened, and has no position: that is left to
             // the search.
             Witness::Broken { certain: false, .. } if shape.workload == Workload::Transactions => {}
-            Witness::Untold => panic!("seed {seed}: it has positions"),
+            Witness::MissingPositions => panic!("seed {seed}: it has positions"),
             Witness::Broken { violation, .. } => {
                 panic!("seed {seed} {:?}: {violation}", shape.workload)
             }

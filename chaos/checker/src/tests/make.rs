@@ -64,14 +64,14 @@ pub(super) struct Shape {
 
 /// A single copy of the store, which shares no code with the checker's model.
 #[derive(Default)]
-struct Copy {
+struct SingleCopy {
     values: BTreeMap<Vec<u8>, (Vec<u8>, u64)>,
     /// The highest version of any deleted key: new keys start above it.
     deleted: u64,
     position: u64,
 }
 
-impl Copy {
+impl SingleCopy {
     /// Executes `call`, and returns its answer, its position and the key's version.
     fn run(&mut self, call: &Call) -> (Answer, u64, Option<u64>) {
         if !call.is_read() {
@@ -205,7 +205,7 @@ fn call(rng: &mut Rng, shape: &Shape, number: usize) -> Call {
 }
 
 pub(super) fn make(rng: &mut Rng, shape: Shape) -> Execution {
-    let mut copy = Copy::default();
+    let mut copy = SingleCopy::default();
     let mut ops = Vec::new();
     let mut happened = Vec::new();
     for number in 0..shape.ops {

@@ -81,7 +81,7 @@ fn a_key_with_all_positions_is_replayed_even_if_another_key_lacks_some() {
 /// A linearizable recording is still accepted if positions or versions are left out.
 #[test]
 fn a_linearizable_recording_is_accepted_with_any_subset_of_positions_and_versions() {
-    let mut untold = 0;
+    let mut without_position = 0;
     for (seed, shape, execution) in executions(5000..5000 + effort::share(200)) {
         for keep_positions in [0, 1, 2] {
             let mut rng = Rng::with_seed(seed);
@@ -91,9 +91,9 @@ fn a_linearizable_recording_is_accepted_with_any_subset_of_positions_and_version
                 let version = op.version.filter(|_| rng.u8(..4) > 0);
                 recording.push(Op { position, version, ..op.clone() }).unwrap();
             }
-            untold += usize::from(matches!(
+            without_position += usize::from(matches!(
                 witness(&Prepared::new(&recording), &Limits::default()),
-                Witness::Untold
+                Witness::MissingPositions
             ));
             let verdict = check(&recording, &Limits::default());
             assert_eq!(
@@ -106,8 +106,8 @@ fn a_linearizable_recording_is_accepted_with_any_subset_of_positions_and_version
         }
     }
     assert!(
-        untold > effort::share(1000),
-        "{untold} say only some positions: hardly anything is tested"
+        without_position > effort::share(1000),
+        "{without_position} say only some positions: hardly anything is tested"
     );
 }
 

@@ -48,7 +48,7 @@ impl Words {
 
     /// Splits `value` into words, and returns the writer and length of each. Returns `None` if it
     /// contains bytes that are no known word.
-    pub(crate) fn cut(&self, value: &[u8]) -> Option<Vec<(Writer, usize)>> {
+    pub(crate) fn split(&self, value: &[u8]) -> Option<Vec<(Writer, usize)>> {
         let mut value = value.to_vec();
         if self.backwards {
             value.reverse();
@@ -70,10 +70,10 @@ impl Words {
 }
 
 /// The events of one key.
-struct Case<'a, 'h> {
-    prepared: &'a Prepared<'h>,
+struct Case<'a, 'r> {
+    prepared: &'a Prepared<'r>,
     key: Key,
-    events: &'a [Event<'h>],
+    events: &'a [Event<'r>],
 }
 
 /// Decides a key that has only reads and appends of distinguishable values.
@@ -86,7 +86,7 @@ pub(crate) fn judge(
     let mut words = Vec::new();
     let mut longest: Option<usize> = None;
     for (index, event) in events.iter().enumerate() {
-        match event.does {
+        match event.action {
             Action::Append { value, .. } if !value.is_empty() => {
                 words.push((value.to_vec(), Writer::Event(index)))
             }
@@ -95,7 +95,7 @@ pub(crate) fn judge(
                     longest = Some(index);
                 }
             }
-            _ => return Judged::NotMine,
+            _ => return Judged::Undecided,
         }
     }
     for (id, write) in refused {
@@ -106,15 +106,15 @@ pub(crate) fn judge(
             _ => {}
         }
     }
-    let Some(words) = Words::new(words) else { return Judged::NotMine };
+    let Some(words) = Words::new(words) else { return Judged::Undecided };
     match (Case { prepared, key, events }).judge(&words, longest) {
         Some(violation) => Judged::Broken(violation),
         None => Judged::Fits,
     }
 }
 
-fn found<'h>(event: &Event<'h>) -> &'h [u8] {
-    match event.does {
+fn found<'r>(event: &Event<'r>) -> &'r [u8] {
+    match event.action {
         Action::Read { found, .. } => found.unwrap_or_default(),
         _ => b"",
     }
@@ -127,7 +127,7 @@ fn len(event: &Event<'_>) -> usize {
 impl Case<'_, '_> {
     fn judge(&self, words: &Words, longest: Option<usize>) -> Option<Box<Violation>> {
         let order = match longest {
-            Some(longest) => match self.cut(words, longest) {
+            Some(longest) => match self.split(words, longest) {
                 Ok(order) => order,
                 Err(violation) => return Some(violation),
             },
@@ -147,7 +147,7 @@ impl Case<'_, '_> {
             ranked.push((2 * place + 1, *index));
         }
         for (index, event) in self.events.iter().enumerate() {
-            if let Action::Append { .. } = event.does {
+            if let Action::Append { .. } = event.action {
                 if !shown[index] && !event.maybe {
                     ranked.push((2 * order.len() + 1, index));
                 }
@@ -161,20 +161,20 @@ impl Case<'_, '_> {
                 Ok(count) => ranked.push((2 * count, index)),
                 Err(_) => {
                     return Some(
-                        self.cut(words, index).err().unwrap_or_else(|| self.torn(longest, index)),
+                        self.split(words, index).err().unwrap_or_else(|| self.torn(longest, index)),
                     );
                 }
             }
         }
         let (behind, ahead) = order::contradiction(self.events, ranked)?;
-        Some(self.late(&order, &shown, behind, ahead))
+        Some(self.order_violation(&order, &shown, behind, ahead))
     }
 
     /// Returns the appends that a read shows, with their lengths; each must exist and occur only
     /// once.
-    fn cut(&self, words: &Words, read: usize) -> Result<Vec<(usize, usize)>, Box<Violation>> {
+    fn split(&self, words: &Words, read: usize) -> Result<Vec<(usize, usize)>, Box<Violation>> {
         let id = self.events[read].id;
-        let Some(cut) = words.cut(found(&self.events[read])) else {
+        let Some(split) = words.split(found(&self.events[read])) else {
             return Err(self.violation(
                 Anomaly::PhantomValue,
                 &[id],
@@ -182,8 +182,8 @@ impl Case<'_, '_> {
             ));
         };
         let mut seen = vec![false; self.events.len()];
-        let mut order = Vec::with_capacity(cut.len());
-        for (by, len) in cut {
+        let mut order = Vec::with_capacity(split.len());
+        for (by, len) in split {
             let index = match by {
                 Writer::Event(index) => index,
                 Writer::Refused(op) => {
@@ -206,7 +206,7 @@ impl Case<'_, '_> {
     }
 
     fn word(&self, append: usize) -> String {
-        match self.events[append].does {
+        match self.events[append].action {
             Action::Append { value, .. } => show(value),
             _ => String::new(),
         }
@@ -214,7 +214,7 @@ impl Case<'_, '_> {
 
     /// Builds the violation for two reads, neither of which is a prefix of the other.
     fn fork(&self, words: &Words, one: usize, other: usize) -> Box<Violation> {
-        let orders = match (self.cut(words, one), self.cut(words, other)) {
+        let orders = match (self.split(words, one), self.split(words, other)) {
             (Ok(one), Ok(other)) => [one, other],
             (Err(violation), _) | (_, Err(violation)) => return violation,
         };
@@ -247,7 +247,7 @@ impl Case<'_, '_> {
 
     /// Builds the violation in which `behind` comes after `ahead` in the order that the reads show,
     /// but had returned before `ahead` was called.
-    fn late(
+    fn order_violation(
         &self,
         order: &[(usize, usize)],
         shown: &[bool],
@@ -255,7 +255,7 @@ impl Case<'_, '_> {
         ahead: usize,
     ) -> Box<Violation> {
         let [last, first] = [behind, ahead].map(|index| &self.events[index]);
-        let is_append = |event: &Event<'_>| matches!(event.does, Action::Append { .. });
+        let is_append = |event: &Event<'_>| matches!(event.action, Action::Append { .. });
         let mut ops = vec![first.id, last.id];
         let mut why = vec![Explanation::Before(last.id, first.id)];
         let anomaly = match (is_append(last), is_append(first)) {

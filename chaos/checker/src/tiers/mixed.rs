@@ -7,16 +7,16 @@
 
 use std::collections::HashMap;
 
-use crate::model::{Action, Event, Key, Prepared, over_before};
+use crate::model::{Action, Event, Key, Prepared, returned_before};
 use crate::recording::Call;
 use crate::tiers::append::{Words, Writer};
 use crate::verdict::{Anomaly, Explanation, Violation, show, show_value};
 use crate::{Judged, Refused};
 
-pub(crate) struct Mixed<'a, 'h> {
-    prepared: &'a Prepared<'h>,
+pub(crate) struct Mixed<'a, 'r> {
+    prepared: &'a Prepared<'r>,
     key: Key,
-    events: &'a [Event<'h>],
+    events: &'a [Event<'r>],
     words: Words,
 }
 
@@ -28,22 +28,22 @@ pub(crate) fn judge(
 ) -> Judged {
     match Mixed::new(prepared, key, events, refused).and_then(|mixed| mixed.broken()) {
         Some(violation) => Judged::Broken(violation),
-        None => Judged::NotMine,
+        None => Judged::Undecided,
     }
 }
 
-impl<'a, 'h> Mixed<'a, 'h> {
+impl<'a, 'r> Mixed<'a, 'r> {
     /// Prepares the check of one key. Returns `None` unless the key has only reads, and puts and
     /// appends of distinguishable values.
     pub(crate) fn new(
-        prepared: &'a Prepared<'h>,
+        prepared: &'a Prepared<'r>,
         key: Key,
-        events: &'a [Event<'h>],
+        events: &'a [Event<'r>],
         refused: &[Refused<'_>],
-    ) -> Option<Mixed<'a, 'h>> {
+    ) -> Option<Mixed<'a, 'r>> {
         let mut words = Vec::new();
         for (index, event) in events.iter().enumerate() {
-            match event.does {
+            match event.action {
                 Action::Put { value, .. } | Action::Append { value, .. } if !value.is_empty() => {
                     words.push((value.to_vec(), Writer::Event(index)))
                 }
@@ -62,23 +62,23 @@ impl<'a, 'h> Mixed<'a, 'h> {
         Some(Mixed { prepared, key, events, words: Words::new(words)? })
     }
 
-    fn over(&self, first: usize, second: usize) -> bool {
-        over_before(self.events[first].end, self.events[second].call)
+    fn precedes(&self, first: usize, second: usize) -> bool {
+        returned_before(self.events[first].end, self.events[second].call)
     }
 
     fn is_put(&self, index: usize) -> bool {
-        matches!(self.events[index].does, Action::Put { .. })
+        matches!(self.events[index].action, Action::Put { .. })
     }
 
-    fn found(&self, index: usize) -> &'h [u8] {
-        match self.events[index].does {
+    fn found(&self, index: usize) -> &'r [u8] {
+        match self.events[index].action {
             Action::Read { found, .. } => found.unwrap_or_default(),
             _ => b"",
         }
     }
 
     fn word(&self, index: usize) -> String {
-        match self.events[index].does {
+        match self.events[index].action {
             Action::Put { value, .. } | Action::Append { value, .. } => show(value),
             _ => String::new(),
         }
@@ -86,7 +86,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
 
     fn reads(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.events.len())
-            .filter(|index| matches!(self.events[*index].does, Action::Read { .. }))
+            .filter(|index| matches!(self.events[*index].action, Action::Read { .. }))
     }
 
     /// Returns the writes that a read shows, if they are unambiguous.
@@ -95,7 +95,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
             Writer::Event(index) => Some(index),
             Writer::Refused(_) => None,
         };
-        self.words.cut(self.found(read))?.into_iter().map(by_event).collect()
+        self.words.split(self.found(read))?.into_iter().map(by_event).collect()
     }
 
     /// Returns the put with which the writes in `shown` begin, or `None` if they begin otherwise.
@@ -110,7 +110,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
         let mut longest: HashMap<Option<usize>, usize> = HashMap::new();
         let mut behind_others = None;
         for read in self.reads() {
-            let shown = match self.cut(read, &mut seen) {
+            let shown = match self.split(read, &mut seen) {
                 Ok(shown) => shown,
                 Err(violation) => return Some(violation),
             };
@@ -154,18 +154,18 @@ impl<'a, 'h> Mixed<'a, 'h> {
 
     /// Returns the writes that a read shows: each must have been called before the read returned,
     /// occur only once, and not come after a write that was called only after it had returned.
-    fn cut(&self, read: usize, seen: &mut [usize]) -> Result<Vec<usize>, Box<Violation>> {
+    fn split(&self, read: usize, seen: &mut [usize]) -> Result<Vec<usize>, Box<Violation>> {
         let id = self.events[read].id;
-        let Some(cut) = self.words.cut(self.found(read)) else {
+        let Some(split) = self.words.split(self.found(read)) else {
             return Err(self.violation(
                 Anomaly::PhantomValue,
                 &[id],
                 &[Explanation::Of(id, "shows bytes that no client wrote".into())],
             ));
         };
-        let mut shown: Vec<usize> = Vec::with_capacity(cut.len());
+        let mut shown: Vec<usize> = Vec::with_capacity(split.len());
         let mut last_called: Option<usize> = None;
-        for (by, _) in cut {
+        for (by, _) in split {
             let index = match by {
                 Writer::Event(index) => index,
                 Writer::Refused(op) => {
@@ -182,7 +182,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
                 );
                 return Err(self.violation(Anomaly::Duplicate, &[id, write], &[why]));
             }
-            if self.over(read, index) {
+            if self.precedes(read, index) {
                 let why = [
                     Explanation::Before(id, write),
                     Explanation::Of(
@@ -192,7 +192,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
                 ];
                 return Err(self.violation(Anomaly::PhantomValue, &[id, write], &why));
             }
-            if let Some(before) = last_called.filter(|before| self.over(index, *before)) {
+            if let Some(before) = last_called.filter(|before| self.precedes(index, *before)) {
                 let first = self.events[before].id;
                 let why = [
                     Explanation::Before(write, first),
@@ -267,7 +267,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
         // An earlier read that shows more appends after the same put.
         let more = self.reads().find_map(|other| {
             let more = self.found(other);
-            let later = self.over(other, read)
+            let later = self.precedes(other, read)
                 && more.len() > self.found(read).len()
                 && more.starts_with(self.found(read));
             let more = self.shown(other).filter(|more| later && self.base(more) == base)?;
@@ -287,9 +287,9 @@ impl<'a, 'h> Mixed<'a, 'h> {
         // The writes that were called after the put had returned, and had returned before the read
         // was called.
         let is_missing = |write: &usize| {
-            !matches!(self.events[*write].does, Action::Read { .. })
-                && self.over(*write, read)
-                && base.is_none_or(|base| self.over(base, *write))
+            !matches!(self.events[*write].action, Action::Read { .. })
+                && self.precedes(*write, read)
+                && base.is_none_or(|base| self.precedes(base, *write))
                 && !shown.contains(write)
         };
         let write = (0..self.events.len())

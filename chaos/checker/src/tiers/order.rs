@@ -1,6 +1,6 @@
 //! Checks that a proposed order of events respects real time.
 
-use crate::model::{Event, over_before};
+use crate::model::{Event, returned_before};
 use crate::verdict::Anomaly;
 
 /// Finds two events whose order contradicts the clock: the first comes after the second in the
@@ -20,7 +20,7 @@ pub(crate) fn contradiction<R: Ord + Copy>(
                 .map(|(_, index)| *index)
                 .max_by_key(|index| (events[*index].call, *index))
                 .expect("no group is empty");
-            if over_before(events[behind].end, events[last_called].call) {
+            if returned_before(events[behind].end, events[last_called].call) {
                 return Some((behind, last_called));
             }
         }
@@ -36,7 +36,7 @@ pub(crate) fn contradiction<R: Ord + Copy>(
 /// Returns the anomaly if `behind` had returned before `ahead` was called, but comes after it in
 /// the order.
 pub(crate) fn name(behind: &Event<'_>, ahead: &Event<'_>) -> Anomaly {
-    match (behind.does.only_reads(), ahead.does.only_reads()) {
+    match (behind.action.only_reads(), ahead.action.only_reads()) {
         (false, true) => Anomaly::StaleRead,
         (true, true) => Anomaly::NonMonotonicRead,
         (false, false) => Anomaly::ReorderedWrites,

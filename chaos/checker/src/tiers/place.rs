@@ -8,8 +8,8 @@
 
 use std::collections::HashSet;
 
-use crate::model::{Action, Event, Key, Model, Undo, over_before, spread};
-use crate::tiers::search::twins;
+use crate::model::{Action, Event, Key, Model, Undo, hash_number, returned_before};
+use crate::tiers::search::previous_duplicates;
 
 pub(crate) enum Placed {
     Fits,
@@ -20,11 +20,11 @@ pub(crate) enum Placed {
 }
 
 /// An event whose place in the order is fixed, with the limits on inserting a write before it.
-pub(crate) struct Next<'h> {
-    pub(crate) event: Event<'h>,
+pub(crate) struct OrderedEvent<'r> {
+    pub(crate) event: Event<'r>,
     /// The earliest end of this event and all later ones, on any key: all events before it must
     /// have been called by then.
-    pub(crate) over: u64,
+    pub(crate) deadline: u64,
     /// Whether this event and the previous one are parts of one atomic operation, so that no write
     /// comes between them.
     pub(crate) is_joined: bool,
@@ -39,20 +39,26 @@ struct Frame {
     done: Option<(Option<usize>, Undo)>,
 }
 
-/// Searches for places in `order` at which the uncertain writes `maybes` explain all answers. All
+/// Searches for places in `order` at which the uncertain writes `uncertain_writes` explain all answers. All
 /// events are on `key`.
-pub(crate) fn place(key: Key, order: &[Next<'_>], maybes: &[&Event<'_>], steps_max: u64) -> Placed {
+pub(crate) fn place(
+    key: Key,
+    order: &[OrderedEvent<'_>],
+    uncertain_writes: &[&Event<'_>],
+    steps_max: u64,
+) -> Placed {
     let mut model = Model::new(key..key + 1);
-    let mut used = vec![false; maybes.len()];
+    let mut used = vec![false; uncertain_writes.len()];
     let mut used_hash = 0u128;
     let mut seen = HashSet::new();
-    let twin = twins(maybes.iter().copied());
-    let is_cas = |write: usize| matches!(maybes[write].does, Action::Cas { .. });
-    let mut cas_left = (0..maybes.len()).filter(|write| is_cas(*write)).count();
+    let duplicate = previous_duplicates(uncertain_writes.iter().copied());
+    let is_cas = |write: usize| matches!(uncertain_writes[write].action, Action::Cas { .. });
+    let mut cas_left = (0..uncertain_writes.len()).filter(|write| is_cas(*write)).count();
     let mut stuck = (0, None);
     let mut steps = 0;
     let ahead = look_ahead(order);
-    let may_only_append = maybes.iter().all(|maybe| matches!(maybe.does, Action::Append { .. }));
+    let may_only_append =
+        uncertain_writes.iter().all(|maybe| matches!(maybe.action, Action::Append { .. }));
     let mut stack = vec![Frame { at: 0, choice: 0, done: None }];
     while let Some(frame) = stack.last_mut() {
         if let Some((write, undo)) = frame.done.take() {
@@ -60,7 +66,7 @@ pub(crate) fn place(key: Key, order: &[Next<'_>], maybes: &[&Event<'_>], steps_m
             if let Some(write) = write {
                 used[write] = false;
                 cas_left += usize::from(is_cas(write));
-                used_hash ^= spread(write as u128 + 1);
+                used_hash ^= hash_number(write as u128 + 1);
             }
         }
         let Some(next) = order.get(frame.at) else { return Placed::Fits };
@@ -72,7 +78,7 @@ pub(crate) fn place(key: Key, order: &[Next<'_>], maybes: &[&Event<'_>], steps_m
         }
         let mut forward = frame.at;
         if choice == 0 {
-            let Some(undo) = model.apply(&next.event.does) else {
+            let Some(undo) = model.apply(&next.event.action) else {
                 if stuck.0 <= frame.at {
                     stuck = (frame.at, model.value(key).map(Into::into));
                 }
@@ -81,7 +87,7 @@ pub(crate) fn place(key: Key, order: &[Next<'_>], maybes: &[&Event<'_>], steps_m
             // The event that will show this append is known, so a wrong position is detected here,
             // not only after all possible later steps.
             if let (Action::Append { .. }, Lookahead::Found(shown, found), true) =
-                (&next.event.does, ahead[frame.at], may_only_append)
+                (&next.event.action, ahead[frame.at], may_only_append)
                 && !model.value(key).is_some_and(|value| found.starts_with(value))
             {
                 if stuck.0 <= shown {
@@ -93,35 +99,35 @@ pub(crate) fn place(key: Key, order: &[Next<'_>], maybes: &[&Event<'_>], steps_m
             forward += 1;
             frame.done = Some((None, undo));
         } else {
-            let Some(maybe) = maybes.get(choice - 1).filter(|_| !next.is_joined) else {
+            let Some(maybe) = uncertain_writes.get(choice - 1).filter(|_| !next.is_joined) else {
                 stack.pop();
                 continue;
             };
             let write = choice - 1;
-            let twin_is_left = twin[write].is_some_and(|other| !used[other]);
+            let duplicate_is_left = duplicate[write].is_some_and(|other| !used[other]);
             if used[write]
-                || twin_is_left
-                || over_before(next.over, maybe.call)
-                || !helps(&model, &next.event.does, ahead[frame.at])
+                || duplicate_is_left
+                || returned_before(next.deadline, maybe.call)
+                || !helps(&model, &next.event.action, ahead[frame.at])
             {
                 continue;
             }
-            let Some(undo) = model.apply(&maybe.does) else { continue };
+            let Some(undo) = model.apply(&maybe.action) else { continue };
             // A cas can replace any value. Without one, only appends that keep the present value as
             // a prefix can follow.
             if !undo.changed()
-                || !(cas_left > 0 || leads_to(&model, key, &next.event.does, ahead[frame.at]))
+                || !(cas_left > 0 || leads_to(&model, key, &next.event.action, ahead[frame.at]))
             {
                 model.undo(undo);
                 continue;
             }
             used[write] = true;
             cas_left -= usize::from(is_cas(write));
-            used_hash ^= spread(write as u128 + 1);
+            used_hash ^= hash_number(write as u128 + 1);
             frame.done = Some((Some(write), undo));
         }
-        if maybes.is_empty()
-            || seen.insert(spread(model.hash() ^ spread(used_hash ^ forward as u128)))
+        if uncertain_writes.is_empty()
+            || seen.insert(hash_number(model.hash() ^ hash_number(used_hash ^ forward as u128)))
         {
             stack.push(Frame { at: forward, choice: 0, done: None });
         }
@@ -131,29 +137,29 @@ pub(crate) fn place(key: Key, order: &[Next<'_>], maybes: &[&Event<'_>], steps_m
 
 /// What is known about the next event that observes the result of a run of appends.
 #[derive(Clone, Copy)]
-enum Lookahead<'h> {
+enum Lookahead<'r> {
     /// No event observes the appends: the value is replaced before, or the order ends.
-    Nobody,
+    Unobserved,
     /// The event with this index found this value.
-    Found(usize, &'h [u8]),
+    Found(usize, &'r [u8]),
     /// An event observes the key, but its answer gives no value to compare with.
-    Something,
+    Unknown,
 }
 
 /// Returns, for every event, the later event that shows its effect, if there are only appends in
 /// between.
-fn look_ahead<'h>(order: &[Next<'h>]) -> Vec<Lookahead<'h>> {
-    let mut ahead = vec![Lookahead::Nobody; order.len()];
+fn look_ahead<'r>(order: &[OrderedEvent<'r>]) -> Vec<Lookahead<'r>> {
+    let mut ahead = vec![Lookahead::Unobserved; order.len()];
     for at in (1..order.len()).rev() {
-        ahead[at - 1] = match order[at].event.does {
+        ahead[at - 1] = match order[at].event.action {
             Action::Append { .. } => ahead[at],
             Action::Read { found: Some(found), .. }
             | Action::Cas { expect: Some(found), swapped: Some(true), .. } => {
                 Lookahead::Found(at, found)
             }
-            Action::Put { .. } | Action::Delete { .. } => Lookahead::Nobody,
+            Action::Put { .. } | Action::Delete { .. } => Lookahead::Unobserved,
             Action::Read { .. } | Action::Cas { .. } | Action::Scan { .. } | Action::Many(_) => {
-                Lookahead::Something
+                Lookahead::Unknown
             }
         };
     }
@@ -162,8 +168,8 @@ fn look_ahead<'h>(order: &[Next<'h>]) -> Vec<Lookahead<'h>> {
 
 /// Returns whether an additional write before this event can help. If the event is possible without
 /// it, or replaces the value, the write may as well come later or never.
-fn helps(model: &Model, does: &Action<'_>, ahead: Lookahead<'_>) -> bool {
-    match does {
+fn helps(model: &Model, action: &Action<'_>, ahead: Lookahead<'_>) -> bool {
+    match action {
         Action::Read { key, found } => model.value(*key) != *found,
         Action::Delete { key, existed } => {
             existed.is_some_and(|existed| existed != model.value(*key).is_some())
@@ -171,15 +177,15 @@ fn helps(model: &Model, does: &Action<'_>, ahead: Lookahead<'_>) -> bool {
         Action::Cas { key, expect, swapped: Some(swapped), .. } => {
             *swapped != (model.value(*key) == *expect)
         }
-        Action::Append { .. } => !matches!(ahead, Lookahead::Nobody),
+        Action::Append { .. } => !matches!(ahead, Lookahead::Unobserved),
         Action::Cas { swapped: None, .. } => true,
         Action::Put { .. } | Action::Scan { .. } | Action::Many(_) => false,
     }
 }
 
 /// Returns whether appends can still turn the value into the one that the event found.
-fn leads_to(model: &Model, key: Key, does: &Action<'_>, ahead: Lookahead<'_>) -> bool {
-    let needs = match (does, ahead) {
+fn leads_to(model: &Model, key: Key, action: &Action<'_>, ahead: Lookahead<'_>) -> bool {
+    let needs = match (action, ahead) {
         (Action::Read { found, .. }, _) => found,
         (Action::Cas { expect, swapped: Some(true), .. }, _) => expect,
         (Action::Append { .. }, Lookahead::Found(_, found)) => &Some(found),

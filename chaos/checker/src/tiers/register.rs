@@ -7,7 +7,7 @@
 
 use std::collections::HashMap;
 
-use crate::model::{Action, Event, Key, Prepared, over_before};
+use crate::model::{Action, Event, Key, Prepared, returned_before};
 use crate::recording::Call;
 use crate::verdict::{Anomaly, Explanation, Violation, show_value};
 use crate::{Judged, Refused};
@@ -17,15 +17,15 @@ struct Zone {
     write: usize,
     is_read: bool,
     /// The index of the operation on this value that returned first.
-    first_over: usize,
+    first_returned: usize,
     /// The index of the operation on this value that was called last.
     last_called: usize,
 }
 
-struct Case<'a, 'h> {
-    prepared: &'a Prepared<'h>,
+struct Case<'a, 'r> {
+    prepared: &'a Prepared<'r>,
     key: Key,
-    events: &'a [Event<'h>],
+    events: &'a [Event<'r>],
 }
 
 /// Decides a key that has only reads and puts of unique values.
@@ -38,20 +38,20 @@ pub(crate) fn judge(
     let mut zones: Vec<Zone> = Vec::new();
     let mut of_value: HashMap<&[u8], usize> = HashMap::new();
     for (index, event) in events.iter().enumerate() {
-        match event.does {
+        match event.action {
             Action::Put { value, .. } => {
                 if of_value.insert(value, zones.len()).is_some() {
-                    return Judged::NotMine;
+                    return Judged::Undecided;
                 }
                 zones.push(Zone {
                     write: index,
                     is_read: false,
-                    first_over: index,
+                    first_returned: index,
                     last_called: index,
                 });
             }
             Action::Read { .. } => {}
-            _ => return Judged::NotMine,
+            _ => return Judged::Undecided,
         }
     }
     let case = Case { prepared, key, events };
@@ -61,13 +61,13 @@ pub(crate) fn judge(
     }
 }
 
-impl<'h> Case<'_, 'h> {
-    fn over(&self, first: usize, second: usize) -> bool {
-        over_before(self.events[first].end, self.events[second].call)
+impl<'r> Case<'_, 'r> {
+    fn precedes(&self, first: usize, second: usize) -> bool {
+        returned_before(self.events[first].end, self.events[second].call)
     }
 
-    fn found(&self, event: usize) -> Option<&'h [u8]> {
-        match self.events[event].does {
+    fn found(&self, event: usize) -> Option<&'r [u8]> {
+        match self.events[event].action {
             Action::Read { found, .. } => found,
             Action::Put { value, .. } => Some(value),
             _ => None,
@@ -82,14 +82,14 @@ impl<'h> Case<'_, 'h> {
     ) -> Option<Box<Violation>> {
         let mut last_absent: Option<usize> = None;
         for (index, event) in self.events.iter().enumerate() {
-            let Action::Read { found, .. } = event.does else { continue };
+            let Action::Read { found, .. } = event.action else { continue };
             let Some(value) = found else {
                 last_absent = Some(index); // events are in order of their calls
                 continue;
             };
             let Some(zone) = of_value.get(value) else { return Some(self.phantom(index, refused)) };
             let zone = &mut zones[*zone];
-            if self.over(index, zone.write) {
+            if self.precedes(index, zone.write) {
                 let read = event.id;
                 let write = self.events[zone.write].id;
                 let why = [
@@ -99,8 +99,8 @@ impl<'h> Case<'_, 'h> {
                 return Some(self.violation(Anomaly::PhantomValue, &[read, write], &why));
             }
             zone.is_read = true;
-            if event.end < self.events[zone.first_over].end {
-                zone.first_over = index;
+            if event.end < self.events[zone.first_returned].end {
+                zone.first_returned = index;
             }
             if event.call >= self.events[zone.last_called].call {
                 zone.last_called = index;
@@ -109,26 +109,26 @@ impl<'h> Case<'_, 'h> {
         // A write of unknown outcome that no read shows can be treated as not done.
         zones.retain(|zone| zone.is_read || self.events[zone.write].end != u64::MAX);
         if let Some(absent) = last_absent
-            && let Some(zone) = zones.iter().min_by_key(|zone| self.events[zone.first_over].end)
-            && self.over(zone.first_over, absent)
+            && let Some(zone) = zones.iter().min_by_key(|zone| self.events[zone.first_returned].end)
+            && self.precedes(zone.first_returned, absent)
         {
-            return Some(self.late(zones, zone, absent, None));
+            return Some(self.order_violation(zones, zone, absent, None));
         }
         // If one operation on a value had returned before another was called, the value excludes
         // all others in between. The rest fit anywhere.
         let (mut closed, open): (Vec<&Zone>, Vec<&Zone>) =
-            zones.iter().partition(|zone| self.over(zone.first_over, zone.last_called));
-        closed.sort_by_key(|zone| self.events[zone.first_over].end);
+            zones.iter().partition(|zone| self.precedes(zone.first_returned, zone.last_called));
+        closed.sort_by_key(|zone| self.events[zone.first_returned].end);
         let pair = closed
             .windows(2)
             .map(|pair| (pair[0], pair[1]))
-            .find(|(a, b)| self.over(b.first_over, a.last_called));
+            .find(|(a, b)| self.precedes(b.first_returned, a.last_called));
         let pair = pair.or_else(|| {
             open.into_iter().find_map(|zone| {
-                let before =
-                    closed.partition_point(|other| self.over(other.first_over, zone.last_called));
+                let before = closed
+                    .partition_point(|other| self.precedes(other.first_returned, zone.last_called));
                 let other = *closed[..before].last()?;
-                self.over(zone.first_over, other.last_called).then_some((other, zone))
+                self.precedes(zone.first_returned, other.last_called).then_some((other, zone))
             })
         });
         let (a, b) = pair?;
@@ -136,29 +136,35 @@ impl<'h> Case<'_, 'h> {
         // possible the one whose write came first.
         let score = |old: &Zone, new: &Zone| {
             let is_read = old.last_called != old.write;
-            (is_read, self.over(old.write, new.write), new.first_over == new.write)
+            (is_read, self.precedes(old.write, new.write), new.first_returned == new.write)
         };
         let (old, new) = if score(a, b) >= score(b, a) { (a, b) } else { (b, a) };
-        Some(self.late(zones, new, old.last_called, Some(old)))
+        Some(self.order_violation(zones, new, old.last_called, Some(old)))
     }
 
     /// Builds the violation in which `read` found `old` (`None`: no such key), although an
     /// operation on `new` had returned before it was called, and `old` came first.
-    fn late(&self, zones: &[Zone], new: &Zone, read: usize, old: Option<&Zone>) -> Box<Violation> {
+    fn order_violation(
+        &self,
+        zones: &[Zone],
+        new: &Zone,
+        read: usize,
+        old: Option<&Zone>,
+    ) -> Box<Violation> {
         let id = |index: usize| self.events[index].id;
-        let mut ops = vec![id(read), id(new.first_over), id(new.write)];
+        let mut ops = vec![id(read), id(new.first_returned), id(new.write)];
         let mut why = Vec::new();
         if let Some(old) = old {
-            ops.extend([id(old.write), id(old.first_over), id(new.last_called)]);
-            why.push(Explanation::Before(id(old.first_over), id(new.last_called)));
+            ops.extend([id(old.write), id(old.first_returned), id(new.last_called)]);
+            why.push(Explanation::Before(id(old.first_returned), id(new.last_called)));
             let old = show_value(self.found(old.write));
             let new = show_value(self.found(new.write));
             why.push(Explanation::Text(format!("So {old} was written before {new}")));
         }
-        why.push(Explanation::Before(id(new.first_over), id(read)));
-        let anomaly = if new.first_over != new.write {
+        why.push(Explanation::Before(id(new.first_returned), id(read)));
+        let anomaly = if new.first_returned != new.write {
             why.push(Explanation::Of(
-                id(new.first_over),
+                id(new.first_returned),
                 format!("read {}", show_value(self.found(new.write))),
             ));
             Anomaly::NonMonotonicRead
@@ -180,8 +186,8 @@ impl<'h> Case<'_, 'h> {
         zones.iter().any(|other| {
             other.is_read
                 && other.write != zone.write
-                && !self.over(other.write, zone.write)
-                && self.over(zone.write, other.last_called)
+                && !self.precedes(other.write, zone.write)
+                && self.precedes(zone.write, other.last_called)
         })
     }
 
@@ -192,7 +198,8 @@ impl<'h> Case<'_, 'h> {
             .iter()
             .find(|(_, write)| matches!(write, Call::Put { value, .. } if value == found))
             .map(|(id, _)| *id);
-        let like = if by.is_none() { self.prepared.most_like(self.key, found) } else { None };
+        let like =
+            if by.is_none() { self.prepared.most_similar_write(self.key, found) } else { None };
         let mut why = vec![match by {
             Some(_) => Explanation::Of(id, "read the value of a put that was refused".into()),
             None => Explanation::Of(id, "read a value that no client wrote".into()),

@@ -11,7 +11,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 use std::ops::Range;
 
 use crate::Limits;
-use crate::model::{Action, Event, Key, Model, Undo, over_before, spread};
+use crate::model::{Action, Event, Key, Model, Undo, hash_number, returned_before};
 
 pub(crate) enum Search {
     Fits,
@@ -53,8 +53,8 @@ struct Frame {
 }
 
 /// The events that the search has not yet put into its order.
-struct Remaining<'e, 'h> {
-    events: &'e [Event<'h>],
+struct Remaining<'e, 'r> {
+    events: &'e [Event<'r>],
     /// The forward links of two circular lists of the remaining events in order of their calls: one
     /// of the certain and one of the uncertain ones. The last two elements are their heads.
     next: Vec<usize>,
@@ -62,9 +62,9 @@ struct Remaining<'e, 'h> {
     is_left: Vec<bool>,
     /// The previous identical write of each uncertain write. The two are interchangeable, so the
     /// later one is tried only after the earlier one.
-    twin: Vec<Option<usize>>,
+    duplicate: Vec<Option<usize>>,
     /// The number of remaining events that certainly happened. The search succeeds when it is 0.
-    must: usize,
+    certain_count: usize,
     /// A hash of the set of events that are already in the order.
     hash: u128,
     /// The index of the first read at or after each index, or `None` if the search covers several
@@ -74,21 +74,25 @@ struct Remaining<'e, 'h> {
     resets: usize,
 }
 
-impl<'e, 'h> Remaining<'e, 'h> {
-    fn new(events: &'e [Event<'h>], is_one_key: bool) -> Remaining<'e, 'h> {
+impl<'e, 'r> Remaining<'e, 'r> {
+    fn new(events: &'e [Event<'r>], is_one_key: bool) -> Remaining<'e, 'r> {
         let count = events.len();
         let mut next_read = vec![count; count + 1];
         for index in (0..count).rev() {
-            next_read[index] = if matches!(events[index].does, Action::Read { .. }) {
+            next_read[index] = if matches!(events[index].action, Action::Read { .. }) {
                 index
             } else {
                 next_read[index + 1]
             };
         }
-        let maybes: Vec<usize> = (0..count).filter(|index| events[*index].maybe).collect();
-        let mut twin = vec![None; count];
-        for (index, other) in maybes.iter().zip(twins(maybes.iter().map(|index| &events[*index]))) {
-            twin[*index] = other.map(|place| maybes[place]);
+        let uncertain_writes: Vec<usize> =
+            (0..count).filter(|index| events[*index].maybe).collect();
+        let mut duplicate = vec![None; count];
+        for (index, other) in uncertain_writes
+            .iter()
+            .zip(previous_duplicates(uncertain_writes.iter().map(|index| &events[*index])))
+        {
+            duplicate[*index] = other.map(|place| uncertain_writes[place]);
         }
         let mut next: Vec<usize> = (0..count + 2).collect();
         let mut prev = next.clone();
@@ -102,11 +106,11 @@ impl<'e, 'h> Remaining<'e, 'h> {
             next,
             prev,
             is_left: vec![true; count],
-            twin,
-            must: count - maybes.len(),
+            duplicate,
+            certain_count: count - uncertain_writes.len(),
             hash: 0,
             next_read: is_one_key.then_some(next_read),
-            resets: events.iter().filter(|event| resets(&event.does)).count(),
+            resets: events.iter().filter(|event| resets(&event.action)).count(),
         }
     }
 
@@ -125,18 +129,18 @@ impl<'e, 'h> Remaining<'e, 'h> {
     }
 
     fn count(&mut self, index: usize, back: bool) {
-        self.hash ^= spread(index as u128 + 1);
-        if resets(&self.events[index].does) {
+        self.hash ^= hash_number(index as u128 + 1);
+        if resets(&self.events[index].action) {
             self.resets = if back { self.resets + 1 } else { self.resets - 1 };
         }
         if !self.events[index].maybe {
-            self.must = if back { self.must + 1 } else { self.must - 1 };
+            self.certain_count = if back { self.certain_count + 1 } else { self.certain_count - 1 };
         }
     }
 
     /// Returns whether the next remaining read has become impossible: only appends are left, and
     /// the present value is not a prefix of its result.
-    fn is_past(&self, model: &Model) -> bool {
+    fn is_dead_end(&self, model: &Model) -> bool {
         let Some(next_read) = self.next_read.as_ref().filter(|_| self.resets == 0) else {
             return false;
         };
@@ -145,7 +149,7 @@ impl<'e, 'h> Remaining<'e, 'h> {
         while read < head && !self.is_left[read] {
             read = next_read[read + 1];
         }
-        match self.events.get(read).map(|event| &event.does) {
+        match self.events.get(read).map(|event| &event.action) {
             Some(Action::Read { key, found }) => model.value(*key).is_some_and(|value| {
                 !found.unwrap_or_default().starts_with(value) || found.is_none()
             }),
@@ -168,12 +172,12 @@ impl<'e, 'h> Remaining<'e, 'h> {
         let mut at = self.next[head];
         while at != head {
             let event = &self.events[at];
-            if over_before(frame.first_end, event.call) {
+            if returned_before(frame.first_end, event.call) {
                 break;
             }
             looked_at += 1;
-            if event.does.only_reads() {
-                if model.apply(&event.does).is_some() {
+            if event.action.only_reads() {
+                if model.apply(&event.action).is_some() {
                     (frame.candidates, frame.maybe) = (vec![at], None);
                     return (frame, looked_at);
                 }
@@ -196,23 +200,26 @@ impl<'e, 'h> Remaining<'e, 'h> {
         }
         let at = self.next[frame.maybe?];
         let is_candidate =
-            self.events.get(at).is_some_and(|event| !over_before(frame.first_end, event.call));
+            self.events.get(at).is_some_and(|event| !returned_before(frame.first_end, event.call));
         frame.maybe = is_candidate.then_some(at);
         frame.maybe
     }
 }
 
 /// Returns whether an action can replace or delete a value, as opposed to only extending it.
-fn resets(does: &Action<'_>) -> bool {
-    does.parts()
+fn resets(action: &Action<'_>) -> bool {
+    action
+        .parts()
         .iter()
         .any(|part| matches!(part, Action::Put { .. } | Action::Delete { .. } | Action::Cas { .. }))
 }
 
 /// Returns, for each write, the index of the last earlier one with the same effect.
-pub(crate) fn twins<'e, 'h: 'e>(writes: impl Iterator<Item = &'e Event<'h>>) -> Vec<Option<usize>> {
+pub(crate) fn previous_duplicates<'e, 'r: 'e>(
+    writes: impl Iterator<Item = &'e Event<'r>>,
+) -> Vec<Option<usize>> {
     let mut last = HashMap::new();
-    let does = |does: &Action<'h>| match *does {
+    let action = |action: &Action<'r>| match *action {
         Action::Put { key, value } => Some((0, key, None, value)),
         Action::Append { key, value } => Some((1, key, None, value)),
         Action::Delete { key, .. } => Some((2, key, None, &b""[..])),
@@ -221,7 +228,7 @@ pub(crate) fn twins<'e, 'h: 'e>(writes: impl Iterator<Item = &'e Event<'h>>) -> 
     };
     writes
         .enumerate()
-        .map(|(place, write)| does(&write.does).and_then(|does| last.insert(does, place)))
+        .map(|(place, write)| action(&write.action).and_then(|action| last.insert(action, place)))
         .collect()
 }
 
@@ -234,7 +241,7 @@ pub(crate) fn search(events: &[Event<'_>], keys: Range<Key>, limits: &Limits) ->
     let mut held = first.candidates.len();
     let mut stack = vec![first];
     while let Some(frame) = stack.last_mut() {
-        if left.must == 0 {
+        if left.certain_count == 0 {
             return Search::Fits;
         }
         if let Some((index, undo)) = frame.done.take() {
@@ -250,21 +257,21 @@ pub(crate) fn search(events: &[Event<'_>], keys: Range<Key>, limits: &Limits) ->
         if steps > limits.steps_max {
             return Search::TooManySteps;
         }
-        if left.twin[index].is_some_and(|twin| left.is_left[twin]) {
+        if left.duplicate[index].is_some_and(|duplicate| left.is_left[duplicate]) {
             continue;
         }
         let event = &events[index];
-        let Some(undo) = model.apply(&event.does) else { continue };
+        let Some(undo) = model.apply(&event.action) else { continue };
         // An uncertain write that would change nothing now can be done later.
         if event.maybe && !undo.changed() {
             continue;
         }
         left.take(index);
         frame.done = Some((index, undo));
-        if left.must == 0 {
+        if left.certain_count == 0 {
             return Search::Fits;
         }
-        if !left.is_past(&model) && seen.insert(left.hash ^ spread(model.hash())) {
+        if !left.is_dead_end(&model) && seen.insert(left.hash ^ hash_number(model.hash())) {
             let (frame, looked_at) = left.frame(&mut model);
             steps += looked_at;
             held += frame.candidates.len();
@@ -290,7 +297,7 @@ mod tests {
             maybe,
             position: None,
             version: None,
-            does: Action::Put { key: 0, value },
+            action: Action::Put { key: 0, value },
         }
     }
 
@@ -335,7 +342,13 @@ mod tests {
         let values: Vec<[u8; 4]> = (0..1_000_000_u32).map(u32::to_be_bytes).collect();
         let events: Vec<Event<'_>> =
             values.iter().chain(&values[..1]).map(|value| put(1, u64::MAX, value)).collect();
-        let twins = twins(events.iter());
-        assert_eq!((twins[1_000_000], twins[..1_000_000].iter().flatten().count()), (Some(0), 0));
+        let previous_duplicates = previous_duplicates(events.iter());
+        assert_eq!(
+            (
+                previous_duplicates[1_000_000],
+                previous_duplicates[..1_000_000].iter().flatten().count()
+            ),
+            (Some(0), 0)
+        );
     }
 }

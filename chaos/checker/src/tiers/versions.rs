@@ -8,39 +8,39 @@
 
 use std::ops::RangeInclusive;
 
-use crate::model::{Action, Event, Key, Prepared, over_before};
+use crate::model::{Action, Event, Key, Prepared, returned_before};
 use crate::tiers::order;
-use crate::tiers::place::Next;
+use crate::tiers::place::OrderedEvent;
 use crate::verdict::{Anomaly, Explanation, OPS_MAX, Violation};
 
 /// The effect of an event on the version of its key.
 #[derive(Default)]
 struct Effect {
     /// Whether the key certainly did not exist before the event.
-    from_nothing: bool,
+    absent_before: bool,
     writes: bool,
     may_write: bool,
     /// Whether the key certainly does not exist after the event.
-    to_nothing: bool,
+    absent_after: bool,
     /// Whether the key certainly exists after the event.
     exists: bool,
 }
 
-fn effect(does: &Action<'_>) -> Effect {
+fn effect(action: &Action<'_>) -> Effect {
     let none = Effect::default();
-    match does {
+    match action {
         Action::Put { .. } | Action::Append { .. } => Effect { writes: true, exists: true, ..none },
         Action::Cas { expect, swapped: Some(true), .. } => {
-            Effect { from_nothing: expect.is_none(), writes: true, exists: true, ..none }
+            Effect { absent_before: expect.is_none(), writes: true, exists: true, ..none }
         }
         Action::Cas { expect, swapped: Some(false), .. } => {
             Effect { exists: expect.is_none(), ..none }
         }
         Action::Cas { swapped: None, .. } => Effect { may_write: true, ..none },
         Action::Read { found, .. } => {
-            Effect { to_nothing: found.is_none(), exists: found.is_some(), ..none }
+            Effect { absent_after: found.is_none(), exists: found.is_some(), ..none }
         }
-        Action::Delete { .. } => Effect { to_nothing: true, ..none },
+        Action::Delete { .. } => Effect { absent_after: true, ..none },
         Action::Scan { .. } | Action::Many(_) => none,
     }
 }
@@ -48,16 +48,17 @@ fn effect(does: &Action<'_>) -> Effect {
 /// Returns the version in an answer; a delete has none.
 fn claimed(event: &Event<'_>) -> Option<u64> {
     event.version.filter(|_| {
-        event.end != u64::MAX && !matches!(event.does, Action::Delete { .. } | Action::Scan { .. })
+        event.end != u64::MAX
+            && !matches!(event.action, Action::Delete { .. } | Action::Scan { .. })
     })
 }
 
-fn can_delete(does: &Action<'_>) -> bool {
-    matches!(does, Action::Delete { existed: None | Some(true), .. })
+fn can_delete(action: &Action<'_>) -> bool {
+    matches!(action, Action::Delete { existed: None | Some(true), .. })
 }
 
-fn can_write(does: &Action<'_>) -> bool {
-    !does.only_reads() && !matches!(does, Action::Delete { .. })
+fn can_write(action: &Action<'_>) -> bool {
+    !action.only_reads() && !matches!(action, Action::Delete { .. })
 }
 
 /// An upper bound, over time, on the version that any key can have.
@@ -76,7 +77,7 @@ impl Ceiling {
             prepared
                 .events
                 .iter()
-                .flat_map(|event| event.does.parts().iter().map(|part| (event.call, part)))
+                .flat_map(|event| event.action.parts().iter().map(|part| (event.call, part)))
         };
         let first_delete =
             parts().find(|(_, part)| can_delete(part)).map_or(u64::MAX, |(call, _)| call);
@@ -86,11 +87,12 @@ impl Ceiling {
         }
     }
 
-    /// Returns the highest possible version for events that took effect by `over`. `None`: no key
+    /// Returns the highest possible version for events that took effect by `deadline`. `None`: no key
     /// can have been deleted by then.
-    fn at(&self, over: u64) -> Option<u64> {
-        let can_be_deleted = !over_before(over, self.first_delete);
-        can_be_deleted.then(|| self.writes.partition_point(|call| !over_before(over, *call)) as u64)
+    fn at(&self, deadline: u64) -> Option<u64> {
+        let can_be_deleted = !returned_before(deadline, self.first_delete);
+        can_be_deleted
+            .then(|| self.writes.partition_point(|call| !returned_before(deadline, *call)) as u64)
     }
 }
 
@@ -104,43 +106,44 @@ pub(crate) struct Unplaced {
 
 /// The possible versions of a key, updated with each event of an order.
 #[derive(Clone, Default)]
-pub(crate) struct Known {
+pub(crate) struct VersionBounds {
     least: u64,
     /// The highest version without uncertain writes.
     most: u64,
     /// The number of compare-and-swaps so far of which it is unknown whether they swapped.
-    may: u64,
+    possible_swaps: u64,
     /// Whether the key certainly exists.
     exists: bool,
 }
 
-impl Known {
+impl VersionBounds {
     /// Processes the next event. If its version is impossible, returns the possible ones.
     pub(crate) fn misfit(
         &mut self,
         event: &Event<'_>,
-        over: u64,
+        deadline: u64,
         unplaced: Unplaced,
         ceiling: &Ceiling,
     ) -> Option<RangeInclusive<u64>> {
-        let effect = effect(&event.does);
-        let was_there = self.exists && !effect.from_nothing && !unplaced.is_deleted;
-        let ceiling = ceiling.at(over);
+        let effect = effect(&event.action);
+        let was_there = self.exists && !effect.absent_before && !unplaced.is_deleted;
+        let ceiling = ceiling.at(deadline);
         if !was_there {
             self.most = self.most.max(ceiling.unwrap_or_default());
         }
         self.least += u64::from(effect.writes);
         self.most += u64::from(effect.writes);
-        self.may += u64::from(effect.may_write);
-        self.exists = effect.exists || was_there && !effect.to_nothing;
+        self.possible_swaps += u64::from(effect.may_write);
+        self.exists = effect.exists || was_there && !effect.absent_after;
         let claimed = claimed(event)?;
         if claimed == 0 && !self.exists {
             return None;
         }
-        let most = (self.most + self.may + unplaced.writes).min(ceiling.unwrap_or(u64::MAX));
-        let can = if effect.to_nothing { 0..=0 } else { self.least.max(1)..=most };
-        if !can.contains(&claimed) {
-            return Some(can);
+        let most =
+            (self.most + self.possible_swaps + unplaced.writes).min(ceiling.unwrap_or(u64::MAX));
+        let possible = if effect.absent_after { 0..=0 } else { self.least.max(1)..=most };
+        if !possible.contains(&claimed) {
+            return Some(possible);
         }
         (self.least, self.most, self.exists) = (claimed, self.most.min(claimed), true);
         None
@@ -150,27 +153,30 @@ impl Known {
 /// Returns the first event of an order, all on one key, whose version is impossible, and the
 /// possible versions.
 pub(crate) fn misfit(
-    order: &[Next<'_>],
-    maybes: &[&Event<'_>],
+    order: &[OrderedEvent<'_>],
+    uncertain_writes: &[&Event<'_>],
     ceiling: &Ceiling,
 ) -> Option<(usize, RangeInclusive<u64>)> {
     // Both in order of the calls.
-    let (deletes, writes): (Vec<&Event<'_>>, Vec<&Event<'_>>) =
-        maybes.iter().copied().partition(|maybe| matches!(maybe.does, Action::Delete { .. }));
+    let (deletes, writes): (Vec<&Event<'_>>, Vec<&Event<'_>>) = uncertain_writes
+        .iter()
+        .copied()
+        .partition(|maybe| matches!(maybe.action, Action::Delete { .. }));
     let mut called = 0;
-    let mut known = Known::default();
+    let mut known = VersionBounds::default();
     order.iter().enumerate().find_map(|(at, next)| {
-        while writes.get(called).is_some_and(|write| !over_before(next.over, write.call)) {
+        while writes.get(called).is_some_and(|write| !returned_before(next.deadline, write.call)) {
             called += 1;
         }
-        let is_deleted = deletes.first().is_some_and(|delete| !over_before(next.over, delete.call));
-        let can = known.misfit(
+        let is_deleted =
+            deletes.first().is_some_and(|delete| !returned_before(next.deadline, delete.call));
+        let possible = known.misfit(
             &next.event,
-            next.over,
+            next.deadline,
             Unplaced { writes: called as u64, is_deleted },
             ceiling,
         )?;
-        Some((at, can))
+        Some((at, possible))
     })
 }
 
@@ -181,29 +187,29 @@ pub(crate) fn contradiction(
     events: &[Event<'_>],
     ceiling: &Ceiling,
 ) -> Option<Box<Violation>> {
-    let told: Vec<(u64, usize)> = events
+    let reported: Vec<(u64, usize)> = events
         .iter()
         .enumerate()
         .filter_map(|(index, event)| Some((claimed(event)?, index)))
         .collect();
-    if told.is_empty() {
+    if reported.is_empty() {
         return None;
     }
     let violation = |anomaly, ops: &[usize], why: &[Explanation]| {
         Some(Violation::new(prepared.recording, anomaly, Some(prepared.keys[key]), ops, why))
     };
-    let writes: Vec<&Event<'_>> = events.iter().filter(|event| can_write(&event.does)).collect();
-    let is_deleted = events.iter().any(|event| can_delete(&event.does));
+    let writes: Vec<&Event<'_>> = events.iter().filter(|event| can_write(&event.action)).collect();
+    let is_deleted = events.iter().any(|event| can_delete(&event.action));
     let mut sure: Vec<&Event<'_>> =
-        events.iter().filter(|event| !event.maybe && effect(&event.does).writes).collect();
+        events.iter().filter(|event| !event.maybe && effect(&event.action).writes).collect();
     sure.sort_by_key(|event| event.end);
-    for (claimed, index) in &told {
+    for (claimed, index) in &reported {
         let event = &events[*index];
-        let effect = effect(&event.does);
+        let effect = effect(&event.action);
         if *claimed == 0 && is_deleted && !effect.exists {
             continue;
         }
-        let own = writes.partition_point(|write| !over_before(event.end, write.call));
+        let own = writes.partition_point(|write| !returned_before(event.end, write.call));
         let most = ceiling.at(event.end).unwrap_or(own as u64);
         if *claimed > most {
             let ops: Vec<usize> = [event.id]
@@ -218,12 +224,12 @@ pub(crate) fn contradiction(
             );
             return violation(Anomaly::Duplicate, &ops, &[why]);
         }
-        let over = sure.partition_point(|write| over_before(write.end, event.call));
-        let least = (over as u64 + u64::from(effect.writes)).max(u64::from(effect.exists));
+        let completed = sure.partition_point(|write| returned_before(write.end, event.call));
+        let least = (completed as u64 + u64::from(effect.writes)).max(u64::from(effect.exists));
         if *claimed < least {
             let ops: Vec<usize> = [event.id]
                 .into_iter()
-                .chain(sure[..over].iter().rev().map(|write| write.id).take(OPS_MAX - 1))
+                .chain(sure[..completed].iter().rev().map(|write| write.id).take(OPS_MAX - 1))
                 .collect();
             let why = Explanation::Of(
                 event.id,
@@ -235,9 +241,9 @@ pub(crate) fn contradiction(
         }
     }
     // If the key was deleted at some time, version 0 is possible at any moment.
-    let told = told.into_iter().filter(|(claimed, _)| *claimed > 0 || !is_deleted);
-    let mut ranked: Vec<((u64, bool), usize)> = told
-        .map(|(claimed, index)| ((claimed, !effect(&events[index].does).writes), index))
+    let reported = reported.into_iter().filter(|(claimed, _)| *claimed > 0 || !is_deleted);
+    let mut ranked: Vec<((u64, bool), usize)> = reported
+        .map(|(claimed, index)| ((claimed, !effect(&events[index].action).writes), index))
         .collect();
     ranked.sort_unstable();
     if let Some(pair) = ranked.windows(2).find(|pair| pair[0].0 == pair[1].0 && !pair[0].0.1) {

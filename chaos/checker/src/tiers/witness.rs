@@ -10,8 +10,8 @@ use std::ops::RangeInclusive;
 use crate::limits::Limits;
 use crate::model::{Action, Event, Key, Model, Prepared};
 use crate::tiers::order;
-use crate::tiers::place::{Next, Placed, place};
-use crate::tiers::versions::{self, Ceiling, Known, Unplaced};
+use crate::tiers::place::{OrderedEvent, Placed, place};
+use crate::tiers::versions::{self, Ceiling, Unplaced, VersionBounds};
 use crate::verdict::{Anomaly, Explanation, Violation, show_against, show_value};
 
 /// The result of replaying a recording in the order of its reported log positions.
@@ -19,7 +19,7 @@ pub(crate) enum Witness {
     Fits,
     /// The replay found no contradiction, but proves nothing, because some answers have no
     /// position.
-    Untold,
+    MissingPositions,
     Broken {
         violation: Box<Violation>,
         key: Option<Key>,
@@ -32,43 +32,48 @@ pub(crate) enum Witness {
 
 pub(crate) fn witness(prepared: &Prepared<'_>, limits: &Limits) -> Witness {
     let events = &prepared.events;
-    let is_untold = |event: &&Event<'_>| event.position.is_none() && !event.maybe;
+    let lacks_position = |event: &&Event<'_>| event.position.is_none() && !event.maybe;
     let mut ranked: Vec<((u64, bool), usize)> = Vec::with_capacity(events.len());
     for (index, event) in events.iter().enumerate() {
-        ranked.extend(event.position.map(|position| ((position, event.does.only_reads()), index)));
+        ranked
+            .extend(event.position.map(|position| ((position, event.action.only_reads()), index)));
     }
     ranked.sort_unstable();
-    let untold = key_set(events.iter().filter(is_untold).filter(|event| !event.does.only_reads()));
-    let replay = Replay { prepared, order: &ranked, untold };
-    if let Some((violation, key)) = replay.shared_position().or_else(|| replay.against_the_clock())
+    let without_position =
+        key_set(events.iter().filter(lacks_position).filter(|event| !event.action.only_reads()));
+    let replay = Replay { prepared, order: &ranked, without_position };
+    if let Some((violation, key)) =
+        replay.shared_position().or_else(|| replay.real_time_violation())
     {
         return Witness::Broken { violation, key, certain: true, by_time: true };
     }
     match replay.run(limits) {
-        Witness::Fits if events.iter().any(|event| is_untold(&event)) => Witness::Untold,
+        Witness::Fits if events.iter().any(|event| lacks_position(&event)) => {
+            Witness::MissingPositions
+        }
         said => said,
     }
 }
 
 /// Returns the distinct keys of `events`, sorted.
-fn key_set<'e, 'h: 'e>(events: impl Iterator<Item = &'e Event<'h>>) -> Vec<Key> {
+fn key_set<'e, 'r: 'e>(events: impl Iterator<Item = &'e Event<'r>>) -> Vec<Key> {
     let mut keys: Vec<Key> =
-        events.flat_map(|event| event.does.parts().iter().filter_map(Action::key)).collect();
+        events.flat_map(|event| event.action.parts().iter().filter_map(Action::key)).collect();
     keys.sort_unstable();
     keys.dedup();
     keys
 }
 
-struct Replay<'a, 'h> {
-    prepared: &'a Prepared<'h>,
+struct Replay<'a, 'r> {
+    prepared: &'a Prepared<'r>,
     /// The rank and index of each event that has a position, sorted by rank.
     order: &'a [((u64, bool), usize)],
     /// The keys that cannot be replayed, because an acknowledged write to them has no position.
-    untold: Vec<Key>,
+    without_position: Vec<Key>,
 }
 
-impl<'h> Replay<'_, 'h> {
-    fn event(&self, place: usize) -> &Event<'h> {
+impl<'r> Replay<'_, 'r> {
+    fn event(&self, place: usize) -> &Event<'r> {
         &self.prepared.events[self.order[place].1]
     }
 
@@ -84,13 +89,13 @@ impl<'h> Replay<'_, 'h> {
             self.order[place].0.0
         ))];
         Some((
-            self.violation(Anomaly::Fork, other.does.key(), &[one.id, other.id], &why),
-            other.does.key(),
+            self.violation(Anomaly::Fork, other.action.key(), &[one.id, other.id], &why),
+            other.action.key(),
         ))
     }
 
     /// Returns a violation, with its key, if the order of the positions contradicts real time.
-    fn against_the_clock(&self) -> Option<(Box<Violation>, Option<Key>)> {
+    fn real_time_violation(&self) -> Option<(Box<Violation>, Option<Key>)> {
         let (behind, ahead) = order::contradiction(&self.prepared.events, self.order.to_vec())?;
         let [behind, ahead] = [behind, ahead].map(|index| &self.prepared.events[index]);
         let [late, early] = [behind, ahead].map(|event| event.position.unwrap_or_default());
@@ -102,11 +107,11 @@ impl<'h> Replay<'_, 'h> {
         Some((
             self.violation(
                 order::name(behind, ahead),
-                ahead.does.key(),
+                ahead.action.key(),
                 &[ahead.id, behind.id],
                 &why,
             ),
-            ahead.does.key(),
+            ahead.action.key(),
         ))
     }
 
@@ -114,22 +119,22 @@ impl<'h> Replay<'_, 'h> {
         let events = &self.prepared.events;
         let keys = self.prepared.keys.len();
         // Keys with writes without a position are skipped.
-        let is_untold = |key: Key| self.untold.binary_search(&key).is_ok();
+        let lacks_position = |key: Key| self.without_position.binary_search(&key).is_ok();
         // Keys with uncertain writes are deferred, because those writes must be placed first.
-        let mut aside = key_set(events.iter().filter(|event| event.maybe));
-        aside.retain(|key| !is_untold(*key));
-        let skip = |key: Key| is_untold(key) || aside.binary_search(&key).is_ok();
-        let mut put_aside: Vec<Vec<usize>> = vec![Vec::new(); aside.len()];
+        let mut deferred_keys = key_set(events.iter().filter(|event| event.maybe));
+        deferred_keys.retain(|key| !lacks_position(*key));
+        let skip = |key: Key| lacks_position(key) || deferred_keys.binary_search(&key).is_ok();
+        let mut deferred_places: Vec<Vec<usize>> = vec![Vec::new(); deferred_keys.len()];
         let mut model = Model::new(0..keys);
         let ceiling = Ceiling::new(self.prepared);
-        let mut versions = vec![Known::default(); keys];
+        let mut versions = vec![VersionBounds::default(); keys];
         let mut last_write: Vec<Option<usize>> = vec![None; keys];
         for (place, (_, index)) in self.order.iter().enumerate() {
             let event = &events[*index];
-            if let Action::Scan { from, to, items } = &event.does {
-                let range =
-                    aside.partition_point(|key| key < from)..aside.partition_point(|key| key < to);
-                put_aside[range].iter_mut().for_each(|places| places.push(place));
+            if let Action::Scan { from, to, items } = &event.action {
+                let range = deferred_keys.partition_point(|key| key < from)
+                    ..deferred_keys.partition_point(|key| key < to);
+                deferred_places[range].iter_mut().for_each(|places| places.push(place));
                 if let Some(key) = model.scan_differs(*from, *to, items, skip) {
                     let read =
                         event.at_key(key).next().expect("a scan reads every key in its range");
@@ -138,25 +143,25 @@ impl<'h> Replay<'_, 'h> {
                 continue;
             }
             // The answers tell what each part did, so each key can be judged alone.
-            for part in event.does.parts() {
+            for part in event.action.parts() {
                 let key = part.key().expect("not a scan");
-                if is_untold(key) {
+                if lacks_position(key) {
                     continue;
                 }
-                if let Ok(slot) = aside.binary_search(&key) {
-                    if put_aside[slot].last() != Some(&place) {
-                        put_aside[slot].push(place);
+                if let Ok(slot) = deferred_keys.binary_search(&key) {
+                    if deferred_places[slot].last() != Some(&place) {
+                        deferred_places[slot].push(place);
                     }
                     continue;
                 }
                 let part = event.part(part.clone());
-                if model.apply(&part.does).is_none() {
+                if model.apply(&part.action).is_none() {
                     return self.misfit(key, &part, last_write[key], model.value(key));
                 }
-                if let Some(can) =
+                if let Some(possible) =
                     versions[key].misfit(&part, event.end, Unplaced::default(), &ceiling)
                 {
-                    let violation = self.wrong_version(key, &part, last_write[key], &can);
+                    let violation = self.wrong_version(key, &part, last_write[key], &possible);
                     return Witness::Broken {
                         violation,
                         key: Some(key),
@@ -164,48 +169,55 @@ impl<'h> Replay<'_, 'h> {
                         by_time: true,
                     };
                 }
-                if !part.does.only_reads() {
+                if !part.action.only_reads() {
                     last_write[key] = Some(event.id);
                 }
             }
         }
-        self.place_asides(&aside, &put_aside, &ceiling, limits)
+        self.replay_deferred_keys(&deferred_keys, &deferred_places, &ceiling, limits)
     }
 
     /// Replays the keys that have uncertain writes, inserting those writes where the answers need
     /// them.
-    fn place_asides(
+    fn replay_deferred_keys(
         &self,
-        aside: &[Key],
-        put_aside: &[Vec<usize>],
+        deferred_keys: &[Key],
+        deferred_places: &[Vec<usize>],
         ceiling: &Ceiling,
         limits: &Limits,
     ) -> Witness {
-        if aside.is_empty() {
+        if deferred_keys.is_empty() {
             return Witness::Fits;
         }
-        let mut over: Vec<u64> = (0..self.order.len()).map(|place| self.event(place).end).collect();
-        for place in (1..over.len()).rev() {
-            over[place - 1] = over[place - 1].min(over[place]);
+        let mut deadline: Vec<u64> =
+            (0..self.order.len()).map(|place| self.event(place).end).collect();
+        for place in (1..deadline.len()).rev() {
+            deadline[place - 1] = deadline[place - 1].min(deadline[place]);
         }
         // The writes of unknown outcome on each key. Those of a transaction happen together, or not
         // at all.
-        let mut maybes: Vec<Vec<(Event<'_>, bool)>> = vec![Vec::new(); aside.len()];
+        let mut uncertain_writes: Vec<Vec<(Event<'_>, bool)>> =
+            vec![Vec::new(); deferred_keys.len()];
         for event in self.prepared.events.iter().filter(|event| event.maybe) {
-            for part in event.does.parts().iter().filter(|part| !part.only_reads()) {
-                if let Some(slot) = part.key().and_then(|key| aside.binary_search(&key).ok()) {
-                    maybes[slot].push((event.part(part.clone()), event.does.key().is_none()));
+            for part in event.action.parts().iter().filter(|part| !part.only_reads()) {
+                if let Some(slot) =
+                    part.key().and_then(|key| deferred_keys.binary_search(&key).ok())
+                {
+                    uncertain_writes[slot]
+                        .push((event.part(part.clone()), event.action.key().is_none()));
                 }
             }
         }
         let mut open = Witness::Fits;
-        for ((key, places), maybes) in aside.iter().zip(put_aside).zip(&maybes) {
-            let mut order: Vec<Next<'_>> = Vec::with_capacity(places.len());
+        for ((key, places), uncertain_writes) in
+            deferred_keys.iter().zip(deferred_places).zip(&uncertain_writes)
+        {
+            let mut order: Vec<OrderedEvent<'_>> = Vec::with_capacity(places.len());
             for place in places {
                 let parts = self.event(*place).at_key(*key).enumerate();
-                order.extend(parts.map(|(part, event)| Next {
+                order.extend(parts.map(|(part, event)| OrderedEvent {
                     event,
-                    over: over[*place],
+                    deadline: deadline[*place],
                     is_joined: part > 0,
                 }));
             }
@@ -213,12 +225,15 @@ impl<'h> Replay<'_, 'h> {
                 order[..at]
                     .iter()
                     .rev()
-                    .find(|next| !next.event.does.only_reads())
+                    .find(|next| !next.event.action.only_reads())
                     .map(|next| next.event.id)
             };
-            let all: Vec<&Event<'_>> = maybes.iter().map(|(event, _)| event).collect();
-            let alone: Vec<&Event<'_>> =
-                maybes.iter().filter(|(_, is_part)| !is_part).map(|(event, _)| event).collect();
+            let all: Vec<&Event<'_>> = uncertain_writes.iter().map(|(event, _)| event).collect();
+            let alone: Vec<&Event<'_>> = uncertain_writes
+                .iter()
+                .filter(|(_, is_part)| !is_part)
+                .map(|(event, _)| event)
+                .collect();
             let mut placed = place(*key, &order, &alone, limits.steps_max);
             // If parts of transactions explain the answers of this key, the search must find out
             // whether the whole transactions do.
@@ -231,8 +246,9 @@ impl<'h> Replay<'_, 'h> {
             if let Placed::Stuck(stuck, value) = placed {
                 return self.misfit(*key, &order[stuck].event, last_write(stuck), value.as_deref());
             }
-            if let Some((at, can)) = versions::misfit(&order, &all, ceiling) {
-                let violation = self.wrong_version(*key, &order[at].event, last_write(at), &can);
+            if let Some((at, possible)) = versions::misfit(&order, &all, ceiling) {
+                let violation =
+                    self.wrong_version(*key, &order[at].event, last_write(at), &possible);
                 return Witness::Broken {
                     violation,
                     key: Some(*key),
@@ -271,7 +287,7 @@ impl<'h> Replay<'_, 'h> {
     ) -> Box<Violation> {
         let mut ops = vec![event.id];
         ops.extend(last_write);
-        let found = match event.does {
+        let found = match event.action {
             Action::Read { found, .. } => Some(found),
             Action::Cas { expect, swapped: Some(true), .. } => Some(expect),
             _ => None,
@@ -282,7 +298,7 @@ impl<'h> Replay<'_, 'h> {
         };
         let mut why =
             vec![Explanation::Text(format!("By the reported positions, the key held {was}"))];
-        let leaves = |does: &Action<'_>| match (does, found) {
+        let leaves = |action: &Action<'_>| match (action, found) {
             (Action::Put { value, .. } | Action::Cas { value, .. }, Some(Some(found))) => {
                 *value == found
             }
@@ -294,11 +310,11 @@ impl<'h> Replay<'_, 'h> {
             .prepared
             .events
             .iter()
-            .find(|other| other.id != event.id && other.does.on(key).any(leaves));
+            .find(|other| other.id != event.id && other.action.on(key).any(leaves));
         let anomaly = match (found, source) {
             (Some(Some(found)), None) => {
                 why.push(Explanation::Of(event.id, "found a value that no client wrote".into()));
-                if let Some(like) = self.prepared.most_like(key, found) {
+                if let Some(like) = self.prepared.most_similar_write(key, found) {
                     ops.push(like);
                     why.push(Explanation::Of(like, "wrote the most similar value".into()));
                 }
@@ -317,22 +333,22 @@ impl<'h> Replay<'_, 'h> {
             }
         };
         let whole = self.prepared.events.iter().find(|whole| whole.id == event.id);
-        let anomaly = whole.and_then(|whole| whole.does.wrong_condition()).unwrap_or(anomaly);
+        let anomaly = whole.and_then(|whole| whole.action.wrong_condition()).unwrap_or(anomaly);
         self.violation(anomaly, Some(key), &ops, &why)
     }
 
-    /// Builds the violation for an event that reports a version outside the possible range `can`.
+    /// Builds the violation for an event that reports a version outside the possible range `possible`.
     fn wrong_version(
         &self,
         key: Key,
         event: &Event<'_>,
         last_write: Option<usize>,
-        can: &RangeInclusive<u64>,
+        possible: &RangeInclusive<u64>,
     ) -> Box<Violation> {
         let claimed = event.version.unwrap_or_default();
         let ops: Vec<usize> = [event.id].into_iter().chain(last_write).collect();
-        let least = *can.start();
-        let most = *can.end();
+        let least = *possible.start();
+        let most = *possible.end();
         let known = if least == most {
             format!(
                 "reports version {claimed}, but the earlier writes left the key at version {most}"
