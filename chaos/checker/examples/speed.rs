@@ -65,7 +65,8 @@ impl SingleCopy {
             }
         };
         self.moment += 1000;
-        let [before, after] = [self.rng.u64(..CLIENTS * 1000), self.rng.u64(..CLIENTS * 1000)];
+        let before = self.rng.u64(..CLIENTS * 1000);
+        let after = self.rng.u64(..CLIENTS * 1000);
         let op = Op::new(self.rng.u64(..CLIENTS), call, self.moment - before);
         // One operation in a thousand gets no reply, and half of those still get a position.
         let op = match self.rng.u16(..2000) {

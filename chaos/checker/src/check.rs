@@ -12,6 +12,9 @@ use crate::tiers::{append, mixed, register, torn, versions};
 use crate::verdict::{Anomaly, GaveUp, Verdict, Violation};
 use crate::{Judged, Limits, Refused};
 
+/// The lowest value to which the step limit falls after searches on other keys have exceeded it.
+const REDUCED_STEPS_MIN: u64 = 10_000;
+
 /// Decides whether `recording` is linearizable. The verdict is [`Verdict::Unknown`] if a search
 /// exceeds `limits` and no violation is found.
 #[must_use]
@@ -49,7 +52,8 @@ pub fn check(recording: &Recording, limits: &Limits) -> Verdict {
                 gave_up = gave_up.or(Some(why));
                 // Now the verdict can only change to a violation. A smaller limit keeps many hot
                 // keys from taking many times as long.
-                key_limits.steps_max = (key_limits.steps_max / 4).max(limits.steps_max.min(10_000));
+                key_limits.steps_max =
+                    (key_limits.steps_max / 4).max(limits.steps_max.min(REDUCED_STEPS_MIN));
             }
         }
     }
@@ -150,11 +154,14 @@ fn connected_groups<'r>(prepared: &Prepared<'r>) -> Vec<(Range<Key>, Vec<Event<'
     for event in &prepared.events {
         match &event.action {
             Action::Scan { from, to, .. } if from < to => {
-                (begins[*from], ends[*to - 1]) = (begins[*from] + 1, ends[*to - 1] + 1)
+                begins[*from] += 1;
+                ends[*to - 1] += 1;
             }
-            action => action.parts().windows(2).for_each(|pair| {
-                join(pair[0].key().expect("one key"), pair[1].key().expect("one key"))
-            }),
+            action => {
+                for pair in action.parts().windows(2) {
+                    join(pair[0].key().expect("one key"), pair[1].key().expect("one key"));
+                }
+            }
         }
     }
     let mut scans = 0;

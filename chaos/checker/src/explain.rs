@@ -65,11 +65,9 @@ pub(crate) fn explain(
         let mut from = 0;
         while from < core.len() && tries < TRIES_MAX {
             let less = relaxed(&core, from..(from + size).min(core.len()), culprit);
+            tries += usize::from(less.is_some());
             if let Some(less) = less
-                && {
-                    tries += 1;
-                    impossible(&less, &LIMITS)
-                }
+                && impossible(&less, &LIMITS)
             {
                 from += size - (core.len() - less.len()).min(size);
                 core = less;
@@ -181,10 +179,10 @@ fn classify(
     };
     let shown = mixed.map(|mixed| mixed.ops_shown(culprit)).unwrap_or_default();
     let anomaly = 'anomaly: {
-        if let Some((anomaly, proof, because)) = mixed.and_then(|mixed| mixed.missing(culprit)) {
-            ops.extend(proof);
-            why.extend(because);
-            break 'anomaly anomaly;
+        if let Some(missed) = mixed.and_then(|mixed| mixed.missing(culprit)) {
+            ops.extend(missed.ops);
+            why.extend(missed.why);
+            break 'anomaly missed.anomaly;
         }
         if let Some(value) = observed_value(&end.action) {
             let from = writer(value);
@@ -220,7 +218,9 @@ fn classify(
                 matches!(event.action, Action::Cas { .. })
                     && observed_value(&event.action) == Some(value)
             });
-            if let (Some(rival), Action::Cas { .. }) = (rival, &end.action) {
+            if let Some(rival) = rival
+                && let Action::Cas { .. } = end.action
+            {
                 ops.push(rival.id);
                 why.push(Explanation::Of(
                     culprit,
@@ -237,7 +237,9 @@ fn classify(
                     let write = writer(newer)?;
                     from.is_none_or(|from| from.precedes(write)).then_some((event, write))
                 });
-            if let (Some((newer, write)), true) = (newer, end.action.only_reads()) {
+            if let Some((newer, write)) = newer
+                && end.action.only_reads()
+            {
                 ops.extend([newer.id, write.id]);
                 why.extend(from.map(|from| Explanation::Before(from.id, write.id)));
                 why.push(Explanation::Before(newer.id, culprit));

@@ -234,8 +234,9 @@ impl<'a> Id<'a> {
     }
 }
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Clone, Copy, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 enum Kind {
     Get,
     Put,
@@ -303,15 +304,7 @@ fn notation(bytes: &[u8]) -> (Text<'_>, Text<'static>) {
 
 impl<'a> Line<'a> {
     fn into_op(self) -> Result<Op, LineError> {
-        let op = match self.op {
-            Kind::Get => "get",
-            Kind::Put => "put",
-            Kind::Append => "append",
-            Kind::Delete => "delete",
-            Kind::Cas => "cas",
-            Kind::Scan => "scan",
-            Kind::Txn => "txn",
-        };
+        let op: &'static str = self.op.into();
         let missing = |field| LineError::Missing { op, field };
         let key = bytes("key", self.key, self.key_b64)?;
         let value = bytes("value", self.value, self.value_b64)?;
@@ -422,10 +415,12 @@ impl<'a> Line<'a> {
         match &op.call {
             Call::Get { .. } => {}
             Call::Put { value, .. } => {
-                (line.op, (line.value, line.value_b64)) = (Kind::Put, notation(value))
+                line.op = Kind::Put;
+                (line.value, line.value_b64) = notation(value);
             }
             Call::Append { value, .. } => {
-                (line.op, (line.value, line.value_b64)) = (Kind::Append, notation(value))
+                line.op = Kind::Append;
+                (line.value, line.value_b64) = notation(value);
             }
             Call::Delete { .. } => line.op = Kind::Delete,
             Call::Cas { expect, value, .. } => {
@@ -433,7 +428,10 @@ impl<'a> Line<'a> {
                 (line.value, line.value_b64) = notation(value);
                 match expect.as_deref().map(notation) {
                     None => line.expect = Some(None),
-                    Some((text, b64)) => (line.expect, line.expect_b64) = (text.map(Some), b64),
+                    Some((text, b64)) => {
+                        line.expect = text.map(Some);
+                        line.expect_b64 = b64;
+                    }
                 }
             }
             Call::GetMany { keys } => {
@@ -462,7 +460,8 @@ impl<'a> Line<'a> {
                     Answer::Value(None) => line.result = Some(Found::Absent(())),
                     Answer::Value(Some(value)) => {
                         let (text, b64) = notation(value);
-                        (line.result, line.result_b64) = (text.map(Found::Value), b64);
+                        line.result = text.map(Found::Value);
+                        line.result_b64 = b64;
                     }
                     Answer::Flag(flag) => line.result = Some(Found::Flag(*flag)),
                     Answer::List(items) => {

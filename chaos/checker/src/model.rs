@@ -443,7 +443,9 @@ impl Model {
                 let mut done = Vec::new();
                 for part in parts {
                     let Some(undo) = self.apply(part) else {
-                        done.into_iter().rev().for_each(|undo| self.undo(undo));
+                        for undo in done.into_iter().rev() {
+                            self.undo(undo);
+                        }
                         return None;
                     };
                     if undo.changed() {
@@ -482,7 +484,10 @@ impl Model {
         match what {
             Previous::Same => return,
             Previous::Each(undos) => {
-                return undos.into_iter().rev().for_each(|undo| self.undo(undo));
+                for undo in undos.into_iter().rev() {
+                    self.undo(undo);
+                }
+                return;
             }
             Previous::Value(value) => drop(self.replace(key, value)),
             Previous::Shorter(len) => {
@@ -564,7 +569,9 @@ mod tests {
         );
         assert_eq!(model.scan_differs(0, 1000, &[(999, b"v")], count), Some(0));
         assert_eq!(model.scan_differs(0, 1000, &[(0, b"v"), (999, b"other")], count), Some(999));
-        undo.into_iter().rev().for_each(|undo| model.undo(undo));
+        for undo in undo.into_iter().rev() {
+            model.undo(undo);
+        }
         assert_eq!(model.scan_differs(0, 1000, &[], count), Some(0));
         assert_eq!(model.existing.len(), 1000);
     }

@@ -90,6 +90,13 @@ fn shuffled(rng: &mut Rng, choices: impl Iterator<Item = usize>) -> Vec<usize> {
     choices
 }
 
+/// A read, the last word of its value, and the write of that word, by their indexes.
+struct LastWord {
+    read: usize,
+    word: Vec<u8>,
+    write: usize,
+}
+
 impl Execution {
     fn reads(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.ops.len()).filter(|read| {
@@ -105,15 +112,15 @@ impl Execution {
 
     /// Returns the reads in random order, each with the last word of its value and the write of
     /// that word.
-    fn last_words(&self, rng: &mut Rng) -> Vec<(usize, Vec<u8>, usize)> {
+    fn last_words(&self, rng: &mut Rng) -> Vec<LastWord> {
         let reads = shuffled(rng, self.reads());
         let last = |read: usize| found(&self.ops[read]).and_then(|value| words(value).pop());
         reads
             .into_iter()
             .filter_map(|read| {
-                last(read).and_then(|word| {
-                    Some((read, word.clone(), self.writer(self.ops[read].call.key(), &word)?))
-                })
+                let word = last(read)?;
+                let write = self.writer(self.ops[read].call.key(), &word)?;
+                Some(LastWord { read, word, write })
             })
             .collect()
     }
@@ -154,52 +161,53 @@ impl Execution {
 }
 
 fn stale_append(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    let (read, word, _) = execution.last_words(rng).into_iter().find(|(read, word, append)| {
-        let ops = &execution.ops;
-        let key = execution.ops[*read].call.key();
-        let others: Vec<usize> = execution
-            .reads()
-            .filter(|other| other != read && execution.shows(*other, key, word))
-            .collect();
-        execution.had_to_show(*read, *append)
-            && !others.is_empty()
-            && others.iter().all(|other| !precedes(&ops[*other], &ops[*read]))
-    })?;
+    let LastWord { read, word, .. } =
+        execution.last_words(rng).into_iter().find(|LastWord { read, word, write }| {
+            let ops = &execution.ops;
+            let key = execution.ops[*read].call.key();
+            let others: Vec<usize> = execution
+                .reads()
+                .filter(|other| other != read && execution.shows(*other, key, word))
+                .collect();
+            execution.had_to_show(*read, *write)
+                && !others.is_empty()
+                && others.iter().all(|other| !precedes(&ops[*other], &ops[*read]))
+        })?;
     let shorter = found(&execution.ops[read])?.strip_suffix(&word[..])?.to_vec();
     set(&mut execution.ops[read], &shorter);
     Some(&[StaleRead])
 }
 
 fn went_back_append(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    let (read, word, append) =
-        execution.last_words(rng).into_iter().find(|(read, word, append)| {
+    let LastWord { read, word, write } =
+        execution.last_words(rng).into_iter().find(|LastWord { read, word, write }| {
             let ops = &execution.ops;
             let key = execution.ops[*read].call.key();
-            matches!(ops[*append].call, Call::Append { .. })
+            matches!(ops[*write].call, Call::Append { .. })
                 && execution.reads().any(|other| {
                     execution.shows(other, key, word) && precedes(&ops[other], &ops[*read])
                 })
         })?;
-    execution.ops[append].outcome = Outcome::Unknown;
+    execution.ops[write].outcome = Outcome::Unknown;
     let shorter = found(&execution.ops[read])?.strip_suffix(&word[..])?.to_vec();
     set(&mut execution.ops[read], &shorter);
     Some(&[NonMonotonicRead])
 }
 
 fn lost_append(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    let (read, word, _) = execution
+    let LastWord { read, word, .. } = execution
         .last_words(rng)
         .into_iter()
-        .find(|(read, _, append)| execution.had_to_show(*read, *append))?;
+        .find(|LastWord { read, write, .. }| execution.had_to_show(*read, *write))?;
     execution.rewrite(execution.key_of(read), |shown| shown.retain(|other| *other != word));
     Some(&[LostWrite])
 }
 
 fn twice(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    let (read, word, _) = execution
-        .last_words(rng)
-        .into_iter()
-        .rfind(|(_, _, append)| matches!(execution.ops[*append].call, Call::Append { .. }))?;
+    let LastWord { read, word, .. } =
+        execution.last_words(rng).into_iter().rfind(|LastWord { write, .. }| {
+            matches!(execution.ops[*write].call, Call::Append { .. })
+        })?;
     execution.rewrite(execution.key_of(read), |shown| {
         if let Some(place) = shown.iter().position(|other| *other == word) {
             shown.insert(place, word.clone());
@@ -209,11 +217,14 @@ fn twice(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]>
 }
 
 fn fork(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    let (read, _, _) = execution.last_words(rng).into_iter().find(|(read, word, _)| {
-        let key = execution.ops[*read].call.key();
-        words(found(&execution.ops[*read]).unwrap()).len() > 1
-            && execution.reads().any(|other| other != *read && execution.shows(other, key, word))
-    })?;
+    let LastWord { read, .. } =
+        execution.last_words(rng).into_iter().find(|LastWord { read, word, .. }| {
+            let key = execution.ops[*read].call.key();
+            words(found(&execution.ops[*read]).unwrap()).len() > 1
+                && execution
+                    .reads()
+                    .any(|other| other != *read && execution.shows(other, key, word))
+        })?;
     let mut shown = words(found(&execution.ops[read])?);
     let last = shown.len() - 1;
     shown.swap(last - 1, last);
@@ -232,7 +243,8 @@ fn reordered(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anoma
         let key = execution.ops[read].call.key();
         let shown = words(found(&execution.ops[read])?);
         shown.windows(2).find_map(|pair| {
-            let [first, second] = [&pair[0], &pair[1]].map(|word| execution.writer(key, word));
+            let first = execution.writer(key, &pair[0]);
+            let second = execution.writer(key, &pair[1]);
             let fits = precedes(&execution.ops[first?], &execution.ops[second?])
                 && execution.reads().all(|other| {
                     execution.shows(other, key, &pair[0]) == execution.shows(other, key, &pair[1])
@@ -241,23 +253,32 @@ fn reordered(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anoma
         })
     })?;
     execution.rewrite(key, |shown| {
-        if let (Some(a), Some(b)) = (
-            shown.iter().position(|word| *word == first),
-            shown.iter().position(|word| *word == second),
-        ) {
+        if let Some(a) = shown.iter().position(|word| *word == first)
+            && let Some(b) = shown.iter().position(|word| *word == second)
+        {
             shown.swap(a, b);
         }
     });
     Some(&[ReorderedWrites])
 }
 
+/// The indexes of a read, of the put that it shows, and of the put before that.
+struct Overwrite {
+    read: usize,
+    new: usize,
+    old: usize,
+}
+
+/// The puts of a key among which [`overwritten`] may choose the newer one.
+#[derive(PartialEq)]
+enum NewPut {
+    Any,
+    LastOfKey,
+}
+
 /// Picks a read, the put that it shows, and the previous put, which had returned when the later one
 /// was called.
-fn overwritten(
-    rng: &mut Rng,
-    execution: &Execution,
-    last_only: bool,
-) -> Option<(usize, usize, usize)> {
+fn overwritten(rng: &mut Rng, execution: &Execution, choice: NewPut) -> Option<Overwrite> {
     let ops = &execution.ops;
     shuffled(rng, execution.reads()).into_iter().find_map(|read| {
         let key = ops[read].call.key();
@@ -267,16 +288,16 @@ fn overwritten(
                 && !written(&ops[put]).is_empty()
                 && ops[put].outcome != Outcome::Fail
         };
-        if last_only && (new + 1..ops.len()).any(is_put) {
+        if choice == NewPut::LastOfKey && (new + 1..ops.len()).any(is_put) {
             return None;
         }
         let old = (0..new).rev().find(|put| is_put(*put))?;
-        (acked(&ops[old]) && precedes(&ops[old], &ops[new])).then_some((read, new, old))
+        (acked(&ops[old]) && precedes(&ops[old], &ops[new])).then_some(Overwrite { read, new, old })
     })
 }
 
 fn stale_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    let (read, new, old) = overwritten(rng, execution, false)?;
+    let Overwrite { read, new, old } = overwritten(rng, execution, NewPut::Any)?;
     let value = written(&execution.ops[old]).to_vec();
     let others = execution
         .reads()
@@ -292,7 +313,7 @@ fn stale_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anoma
 }
 
 fn went_back_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    let (read, new, old) = overwritten(rng, execution, false)?;
+    let Overwrite { read, new, old } = overwritten(rng, execution, NewPut::Any)?;
     let value = written(&execution.ops[old]).to_vec();
     let newer = written(&execution.ops[new]).to_vec();
     execution.reads().find(|other| {
@@ -305,7 +326,7 @@ fn went_back_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [A
 }
 
 fn lost_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    let (read, new, old) = overwritten(rng, execution, true)?;
+    let Overwrite { read, new, old } = overwritten(rng, execution, NewPut::LastOfKey)?;
     if !precedes(&execution.ops[new], &execution.ops[read]) {
         return None;
     }
@@ -328,7 +349,7 @@ fn never_written(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [A
 }
 
 fn refused(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    let (read, _, write) = execution.last_words(rng).pop()?;
+    let LastWord { read, write, .. } = execution.last_words(rng).pop()?;
     execution.ops[write].outcome = Outcome::Fail;
     execution.ops[write].return_ns = Some(execution.ops[write].call_ns);
     (!precedes(&execution.ops[read], &execution.ops[write])).then_some(&[PhantomValue])
@@ -431,7 +452,8 @@ fn torn_scan(_: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly
     );
     // All concurrent.
     for op in execution.ops.iter_mut().rev().take(4) {
-        (op.call_ns, op.return_ns) = (20_000_000, Some(20_000_100));
+        op.call_ns = 20_000_000;
+        op.return_ns = Some(20_000_100);
     }
     let count = execution.ops.len();
     let first = execution.ops[count - 4].position;

@@ -28,9 +28,17 @@ impl Store {
     }
 }
 
+/// Whether the brute-force search must respect the reported log positions.
+#[derive(Clone, Copy, PartialEq)]
+enum Positions {
+    Ignored,
+    Binding,
+}
+
 /// Returns whether an order of the remaining operations, beginning with `store`, gives all answers
-/// and versions; `by_position`: and all positions.
-fn some_order(ops: &[&Op], done: u32, store: &Store, by_position: bool) -> bool {
+/// and versions. `done` has a bit for each operation that is already in the order.
+fn some_order(ops: &[&Op], done: u32, store: &Store, positions: Positions) -> bool {
+    let by_position = positions == Positions::Binding;
     let is_left = |index: &usize| done & 1 << index == 0;
     // An operation with a position did happen.
     let may_never_be =
@@ -73,7 +81,7 @@ fn some_order(ops: &[&Op], done: u32, store: &Store, by_position: bool) -> bool 
             .and_then(|key| next.keys.get(key))
             .map_or(0, |(_, version)| *version);
         fits && ops[index].version.is_none_or(|reported| reported == version)
-            && some_order(ops, done | 1 << index, &next, by_position)
+            && some_order(ops, done | 1 << index, &next, positions)
     })
 }
 
@@ -109,7 +117,9 @@ fn run(store: &mut Store, call: &Call) -> Answer {
             {
                 return Answer::CheckFailed(failed);
             }
-            writes.iter().for_each(|write| drop(run(store, write)));
+            for write in writes {
+                run(store, write);
+            }
         }
         Call::Scan { limit, .. } => {
             let limit = limit.map_or(9, |limit| usize::try_from(limit).unwrap());
@@ -208,7 +218,7 @@ fn line(op: &Op) -> String {
 }
 
 fn truth(recording: &Recording) -> bool {
-    some_order(&happened(recording), 0, &Store::default(), false)
+    some_order(&happened(recording), 0, &Store::default(), Positions::Ignored)
 }
 
 /// Returns all operations except refused calls and reads without an answer.
@@ -327,7 +337,8 @@ fn invented_positions_do_not_make_a_bad_recording_linearizable() {
 /// the positions, with writes of unknown outcome at every possible place.
 #[test]
 fn recordings_with_positions_get_the_verdict_of_a_brute_force_search() {
-    let [mut fits, mut open] = [0; 2];
+    let mut fits = 0;
+    let mut open = 0;
     for seed in (300_000..).take(share(60_000)) {
         let mut rng = Rng::with_seed(seed);
         let workload = WORKLOADS[usize::try_from(seed % 5).unwrap()];
@@ -339,7 +350,7 @@ fn recordings_with_positions_get_the_verdict_of_a_brute_force_search() {
             let position = 10 * (op.call_ns + rng.u64(..3)) + number as u64;
             recording.push(if unplaced { op.clone() } else { op.clone().at(position) }).unwrap();
         }
-        let truth = some_order(&happened(&recording), 0, &Store::default(), true);
+        let truth = some_order(&happened(&recording), 0, &Store::default(), Positions::Binding);
         let witness = witness(&Prepared::new(&recording), &Limits::default());
         let lines: String = recording.ops().iter().map(line).collect();
         // Whether a transaction of unknown outcome explains the answers is left to the search.
@@ -361,7 +372,8 @@ fn recordings_with_positions_get_the_verdict_of_a_brute_force_search() {
 /// explains must not be rejected.
 #[test]
 fn versions_that_are_possible_are_not_rejected() {
-    let [mut fits, mut wrong] = [0; 2];
+    let mut fits = 0;
+    let mut wrong = 0;
     for seed in (500_000..).take(share(60_000)) {
         let mut rng = Rng::with_seed(seed);
         let workload = WORKLOADS[usize::try_from(seed % 5).unwrap()];
@@ -376,7 +388,8 @@ fn versions_that_are_possible_are_not_rejected() {
                 Some(10 * (op.call_ns + rng.u64(..3)) + number as u64).filter(|_| !unplaced);
             recording.push(Op { version, position, ..op.clone() }).unwrap();
         }
-        let truth = some_order(&happened(&recording), 0, &Store::default(), with_positions);
+        let positions = if with_positions { Positions::Binding } else { Positions::Ignored };
+        let truth = some_order(&happened(&recording), 0, &Store::default(), positions);
         let verdict = check(&recording, &Limits::default());
         let lines: String = recording.ops().iter().map(line).collect();
         if truth {

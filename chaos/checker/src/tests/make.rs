@@ -71,9 +71,16 @@ struct SingleCopy {
     position: u64,
 }
 
+/// The result of executing one operation on a [`SingleCopy`].
+struct Executed {
+    answer: Answer,
+    position: u64,
+    version: Option<u64>,
+}
+
 impl SingleCopy {
     /// Executes `call`, and returns its answer, its position and the key's version.
-    fn run(&mut self, call: &Call) -> (Answer, u64, Option<u64>) {
+    fn run(&mut self, call: &Call) -> Executed {
         if !call.is_read() {
             self.position += 1;
         }
@@ -127,7 +134,9 @@ impl SingleCopy {
                     Answer::CheckFailed(failed)
                 } else {
                     let position = self.position;
-                    writes.iter().for_each(|write| drop(self.run(write)));
+                    for write in writes {
+                        self.run(write);
+                    }
                     self.position = position;
                     Answer::Done
                 }
@@ -148,7 +157,7 @@ impl SingleCopy {
             Call::Delete { .. } | Call::Scan { .. } => None,
             call => call.key().and_then(|key| self.values.get(key)).map(|(_, version)| *version),
         };
-        (answer, self.position, version)
+        Executed { answer, position: self.position, version }
     }
 }
 
@@ -222,16 +231,18 @@ pub(super) fn make(rng: &mut Rng, shape: Shape) -> Execution {
             1 => {
                 // Unknown, and it did happen, perhaps long after.
                 op.call_ns -= rng.u64(..=20 * shape.spread);
-                let (answer, position, _) = copy.run(&op.call);
+                let Executed { answer, position, .. } = copy.run(&op.call);
                 let has_position = !op.call.is_read() && !matches!(answer, Answer::CheckFailed(_));
-                happened.extend(has_position.then_some((number, position)));
+                if has_position {
+                    happened.push((number, position));
+                }
                 if rng.bool() && has_position {
                     op.position = Some(position);
                 }
                 op
             }
             _ => {
-                let (answer, position, version) = copy.run(&op.call);
+                let Executed { answer, position, version } = copy.run(&op.call);
                 let mut op = op.ok(end, answer).at(position);
                 op.version = version;
                 op

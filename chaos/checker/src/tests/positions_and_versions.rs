@@ -74,7 +74,9 @@ fn a_key_with_all_positions_is_replayed_even_if_another_key_lacks_some() {
         other,
     ];
     let mut recording = Recording::new();
-    ops.into_iter().for_each(|op| recording.push(overlapping(op)).unwrap());
+    for op in ops {
+        recording.push(overlapping(op)).unwrap();
+    }
     assert_eq!(named(&recording), WrongPosition);
 }
 

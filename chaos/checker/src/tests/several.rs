@@ -1,5 +1,7 @@
 //! Transactions and reads of several keys, on accounts between which money is moved.
 
+use std::ops::Range;
+
 use crate::recording::{Answer, Call, Op, Recording};
 use crate::verdict::Anomaly::{self, *};
 use crate::{Limits, Verdict, Violation, check};
@@ -25,24 +27,19 @@ const BEGIN: [(&str, &str); 2] = [("a", "10 x"), ("b", "0 x")];
 const MOVED: [(&str, &str); 2] = [("a", "7 y"), ("b", "3 y")];
 
 /// Builds a recording that opens both accounts and then has `ops`, each from its own client.
-fn recording(ops: &[(Call, Answer, [u64; 3])]) -> Recording {
+fn recording(ops: &[Op]) -> Recording {
     let open = Op::new(0, transfer(&[], &BEGIN), 1).ok(2, Answer::Done).at(1);
     let mut recording = Recording::new();
     recording.push(open).unwrap();
-    for (number, (call, answer, [from, to, position])) in ops.iter().enumerate() {
-        recording
-            .push(
-                Op::new(number as u64 + 1, call.clone(), *from)
-                    .ok(*to, answer.clone())
-                    .at(*position),
-            )
-            .unwrap();
+    for (client, op) in (1_u64..).zip(ops) {
+        recording.push(Op { client: client.into(), ..op.clone() }).unwrap();
     }
     recording
 }
 
-fn of((call, answer): (Call, Answer), times: [u64; 3]) -> (Call, Answer, [u64; 3]) {
-    (call, answer, times)
+/// Returns an operation that ran during `time`. [`recording`] assigns its client.
+fn of((call, answer): (Call, Answer), time: Range<u64>, position: u64) -> Op {
+    Op::new(0, call, time.start).ok(time.end, answer).at(position)
 }
 
 /// Returns the violation that the checker finds with the positions, and the one without them.
@@ -67,25 +64,25 @@ fn is_good(recording: &Recording) -> bool {
 
 #[test]
 fn a_transfer_is_seen_as_a_whole_or_not_at_all() {
-    let moved = || of((transfer(&BEGIN, &MOVED), Answer::Done), [10, 50, 2]);
+    let moved = || of((transfer(&BEGIN, &MOVED), Answer::Done), 10..50, 2);
     let late = transfer(&BEGIN, &[("a", "0 z")]);
     assert!(is_good(&recording(&[
         moved(),
-        of(read(&BEGIN), [20, 30, 1]),
-        of(read(&MOVED), [20, 30, 2]),
-        (late, Answer::CheckFailed(0), [60, 70, 3])
+        of(read(&BEGIN), 20..30, 1),
+        of(read(&MOVED), 20..30, 2),
+        of((late, Answer::CheckFailed(0)), 60..70, 3)
     ])));
     // Neither key alone shows it: the read and the transfer are concurrent.
-    let torn = recording(&[moved(), of(read(&[BEGIN[0], MOVED[1]]), [20, 30, 2])]);
+    let torn = recording(&[moved(), of(read(&[BEGIN[0], MOVED[1]]), 20..30, 2)]);
     assert_eq!(names(&torn), [TornRead; 2]);
     assert_eq!(violations(&torn)[1].ops, [1, 2]);
 }
 
 #[test]
 fn a_transaction_that_writes_despite_a_false_check_is_a_violation() {
-    let moved = || of((transfer(&BEGIN, &MOVED), Answer::Done), [10, 20, 2]);
-    let late = |answer| of((transfer(&BEGIN, &[("a", "0 z"), ("b", "10 z")]), answer), [30, 40, 3]);
-    let seen = || of(read(&[("a", "0 z"), ("b", "10 z")]), [50, 60, 3]);
+    let moved = || of((transfer(&BEGIN, &MOVED), Answer::Done), 10..20, 2);
+    let late = |answer| of((transfer(&BEGIN, &[("a", "0 z"), ("b", "10 z")]), answer), 30..40, 3);
+    let seen = || of(read(&[("a", "0 z"), ("b", "10 z")]), 50..60, 3);
     assert_eq!(
         names(&recording(&[moved(), late(Answer::CheckFailed(0)), seen()])),
         [PhantomValue; 2],
@@ -97,15 +94,14 @@ fn a_transaction_that_writes_despite_a_false_check_is_a_violation() {
         "it has found a value that was replaced before"
     );
     // Concurrent transfers from one state: each key alone has an order.
-    let rival = of((transfer(&BEGIN, &[("a", "0 z"), ("b", "10 z")]), Answer::Done), [10, 20, 3]);
+    let rival = of((transfer(&BEGIN, &[("a", "0 z"), ("b", "10 z")]), Answer::Done), 10..20, 3);
     assert_eq!(names(&recording(&[moved(), rival])), [WrongCheck { held: true }; 2]);
 }
 
 #[test]
 fn a_transaction_that_fails_a_true_check_is_a_violation() {
-    let refused = |check| {
-        recording(&[of((transfer(&BEGIN, &MOVED), Answer::CheckFailed(check)), [10, 20, 2])])
-    };
+    let refused =
+        |check| recording(&[of((transfer(&BEGIN, &MOVED), Answer::CheckFailed(check)), 10..20, 2)]);
     assert_eq!(names(&refused(0)), [WrongCheck { held: false }; 2]);
     assert_eq!(names(&refused(1)), [WrongCheck { held: false }; 2]);
 }
@@ -118,14 +114,14 @@ fn a_transfer_that_happens_twice_is_found() {
     let get =
         |key: &str, value: &str| (Call::Get { key: key.into() }, Answer::Value(Some(value.into())));
     let twice = |value| {
-        recording(&[of((log.clone(), Answer::Done), [10, 20, 2]), of(get("d", value), [30, 40, 2])])
+        recording(&[of((log.clone(), Answer::Done), 10..20, 2), of(get("d", value), 30..40, 2)])
     };
     assert!(is_good(&twice("+3;")));
     assert_eq!(names(&twice("+3;+3;")), [Duplicate; 2]);
     // With values that replace each other, the second time brings an old state back.
-    let [moved, back] =
-        [of((transfer(&BEGIN, &MOVED), Answer::Done), [10, 20, 2]), of(read(&MOVED), [50, 60, 3])];
-    let later = of((transfer(&MOVED, &[("a", "0 z"), ("b", "10 z")]), Answer::Done), [30, 40, 3]);
+    let moved = of((transfer(&BEGIN, &MOVED), Answer::Done), 10..20, 2);
+    let back = of(read(&MOVED), 50..60, 3);
+    let later = of((transfer(&MOVED, &[("a", "0 z"), ("b", "10 z")]), Answer::Done), 30..40, 3);
     assert!(
         names(&recording(&[moved, later, back]))
             .iter()
@@ -136,8 +132,8 @@ fn a_transfer_that_happens_twice_is_found() {
 #[test]
 fn reading_a_transfer_before_it_is_invoked_is_a_phantom_value() {
     let early = recording(&[
-        of(read(&MOVED), [10, 20, 2]),
-        of((transfer(&BEGIN, &MOVED), Answer::Done), [30, 40, 2]),
+        of(read(&MOVED), 10..20, 2),
+        of((transfer(&BEGIN, &MOVED), Answer::Done), 30..40, 2),
     ]);
     assert_eq!(names(&early), [PhantomValue; 2]);
 }
@@ -145,7 +141,7 @@ fn reading_a_transfer_before_it_is_invoked_is_a_phantom_value() {
 #[test]
 fn a_transfer_of_unknown_outcome_happens_at_any_time_or_never() {
     let unknown = Op::new(9, transfer(&BEGIN, &MOVED), 10);
-    let with = |position: Option<u64>, reads: &[(Call, Answer, [u64; 3])]| {
+    let with = |position: Option<u64>, reads: &[Op]| {
         let mut recording = recording(reads);
         recording.push(Op { position, ..unknown.clone() }).unwrap();
         recording
@@ -154,18 +150,18 @@ fn a_transfer_of_unknown_outcome_happens_at_any_time_or_never() {
         let late = if position.is_some() { 2 } else { 1 };
         assert!(is_good(&with(
             position,
-            &[of(read(&BEGIN), [20, 30, 1]), of(read(&MOVED), [40, 50, late])]
+            &[of(read(&BEGIN), 20..30, 1), of(read(&MOVED), 40..50, late)]
         )));
-        let torn = with(position, &[of(read(&[BEGIN[0], MOVED[1]]), [20, 30, late])]);
+        let torn = with(position, &[of(read(&[BEGIN[0], MOVED[1]]), 20..30, late)]);
         assert_eq!(names(&torn), [TornRead; 2], "{position:?}");
     }
-    assert!(is_good(&with(None, &[of(read(&BEGIN), [20, 30, 1])])));
+    assert!(is_good(&with(None, &[of(read(&BEGIN), 20..30, 1)])));
 }
 
 #[test]
 fn a_torn_read_is_printed_with_its_operations_reasons_and_timeline() {
-    let moved = of((transfer(&BEGIN, &MOVED), Answer::Done), [1_000_000, 5_000_000, 2]);
-    let torn = recording(&[moved, of(read(&[BEGIN[0], MOVED[1]]), [2_000_000, 3_000_000, 2])]);
+    let moved = of((transfer(&BEGIN, &MOVED), Answer::Done), 1_000_000..5_000_000, 2);
+    let torn = recording(&[moved, of(read(&[BEGIN[0], MOVED[1]]), 2_000_000..3_000_000, 2)]);
     assert_eq!(
         violations(&torn)[0].to_string(),
         "\

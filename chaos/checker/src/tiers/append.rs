@@ -7,7 +7,7 @@
 
 use crate::model::{Action, Event, Key, Prepared};
 use crate::recording::Call;
-use crate::tiers::order;
+use crate::tiers::order::{self, Ranked};
 use crate::verdict::{Anomaly, Explanation, Violation, show, show_value};
 use crate::{Judged, Refused};
 
@@ -35,7 +35,9 @@ impl Words {
     pub(crate) fn new(mut words: Vec<(Vec<u8>, Writer)>) -> Option<Words> {
         for backwards in [false, true] {
             if backwards {
-                words.iter_mut().for_each(|(word, _)| word.reverse());
+                for (word, _) in &mut words {
+                    word.reverse();
+                }
             }
             words.sort_by(|a, b| a.0.cmp(&b.0));
             // In byte order, a word that is a prefix of others is directly followed by one of them.
@@ -139,17 +141,17 @@ impl Case<'_, '_> {
             *end += len;
             Some(*end)
         }));
-        // Appends get odd ranks, and each read the even rank after the last append that it shows.
+        // Each state of the key is identified by the number of appends in it.
         let mut ranked = Vec::with_capacity(self.events.len());
         let mut shown = vec![false; self.events.len()];
         for (place, (index, _)) in order.iter().enumerate() {
             shown[*index] = true;
-            ranked.push((2 * place + 1, *index));
+            ranked.push(Ranked { state: place as u64 + 1, is_read: false, index: *index });
         }
         for (index, event) in self.events.iter().enumerate() {
             if let Action::Append { .. } = event.action {
                 if !shown[index] && !event.maybe {
-                    ranked.push((2 * order.len() + 1, index));
+                    ranked.push(Ranked { state: order.len() as u64 + 1, is_read: false, index });
                 }
                 continue;
             }
@@ -158,7 +160,7 @@ impl Case<'_, '_> {
                 return Some(self.fork(words, longest, index));
             }
             match ends.binary_search(&len(event)) {
-                Ok(count) => ranked.push((2 * count, index)),
+                Ok(count) => ranked.push(Ranked { state: count as u64, is_read: true, index }),
                 Err(_) => {
                     return Some(
                         self.split(words, index).err().unwrap_or_else(|| self.torn(longest, index)),
@@ -219,7 +221,8 @@ impl Case<'_, '_> {
             (Err(violation), _) | (_, Err(violation)) => return violation,
         };
         let common = orders[0].iter().zip(&orders[1]).take_while(|(a, b)| a == b).count();
-        let [one, other] = [one, other].map(|read| self.events[read].id);
+        let one = self.events[one].id;
+        let other = self.events[other].id;
         let mut ops = vec![one, other];
         let mut why = vec![Explanation::Text(format!(
             "Both reads agree on the order of appends up to number {common}"
@@ -237,7 +240,8 @@ impl Case<'_, '_> {
     }
 
     fn torn(&self, longest: usize, read: usize) -> Box<Violation> {
-        let [longest, read] = [longest, read].map(|read| self.events[read].id);
+        let longest = self.events[longest].id;
+        let read = self.events[read].id;
         self.violation(
             Anomaly::PhantomValue,
             &[read, longest],
@@ -254,7 +258,8 @@ impl Case<'_, '_> {
         behind: usize,
         ahead: usize,
     ) -> Box<Violation> {
-        let [last, first] = [behind, ahead].map(|index| &self.events[index]);
+        let last = &self.events[behind];
+        let first = &self.events[ahead];
         let is_append = |event: &Event<'_>| matches!(event.action, Action::Append { .. });
         let mut ops = vec![first.id, last.id];
         let mut why = vec![Explanation::Before(last.id, first.id)];
@@ -309,11 +314,14 @@ impl Case<'_, '_> {
 
     /// Returns the number of appends that a read shows.
     fn count(&self, order: &[(usize, usize)], read: &Event<'_>) -> usize {
-        let mut left = len(read);
-        order
-            .iter()
-            .take_while(|(_, len)| left.checked_sub(*len).map(|less| left = less).is_some())
-            .count()
+        let mut end = 0;
+        for (count, (_, word_len)) in order.iter().enumerate() {
+            end += word_len;
+            if end > len(read) {
+                return count;
+            }
+        }
+        order.len()
     }
 
     fn violation(&self, anomaly: Anomaly, ops: &[usize], why: &[Explanation]) -> Box<Violation> {

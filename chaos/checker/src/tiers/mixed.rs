@@ -20,6 +20,14 @@ pub(crate) struct Mixed<'a, 'r> {
     words: Words,
 }
 
+/// The proof that a read misses a write.
+pub(crate) struct MissedWrite {
+    pub(crate) anomaly: Anomaly,
+    /// The ids of the operations that prove the anomaly.
+    pub(crate) ops: Vec<usize>,
+    pub(crate) why: Vec<Explanation>,
+}
+
 pub(crate) fn judge(
     prepared: &Prepared<'_>,
     key: Key,
@@ -118,7 +126,8 @@ impl<'a, 'r> Mixed<'a, 'r> {
                 shown.iter().skip(1).position(|word| self.is_put(*word)).map(|at| (read, at + 1))
             });
             let longest = longest.entry(self.base(&shown)).or_insert(read);
-            let [one, other] = [self.found(*longest), self.found(read)];
+            let one = self.found(*longest);
+            let other = self.found(read);
             if !one.starts_with(other) && !other.starts_with(one) {
                 return Some(self.fork(*longest, read));
             }
@@ -130,7 +139,9 @@ impl<'a, 'r> Mixed<'a, 'r> {
         let shown = self.shown(read)?;
         let before = shown[at - 1];
         let put = shown[at];
-        let [id, before_id, put_id] = [read, before, put].map(|index| self.events[index].id);
+        let id = self.events[read].id;
+        let before_id = self.events[before].id;
+        let put_id = self.events[put].id;
         let mut why = vec![Explanation::Of(
             id,
             format!(
@@ -259,7 +270,7 @@ impl<'a, 'r> Mixed<'a, 'r> {
 
     /// Looks for a write that the read `op` should show but does not. Returns the anomaly, the
     /// operations that prove it, and the reasons.
-    pub(crate) fn missing(&self, op: usize) -> Option<(Anomaly, Vec<usize>, Vec<Explanation>)> {
+    pub(crate) fn missing(&self, op: usize) -> Option<MissedWrite> {
         let read = self.index(op)?;
         let shown = self.shown(read)?;
         let base = self.base(&shown);
@@ -282,7 +293,8 @@ impl<'a, 'r> Mixed<'a, 'r> {
                     format!("no longer shows that, but {}", show_value(Some(self.found(read)))),
                 ),
             ];
-            return Some((Anomaly::NonMonotonicRead, vec![op, id(other), id(write)], why));
+            let ops = vec![op, id(other), id(write)];
+            return Some(MissedWrite { anomaly: Anomaly::NonMonotonicRead, ops, why });
         }
         // The writes that were called after the put had returned, and had returned before the read
         // was called.
@@ -305,6 +317,7 @@ impl<'a, 'r> Mixed<'a, 'r> {
         if !is_seen {
             why.push(Explanation::Text("Nor does any other read".into()));
         }
-        Some((if is_seen { Anomaly::StaleRead } else { Anomaly::LostWrite }, ops, why))
+        let anomaly = if is_seen { Anomaly::StaleRead } else { Anomaly::LostWrite };
+        Some(MissedWrite { anomaly, ops, why })
     }
 }

@@ -54,7 +54,8 @@ pub(crate) fn place(
     let duplicate = previous_duplicates(uncertain_writes.iter().copied());
     let is_cas = |write: usize| matches!(uncertain_writes[write].action, Action::Cas { .. });
     let mut cas_left = (0..uncertain_writes.len()).filter(|write| is_cas(*write)).count();
-    let mut stuck = (0, None);
+    let mut stuck_at = 0;
+    let mut stuck_value = None;
     let mut steps = 0;
     let ahead = look_ahead(order);
     let may_only_append =
@@ -79,19 +80,22 @@ pub(crate) fn place(
         let mut forward = frame.at;
         if choice == 0 {
             let Some(undo) = model.apply(&next.event.action) else {
-                if stuck.0 <= frame.at {
-                    stuck = (frame.at, model.value(key).map(Into::into));
+                if stuck_at <= frame.at {
+                    stuck_at = frame.at;
+                    stuck_value = model.value(key).map(Into::into);
                 }
                 continue;
             };
             // The event that will show this append is known, so a wrong position is detected here,
             // not only after all possible later steps.
-            if let (Action::Append { .. }, Lookahead::Found(shown, found), true) =
-                (&next.event.action, ahead[frame.at], may_only_append)
+            if may_only_append
+                && let Action::Append { .. } = next.event.action
+                && let Lookahead::Found(shown, found) = ahead[frame.at]
                 && !model.value(key).is_some_and(|value| found.starts_with(value))
             {
-                if stuck.0 <= shown {
-                    stuck = (shown, model.value(key).map(Into::into));
+                if stuck_at <= shown {
+                    stuck_at = shown;
+                    stuck_value = model.value(key).map(Into::into);
                 }
                 model.undo(undo);
                 continue;
@@ -132,7 +136,7 @@ pub(crate) fn place(
             stack.push(Frame { at: forward, choice: 0, done: None });
         }
     }
-    Placed::Stuck(stuck.0, stuck.1)
+    Placed::Stuck(stuck_at, stuck_value)
 }
 
 /// What is known about the next event that observes the result of a run of appends.

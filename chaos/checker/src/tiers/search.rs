@@ -8,6 +8,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hasher};
+use std::mem::discriminant;
 use std::ops::Range;
 
 use crate::Limits;
@@ -75,7 +76,7 @@ struct Remaining<'e, 'r> {
 }
 
 impl<'e, 'r> Remaining<'e, 'r> {
-    fn new(events: &'e [Event<'r>], is_one_key: bool) -> Remaining<'e, 'r> {
+    fn new(events: &'e [Event<'r>], key_count: usize) -> Remaining<'e, 'r> {
         let count = events.len();
         let mut next_read = vec![count; count + 1];
         for index in (0..count).rev() {
@@ -99,7 +100,10 @@ impl<'e, 'r> Remaining<'e, 'r> {
         for (index, event) in events.iter().enumerate() {
             let head = count + usize::from(event.maybe);
             let last = prev[head];
-            (next[last], prev[index], next[index], prev[head]) = (index, last, head, index);
+            next[last] = index;
+            prev[index] = last;
+            next[index] = head;
+            prev[head] = index;
         }
         Remaining {
             events,
@@ -109,7 +113,7 @@ impl<'e, 'r> Remaining<'e, 'r> {
             duplicate,
             certain_count: count - uncertain_writes.len(),
             hash: 0,
-            next_read: is_one_key.then_some(next_read),
+            next_read: (key_count == 1).then_some(next_read),
             resets: events.iter().filter(|event| resets(&event.action)).count(),
         }
     }
@@ -117,25 +121,23 @@ impl<'e, 'r> Remaining<'e, 'r> {
     fn take(&mut self, index: usize) {
         let prev = self.prev[index];
         let next = self.next[index];
-        (self.next[prev], self.prev[next], self.is_left[index]) = (next, prev, false);
-        self.count(index, false);
+        self.next[prev] = next;
+        self.prev[next] = prev;
+        self.is_left[index] = false;
+        self.hash ^= hash_number(index as u128 + 1);
+        self.resets -= usize::from(resets(&self.events[index].action));
+        self.certain_count -= usize::from(!self.events[index].maybe);
     }
 
     fn put_back(&mut self, index: usize) {
         let prev = self.prev[index];
         let next = self.next[index];
-        (self.next[prev], self.prev[next], self.is_left[index]) = (index, index, true);
-        self.count(index, true);
-    }
-
-    fn count(&mut self, index: usize, back: bool) {
+        self.next[prev] = index;
+        self.prev[next] = index;
+        self.is_left[index] = true;
         self.hash ^= hash_number(index as u128 + 1);
-        if resets(&self.events[index].action) {
-            self.resets = if back { self.resets + 1 } else { self.resets - 1 };
-        }
-        if !self.events[index].maybe {
-            self.certain_count = if back { self.certain_count + 1 } else { self.certain_count - 1 };
-        }
+        self.resets += usize::from(resets(&self.events[index].action));
+        self.certain_count += usize::from(!self.events[index].maybe);
     }
 
     /// Returns whether the next remaining read has become impossible: only appends are left, and
@@ -178,7 +180,8 @@ impl<'e, 'r> Remaining<'e, 'r> {
             looked_at += 1;
             if event.action.only_reads() {
                 if model.apply(&event.action).is_some() {
-                    (frame.candidates, frame.maybe) = (vec![at], None);
+                    frame.candidates = vec![at];
+                    frame.maybe = None;
                     return (frame, looked_at);
                 }
             } else {
@@ -220,10 +223,10 @@ pub(crate) fn previous_duplicates<'e, 'r: 'e>(
 ) -> Vec<Option<usize>> {
     let mut last = HashMap::new();
     let action = |action: &Action<'r>| match *action {
-        Action::Put { key, value } => Some((0, key, None, value)),
-        Action::Append { key, value } => Some((1, key, None, value)),
-        Action::Delete { key, .. } => Some((2, key, None, &b""[..])),
-        Action::Cas { key, expect, value, .. } => Some((3, key, expect, value)),
+        Action::Put { key, value } => Some((discriminant(action), key, None, value)),
+        Action::Append { key, value } => Some((discriminant(action), key, None, value)),
+        Action::Delete { key, .. } => Some((discriminant(action), key, None, &b""[..])),
+        Action::Cas { key, expect, value, .. } => Some((discriminant(action), key, expect, value)),
         Action::Read { .. } | Action::Scan { .. } | Action::Many(_) => None,
     };
     writes
@@ -234,7 +237,7 @@ pub(crate) fn previous_duplicates<'e, 'r: 'e>(
 
 /// Searches for an order of `events`, which are in order of their calls.
 pub(crate) fn search(events: &[Event<'_>], keys: Range<Key>, limits: &Limits) -> Search {
-    let mut left = Remaining::new(events, keys.len() == 1);
+    let mut left = Remaining::new(events, keys.len());
     let mut model = Model::new(keys);
     let mut seen: HashSet<u128, BuildHasherDefault<IdentityHasher>> = HashSet::default();
     let (first, mut steps) = left.frame(&mut model);
@@ -311,10 +314,10 @@ mod tests {
         let mut events: Vec<Event<'_>> =
             values.iter().map(|value| put(1, u64::MAX, value)).collect();
         events.push(put(2, 3, b"known"));
-        let (mut frame, _) = Remaining::new(&events, true).frame(&mut Model::new(0..1));
+        let (mut frame, _) = Remaining::new(&events, 1).frame(&mut Model::new(0..1));
         assert_eq!(frame.candidates, [1000]);
         // And yet each is tried.
-        let left = Remaining::new(&events, true);
+        let left = Remaining::new(&events, 1);
         assert_eq!(std::iter::from_fn(|| left.following(&mut frame)).count(), 1001);
     }
 

@@ -79,7 +79,8 @@ pub(crate) fn read(prepared: &Prepared<'_>) -> Option<Box<Violation>> {
                     && writes.is_never_again(*other, *old)
             };
             let (other, old) = transaction.action.parts().iter().filter_map(found).find(is_torn)?;
-            let [key, other] = [key, other].map(|key| show(prepared.keys[key]));
+            let key = show(prepared.keys[key]);
+            let other = show(prepared.keys[other]);
             let why = [
                 Explanation::Of(
                     transaction.id,

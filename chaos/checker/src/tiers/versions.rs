@@ -9,7 +9,7 @@
 use std::ops::RangeInclusive;
 
 use crate::model::{Action, Event, Key, Prepared, returned_before};
-use crate::tiers::order;
+use crate::tiers::order::{self, Ranked};
 use crate::tiers::place::OrderedEvent;
 use crate::verdict::{Anomaly, Explanation, OPS_MAX, Violation};
 
@@ -145,7 +145,9 @@ impl VersionBounds {
         if !possible.contains(&claimed) {
             return Some(possible);
         }
-        (self.least, self.most, self.exists) = (claimed, self.most.min(claimed), true);
+        self.least = claimed;
+        self.most = self.most.min(claimed);
+        self.exists = true;
         None
     }
 }
@@ -242,20 +244,24 @@ pub(crate) fn contradiction(
     }
     // If the key was deleted at some time, version 0 is possible at any moment.
     let reported = reported.into_iter().filter(|(claimed, _)| *claimed > 0 || !is_deleted);
-    let mut ranked: Vec<((u64, bool), usize)> = reported
-        .map(|(claimed, index)| ((claimed, !effect(&events[index].action).writes), index))
+    let mut ranked: Vec<Ranked> = reported
+        .map(|(claimed, index)| Ranked {
+            state: claimed,
+            is_read: !effect(&events[index].action).writes,
+            index,
+        })
         .collect();
     ranked.sort_unstable();
-    if let Some(pair) = ranked.windows(2).find(|pair| pair[0].0 == pair[1].0 && !pair[0].0.1) {
-        let [one, other] = [pair[0].1, pair[1].1].map(|index| events[index].id);
+    if let Some([one, other]) = order::conflicting_writes(&ranked) {
         let why = Explanation::Text(format!(
             "Both created version {}, but versions are unique",
-            pair[0].0.0
+            one.state
         ));
-        return violation(Anomaly::Fork, &[one, other], &[why]);
+        return violation(Anomaly::Fork, &[events[one.index].id, events[other.index].id], &[why]);
     }
     let (behind, ahead) = order::contradiction(events, ranked)?;
-    let [behind, ahead] = [behind, ahead].map(|index| &events[index]);
+    let behind = &events[behind];
+    let ahead = &events[ahead];
     let says = |event: &Event<'_>| {
         Explanation::Of(event.id, format!("reports version {}", event.version.unwrap_or_default()))
     };

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 
 use crate::limits::Limits;
 use crate::model::{Action, Event, Key, Model, Prepared};
-use crate::tiers::order;
+use crate::tiers::order::{self, Ranked};
 use crate::tiers::place::{OrderedEvent, Placed, place};
 use crate::tiers::versions::{self, Ceiling, Unplaced, VersionBounds};
 use crate::verdict::{Anomaly, Explanation, Violation, show_against, show_value};
@@ -33,10 +33,11 @@ pub(crate) enum Witness {
 pub(crate) fn witness(prepared: &Prepared<'_>, limits: &Limits) -> Witness {
     let events = &prepared.events;
     let lacks_position = |event: &&Event<'_>| event.position.is_none() && !event.maybe;
-    let mut ranked: Vec<((u64, bool), usize)> = Vec::with_capacity(events.len());
+    let mut ranked: Vec<Ranked> = Vec::with_capacity(events.len());
     for (index, event) in events.iter().enumerate() {
-        ranked
-            .extend(event.position.map(|position| ((position, event.action.only_reads()), index)));
+        if let Some(position) = event.position {
+            ranked.push(Ranked { state: position, is_read: event.action.only_reads(), index });
+        }
     }
     ranked.sort_unstable();
     let without_position =
@@ -67,26 +68,24 @@ fn key_set<'e, 'r: 'e>(events: impl Iterator<Item = &'e Event<'r>>) -> Vec<Key> 
 struct Replay<'a, 'r> {
     prepared: &'a Prepared<'r>,
     /// The rank and index of each event that has a position, sorted by rank.
-    order: &'a [((u64, bool), usize)],
+    order: &'a [Ranked],
     /// The keys that cannot be replayed, because an acknowledged write to them has no position.
     without_position: Vec<Key>,
 }
 
 impl<'r> Replay<'_, 'r> {
     fn event(&self, place: usize) -> &Event<'r> {
-        &self.prepared.events[self.order[place].1]
+        &self.prepared.events[self.order[place].index]
     }
 
     /// Returns a violation, with its key, if two writes report the same position.
     fn shared_position(&self) -> Option<(Box<Violation>, Option<Key>)> {
-        let shares = |place: &usize| {
-            self.order[*place].0 == self.order[place - 1].0 && !self.order[*place].0.1
-        };
-        let place = (1..self.order.len()).find(shares)?;
-        let [one, other] = [self.event(place - 1), self.event(place)];
+        let [first, second] = order::conflicting_writes(self.order)?;
+        let one = &self.prepared.events[first.index];
+        let other = &self.prepared.events[second.index];
         let why = [Explanation::Text(format!(
             "Both took effect at position {}, so logs differ",
-            self.order[place].0.0
+            first.state
         ))];
         Some((
             self.violation(Anomaly::Fork, other.action.key(), &[one.id, other.id], &why),
@@ -97,8 +96,10 @@ impl<'r> Replay<'_, 'r> {
     /// Returns a violation, with its key, if the order of the positions contradicts real time.
     fn real_time_violation(&self) -> Option<(Box<Violation>, Option<Key>)> {
         let (behind, ahead) = order::contradiction(&self.prepared.events, self.order.to_vec())?;
-        let [behind, ahead] = [behind, ahead].map(|index| &self.prepared.events[index]);
-        let [late, early] = [behind, ahead].map(|event| event.position.unwrap_or_default());
+        let behind = &self.prepared.events[behind];
+        let ahead = &self.prepared.events[ahead];
+        let late = behind.position.unwrap_or_default();
+        let early = ahead.position.unwrap_or_default();
         let why = [
             Explanation::Before(behind.id, ahead.id),
             Explanation::Of(behind.id, format!("took effect at position {late}")),
@@ -129,12 +130,14 @@ impl<'r> Replay<'_, 'r> {
         let ceiling = Ceiling::new(self.prepared);
         let mut versions = vec![VersionBounds::default(); keys];
         let mut last_write: Vec<Option<usize>> = vec![None; keys];
-        for (place, (_, index)) in self.order.iter().enumerate() {
-            let event = &events[*index];
+        for (place, ranked) in self.order.iter().enumerate() {
+            let event = &events[ranked.index];
             if let Action::Scan { from, to, items } = &event.action {
                 let range = deferred_keys.partition_point(|key| key < from)
                     ..deferred_keys.partition_point(|key| key < to);
-                deferred_places[range].iter_mut().for_each(|places| places.push(place));
+                for places in &mut deferred_places[range] {
+                    places.push(place);
+                }
                 if let Some(key) = model.scan_differs(*from, *to, items, skip) {
                     let read =
                         event.at_key(key).next().expect("a scan reads every key in its range");
