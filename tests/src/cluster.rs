@@ -168,7 +168,9 @@ impl Cluster {
         assert!(self.nodes.len() >= 3, "without the last node there is a majority");
         let calm = ["--election-ticks".to_owned(), election_ticks.to_string()];
         let last = self.nodes.len() - 1;
-        self.nodes[..last].iter_mut().for_each(|node| node.run_args.extend(calm.clone()));
+        for node in &mut self.nodes[..last] {
+            node.run_args.extend(calm.clone());
+        }
         self.start_all();
         self.wait_healthy();
         while self.leader() == last {
@@ -457,7 +459,9 @@ impl Cluster {
                 })
                 .collect();
             states.dedup();
-            if states.len() == 1 && states[0].0.is_u64() {
+            if let [(applied_index, _, _)] = &states[..]
+                && applied_index.is_u64()
+            {
                 Ok(())
             } else {
                 Err(format!("{states:?}"))

@@ -91,10 +91,12 @@ pub fn burst(address: &str, count: usize) {
 ///
 /// Panics if the hard limit is too low for `count` connections.
 pub fn allow_connections(count: usize) {
+    /// The descriptors that a test program needs apart from these connections.
+    const OTHER_FILES: u64 = 300;
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
     assert!(
-        hard > count as u64 + 300,
-        "a limit of {hard} open files leaves no room for {count} connections (ulimit -Hn)"
+        hard > count as u64 + OTHER_FILES,
+        "a limit of {hard} open files is too low for {count} connections (ulimit -Hn)"
     );
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).expect("what is allowed");
 }

@@ -31,7 +31,9 @@ impl Dumps {
             let put = |number: &usize| Op::put(&dumps.key(*number), &value(*number)).into();
             let calls: Vec<_> =
                 some.iter().map(|number| clerk.submit(put(number), WAIT_MAX)).collect();
-            calls.into_iter().for_each(|call| drop(call.wait().expect("a put is done")));
+            for call in calls {
+                call.wait().expect("a put is done");
+            }
         }
         dumps
     }

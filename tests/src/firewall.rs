@@ -6,6 +6,8 @@ use std::process::Command;
 
 /// A rule in this host's firewall, for an address that no other test uses; removed when dropped.
 pub struct BlackHole {
+    host: String,
+    port: String,
     rule: Vec<String>,
 }
 
@@ -23,7 +25,7 @@ impl BlackHole {
             .map(String::from)
             .to_vec();
         iptables("-I", &rule).unwrap_or_else(|error| panic!("{error}"));
-        BlackHole { rule }
+        BlackHole { host, port, rule }
     }
 
     /// Returns the number of dropped packets.
@@ -32,8 +34,8 @@ impl BlackHole {
     ///
     /// Panics if `iptables` does not list the rule.
     pub fn dropped_packets(&self) -> u64 {
-        let host = &self.rule[4];
-        let port = &self.rule[6];
+        let host = &self.host;
+        let port = &self.port;
         let list = Command::new("iptables")
             .args(["-w", "-nvxL", "INPUT"])
             .output()

@@ -34,9 +34,9 @@ impl Machine {
             format!("{NAME}{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let control_groups: Vec<PathBuf> =
             own_groups().into_iter().map(|group| group.join(&name)).collect();
-        control_groups
-            .iter()
-            .for_each(|group| std::fs::create_dir(group).expect("a control group"));
+        for group in &control_groups {
+            std::fs::create_dir(group).expect("a control group");
+        }
         let mut command = Command::new("sh");
         command
             .args(["-c", JOIN, "sh", include_str!("machine.sh")])

@@ -152,9 +152,9 @@ fn a_write_without_a_reply_is_found_by_its_token_and_does_not_run_again() {
             lines.iter().filter(is_it).filter(|line| line["outcome"] == "done").collect();
         assert_eq!(ran.len(), 1, "{lines:#?}");
         let again = lines.iter().filter(is_it).filter(|line| line["outcome"] != "done");
-        again.for_each(|line| {
-            assert_eq!((&line["outcome"], &line["first"]), (&json!("repeated"), &ran[0]["index"]))
-        });
+        for line in again {
+            assert_eq!((&line["outcome"], &line["first"]), (&json!("repeated"), &ran[0]["index"]));
+        }
     }
 }
 

@@ -336,7 +336,9 @@ fn without_tls_exactly_the_documented_attacks_succeed() {
         &tls::Client::load(&secure.certs.join("ca.crt"), None).expect("a good file"),
     );
     let cluster = &mut secure.cluster;
-    cluster.nodes.iter_mut().for_each(|node| node.run_args.clear());
+    for node in &mut cluster.nodes {
+        node.run_args.clear();
+    }
     cluster.serve_http();
     cluster.start_all();
     cluster.wait_healthy();

@@ -88,7 +88,7 @@ fn clients_that_do_not_read_hold_limited_memory_and_others_are_served() {
         "150 clients that do not read 64 large values each: {grown} MiB more at the peak"
     ));
     assert!(grown < 256, "{grown} MiB more for 150 clients");
-    wait_until("some are given up", WAIT_MAX, || {
+    wait_until("some are disconnected", WAIT_MAX, || {
         cluster.log(0).contains("does not read its replies")
     });
     drop(stalled);
@@ -104,7 +104,9 @@ fn unfinished_requests_hold_limited_memory_for_a_limited_time() {
     let part = &raw::frame(Kind::Request, &vec![0; 3 * MIB - 9])[..2 * MIB + MIB / 2];
     let mut unfinished: Vec<Raw> =
         (0..200).map(|_| Raw::client(&cluster.nodes[0].client_addr).0).collect();
-    unfinished.iter_mut().for_each(|raw| raw.send(part));
+    for raw in &mut unfinished {
+        raw.send(part);
+    }
     // Complete requests are served at the same time, even large ones.
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     client.put("large", vec![b'w'; MIB]).expect("undamaged data");
@@ -131,7 +133,9 @@ fn waiting_scans_of_disconnected_clients_are_not_opened() {
         client.put(key, vec![b'v'; 200_000]).expect("enough space");
     }
     let others = || (0..3).filter(move |number| *number != leader);
-    others().for_each(|number| cluster.pause(number));
+    for number in others() {
+        cluster.pause(number);
+    }
     let scan = Request::Read(Query::scan(RangeRead::default(), false));
     for _ in 0..300 {
         let (mut raw, _) = Raw::client(&cluster.nodes[leader].client_addr);
@@ -142,7 +146,9 @@ fn waiting_scans_of_disconnected_clients_are_not_opened() {
     let (mut last, _) = Raw::client(&cluster.nodes[leader].client_addr);
     last.request(1, &Request::Read(Query::get_stale(b"a")));
     last.reply();
-    others().for_each(|number| cluster.resume(number));
+    for number in others() {
+        cluster.resume(number);
+    }
     let dump = cluster.kvcli_at([leader], ["dump"]).expect_code(0);
     assert!(dump.stdout.len() > 600_000);
 }

@@ -21,7 +21,8 @@ pub(crate) fn restore_recorded(file: &Path, dir: &Path, member: &str) -> Command
 }
 
 fn restore_with(file: &Path, dir: &Path, member: &str, options: &[&str]) -> CommandOutput {
-    let [file, dir] = [file, dir].map(|path| path.display().to_string());
+    let file = file.display().to_string();
+    let dir = dir.display().to_string();
     let args = ["restore", "--backup", &file, "--data-dir", &dir, "--new-cluster", member];
     CommandOutput::kvnode([&args, options].concat())
 }
@@ -50,7 +51,9 @@ fn keys(cluster: &Cluster) -> Vec<serde_json::Value> {
     let mut documents: Vec<serde_json::Value> =
         documents.map(|line| serde_json::from_slice(line).expect("json")).collect();
     for field in ["modified", "version", "remaining_ms"] {
-        documents.iter_mut().for_each(|document| document[field] = 0.into());
+        for document in &mut documents {
+            document[field] = 0.into();
+        }
     }
     documents
 }
@@ -75,7 +78,9 @@ fn a_restored_cluster_has_all_keys_and_leases_but_no_sessions_and_grows() {
         .expect_code(0);
     old.kvcli(["append", "a", "2"]).expect_code(0);
     old.kvcli(["put", "--ttl", "1h", "leased", "stays"]).expect_code(0);
-    (0..5).for_each(|_| drop(old.kvcli(["put", "deleted", "v"]).expect_code(0)));
+    for _ in 0..5 {
+        old.kvcli(["put", "deleted", "v"]).expect_code(0);
+    }
     old.kvcli(["delete", "deleted"]).expect_code(0);
     // A client of the old cluster whose write may still be on its way.
     let (_, welcome) = Raw::client(&old.nodes[0].client_addr);
@@ -187,7 +192,8 @@ fn positions_and_versions_rise_and_locks_are_dropped_on_restore_and_recover() {
     let mut cluster = Cluster::start(1);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     let file = cluster.path().join("locked");
-    let [kvcli, path] = [programs::kvcli(), file.clone()].map(|path| path.display().to_string());
+    let kvcli = programs::kvcli().display().to_string();
+    let path = file.display().to_string();
     cluster
         .kvcli([
             "lock",

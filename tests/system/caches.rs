@@ -61,7 +61,9 @@ fn a_cached_read_sees_every_write_that_finished_before_it() {
             assert_eq!(value(cache, "app/k").as_ref(), Some(&text));
         }
         if round % 10 == 0 {
-            caches.iter().for_each(|cache| wait_until_cached(cache, "app/k"));
+            for cache in &caches {
+                wait_until_cached(cache, "app/k");
+            }
         }
     }
     let whole = |cache: &Cached| cache.scan(Range::prefix("app/")).expect("it serves").items.len();
@@ -114,7 +116,8 @@ fn both(clerk: &Clerk) -> [u64; 2] {
 
 #[test]
 fn concurrent_buffered_transactions_are_atomic_and_lose_no_update() {
-    let (buffered, plain): (u64, u64) = (effort::share(500), effort::share(100));
+    let buffered: u64 = effort::share(500);
+    let plain: u64 = effort::share(100);
     let cluster = Cluster::start(3);
     let options = CacheOptions::default().with_ttl(Duration::from_secs(12));
     let clients = [(); 2]
@@ -133,16 +136,18 @@ fn concurrent_buffered_transactions_are_atomic_and_lose_no_update() {
             .into_iter()
             .map(|client| {
                 scope.spawn(move || {
-                    (0..buffered).for_each(|_| client.transaction(add).expect("nobody is cut off"));
+                    for _ in 0..buffered {
+                        client.transaction(add).expect("nobody is cut off");
+                    }
                     client.flush().expect("nobody is cut off");
                 })
             })
             .collect();
-        running.push(
-            scope.spawn(move || {
-                (0..plain).for_each(|_| writer.transaction(add).expect("it serves"))
-            }),
-        );
+        running.push(scope.spawn(move || {
+            for _ in 0..plain {
+                writer.transaction(add).expect("it serves");
+            }
+        }));
         while !running.iter().all(|client| client.is_finished()) {
             let [a, b] = both(&reader);
             assert_eq!(a, b);
@@ -249,7 +254,9 @@ fn the_buffered_writes_of_a_paused_client_are_dropped_after_writes_of_others() {
         client.ask("stop");
         client.wait_until_stopped();
         let reset = |keys: &mut clerk::Transaction<'_>| -> Result<(), clerk::ClerkError> {
-            ["app/a", "app/b"].into_iter().for_each(|key| keys.put(key, "1000"));
+            for key in ["app/a", "app/b"] {
+                keys.put(key, "1000");
+            }
             Ok(())
         };
         writer.transaction(reset).expect("the claim ends, although its client does not answer");
@@ -355,7 +362,8 @@ fn buffered_transactions_are_written_whole_and_once_though_leaders_are_killed() 
         adding.map(|adding| adding.join().expect("it ends"))
     });
     let sum = both(&client())[0];
-    let [certain, possible] = [sums[0].0 + sums[1].0, sums[0].1 + sums[1].1];
+    let certain: u64 = sums.iter().map(|(certain, _)| certain).sum();
+    let possible: u64 = sums.iter().map(|(_, possible)| possible).sum();
     assert!((certain..=possible).contains(&sum), "{sum} of {certain} to {possible}");
 }
 

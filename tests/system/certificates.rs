@@ -48,7 +48,8 @@ impl Secure {
         let mut socket = self.dial(Some(file), &node.peer_addr);
         let mut forged = identity(node);
         let mut header = [0; wire::FRAME_HEADER_LEN];
-        (forged.name, forged.node) = (name.to_owned(), NodeId((1 << 40) + id));
+        forged.name = name.to_owned();
+        forged.node = NodeId((1 << 40) + id);
         socket
             .write_all(&forged_greeting(node, &forged, NodeId(1)))
             .and_then(|()| socket.read_exact(&mut header))

@@ -6,7 +6,15 @@ use tests::{Cluster, CommandOutput, wait_for};
 
 use crate::tls::Secure;
 
-fn wait_for_finding(text: &str, is_expected: bool, doctor: impl Fn() -> CommandOutput) {
+/// Whether a test expects `kvcli doctor` to report a problem.
+#[derive(PartialEq)]
+enum Finding {
+    Present,
+    Absent,
+}
+
+fn wait_for_finding(text: &str, finding: Finding, doctor: impl Fn() -> CommandOutput) {
+    let is_expected = finding == Finding::Present;
     wait_for(&format!("{text:?} is found: {is_expected}"), WAIT_MAX, || {
         let ran = doctor();
         let is_found = String::from_utf8_lossy(&ran.stdout).contains(text);
@@ -26,11 +34,15 @@ fn doctor_reports_a_broken_config_or_key_file_until_it_is_corrected() {
         let good = std::fs::read(&file).expect("a file");
         let doctor = || secure.kvcli(&["doctor"]);
         std::fs::write(&file, "nonsense").expect("a file");
-        wait_for_finding(&format!("would not start again: {}", file.display()), true, doctor);
+        wait_for_finding(
+            &format!("would not start again: {}", file.display()),
+            Finding::Present,
+            doctor,
+        );
         secure.kvcli(&["status"]).expect_code(1);
         secure.kvcli(&["put", "k", "v"]).expect_code(0);
         std::fs::write(&file, good).expect("a file");
-        wait_for_finding("would not start again", false, doctor);
+        wait_for_finding("would not start again", Finding::Absent, doctor);
     }
 }
 
@@ -63,12 +75,12 @@ fn doctor_reports_optional_tls_and_users_without_an_admin() {
     secure.cluster.start_all();
     let doctor = || secure.kvcli(&["doctor"]);
     secure.kvcli(&["wait"]).expect_code(0);
-    wait_for_finding("makes TLS optional", true, doctor);
-    wait_for_finding("no admin", false, doctor);
+    wait_for_finding("makes TLS optional", Finding::Present, doctor);
+    wait_for_finding("no admin", Finding::Absent, doctor);
     secure.kvcli(&["user", "add", "alice"]).expect_code(0);
-    wait_for_finding("no admin", true, doctor);
+    wait_for_finding("no admin", Finding::Present, doctor);
     secure.kvcli(&["user", "grant", "alice", "admin", "--all"]).expect_code(0);
-    wait_for_finding("no admin", false, doctor);
+    wait_for_finding("no admin", Finding::Absent, doctor);
 }
 
 #[test]

@@ -36,7 +36,9 @@ fn the_same_start_command_works_for_bootstrap_and_after_losing_a_majority() {
         cluster.nodes[number].run_args =
             vec![format!("--name=n{}", number + 1), format!("--cluster={}", cluster.members)];
     }
-    (0..2).for_each(|number| cluster.start_node(number));
+    for number in 0..2 {
+        cluster.start_node(number);
+    }
     wait_until_logged(&cluster, 1, "kvnode found --data-dir");
     cluster.kvcli(["status"]).expect_code(3).expect_output(&["kvnode found --data-dir"]);
     found(&cluster, 1).expect_code(0);
@@ -45,7 +47,9 @@ fn the_same_start_command_works_for_bootstrap_and_after_losing_a_majority() {
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     cluster.wait_equal();
     found(&cluster, 0).expect_code(78).expect_output(&["already"]);
-    (0..3).for_each(|number| assert!(cluster.terminate(number).success()));
+    for number in 0..3 {
+        assert!(cluster.terminate(number).success());
+    }
 
     // A majority is empty, and the node with the data is down.
     for number in [1, 2] {
@@ -158,13 +162,17 @@ fn a_node_initialised_with_the_original_members_can_join_a_recovered_cluster() {
     cluster.kill_all();
     CommandOutput::run(cluster.nodes[0].recover_command(), b"").expect_code(0);
     wipe(&cluster, 1);
-    (0..2).for_each(|number| drop(cluster.init(number).expect_code(0)));
+    for number in 0..2 {
+        cluster.init(number).expect_code(0);
+    }
     cluster.start_all();
     cluster
         .kvcli_at([0], ["member", "add", &format!("n2={}", cluster.nodes[1].peer_addr)])
         .expect_code(0);
     wait_for_voters(&cluster, &["n1", "n2"]);
-    (0..2).for_each(|number| drop(cluster.init(number).expect_code(0)));
+    for number in 0..2 {
+        cluster.init(number).expect_code(0);
+    }
 }
 
 #[test]

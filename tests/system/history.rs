@@ -31,7 +31,9 @@ fn document(cluster: &Cluster, line: &str) -> Value {
 
 /// Runs these commands, and returns the position after them.
 pub(crate) fn after(cluster: &Cluster, lines: &[&str]) -> u64 {
-    lines.iter().for_each(|line| drop(text(cluster, line)));
+    for line in lines {
+        text(cluster, line);
+    }
     document(cluster, "scan --count")["position"].as_u64().expect("a position")
 }
 

@@ -24,8 +24,15 @@ fn start_calm() -> Cluster {
     cluster
 }
 
+/// The status code and the body of an HTTP response.
+#[derive(Debug, PartialEq)]
+struct Response {
+    status: String,
+    body: String,
+}
+
 /// Runs `curl` with these arguments; returns the status and the body of the response.
-fn curl(cluster: &Cluster, number: usize, path: &str, args: &[&str]) -> (String, String) {
+fn curl(cluster: &Cluster, number: usize, path: &str, args: &[&str]) -> Response {
     let mut command = programs::command("curl");
     command
         .args(["--silent", "--show-error", "--max-time", "60", "--write-out", "\n%{http_code}"])
@@ -34,10 +41,10 @@ fn curl(cluster: &Cluster, number: usize, path: &str, args: &[&str]) -> (String,
     let text =
         String::from_utf8(CommandOutput::run(command, b"").expect_code(0).stdout).expect("text");
     let (body, status) = text.rsplit_once('\n').expect("the status is last");
-    (status.to_owned(), body.to_owned())
+    Response { status: status.to_owned(), body: body.to_owned() }
 }
 
-fn get(cluster: &Cluster, number: usize, path: &str) -> (String, String) {
+fn get(cluster: &Cluster, number: usize, path: &str) -> Response {
     curl(cluster, number, path, &[])
 }
 
@@ -49,20 +56,23 @@ fn a_node_without_a_majority_fails_readyz_but_passes_livez() {
     let mut cluster = start(3);
     for number in 0..3 {
         wait_for("it is ready", WAIT_MAX, || match get(&cluster, number, "/readyz") {
-            (status, body) if status == "200" && body == "ready\n" => Ok(()),
+            Response { status, body } if status == "200" && body == "ready\n" => Ok(()),
             answer => Err(format!("{answer:?}")),
         });
     }
     cluster.kill(1);
     cluster.kill(2);
     wait_for("the last node is not ready", WAIT_MAX, || match get(&cluster, 0, "/readyz") {
-        (status, why) if status == "503" && why.contains("no leader") => Ok(()),
+        Response { status, body: why } if status == "503" && why.contains("no leader") => Ok(()),
         answer => Err(format!("{answer:?}")),
     });
-    assert_eq!(get(&cluster, 0, "/livez"), ("200".to_owned(), "alive\n".to_owned()));
+    assert_eq!(
+        get(&cluster, 0, "/livez"),
+        Response { status: "200".to_owned(), body: "alive\n".to_owned() }
+    );
     cluster.start_node(1);
     wait_for("it is ready again", WAIT_MAX, || match get(&cluster, 0, "/readyz") {
-        (status, _) if status == "200" => Ok(()),
+        Response { status, .. } if status == "200" => Ok(()),
         answer => Err(format!("{answer:?}")),
     });
 }
@@ -75,7 +85,7 @@ fn an_http_read_of_compacted_history_gets_410_and_the_oldest_position() {
     let cluster = start(1);
     crate::history::after(&cluster, &["put k v", "compact now"]);
     for path in ["/kv/k?at=1d", "/kv/?at=1"] {
-        let (status, response) = curl(&cluster, 0, path, &["--include"]);
+        let Response { status, body: response } = curl(&cluster, 0, path, &["--include"]);
         assert!(status == "410" && response.contains("Kvraft-Oldest: "), "{response}");
     }
 }
@@ -90,7 +100,7 @@ fn metrics_report_roles_writes_syncs_elections_and_follower_lag() {
         cluster.kvcli(["append", "k", &number.to_string()]).expect_code(0);
     }
     let (leader, follower) = cluster.leader_and_follower();
-    let metrics = |number| get(&cluster, number, "/metrics").1;
+    let metrics = |number| get(&cluster, number, "/metrics").body;
     let value = |text: &str, sample: &str| {
         let line = text
             .lines()
@@ -129,7 +139,7 @@ fn metrics_report_roles_writes_syncs_elections_and_follower_lag() {
 
     cluster.kill(follower);
     cluster.kvcli(["append", "k", "more"]).expect_code(0);
-    let text = get(&cluster, leader, "/metrics").1;
+    let text = get(&cluster, leader, "/metrics").body;
     assert!(
         value(&text, &format!("kvnode_follower_lag_entries{{follower=\"{name}\"}}")) >= 1.0,
         "{text}"
@@ -208,9 +218,9 @@ fn http_scans_and_watches_return_the_same_json_lines_as_kvcli() {
     cluster.kvcli_reading(dump.as_bytes(), ["load"]).expect_code(0);
     cluster.kvcli(["append", "a", "more"]).expect_code(0);
     cluster.kvcli(["delete", "b"]).expect_code(0);
-    assert_eq!(get(&cluster, 0, "/kv/").1, text(cluster.kvcli(["-o", "jsonl", "scan"])));
+    assert_eq!(get(&cluster, 0, "/kv/").body, text(cluster.kvcli(["-o", "jsonl", "scan"])));
     assert_eq!(
-        get(&cluster, 0, "/kv/?at=now").1,
+        get(&cluster, 0, "/kv/?at=now").body,
         text(cluster.kvcli(["-ojsonl", "scan", "--at=now"]))
     );
     let events = text(cluster.kvcli(["-o", "jsonl", "watch", "--since", "1", "--limit", "5"]));
@@ -240,8 +250,11 @@ fn a_follower_forwards_http_writes_and_an_unknown_outcome_gets_504() {
         curl(cluster, number, "/kv/a%20b", &[&["-X", "PUT", "--data-binary", "v"], more].concat())
     };
     let follower = cluster.follower();
-    assert_eq!(put(&cluster, follower, &[]).0, "204");
-    assert_eq!(get(&cluster, follower, "/kv/a%20b"), ("200".to_owned(), "v".to_owned()));
+    assert_eq!(put(&cluster, follower, &[]).status, "204");
+    assert_eq!(
+        get(&cluster, follower, "/kv/a%20b"),
+        Response { status: "200".to_owned(), body: "v".to_owned() }
+    );
 
     // The leader logs a write, and nobody acknowledges it. If it has noticed that before, it has
     // refused the write.
@@ -249,14 +262,20 @@ fn a_follower_forwards_http_writes_and_an_unknown_outcome_gets_504() {
         cluster.wait_healthy();
         let leader = cluster.leader();
         let others: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
-        others.iter().for_each(|number| cluster.pause(*number));
+        for number in &others {
+            cluster.pause(*number);
+        }
         let response = put(&cluster, leader, &[]);
-        others.iter().for_each(|number| cluster.resume(*number));
+        for number in &others {
+            cluster.resume(*number);
+        }
         match response {
-            (status, body) if status == "504" && body == "unknown: it may have happened\n" => {
+            Response { status, body }
+                if status == "504" && body == "unknown: it may have happened\n" =>
+            {
                 Ok(())
             }
-            (status, body) => {
+            Response { status, body } => {
                 assert_eq!(status, "503", "{body}");
                 Err(body)
             }
@@ -273,7 +292,7 @@ fn status_doctor_and_metrics_all_report_a_node_that_refuses_writes() {
     cluster.wait_healthy();
     let is_in_metrics = || {
         get(&cluster, 0, "/metrics")
-            .1
+            .body
             .contains("kvnode_finding{severity=\"refusing\",summary=\"its memory is full\"} 1")
     };
     assert!(!is_in_metrics());
@@ -304,14 +323,15 @@ fn the_status_page_follows_the_cluster_while_its_leader_is_killed() {
     cluster.kill_all();
     cluster.start_all();
     cluster.wait_healthy();
-    let ((leader, follower), term) = (cluster.leader_and_follower(), cluster.status().term());
+    let (leader, follower) = cluster.leader_and_follower();
+    let term = cluster.status().term();
     let profile = tempfile::tempdir().expect("a directory");
     let args =
         format!("--dump-dom --virtual-time-budget=300000 http://{}/", cluster.http_addr(leader));
     let browser = tests::browser::chromium(profile.path(), &args);
     let page = std::thread::spawn(move || CommandOutput::run(browser, b""));
     wait_for("the page asks for metrics", WAIT_MAX, || {
-        let (_, metrics) = get(&cluster, follower, "/metrics");
+        let metrics = get(&cluster, follower, "/metrics").body;
         // One connection is that of this question.
         if metrics.contains("kvnode_connections{kind=\"http\"} 1\n") {
             Err("no other connection".to_owned())

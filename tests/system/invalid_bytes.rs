@@ -10,11 +10,15 @@ use tests::wait::WAIT_MAX;
 use tests::{Cluster, host, process, wait_until};
 use wire::{Hello, Kind, Query, RefusedReason};
 
+/// Returns the client address and the peer address of n1.
+fn listeners(cluster: &Cluster) -> [&str; 2] {
+    [&cluster.nodes[0].client_addr, &cluster.nodes[0].peer_addr]
+}
+
 /// Sends bytes to a listener of n1 and expects the end of the connection and at most one line about
 /// it.
 #[track_caller]
-fn expect_closed(cluster: &Cluster, peer: bool, bytes: &[u8]) {
-    let address = if peer { &cluster.nodes[0].peer_addr } else { &cluster.nodes[0].client_addr };
+fn expect_closed(cluster: &Cluster, address: &str, bytes: &[u8]) {
     let before = cluster.log(0).lines().count();
     let mut raw = Raw::connect(address);
     raw.send(bytes);
@@ -42,13 +46,13 @@ fn expect_logged(cluster: &Cluster, lines_before: usize) {
 fn random_bytes_close_the_connection_and_have_no_other_effect() {
     let mut random = fastrand::Rng::with_seed(host::seed());
     let cluster = Cluster::start(1);
-    for peer in [false, true] {
+    for address in listeners(&cluster) {
         for len in [9, 100, 5000] {
             let bytes: Vec<u8> = (0..len).map(|_| random.u8(..)).collect();
             let before = cluster.log(0).lines().count();
             // Random length fields may announce more bytes than are sent, so they are set to 0.
             let bytes = [&[0, 0, 0, 0], &bytes[4..]].concat();
-            expect_closed(&cluster, peer, &bytes);
+            expect_closed(&cluster, address, &bytes);
             if len == 9 {
                 expect_logged(&cluster, before);
             }
@@ -61,9 +65,9 @@ fn a_huge_length_is_refused_before_memory_is_allocated_for_it() {
     let cluster = Cluster::start(1);
     let resident = || process::memory_kib(cluster.pid(0), "VmHWM:");
     let before = resident();
-    for peer in [false, true] {
+    for address in listeners(&cluster) {
         for _ in 0..20 {
-            expect_closed(&cluster, peer, &[0xff, 0xff, 0xff, 0x7f, 1, 2, 3, 4, 1]);
+            expect_closed(&cluster, address, &[0xff, 0xff, 0xff, 0x7f, 1, 2, 3, 4, 1]);
         }
         // After the handshake frames may be larger, but are still limited.
     }
@@ -79,11 +83,9 @@ fn connections_with_an_incomplete_frame_or_no_hello_are_closed_after_a_timeout()
     let before = cluster.log(0).lines().count();
     let mut hello = Vec::new();
     wire::encode_hello(&Hello::Client { cluster_id: None, token: None }, &mut hello);
-    let silent: Vec<Raw> = [false, true]
+    let silent: Vec<Raw> = listeners(&cluster)
         .into_iter()
-        .flat_map(|peer| {
-            let address =
-                if peer { &cluster.nodes[0].peer_addr } else { &cluster.nodes[0].client_addr };
+        .flat_map(|address| {
             let mut half = Raw::connect(address);
             half.send(&hello[..hello.len() / 2]);
             [half, Raw::connect(address)]

@@ -183,7 +183,7 @@ fn a_node_with_a_full_disk_refuses_writes_serves_reads_and_recovers() {
 
     disk.free();
     // A full disk is reported at once, and the node checks the free space repeatedly.
-    wait_until("there is room again", WAIT_MAX, || {
+    wait_until("there is disk space again", WAIT_MAX, || {
         cluster.kvcli(["put", "after", "all"]).expect_one_of(&[0, 3]).code == 0
     });
     expect_all(&mut client, "k", count, LEN);
@@ -236,7 +236,7 @@ fn a_disk_that_fills_under_large_writes_does_not_stop_the_node() {
         expect_all(&mut client, "k", done, len);
         expect_all(&mut client, "first", first, 4 << 10);
         disk.free();
-        wait_until("there is room again", WAIT_MAX, || {
+        wait_until("there is disk space again", WAIT_MAX, || {
             cluster.kvcli(["put", "after", "all"]).expect_one_of(&[0, 3]).code == 0
         });
         let rest = lines
@@ -268,7 +268,9 @@ fn a_follower_with_a_full_disk_does_not_hinder_the_others_and_catches_up() {
     let pid = cluster.pid(number);
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     for key in 0..100 {
-        client.put(&format!("k{key:05}"), value(key, 64 << 10)).expect("the others have room");
+        client
+            .put(&format!("k{key:05}"), value(key, 64 << 10))
+            .expect("the others have disk space");
     }
     wait_until("it says so", WAIT_MAX, || cluster.log(number).contains("the disk is full"));
     let status = cluster.status();
@@ -318,7 +320,9 @@ fn a_leader_with_a_full_disk_is_replaced_by_a_node_with_free_space() {
     disks[leader].fill_except(64 << 10);
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     for key in 0..100 {
-        client.put(&format!("k{key:05}"), value(key, 64 << 10)).expect("the others have room");
+        client
+            .put(&format!("k{key:05}"), value(key, 64 << 10))
+            .expect("the others have disk space");
     }
     // If it has stepped down already, for another reason, its disk becomes full when it receives
     // these entries.
@@ -342,11 +346,15 @@ fn cluster_with_long_timeouts() -> (Cluster, usize) {
 }
 
 fn pause_all_but(cluster: &mut Cluster, leader: usize) {
-    (0..3).filter(|number| *number != leader).for_each(|number| cluster.pause(number));
+    for number in (0..3).filter(|number| *number != leader) {
+        cluster.pause(number);
+    }
 }
 
 fn resume_all_but(cluster: &mut Cluster, leader: usize) {
-    (0..3).filter(|number| *number != leader).for_each(|number| cluster.resume(number));
+    for number in (0..3).filter(|number| *number != leader) {
+        cluster.resume(number);
+    }
 }
 
 /// Encodes a put as the first write of a new session.
@@ -553,10 +561,9 @@ fn connect_many(address: &str, sources: usize, count: usize) -> Vec<TcpStream> {
 fn with_descriptors(nodes: usize, descriptors: usize) -> Cluster {
     let mut cluster = Cluster::prepare(nodes);
     let script = format!("ulimit -n {descriptors}; exec \"$0\" \"$@\"");
-    cluster
-        .nodes
-        .iter_mut()
-        .for_each(|node| node.wrapper = ["sh", "-c", &script].map(String::from).into());
+    for node in &mut cluster.nodes {
+        node.wrapper = ["sh", "-c", &script].map(String::from).into();
+    }
     cluster
 }
 
@@ -575,7 +582,9 @@ fn one_address_gets_at_most_a_quarter_of_the_connections_before_the_handshake() 
     let floods = [&cluster.nodes[0].client_addr, &cluster.nodes[0].peer_addr]
         .map(|address| connect_many(address, 1, DESCRIPTORS));
     for (streams, max) in floods.iter().zip([DESCRIPTORS / 2, DESCRIPTORS / 4]) {
-        streams.iter().for_each(|socket| socket.set_nonblocking(true).expect("a socket"));
+        for socket in streams {
+            socket.set_nonblocking(true).expect("a socket");
+        }
         let is_open = |mut socket: &TcpStream| {
             socket.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
         };
@@ -611,7 +620,8 @@ fn with_few_descriptors_new_connections_replace_only_idle_clients() {
     let said = |cluster: &Cluster, what: &str| cluster.log(leader).matches(what).count();
     let addresses = [&cluster.nodes[leader].peer_addr, &cluster.nodes[leader].client_addr];
     let mut floods = addresses.map(|address| connect_many(address, SOURCES, 4 * DESCRIPTORS));
-    let [of_peers, of_clients] = ["the address for nodes has", "clients already"];
+    let of_peers = "the address for nodes has";
+    let of_clients = "clients already";
     // A node writes few such lines a second, and those of one listener may use them up.
     for ((line, address), connections) in
         [of_peers, of_clients].into_iter().zip(addresses).zip(&mut floods)

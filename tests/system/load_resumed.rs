@@ -31,6 +31,13 @@ fn file(cluster: &Cluster) -> (PathBuf, Vec<u8>) {
     (path, last.iter().flat_map(|(key, value)| format!("{key}\t{value}\n").into_bytes()).collect())
 }
 
+/// The step of a fault that a test is asked to carry out.
+#[derive(PartialEq)]
+enum Fault {
+    Inject,
+    Heal,
+}
+
 /// Runs `kvcli load` and disrupts it with `stop`, so that it exits with lines of unknown outcome.
 /// If no line was in flight, the disruption is undone and the load is run again.
 fn unfinished(
@@ -38,7 +45,7 @@ fn unfinished(
     endpoints: &str,
     path: &Path,
     timeout: &str,
-    mut stop: impl FnMut(&mut Cluster, bool),
+    mut stop: impl FnMut(&mut Cluster, Fault),
 ) -> CommandOutput {
     for _ in 0..20 {
         let applied = |status: &Status| {
@@ -55,7 +62,7 @@ fn unfinished(
         if load.is_finished() {
             continue; // the machine was too busy for its timeout, or has done it all
         }
-        stop(cluster, true);
+        stop(cluster, Fault::Inject);
         let ran = load.join().expect("it ends").expect_one_of(&[0, 3, 4]);
         if ran.code == 4 {
             let done: usize = ran
@@ -67,7 +74,7 @@ fn unfinished(
             host::report(format!("{done} lines done"));
             return ran;
         }
-        stop(cluster, false);
+        stop(cluster, Fault::Heal);
         cluster.wait_healthy();
     }
     panic!("twenty times the load had no line under way when it was stopped");
@@ -81,8 +88,8 @@ fn delayed_packets_change_nothing_after_a_load_was_resumed() {
     cluster.start_all();
     CommandOutput::kvcli(["--endpoints", &proxies.endpoints, "wait", "--all"]).expect_code(0);
     let (path, loaded) = file(&cluster);
-    let ran = unfinished(&mut cluster, &proxies.endpoints, &path, "1s", |_, stop| {
-        proxies.hold_requests(stop)
+    let ran = unfinished(&mut cluster, &proxies.endpoints, &path, "1s", |_, fault| {
+        proxies.hold_requests(fault == Fault::Inject)
     });
     proxies.hold_requests(false);
     let line = resume_command(&ran);
@@ -111,8 +118,8 @@ fn under_a_stopped_leader(wakes: ResumeTime) {
     let (path, loaded) = file(&cluster);
     let endpoints = cluster.endpoints();
     let mut leader = 0;
-    let ran = unfinished(&mut cluster, &endpoints, &path, "400ms", |cluster, stop| {
-        if stop {
+    let ran = unfinished(&mut cluster, &endpoints, &path, "400ms", |cluster, fault| {
+        if fault == Fault::Inject {
             leader = cluster.leader();
             cluster.pause(leader);
         } else {

@@ -194,9 +194,9 @@ fn balancer(cluster: &Cluster) -> String {
 #[test]
 fn writes_and_status_work_where_the_announced_addresses_are_unreachable() {
     let mut cluster = Cluster::prepare(3);
-    cluster.nodes.iter_mut().for_each(|node| {
-        node.run_args.push(format!("--advertise-client={}:1", unique::loopback()))
-    });
+    for node in &mut cluster.nodes {
+        node.run_args.push(format!("--advertise-client={}:1", unique::loopback()));
+    }
     cluster.start_all();
     cluster.wait_healthy();
     let balancer = balancer(&cluster);

@@ -253,7 +253,11 @@ fn a_counter_updated_by_16_processes_is_exact_although_the_leader_is_killed() {
     let endpoints = cluster.endpoints();
     thread::scope(|scope| {
         for _ in 0..16 {
-            scope.spawn(|| (0..EACH).for_each(|_| increment(&endpoints)));
+            scope.spawn(|| {
+                for _ in 0..EACH {
+                    increment(&endpoints);
+                }
+            });
         }
         wait_until("they have begun", WAIT_MAX, || {
             cluster.kvcli(["get", "counter"]).stdout != b"0"
@@ -307,7 +311,9 @@ fn without_a_majority_a_stale_read_works_and_reports_its_age() {
     cluster.wait_equal();
     let all = dump(&cluster);
     let follower = cluster.follower();
-    (0..3).filter(|number| *number != follower).for_each(|number| cluster.pause(number));
+    for number in (0..3).filter(|number| *number != follower) {
+        cluster.pause(number);
+    }
     cluster.kvcli_at([follower], ["--timeout", "1s", "get", "7"]).expect_code(3);
     cluster.kvcli_at([follower], ["--timeout", "1s", "scan"]).expect_code(3);
     let value = cluster
@@ -380,7 +386,9 @@ fn the_keys_of_a_prefix_are_deleted_at_one_position() {
         assert_eq!(printed(&["delete", "--prefix", "old/", "--dry-run"]), format!("{COUNT}\n"));
         assert_eq!(printed(&["delete", "--prefix", "old/"]), format!("{COUNT}\n"));
         assert_eq!(printed(&["delete", "--prefix", "old/"]), "0\n");
-        readers.into_iter().for_each(|reader| reader.join().expect("it has read all or none"));
+        for reader in readers {
+            reader.join().expect("it has read all or none");
+        }
     });
     cluster
         .kvcli(["delete", "--prefix", "old/", "--must-exist"])

@@ -62,12 +62,16 @@ fn a_deposed_leader_that_is_resumed_alone_answers_no_read() {
     let_pass(Duration::from_secs(2));
     cluster.kvcli_at(others.clone(), ["put", "register", "new"]).expect_code(0);
     // No node can tell it that it was deposed, so only the missing majority can prevent an answer.
-    others.iter().for_each(|number| cluster.pause(*number));
+    for number in &others {
+        cluster.pause(*number);
+    }
     by_hand.request(1, &Request::Read(Query::get(b"register")));
     cluster.resume(leader);
     let answer = by_hand.reply_within(Duration::from_millis(1500));
     assert!(!matches!(answer, Some((_, Reply::Records { .. }))), "it answered alone: {answer:?}");
-    others.iter().for_each(|number| cluster.resume(*number));
+    for number in &others {
+        cluster.resume(*number);
+    }
     let ran = cluster.kvcli_at([leader], ["get", "register"]).expect_code(0);
     assert_eq!(ran.stdout, b"new", "a stale read\n{ran}");
 }

@@ -44,11 +44,9 @@ fn check(has_tls: bool) {
     if has_tls {
         secure.cluster.kvcli_args = secure.files("client-alice").into();
     } else {
-        secure
-            .cluster
-            .nodes
-            .iter_mut()
-            .for_each(|node| node.run_args = vec!["--http-hosts=kvraft".to_owned()]);
+        for node in &mut secure.cluster.nodes {
+            node.run_args = vec!["--http-hosts=kvraft".to_owned()];
+        }
     }
     let ca = secure.certs.join("ca.crt");
     let ip = secure.host(0);
@@ -110,6 +108,8 @@ fn check(has_tls: bool) {
 #[test]
 fn real_clients_write_list_and_watch_through_real_proxies() {
     if !host::lacks("proxies", "real_clients_write_list_and_watch_through_real_proxies") {
-        [false, true].into_iter().for_each(check);
+        for has_tls in [false, true] {
+            check(has_tls);
+        }
     }
 }

@@ -72,7 +72,7 @@ fn a_lone_survivor_keeps_all_acknowledged_writes_and_grows_to_three_members_agai
     assert_eq!(
         incr(&client_addr, welcome.applied_index),
         Reply::SessionExpired,
-        "a repeated call is not run again"
+        "a repeated write is not run again"
     );
 
     let first = cluster.nodes[0].name.clone();

@@ -53,7 +53,9 @@ fn append_with_two_of_three_stopped(cluster: &mut Cluster) -> (String, usize) {
     for _ in 0..20 {
         let leader = cluster.leader();
         let others: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
-        others.iter().for_each(|number| cluster.pause(*number));
+        for number in &others {
+            cluster.pause(*number);
+        }
         let endpoints = cluster.endpoints_of([leader].into_iter().chain(others.clone()));
         let append = ["append", "k", "once,", "--timeout", "1s"];
         let ran = CommandOutput::run(cluster.kvcli_command(&endpoints, append), b"")
@@ -63,7 +65,9 @@ fn append_with_two_of_three_stopped(cluster: &mut Cluster) -> (String, usize) {
         }
         // The leader had stepped down before the request: the append is definitely not done, and
         // there is nothing to settle.
-        others.iter().for_each(|number| cluster.resume(*number));
+        for number in &others {
+            cluster.resume(*number);
+        }
         cluster.wait_healthy();
     }
     panic!("twenty times the leader knew that it was alone before it was asked");
@@ -75,10 +79,16 @@ fn resume_after_paused_majority(meanwhile: Interruption) {
     let (line, leader) = append_with_two_of_three_stopped(&mut cluster);
     let others: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
     match meanwhile {
-        Interruption::Nothing => others.iter().for_each(|number| cluster.resume(*number)),
+        Interruption::Nothing => {
+            for &number in &others {
+                cluster.resume(number);
+            }
+        }
         Interruption::LeaderChange => {
             cluster.kill(leader);
-            others.iter().for_each(|number| cluster.resume(*number));
+            for number in &others {
+                cluster.resume(*number);
+            }
         }
         Interruption::RestartOfAll => {
             cluster.kill_all();

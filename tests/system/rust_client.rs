@@ -84,13 +84,14 @@ fn lock_and_lease_guards_renew_despite_many_watches_and_report_expiry() -> Done 
     let ttl = Duration::from_secs(2);
     let since = Some(clerk.put("k", "")?.position);
     let (lock, lease) = repeat("the guards outlast their TTL", || {
-        let guards = (clerk.lock("l").ttl(ttl).acquire(WAIT_MAX)?, clerk.lease(ttl)?);
+        let lock = clerk.lock("l").ttl(ttl).acquire(WAIT_MAX)?;
+        let lease = clerk.lease(ttl)?;
         for _ in 0..200 {
             clerk.watch(WatchOptions::default().with_since(since)).next_within(Duration::ZERO)?;
         }
         let_pass(2 * ttl);
-        if guards.0.is_held() && guards.1.is_held() {
-            Ok(guards)
+        if lock.is_held() && lease.is_held() {
+            Ok((lock, lease))
         } else {
             Err(ClerkError::LockLost)
         }
@@ -119,7 +120,9 @@ fn a_paged_scan_does_not_see_writes_made_while_iterating() -> Done {
     let cluster = Cluster::start(1);
     let clerk = cluster.clerk();
     let _lease = clerk.lease(HOUR)?; // so that the scan is not on the first connection
-    (1..=5).try_for_each(|key| clerk.put([key], vec![0; 200_000]).map(drop))?;
+    for key in 1..=5 {
+        clerk.put([key], vec![0; 200_000])?;
+    }
     for item in clerk.scan(Range::default())? {
         clerk.put([item?.key[0] + 5], "")?;
     }

@@ -11,8 +11,8 @@ fn write_out(files: &[(String, Vec<u8>)], dir: &Path) {
     for (path, content) in files {
         let path = dir.join(path);
         std::fs::create_dir_all(path.parent().expect("a file in the directory"))
-            .expect("room for it");
-        std::fs::write(path, content).expect("room for it");
+            .expect("disk space for it");
+        std::fs::write(path, content).expect("disk space for it");
     }
 }
 

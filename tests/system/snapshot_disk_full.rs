@@ -125,7 +125,7 @@ fn without_space_for_a_snapshot_only_deletes_are_accepted_and_nothing_is_lost() 
             cluster.log(0).matches("the disk is full").count() == start
         });
         let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
-        let why = put(&mut client, KEYS).expect_err("no room");
+        let why = put(&mut client, KEYS).expect_err("no disk space");
         assert!(why.contains("disk full"), "{why}");
         cluster.kvcli(["delete", &key(start)]).expect_code(0);
         acknowledged.0.remove(&key(start));
@@ -183,7 +183,7 @@ fn a_follower_without_space_for_a_snapshot_does_not_hinder_the_others_and_catche
     let still = number_of(&cluster, number, "applied_index");
     assert!(
         still <= applied,
-        "{name} holds {still} and had {applied}, without room for what lies between"
+        "{name} holds {still} and had {applied}, without disk space for what lies between"
     );
     assert_eq!(
         cluster.log(number).matches(DISK_FULL).count(),

@@ -155,7 +155,8 @@ fn a_scan_of_a_state_replaced_by_a_snapshot_is_lost_and_gets_no_page_of_another_
             read = page(asked(&Request::Read(Query::ScanNext { scan })));
         }
     };
-    let [lost, open] = [before.scan, after.scan].map(|scan| scan.expect("both go on"));
+    let lost = before.scan.expect("both go on");
+    let open = after.scan.expect("both go on");
     assert_eq!(asked(&Request::Read(Query::ScanNext { scan: lost })), Reply::ScanLost);
     let next = page(asked(&Request::Read(Query::ScanNext { scan: open })));
     assert_eq!((next.position, &next.records[0].key[..]), (after.position, &b"long 3"[..]));
@@ -318,19 +319,24 @@ fn a_damaged_snapshot_exits_65_and_names_file_offset_and_what_to_do() {
     }
 }
 
+/// Recomputes the checksum at the end of a snapshot's header, after a field was changed.
+fn fix_header_checksum(bytes: &mut [u8]) {
+    const CHECKSUM_OFFSET: usize = 60;
+    let crc = wire::checksum(&bytes[..CHECKSUM_OFFSET]);
+    bytes[CHECKSUM_OFFSET..][..4].copy_from_slice(&crc.to_le_bytes());
+}
+
 #[test]
 fn a_snapshot_of_a_newer_format_or_of_another_cluster_is_not_reported_as_damage() {
     let (code, log) = start_with(|bytes| {
         bytes[8..12].copy_from_slice(&9u32.to_le_bytes());
-        let crc = wire::checksum(&bytes[..60]);
-        bytes[60..64].copy_from_slice(&crc.to_le_bytes());
+        fix_header_checksum(bytes);
     });
     assert_eq!(code, 78, "{log}");
     assert!(log.contains("format version 9"), "{log}");
     let (code, log) = start_with(|bytes| {
         bytes[12] ^= 1;
-        let crc = wire::checksum(&bytes[..60]);
-        bytes[60..64].copy_from_slice(&crc.to_le_bytes());
+        fix_header_checksum(bytes);
     });
     assert_eq!(code, 65, "{log}");
     assert!(log.contains("another cluster"), "{log}");

@@ -221,7 +221,9 @@ fn a_node_without_tls_or_with_the_certificate_of_another_member_is_refused_by_th
 #[test]
 fn a_running_cluster_is_moved_to_tls_node_by_node_while_clients_write() {
     let mut secure = Secure::prepare(3);
-    secure.cluster.nodes.iter_mut().for_each(|node| node.run_args.clear());
+    for node in &mut secure.cluster.nodes {
+        node.run_args.clear();
+    }
     secure.cluster.start_all();
     secure.cluster.wait_healthy();
 
@@ -325,9 +327,9 @@ fn https_requires_a_client_certificate_and_accepts_writes_at_any_node() {
         "it is told why"
     );
     let [_, cert, key] = secure.files("client-alice").map(|option| option.replace("--tls-", "--"));
-    let [cert, key] =
-        [&cert, &key].map(|option| option.split_once('=').expect("an option and its value"));
-    let with = [cert.0, cert.1, key.0, key.1];
+    let (cert_option, cert_file) = cert.split_once('=').expect("an option and its value");
+    let (key_option, key_file) = key.split_once('=').expect("an option and its value");
+    let with = [cert_option, cert_file, key_option, key_file];
     for number in 0..3 {
         let value = format!("from {number}");
         curl(

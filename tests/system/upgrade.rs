@@ -22,10 +22,17 @@ fn restart_with(
     }
 }
 
-fn levels(cluster: &Cluster) -> (Value, Value) {
+/// The level that a cluster uses, and the highest one that all its members support.
+#[derive(Debug, PartialEq)]
+struct Levels {
+    current: Value,
+    supported: Value,
+}
+
+fn levels(cluster: &Cluster) -> Levels {
     let ran = cluster.kvcli(["-o", "json", "cluster", "level"]).expect_code(0);
     let mut level: Value = serde_json::from_slice(&ran.stdout).expect("JSON");
-    (level["level"].take(), level["supported"].take())
+    Levels { current: level["level"].take(), supported: level["supported"].take() }
 }
 
 /// Asks the leader for an operation that needs the next level, and that this program does not know.
@@ -69,7 +76,7 @@ fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
     let this = wire::LEVEL_MAX;
     let next = wire::LEVEL_MAX + 1;
     wait_until("the cluster has the level of this version", WAIT_MAX, || {
-        levels(&cluster).0 == this
+        levels(&cluster).current == this
     });
     cluster
         .kvcli(["cluster", "pin-level", "999"])
@@ -78,13 +85,13 @@ fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
     cluster.kvcli(["cluster", "pin-level", &this.to_string()]).expect_code(0);
     let load = start_load(&cluster, None);
     restart_with(&mut cluster, 0..3, &new);
-    assert_eq!(levels(&cluster), (this.into(), next.into()));
+    assert_eq!(levels(&cluster), Levels { current: this.into(), supported: next.into() });
     assert_eq!(touch(&cluster, 1), Reply::Rejected { reason: RejectedReason::Level });
     restart_with(&mut cluster, 0..2, &old);
-    assert_eq!(levels(&cluster), (this.into(), this.into()));
+    assert_eq!(levels(&cluster), Levels { current: this.into(), supported: this.into() });
     restart_with(&mut cluster, 0..2, &new);
     cluster.kvcli(["cluster", "pin-level", "none"]).expect_code(0);
-    wait_until("the level rises", WAIT_MAX, || levels(&cluster).0 == next);
+    wait_until("the level rises", WAIT_MAX, || levels(&cluster).current == next);
     load.finish_without_errors(&cluster.endpoints());
 
     assert!(matches!(

@@ -219,10 +219,10 @@ fn the_audit_log_says_who_has_changed_what() {
                 && (!line["event"].is_null() || field("from").starts_with("127.")),
             "{line}"
         );
-        position = line["position"]
-            .as_u64()
-            .inspect(|next| assert!(position <= *next, "{text}"))
-            .unwrap_or(position);
+        if let Some(next) = line["position"].as_u64() {
+            assert!(position <= next, "{text}");
+            position = next;
+        }
         let what = if line["key"].is_null() { field("what") } else { field("key") };
         told.push(format!(
             "{}{} {} {what} {}",
@@ -349,14 +349,18 @@ fn a_new_token_is_kept_if_the_outcome_is_unknown() {
     let old = std::fs::read(&ann).expect("a token");
     let leader = cluster.leader();
     let others = [1, 2].map(|step| (leader + step) % 3);
-    others.iter().for_each(|number| cluster.pause(*number));
+    for number in &others {
+        cluster.pause(*number);
+    }
     let ran = cluster
         .kvcli_at(
             [leader],
             ["--token-file", file, "--timeout", "2s", "user", "token", "ann", file, "--replace"],
         )
         .expect_one_of(&[3, 4]);
-    others.iter().for_each(|number| cluster.resume(*number));
+    for number in &others {
+        cluster.resume(*number);
+    }
     assert_eq!(std::fs::read(&ann).expect("a token"), old);
     let kept = ran.stderr.split(' ').rfind(|word| word.contains("token.new.")).map(Path::new);
     assert_eq!(kept.is_some_and(Path::exists), ran.code == 4, "{ran}");

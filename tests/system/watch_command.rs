@@ -15,6 +15,14 @@ struct WatchProcess {
     output: BufReader<ChildStdout>,
 }
 
+/// The result of a `kvcli watch` that has exited.
+struct Exit {
+    code: Option<i32>,
+    /// The standard output that the test had not read yet.
+    rest: String,
+    errors: String,
+}
+
 impl WatchProcess {
     fn start(cluster: &Cluster, args: &[&str]) -> WatchProcess {
         let mut command = cluster.kvcli_command(&cluster.endpoints(), [&["watch"], args].concat());
@@ -29,16 +37,17 @@ impl WatchProcess {
     }
 
     /// Sends a signal, and returns the exit code, the rest of the output, and the errors.
-    fn end(self, signal: Signal) -> (Option<i32>, String, String) {
+    fn end(self, signal: Signal) -> Exit {
         process::signal(&self.child, signal);
         self.wait()
     }
 
-    fn wait(mut self) -> (Option<i32>, String, String) {
-        let [mut rest, mut errors] = [String::new(), String::new()];
+    fn wait(mut self) -> Exit {
+        let mut rest = String::new();
+        let mut errors = String::new();
         self.output.read_to_string(&mut rest).expect("text");
         self.child.stderr.take().expect("a pipe").read_to_string(&mut errors).expect("text");
-        (self.child.wait().expect("it ends").code(), rest, errors)
+        Exit { code: self.child.wait().expect("it ends").code(), rest, errors }
     }
 }
 
@@ -71,7 +80,7 @@ fn watch_prints_changes_at_once_and_resumes_from_its_last_position() {
         cluster.kvcli(args).expect_code(0);
         assert_eq!(watching.lines(1), [line]);
     }
-    let (code, rest, errors) = watching.end(Signal::SIGINT);
+    let Exit { code, rest, errors } = watching.end(Signal::SIGINT);
     assert_eq!((code, rest.as_str()), (Some(130), ""));
     cluster.kvcli_reading(b"put k/x 1\nput k/y 2\n", ["txn"]).expect_code(0);
     cluster.kvcli(["put", "k/z", "3"]).expect_code(0);
@@ -116,7 +125,7 @@ fn a_watch_with_blocked_output_stops_on_sigterm_and_resumes_without_gaps() {
         process::signal(&watching.child, Signal::SIGTERM);
         let status = watching.child.wait().expect("it ends");
         assert_eq!(status.code(), Some(143));
-        let (_, first, errors) = watching.wait();
+        let Exit { rest: first, errors, .. } = watching.wait();
         let first: Vec<&str> =
             first.split_inclusive('\n').filter(|line| line.ends_with('\n')).collect();
         assert!(first.len() < count, "the output has waited");
@@ -203,7 +212,7 @@ fn a_command_can_end_the_watch_and_a_signal_ends_a_command_that_hangs() {
             &["--since=1", "--exec", "sh -c 'echo $$; exec sleep 1000'; true"],
         );
         let process = format!("/proc/{}", watching.lines(1)[0]);
-        let (code, _, errors) = watching.end(signal);
+        let Exit { code, errors, .. } = watching.end(signal);
         assert_eq!(
             (code, resume(&errors).as_str()),
             (Some(128 + signal as i32), (position - 1).to_string().as_str())

@@ -36,7 +36,9 @@ fn write(endpoints: &str, writes: usize) {
             3 => drop(clerk.put("other", "").expect("a put")),
             4 => clerk
                 .transaction(|keys| {
-                    (0..KEYS).for_each(|key| keys.put(format!("watched/{key}"), "together"));
+                    for key in 0..KEYS {
+                        keys.put(format!("watched/{key}"), "together");
+                    }
                     Ok::<_, ClerkError>(())
                 })
                 .expect("a transaction"),
@@ -68,7 +70,9 @@ impl View {
                 self.position = position;
             }
             Update::Changes { position, changes } => {
-                changes.into_iter().for_each(|change| self.change(change));
+                for change in changes {
+                    self.change(change);
+                }
                 assert!(self.position <= position);
                 self.position = position;
             }

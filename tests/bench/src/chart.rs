@@ -46,8 +46,9 @@ fn panel(
     title: &str,
 ) -> Result<()> {
     let rows = Vec::from_iter(rows.iter().filter_map(|row| {
-        let (.., x) = row.place.filter(|place| (place.0, place.1) == (curve, operation))?;
-        Some((f64::from(x), row))
+        let place =
+            row.place.filter(|place| place.curve == curve && place.operation == operation)?;
+        Some((f64::from(place.x), row))
     }));
     let [(first, _), .., (last, _)] = rows[..] else { return Ok(()) };
     let points =

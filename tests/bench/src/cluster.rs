@@ -57,7 +57,9 @@ impl Cluster {
         let server = if store == Store::Kvetcd { Store::Kvraft } else { store };
         let mut members =
             launcher::Cluster::on_free_ports(&options.program(server)?, dir.path(), count)?;
-        members.nodes.iter_mut().for_each(configure);
+        for node in &mut members.nodes {
+            configure(node);
+        }
         match store {
             Store::Kvraft | Store::Kvetcd => members.init_all()?,
             Store::Etcd => etcd::configure(&mut members.nodes),
@@ -76,7 +78,9 @@ impl Cluster {
             gateway = Some(node);
         }
         let mut cluster = Cluster { store, nodes: members.nodes, gateway, _dir: dir };
-        (0..count).try_for_each(|number| cluster.start_node(number))?;
+        for number in 0..count {
+            cluster.start_node(number)?;
+        }
         Ok(cluster)
     }
 

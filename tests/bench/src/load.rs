@@ -16,6 +16,8 @@ use crate::point::Point;
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The number of distinct values. Each is a slice of the same random bytes, at its own offset.
 const VALUE_OFFSETS: usize = 4096;
+/// The longest latency that the histogram can tell apart, ten minutes.
+const LATENCY_US_MAX: u64 = 600_000_000;
 
 pub(crate) enum Plan {
     /// Sends requests for random keys for this many seconds, after a warm-up.
@@ -94,7 +96,7 @@ impl Load {
             plan: RefCell::new(plan),
             random_bytes,
             window: start..start + length,
-            latency_us: RefCell::new(Histogram::new_with_max(600_000_000, 3)?),
+            latency_us: RefCell::new(Histogram::new_with_max(LATENCY_US_MAX, 3)?),
             last_answer: Cell::new(start),
             done: Cell::new(0),
             errors: Cell::new(0),
@@ -107,7 +109,9 @@ impl Load {
             if let Ok(Some(ended)) =
                 tokio::time::timeout(Duration::from_secs(1), clients.join_next()).await
             {
-                ended?.unwrap_or_else(|error| load.failed(error));
+                if let Err(error) = ended? {
+                    load.failed(error);
+                }
             } else if load.last_answer.get().elapsed() > SILENCE_MAX {
                 load.failed(anyhow!("no answer for {SILENCE_MAX:?}"));
                 break;

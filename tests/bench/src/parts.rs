@@ -13,7 +13,7 @@ use crate::point::Operation::{Get, Put, Transaction};
 use crate::point::Point;
 use crate::probe;
 use crate::report::Report;
-use crate::table::{Curve, Row, Section, Unit, bytes, whole};
+use crate::table::{ChartPlace, Curve, Row, Section, Unit, bytes, whole};
 
 /// The maximum total size of the values in a throughput measurement, so that large values load
 /// quickly.
@@ -294,7 +294,7 @@ impl Trial<'_, '_> {
     async fn place_on_curve(&mut self, curve: Curve, x: u32, puts: Point) -> Result<()> {
         for (operation, name) in [(Put, "puts"), (Get, "gets")] {
             let mut row = rate(Section::Growth, format!("{name}, {curve}: {}", curve.label(x)));
-            row.place = Some((curve, operation, x));
+            row.place = Some(ChartPlace { curve, operation, x });
             self.rate(row, Point { operation, ..puts }).await?;
         }
         Ok(())

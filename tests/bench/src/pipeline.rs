@@ -124,8 +124,12 @@ async fn run_clients(clients: Vec<Client<impl Protocol>>, load: Rc<Load>) -> Res
             other => other?,
         }
         for event in &events {
-            let has_ended = |client: &mut Client<_>| {
-                client.step(&load, &mut memory).map_err(|error| load.failed(error)) != Ok(true)
+            let has_ended = |client: &mut Client<_>| match client.step(&load, &mut memory) {
+                Ok(has_unanswered) => !has_unanswered,
+                Err(error) => {
+                    load.failed(error);
+                    true
+                }
             };
             running -= usize::from(clients[event.token().0].take_if(has_ended).is_some());
         }

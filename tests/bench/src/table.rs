@@ -75,6 +75,14 @@ impl Unit {
     }
 }
 
+/// The place of a row in the chart: its panel, given by curve and operation, and its x coordinate.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ChartPlace {
+    pub(crate) curve: Curve,
+    pub(crate) operation: Operation,
+    pub(crate) x: u32,
+}
+
 pub(crate) struct Row {
     pub(crate) section: Section,
     /// The label of the row. It must make sense without its section: the README and the list of
@@ -83,7 +91,7 @@ pub(crate) struct Row {
     pub(crate) unit: Unit,
     pub(crate) in_readme: bool,
     /// The row's place in the chart, if it is drawn there.
-    pub(crate) place: Option<(Curve, Operation, u32)>,
+    pub(crate) place: Option<ChartPlace>,
     pub(crate) samples: Vec<(Store, f64)>,
 }
 

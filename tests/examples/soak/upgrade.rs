@@ -23,13 +23,19 @@ pub(crate) fn run(release_dir: &Path) -> bool {
     assert_ne!(old.number, new.number, "the versions must differ");
 
     let cluster = found(&old);
-    let admins = [&old, &new].map(|version| Kvcli::new(version, &cluster, "root"));
-    let [old_admin, new_admin] = admins.clone();
+    let old_admin = Kvcli::new(&old, &cluster, "root");
+    let new_admin = Kvcli::new(&new, &cluster, "root");
     let level = old_admin.number("cluster level", "level");
     old_admin.run(&format!("cluster pin-level {level}"));
     old_admin.run(&format!("cluster history {HISTORY_BYTES}"));
-    let workload = Workload::start(&admins);
-    let mut test = Upgrade { cluster, versions: [&old; NODES], admins, workload };
+    let workload = Workload::start(&old_admin, &new_admin);
+    let mut test = Upgrade {
+        cluster,
+        versions: [&old; NODES],
+        old_admin: &old_admin,
+        new_admin: &new_admin,
+        workload,
+    };
     test.wait_full_history();
 
     for (step, version) in [("upgrade", &new), ("rollback", &old), ("second upgrade", &new)] {
@@ -83,8 +89,10 @@ struct Upgrade<'a> {
     cluster: Cluster,
     /// The version that each node runs.
     versions: [&'a Version; NODES],
-    /// The `kvcli` of the release, and that of this version.
-    admins: [Kvcli; 2],
+    /// The `kvcli` of the earlier release, logged in as an admin.
+    old_admin: &'a Kvcli,
+    /// The `kvcli` of this version, logged in as an admin.
+    new_admin: &'a Kvcli,
     workload: Workload,
 }
 
@@ -95,7 +103,7 @@ impl<'a> Upgrade<'a> {
         self.cluster.nodes[node].kvnode = version.kvnode();
         self.versions[node] = version;
         self.cluster.start_node(node);
-        self.admins[0].run("wait --all");
+        self.old_admin.run("wait --all");
         let status = self.cluster.status();
         assert_eq!(status.node(&self.cluster.nodes[node].name)["version"], version.number);
         self.work_and_compare();
@@ -106,7 +114,7 @@ impl<'a> Upgrade<'a> {
         let leader_name = self.cluster.nodes[leader].name.clone();
         // A stalled disk can cause an election, and then another node may send the snapshot.
         tests::wait::repeat(&format!("{leader_name} sends a snapshot"), || {
-            self.admins[1].run(&format!("transfer-leader {leader_name}"));
+            self.new_admin.run(&format!("transfer-leader {leader_name}"));
             // The snapshot would hide it if the follower applied this leader's entries wrongly.
             self.work_and_compare();
             assert!(self.cluster.terminate(follower).success());
@@ -117,7 +125,7 @@ impl<'a> Upgrade<'a> {
             });
             let log_offset = self.cluster.log(follower).len();
             self.cluster.start_node(follower);
-            self.admins[1].run("wait --all");
+            self.new_admin.run("wait --all");
             self.work_and_compare();
             let log = self.cluster.log(follower).split_off(log_offset);
             let is_install = |line: &str| {
@@ -134,7 +142,7 @@ impl<'a> Upgrade<'a> {
     /// Lets each `kvcli` use each node, and checks that all nodes then have the same digest.
     fn work_and_compare(&self) {
         self.workload.wait_progress();
-        for admin in &self.admins {
+        for admin in [self.old_admin, self.new_admin] {
             for node in &self.cluster.nodes {
                 let kvcli = admin.at(&node.client_addr);
                 let sum = kvcli.run("incr visits");
@@ -152,7 +160,7 @@ impl<'a> Upgrade<'a> {
 
     /// Waits until the history has dropped changes to stay within its limit.
     fn wait_full_history(&self) {
-        let history = |field| self.admins[0].number("cluster history", field);
+        let history = |field| self.old_admin.number("cluster history", field);
         assert_eq!(history("budget_bytes"), HISTORY_BYTES);
         let oldest = history("oldest");
         wait_until("the history is full, and drops changes", WAIT_MAX, || {

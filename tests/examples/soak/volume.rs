@@ -93,7 +93,9 @@ fn write(cluster: &Cluster, keys: usize, round: usize) {
             scope.spawn(move || {
                 for some in share.chunks(1000) {
                     let puts: Vec<_> = some.iter().map(&put).collect();
-                    puts.into_iter().for_each(|put| drop(put.wait().expect("a put is done")));
+                    for put in puts {
+                        put.wait().expect("a put is done");
+                    }
                 }
             });
         }

@@ -25,7 +25,9 @@ pub const SKIPPED: &str = "skipped: ";
 /// Panics if `facility` is not a known name, or if the file that [`NOTES`] names cannot be written.
 #[must_use]
 pub fn lacks(facility: &str, name: &str) -> bool {
-    unmet_need(facility).inspect(|need| note(&format!("{SKIPPED}{name}: needs {need}"))).is_some()
+    let Some(need) = unmet_need(facility) else { return false };
+    note(&format!("{SKIPPED}{name}: needs {need}"));
+    true
 }
 
 /// Reports that the test of this thread repeats a run, with the first line of the reason.

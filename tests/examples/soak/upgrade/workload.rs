@@ -46,9 +46,9 @@ struct Shared {
 }
 
 impl Workload {
-    /// Starts the clients. `admins` has the `kvcli` of the release first.
-    pub(super) fn start(admins: &[Kvcli; 2]) -> Workload {
-        let app = admins[0].as_user("app");
+    /// Starts the clients, half of them with the `kvcli` of each version.
+    pub(super) fn start(old_admin: &Kvcli, new_admin: &Kvcli) -> Workload {
+        let app = old_admin.as_user("app");
         app.run("put app/count 0");
         let lasting_lease = app.run("lease grant 1d");
         app.run(&format!("put --lease {lasting_lease} app/lasting yes"));
@@ -61,7 +61,7 @@ impl Workload {
         let mut random = fastrand::Rng::with_seed(tests::host::seed());
         let mut clients = Vec::new();
         for number in 0..CLIENTS {
-            let admin = admins[number % 2].clone();
+            let admin = if number % 2 == 0 { old_admin.clone() } else { new_admin.clone() };
             let app = admin.as_user("app");
             let client = Client { number, admin, app, random: random.fork(), ops: Vec::new() };
             let shared = Arc::clone(&shared);
