@@ -154,8 +154,8 @@ fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20
     ]
 }
 
-/// Makes an attack on several connections at once, which take turns through `ways`: without TLS, or
-/// with a certificate. Returns whether it has succeeded.
+/// Makes an attack on several connections at once, each with the next TLS settings in `ways`, where
+/// `None` means plain TCP. Returns whether it has succeeded.
 fn succeeds(
     cluster: &Cluster,
     attack: &Attack,
@@ -205,7 +205,8 @@ fn wait_for_outcome(cluster: &Cluster, attack: &Attack, socket: &mut Socket<TcpS
     panic!("{}: the connection stays open", attack.name);
 }
 
-/// Returns whether the node has done what it was asked. `None`: it has not said so yet.
+/// Returns whether the bytes in `answer` accept the attacker's request, or `None` if they are still
+/// incomplete.
 fn is_accepted(answer: &[u8]) -> Option<bool> {
     if let Some(status) = answer.strip_prefix(b"HTTP/1.1 ") {
         return status.first().map(|digit| *digit == b'2');

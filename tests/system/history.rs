@@ -51,7 +51,8 @@ pub(crate) fn fill(cluster: &Cluster, prefix: &str, count: usize, value_len: usi
     after(cluster, &[])
 }
 
-/// Makes `kvcli` an admin, and adds the user `app`. Returns the file with its token.
+/// Adds the users `admin` and `app`, and runs later commands as `admin`. Returns the token file of
+/// `app`.
 pub(crate) fn add_users(cluster: &mut Cluster) -> String {
     let [admin, app] = ["admin", "app"].map(|name| {
         let file = cluster.path().join(name).display().to_string();

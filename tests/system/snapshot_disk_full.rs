@@ -36,7 +36,8 @@ fn key(number: usize) -> String {
 struct Acknowledged(BTreeMap<String, usize>);
 
 impl Acknowledged {
-    /// Writes the values of these numbers; returns the first refused one and its message.
+    /// Puts one generated value for each of `numbers`, and records those that are acknowledged.
+    /// Stops at the first refusal, and returns its number and message.
     #[track_caller]
     fn put(
         &mut self,

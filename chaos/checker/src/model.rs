@@ -86,7 +86,8 @@ impl<'r> Action<'r> {
         }
     }
 
-    /// Returns whether an operation with this answer changes nothing.
+    /// Returns whether the action leaves the store unchanged, as a read or a failed
+    /// compare-and-swap does.
     pub(crate) fn only_reads(&self) -> bool {
         match self {
             Action::Many(parts) => parts.iter().all(Action::only_reads),

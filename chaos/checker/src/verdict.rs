@@ -61,9 +61,9 @@ pub enum Anomaly {
     NonMonotonicRead,
     /// A read shows a value that was never written, or not yet.
     PhantomValue,
-    /// Two consecutive writes took effect in the opposite order.
+    /// Two writes that did not overlap in time took effect in the opposite order.
     ReorderedWrites,
-    /// The answers are linearizable, but contradict their positions.
+    /// The answers are linearizable, but contradict the log positions that the store reported.
     WrongPosition,
     /// A cas swapped although the key had another value, or did not although the key had the
     /// expected one.
@@ -356,7 +356,7 @@ fn list<T>(
     texts
 }
 
-/// Returns a short text for a call.
+/// Formats an operation with its arguments, such as `put "x" "1"`.
 fn show_call(call: &Call, about: &Subject<'_>) -> String {
     match call {
         Call::Get { key } => format!("get {}", show(key)),

@@ -139,7 +139,8 @@ impl<'a> Upgrade<'a> {
         println!("  {sender} has led, and has sent a snapshot to {receiver}");
     }
 
-    /// Lets each `kvcli` use each node, and checks that all nodes then have the same digest.
+    /// Writes and reads at every node with the `kvcli` of both versions, and checks that all nodes
+    /// then have the same digest.
     fn work_and_compare(&self) {
         self.workload.wait_progress();
         for admin in [self.old_admin, self.new_admin] {

@@ -144,7 +144,7 @@ impl Execution {
             && !could_be_covered
     }
 
-    /// Changes the words of every read of a key.
+    /// Applies `change` to the list of written values in the result of every read of the key `of`.
     fn rewrite(&mut self, of: Option<Vec<u8>>, change: impl Fn(&mut Vec<Vec<u8>>)) {
         for read in self.reads().collect::<Vec<_>>() {
             if self.ops[read].call.key() == of.as_deref() {

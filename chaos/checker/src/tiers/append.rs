@@ -71,7 +71,7 @@ impl Words {
     }
 }
 
-/// The events of one key.
+/// The input of the check of one append-only key: its events, and the recording that they are from.
 struct Case<'a, 'r> {
     prepared: &'a Prepared<'r>,
     key: Key,

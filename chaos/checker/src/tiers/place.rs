@@ -22,8 +22,8 @@ pub(crate) enum Placed {
 /// An event whose place in the order is fixed, with the limits on inserting a write before it.
 pub(crate) struct OrderedEvent<'r> {
     pub(crate) event: Event<'r>,
-    /// The earliest end of this event and all later ones, on any key: all events before it must
-    /// have been called by then.
+    /// The time by which a write must have been called to be placed before this event. It is the
+    /// earliest return of this event and all later ones, on any key.
     pub(crate) deadline: u64,
     /// Whether this event and the previous one are parts of one atomic operation, so that no write
     /// comes between them.
@@ -31,7 +31,7 @@ pub(crate) struct OrderedEvent<'r> {
 }
 
 struct Frame {
-    /// The number of events of the order that are done.
+    /// The index of the next event to replay in the fixed order.
     at: usize,
     /// The next alternative to try: 0 is the next event of the order, and `n` is uncertain write `n
     /// - 1`.
@@ -39,8 +39,8 @@ struct Frame {
     done: Option<(Option<usize>, Undo)>,
 }
 
-/// Searches for places in `order` at which the uncertain writes `uncertain_writes` explain all answers. All
-/// events are on `key`.
+/// Searches for places in `order` at which `uncertain_writes` explain all answers. All events are
+/// on `key`.
 pub(crate) fn place(
     key: Key,
     order: &[OrderedEvent<'_>],
@@ -144,7 +144,7 @@ pub(crate) fn place(
 enum Lookahead<'r> {
     /// No event observes the appends: the value is replaced before, or the order ends.
     Unobserved,
-    /// The event with this index found this value.
+    /// The next event that observes the key has this index in the order, and found this value.
     Found(usize, &'r [u8]),
     /// An event observes the key, but its answer gives no value to compare with.
     Unknown,
@@ -170,8 +170,9 @@ fn look_ahead<'r>(order: &[OrderedEvent<'r>]) -> Vec<Lookahead<'r>> {
     ahead
 }
 
-/// Returns whether an additional write before this event can help. If the event is possible without
-/// it, or replaces the value, the write may as well come later or never.
+/// Returns whether inserting an uncertain write before `action` could help to explain an answer. If
+/// the event is possible without it, or replaces the value, the write may as well come later or
+/// never.
 fn helps(model: &Model, action: &Action<'_>, ahead: Lookahead<'_>) -> bool {
     match action {
         Action::Read { key, found } => model.value(*key) != *found,

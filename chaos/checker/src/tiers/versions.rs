@@ -87,8 +87,8 @@ impl Ceiling {
         }
     }
 
-    /// Returns the highest possible version for events that took effect by `deadline`. `None`: no key
-    /// can have been deleted by then.
+    /// Returns the highest possible version for events that took effect by `deadline`. Returns
+    /// `None` if no key can have been deleted by then.
     fn at(&self, deadline: u64) -> Option<u64> {
         let can_be_deleted = !returned_before(deadline, self.first_delete);
         can_be_deleted
@@ -108,7 +108,7 @@ pub(crate) struct Unplaced {
 #[derive(Clone, Default)]
 pub(crate) struct VersionBounds {
     least: u64,
-    /// The highest version without uncertain writes.
+    /// The highest version that the key can have if no write of unknown outcome took effect.
     most: u64,
     /// The number of compare-and-swaps so far of which it is unknown whether they swapped.
     possible_swaps: u64,
@@ -117,7 +117,8 @@ pub(crate) struct VersionBounds {
 }
 
 impl VersionBounds {
-    /// Processes the next event. If its version is impossible, returns the possible ones.
+    /// Updates the bounds with the next event. If the event's reported version is impossible,
+    /// returns the possible ones.
     pub(crate) fn misfit(
         &mut self,
         event: &Event<'_>,

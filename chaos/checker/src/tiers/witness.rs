@@ -23,9 +23,10 @@ pub(crate) enum Witness {
     Broken {
         violation: Box<Violation>,
         key: Option<Key>,
-        /// Whether no position of the writes of unknown outcome can resolve the contradiction.
+        /// Whether the violation is proven, wherever the writes of unknown outcome are placed.
         certain: bool,
-        /// Whether the contradiction is with the clock, not with the answers.
+        /// Whether the positions contradict real time, each other or the versions, as opposed to
+        /// the values that were read.
         by_time: bool,
     },
 }
@@ -340,7 +341,7 @@ impl<'r> Replay<'_, 'r> {
         self.violation(anomaly, Some(key), &ops, &why)
     }
 
-    /// Builds the violation for an event that reports a version outside the possible range `possible`.
+    /// Builds the violation for an event that reports a version outside the range `possible`.
     fn wrong_version(
         &self,
         key: Key,
