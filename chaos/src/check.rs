@@ -1,6 +1,6 @@
-//! `chaos check` and `chaos report`: judge a history that was recorded earlier.
+//! `chaos check` and `chaos report`, which check and display the recording of an earlier run.
 
-mod edn; // Jepsen's histories
+mod edn; // Jepsen's recordings
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
@@ -16,7 +16,8 @@ use crate::report::{
 };
 use crate::run::artifacts::HISTORY;
 
-/// `chaos report`: the verdict is that of the run, which has checked more than the history.
+/// Runs `chaos report`, which regenerates the report in `dir`. The report keeps the run's verdict,
+/// because the run has checked more than the recording.
 pub(crate) fn report(dir: &Path) -> Result<Exit, Failure> {
     if !dir.join("run.json").is_file() {
         return Err(Exit::Usage.with_message(format!(
@@ -31,7 +32,8 @@ pub(crate) fn report(dir: &Path) -> Result<Exit, Failure> {
     Ok(Exit::Passed)
 }
 
-/// Reads a file, standard input, or the directory of a run, also one of Jepsen.
+/// Reads a recording and the other records of its run. `path` is a file, `-` for standard input, or
+/// the directory of a chaos or Jepsen run.
 fn read(path: &Path) -> Result<(Recording, Records), Failure> {
     let (file, mut records) = if path.is_dir() {
         let jepsen = path.join("history.edn");
@@ -57,6 +59,11 @@ fn read(path: &Path) -> Result<(Recording, Records), Failure> {
     Ok((history, records))
 }
 
+/// Runs `chaos check`, which prints whether a recording is linearizable.
+///
+/// # Errors
+///
+/// The recording cannot be read or parsed, or the output cannot be written.
 pub(crate) fn check(args: &CheckArgs) -> Result<Exit, Failure> {
     let (history, mut records) = read(&args.history)?;
     let count = history.ops().len();
@@ -64,7 +71,7 @@ pub(crate) fn check(args: &CheckArgs) -> Result<Exit, Failure> {
     let mut out = io::stdout().lock();
     let verdict = checker::check(&history, &Limits::default());
     let exit = match &verdict {
-        // A history without any answer is linearizable, but proves nothing.
+        // A recording without any answer is linearizable, but proves nothing.
         Verdict::Linearizable if !answered => {
             writeln!(out, "inconclusive: {count} operations, but none of them succeeded")?;
             Exit::Inconclusive
@@ -82,7 +89,7 @@ pub(crate) fn check(args: &CheckArgs) -> Result<Exit, Failure> {
             Exit::Unknown
         }
     };
-    // A run checks more than its history.
+    // A run checks more than its recording.
     let failed_run = records
         .conclusion
         .take()

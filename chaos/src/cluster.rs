@@ -52,26 +52,28 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
 const LEADER_WAIT: Duration = Duration::from_secs(5);
 /// How long a killed `chaos` may still hold the lock.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
-/// The name of the file with our process id.
+/// The name of the file that holds the id of the chaos process that owns the cluster.
 pub(crate) const PID: &str = "pid";
-/// This file exists once the command `setup` has succeeded for the present data.
+/// The name of a marker file, which exists once the system's `setup` command has succeeded for the
+/// present data.
 const SETUP_DONE: &str = "setup-done";
 /// The polling interval for events without a notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The polling interval if each poll starts processes.
 pub(crate) const COMMAND_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Nodes, their network, and the active faults. All of it ends with this process.
+/// A cluster of real nodes, with its network and its active faults. None of them outlives this
+/// process.
 pub(crate) struct Cluster {
     network: Network,
     processes: Processes,
     nodes: Vec<Node>,
-    /// As `kvnode init --cluster` takes them.
+    /// The member list, in the format of `kvnode init --cluster`.
     members: String,
     monitor: Monitor,
     active: Vec<ActiveFault>,
     connectivity: Vec<Connectivity>,
-    /// Extends every timeout with which we wait for the nodes.
+    /// The latency that active faults add, which extends every timeout for the nodes.
     slowdown: Slowdown,
     last_id: u64,
     journal: Journal,
@@ -82,14 +84,14 @@ pub(crate) struct Cluster {
     _lock: Lock,
 }
 
-/// Nodes that have applied the same.
+/// The result of comparing nodes that have applied the same log entries.
 pub(crate) struct Converged {
-    /// The difference between their states; `None`: they are equal.
+    /// A description of how the nodes' states differ, or `None` if they are equal.
     pub(crate) differ: Option<String>,
 }
 
-/// The journal step that tells `chaos clean` which processes to look for. An orderly end closes it,
-/// because they end with us.
+/// A guard for the journal step that tells `chaos clean` which processes to kill. Dropping it
+/// closes the step, because the processes exit together with this one.
 struct Marked {
     dir: PathBuf,
     step: u64,
@@ -97,7 +99,7 @@ struct Marked {
 
 impl Drop for Marked {
     fn drop(&mut self) {
-        // Else `chaos clean` looks for processes that are not there: no harm.
+        // If this fails, `chaos clean` only looks for processes that no longer exist.
         let _ = Journal::open(&self.dir).and_then(|mut journal| journal.end(self.step));
     }
 }
@@ -110,6 +112,11 @@ impl Cluster {
     ///
     /// Without a `system` the nodes are kvraft's. With `adjustable_clocks`, clocks can jump without
     /// a restart.
+    ///
+    /// # Errors
+    ///
+    /// The directory is in use or needs `chaos clean`, this host cannot create namespaces, or a
+    /// node cannot be initialised or started.
     pub(crate) fn start(
         mut options: Options,
         system: Option<System>,
@@ -201,32 +208,32 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Hosts: nodes first, then clients, then ourselves.
+    /// Returns the cluster's network. Its hosts are the nodes, then the clients, then chaos itself.
     pub(crate) fn network(&self) -> &Network {
         &self.network
     }
 
-    /// The nodes, `n1` first.
+    /// Returns the nodes, `n1` first.
     pub(crate) fn nodes(&self) -> &[Node] {
         &self.nodes
     }
 
-    /// The first process of the cluster's pid namespace.
+    /// Returns the id of the first process in the cluster's pid namespace.
     pub(crate) fn holder(&self) -> u32 {
         self.processes.holder()
     }
 
-    /// The mark in the environment of its processes.
+    /// Returns the value of the environment variable that identifies the cluster's processes.
     pub(crate) fn mark(&self) -> &str {
         self.processes.mark()
     }
 
-    /// `--endpoints` for `kvcli`.
+    /// Returns the nodes' client addresses, separated by commas as for `kvcli --endpoints`.
     pub(crate) fn endpoints(&self) -> String {
         self.nodes.iter().map(|node| node.client_addr.as_str()).collect::<Vec<_>>().join(",")
     }
 
-    /// The status of every node, requested from our own host.
+    /// Returns the status of every node, requested from our own host.
     pub(crate) fn overview(&self) -> Result<Overview, Failure> {
         self.clerk()?.overview().map_err(cannot_ask)
     }
@@ -235,13 +242,13 @@ impl Cluster {
         &self.monitor
     }
 
-    /// What starts the commands of the system file; `None`: the system is kvraft.
+    /// Returns the runner for the commands of the system file, or `None` if the system is kvraft.
     pub(crate) fn runner(&self) -> Option<&Runner> {
         if let Monitor::Other(runner) = &self.monitor { Some(runner) } else { None }
     }
 
-    /// Keeps the cluster at its present level, so that the older one of two versions can take part
-    /// for ever.
+    /// Pins the cluster at its present level, so that nodes of the older of two versions can always
+    /// take part.
     pub(crate) fn pin_level(&self) -> Result<(), Failure> {
         let pin = || {
             let level = self
@@ -257,13 +264,13 @@ impl Cluster {
         pin().or_else(|_| pin())
     }
 
-    /// Always a new clerk: the connections of an old one may have ended unnoticed, and its first
-    /// request would be lost on them.
+    /// Creates a client for status requests. An old client is not reused, because its connections
+    /// may have been closed unnoticed, and its first request would be lost on them.
     fn clerk(&self) -> Result<Driver, Failure> {
         self.clerk_for(STATUS_TIMEOUT)
     }
 
-    /// A new clerk with this timeout.
+    /// Creates a client with this timeout, extended by the latency that active faults add.
     fn clerk_for(&self, timeout: Duration) -> Result<Driver, Failure> {
         let endpoints = self.nodes.iter().map(|node| node.client_addr.as_str());
         let options = ClerkOptions::default().with_timeout(self.slowdown.extend(timeout));
@@ -271,6 +278,10 @@ impl Cluster {
     }
 
     /// Waits until all nodes are ready after the start. If they are new, runs the command `setup`.
+    ///
+    /// # Errors
+    ///
+    /// The nodes are not ready within `limit`, or `setup` fails.
     pub(crate) fn set_up(&mut self, limit: Duration) -> Result<(), Failure> {
         self.wait_healthy(limit)?;
         let done = self.options.dir.join(SETUP_DONE);
@@ -288,7 +299,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until all nodes are ready. An error quotes a node that ended by itself.
+    /// Waits until all nodes are ready.
+    ///
+    /// # Errors
+    ///
+    /// `Exit::Late` if that takes longer than `limit`, or if a node has exited unexpectedly.
     pub(crate) fn wait_healthy(&mut self, limit: Duration) -> Result<Health, Failure> {
         self.await_for(limit, |cluster| {
             cluster.turn()?;
@@ -302,8 +317,11 @@ impl Cluster {
         })
     }
 
-    /// Waits until all nodes have applied the same entries; then their digests must agree. An
-    /// error: they have not converged in time.
+    /// Waits until all nodes have applied the same entries, and then compares their digests.
+    ///
+    /// # Errors
+    ///
+    /// `Exit::Late` if the nodes do not converge within `limit`.
     pub(crate) fn converge(&mut self, limit: Duration) -> Result<Converged, Failure> {
         self.await_for(limit, |cluster| {
             cluster.wait_healthy(limit)?;
@@ -357,7 +375,11 @@ impl Cluster {
         }
     }
 
-    /// An error that quotes the log of a node that ended without being asked to.
+    /// Checks that no node has exited unexpectedly.
+    ///
+    /// # Errors
+    ///
+    /// `Exit::Late`, with the end of that node's log.
     pub(crate) fn check_running(&self) -> Result<(), Failure> {
         match self.nodes.iter().find(|node| node.failed().is_some()) {
             Some(node) => Err(Exit::Late.with_message(node.describe_state())),
@@ -365,8 +387,12 @@ impl Cluster {
         }
     }
 
-    /// Call this regularly: it notices ended nodes, heals faults at their deadline, and drives
-    /// crash loops.
+    /// Notices nodes that have exited, heals faults at their deadline, and drives crash loops. Call
+    /// this every few milliseconds.
+    ///
+    /// # Errors
+    ///
+    /// A fault cannot be healed, or a node in a crash loop cannot be killed or started.
     pub(crate) fn turn(&mut self) -> Result<(), Failure> {
         for node in &mut self.nodes {
             node.poll_exit();
@@ -374,7 +400,12 @@ impl Cluster {
         self.turn_faults()
     }
 
-    /// Sends SIGTERM to all nodes and waits for them; a node that does not end is killed.
+    /// Heals all faults, sends SIGTERM to all nodes and waits for them. A node that does not exit
+    /// is killed with the pid namespace.
+    ///
+    /// # Errors
+    ///
+    /// A fault cannot be healed. The nodes then keep running.
     pub(crate) fn stop(&mut self) -> Result<(), Failure> {
         self.heal_all()?;
         for node in &mut self.nodes {
@@ -383,7 +414,7 @@ impl Cluster {
         for node in &mut self.nodes {
             node.wait_end();
         }
-        let _ = std::fs::remove_file(self.options.dir.join(PID)); // a stale one harms nobody
+        let _ = std::fs::remove_file(self.options.dir.join(PID)); // a stale file is harmless
         Ok(())
     }
 
@@ -406,7 +437,7 @@ impl Cluster {
         self.nodes[at].start(&self.processes, &self.network.hosts()[at])
     }
 
-    /// The number of the node that leads; waits a little for one.
+    /// Returns the index of the leader, waiting up to `LEADER_WAIT` for an election.
     fn leader(&mut self) -> Result<usize, Failure> {
         let why = match self.runner() {
             Some(_) => "there is no leader: the command `leader` succeeds for no node",
@@ -425,7 +456,7 @@ impl Cluster {
         hosts.iter().map(|at| self.network.hosts()[*at].name.clone()).collect()
     }
 
-    /// The hosts that a target stands for at this moment.
+    /// Returns the hosts that a target stands for at this moment.
     fn resolve(&mut self, target: &crate::fault::target::Target) -> Result<Vec<usize>, Failure> {
         let leader = if target.needs_leader() { Some(self.leader()?) } else { None };
         let names: Vec<String> =
@@ -443,35 +474,38 @@ fn cannot_ask(error: clerk::ClerkError) -> Failure {
     Exit::Io.with_message(format!("cannot read the status of the nodes: {error}"))
 }
 
-/// TUN devices where we may have them.
+/// Returns the TUN backend if this process may open the TUN device, and the iptables backend
+/// otherwise.
 pub(crate) fn best_backend() -> Backend {
     let tun = std::fs::OpenOptions::new().read(true).write(true).open(tun::DEVICE);
     if tun.is_ok() { Backend::Tun } else { Backend::Iptables }
 }
 
+/// The settings with which a cluster is started.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
-    /// The `kvnode` program; `None`: in the directory of this program, otherwise in `PATH`.
+    /// The `kvnode` program, or `None` to look for it beside this program and then in `PATH`.
     pub(crate) kvnode: Option<PathBuf>,
-    /// Another version of it: nodes that start again use the two by turns.
+    /// A second version of `kvnode`. Each node switches to the other version whenever it restarts.
     pub(crate) other_kvnode: Option<PathBuf>,
-    /// The directory for data, logs and records. It exists. Nodes continue with data that is there
-    /// already.
+    /// The directory for data, logs and records. It must exist. Nodes continue with data that is
+    /// there already.
     pub(crate) dir: PathBuf,
     pub(crate) nodes: usize,
     pub(crate) clients: usize,
-    /// The speed of the nodes' disks, as `--disk` describes it. `None`: that of the real one.
+    /// The speed of the nodes' disks, as `--disk` describes it. With `None` the disks are not
+    /// slowed.
     pub(crate) disk: Option<String>,
     /// More arguments for `kvnode run`.
     pub(crate) run_args: Vec<String>,
-    /// Without such arguments: whether every second node keeps a short log, so that snapshots are
-    /// taken and sent.
+    /// Whether every second node keeps a short log, so that snapshots are taken and sent. It is
+    /// ignored if there are `run_args`.
     pub(crate) short_logs: bool,
     /// Whether nodes write a trace of the entries that they apply.
     pub(crate) apply_traces: bool,
-    /// `None`: the best one that this host supports.
+    /// The network backend, or `None` for the best one that this host supports.
     pub(crate) backend: Option<Backend>,
-    /// For the random choice of targets and packets.
+    /// The seed for the random choice of targets and packets.
     pub(crate) seed: u64,
     /// The origin of the times in records, which are in nanoseconds.
     pub(crate) epoch: Instant,

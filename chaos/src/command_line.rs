@@ -148,7 +148,8 @@ pub(crate) struct SimArgs {
     pub(crate) omissions: OmissionArgs,
 }
 
-/// What `--shrink` prints, to run the smaller plan again.
+/// The options that leave out parts of a seed's plan. `--shrink` prints them to repeat the smaller
+/// run.
 #[derive(Args)]
 #[command(next_help_heading = "Run only part of a seed (--shrink prints these options)")]
 pub(crate) struct OmissionArgs {
@@ -194,7 +195,7 @@ impl OmissionArgs {
     }
 }
 
-/// `3,17,20`, or `none`.
+/// A set of fault numbers, written as `3,17,20` or `none`.
 #[derive(Clone, Debug)]
 pub(crate) struct Numbers(BTreeSet<usize>);
 

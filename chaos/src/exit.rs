@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::{fmt, io};
 
-/// Not every code is reached by every command.
+/// The exit code of a chaos command. Not every command uses every code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Exit {
     /// No violation was found, and the run was sufficient to find one.
@@ -22,9 +22,9 @@ pub(crate) enum Exit {
     Usage = 64,
     /// An internal error.
     Internal = 70,
-    /// A file or the terminal failed.
+    /// Reading or writing a file or the terminal failed.
     Io = 74,
-    /// Ctrl-C, or SIGTERM.
+    /// The command was interrupted by Ctrl-C or SIGTERM.
     Interrupted = 130,
     /// The reader of our output has closed it.
     ClosedPipe = 141,
@@ -44,7 +44,7 @@ pub(crate) struct Failure {
 }
 
 impl Exit {
-    /// The word for the result of a run.
+    /// Returns the verdict that reports show for this exit code, such as `passed`.
     pub(crate) fn verdict(self) -> &'static str {
         match self {
             Exit::Passed => "passed",
@@ -55,7 +55,8 @@ impl Exit {
         }
     }
 
-    /// The reverse of `verdict`.
+    /// Returns the exit code for a verdict such as `passed`. An unknown word counts as
+    /// inconclusive.
     pub(crate) fn of_verdict(word: &str) -> Exit {
         [Exit::Passed, Exit::Violation, Exit::Unknown, Exit::Late]
             .into_iter()
@@ -63,14 +64,14 @@ impl Exit {
             .unwrap_or(Exit::Inconclusive)
     }
 
-    /// A failure with this exit code.
+    /// Returns a failure with this exit code.
     pub(crate) fn with_message(self, message: impl fmt::Display) -> Failure {
         Failure { exit: self, error: anyhow::anyhow!("{message}") }
     }
 }
 
 impl Failure {
-    /// Combines failures into one with the exit code of the first; `None`: there are none.
+    /// Combines failures into one with the exit code of the first, or `None` if there are none.
     pub(crate) fn of_all(failures: Vec<Failure>) -> Option<Failure> {
         let first = failures.first()?.exit;
         let words: Vec<String> = failures.iter().map(Failure::to_string).collect();
@@ -78,7 +79,7 @@ impl Failure {
     }
 }
 
-/// An error while writing output.
+/// Treats an I/O error as a failure to write the command's output.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Failure {
         let exit =

@@ -34,11 +34,11 @@ use crate::journal::{self, Journal, Undo};
 /// The timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// A fault that has begun.
+/// An attempt to inject a fault into external nodes, whether or not it succeeded.
 pub(crate) struct StartedFault {
-    /// The numbers of its steps in the journal. They must be undone even after an error.
+    /// The ids of the fault's steps in the undo journal. They must be undone even after an error.
     pub(crate) steps: Vec<u64>,
-    /// When the last step was done.
+    /// When the injection was finished.
     pub(crate) at: Instant,
     pub(crate) outcome: Result<Injected, Failure>,
 }
@@ -47,11 +47,16 @@ pub(crate) struct StartedFault {
 pub(crate) struct Injected {
     /// The affected nodes.
     pub(crate) targets: Vec<String>,
-    /// The effect of a fault that has already ended.
+    /// The effect of the fault if it was over at once, as a restart is.
     pub(crate) over: Option<Effect>,
 }
 
-/// Injects a fault.
+/// Injects a fault into the nodes that `nodes_file` describes, with an undo journal in `dir`.
+///
+/// # Errors
+///
+/// The journal or the nodes file cannot be opened. Later errors are returned in
+/// `StartedFault::outcome`.
 pub(crate) fn inject(
     dir: &Path,
     nodes_file: &Path,
@@ -81,8 +86,9 @@ pub(crate) fn inject(
     })
 }
 
-/// Undoes these steps, or all steps on this host in the journal of this directory; returns their
-/// effect. An error, for example a unit that does not start, does not prevent the other steps.
+/// Undoes the journal steps in `only`, or else all pending steps for external nodes, and returns
+/// their effect. An error, for example a unit that does not start, does not prevent the other
+/// steps.
 pub(crate) fn heal(dir: &Path, only: Option<&[u64]>) -> Result<Effect, Failure> {
     let mut journal = Journal::open(dir).map_err(unwritten)?;
     let mut effect = Effect::default();
@@ -238,6 +244,7 @@ impl ExternalCluster {
         })
     }
 
+    /// Pauses, kills or restarts these nodes, and returns their names.
     fn process(&mut self, fault: ProcessFault, hosts: &[usize]) -> Result<Vec<String>, Failure> {
         // All nodes are checked before the first is changed.
         let pids: Vec<i32> =
@@ -281,6 +288,7 @@ impl ExternalCluster {
         Ok(self.names(hosts))
     }
 
+    /// Adds a firewall rule for each link, and returns the names of `hosts`.
     fn links(
         &mut self,
         hosts: &[usize],
@@ -351,7 +359,7 @@ fn start(unit: Option<&str>, command: Option<&str>) -> Result<(), Failure> {
     }
 }
 
-/// Returns false if the process has ended.
+/// Sends a signal to a process. Returns false if the process has ended.
 fn signal(pid: i32, signal: Signal) -> Result<bool, Failure> {
     match kill(Pid::from_raw(pid), signal) {
         Ok(()) => Ok(true),
@@ -362,7 +370,8 @@ fn signal(pid: i32, signal: Signal) -> Result<bool, Failure> {
     }
 }
 
-/// Milliseconds since this machine started: the process that undoes a step reads the same clock.
+/// Returns the milliseconds since this machine started. Unlike an `Instant`, they also mean
+/// something to the process that undoes a step.
 fn uptime_ms() -> u64 {
     let text = std::fs::read_to_string("/proc/uptime").unwrap_or_default();
     let seconds =
@@ -389,7 +398,7 @@ mod tests {
 
     use super::*;
 
-    /// Something that looks like a node, and the file that says so.
+    /// A shell process that is named `kvnode`, with a nodes file that lists it.
     struct Lookalike {
         dir: tempfile::TempDir,
         process: Child,

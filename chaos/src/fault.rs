@@ -17,18 +17,18 @@ use self::shape::Shape;
 use self::skew::Skew;
 use self::target::{Target, Topology};
 
-/// A fault. Its text form is parsed and printed here.
+/// A fault that can be injected into a real cluster, with its targets.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Fault {
     /// A fault of processes or of their files.
     Process(ProcessFault, Target),
     /// Links between nodes are cut.
     Partition(Shape),
-    /// Packets from the first to the second are dropped; the other direction works.
+    /// Packets from the first target to the second are dropped; the other direction works.
     OneWay(Target, Target),
-    /// A fault on all links from and to these.
+    /// A fault on all links from and to these hosts.
     Links(LinkFault, Target),
-    /// A fault on the links from the first to the second.
+    /// A fault on the links from the first target to the second.
     Link(LinkFault, Target, Target),
     /// The leader hands leadership to this node, or to one that it chooses.
     Transfer(Option<Target>),
@@ -37,23 +37,23 @@ pub(crate) enum Fault {
 /// Faults of a process or of its files.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum ProcessFault {
-    /// SIGKILL; the node stays down.
+    /// The node is killed with SIGKILL, and stays down until the fault is healed.
     Kill,
-    /// SIGKILL and an immediate restart.
+    /// The node is killed with SIGKILL, and restarted at once.
     Restart,
-    /// Repeated SIGKILL, during starts and while the node runs.
+    /// The node is killed and restarted repeatedly, sometimes while it is still starting.
     CrashLoop,
-    /// SIGSTOP.
+    /// The node is paused with SIGSTOP.
     Pause,
-    /// A restart, with this many bytes cut off the data in one of its files.
+    /// A restart, with this many bytes cut off the data in one of the node's files.
     Truncate(u64),
-    /// A restart, with one flipped bit in one of its files.
+    /// A restart, with one flipped bit in one of the node's files.
     Flip,
     /// A restart on a small disk, which is then filled.
     DiskFull,
     /// A restart with an empty data directory.
     Wipe,
-    /// A restart with another address for the other nodes.
+    /// A restart with a different peer address.
     Move,
     /// The node is lost for good, with its data, and a new member gets its place.
     Replace,
@@ -63,10 +63,11 @@ pub(crate) enum ProcessFault {
     Recover,
     /// Every sync takes this much longer.
     SlowDisk(Duration),
-    /// The clock is wrong.
+    /// The node's clock jumps or runs at the wrong speed.
     ClockSkew(Skew),
 }
 
+/// A fault of the packets on a network link.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum LinkFault {
     /// This share of the packets is lost.
@@ -90,7 +91,7 @@ pub(crate) enum LinkFault {
 #[error("{0}")]
 pub(crate) struct ParseFaultError(String);
 
-/// All faults: name and syntax.
+/// The name and the syntax of every fault.
 pub(crate) const ALL: [(&str, &str); 24] = [
     (names::KILL, "kill WHO"),
     (names::RESTART, "restart WHO"),
@@ -124,13 +125,19 @@ const TIME_MAX: Duration = Duration::from_secs(3600);
 const TRUNCATE_BYTES: u64 = 512;
 /// The default delay of a sync on a slow disk.
 const SYNC_DELAY: Duration = Duration::from_millis(200);
-/// By default a wrong clock is an hour ahead.
+/// The default clock skew, which is one hour ahead.
 const SKEW: Skew = Skew::Offset { ms: 3_600_000 };
 
-/// The number of random draws, enough to find two different nodes if there are two.
+/// How often `Fault::check` draws random targets. That is enough to find two different nodes if
+/// there are two.
 const DRAWS: u64 = 16;
 
 impl Fault {
+    /// Parses a fault from its words, such as `["pause", "leader"]`.
+    ///
+    /// # Errors
+    ///
+    /// The name is unknown or the arguments are wrong. The message shows what is valid.
     pub(crate) fn parse<W: AsRef<str>>(words: &[W]) -> Result<Fault, ParseFaultError> {
         let words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
         let Some((&name, rest)) = words.split_first() else {
@@ -217,7 +224,7 @@ impl Fault {
 }
 
 impl Fault {
-    /// The first of its words.
+    /// Returns the name of the fault's kind, such as `pause`.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Fault::Process(fault, _) => fault.name(),
@@ -236,7 +243,7 @@ impl Fault {
         let nodes = names("n", nodes);
         let clients = names("c", clients);
         let mut why = String::new();
-        // The leader, and a random node.
+        // The fault is possible if it fits for any leader and any draw of its random targets.
         for (leader, seed) in
             (0..nodes.len()).flat_map(|leader| (0..DRAWS).map(move |seed| (leader, seed)))
         {
@@ -305,7 +312,7 @@ impl Fault {
         }
     }
 
-    /// This fault with other targets.
+    /// Returns this fault with `map` applied to each of its targets.
     pub(crate) fn map_targets(&self, mut map: impl FnMut(&Target) -> Target) -> Fault {
         match self {
             Fault::Process(fault, who) => Fault::Process(*fault, map(who)),
@@ -319,12 +326,13 @@ impl Fault {
         }
     }
 
-    /// This fault for a system without a leader: any node stands for a role.
+    /// Returns this fault with a random node in place of the targets `leader` and `follower`, for
+    /// systems without a leader.
     pub(crate) fn without_roles(&self) -> Fault {
         self.map_targets(|who| if who.needs_leader() { Target::One } else { who.clone() })
     }
 
-    /// The most time that it adds to a sync or a round trip.
+    /// Returns the most latency that the fault adds to a sync or a round trip.
     pub(crate) fn slowdown(&self) -> Duration {
         use LinkFault::{Delay, Jitter};
         match self {
@@ -335,7 +343,8 @@ impl Fault {
         }
     }
 
-    /// Whether the fault certainly affects the leader, so that another one is elected if it lasts.
+    /// Returns whether the fault certainly affects the leader, so that another one is elected if it
+    /// lasts.
     pub(crate) fn deposes(&self) -> bool {
         use ProcessFault::{CrashLoop, Kill, Pause, Restart};
         match self {
@@ -348,11 +357,12 @@ impl Fault {
     }
 }
 
-/// A duration without blanks: `1s500ms`.
+/// Formats a duration without spaces, such as `1s500ms`.
 fn one_word(time: Duration) -> String {
     humantime::format_duration(time).to_string().replace(' ', "")
 }
 
+/// Parses a percentage such as `10%` into a fraction above 0 and at most 1.
 fn part(text: &str) -> Result<f64, String> {
     let percent: f64 = text
         .strip_suffix('%')
@@ -406,7 +416,7 @@ impl fmt::Display for Fault {
 }
 
 impl LinkFault {
-    /// As it is written.
+    /// Returns the fault's name on the command line.
     pub(crate) fn name(self) -> &'static str {
         match self {
             LinkFault::Loss(_) => names::LOSS,
@@ -421,7 +431,7 @@ impl LinkFault {
 }
 
 impl ProcessFault {
-    /// As it is written.
+    /// Returns the fault's name on the command line.
     pub(crate) fn name(self) -> &'static str {
         match self {
             ProcessFault::Kill => names::KILL,

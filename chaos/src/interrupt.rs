@@ -1,11 +1,12 @@
-//! Ctrl-C and SIGTERM as a flag: before a run ends, it heals its faults and writes its records.
+//! Turns Ctrl-C and SIGTERM into a flag, so that a run can heal its faults and write its records
+//! before it exits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::exit::{Exit, Failure};
 
-/// Whether the process was asked to end.
+/// A shared flag that is set when the process gets Ctrl-C or SIGTERM.
 #[derive(Clone, Debug)]
 pub(crate) struct Interrupt(Arc<AtomicBool>);
 

@@ -11,12 +11,13 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// Its file name in a run's directory.
+/// The name of the undo journal in a run's directory.
 pub(crate) const FILE: &str = "undo.jsonl";
 /// The environment variable that marks processes of a run.
 pub(crate) const MARK: &str = "CHAOS_RUN";
 
-/// One step to undo. Undoing it twice, or when the change was never made, has no effect.
+/// An action that undoes one change. Performing it twice, or when the change was never made, has no
+/// effect.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Undo {
@@ -24,34 +25,34 @@ pub(crate) enum Undo {
     EndMarked(String),
     /// Move a file or directory back. It replaces whatever is there now.
     MoveBack { from: PathBuf, to: PathBuf },
-    /// Restore these bytes.
+    /// Write the original bytes back into a damaged file.
     PutBack { file: PathBuf, offset: u64, bytes: Vec<u8> },
     /// Resume a process that chaos did not start.
     #[serde(rename = "go_on")]
     Resume {
         pid: i32,
-        /// Its start time, which tells it from a later process with the same number.
+        /// The start time of the process, which distinguishes it from a later process with the same
+        /// id.
         begun: String,
-        /// When it was stopped, by this machine's uptime; `None`: it was not seen stopped.
+        /// The machine's uptime when the process was stopped, or `None` if it was not seen stopped.
         since_ms: Option<u64>,
     },
-    /// Start a node that chaos did not start before, unless it runs.
+    /// Restart an external node that chaos has killed, unless it is running again.
     Start {
         /// The systemd unit, if there is one.
         unit: Option<String>,
-        /// The file with its process id, to check whether it runs.
+        /// The file with the node's process id, to check whether it runs.
         pid_file: Option<PathBuf>,
-        /// The shell command that starts it, if there is no unit.
+        /// The shell command that starts the node, if there is no unit.
         command: Option<String>,
-        /// When it was killed, by this machine's uptime; `None`: it is not known to have been
-        /// killed.
+        /// The machine's uptime when the node was killed, or `None` if the kill is not confirmed.
         since_ms: Option<u64>,
     },
     /// Remove a rule from this host's firewall.
     DropRule {
         chain: String,
         rule: Vec<String>,
-        /// The comment that identifies it.
+        /// The comment that identifies the rule in the firewall.
         comment: String,
     },
 }
@@ -59,13 +60,13 @@ pub(crate) enum Undo {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Line {
-    /// Written before the change, and again after it.
+    /// A change is about to be made. The line may be repeated afterwards with more details.
     Begin { id: u64, undo: Undo },
     /// The change was undone, or need not be.
     End { id: u64 },
 }
 
-/// The journal of one run.
+/// The undo journal of one run, open for appending.
 #[derive(Debug)]
 pub(crate) struct Journal {
     file: File,
@@ -91,20 +92,21 @@ impl Journal {
         Ok(Journal { file, last_id })
     }
 
-    /// Call this before the change.
+    /// Durably records how to undo a change, and returns the id of the step. Call this before
+    /// making the change.
     pub(crate) fn begin(&mut self, undo: Undo) -> io::Result<u64> {
         self.last_id += 1;
         self.write(&Line::Begin { id: self.last_id, undo })?;
         Ok(self.last_id)
     }
 
-    /// Call this after the change, with details that are known only then. Not synced: the change
-    /// itself does not survive a restart of the machine.
+    /// Updates a step with details that are known only after its change. The line is not synced,
+    /// because such a change does not survive a reboot anyway.
     pub(crate) fn done(&mut self, id: u64, undo: Undo) -> io::Result<()> {
         append(&mut self.file, &serde_json::to_string(&Line::Begin { id, undo })?)
     }
 
-    /// Call this when the change was undone.
+    /// Durably records that a step was undone, or need not be.
     pub(crate) fn end(&mut self, id: u64) -> io::Result<()> {
         self.write(&Line::End { id })
     }
@@ -126,15 +128,15 @@ pub(crate) fn append(file: &mut File, line: &str) -> io::Result<()> {
     written
 }
 
-/// Whether a cluster of ours has ever run in this directory. Only then are the runtime files in it
-/// ours.
+/// Returns whether a cluster of ours has ever run in this directory. Only then are the runtime
+/// files in it ours.
 pub(crate) fn had_cluster(dir: &Path) -> io::Result<bool> {
     Ok(lines(&dir.join(FILE))?
         .iter()
         .any(|line| matches!(line, Line::Begin { undo: Undo::EndMarked(_), .. })))
 }
 
-/// The steps that are still to be undone in this directory, the last first.
+/// Returns the steps that are still to be undone in this directory, the last first.
 pub(crate) fn pending_steps(dir: &Path) -> io::Result<Vec<(u64, Undo)>> {
     let mut open: Vec<(u64, Undo)> = Vec::new();
     for line in lines(&dir.join(FILE))? {
@@ -162,7 +164,8 @@ fn lines(path: &Path) -> io::Result<Vec<Line>> {
 }
 
 impl Undo {
-    /// Whether the change was made on this host itself, not on the hosts of a run.
+    /// Returns whether this step concerns a node that chaos did not start, or the firewall of the
+    /// real host.
     pub(crate) fn is_external(&self) -> bool {
         matches!(self, Undo::Resume { .. } | Undo::Start { .. } | Undo::DropRule { .. })
     }

@@ -31,6 +31,7 @@ pub(crate) struct LabArgs {
     out: PathBuf,
 }
 
+/// Runs `chaos lab`, which lists or runs the named cases.
 pub(crate) fn lab(args: &LabArgs) -> Result<Exit, Failure> {
     let listed = args.names.strip_prefix(&["list".to_owned()]);
     let names = listed.unwrap_or(&args.names);
@@ -91,7 +92,8 @@ fn run_all(cases: &[Case], args: &LabArgs) -> Result<Exit, Failure> {
     Ok(verdicts.into_iter().min_by_key(|exit| *exit as u8).unwrap_or(Exit::Passed))
 }
 
-/// Each run needs a process of its own, because a process can enter its namespaces only once.
+/// Runs a case in a child process, and prints its verdict. Each run needs a process of its own,
+/// because a process can enter its namespaces only once.
 fn run_in_child(case: &Case, args: &LabArgs) -> Result<Exit, Failure> {
     use Exit::{
         Inconclusive, Interrupted, Io, Late, Passed, Unknown, Unsupported, Usage, Violation,

@@ -1,4 +1,4 @@
-//! `chaos`: injects faults into a cluster, checks the history of its clients, and reports the
+//! `chaos`: injects faults into a cluster, checks the recording of its clients, and reports the
 //! result as text, a drawing and an exit code.
 
 mod check; // `chaos check`
@@ -25,7 +25,7 @@ use clap::{CommandFactory, Parser};
 use command_line::{Cli, Command};
 use exit::{Exit, Failure};
 
-/// The program.
+/// Runs the `chaos` command that the process's arguments name, and returns its exit code.
 pub fn main() -> ExitCode {
     cli::exit_70_on_panic(print_error);
     if let Some(exit) = cli::write_pages_if_asked(Cli::command, Exit::Usage as u8) {

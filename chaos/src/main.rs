@@ -1,7 +1,7 @@
 //! The program `chaos`. All code is in the library.
 
-/// A simulated second makes some 5000 allocations; with glibc's allocator they took a seventh of
-/// all instructions.
+/// The global allocator, chosen for the simulator's speed. A simulated second makes some 5000
+/// allocations, which take a seventh of all instructions with glibc's allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

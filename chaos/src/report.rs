@@ -5,7 +5,7 @@ pub(crate) mod html; // templates, and what they have in common
 mod impact; // what clients saw during each fault
 mod plots; // latency and rate
 mod proof; // the picture of a violation
-pub(crate) mod records; // what is known of a run besides its history
+pub(crate) mod records; // what is known of a run besides its recording
 mod timeline; // calls in the order of time
 
 use std::path::Path;
@@ -19,10 +19,10 @@ use self::timeline::{End, Timeline};
 use crate::exit::{Exit, Failure};
 use crate::run::artifacts::cannot_write;
 
-/// Its name in the directory of a run.
+/// The name of the report in a run's directory.
 pub(crate) const FILE: &str = "report.html";
 
-/// Writes the page. Returns the table of faults and the totals as text.
+/// Writes the HTML report of a run to `path`. Returns the table of faults and the totals as text.
 pub(crate) fn write(
     records: &Records,
     ops: &[Op],
@@ -93,7 +93,7 @@ pub(crate) fn write(
     Ok(text)
 }
 
-/// `1 node`, `3 nodes`
+/// Formats a count with its noun, such as `1 node` or `3 nodes`.
 pub(crate) fn count(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

@@ -1,8 +1,9 @@
-//! `chaos run`: real nodes, real clients, faults by plan, and a verdict.
+//! `chaos run`, which injects planned faults into a cluster of real nodes under load, and gives a
+//! verdict.
 //!
-//! Clients make calls while faults are injected. Then all faults are healed, all nodes are killed
-//! and restarted, every key is read again, and the history of the clients is checked. A run that
-//! has not tested anything is inconclusive, never passed.
+//! Clients send requests while faults are injected. Then all faults are healed, all nodes are
+//! killed and restarted, every key is read again, and the recording of the clients is checked. A
+//! run that has not tested anything is inconclusive, never passed.
 
 mod applied; // the nodes' traces of applied writes
 mod args; // the flags
@@ -10,16 +11,16 @@ pub(crate) mod artifacts; // the files of a run
 mod clients; // a thread and a Clerk each
 #[cfg(feature = "kubernetes")]
 mod etcd; // a client of etcd's API
-mod events; // what clients did and saw besides the history
-mod findings; // problems outside the history
+mod events; // what clients did and saw besides the recording
+mod findings; // problems outside the recording
 mod finish; // the checks after the last fault
 mod gap; // times without a successful write
-mod history_stats; // statistics of a history
+mod history_stats; // statistics of a recording
 mod leases; // whether keys ended with their leases, and watchers saw it
 mod locks; // whether a lock had one holder at a time
 mod memory; // reads from the memory of clients
 mod observer; // records the leaders
-mod perform; // one call
+mod perform; // one request
 mod plan; // the schedule of faults
 mod program; // the client program of a system file
 pub(crate) mod scenario; // the settings of a run
@@ -28,7 +29,7 @@ mod sizes; // limits on logs and snapshots
 mod verdict; // the result of a run
 #[cfg(feature = "kubernetes")]
 mod watches; // whether watches kept etcd's guarantees
-mod workload; // the calls of the clients
+mod workload; // the requests of the clients
 
 use std::io::{self, IsTerminal as _, Write};
 use std::ops::Range;
@@ -68,7 +69,7 @@ use crate::system::SystemArgs;
 const CONVERGE_MAX: Duration = Duration::from_secs(30);
 /// The interval between two turns of the main loop.
 const TURN: Duration = Duration::from_millis(5);
-/// The interval between two updates of the live line.
+/// The interval between two updates of the terminal's status line.
 const LIVE_EVERY: Duration = Duration::from_millis(250);
 /// The scenario file with the faults of a run as they happened.
 const REPLAY: &str = "replay.toml";
@@ -77,13 +78,13 @@ const REPLAY: &str = "replay.toml";
 #[derive(Serialize)]
 struct RunJson<'a> {
     version: &'static str,
-    /// What was tested, for people.
+    /// The name and the settings of the system under test, for the report's heading.
     title: String,
     #[serde(flatten)]
     inputs: Inputs,
     replay: String,
     scenario: &'a Scenario,
-    /// The wall-clock time at which the history's monotonic clock was 0.
+    /// The wall-clock time at which the recording's monotonic clock was 0.
     began: String,
 }
 
@@ -97,7 +98,11 @@ struct Inputs {
     other_kvnode: Option<PathBuf>,
 }
 
-/// `chaos replay`.
+/// Runs `chaos replay`, which repeats the faults of an earlier run.
+///
+/// # Errors
+///
+/// The directory lacks the records of a run, or the new run fails as in [`run`].
 pub(crate) fn replay(args: ReplayArgs) -> Result<Exit, Failure> {
     // Absolute, because `latest` is about to lead to the new run.
     let dir = programs::absolute(&args.run)?;
@@ -244,7 +249,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     std::fs::write(artifacts.dir().join(REPLAY), scenario.to_file(&execution.happened))
         .map_err(cannot)?;
     if faulty.as_ref().is_err_and(|failure| failure.exit == Exit::Interrupted) {
-        // Without the positions of unknown writes, `chaos check` may give up on this history.
+        // Without the positions of unknown writes, `chaos check` may give up on this recording.
         execution.cluster.stop()?;
         if let Some(violation) = execution.place(&mut artifacts)?.first() {
             return Err(Exit::Violation.with_message(violation));
@@ -365,7 +370,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     Ok(result.exit())
 }
 
-/// The command that repeats the same plan.
+/// Returns the command that repeats the same plan.
 fn command_line(args: &RunArgs, seed: u64) -> String {
     let mut words = vec!["chaos".to_owned(), "run".to_owned()];
     words.extend(args.scenario.iter().map(|path| path.display().to_string()));
@@ -434,7 +439,7 @@ struct Execution {
     /// The origin of the times in the output and in the records.
     start: Instant,
     steps: Vec<Step>,
-    /// One for each step.
+    /// The outcome of each step of the plan, in the order of `steps`.
     outcomes: Vec<Outcome>,
     /// The faults that were injected, with their real times, and names for random targets.
     happened: Vec<Step>,
@@ -445,30 +450,30 @@ struct Execution {
     workload: Workload,
     sizes: Sizes,
     ops: Vec<Op>,
-    /// The number of finished calls, for the live line.
+    /// The number of finished operations, for the status line.
     done: usize,
     out: io::Stdout,
 }
 
-/// Whether a fault is still active that ends before this step according to the plan. On a machine
-/// that stalls, a fault begins late and ends as much later. Without this check a fault of the
-/// leader would wait in vain for one while all nodes are still paused.
+/// Returns whether a fault is still active that ends before this step according to the plan. On a
+/// machine that stalls, a fault begins late and ends as much later. Without this check a fault of
+/// the leader would wait in vain for one while all nodes are still paused.
 fn comes_too_early(step: &Step, active: &[ActiveStep]) -> bool {
     active.iter().any(|running| running.end <= step.at)
 }
 
-/// An active fault.
+/// A step of the plan whose fault is active.
 struct ActiveStep {
     until: Instant,
     id: u64,
-    /// The number of its step.
+    /// The index of the step in the plan.
     step: usize,
     /// The end of the fault according to the plan.
     end: Duration,
 }
 
 impl Execution {
-    /// Injects and heals faults by the plan while clients make calls.
+    /// Injects and heals faults by the plan while clients send requests.
     fn inject_plan(
         &mut self,
         scenario: &Scenario,
@@ -583,16 +588,16 @@ impl Execution {
         Ok(())
     }
 
-    /// After the last fault clients go on until the nodes have converged: they must be served
-    /// again.
+    /// Waits until the cluster is healthy after the last fault, and records what the clients did
+    /// meanwhile.
     fn settle(&mut self, clients: &Clients, artifacts: &mut Artifacts) -> Result<(), Failure> {
         self.cluster.wait_healthy(CONVERGE_MAX)?;
         let ops = clients.take(TURN).map_err(|why| Exit::Io.with_message(why))?;
         self.keep(ops, artifacts)
     }
 
-    /// Completes the positions of the history: of reads from memory, and of writes of unknown
-    /// outcome, from the traces of the stopped nodes. Returns the violations that the traces show.
+    /// Adds log positions to the recording's cached reads and, from the traces of the stopped
+    /// nodes, to its writes of unknown outcome. Returns the violations that the traces show.
     fn place(&mut self, artifacts: &mut Artifacts) -> Result<Vec<String>, Failure> {
         let mut placed = memory::place(&mut self.ops);
         let wrong = match Applied::read(&self.traces()) {
@@ -600,7 +605,7 @@ impl Execution {
                 placed += applied.place(&mut self.ops);
                 applied.wrong
             }
-            // The positions are only hints: the history can be checked without them.
+            // The positions are only hints: the recording can be checked without them.
             Err(error) => {
                 writeln!(self.out, "the apply traces cannot be used: {error}")?;
                 Vec::new()
@@ -616,10 +621,11 @@ impl Execution {
         self.cluster.nodes().iter().filter_map(|node| node.apply_trace.clone()).collect()
     }
 
+    /// Appends finished operations to the recording, in memory and on disk.
     fn keep(&mut self, mut ops: Vec<Op>, artifacts: &mut Artifacts) -> Result<(), Failure> {
         if self.workload == Workload::Registry || self.steps.iter().any(Step::recovers) {
             // The version of a new key is above those of all keys that have ended, which are not in
-            // the history. `recover` raises all versions.
+            // the recording. `recover` raises all versions.
             ops.iter_mut().for_each(|op| op.version = None);
         }
         artifacts.record(&ops)?;
@@ -668,7 +674,7 @@ impl<W: Write> Live<W> {
         }
     }
 
-    /// Replaces the line. Errors are ignored: the run goes on if the terminal is closed.
+    /// Replaces the status line. Errors are ignored: the run goes on if the terminal is closed.
     fn write(&mut self, line: &str) {
         let _ = write!(self.terminal, "\r\x1b[K{line}").and_then(|()| self.terminal.flush());
     }

@@ -29,7 +29,8 @@ const ONLY_KVRAFT: [&str; 9] = [
     names::TRANSFER,
 ];
 
-/// Runs each argument as a command. The first one that ends takes the node down.
+/// A shell script that runs each of its arguments as a command, in parallel. The first one that
+/// ends takes the node down.
 const START_ALL: &str = r#"exec >&2; trap 'exit 1' USR1
 for command; do
   { sh -ec "$command"; echo "a start command has ended with exit code $?"; kill -USR1 $$; } &
@@ -47,27 +48,28 @@ pub(crate) struct SystemArgs {
     pub(crate) set: Vec<String>,
 }
 
+/// The content of a system file, which describes a system under test other than kvraft.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct System {
     pub(crate) name: String,
     /// The port for clients, on every node.
     pub(crate) port: NonZeroU16,
-    /// Runs once for a node with a new, empty data directory.
+    /// The command that runs once for a node with a new, empty data directory.
     pub(crate) prepare: Option<Script>,
-    /// The processes of a node.
+    /// The commands that start a node, one for each of its processes.
     #[serde(deserialize_with = "one_or_more")]
     start: Vec<Script>,
-    /// Succeeds if the node is ready.
+    /// The command that succeeds if the node is ready.
     pub(crate) probe: Script,
-    /// Runs once for a new cluster, when all nodes are ready.
+    /// The command that runs once for a new cluster, when all nodes are ready.
     pub(crate) setup: Option<Script>,
-    /// Succeeds if the node claims to lead, and may print its term.
+    /// The command that succeeds if the node claims to lead, and may print its term.
     pub(crate) leader: Option<Script>,
     pub(crate) client: Script,
     #[serde(default)]
     env: BTreeMap<String, String>,
-    /// The absolute path of the file.
+    /// The absolute path of the system file.
     #[serde(skip)]
     pub(crate) file: PathBuf,
 }
@@ -101,7 +103,11 @@ fn one_or_more<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Script>,
 }
 
 impl SystemArgs {
-    /// Reads the file. `None`: the system is kvraft.
+    /// Reads the system file and applies `--set`. Returns `None` if the system is kvraft.
+    ///
+    /// # Errors
+    ///
+    /// `Exit::Usage` if the file is unreadable or invalid, or `--set` names an unknown variable.
     pub(crate) fn load(&self) -> Result<Option<System>, Failure> {
         let Some(path) = &self.system else { return Ok(None) };
         let wrong = |why: String| {
@@ -125,7 +131,7 @@ impl SystemArgs {
 }
 
 impl System {
-    /// Fails if this kind of fault is not possible here.
+    /// Fails if this kind of fault works only with kvraft.
     pub(crate) fn check_kind(&self, kind: &str) -> Result<(), Failure> {
         if ONLY_KVRAFT.contains(&kind) {
             return Err(Exit::Usage
@@ -134,7 +140,8 @@ impl System {
         Ok(())
     }
 
-    /// Fails if this fault is not possible here with its targets.
+    /// Fails if the fault works only with kvraft, or is aimed at a role although the system cannot
+    /// name its leader.
     pub(crate) fn check(&self, fault: &Fault) -> Result<(), Failure> {
         if self.leader.is_none() && fault.without_roles() != *fault {
             return Err(Exit::Usage.with_message(format!(
@@ -157,7 +164,7 @@ pub(crate) struct Deployment {
 }
 
 impl Deployment {
-    /// The command that runs all processes of a node.
+    /// Returns the command that runs all processes of a node.
     pub(crate) fn start(&self, node: usize) -> Command {
         let mut command = self.shell(node);
         command.args(["-c", START_ALL, "sh"]).args(self.system.start.iter().map(|it| &it.0));

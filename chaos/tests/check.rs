@@ -1,4 +1,4 @@
-//! The output and the exit codes of `chaos check`.
+//! Tests the output and the exit codes of `chaos check`.
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};

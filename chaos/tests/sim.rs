@@ -1,4 +1,4 @@
-//! The output and the exit codes of `chaos sim`.
+//! Tests the output and the exit codes of `chaos sim`.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Output, Stdio};

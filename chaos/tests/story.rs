@@ -1,4 +1,4 @@
-//! `chaos story`, and the player in a real browser.
+//! Tests `chaos story`, and its player in a real browser.
 
 use std::path::Path;
 use std::process::Command;

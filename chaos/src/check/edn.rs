@@ -1,5 +1,5 @@
-//! Jepsen's histories of registers: maps with `:process`, `:type`, `:f`, `:value` and, optionally,
-//! `:time`, one after the other or in a vector.
+//! Reads Jepsen's EDN recordings of registers. Their events are maps with `:process`, `:type`,
+//! `:f`, `:value` and, optionally, `:time`, one after the other or in a vector.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,18 @@ use crate::report::records::FaultSpan;
 /// The time between two events without `:time`.
 const STEP_NS: u64 = 1_000_000;
 
-/// Whether a text that begins like this is EDN rather than JSON.
+/// Returns whether a text that begins like this is EDN rather than JSON.
 pub(super) fn is_edn(start: &[u8]) -> bool {
     let mut marks =
         start.iter().filter(|byte| !byte.is_ascii_whitespace() && !b"[({".contains(byte));
     matches!(marks.next(), Some(b':' | b'#' | b';'))
 }
 
-/// Reads a history, and adds what its nemesis did to `faults`. An error names its line.
+/// Parses an EDN recording, and adds the faults of Jepsen's nemesis to `faults`.
+///
+/// # Errors
+///
+/// An event is malformed or does not match its invocation. The message names the line.
 pub(super) fn read(text: &str, faults: &mut Vec<FaultSpan>) -> Result<Recording, String> {
     let at = |rest: &str, why: String| {
         format!("line {}: {why}", text[..text.len() - rest.len()].matches('\n').count() + 1)
@@ -65,11 +69,12 @@ fn skip(mut text: &str) -> &str {
     }
 }
 
+/// Builds a recording by pairing each invocation with its completion.
 #[derive(Default)]
 struct Reader {
     has_keys: bool,
     now_ns: u64,
-    /// The call that each process waits for.
+    /// The operation that each Jepsen process has invoked but not completed.
     pending: BTreeMap<String, Op>,
     history: Recording,
 }
@@ -116,8 +121,8 @@ impl Reader {
         self.history.push(op).map_err(|error| error.to_string())
     }
 
-    /// Whether a completion is for this call. One that is not `:ok` may have nothing or a reason,
-    /// such as `:timed-out`, in place of its value.
+    /// Returns whether `event` is the completion of `call`. A completion that is not `:ok` may have
+    /// nil or a reason, such as `:timed-out`, in place of its value.
     fn completes(&self, event: &Edn<'_>, call: &Call) -> bool {
         let function = match call {
             Call::Get { .. } => "read",
@@ -135,7 +140,7 @@ impl Reader {
                     .is_ok_and(|(key, value)| call.key() == Some(&key[..]) && is_reason(value)))
     }
 
-    /// The key and the value of an event.
+    /// Returns the key and the value of an event.
     fn operand<'a>(&self, event: &'a Edn<'a>) -> Result<(Vec<u8>, &'a Edn<'a>), String> {
         let value = field(event, "value");
         if !self.has_keys {
@@ -167,7 +172,8 @@ impl Reader {
         })
     }
 
-    /// A nemesis logs each action twice. By convention its name tells whether it ends faults.
+    /// Starts or ends a fault in `faults` for an action of Jepsen's nemesis. A nemesis logs each
+    /// action twice, and by convention the name of an action tells whether it ends faults.
     fn nemesis(&self, action: &str, faults: &mut Vec<FaultSpan>) {
         let mut active = faults.iter_mut().filter(|fault| fault.to_ns == u64::MAX);
         if ["stop", "heal", "resume"].iter().any(|word| action.starts_with(word)) {
@@ -190,7 +196,7 @@ fn field<'a>(event: &'a Edn<'a>, name: &'static str) -> &'a Edn<'a> {
     fields.get(&Edn::Key(name.into())).unwrap_or(&NIL)
 }
 
-/// The keyword in a field, without its colon; empty if there is none.
+/// Returns the keyword in a field, without its colon; empty if there is none.
 fn word<'a>(event: &'a Edn<'a>, name: &'static str) -> &'a str {
     if let Edn::Key(word) = field(event, name) { word } else { "" }
 }

@@ -1,4 +1,4 @@
-//! Active faults: begins, maintains and ends them, and records their effects.
+//! Injects, maintains and heals faults, and records their effects.
 //!
 //! One fault at a time can affect a node. Several can affect a link; their policies add up.
 
@@ -23,18 +23,18 @@ use crate::host::link::{Counters, Policy};
 use crate::host::processes::HostProcesses;
 use crate::host::slow_disk::SlowDisk;
 
-/// A crash loop leaves a node up, and down, for a time between these.
+/// The range from which a crash loop draws each uptime and downtime of a node, in milliseconds.
 const LOOP_MS: std::ops::Range<u64> = 20..600;
 
 /// The result of injecting a fault.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Injected {
     pub(crate) id: u64,
-    /// The words of the request.
+    /// The fault as it was requested, such as `pause leader`.
     pub(crate) fault: String,
     /// The affected nodes and hosts.
     pub(crate) targets: Vec<String>,
-    /// Who is cut off from whom.
+    /// A description of which hosts are cut off from which, if the fault cuts links.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cut: Option<String>,
     /// The fault with names in place of roles and random choices.
@@ -42,7 +42,7 @@ pub(crate) struct Injected {
     pub(crate) exact: Fault,
     #[serde(skip)]
     pub(crate) begun: Instant,
-    /// The effect of a fault that has already ended.
+    /// The effect of the fault if it was over at once, as a restart is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) over: Option<Effect>,
 }
@@ -51,27 +51,27 @@ pub(crate) struct Injected {
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Healed {
     pub(crate) id: u64,
-    /// The words of the request.
+    /// The fault as it was requested, such as `pause leader`.
     pub(crate) fault: String,
     /// The affected nodes and hosts.
     pub(crate) targets: Vec<String>,
     pub(crate) effect: Effect,
 }
 
-/// An active fault, for output.
+/// An active fault, as `chaos status` shows it.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct FaultStatus {
     pub(crate) id: u64,
-    /// The words of the request.
+    /// The fault as it was requested, such as `pause leader`.
     pub(crate) fault: String,
     /// The affected nodes and hosts.
     pub(crate) targets: Vec<String>,
-    /// Its duration so far.
+    /// How long the fault has been active.
     pub(crate) for_ms: u64,
-    /// The time until it ends by itself.
+    /// The time until the fault is healed automatically, if it has a deadline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ends_in_ms: Option<u64>,
-    /// The effect so far; `None`: not requested.
+    /// The fault's effect so far, or `None` if it was not measured.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) effect: Option<Effect>,
 }
@@ -79,6 +79,8 @@ pub(crate) struct FaultStatus {
 impl Cluster {
     /// Injects a fault. With `lasts` it ends after that time (see [`Cluster::turn`]), otherwise
     /// when it is healed.
+    ///
+    /// # Errors
     ///
     /// After an error no fault is active, unless the message says so. `Unsupported`: this host
     /// cannot do it. `Inconclusive`: there is no target at this moment.
@@ -162,7 +164,7 @@ impl Cluster {
             self.note_conditions(&[]);
             return Err(failure);
         }
-        // Nothing is left to heal: the fault has ended.
+        // A fault that leaves nothing to heal, such as a restart, is over at once.
         let is_over = active.affected.is_empty();
         self.active.push(active);
         self.note_conditions(&[]);
@@ -170,7 +172,7 @@ impl Cluster {
         Ok(Injected { id, fault: fault.to_string(), targets, cut, exact, begun, over })
     }
 
-    /// Replaces roles and random choices by the names that they stand for now.
+    /// Returns the fault with host names in place of its roles and random targets.
     fn pin(&mut self, fault: &Fault) -> Result<Fault, Failure> {
         let mut order: Vec<usize> = (0..self.nodes.len()).collect();
         if matches!(fault, Fault::Partition(_)) {
@@ -204,7 +206,7 @@ impl Cluster {
         policy.cut.then(|| shape::describe(links, |hosts| self.names(hosts).join(", ")))
     }
 
-    /// Whether a fault keeps the processes of this host down or paused.
+    /// Returns whether a process fault, such as a kill or a pause, currently affects this host.
     pub(crate) fn is_held(&self, host: usize) -> bool {
         self.active.iter().any(|active| active.affected.holds(host))
     }
@@ -344,7 +346,7 @@ impl Cluster {
         outcomes.into_iter().collect()
     }
 
-    /// The active faults, the oldest first.
+    /// Returns the active faults, the oldest first.
     pub(crate) fn faults(&self) -> Vec<FaultStatus> {
         let now = Instant::now();
         let describe = |active: &ActiveFault| FaultStatus {
@@ -358,7 +360,8 @@ impl Cluster {
         self.active.iter().map(describe).collect()
     }
 
-    /// The active faults with their effects so far. This may query the firewall of every host.
+    /// Returns the active faults with their effects so far. This may query the firewall of every
+    /// host.
     pub(crate) fn faults_with_effects(&mut self) -> Result<Vec<FaultStatus>, Failure> {
         let mut faults = self.faults();
         let all_active = std::mem::take(&mut self.active);
@@ -416,7 +419,8 @@ impl Cluster {
         Ok(effect)
     }
 
-    /// Deadlines and crash loops.
+    /// Heals the faults whose deadline has passed, and kills or restarts the nodes of crash loops
+    /// that are due.
     pub(super) fn turn_faults(&mut self) -> Result<(), Failure> {
         let now = Instant::now();
         let is_due = |active: &&ActiveFault| active.until.is_some_and(|until| until <= now);
@@ -454,8 +458,8 @@ impl Cluster {
         outcome
     }
 
-    /// The nodes that a target stands for. Fails if one of them is not running, or if another fault
-    /// already affects it.
+    /// Returns the nodes that a target stands for. Fails if one of them is not running, or if
+    /// another fault already affects it.
     fn resolve_running(&mut self, target: &Target) -> Result<Vec<usize>, Failure> {
         let hosts = self.resolve(target)?;
         for at in &hosts {
@@ -469,8 +473,8 @@ impl Cluster {
         Ok(hosts)
     }
 
-    /// A node is listed as affected whenever it may have been changed, so that it can be restored
-    /// after an error, too.
+    /// Applies a process fault to the nodes in `hosts`. A node is listed as affected whenever it
+    /// may have been changed, so that it can be restored after an error, too.
     fn break_nodes(
         &mut self,
         active: &mut ActiveFault,
@@ -556,7 +560,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// If no node is left where the others expect it, they are told of one.
+    /// Gives these nodes new peer addresses. If all nodes move, none could find another, so they
+    /// get the first node's new address as a bootstrap address.
     fn change_addresses(&mut self, hosts: &[usize]) {
         let have_all_moved = hosts.len() == self.nodes.len();
         let mut known = None;
@@ -568,7 +573,8 @@ impl Cluster {
         }
     }
 
-    /// Kills all nodes before it waits for the first, so that they end at one instant.
+    /// Kills these nodes, and returns how many were running. All get the signal before the first is
+    /// awaited, so that they die at the same instant.
     pub(super) fn kill_all(&mut self, hosts: &[usize]) -> Result<u64, Failure> {
         for at in hosts {
             self.nodes[*at].begin_kill()?;
@@ -596,6 +602,7 @@ impl Cluster {
         Ok(ms(since.elapsed()).max(1))
     }
 
+    /// Adds `policy` to these links, and notes their counters so that the effect can be measured.
     fn break_links(&mut self, mut links: Vec<Link>, policy: Policy) -> Result<Affected, Failure> {
         links.sort_unstable();
         links.dedup(); // a link that is listed twice would be counted twice
@@ -613,7 +620,7 @@ impl Cluster {
         Ok(Affected::Links { links, policy, before })
     }
 
-    /// The combined policy of all active faults on a link.
+    /// Returns the combined policy of all active faults on a link.
     pub(super) fn policy_of(&self, from: usize, to: usize) -> Policy {
         let on_it = |active: &ActiveFault| match &active.affected {
             Affected::Links { links, policy, .. } if links.contains(&(from, to)) => Some(*policy),
@@ -622,6 +629,7 @@ impl Cluster {
         self.active.iter().filter_map(on_it).fold(Policy::default(), Policy::and)
     }
 
+    /// Returns the hosts of both targets, and the links from the first target to the second.
     fn between(&mut self, from: &Target, to: &Target) -> Result<(Vec<usize>, Vec<Link>), Failure> {
         let mut from = self.resolve(from)?;
         let to = self.resolve(to)?;
@@ -633,6 +641,7 @@ impl Cluster {
         Ok((from, links))
     }
 
+    /// Returns the hosts that a partition names, and the links that it cuts in both directions.
     fn shape_links(&mut self, shape: &Shape) -> Result<(Vec<usize>, Vec<Link>), Failure> {
         let all: Vec<usize> = (0..self.options.nodes).collect();
         let (hosts, pairs) = match shape {
@@ -667,7 +676,8 @@ impl Cluster {
         Ok((hosts, links))
     }
 
-    /// Undoes the rest of a fault. After an error it can be called again, and continues.
+    /// Restores everything that a fault still affects. After an error it can be called again, and
+    /// continues.
     fn release(&mut self, active: &mut ActiveFault) -> Result<(), Failure> {
         if let Affected::Links { links, .. } = &active.affected {
             let effect = self.effect_until_now(active)?;
@@ -740,7 +750,7 @@ impl Cluster {
     }
 }
 
-/// The initial state of a process fault.
+/// Returns the initial state of a process fault.
 fn affected_by(fault: ProcessFault, hosts: &[usize]) -> Affected {
     let now = Instant::now();
     match fault {
@@ -790,9 +800,10 @@ fn unrecorded(error: std::io::Error) -> Failure {
     Exit::Io.with_message(format!("cannot write faults.jsonl: {error}"))
 }
 
-/// (from, to), by host number.
+/// A directed link, as the indexes of its sending and its receiving host.
 pub(crate) type Link = (usize, usize);
 
+/// A fault that has been injected and not yet healed.
 #[derive(Debug)]
 pub(super) struct ActiveFault {
     pub(crate) id: u64,
@@ -802,11 +813,12 @@ pub(super) struct ActiveFault {
     pub(crate) until: Option<Instant>,
     /// The nodes, files and links that are still to be restored.
     pub(crate) affected: Affected,
-    /// Its effect on parts that are restored already.
+    /// The fault's effect on the parts that are already restored.
     pub(crate) done: Effect,
 }
 
-/// The parts that are not restored yet. A failed attempt to restore them can be continued.
+/// The links, nodes or files that a fault has changed and that are not restored yet. A failed
+/// attempt to restore them can be continued.
 #[derive(Debug)]
 pub(crate) enum Affected {
     Links {
@@ -837,7 +849,8 @@ pub(crate) enum Affected {
         skew: Skew,
         gauges: RefCell<Vec<Gauge>>,
     },
-    /// Nodes in `down` are stopped and not damaged yet.
+    /// Nodes whose files or membership are damaged. The nodes in `down` are stopped, but have no
+    /// damage to undo.
     Damaged {
         damages: Vec<Damage>,
         down: Vec<usize>,
@@ -845,6 +858,7 @@ pub(crate) enum Affected {
 }
 
 impl Affected {
+    /// Returns whether the processes or files of this host are affected.
     pub(crate) fn holds(&self, node: usize) -> bool {
         match self {
             Affected::Links { .. } => false,

@@ -1,4 +1,5 @@
-//! What the active faults leave of a cluster: who reaches whom, and how slow its parts are.
+//! Tracks which hosts can reach each other under the active faults, and how much latency the faults
+//! add.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,14 +8,14 @@ use std::time::{Duration, Instant};
 use super::Cluster;
 use super::active::Affected;
 
-/// A link that loses a larger share of its packets counts as cut, because TCP stalls on it.
+/// The highest packet loss at which a link still counts as connected. TCP stalls at higher rates.
 const LOSS_MAX: f64 = 0.2;
-/// A request may wait for this many syncs or round trips, including those of a new connection.
+/// The number of syncs or round trips that a request may need, including those of a new connection.
 const STEPS_PER_REQUEST: u32 = 10;
-/// A sync or round trip that takes longer is a hang, for which no timeout is extended.
+/// The longest added latency for which timeouts are extended. A longer one counts as a hang.
 const STEP_MAX: Duration = Duration::from_secs(3);
 
-/// Who is up and connected, from a moment on.
+/// Which hosts are up and can reach each other, starting at the time `since`.
 pub(crate) struct Connectivity {
     pub(crate) since: Instant,
     /// For each host, nodes first: the nodes with which it can exchange packets. A node that is up
@@ -40,12 +41,13 @@ pub(crate) fn extend(timeout: Duration, slowdown: Duration) -> Duration {
 }
 
 impl Cluster {
-    /// Every change since the start, the oldest first.
+    /// Returns every change of connectivity since the cluster started, the oldest first.
     pub(crate) fn connectivity(&self) -> &[Connectivity] {
         &self.connectivity
     }
 
-    /// Call it whenever the active faults change. The nodes in `stopping` are about to be stopped.
+    /// Records the present connectivity, and updates the added latency. Call it whenever the active
+    /// faults change. The nodes in `stopping` are about to be stopped.
     pub(super) fn note_conditions(&mut self, stopping: &[usize]) {
         let stops = |affected: &Affected, host| {
             affected.holds(host)

@@ -12,10 +12,10 @@ pub(super) struct Damage {
 
 #[derive(Debug)]
 pub(crate) enum DamageKind {
-    /// By a step of the undo journal.
+    /// Damage that this step of the undo journal reverts.
     Journalled(u64, Undo),
-    /// Its data was moved to this path, and a small disk may be mounted in its place. The node has
-    /// not been started since.
+    /// The node's data was moved to this path, and a small disk may be mounted in its place. The
+    /// node has not been started since.
     Aside(PathBuf),
     /// The node was removed, or its peers have found that it lacks acknowledged entries. Only a new
     /// member can take its place.

@@ -22,11 +22,11 @@ use crate::fault::ProcessFault;
 use crate::fault::effect::Effect;
 use crate::journal::Undo;
 
-/// How long a node may take to accept or to refuse its disk.
+/// How long a restarted node may take to either serve or exit because of its damaged files.
 const START_WAIT: Duration = Duration::from_secs(10);
-/// How long the others may take to give its place to a new member: longer than an election.
+/// How long the cluster may take to replace a member. It is longer than an election.
 const REPLACE_WAIT: Duration = Duration::from_secs(10);
-/// Free space on a small disk, enough for a node to start.
+/// The free disk space with which a node starts under the fault `disk-full`, in bytes.
 const ROOM: u64 = 24 << 20;
 /// The name of the file that fills the disk.
 const FILLER: &str = "somebody-else's";
@@ -144,20 +144,24 @@ impl Cluster {
         Ok(())
     }
 
-    /// Makes a new member of a node that is down.
+    /// Replaces a node that is down by a new member with the same name and no data.
     pub(super) fn replace(&mut self, at: usize, effect: &mut Effect) -> Result<(), Failure> {
         let member = self.running()?;
         self.rejoin(at, member, effect)
     }
 
-    /// A node that runs.
+    /// Returns the index of the first running node.
+    ///
+    /// # Errors
+    ///
+    /// `Exit::Inconclusive` if no node is running.
     pub(super) fn running(&self) -> Result<usize, Failure> {
         let running = self.nodes.iter().position(|node| node.state() == ProcessState::Running);
         running.ok_or_else(|| Exit::Inconclusive.with_message("no node is running"))
     }
 
     /// Deletes the directory of a node that is down, and makes one for a new member of its name.
-    /// `member` runs, and invites it.
+    /// `member` is the running node through which it joins.
     pub(super) fn rejoin(
         &mut self,
         at: usize,
@@ -232,7 +236,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until a node that was started either answers or ends; whether it answers.
+    /// Waits until a restarted node either replies or exits, and returns whether it replied.
     fn accepts_its_disk(&mut self, at: usize) -> Result<bool, Failure> {
         let deadline = Instant::now() + self.slowdown.extend(START_WAIT);
         loop {
@@ -254,8 +258,9 @@ impl Cluster {
         }
     }
 
-    /// Waits until a node that runs has a leader and has repaired its files, or is refused by its
-    /// peers. Without a majority neither happens, and it counts as accepted.
+    /// Returns whether the peers of a running node refuse it. Waits until they do, or until the
+    /// node has a leader and has repaired its files. Without a majority neither happens, and the
+    /// node counts as accepted.
     fn is_refused(&mut self, at: usize) -> Result<bool, Failure> {
         let deadline = Instant::now() + self.slowdown.extend(START_WAIT);
         while Instant::now() < deadline {
@@ -278,7 +283,7 @@ fn failure_of(node: &str, what: &str) -> impl Fn(io::Error) -> Failure {
     move |error| Exit::Io.with_message(format!("{node}: cannot {what}: {error}"))
 }
 
-/// Whether something is mounted there; `false` if the directory does not exist.
+/// Returns whether a file system is mounted at `dir`, or `false` if `dir` does not exist.
 fn is_mounted(dir: &Path) -> io::Result<bool> {
     let device = |dir: &Path| std::fs::metadata(dir).map(|metadata| metadata.dev());
     match device(dir) {
@@ -307,7 +312,8 @@ fn gone(outcome: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// A file with data, and its content: a segment, a snapshot, or one of the small files.
+/// Picks a random file with data in a node's directory, and returns its path and content. It is a
+/// segment, a snapshot, or one of the small files.
 fn draw_file(dir: &Path, random: &mut fastrand::Rng) -> io::Result<(PathBuf, Vec<u8>)> {
     let mut folders = ["log", "log", "snapshot", ""].map(|folder| dir.join(folder));
     random.shuffle(&mut folders);
@@ -342,7 +348,7 @@ fn size_of(dir: &Path) -> io::Result<u64> {
     Ok(size)
 }
 
-/// A directory and all in it, synced.
+/// Copies a directory recursively, and syncs the copy.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {

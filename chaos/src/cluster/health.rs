@@ -20,15 +20,16 @@ use crate::system::{Deployment, Script};
 
 /// The time limit of the commands `probe` and `leader`.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// When one node has said whether it leads, the others get as long again, and this. Otherwise a
-/// paused node would hide a new leader for seconds.
+/// The extra time for the remaining nodes once the first has said whether it leads. They get as
+/// long again as the first took, plus this. Waiting longer would let a paused node hide a new
+/// leader for seconds.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(500);
-/// The part of a command's output that is read.
+/// The maximum number of bytes that are read from a command's output.
 const OUTPUT_LEN_MAX: u64 = 1000;
 pub(crate) const HEALTHY: &str = "healthy";
 
 pub(crate) struct Health {
-    /// [`HEALTHY`], or a word for what is wrong.
+    /// The cluster's state in one word: [`HEALTHY`], or a word for what is wrong.
     pub(crate) verdict: &'static str,
     pub(crate) headline: String,
     pub(crate) leader: Option<String>,
@@ -42,7 +43,8 @@ pub(crate) struct NodeHealth {
     pub(crate) applied_index: Option<u64>,
 }
 
-/// Asks the nodes from our own host, whose links have no faults.
+/// Queries the health and the leader of a cluster. It does so from the host of chaos, whose links
+/// have no faults.
 #[derive(Clone)]
 pub(crate) enum Monitor {
     Kvraft { endpoints: Vec<String>, slowdown: Slowdown },
@@ -57,7 +59,7 @@ pub(crate) struct Runner {
 }
 
 impl Monitor {
-    /// The name of the leader and its term, which is 0 in a system without terms.
+    /// Returns the name of the leader and its term, which is 0 in a system without terms.
     pub(crate) fn leader(&self) -> Option<(String, u64)> {
         match self {
             Monitor::Kvraft { endpoints, slowdown } => {
@@ -89,7 +91,8 @@ impl Monitor {
     }
 }
 
-/// Always a new one: `recover` may have made another cluster, which refuses an old clerk.
+/// Creates a client for status requests. An old client is not reused, because `recover` may have
+/// made a new cluster, which would refuse it.
 fn driver(endpoints: &[String], slowdown: &Slowdown) -> Result<Driver, Failure> {
     let timeout = slowdown.extend(super::STATUS_TIMEOUT);
     Driver::new(endpoints, Options::default().with_timeout(timeout)).map_err(cannot_ask)
@@ -179,7 +182,7 @@ impl Drop for ProcessGroup {
     }
 }
 
-/// A command that must end soon.
+/// A short-lived child process whose output is captured.
 pub(super) struct Job {
     group: ProcessGroup,
     stdout: File,
@@ -198,7 +201,11 @@ impl Job {
         Ok(Job { group: ProcessGroup(processes.spawn(network, command)?), stdout, stderr })
     }
 
-    /// Returns its output, or says how it failed.
+    /// Waits for the command until `deadline`, and returns its standard output.
+    ///
+    /// # Errors
+    ///
+    /// The command failed or timed out. The message includes its standard error.
     pub(super) fn finish(mut self, deadline: Instant) -> Result<String, String> {
         let read = |mut file: &File| {
             let mut bytes = Vec::new();

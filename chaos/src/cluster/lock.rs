@@ -10,14 +10,18 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 
 const LOCK: &str = "lock";
-/// The interval between two attempts.
+/// The interval between two attempts to take the lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Holds the lock until it is dropped.
 pub(crate) struct Lock(#[expect(dead_code, reason = "held, not used")] Flock<File>);
 
-/// Takes the lock. `None`: another process held it for the whole time. A killed process needs a
-/// while until its interfaces are removed.
+/// Locks a cluster's directory, or returns `None` if another process holds the lock for all of
+/// `wait`. Waiting helps because a killed process keeps the lock until its interfaces are removed.
+///
+/// # Errors
+///
+/// The lock file cannot be opened or locked.
 pub(crate) fn take(dir: &Path, wait: Duration) -> io::Result<Option<Lock>> {
     let deadline = Instant::now() + wait;
     let mut file = OpenOptions::new().create(true).append(true).open(dir.join(LOCK))?;
@@ -33,8 +37,9 @@ pub(crate) fn take(dir: &Path, wait: Duration) -> io::Result<Option<Lock>> {
     }
 }
 
-/// Whether this process holds the lock, according to the kernel. /proc/locks does not tell: the
-/// kernel returns it in pieces, and when other locks are released in between, lines are missing.
+/// Returns whether process `pid` holds the lock on `dir`, according to the kernel. /proc/locks does
+/// not tell: the kernel returns it in pieces, and when other locks are released in between, lines
+/// are missing.
 pub(crate) fn is_held_by(dir: &Path, pid: i32) -> io::Result<bool> {
     let inode = std::fs::metadata(dir.join(LOCK))?.ino();
     // it has ended, or belongs to another user
@@ -44,9 +49,9 @@ pub(crate) fn is_held_by(dir: &Path, pid: i32) -> io::Result<bool> {
     Ok(open_files.any(|file| file.lines().any(|line| names(line, pid, inode))))
 }
 
-/// Whether a line of /proc/PID/fdinfo/FD is a lock of this process on this inode. The device is
-/// ignored: some file systems show another one there than elsewhere, and a process hardly ever
-/// holds a lock on another file with the same inode number.
+/// Returns whether a line of /proc/PID/fdinfo/FD is a lock of this process on this inode. The
+/// device is ignored: some file systems show another one there than elsewhere, and a process hardly
+/// ever holds a lock on another file with the same inode number.
 fn names(line: &str, pid: i32, inode: u64) -> bool {
     // lock:	1: FLOCK  ADVISORY  WRITE 29731 fe:00:8751219 0 EOF
     let words: Vec<&str> = line.split_whitespace().collect();

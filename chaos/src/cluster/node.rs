@@ -26,16 +26,16 @@ const PEER_PORT: u16 = 7217;
 const HTTP_PORT: u16 = 7317;
 /// The time limit of the commands `prepare` and `setup`.
 pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a node asked to end gets before it is killed.
+/// How long a node may take to exit after SIGTERM.
 const END_WAIT: Duration = Duration::from_secs(5);
 /// How long the kernel may take to stop or to resume a process.
 const SIGNAL_WAIT: Duration = Duration::from_secs(5);
 /// The number of log lines in an error message.
 const QUOTED_LINES: usize = 6;
-/// Keeps disk usage low by default: segments are a quarter of this, and are filled with zeros in
-/// advance.
+/// The default arguments of `kvnode run`, which keep disk usage low. Segments are a quarter of this
+/// size, and are filled with zeros in advance.
 const RUN_ARGS: [&str; 2] = ["--max-log-bytes", "16MiB"];
-/// Filled by some seconds of calls.
+/// The arguments of `kvnode run` for a log so short that a few seconds of writes fill it.
 const SHORT_LOG: [&str; 2] = ["--max-log-bytes", "256KiB"];
 
 /// A member of the cluster: a [`launcher::Node`] with a pid file, which is kept up to date by all
@@ -43,24 +43,24 @@ const SHORT_LOG: [&str; 2] = ["--max-log-bytes", "256KiB"];
 #[derive(Debug)]
 pub(crate) struct Node {
     node: launcher::Node,
-    /// The program for its next start, if there are two versions.
+    /// The program for the node's next start, if there are two versions.
     other_kvnode: Option<PathBuf>,
-    /// The file for its trace of applied entries, if wanted. It is outside the data directory,
-    /// where no fault changes it.
+    /// The file for the node's trace of applied entries, if wanted. It is outside the data
+    /// directory, where no fault changes it.
     pub(crate) apply_trace: Option<PathBuf>,
-    /// Holds the process id while the process runs, for other programs.
+    /// The file in which other programs find the node's process id while it runs.
     pid_file: PathBuf,
     mark: String,
     down_since: Option<Instant>,
     /// More arguments of `kvnode run`, after a move to another address.
     peer_args: Vec<String>,
-    /// `HOST:PORT` of a kvnode for HTTP.
+    /// The node's HTTP address as `HOST:PORT`, or `None` if it is not a kvnode.
     pub(crate) http_addr: Option<String>,
-    /// Its system and its number there; `None`: it is a kvnode.
+    /// The other system that the node belongs to, and its index there, or `None` for a kvnode.
     deployment: Option<(Arc<Deployment>, usize)>,
-    /// Kills and pauses hit all processes on its host.
+    /// All processes on the node's host, which are killed and paused together.
     pub(super) processes: HostProcesses,
-    /// The clock for its next start.
+    /// The clock for the node's next start.
     pub(super) clock: Clock,
 }
 
@@ -73,7 +73,7 @@ impl Deref for Node {
 }
 
 impl Node {
-    /// The addresses for clients and peers of a node on this host.
+    /// Returns the addresses for clients and peers of a node on this host.
     pub(super) fn addresses(host: &Host) -> [String; 2] {
         [CLIENT_PORT, PEER_PORT].map(|port| format!("{}:{port}", host.address))
     }
@@ -112,7 +112,7 @@ impl Node {
         }
     }
 
-    /// Makes it a node of another system.
+    /// Turns this node into node `number` of a system other than kvraft.
     pub(super) fn deploy(&mut self, deployment: &Arc<Deployment>, number: usize) {
         self.node.client_addr =
             format!("{}:{}", deployment.nodes[number].1, deployment.system.port);
@@ -121,7 +121,7 @@ impl Node {
         self.deployment = Some((Arc::clone(deployment), number));
     }
 
-    /// Sets its wall clock: at once if that is adjustable, otherwise from the next start on.
+    /// Sets the node's wall clock: at once if that is adjustable, otherwise from the next start on.
     pub(super) fn set_clock_offset(&mut self, ms: i64) -> Result<(), Failure> {
         clock::library().map_err(|error| Exit::Unsupported.with_message(error))?;
         let file = self.pid_file.with_extension("clock");
@@ -138,7 +138,7 @@ impl Node {
         self.down_since
     }
 
-    /// How the process ended, and the end of its log.
+    /// Describes whether the node runs or how it exited, followed by the last lines of its log.
     pub(crate) fn describe_state(&self) -> String {
         let ended = self.failed().map_or_else(
             || "runs".to_owned(),
@@ -147,8 +147,8 @@ impl Node {
         format!("{} {ended}{}", self.name, self.log_end(QUOTED_LINES))
     }
 
-    /// Changes its address for peers from the next start on. `known`: where another node is, for
-    /// the option `--peer`.
+    /// Moves the node's peer address to the next port, from its next start on. `known` is a
+    /// bootstrap address for `--peer`.
     pub(super) fn change_address(&mut self, known: Option<String>) {
         let old: SocketAddr = self.peer_addr.parse().expect("IP:PORT");
         let address =
@@ -159,7 +159,7 @@ impl Node {
         self.node.peer_addr = address;
     }
 
-    /// Creates its data directory.
+    /// Creates the node's data directory.
     pub(super) fn init(
         &self,
         processes: &Processes,
@@ -180,7 +180,7 @@ impl Node {
         })
     }
 
-    /// `kvnode init --join`, with the address of any member.
+    /// Runs `kvnode init --join` with the address of any member.
     pub(super) fn join(
         &self,
         processes: &Processes,
@@ -190,7 +190,7 @@ impl Node {
         self.run_to_end(processes, host, self.join_command(member))
     }
 
-    /// `kvnode recover`.
+    /// Runs `kvnode recover` on the node's data directory.
     pub(super) fn recover_cluster(
         &self,
         processes: &Processes,
@@ -230,8 +230,8 @@ impl Node {
             return deployment.start(*number);
         }
         let mut command = self.run_command();
-        // Nobody else is in this network. Older versions have no such option, and ignore the
-        // variable.
+        // The network is private, so TLS is not needed. Older versions have no such option, and
+        // ignore the variable.
         command.env(MARK, &self.mark).env("KVNODE_INSECURE", "true").args(&self.peer_args);
         if let Some(trace) = &self.apply_trace {
             command.arg("--apply-trace").arg(trace);
@@ -242,7 +242,7 @@ impl Node {
         command
     }
 
-    /// Starts its processes. They append to the existing log file.
+    /// Starts the node's processes. They append to the existing log file.
     pub(super) fn start(&mut self, processes: &Processes, host: &Host) -> Result<(), Failure> {
         let mut command = self.start_command();
         self.clock.apply(&mut command).map_err(self.cannot("set its clock"))?;
@@ -263,7 +263,8 @@ impl Node {
         Ok(())
     }
 
-    /// The first half of a kill, which does not wait, so that several nodes end at one instant.
+    /// Signals the node to die without waiting for it, so that several nodes can be killed at the
+    /// same instant. Call `kill` afterwards.
     pub(super) fn begin_kill(&self) -> Result<(), Failure> {
         if let Some(pid) = self.pid() {
             let signal = if self.deployment.is_some() { Signal::SIGSTOP } else { Signal::SIGKILL };
@@ -273,7 +274,8 @@ impl Node {
         Ok(())
     }
 
-    /// SIGKILL. Returns false if the process had already ended by itself.
+    /// Kills the node with SIGKILL, and waits for it. Returns false if the process had already
+    /// ended by itself.
     pub(super) fn kill(&mut self) -> Result<bool, Failure> {
         if self.deployment.is_some() {
             // Stopped first: the shell must not see its children end.
@@ -300,7 +302,7 @@ impl Node {
         self.wait_for_stopped(false)
     }
 
-    /// Whether it is stopped, according to /proc.
+    /// Returns whether the node's process is stopped, according to /proc.
     pub(super) fn is_stopped(&self) -> bool {
         self.pid().is_some_and(|pid| is_stopped(pid.cast_signed()))
     }
@@ -335,15 +337,17 @@ impl Node {
 
     /// Notices an unexpected end of the process, for example by a SIGKILL from outside.
     pub(super) fn poll_exit(&mut self) {
-        let _ = self.node.try_wait(); // looked at again soon
+        let _ = self.node.try_wait(); // after an error, the next turn tries again
         self.notice_down();
     }
 
+    /// Cleans up once after the node has exited: kills what is left on its host, and removes its
+    /// pid file.
     fn notice_down(&mut self) {
         if self.state() == ProcessState::Down && self.down_since.is_none() {
             self.down_since = Some(Instant::now());
             self.processes.kill();
-            // it says where a process is, and there is none
+            // Other programs must not find the id of a process that has exited.
             let _ = std::fs::remove_file(&self.pid_file);
         }
     }

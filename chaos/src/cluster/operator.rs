@@ -1,5 +1,5 @@
-//! What an operator does in a cluster that works: transfers of leadership, and members that leave
-//! and return.
+//! Operator actions that are injected like faults: leadership transfers, and the removal of
+//! members.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use super::damage::{Damage, DamageKind};
 use crate::exit::{Exit, Failure};
 use crate::fault::target::Target;
 
-/// How long the cluster may take to make a change: longer than an election.
+/// How long a leadership transfer or a membership change may take. It is longer than an election.
 const CHANGE_WAIT: Duration = Duration::from_secs(10);
-/// How long new members may take to get a vote.
+/// How long new members may take to become voters.
 const VOTERS_WAIT: Duration = Duration::from_secs(20);
 
 impl Cluster {
@@ -58,7 +58,11 @@ impl Cluster {
         removed.map(drop).map_err(|error| not_possible(&format!("{name} {outcome}"), &error))
     }
 
-    /// Waits until all nodes have a vote.
+    /// Waits until all nodes are voters.
+    ///
+    /// # Errors
+    ///
+    /// `Exit::Late` if that takes longer than `VOTERS_WAIT`.
     pub(super) fn await_voters(&mut self) -> Result<(), Failure> {
         self.await_for(VOTERS_WAIT, |cluster| {
             let overview = cluster.overview()?;
@@ -79,7 +83,8 @@ impl Cluster {
     }
 }
 
-/// The cluster may decline a change, for example because too many nodes are behind.
+/// Returns the failure for a change that the cluster did not make, with `Exit::Inconclusive`. The
+/// cluster may decline a change, for example because too many nodes are behind.
 fn not_possible(what: &str, error: &ClerkError) -> Failure {
     Exit::Inconclusive.with_message(format!("{what}: {error}"))
 }

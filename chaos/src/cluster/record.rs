@@ -12,9 +12,10 @@ use crate::fault::effect::Effect;
 use crate::host::network::Backend;
 use crate::journal;
 
-/// Its name in a run's directory.
+/// The name of the fault log in a run's directory.
 pub(crate) const FILE: &str = "faults.jsonl";
 
+/// The writer of `faults.jsonl`.
 #[derive(Debug)]
 pub(super) struct Record {
     file: File,
@@ -32,17 +33,17 @@ pub(super) enum Event {
 pub(super) struct Line<'a> {
     pub(super) event: Event,
     pub(super) id: u64,
-    /// The words of the request: `pause leader`.
+    /// The fault as it was requested, such as `pause leader`.
     pub(super) fault: String,
     /// The affected nodes and hosts.
     pub(super) targets: &'a [String],
-    /// The affected directed links.
+    /// The number of affected directed links.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) links: Option<usize>,
-    /// Who is cut off from whom.
+    /// A description of which hosts are cut off from which, if the fault cuts links.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) cut: Option<String>,
-    /// The network backend.
+    /// The network backend that implements a link fault.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) backend: Option<Backend>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,15 +1,16 @@
-//! `recover`: all nodes but one are lost for good. The one that is left begins a new cluster, which
-//! new members join.
+//! The fault `recover`, in which all nodes but one are lost for good. The one that is left begins a
+//! new cluster, which new members join.
 //!
-//! If it was the leader, it has every acknowledged write. So a history may contain such a loss: it
-//! must stay linearizable.
+//! If it was the leader, it has every acknowledged write. So a recording may contain such a loss:
+//! it must stay linearizable.
 
 use super::Cluster;
 use crate::exit::Failure;
 use crate::fault::effect::Effect;
 
 impl Cluster {
-    /// `down`: the nodes to be started if this fails halfway.
+    /// Kills all nodes, recovers a new cluster from `survivor`, and lets the others join it as new
+    /// members. `down` tracks the nodes that must be started if this fails halfway.
     pub(super) fn recover(
         &mut self,
         survivor: usize,

@@ -16,7 +16,8 @@ const END_WAIT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Nodes {
     pub(super) all: Vec<Node>,
-    /// The file of a client, as `kvnode certs` makes it. `None`: the nodes do not use TLS.
+    /// The file with the client's TLS certificates and key, as `kvnode certs` writes it. It is
+    /// `None` if the nodes do not use TLS.
     pub(super) tls: Option<PathBuf>,
 }
 
@@ -33,11 +34,11 @@ struct Entry {
     name: String,
     /// The address for clients.
     client: SocketAddr,
-    /// The file with its process id, if the node is on this host.
+    /// The file with the node's process id, if the node is on this host.
     pid_file: Option<PathBuf>,
-    /// Its systemd unit, if it is on this host and has one.
+    /// The node's systemd unit, if it is on this host and has one.
     unit: Option<String>,
-    /// The command that starts it, if there is no unit.
+    /// The command that starts the node, if there is no unit.
     start: Option<String>,
 }
 
@@ -45,7 +46,7 @@ struct Entry {
 pub(super) struct Node {
     pub(super) name: String,
     pub(super) client: String,
-    /// The address of its host, which its connections to peers use too.
+    /// The address of the node's host, which its connections to peers use too.
     pub(super) address: IpAddr,
     pid_file: Option<PathBuf>,
     unit: Option<String>,
@@ -75,12 +76,17 @@ impl Nodes {
 }
 
 impl Node {
-    /// Whether this host has its address.
+    /// Returns whether the node's address belongs to this host.
     pub(super) fn is_external(&self) -> bool {
         UdpSocket::bind((self.address, 0)).is_ok()
     }
 
-    /// Its process id. The process must look like a node, because a pid file may be stale.
+    /// Returns the node's process id.
+    ///
+    /// # Errors
+    ///
+    /// The nodes file does not identify the process, the process is not running, or it is not a
+    /// `kvnode`, as with a stale pid file.
     pub(super) fn pid(&self) -> Result<i32, Failure> {
         let name = &self.name;
         if self.pid_file.is_none() && self.unit.is_none() {
@@ -106,7 +112,11 @@ impl Node {
         Ok(pid)
     }
 
-    /// An error if the file does not say how: then the node must not be killed.
+    /// Returns the undo step that starts the node again after a kill.
+    ///
+    /// # Errors
+    ///
+    /// The nodes file gives neither a unit nor a command. The node must then not be killed.
     pub(super) fn how_to_start(&self) -> Result<Undo, Failure> {
         if self.unit.is_none() && self.start.is_none() {
             let why = "it has neither unit nor start, so it cannot be started again";
@@ -143,7 +153,7 @@ impl Node {
     }
 }
 
-/// The process id of a running node, from its pid file, or else from its unit.
+/// Returns the process id of a running node, from its pid file, or else from its unit.
 pub(super) fn pid_of(pid_file: Option<&Path>, unit: Option<&str>) -> Result<i32, String> {
     match (pid_file, unit) {
         (Some(file), _) => pid_in(file),
@@ -154,7 +164,7 @@ pub(super) fn pid_of(pid_file: Option<&Path>, unit: Option<&str>) -> Result<i32,
     }
 }
 
-/// The process that a file names, if it runs.
+/// Returns the process id in a pid file, or an error if that process is not running.
 fn pid_in(file: &Path) -> Result<i32, String> {
     let shown = file.display();
     let text = std::fs::read_to_string(file).map_err(|error| format!("{shown}: {error}"))?;
@@ -176,13 +186,14 @@ fn unit_pid(unit: &str) -> Result<i32, String> {
     }
 }
 
-/// The start time of a process; `None`: it has ended, even if its parent has not waited for it yet.
+/// Returns the start time of a process, or `None` if it has ended, even if its parent has not
+/// waited for it yet.
 pub(super) fn begun(pid: i32) -> Option<String> {
     let fields = stat(pid)?;
     (fields.first()? != "Z").then(|| fields.get(19).cloned())?
 }
 
-/// The start time of a running process, in milliseconds since this machine started.
+/// Returns the start time of a running process, in milliseconds since this machine started.
 pub(super) fn begun_ms(pid: i32) -> Option<u64> {
     let ticks: u64 = begun(pid)?.parse().ok()?;
     let ticks_per_s =
@@ -190,13 +201,13 @@ pub(super) fn begun_ms(pid: i32) -> Option<u64> {
     Some(ticks * 1000 / ticks_per_s)
 }
 
-/// Whether a process is stopped.
+/// Returns whether a process is stopped.
 pub(crate) fn is_stopped(pid: i32) -> bool {
     stat(pid).is_some_and(|fields| fields.first().is_some_and(|state| state == "T"))
 }
 
-/// The fields after the name in /proc/PID/stat. The name is the text between the first and the last
-/// parenthesis.
+/// Returns the fields after the name in /proc/PID/stat. The name is the text between the first and
+/// the last parenthesis.
 fn stat(pid: i32) -> Option<Vec<String>> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     Some(stat.rsplit_once(") ")?.1.split(' ').map(str::to_owned).collect())

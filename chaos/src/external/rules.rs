@@ -9,7 +9,8 @@ use crate::fault::effect::Effect;
 use crate::host::programs;
 use crate::journal::Undo;
 
-/// The rule for a fault of packets from one host to another, as the step that removes it.
+/// Builds the firewall rule that applies `fault` to packets from one host to another, and returns
+/// it as the undo step that removes it.
 pub(super) fn rule(chain: &str, from: IpAddr, to: IpAddr, fault: LinkFault) -> Undo {
     let comment = format!("chaos:{:016x}", fastrand::u64(..));
     let mut words = vec!["-s".to_owned(), from.to_string(), "-d".into(), to.to_string()];
@@ -47,7 +48,7 @@ pub(super) fn remove(chain: &str, rule: &[String], comment: &str) -> Result<Effe
     })
 }
 
-/// The packet counter of the rule with this comment; `None`: there is no such rule.
+/// Returns the packet counter of the rule with this comment, or `None` if there is no such rule.
 fn packets(listed: &str, comment: &str) -> Option<u64> {
     // [12:720] -A INPUT -s 10.0.0.2/32 -d 10.0.0.1/32 -m comment --comment "chaos:1f" -j DROP
     let line = listed.lines().find(|line| line.contains(comment))?;

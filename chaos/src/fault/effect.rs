@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::host::link::{Counters, Policy};
 
-/// Fields that are 0 are not written.
+/// The measured effect of a fault. Fields that are 0 are not serialised.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Effect {
@@ -29,13 +29,13 @@ pub(crate) struct Effect {
     /// Packets that were delayed.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) packets_delayed: u64,
-    /// The sum of these delays.
+    /// The total delay of all delayed packets.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) delayed_ms: u64,
     /// Packets dropped because the queue of a slow link was full.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) packets_queue_full: u64,
-    /// Processes that a SIGKILL ended.
+    /// The number of processes that were killed.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) killed: u64,
     /// The sum of the nodes' downtimes.
@@ -50,13 +50,13 @@ pub(crate) struct Effect {
     /// Bytes written until the disk was full.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) bytes_filled: u64,
-    /// Leaders that handed leadership to another node.
+    /// The number of leadership transfers that changed the leader.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) transferred: u64,
     /// Syncs that were delayed, according to strace.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) syncs_delayed: u64,
-    /// The sum of the errors of the clocks at the end, without their signs.
+    /// The sum of the absolute errors of the skewed clocks when the fault ended.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) skewed_ms: u64,
 }
@@ -67,8 +67,8 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl Effect {
-    /// Adds the counters of a link that this policy can have caused: another fault may be active on
-    /// the same link.
+    /// Adds a link's packet counters, but only those that `policy` can have caused, because another
+    /// fault may be active on the same link.
     pub(crate) fn add_packets(&mut self, counters: Counters, policy: &Policy) {
         let if_it = |does: bool, count: u64| if does { count } else { 0 };
         let delays = !policy.delay.is_zero() || !policy.jitter.is_zero() || policy.rate.is_some();
@@ -86,7 +86,7 @@ impl Effect {
         *self == Effect::default()
     }
 
-    /// The sum of both.
+    /// Returns the field-by-field sum of two effects.
     pub(crate) fn with(self, other: &Effect) -> Effect {
         Effect {
             packets_cut: self.packets_cut + other.packets_cut,
@@ -109,7 +109,7 @@ impl Effect {
     }
 }
 
-/// `killed 1, stopped_ms 2900`
+/// Lists the fields that are not 0, such as `killed 1, stopped_ms 2900`.
 impl fmt::Display for Effect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fields = serde_json::json!(self);

@@ -7,7 +7,7 @@ use fastrand::Rng;
 
 use super::target::Target;
 
-/// The shapes that Jepsen uses.
+/// The shape of a network partition. Jepsen uses the same shapes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Shape {
     /// These nodes are separated from all others.
@@ -55,7 +55,7 @@ impl fmt::Display for Shape {
     }
 }
 
-/// The numbers of all nodes in the order of `given`, or in a random one if that is empty.
+/// Returns the numbers of all nodes in the order of `given`, or in a random one if that is empty.
 pub(crate) fn order(
     given: &[String],
     nodes: &[String],
@@ -72,7 +72,8 @@ pub(crate) fn order(
     Ok(order)
 }
 
-/// Says who is cut off from whom. `links` are sorted and directed.
+/// Describes which hosts are cut off from which, such as `n1 cut off from n2, n3`. `links` are
+/// sorted and directed.
 pub(crate) fn describe(links: &[(usize, usize)], names: impl Fn(&[usize]) -> String) -> String {
     let mut senders: BTreeMap<Vec<usize>, Vec<usize>> = BTreeMap::new();
     for links in links.chunk_by(|a, b| a.0 == b.0) {
@@ -88,8 +89,8 @@ pub(crate) fn describe(links: &[(usize, usize)], names: impl Fn(&[usize]) -> Str
     senders.iter().filter_map(sentence).collect::<Vec<_>>().join("; ")
 }
 
-/// The pairs that are cut, smaller number first, if each node reaches only its nearest neighbours
-/// in this ring, just enough for a majority.
+/// Returns the pairs of nodes that are cut off from each other, smaller number first, if each node
+/// reaches only its nearest neighbours in this ring, just enough for a majority.
 pub(crate) fn ring(circle: &[usize]) -> Vec<(usize, usize)> {
     let count = circle.len();
     // The other members of a majority, half of them on either side.
@@ -101,8 +102,8 @@ pub(crate) fn ring(circle: &[usize]) -> Vec<(usize, usize)> {
         .collect()
 }
 
-/// The pairs that are cut if the node in the middle of this order reaches all, and those before it
-/// do not reach those after it.
+/// Returns the pairs of nodes that are cut off from each other if the node in the middle of this
+/// order reaches all, and those before it do not reach those after it.
 pub(crate) fn bridge(order: &[usize]) -> Vec<(usize, usize)> {
     let middle = order.len() / 2;
     pairs(order.len())
@@ -120,7 +121,7 @@ pub(crate) fn move_leader_aside(order: &mut [usize], leader: Option<usize>) {
     }
 }
 
-/// The pairs with one node in the group and one outside.
+/// Returns the pairs with one node in the group and one outside.
 pub(crate) fn apart(group: &[usize], all: &[usize]) -> Vec<(usize, usize)> {
     let others = || all.iter().filter(|one| !group.contains(one));
     group.iter().flat_map(|one| others().map(|other| ordered(*one, *other))).collect()
@@ -138,7 +139,7 @@ fn ordered(a: usize, b: usize) -> (usize, usize) {
 mod tests {
     use super::*;
 
-    /// The nodes that each one sees, itself included.
+    /// Returns for each node the nodes that it can reach, itself included.
     fn seen(count: usize, cut: &[(usize, usize)]) -> Vec<Vec<usize>> {
         let sees = |a: usize, b: usize| !cut.contains(&ordered(a, b));
         (0..count).map(|a| (0..count).filter(|b| sees(a, *b)).collect()).collect()

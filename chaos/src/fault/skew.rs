@@ -1,10 +1,10 @@
-//! How a clock is wrong: `+1h`, `-10s`, `x1.5`.
+//! The notation of clock skew: `+1h`, `-10s`, `x1.5`.
 
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Ten years.
+/// The largest jump of a clock, which is ten years.
 const OFFSET_MS_MAX: i64 = 3653 * 24 * 3_600_000;
 
 #[derive(Clone, Copy, PartialEq, Debug)]

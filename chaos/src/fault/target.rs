@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use fastrand::Rng;
 
-/// Some of the nodes, or hosts by name.
+/// The nodes or client hosts at which a fault is aimed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Target {
     /// The leader that a majority follows.
@@ -14,36 +14,40 @@ pub(crate) enum Target {
     Follower,
     /// Any one node.
     One,
-    /// The largest number of nodes that a cluster can lose.
+    /// As many random nodes as the cluster can lose while it keeps a majority.
     Minority,
-    /// More than half.
+    /// Just over half of the nodes, chosen at random.
     Majority,
     /// Every node.
     All,
     /// Every client.
     Clients,
-    /// These hosts.
+    /// The hosts with these names.
     Named(Vec<String>),
 }
 
-/// The targets that are not names.
+/// The target keywords, as error messages list them.
 const WORDS: &str = "leader, follower, one, minority, majority, all, clients";
 
 /// The hosts among which a target is resolved.
 pub(crate) struct Topology<'a> {
     pub(crate) nodes: &'a [String],
     pub(crate) clients: &'a [String],
-    /// The number of the leader, if there is one.
+    /// The index of the leader in `nodes`, if there is a leader.
     pub(crate) leader: Option<usize>,
 }
 
 impl Target {
-    /// Whether the leader must be known to resolve it.
+    /// Returns whether the leader must be known to resolve this target.
     pub(crate) fn needs_leader(&self) -> bool {
         matches!(self, Target::Leader | Target::Follower)
     }
 
-    /// The names of the hosts, in order; an error if there is none.
+    /// Returns the names of the hosts that this target stands for, in the cluster's order.
+    ///
+    /// # Errors
+    ///
+    /// A name is unknown, the leader is needed but unknown, or no host matches.
     pub(crate) fn resolve(
         &self,
         topology: &Topology<'_>,

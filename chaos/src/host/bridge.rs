@@ -17,10 +17,10 @@ use crate::exit::{Exit, Failure};
 
 const BRIDGE: &str = "kvbr";
 
-/// The state of all links.
+/// The iptables backend of the network, with the policies and counters of all links.
 #[derive(Debug)]
 pub(crate) struct Bridge {
-    /// By (from, to); absent: no fault.
+    /// The policy of each link that has a fault, by sending and receiving host.
     policies: BTreeMap<(usize, usize), Policy>,
     /// The counters of rules that have been removed.
     counted: BTreeMap<(usize, usize), Counters>,
@@ -49,7 +49,11 @@ impl Bridge {
         Ok(network)
     }
 
-    /// The links between these hosts; an error if their firewalls lack a needed feature.
+    /// Creates the backend for these hosts, without any faults.
+    ///
+    /// # Errors
+    ///
+    /// Their firewalls lack a kind of rule that faults need.
     pub(crate) fn of(hosts: &[Host]) -> io::Result<Bridge> {
         let bridge = Bridge { policies: BTreeMap::new(), counted: BTreeMap::new() };
         if let Some(host) = hosts.first() {
@@ -62,7 +66,11 @@ impl Bridge {
         Ok(bridge)
     }
 
-    /// See [`super::network::Network::set`].
+    /// Sets the policies of links by rewriting the firewall rules of their receiving hosts.
+    ///
+    /// # Errors
+    ///
+    /// A policy needs TUN devices, or iptables fails.
     pub(crate) fn set(
         &mut self,
         hosts: &[Host],
@@ -92,7 +100,8 @@ impl Bridge {
         Ok(())
     }
 
-    /// See [`super::network::Network::counters`]. Packets that pass are not counted here.
+    /// Returns the packet counters of a link since its creation. Packets that pass are not counted
+    /// here.
     pub(crate) fn counters(
         &mut self,
         hosts: &[Host],
@@ -118,7 +127,7 @@ fn failed(error: io::Error) -> Failure {
     Exit::Io.with_message(format!("the firewall of a host failed: {error}"))
 }
 
-/// All rules of one host, for `iptables-restore`, which replaces the old ones atomically.
+/// Returns all rules of one host, for `iptables-restore`, which replaces the old ones atomically.
 fn rules(policies: &BTreeMap<(usize, usize), Policy>, hosts: &[Host], to: usize) -> String {
     let mut text = String::from("*filter\n:INPUT ACCEPT [0:0]\n");
     for ((from, _), policy) in policies.iter().filter(|((_, at), _)| *at == to) {
@@ -151,7 +160,7 @@ fn counters_of(host: &Host, hosts: &[Host]) -> io::Result<BTreeMap<usize, Counte
     Ok(parse_counters(&listed, hosts.iter().map(|host| host.address)))
 }
 
-/// The counters by source host.
+/// Parses the output of `iptables-save -c` into packet counters by sending host.
 fn parse_counters(
     listed: &str,
     addresses: impl Iterator<Item = Ipv4Addr> + Clone,

@@ -40,14 +40,15 @@ impl Clock {
     }
 }
 
-/// Sets an adjustable clock, at once.
+/// Sets the offset of the adjustable clock that reads `file`. Running processes see the jump at
+/// once.
 pub(crate) fn set_offset(file: &Path, ms: i64) -> io::Result<()> {
     let new = file.with_extension("new");
     fs::write(&new, format!("{:+.3}\n", ms as f64 / 1e3))?;
     fs::rename(new, file)
 }
 
-/// The path of libfaketime.
+/// Returns the path of libfaketime.
 pub(crate) fn library() -> io::Result<PathBuf> {
     let debian = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
     [&debian, "/usr/lib64", "/usr/lib", "/usr/local/lib"]
@@ -90,8 +91,8 @@ fn refuse(program: &Path, why: &str) -> io::Result<()> {
     Err(io::Error::other(format!("{} is {why}, so libfaketime cannot work", name.display())))
 }
 
-/// A killed process leaves the files of libfaketime in /dev/shm. So the run gets a /dev/shm of its
-/// own, which shows the directories of the real one.
+/// Mounts a private /dev/shm, which shows the directories of the real one. Otherwise killed
+/// processes would leave the files of libfaketime behind.
 fn isolate_shared_memory() -> io::Result<()> {
     static IS_DONE: AtomicBool = AtomicBool::new(false);
     if IS_DONE.swap(true, Ordering::Relaxed) {
@@ -111,7 +112,7 @@ fn isolate_shared_memory() -> io::Result<()> {
     Ok(())
 }
 
-/// Measures a clock: a `date` that has this clock, and tells its time on request.
+/// A `date` process that runs under a skewed clock, so that the skew can be measured.
 #[derive(Debug)]
 pub(crate) struct Gauge(Child);
 
@@ -123,7 +124,8 @@ impl Gauge {
         launcher::spawn(command).map(Gauge)
     }
 
-    /// By how much the clock is wrong at least, in milliseconds; `None`: no answer.
+    /// Returns a lower bound on the clock's error in milliseconds, or `None` if `date` does not
+    /// answer.
     pub(crate) fn error_ms(&mut self) -> Option<u64> {
         let now_us = || UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
         let before = now_us();

@@ -21,7 +21,11 @@ pub(crate) struct Fabric {
 }
 
 impl Fabric {
-    /// Connects these hosts.
+    /// Starts the thread that forwards packets between the TUN devices of these hosts.
+    ///
+    /// # Errors
+    ///
+    /// The thread cannot be started.
     pub(crate) fn start(ports: Vec<(Ipv4Addr, Tun)>, seed: u64) -> Result<Fabric, Failure> {
         let (addresses, tuns): (Vec<_>, Vec<_>) = ports.into_iter().unzip();
         let links = Arc::new(Mutex::new(Links::new(addresses, seed)));
@@ -44,7 +48,7 @@ impl Fabric {
         }
     }
 
-    /// The counters of a link since the beginning.
+    /// Returns the counters of a link since the beginning.
     pub(crate) fn counters(&self, from: usize, to: usize) -> Counters {
         self.links().counters(from, to, Instant::now())
     }

@@ -20,15 +20,16 @@ pub(crate) struct Policy {
     pub(crate) reorder: f64,
     /// An additional delay of all packets.
     pub(crate) delay: Duration,
-    /// A random delay on top of that, drawn per packet; the order is kept.
+    /// A random delay on top of `delay`, drawn per packet; the order is kept.
     pub(crate) jitter: Duration,
-    /// Bytes per second.
+    /// The bandwidth limit in bytes per second, if there is one.
     pub(crate) rate: Option<u64>,
 }
 
 /// The longest time that a packet is held back for reordering: long enough for many others to pass.
 pub(crate) const REORDER_HOLD: Duration = Duration::from_millis(20);
-/// The longest queue of a slow link, in time: packets beyond it are dropped, as by a router.
+/// The longest time that a packet may queue at a rate-limited link. Further packets are dropped, as
+/// by a router.
 pub(crate) const RATE_QUEUE: Duration = Duration::from_millis(500);
 
 impl Policy {
@@ -48,14 +49,14 @@ impl Policy {
         }
     }
 
-    /// Whether a packet may take longer with this policy than with the other.
+    /// Returns whether a packet may take longer with this policy than with the other.
     pub(crate) fn is_slower_than(&self, other: &Policy) -> bool {
         let rate = |policy: &Policy| policy.rate.unwrap_or(u64::MAX);
         self.delay > other.delay || self.jitter > other.jitter || rate(self) < rate(other)
     }
 
-    /// Whether a packet filter can implement it: it can drop and reject packets, but not delay
-    /// them.
+    /// Returns whether a firewall can implement this policy. A firewall can drop and reject
+    /// packets, but not delay them.
     pub(crate) fn is_filter(&self) -> bool {
         Policy { cut: false, reset: false, loss: 0.0, ..*self } == Policy::default()
     }
@@ -68,17 +69,17 @@ pub(crate) struct Counters {
     pub(crate) passed: u64,
     /// Packets dropped because the link was cut.
     pub(crate) cut: u64,
-    /// Answered by a reset.
+    /// Packets that were answered by a TCP reset.
     pub(crate) reset: u64,
-    /// Lost at random.
+    /// Packets that were lost at random.
     pub(crate) lost: u64,
     pub(crate) duplicated: u64,
-    /// Overtaken by a later packet.
+    /// Packets that were overtaken by a later one.
     pub(crate) reordered: u64,
     pub(crate) delayed: u64,
-    /// The sum of the delays; those of packets in transit count up to now.
+    /// The total delay of all packets. Packets in transit count with their delay so far.
     pub(crate) delayed_us: u64,
-    /// Dropped because the queue of a slow link was full.
+    /// Packets dropped because the queue of a slow link was full.
     pub(crate) queue_full: u64,
 }
 
@@ -89,12 +90,12 @@ impl Counters {
         self.delayed_us += u64::try_from(delay.as_micros()).unwrap_or(u64::MAX);
     }
 
-    /// The sums of both.
+    /// Returns the field-by-field sum of two sets of counters.
     pub(crate) fn plus(self, other: Counters) -> Counters {
         self.zip(other, |a, b| a + b)
     }
 
-    /// The differences to earlier counters.
+    /// Returns how much each counter has grown since `before`.
     pub(crate) fn since(self, before: Counters) -> Counters {
         self.zip(before, |now, then| now - then)
     }

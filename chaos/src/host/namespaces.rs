@@ -11,7 +11,7 @@ use nix::unistd::{getgid, getuid};
 
 use crate::exit::{Exit, Failure};
 
-/// The source of our privileges.
+/// How this process got the privilege to create namespaces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Rights {
     /// This process runs as root.
@@ -24,6 +24,10 @@ pub(crate) enum Rights {
 /// is necessary.
 ///
 /// The process must have only one thread: the kernel moves only the calling one.
+///
+/// # Errors
+///
+/// `Exit::Unsupported` if the kernel does not allow it.
 pub(crate) fn enter() -> Result<Rights, Failure> {
     let ours = CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS;
     let rights = match unshare(ours) {
@@ -75,17 +79,18 @@ impl NetNs {
         })
     }
 
-    /// The namespace of this thread.
+    /// Returns the namespace of this thread.
     pub(crate) fn current() -> io::Result<NetNs> {
         Ok(NetNs { file: File::open("/proc/thread-self/ns/net")? })
     }
 
-    /// Moves the calling thread there. Threads and processes that it starts will be there too.
+    /// Moves the calling thread into this network namespace. Threads and processes that it starts
+    /// will be there too.
     pub(crate) fn enter(&self) -> io::Result<()> {
         Ok(setns(&self.file, CloneFlags::CLONE_NEWNET)?)
     }
 
-    /// Runs `work` inside, on a temporary thread.
+    /// Runs `work` in this network namespace, on a temporary thread.
     pub(crate) fn inside<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -97,12 +102,13 @@ impl NetNs {
         })
     }
 
-    /// Another descriptor of the same namespace.
+    /// Opens another descriptor of the same namespace.
     pub(crate) fn try_clone(&self) -> io::Result<NetNs> {
         Ok(NetNs { file: self.file.try_clone()? })
     }
 
-    /// A path for other programs, valid while this process runs and holds the namespace.
+    /// Returns a path by which other programs can open this namespace, valid while this process
+    /// runs and holds the namespace.
     pub(crate) fn path(&self) -> String {
         use std::os::fd::AsRawFd as _;
         format!("/proc/{}/fd/{}", std::process::id(), self.file.as_raw_fd())
@@ -115,13 +121,13 @@ fn on_a_thread<T: Send + 'static>(
     thread::spawn(work).join().map_err(|_| io::Error::other("a thread panicked"))?
 }
 
-/// One host of the run.
+/// A virtual host of a run, which is a network namespace with a name and an address.
 #[derive(Debug)]
 pub(crate) struct Host {
-    /// `n1`, `c1`; our own is `chaos`.
+    /// The host's name, such as `n1` or `c1`. The host of this process is `chaos`.
     pub(crate) name: String,
-    /// Its only address but loopback.
+    /// The host's only address besides loopback.
     pub(crate) address: Ipv4Addr,
-    /// The namespace of its processes and threads.
+    /// The network namespace of the host's processes and threads.
     pub(crate) network: NetNs,
 }

@@ -21,7 +21,7 @@ pub(crate) const HOSTS_MAX: usize = 50;
 /// The name of the interface on every host.
 const INTERFACE: &str = "kv0";
 
-/// How links are made and broken.
+/// The mechanism that connects hosts and injects network faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Backend {
@@ -48,6 +48,14 @@ enum Links {
 impl Network {
     /// Creates the hosts. The calling thread must be in the run's own network namespace, which
     /// becomes the host `chaos`.
+    ///
+    /// # Errors
+    ///
+    /// `Exit::Unsupported` if a namespace or an interface cannot be created.
+    ///
+    /// # Panics
+    ///
+    /// If there are more than `HOSTS_MAX` nodes or clients.
     pub(crate) fn make(
         nodes: usize,
         clients: usize,
@@ -104,18 +112,22 @@ impl Network {
         Ok(Network { hosts, links })
     }
 
-    /// All hosts: nodes, clients, and `chaos` itself.
+    /// Returns all hosts: nodes, clients, and `chaos` itself.
     pub(crate) fn hosts(&self) -> &[Host] {
         &self.hosts
     }
 
-    /// The number of a host.
+    /// Returns the index of the host with this name.
     pub(crate) fn find(&self, name: &str) -> Option<usize> {
         self.hosts.iter().position(|host| host.name == name)
     }
 
-    /// Sets the policies of these links (from, to): all of them, or none if the backend does not
-    /// support one.
+    /// Sets the policies of links.
+    ///
+    /// # Errors
+    ///
+    /// The backend does not support one of the policies, in which case none is set, or iptables
+    /// fails.
     pub(crate) fn set(&mut self, changes: &[(usize, usize, Policy)]) -> Result<(), Failure> {
         match &mut self.links {
             Links::Fabric(fabric) => {
@@ -126,7 +138,7 @@ impl Network {
         }
     }
 
-    /// The packet counters from one host to another since the beginning.
+    /// Returns the packet counters from one host to another since the beginning.
     pub(crate) fn counters(&mut self, from: usize, to: usize) -> Result<Counters, Failure> {
         match &mut self.links {
             Links::Fabric(fabric) => Ok(fabric.counters(from, to)),

@@ -7,13 +7,13 @@ use etherparse::{Ipv4HeaderSlice, Ipv4Slice, PacketBuilder, TcpSlice, ip_number}
 
 const TTL: u8 = 64;
 
-/// The destination of an IPv4 packet; `None`: it is none.
+/// Returns the destination of an IPv4 packet, or `None` for any other packet.
 pub(super) fn destination(packet: &[u8]) -> Option<Ipv4Addr> {
     Ipv4HeaderSlice::from_slice(packet).ok().map(|header| header.destination_addr())
 }
 
-/// The two resets that end a packet's connection: one for its sender, one for its receiver. `None`:
-/// there is no connection to end.
+/// Returns the two resets that end a packet's connection: one for its sender, one for its receiver.
+/// Returns `None` if there is no connection to end.
 pub(super) fn resets(packet: &[u8]) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
     let ip = Ipv4Slice::from_slice(packet).ok()?;
     if ip.payload().ip_number != ip_number::TCP || ip.payload().fragmented {
@@ -59,7 +59,7 @@ mod tests {
 
     type Packet = PacketBuilderStep<TcpHeader>;
 
-    /// A packet from port 4000 to 7117, as `with` completes it.
+    /// Builds a TCP packet from port 4000 to 7117, whose flags `with` sets.
     fn packet(with: impl FnOnce(Packet) -> Packet, data: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::new();
         with(PacketBuilder::ipv4([10, 0, 0, 1], [10, 0, 0, 2], TTL).tcp(4000, 7117, 100, 0))

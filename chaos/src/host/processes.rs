@@ -27,10 +27,12 @@ use crate::journal::MARK;
 /// How long killed processes may take to end.
 const KILL_WAIT: Duration = Duration::from_secs(10);
 
-/// A command, its network namespace, and the channel for the child.
+/// A request to start a command in a network namespace, with the channel on which the child is
+/// returned.
 type Order = (NetNs, Command, Sender<io::Result<Child>>);
 
-/// Starts processes. Dropping the last clone ends them all.
+/// A handle that starts processes in the run's pid namespace. Dropping the last clone ends them
+/// all.
 ///
 /// One thread starts all of them: only its children are created in the pid namespace, and such a
 /// thread may not start threads.
@@ -79,12 +81,12 @@ impl Processes {
         child.recv().map_err(|_| gone(()))?
     }
 
-    /// The mark in the environment of all processes of this run.
+    /// Returns the value of the environment variable that identifies the processes of this run.
     pub(crate) fn mark(&self) -> &str {
         &self.mark
     }
 
-    /// The first process of the pid namespace.
+    /// Returns the id of the first process in the pid namespace.
     pub(crate) fn holder(&self) -> u32 {
         self.holder
     }
@@ -102,7 +104,8 @@ impl HostProcesses {
         HostProcesses { network: std::fs::read_link(network.path()).unwrap_or_default() }
     }
 
-    /// Their ids. `chaos exec` itself is not among them: it stays outside the pid namespace.
+    /// Returns the ids of the host's processes. `chaos exec` itself is not among them: it stays
+    /// outside the pid namespace.
     pub(crate) fn pids(&self) -> Vec<i32> {
         let ours = std::fs::read_link("/proc/self/ns/pid").ok();
         let namespace = |pid: i32, kind| std::fs::read_link(format!("/proc/{pid}/ns/{kind}")).ok();
@@ -114,7 +117,8 @@ impl HostProcesses {
             .collect()
     }
 
-    /// Sends the signal to all, also to those that are forked meanwhile. Returns their ids.
+    /// Sends the signal to all of the host's processes, also to those that are forked meanwhile.
+    /// Returns their ids.
     pub(crate) fn signal(&self, signal: Signal) -> Vec<i32> {
         let mut sent = Vec::new();
         loop {
@@ -130,7 +134,8 @@ impl HostProcesses {
         }
     }
 
-    /// Kills all, and waits until they have released their ports and files. Returns their number.
+    /// Kills all of the host's processes, and waits until they have released their ports and files.
+    /// Returns their number.
     pub(crate) fn kill(&self) -> u64 {
         let pids = self.signal(Signal::SIGKILL);
         let deadline = Instant::now() + KILL_WAIT;
@@ -147,6 +152,7 @@ impl HostProcesses {
     }
 }
 
+/// Creates a pid namespace for the children of this thread, and starts its first process.
 fn hold(mark: &str) -> io::Result<Child> {
     unshare(CloneFlags::CLONE_NEWPID)?;
     // The link itself, not its target: the file may have been replaced since this process started.
@@ -165,7 +171,7 @@ fn no_processes(error: &dyn std::fmt::Display) -> Failure {
     Exit::Unsupported.with_message(format!("cannot create a pid namespace: {error}"))
 }
 
-/// The work of the holder: it reaps orphans until its parent has ended.
+/// Runs as the first process of the pid namespace, and reaps orphans until the parent has exited.
 pub(crate) fn reap_orphans() -> Result<Exit, Failure> {
     // the end of stdin has the same effect, unless another process has inherited the other end
     let _ = set_pdeathsig(Signal::SIGKILL);

@@ -13,12 +13,20 @@ use nix::unistd::{AccessFlags, access};
 
 use crate::exit::{Exit, Failure};
 
-/// A program in the directory of this one, otherwise in `PATH`.
+/// Finds one of kvraft's programs in the directory of this one, or else in `PATH`.
+///
+/// # Errors
+///
+/// `Exit::Usage` if it is in neither place.
 pub(crate) fn ours(name: &str) -> Result<PathBuf, Failure> {
     launcher::find_program(name).map_err(|error| Exit::Usage.with_message(error))
 }
 
-/// A program that the user names, by its absolute path.
+/// Returns the absolute path of a program that the user has named.
+///
+/// # Errors
+///
+/// `Exit::Usage` if it is not an executable file.
 pub(crate) fn given(path: &Path) -> Result<PathBuf, Failure> {
     let absolute = absolute(path)?;
     if !absolute.is_file() || access(&absolute, AccessFlags::X_OK).is_err() {
@@ -29,7 +37,11 @@ pub(crate) fn given(path: &Path) -> Result<PathBuf, Failure> {
     Ok(absolute)
 }
 
-/// A path as text. Records and the undo journal hold paths, and they are JSON.
+/// Returns a path as text, for the JSON of the records and the undo journal.
+///
+/// # Errors
+///
+/// `Exit::Usage` if the path is not UTF-8.
 pub(crate) fn text(path: &Path) -> Result<&str, Failure> {
     path.to_str().ok_or_else(|| {
         Exit::Usage.with_message(format!(
@@ -39,13 +51,14 @@ pub(crate) fn text(path: &Path) -> Result<&str, Failure> {
     })
 }
 
-/// The program that the user has named, which must exist; otherwise the one found by [`ours`].
+/// Returns the program that the user has named, which must exist; otherwise the one found by
+/// [`ours`].
 pub(crate) fn given_or_ours(given: Option<&Path>, name: &str) -> Result<PathBuf, Failure> {
     given.map_or_else(|| ours(name), self::given)
 }
 
-/// A tool of the system: in `PATH`, or in the directories for root's programs, which many users do
-/// not have in `PATH`.
+/// Finds a system tool in `PATH`, or in the `sbin` directories, which many users do not have in
+/// `PATH`.
 pub(crate) fn tool(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
@@ -86,12 +99,16 @@ pub(crate) fn finish(mut command: Command, input: &str) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Several `ip` commands, a line each, stopping at the first that fails.
+/// Runs `ip` commands, one per line, and stops at the first that fails.
 pub(crate) fn ip(lines: &str) -> io::Result<()> {
     run("ip", ["-batch", "-"], lines).map(drop)
 }
 
-/// The absolute path of a file that exists, for a process that will be somewhere else.
+/// Returns the canonical path of a file, for use in other working directories.
+///
+/// # Errors
+///
+/// `Exit::Usage` if the file does not exist.
 pub(crate) fn absolute(path: &Path) -> Result<PathBuf, Failure> {
     path.canonicalize()
         .map_err(|error| Exit::Usage.with_message(format!("{}: {error}", path.display())))

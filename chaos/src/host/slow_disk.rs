@@ -8,11 +8,12 @@ use tempfile::NamedTempFile;
 
 use super::programs;
 
+/// The system calls that are delayed.
 const SYNCS: &str = "fsync,fdatasync,sync_file_range,msync";
 /// How long strace may take to attach.
 const ATTACH_WAIT: Duration = Duration::from_secs(10);
 
-/// Syncs are slow until this is dropped.
+/// An strace process that delays the syncs of other processes until it is dropped.
 #[derive(Debug)]
 pub(crate) struct SlowDisk {
     strace: Child,
@@ -21,6 +22,10 @@ pub(crate) struct SlowDisk {
 
 impl SlowDisk {
     /// Delays every sync of these processes and of their future children. The log is kept in `dir`.
+    ///
+    /// # Errors
+    ///
+    /// strace is not installed, or cannot attach.
     pub(crate) fn attach(
         pids: &[i32],
         delay: Duration,
@@ -51,7 +56,7 @@ impl SlowDisk {
         Ok(disk)
     }
 
-    /// The number of syncs that were delayed so far.
+    /// Returns the number of syncs that were delayed so far.
     pub(crate) fn delayed(&self) -> u64 {
         let output = self.output();
         SYNCS.split(',').map(|call| output.matches(&format!("{call}(")).count() as u64).sum()

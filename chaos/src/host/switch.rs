@@ -13,7 +13,7 @@ use super::tun::Tun;
 
 /// The longest wait between two checks whether the thread must end.
 const IDLE: Duration = Duration::from_millis(200);
-/// Packets read from one host in a row, before the others are served.
+/// The maximum number of packets that are read from one host before the others are served.
 const BURST: usize = 32;
 /// The maximum length of an IPv4 packet.
 const PACKET_LEN_MAX: usize = 65_535;
@@ -28,6 +28,7 @@ impl Switch {
         Switch { tuns, buffer: vec![0; PACKET_LEN_MAX] }
     }
 
+    /// Forwards packets until the links are dropped.
     pub(super) fn work(&mut self, watched: &Weak<Mutex<Links>>) {
         let mut timeout = Duration::ZERO;
         loop {

@@ -1,5 +1,5 @@
-//! The packets in transit on all links: delays, drops, duplicates and reorders them by the policy
-//! of each link. It does no I/O.
+//! Delays, drops, duplicates and reorders packets according to the policy of their link. It does no
+//! I/O.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -10,10 +10,11 @@ use fastrand::Rng;
 
 use super::link::{Counters, Policy, RATE_QUEUE, REORDER_HOLD};
 
+/// The state of all links, and the packets in transit on them.
 #[derive(Debug)]
 pub(super) struct Links {
     pub(super) addresses: Vec<Ipv4Addr>,
-    /// Ordered by sending host, then by receiving host.
+    /// The state of each directed link, ordered by sending host, then by receiving host.
     all: Vec<Link>,
     /// Packets in transit, the next to arrive first.
     pub(super) flights: BinaryHeap<Reverse<Flight>>,
@@ -30,13 +31,14 @@ struct Link {
     last_due: Instant,
     /// When a slow link has transmitted all queued packets.
     sent_at: Instant,
-    /// Packets in transit.
+    /// The number of packets in transit on this link.
     flying: usize,
-    /// The highest number of a packet that has arrived.
+    /// The highest sequence number among the packets that have arrived, by which reordering is
+    /// detected.
     newest: u64,
 }
 
-/// The decision about a packet.
+/// What a link's policy does with a packet.
 #[derive(PartialEq, Eq, Debug)]
 enum PacketAction {
     Dropped,
@@ -87,7 +89,8 @@ impl Links {
         self.flights = flights.into();
     }
 
-    /// The counters since the beginning. The delay of packets in transit counts up to now.
+    /// Returns the packet counters of a link since its creation. The delay of packets in transit
+    /// counts up to now.
     pub(super) fn counters(&self, from: usize, to: usize, now: Instant) -> Counters {
         let mut counters = self.all[self.at(from, to)].counters;
         let flying =
@@ -155,6 +158,7 @@ impl Links {
         }
     }
 
+    /// Decides by the link's policy whether and when a packet arrives, and counts the decision.
     fn fate(&mut self, from: usize, to: usize, packet: &[u8], now: Instant) -> PacketAction {
         let at = self.at(from, to);
         let Link { policy, counters, last_due, sent_at, .. } = &mut self.all[at];
@@ -205,12 +209,12 @@ fn time_to_send(len: usize, rate: u64) -> Duration {
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
-/// The immediate action for a packet.
+/// What the switch must do at once with a packet that it has just received.
 pub(super) enum ImmediateAction {
     Nothing,
-    /// Reset its connection.
+    /// Reset the packet's connection.
     Reset,
-    /// Deliver it this many times.
+    /// Deliver the packet this many times.
     Arrives {
         times: usize,
     },
@@ -233,7 +237,7 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// One link with this policy, and its creation time.
+    /// Returns two hosts whose link from 0 to 1 has this policy, and the present time.
     fn links(policy: Policy) -> (Links, Instant) {
         let mut links = Links::new(vec![Ipv4Addr::LOCALHOST; 2], 7);
         let at = links.at(0, 1);
@@ -241,8 +245,8 @@ mod tests {
         (links, Instant::now())
     }
 
-    /// The arrival times of packets of a thousand bytes, sent a millisecond apart; in milliseconds,
-    /// in order of sending.
+    /// Returns the arrival times of packets of a thousand bytes, sent a millisecond apart; in
+    /// milliseconds, in order of sending.
     fn arrivals(policy: Policy, count: u32) -> (Vec<Vec<u128>>, Counters) {
         let (mut links, start) = links(policy);
         let due = |(fate, _)| match fate {
@@ -288,7 +292,7 @@ mod tests {
         assert_eq!(counters.passed, 200);
     }
 
-    /// The first bytes of the packets that have arrived by then, in order.
+    /// Returns the first bytes of the packets that have arrived by then, in order.
     fn landed(links: &mut Links, now: Instant) -> Vec<u8> {
         std::iter::from_fn(|| links.land(now)).map(|flight| flight.packet[0]).collect()
     }
@@ -361,8 +365,8 @@ mod tests {
         assert_eq!((counters.cut, counters.delayed_us), (1, 10_000));
     }
 
-    /// The arrival order of packets that are sent a millisecond apart, and the counter of overtaken
-    /// ones.
+    /// Returns the arrival order of packets that are sent a millisecond apart, and the counter of
+    /// overtaken ones.
     fn order(part: f64, count: u8) -> (Vec<u8>, u64) {
         let (mut links, start) = links(Policy { reorder: part, ..Policy::default() });
         let mut order = Vec::new();

@@ -6,10 +6,10 @@ use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
 use std::os::unix::fs::OpenOptionsExt as _;
 
-/// The device that creates them.
+/// The device through which TUN interfaces are created.
 pub(crate) const DEVICE: &str = "/dev/net/tun";
 
-/// Dropping it removes the interface.
+/// A TUN network interface. Dropping it removes the interface.
 #[derive(Debug)]
 pub(crate) struct Tun {
     file: File,
@@ -29,7 +29,7 @@ impl Tun {
         Ok(Tun { file })
     }
 
-    /// Reads the next packet that the host has sent; `None`: there is none yet.
+    /// Reads the next packet that the host has sent, or `None` if there is none yet.
     pub(crate) fn receive(&self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
         match (&self.file).read(buffer) {
             Ok(len) => Ok(Some(len)),

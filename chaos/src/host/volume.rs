@@ -22,6 +22,7 @@ use sim::DiskSpeed;
 
 use crate::fault::{size, time};
 
+/// The system calls that are delayed, and the kind of disk access that each makes.
 const CALLS: [(libc::c_long, DiskCall); 4] = [
     (libc::SYS_pread64, DiskCall::Read),
     (libc::SYS_pwrite64, DiskCall::Write),
@@ -29,7 +30,8 @@ const CALLS: [(libc::c_long, DiskCall); 4] = [
     (libc::SYS_fdatasync, DiskCall::Sync),
 ];
 
-/// With fewer bytes per second, nodes would not even start in time.
+/// The lowest bandwidth that is accepted, in bytes per second. With less, nodes would not even
+/// start in time.
 const RATE_MIN: u64 = 64 << 10;
 
 const EXAMPLE: &str = "cloud, or some of sync=1ms,read=1ms,rate=125MiB,ops=3000";
@@ -71,7 +73,7 @@ impl FromStr for Volume {
     }
 }
 
-/// The calls that a disk has been given, which it serves one after the other.
+/// The queue of an emulated disk, which serves system calls one after the other.
 struct Schedule {
     volume: Volume,
     busy_until: Instant,
@@ -90,7 +92,7 @@ impl Schedule {
     }
 }
 
-/// The words to put before a command, so that it runs on the disk with this description.
+/// Returns the words to put before a command, so that it runs on the disk with this description.
 pub(crate) fn wrapper(disk: &str) -> Vec<String> {
     ["/proc/self/exe", "internal", "on-disk", disk, "--"].map(String::from).into()
 }
@@ -109,12 +111,14 @@ pub(crate) fn exec_on(disk: &str, command: &[OsString]) -> io::Result<()> {
     Err(Command::new(&command[0]).args(&command[1..]).exec())
 }
 
-/// Checks that this system can stop the calls of a process. Only a thread of its own is affected.
+/// Checks that the kernel supports seccomp notifications, by installing the filter on a temporary
+/// thread.
 pub(crate) fn check_support() -> io::Result<()> {
     thread::spawn(install_filter).join().expect("it does not panic").map(drop)
 }
 
-/// Delays the calls that arrive on standard input, until all filtered processes have ended.
+/// Delays the system calls that the seccomp listener on standard input reports, until all filtered
+/// processes have exited.
 pub(crate) fn serve(volume: Volume) -> io::Result<()> {
     let stdin = io::stdin();
     let mut schedule = Schedule { volume, busy_until: Instant::now() };
@@ -155,7 +159,8 @@ fn delay_call(listener: BorrowedFd<'_>, schedule: &mut Schedule) -> nix::Result<
     .map(drop)
 }
 
-/// Stops the `CALLS` of this thread and its descendants. Returns the descriptor that reports them.
+/// Installs a seccomp filter that suspends this thread and its descendants at each of `CALLS`.
+/// Returns the descriptor that reports them.
 #[expect(unsafe_code, reason = "the crates for seccomp's notifications need its C library")]
 #[expect(clippy::cast_possible_truncation, reason = "codes, calls and descriptors are small")]
 fn install_filter() -> io::Result<OwnedFd> {

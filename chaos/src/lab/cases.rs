@@ -3,10 +3,12 @@
 use std::fmt;
 
 const TABLE: &str = include_str!("../../../tests/lab-cases.tsv");
-/// A name that several courses use means that of the first.
+/// The courses, in order of precedence for names that several of them use.
 const COURSES: [&str; 4] = ["2024", "2025", "6.824", "tinykv"];
+/// The number of similar names that are suggested for an unknown one.
 const SUGGESTIONS: usize = 3;
 
+/// A test case of a teaching lab, which is one row of the table.
 pub(super) struct Case {
     pub(super) id: &'static str,
     pub(super) course: &'static str,
@@ -14,9 +16,9 @@ pub(super) struct Case {
     /// The name of the test in its course.
     pub(super) name: &'static str,
     pub(super) about: &'static str,
-    /// The tier and the name of each of our tests.
+    /// The tier and the name of each kvraft test that covers the case.
     tests: Vec<(&'static str, &'static str)>,
-    /// The words that describe its run on real nodes.
+    /// The settings and faults with which the case runs on real nodes, if it does.
     pub(super) scenario: Option<&'static str>,
     note: &'static str,
 }
@@ -32,7 +34,12 @@ pub(super) fn all() -> Vec<Case> {
     TABLE.lines().skip(1).map(case).collect()
 }
 
-/// The cases that a name stands for, and its full forms that stand for other cases.
+/// Returns the cases that `name` stands for, and the qualified names under which other courses use
+/// it for other cases.
+///
+/// # Errors
+///
+/// No case has this name. The message suggests similar ones.
 pub(super) fn find(name: &str) -> Result<(Vec<Case>, Vec<String>), String> {
     let named = |full: &str| {
         let is_it = |case: &Case| case.names().iter().any(|name| name.eq_ignore_ascii_case(full));
@@ -75,7 +82,8 @@ fn nearest(given: &str) -> String {
 }
 
 impl Case {
-    /// Its own names, and those of the groups that contain it: `2024`, `2024/3` and `2024/3C`.
+    /// Returns the names of the case, and of the groups that contain it, such as `2024`, `2024/3`
+    /// and `2024/3C`.
     fn names(&self) -> Vec<String> {
         let mut parts = vec![(self.course, self.part.to_owned())];
         if self.course == "2024" {
@@ -94,7 +102,8 @@ impl Case {
         names
     }
 
-    /// Where it runs.
+    /// Returns how the case is tested: on real nodes, in simulation, by an ordinary test, or not at
+    /// all.
     pub(super) fn tier(&self) -> &'static str {
         match (self.scenario, self.tests.first()) {
             (Some(_), _) => "real nodes",

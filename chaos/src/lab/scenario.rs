@@ -6,17 +6,21 @@ use std::collections::BTreeMap;
 
 use super::cases::Case;
 
-/// The labs let a call retry for as long as a whole case may take.
+/// The default settings of a lab scenario. The timeout is long because the labs let a request retry
+/// for as long as a whole case may take.
 const DEFAULTS: &str = "nodes=5 rate=1000 timeout='120s' faults=[]";
-/// The labs' `maxraftstate` of 1000 bytes, of which a log may reach eight times. The history of
-/// keys would be most of each snapshot.
+/// The settings for cases with snapshots. They match the labs' `maxraftstate` of 1000 bytes, of
+/// which a log may reach eight times. The history of keys is turned off, because it would be most
+/// of each snapshot.
 const SNAPSHOTS: &str =
     "node_args=['--max-log-bytes','1000'] max_bytes.log=8000 max_bytes.history=0";
 const NO_SNAPSHOTS: &str = "node_args=['--max-log-bytes','-1'] max_bytes.snapshot=0";
-/// The time without faults before those of a round, and after them.
+/// The fault-free time before and after the faults of a round.
 const QUIET_MS: u64 = 1_500;
 const ROUND_MS_MIN: u64 = 5_000;
 
+/// Returns the text of a case's scenario file, with one round of faults if `is_short`, and usually
+/// three otherwise.
 pub(super) fn file(case: &Case, is_short: bool) -> String {
     let words: Vec<&str> = case.scenario.unwrap_or_default().split(' ').collect();
     let has = |word| words.contains(&word);
@@ -55,7 +59,8 @@ pub(super) fn file(case: &Case, is_short: bool) -> String {
     text
 }
 
-/// The faults that a word adds to each round, one after the other, and the milliseconds of each.
+/// Returns the faults that a word adds to each round, one after the other, and the milliseconds of
+/// each.
 fn faults(word: &str, nodes: &str) -> (&'static [&'static str], u64) {
     const HALVES: &str = "partition halves";
     match (word, nodes) {
@@ -70,7 +75,7 @@ fn faults(word: &str, nodes: &str) -> (&'static [&'static str], u64) {
         ("laggard", _) => (&["partition n3", "partition n2"], 3_000),
         ("leader", _) => (&["partition leader"], 3_000),
         ("restarts", _) => (&["kill all"], 1_000),
-        // Longer than the timeout of these cases, so that pending calls must end.
+        // Longer than the timeout of these cases, so that pending requests must end.
         ("shutdown", _) => (&["kill all"], 3_000),
         ("once" | "snapshots" | "unreliable", _) => (&[], 0),
         _ => unreachable!("tests/lab-cases.tsv: no word {word} for {nodes} nodes"),

@@ -1,4 +1,5 @@
-//! The flags of the commands by hand.
+//! The command lines of `chaos up`, `chaos inject` and the other commands for manual fault
+//! injection.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -10,10 +11,10 @@ use crate::host::network::{Backend, HOSTS_MAX};
 use crate::host::volume::Volume;
 use crate::system::SystemArgs;
 
-/// A year.
+/// The longest duration that `--for` and `--wait` accept, which is a year.
 const WHILE_UP_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Commands of this part.
+/// The subcommands for manual fault injection.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Show which faults this machine supports. Exits 5 if it cannot start a cluster at all.
@@ -200,7 +201,7 @@ fn count(text: &str) -> Result<usize, String> {
         .ok_or_else(|| format!("expected a number from 1 to {HOSTS_MAX}"))
 }
 
-/// Parses a duration in a running cluster. It is bounded, so that adding it to a clock cannot
+/// Parses the duration of `--for` or `--wait`. It is bounded, so that adding it to a clock cannot
 /// overflow.
 fn bounded_duration(text: &str) -> Result<Duration, String> {
     let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;

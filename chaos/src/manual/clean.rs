@@ -115,8 +115,8 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
     Ok(Exit::Passed)
 }
 
-/// Whether this is the name of a runtime file of a cluster: its socket, its process id, those of
-/// its nodes.
+/// Returns whether this is the name of a runtime file of a cluster: its socket, its process id,
+/// those of its nodes.
 fn is_clusters(name: &str) -> bool {
     let node = name.strip_prefix('n').and_then(|rest| rest.strip_suffix(".pid"));
     name == SOCKET
@@ -126,7 +126,8 @@ fn is_clusters(name: &str) -> bool {
         })
 }
 
-/// Whether a supervisor is running. A killed one may still exist for a moment, but does not answer.
+/// Returns whether a supervisor is running. A killed one may still exist for a moment, but does not
+/// answer.
 fn answers(dir: &Path) -> bool {
     Connection::to(dir)
         .and_then(|mut connection| connection.ask(&Request::Host { name: "chaos".into() }))
@@ -184,8 +185,8 @@ fn end_marked(mark: &str, deadline: Instant) -> Result<usize, Failure> {
     }
 }
 
-/// Processes with this text in their environment. Processes of other users are skipped: we may not
-/// read theirs, and none is ours.
+/// Returns the ids of the processes that have the entry `wanted` in their environment. Processes of
+/// other users are skipped: we may not read theirs, and none is ours.
 fn marked(wanted: &str) -> io::Result<Vec<i32>> {
     let mut marked = Vec::new();
     for entry in std::fs::read_dir("/proc")? {

@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::exit::{Exit, Failure};
 
+/// The name of the supervisor's socket in the cluster's directory.
 pub(super) const SOCKET: &str = "control";
 
 #[derive(Serialize, Deserialize, Debug)]
@@ -23,12 +24,12 @@ pub(super) enum Request {
         words: Vec<String>,
         lasts_ms: Option<u64>,
     },
-    /// `None`: undo all faults.
+    /// Heal the fault with this id, or all faults.
     Heal {
         id: Option<u64>,
     },
     Status,
-    /// How to enter this host's namespaces.
+    /// Ask for the namespaces and the environment of a host, in order to run a command there.
     Host {
         name: String,
     },
@@ -72,6 +73,10 @@ pub(super) struct Connection {
 
 impl Connection {
     /// Connects to the supervisor of this directory.
+    ///
+    /// # Errors
+    ///
+    /// `Exit::Usage` if no cluster is up there, and `Exit::Io` if connecting fails otherwise.
     pub(super) fn to(dir: &Path) -> Result<Connection, Failure> {
         let shown = quote(dir.as_os_str().as_encoded_bytes());
         let none = || {
@@ -90,6 +95,10 @@ impl Connection {
     }
 
     /// Sends a request and waits for the reply.
+    ///
+    /// # Errors
+    ///
+    /// The failure that the supervisor reports, or `Exit::Io` if it does not reply.
     pub(super) fn ask(&mut self, request: &Request) -> Result<Value, Failure> {
         let lost = |error: std::io::Error| {
             Exit::Io.with_message(format!("the supervisor does not answer: {error}"))

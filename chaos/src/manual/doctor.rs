@@ -21,12 +21,12 @@ use crate::host::slow_disk::SlowDisk;
 use crate::host::tun::Tun;
 use crate::host::volume;
 
-/// A facility to test.
+/// A feature of the host that `chaos doctor` tests, such as TUN devices.
 struct Probe {
     name: &'static str,
-    /// The faults that are not available without it.
+    /// The faults and functions that are unavailable without this feature.
     lost: &'static str,
-    /// Runs the test; returns the result as text.
+    /// Tries the feature, and describes what works or why it does not.
     try_it: fn() -> Result<String, String>,
 }
 
@@ -47,13 +47,13 @@ const PROBES: [Probe; 10] = [
     Probe { name: "seccomp", lost: "--disk", try_it: seccomp },
 ];
 
-/// The result of a test.
+/// The result of testing one feature of the host.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Finding {
     pub(crate) name: &'static str,
     pub(crate) works: bool,
     pub(crate) found: String,
-    /// The faults that are not available if it does not work.
+    /// The faults and functions that are unavailable without this feature.
     pub(crate) lost: &'static str,
 }
 
@@ -80,7 +80,7 @@ pub(super) fn doctor(args: &DoctorArgs) -> Result<Exit, Failure> {
     Ok(if can { Exit::Passed } else { Exit::Unsupported })
 }
 
-/// Runs all tests.
+/// Tests every feature of the host, and the `kvnode` program.
 pub(crate) fn examine(kvnode: Option<&Path>) -> Vec<Finding> {
     let attempt = |probe: &Probe| {
         let (works, found) = in_a_process(probe.name);
@@ -138,7 +138,8 @@ fn in_a_process(name: &str) -> (bool, String) {
     }
 }
 
-/// Runs one test, in its own process.
+/// Tests the named feature and prints the result. It changes the namespaces of the process, so
+/// `chaos doctor` runs it in a child.
 pub(super) fn probe(name: &str) -> Result<Exit, Failure> {
     let probe = PROBES
         .iter()

@@ -25,14 +25,15 @@ pub(super) fn shell(args: &ShellArgs) -> Result<Exit, Failure> {
     run(&args.dir.dir, &args.host, &[shell], false)
 }
 
-/// Runs it to its end, and ends as it does.
+/// Runs `command` on a host of the cluster, and exits with its exit code. With `restart`, a killed
+/// command is started again once its fault is healed.
 fn run(dir: &Path, host: &str, command: &[OsString], restart: bool) -> Result<Exit, Failure> {
     let ask = || Connection::to(dir)?.ask(&Request::Host { name: host.to_owned() });
     let host_info = ask()?;
     let field = |name: &str| host_info[name].as_str().unwrap_or_default().to_owned();
     let here = std::env::current_dir().ok();
     join(&host_info)?;
-    // Another mount namespace begins at its root.
+    // Entering a mount namespace resets the working directory to its root.
     if let Some(here) = here {
         // where we were may have been removed; then the root will do
         let _ = std::env::set_current_dir(here);
@@ -65,12 +66,12 @@ fn run(dir: &Path, host: &str, command: &[OsString], restart: bool) -> Result<Ex
             break status;
         }
     };
-    // As a shell would say it.
+    // Like a shell, report death by a signal as 128 plus its number.
     std::process::exit(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)))
 }
 
-/// Moves this process, which has one thread, to where the host is. Its children will be in the
-/// cluster's pid namespace.
+/// Moves this process, which has one thread, into the namespaces of a host. Its children will be in
+/// the cluster's pid namespace.
 fn join(host_info: &Value) -> Result<(), Failure> {
     // All are opened first: in another user namespace we might not be allowed to any more.
     let kinds = [
@@ -88,7 +89,7 @@ fn join(host_info: &Value) -> Result<(), Failure> {
         let is_ours = kind == "user"
             && std::fs::read_link(path).ok() == std::fs::read_link("/proc/self/ns/user").ok();
         if !is_ours {
-            // nobody may enter the user namespace it is in
+            // The kernel does not let a process enter the user namespace that it is already in.
             opened.push((File::open(path).map_err(|error| cannot(&error))?, flag));
         }
     }

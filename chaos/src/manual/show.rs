@@ -1,4 +1,4 @@
-//! What the supervisor answers, for people.
+//! Formats the supervisor's JSON replies as text.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::host::network::Backend;
 
-/// As it is written on the command line.
+/// Returns the backend's name on the command line.
 pub(super) fn backend(backend: Backend) -> &'static str {
     match backend {
         Backend::Tun => "tun",
@@ -14,7 +14,7 @@ pub(super) fn backend(backend: Backend) -> &'static str {
     }
 }
 
-/// Nodes, then faults.
+/// Formats a cluster's status as a table of nodes, followed by a line per active fault.
 pub(super) fn status(status: &Value) -> String {
     let mut rows =
         vec![["NODE", "PROCESS", "ROLE", "TERM", "APPLIED", "PID", "CLIENTS AT"].map(String::from)];
@@ -47,7 +47,7 @@ pub(super) fn status(status: &Value) -> String {
     text
 }
 
-/// A fault that has begun, and may be over.
+/// Formats a fault that was just injected, with its effect if it is already over.
 pub(super) fn injected(fault: &Value) -> String {
     let over = if fault["over"].is_object() {
         format!(", done: {}", whole_effect(&fault["over"]))
@@ -58,7 +58,7 @@ pub(super) fn injected(fault: &Value) -> String {
     format!("fault {}: {} ({}){cut}{over}", word(&fault["id"]), word(&fault["fault"]), names(fault))
 }
 
-/// A fault that is over.
+/// Formats a healed fault with its effect.
 pub(super) fn healed(fault: &Value) -> String {
     format!(
         "healed {}: {} ({}): {}",
@@ -69,7 +69,7 @@ pub(super) fn healed(fault: &Value) -> String {
     )
 }
 
-/// A fault on nodes of this very host: in force, healed, or over by itself.
+/// Formats a fault of external nodes as active, healed or done.
 pub(super) fn external(line: &Value) -> String {
     let whom = if list(&line["targets"]).is_empty() {
         String::new()
@@ -91,7 +91,7 @@ fn whole_effect(done: &Value) -> String {
     effect(done).unwrap_or("it had no effect".into())
 }
 
-/// `None`: there is none.
+/// Formats the counters of an effect, or returns `None` if it has none.
 fn effect(effect: &Value) -> Option<String> {
     let figures: Vec<String> = effect
         .as_object()
@@ -110,7 +110,7 @@ fn list(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-/// A text as it is, a number as it is written; nothing is a dash.
+/// Formats a JSON value for display: a string without quotes, and null as a dash.
 fn word(value: &Value) -> String {
     match value {
         Value::Null => "-".into(),

@@ -28,14 +28,14 @@ struct Supervisor {
     cluster: Cluster,
     backend: &'static str,
     seed: u64,
-    /// The supervisor ends when this process does.
+    /// The process of `--with`, whose exit stops the cluster.
     with: Option<Process>,
 }
 
 /// A process that is not our child.
 struct Process {
     stat: String,
-    /// The start time tells it from a later process with the same number.
+    /// The start time of the process, which distinguishes it from a later process with the same id.
     begun: String,
 }
 
@@ -53,7 +53,8 @@ impl Process {
     }
 }
 
-/// The start time of a process; `None`: it has ended, even if its parent has not waited for it yet.
+/// Returns the start time of a process, or `None` if it has ended, even if its parent has not
+/// waited for it yet.
 fn begun(stat: &str) -> Option<String> {
     let stat = std::fs::read_to_string(stat).ok()?;
     // 42 (name) S 1 ...: the name is whatever stands between the first and the last parenthesis;
@@ -64,7 +65,7 @@ fn begun(stat: &str) -> Option<String> {
 
 pub(super) fn supervise(args: UpArgs) -> Result<Exit, Failure> {
     let _ = nix::unistd::setsid(); // a terminal that is closed must not end us
-    umask(Mode::from_bits_truncate(0o077)); // the socket is its owner's
+    umask(Mode::from_bits_truncate(0o077)); // only the owner may use the socket
     let dir = args.dir.clone();
     let started = start(args);
     let (mut supervisor, listener) = match started {
@@ -72,7 +73,7 @@ pub(super) fn supervise(args: UpArgs) -> Result<Exit, Failure> {
         Err(failure) => {
             let code = failure.exit;
             tell(&Reply::of(Err(failure)));
-            return Ok(code); // it has been said
+            return Ok(code); // `chaos up` prints the message
         }
     };
     let status = supervisor.status();
@@ -119,14 +120,15 @@ fn listen(dir: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Reports to the process that started us. Returns whether it still reads.
+/// Sends the result of the start to `chaos up` on standard output. Returns whether it could be
+/// written.
 fn tell(reply: &Reply) -> bool {
     let line = serde_json::to_string(reply).unwrap_or_default();
     let mut out = io::stdout().lock();
     writeln!(out, "{line}").and_then(|()| out.flush()).is_ok()
 }
 
-/// Redirects the output, which no process reads any more.
+/// Redirects standard output to /dev/null, because no process reads it any more.
 fn close_stdout() {
     if let Ok(null) = OpenOptions::new().write(true).open("/dev/null") {
         let _ = nix::unistd::dup2_stdout(&null);
@@ -140,7 +142,7 @@ impl Supervisor {
             // interrupted or not, the next turn is due
             let _ = poll(&mut descriptors, PollTimeout::from(TURN_MS));
             if let Err(failure) = self.cluster.turn() {
-                // and goes on: what is left can still be healed
+                // Keep serving, so that the remaining faults can still be healed.
                 let _ = writeln!(io::stderr(), "chaos: {failure}");
             }
             if self.with.as_ref().is_some_and(Process::has_ended) {
@@ -167,7 +169,7 @@ impl Supervisor {
         let line = serde_json::to_string(&Reply::of(outcome)).unwrap_or_default();
         let _ = writeln!(&stream, "{line}"); // the client may have disconnected
         if is_over {
-            // it is closed when we have ended, and with us everything else
+            // `chaos down` waits for this connection to close, so keep it open until we exit.
             std::mem::forget(stream);
         }
         is_over
@@ -254,7 +256,7 @@ impl Supervisor {
 }
 
 fn remove_socket(dir: &Path) {
-    let _ = std::fs::remove_file(dir.join(SOCKET)); // a stale one harms nobody
+    let _ = std::fs::remove_file(dir.join(SOCKET)); // a stale socket is harmless
 }
 
 fn read(stream: &UnixStream) -> Option<Request> {

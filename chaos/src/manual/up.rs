@@ -13,7 +13,7 @@ use super::{control, show};
 use crate::exit::{Exit, Failure};
 use crate::host::programs;
 
-/// The log of the supervisor.
+/// The name of the supervisor's log file.
 pub(super) const LOG: &str = "chaos.log";
 
 pub(super) fn up(args: &UpArgs) -> Result<Exit, Failure> {
@@ -21,7 +21,7 @@ pub(super) fn up(args: &UpArgs) -> Result<Exit, Failure> {
         move |error: std::io::Error| Exit::Io.with_message(format!("cannot {what}: {error}"))
     };
     args.system.load()?;
-    // Before it is made.
+    // Refuse a path that is not UTF-8 before the directory is created.
     programs::text(&std::path::absolute(&args.dir).map_err(cannot("find the directory"))?)?;
     std::fs::create_dir_all(&args.dir).map_err(cannot("make the directory"))?;
     check_members(&args.dir, args.nodes)?;
@@ -43,7 +43,8 @@ pub(super) fn up(args: &UpArgs) -> Result<Exit, Failure> {
     Ok(Exit::Passed)
 }
 
-/// Existing nodes know the members of their cluster, and would wait for missing ones for ever.
+/// Fails if `dir` holds the data of a different number of nodes. Existing nodes know the members of
+/// their cluster, and would wait for missing ones for ever.
 fn check_members(dir: &Path, nodes: usize) -> Result<(), Failure> {
     let there = (1..).take_while(|number| dir.join(format!("n{number}")).exists()).count();
     if there == 0 || there == nodes {
@@ -56,7 +57,7 @@ fn check_members(dir: &Path, nodes: usize) -> Result<(), Failure> {
 }
 
 impl UpArgs {
-    /// As they would be typed.
+    /// Converts the options back into command-line arguments for the supervisor.
     fn as_words(&self) -> Vec<OsString> {
         let flag = |name: &str, value: &OsStr| {
             let mut word = OsString::from(format!("--{name}="));

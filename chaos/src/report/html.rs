@@ -1,4 +1,4 @@
-//! What the pages of chaos have in common.
+//! HTML rendering and formatting that reports and stories share.
 
 use minijinja::Environment;
 use minijinja::value::Serde;
@@ -6,7 +6,8 @@ use serde::Serialize;
 
 use crate::exit::{Exit, Failure};
 
-/// A whole page. Values are escaped unless the template marks them as safe.
+/// Renders a template, after the common head, into a whole page. Values are escaped unless the
+/// template marks them as safe.
 pub(crate) fn render(template: &str, values: &serde_json::Value) -> Result<String, Failure> {
     // The extension turns escaping on.
     let template = include_str!("head.html").to_owned() + template;
@@ -14,7 +15,8 @@ pub(crate) fn render(template: &str, values: &serde_json::Value) -> Result<Strin
     page.map_err(|error| Exit::Internal.with_message(error))
 }
 
-/// The markup that plays a `sim::Playback`. Only a page with the value `player` may run scripts.
+/// Returns the markup that plays a `sim::Playback`. Only a page with the value `player` may run
+/// scripts.
 pub(crate) fn player(recording: &serde_json::Value) -> String {
     // Without a `<`, no text can end the script.
     let json = recording.to_string().replace('<', "\\u003c");
@@ -51,7 +53,7 @@ pub(super) fn lanes(mut bars: Vec<Bar>) -> Vec<Vec<Bar>> {
     lanes
 }
 
-/// The unit that suits this time, and its nanoseconds.
+/// Returns the name of the unit that suits a time of `ns`, and that unit's length in nanoseconds.
 pub(super) fn unit(ns: f64) -> (&'static str, f64) {
     [("s", 1e9), ("ms", 1e6), ("µs", 1e3)]
         .into_iter()
@@ -59,7 +61,7 @@ pub(super) fn unit(ns: f64) -> (&'static str, f64) {
         .unwrap_or(("ns", 1.0))
 }
 
-/// `1.25 s`, `40.1 ms`, `512 ms`
+/// Formats a duration with about three digits, such as `1.25 s`, `40.1 ms` or `512 ms`.
 pub(super) fn duration(ns: u64) -> String {
     let (name, unit_ns) = unit(ns as f64);
     let value = ns as f64 / unit_ns;

@@ -6,9 +6,11 @@ use super::html::duration;
 use super::records::{FaultSpan, Records};
 use super::timeline::{End, Timeline, latencies, percentile};
 
-/// How long after its end a fault is held responsible, unless the next one begins sooner.
+/// How long after a fault's end operations still count towards its impact, unless the next fault
+/// begins sooner.
 const RECOVERY_NS: u64 = 5_000_000_000;
 
+/// What clients saw during one fault, as a row of the table of faults.
 #[derive(Serialize)]
 pub(super) struct Impact {
     name: String,
@@ -78,7 +80,7 @@ fn leaders(records: &Records, from_ns: u64, to_ns: u64) -> Vec<String> {
     names.into_iter().map(String::from).collect()
 }
 
-/// The table for a terminal; empty if there were no faults.
+/// Formats the table of faults for a terminal. It is empty if there were no faults.
 pub(super) fn table(impacts: &[Impact]) -> String {
     if impacts.is_empty() {
         return String::new();

@@ -22,7 +22,8 @@ const UNKNOWN: RGBColor = RGBColor(0xa8, 0x55, 0xf7);
 
 type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<RangedCoordf64, RangedCoordf64>>;
 
-/// For each bucket the median, a bar up to the 99th percentile, and the slowest call.
+/// Plots latency over time as SVG. Each bucket shows the median, a bar up to the 99th percentile,
+/// and the maximum.
 pub(super) fn latency(timeline: &Timeline) -> Result<String> {
     let mut points = Vec::new();
     for (calls, at) in timeline.buckets(BUCKETS).zip(0..) {
@@ -55,7 +56,7 @@ pub(super) fn latency(timeline: &Timeline) -> Result<String> {
     })
 }
 
-/// Calls per second, stacked by their outcomes.
+/// Plots operations per second as SVG, stacked by outcome.
 pub(super) fn rate(timeline: &Timeline) -> Result<String> {
     let per_second = |count: usize| count as f64 * BUCKETS as f64 * 1e9 / timeline.len_ns as f64;
     // The final reads come in a burst, which must not flatten all the rest.
@@ -86,7 +87,8 @@ pub(super) fn rate(timeline: &Timeline) -> Result<String> {
     })
 }
 
-/// A mark for each bucket with calls that did not succeed: too few to show in the rate, perhaps.
+/// Returns a marker for each time bucket with failed or unknown operations, which may be too few to
+/// show in the plot of the rate.
 pub(super) fn errors(timeline: &Timeline) -> Vec<Bar> {
     let width = 100.0 / BUCKETS as f64;
     let marks = timeline.buckets(BUCKETS).zip(0..).filter_map(|(calls, at)| {
@@ -103,7 +105,8 @@ pub(super) fn errors(timeline: &Timeline) -> Vec<Bar> {
     marks.collect()
 }
 
-/// Draws the axes. `draw` gets the width of a bucket on the axis of time.
+/// Draws the axes of a plot, lets `draw` add the data, and returns the SVG. `draw` gets the width
+/// of a bucket on the axis of time.
 fn plot(
     timeline: &Timeline,
     y: std::ops::Range<f64>,

@@ -10,9 +10,10 @@ use super::html::{Bar, lanes};
 use super::records::Records;
 use super::timeline::Timeline;
 
-/// The number of other operations in the picture.
+/// The number of operations that the picture of a violation shows besides those of the proof.
 const NEIGHBOURS: usize = 8;
-/// The room for the text of an operation of the proof, in steps between two moments.
+/// The width that is reserved for the label of an operation of the proof, relative to the steps
+/// between other events.
 const TEXT_STEPS: f64 = 9.0;
 
 pub(super) fn of(
@@ -50,7 +51,8 @@ pub(super) fn of(
     })
 }
 
-/// The operations of the proof, and for each the nearest others: those on its key first.
+/// Returns the indexes of the operations to draw: those of the proof, and their nearest neighbours
+/// in time, preferably on the same key.
 fn shown(violation: &Violation, ops: &[Op]) -> BTreeSet<usize> {
     let mut shown = BTreeSet::from_iter(violation.ops.iter().copied());
     for centre in violation.ops.iter().map(|id| ops[*id].call_ns) {

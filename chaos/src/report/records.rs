@@ -1,4 +1,5 @@
-//! What is known of a run besides its history. Each part may be missing.
+//! Reads the files of a run other than its recording: settings, verdict, faults and leaders. Each
+//! part may be missing.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,10 +16,10 @@ pub(crate) struct Records {
     pub(crate) run: Description,
     pub(crate) conclusion: Option<Conclusion>,
     pub(crate) coverage: Coverage,
-    /// In the order of their beginnings.
+    /// The run's faults, ordered by start time.
     pub(crate) faults: Vec<FaultSpan>,
     pub(crate) leaders: Vec<Leadership>,
-    /// Of a simulation, for the player.
+    /// The data for the player, which only a simulated run has.
     pub(crate) recording: Option<serde_json::Value>,
 }
 
@@ -28,7 +29,7 @@ pub(crate) struct Description {
     pub(crate) title: Option<String>,
     replay: Option<String>,
     began: Option<String>,
-    /// Only a run with real processes has one.
+    /// The settings of the run, which only a run with real processes has.
     pub(super) scenario: Option<serde_json::Map<String, serde_json::Value>>,
 }
 
@@ -39,8 +40,8 @@ pub(crate) struct Conclusion {
     pub(crate) reasons: Vec<String>,
 }
 
-/// What a run has checked, whatever it found, and what it has not. The terminal, the page and
-/// `result.json` show the same lines.
+/// The lists of properties that a run has and has not checked, whatever its verdict. The terminal,
+/// the page and `result.json` show the same lines.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Coverage {
@@ -55,14 +56,14 @@ impl Coverage {
     }
 }
 
-/// A fault, on the clock of the history.
+/// A fault with its start and end times, on the clock of the recording.
 #[derive(Default)]
 pub(crate) struct FaultSpan {
     pub(crate) name: String,
-    /// Its targets, or who is cut off from whom.
+    /// The fault's targets, or which hosts it cuts off from which.
     pub(crate) detail: String,
     pub(crate) from_ns: u64,
-    /// `u64::MAX`: it has not ended.
+    /// When the fault ended, or `u64::MAX` if it has not.
     pub(crate) to_ns: u64,
     pub(crate) effect: Option<Effect>,
 }
@@ -81,9 +82,9 @@ pub(crate) struct Leadership {
     #[serde(default)]
     pub(crate) until_ms: u64,
     pub(crate) leader: String,
-    /// 0: the system has no terms.
+    /// The leader's term, or 0 if the system has no terms.
     pub(crate) term: u64,
-    /// There was a time without a leader since `until_ms`.
+    /// Whether the cluster was seen without a leader after `until_ms`.
     #[serde(skip)]
     pub(crate) is_over: bool,
 }
@@ -96,7 +97,8 @@ impl fmt::Display for Leadership {
 }
 
 impl Leadership {
-    /// Adds to `all` that this node leads now.
+    /// Records in `all` that `leader` leads at `now_ms`, by extending the last period or starting a
+    /// new one.
     pub(crate) fn note(all: &mut Vec<Leadership>, leader: String, term: u64, now_ms: u64) {
         match all.last_mut() {
             Some(last) if last.term == term && last.leader == leader && !last.is_over => {
@@ -165,7 +167,7 @@ impl Records {
     }
 }
 
-/// The JSON values in a file; none if there is no such file.
+/// Returns the JSON values in a file; none if there is no such file.
 pub(crate) fn read_values<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, Failure> {
     let values = std::fs::read(path).and_then(|bytes| {
         Ok(serde_json::Deserializer::from_slice(&bytes).into_iter().collect::<Result<_, _>>()?)

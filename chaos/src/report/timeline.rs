@@ -1,10 +1,11 @@
-//! The calls of a history in the order of time, reduced to what plots and tables need.
+//! The operations of a recording in the order of time, reduced to what plots and tables need.
 
 use checker::{Op, Outcome};
 
 use super::html::{Bar, unit};
 use super::records::Records;
 
+/// The outcome of an operation, without its result.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
     Ok,
@@ -18,29 +19,32 @@ impl End {
     }
 }
 
+/// One operation, as plots and tables need it.
 pub(super) struct Sample {
-    /// The time of the answer; that of the call if there was none.
+    /// When the operation returned, or when it was called if it never returned.
     at_ns: u64,
-    /// `None`: no success, or the history does not tell how long the client waited.
+    /// How long the client waited, or `None` if the operation did not succeed or the recording does
+    /// not tell.
     latency_ns: Option<u64>,
     end: End,
     is_read: bool,
-    /// False for the checks at the start and the end of a run.
+    /// Whether the operation belongs to the workload, and not to the checks at the start and the
+    /// end of a run.
     pub(super) is_load: bool,
 }
 
 pub(super) struct Timeline {
     pub(super) calls: Vec<Sample>,
-    /// The left end of the axis: 0, unless the clock of the history began long before.
+    /// The left end of the time axis: 0, unless the clock of the recording began long before.
     from_ns: u64,
-    /// The length of the axis, at least 1.
+    /// The length of the time axis, at least 1.
     pub(super) len_ns: u64,
 }
 
 impl Timeline {
     pub(super) fn new(ops: &[Op], records: &Records) -> Timeline {
         let checks = ["first", "last", "final"].map(Into::into);
-        // `chaos check` may get the history of a run without its other records.
+        // `chaos check` may get the recording of a run without its other records.
         let is_run = records.run.scenario.is_some() || ops.iter().any(|op| op.client == checks[2]);
         let sample = |op: &Op| {
             let at_ns = op.return_ns.unwrap_or(op.call_ns);
@@ -70,13 +74,13 @@ impl Timeline {
         Timeline { calls, from_ns, len_ns: (last - from_ns).saturating_add(1) }
     }
 
-    /// The calls from `from_ns` until before `to_ns`.
+    /// Returns the requests from `from_ns` until before `to_ns`.
     pub(super) fn between(&self, from_ns: u64, to_ns: u64) -> &[Sample] {
         let rest = &self.calls[self.calls.partition_point(|call| call.at_ns < from_ns)..];
         &rest[..rest.partition_point(|call| call.at_ns < to_ns)]
     }
 
-    /// The calls in each of `count` equal parts of the axis.
+    /// Returns the requests in each of `count` equal parts of the time axis.
     pub(super) fn buckets(&self, count: u64) -> impl Iterator<Item = &[Sample]> {
         let edge = move |part: u64| {
             self.from_ns + self.len_ns / count * part + self.len_ns % count * part / count
@@ -84,8 +88,8 @@ impl Timeline {
         (0..count).map(move |part| self.between(edge(part), edge(part + 1)))
     }
 
-    /// The longest time in this interval in which no read, or no write, succeeded. `None`: clients
-    /// made no such calls then.
+    /// Returns the longest time in this interval in which no read, or no write, succeeded. Returns
+    /// `None` if clients made no such requests then.
     pub(super) fn longest_gap(&self, of_reads: bool, from_ns: u64, to_ns: u64) -> Option<u64> {
         let counts = |call: &&Sample| call.is_load && call.is_read == of_reads;
         let from_ns = from_ns.max(self.calls.iter().find(counts)?.at_ns);
@@ -100,7 +104,7 @@ impl Timeline {
         pairs.filter_map(|(before, after)| after.checked_sub(before)).max().filter(|gap| *gap > 0)
     }
 
-    /// An interval on the axis.
+    /// Returns the bar that covers this interval on the time axis.
     pub(super) fn bar(&self, from_ns: u64, to_ns: u64) -> Bar {
         let percent = |ns: u64| {
             (100.0 * ns.saturating_sub(self.from_ns) as f64 / self.len_ns as f64).min(100.0)
@@ -112,7 +116,7 @@ impl Timeline {
         }
     }
 
-    /// A moment, in the unit of the axis.
+    /// Formats a point in time in the unit of the time axis.
     pub(super) fn moment(&self, ns: u64, decimals: usize) -> String {
         let (name, unit_ns) = unit(self.len_ns as f64);
         let decimals = if self.len_ns < 1000 { 0 } else { decimals };
@@ -120,7 +124,7 @@ impl Timeline {
     }
 }
 
-/// The latencies of the successful calls, sorted.
+/// Returns the latencies of the successful requests, sorted.
 pub(super) fn latencies(calls: &[Sample]) -> Vec<u64> {
     let mut latencies: Vec<u64> = calls.iter().filter_map(|call| call.latency_ns).collect();
     latencies.sort_unstable();

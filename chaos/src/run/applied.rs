@@ -4,8 +4,8 @@
 //! from a peer; and the node that took the snapshot had applied it. So a write that is in no trace
 //! has not taken effect by the end of the run, if the traces are complete. They need not be: a
 //! position is only a hint to the checker, which replays the order and compares it with the clock.
-//! No trace can make the checker accept an impossible history, and a write that is in no trace may
-//! still have happened at any time.
+//! No trace can make the checker accept an impossible recording, and a write that is in no trace
+//! may still have happened at any time.
 //!
 //! The traces are also checked themselves. It is a violation if two nodes applied different writes
 //! at one index, or if a write ran at two indexes, whether a client noticed it or not.
@@ -21,12 +21,12 @@ use serde::Deserialize;
 /// Session and sequence number of a write.
 type WriteId = (u128, u64);
 
-/// The content of all traces.
+/// The writes that the nodes have applied, according to their traces.
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
     /// The position of each write that ran.
     ran: HashMap<WriteId, u64>,
-    /// The violations.
+    /// The violations that the traces show.
     pub(crate) wrong: Vec<String>,
 }
 
@@ -41,7 +41,7 @@ struct Line<'l> {
     outcome: TracedOutcome,
 }
 
-/// The result of a write.
+/// The outcome of a write, as an apply trace names it.
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum TracedOutcome {
@@ -78,13 +78,17 @@ struct Entry {
 /// The maximum number of violations that are reported.
 const WRONG_MAX: usize = 10;
 
-/// The name of a session in a history.
+/// Returns the name of a session in a recording.
 pub(crate) fn session_name(session: u128) -> Name {
     Name::Text(format!("{session:032x}").into())
 }
 
 impl Applied {
     /// Reads the traces of all nodes.
+    ///
+    /// # Errors
+    ///
+    /// A trace is missing or has a malformed line.
     pub(crate) fn read(traces: &[impl AsRef<Path>]) -> io::Result<Applied> {
         let mut applied = Applied::default();
         let mut log: HashMap<u64, Entry> = HashMap::new();
@@ -112,6 +116,8 @@ impl Applied {
         Ok(applied)
     }
 
+    /// Notes the index at which a write took effect, and reports a violation if it already did at
+    /// another.
     fn runs(&mut self, index: u64, entry: Entry, name: &str) {
         match entry.came {
             TracedOutcome::Done

@@ -10,10 +10,10 @@ use serde::Serialize;
 
 use crate::exit::{Exit, Failure};
 
-/// The file with the history of the clients.
+/// The name of the file with the clients' recording.
 pub(crate) const HISTORY: &str = "history.jsonl";
 
-/// The error for a failed write.
+/// Returns the failure for a file or directory that cannot be written.
 pub(crate) fn cannot_write(place: &Path, error: &io::Error) -> Failure {
     Exit::Io.with_message(format!("cannot write to {}: {error}", place.display()))
 }
@@ -57,7 +57,7 @@ impl Artifacts {
         Artifacts::create_in(dir)
     }
 
-    /// Uses this directory itself.
+    /// Creates the files of a run directly in `dir`, without a link `latest`.
     pub(crate) fn create_in(dir: PathBuf) -> io::Result<Artifacts> {
         fs::create_dir_all(&dir)?;
         let history = BufWriter::new(File::create(dir.join(HISTORY))?);
@@ -68,14 +68,14 @@ impl Artifacts {
         &self.dir
     }
 
-    /// Writes one value as JSON.
+    /// Writes `value` as JSON to the file `name` in the run's directory.
     pub(crate) fn json(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
         let mut text = serde_json::to_string_pretty(value)?;
         text.push('\n');
         fs::write(self.dir.join(name), text)
     }
 
-    /// Writes one value per line.
+    /// Writes `values` to the file `name` in the run's directory, as one line of JSON each.
     pub(crate) fn lines<T: Serialize>(&self, name: &str, values: &[T]) -> io::Result<()> {
         let mut text = String::new();
         for value in values {
@@ -85,13 +85,13 @@ impl Artifacts {
         fs::write(self.dir.join(name), text)
     }
 
-    /// Appends calls to the history, in the order of their ends.
+    /// Appends finished operations to the recording's file.
     pub(crate) fn record(&mut self, ops: &[Op]) -> Result<(), Failure> {
         let written = ops.iter().try_for_each(|op| checker::write(op, &mut self.history));
         written.map_err(|error| cannot_write(&self.dir.join(HISTORY), &error))
     }
 
-    /// Rewrites the whole history after positions were added.
+    /// Rewrites the whole recording after positions were added.
     pub(crate) fn rewrite(&mut self, ops: &[Op]) -> Result<(), Failure> {
         let fresh = self.dir.join(".history.jsonl");
         let place = self.dir.join(HISTORY);
@@ -102,7 +102,7 @@ impl Artifacts {
         fs::rename(fresh, &place).map_err(|error| cannot_write(&place, &error))
     }
 
-    /// Flushes the history, so that it can be read.
+    /// Flushes the recording, so that it can be read.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         self.history.flush().map_err(|error| cannot_write(&self.dir.join(HISTORY), &error))
     }

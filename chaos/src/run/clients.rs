@@ -1,5 +1,5 @@
 //! The clients of a run. Each has its own thread and a real Clerk, or a client program. They share
-//! one clock, and their calls go into one history.
+//! one clock, and their requests go into one recording.
 
 mod cached; // clients that read from memory
 #[cfg(feature = "kubernetes")]
@@ -36,21 +36,21 @@ use super::workload::{NextCall, Rotation, Script, Workload, has_cache, is_stale}
 #[derive(Clone)]
 pub(crate) struct ClientOptions {
     pub(crate) workload: Workload,
-    /// The clients of a system file; `None`: clerks.
+    /// The client programs of a system file, or `None` if the clients are kvraft's clerks.
     pub(crate) programs: Option<Programs>,
-    /// Takes the records of the workload `kubernetes`.
+    /// The checker to which the clients of the workload `kubernetes` report.
     #[cfg(feature = "kubernetes")]
     pub(crate) judge: Arc<Mutex<Judge>>,
     /// `HOST:PORT` of every node.
     pub(crate) endpoints: Vec<String>,
     pub(crate) clients: usize,
     pub(crate) keys: usize,
-    /// Calls per second, of all clients together; `None`: as many as are answered.
+    /// The requests per second of all clients together, or `None` for no limit.
     pub(crate) rate: Option<u32>,
-    /// The time limit of a call, including retries.
+    /// The time limit of a request, including retries.
     pub(crate) timeout: Duration,
     pub(crate) seed: u64,
-    /// The origin of the history's clock.
+    /// The origin of the recording's clock.
     pub(crate) start: Instant,
     /// Moves a client's thread to its host before it opens a socket.
     pub(crate) enter: Arc<dyn Fn(usize) -> io::Result<()> + Send + Sync>,
@@ -63,9 +63,9 @@ impl ClientOptions {
     }
 }
 
-/// The longest wait before an unknown write is settled.
+/// The longest wait before a write of unknown outcome is resumed to learn its outcome.
 const SETTLE_AFTER_MAX: Duration = Duration::from_secs(8);
-/// Attempts to settle an unknown write.
+/// The maximum number of attempts to resume a write of unknown outcome.
 const SETTLE_TRIES_MAX: usize = 3;
 
 /// The running clients.
@@ -75,13 +75,13 @@ pub(crate) struct Clients {
     /// The number of writes of unknown outcome that another client has settled.
     settled: Arc<AtomicU64>,
     ops: Receiver<Result<Op, String>>,
-    /// What clients did and saw besides the history.
+    /// The clients' lease, lock and watch events, which are not part of the recording.
     events: Receiver<Event>,
 }
 
 impl Clients {
-    /// Starts a thread for each. Client programs may be slow to start, so it waits until each has
-    /// finished a first read.
+    /// Starts a thread for each client. Client programs may be slow to start, so it waits until
+    /// each has finished a first read.
     pub(crate) fn start(options: &ClientOptions) -> io::Result<Clients> {
         let (sender, ops) = mpsc::channel();
         let (event_sender, events) = mpsc::channel();
@@ -114,8 +114,12 @@ impl Clients {
         Ok(Clients { threads, stop, settled, ops, events })
     }
 
-    /// The calls that have ended since the last call of this function. Waits for at most `wait` if
-    /// there is none. `Err`: a local error of a client.
+    /// Returns the operations that have finished since this was last called. Waits for at most
+    /// `wait` if there are none.
+    ///
+    /// # Errors
+    ///
+    /// A client has hit an error of this machine, not of the cluster.
     pub(crate) fn take(&self, wait: Duration) -> Result<Vec<Op>, String> {
         let mut ops = Vec::new();
         if let Ok(first) = self.ops.recv_timeout(wait) {
@@ -127,8 +131,12 @@ impl Clients {
         Ok(ops)
     }
 
-    /// Waits until every client has finished its call and its unsettled writes. Returns these
-    /// calls, the number of all settled writes, and all events.
+    /// Stops the clients, and waits until each has finished its request and resumed its writes of
+    /// unknown outcome.
+    ///
+    /// # Errors
+    ///
+    /// A client has panicked, or has hit an error of this machine.
     pub(crate) fn stop(self) -> Result<(Vec<Op>, u64, Vec<Event>), String> {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
@@ -150,7 +158,7 @@ struct Client {
     settled: Arc<AtomicU64>,
     ops: Sender<Result<Op, String>>,
     events: Sender<Event>,
-    /// The time of the next call.
+    /// The time of the next request.
     due: Option<Instant>,
     unsettled: Vec<Unsettled>,
 }
@@ -164,7 +172,7 @@ struct Unsettled {
     tries: usize,
 }
 
-/// The address of a node that answers in time, and says that it leads.
+/// Returns the address of a node that answers in time, and says that it leads.
 fn leader_among(endpoints: &[String], call_timeout: Duration) -> Option<String> {
     let timeout = (call_timeout / 10).max(Duration::from_millis(100));
     let mut driver =
@@ -203,6 +211,7 @@ impl Client {
         Ok(Some(program))
     }
 
+    /// Plays this client's role in the workload until the run is over.
     fn try_work(&mut self) -> Result<(), String> {
         // Where there are watches, every fourth client watches, two make the changes, and one reads
         // and writes other keys.
@@ -221,6 +230,7 @@ impl Client {
         Ok(())
     }
 
+    /// Sends the script's requests through a clerk until the run is over.
     fn follow_script(&mut self) -> Result<(), String> {
         let mut clerk = self.clerk()?;
         let mut knows_cluster = false;
@@ -258,7 +268,7 @@ impl Client {
         Ok(())
     }
 
-    /// Makes the calls through the client program of a system file.
+    /// Sends the requests through the client program of a system file.
     fn drive(&mut self, mut program: Program) -> Result<(), String> {
         while self.wait_until_due() {
             let op = program.perform(&self.name(), self.script.next().call);
@@ -272,10 +282,10 @@ impl Client {
         Ok(())
     }
 
-    /// Waits until the next call is due. Returns false if the run is over.
+    /// Waits until the next request is due. Returns false if the run is over.
     fn wait_until_due(&mut self) -> bool {
         if let Some(rate) = self.options.rate {
-            // Calls are due at fixed times: a slow call delays the next ones, but does not lower
+            // Requests are due at fixed times: a slow one delays the next ones, but does not lower
             // the rate.
             let pace = Duration::from_secs(1) * u32::try_from(self.options.clients).unwrap_or(1)
                 / rate.max(1);
@@ -286,8 +296,8 @@ impl Client {
         !self.is_over()
     }
 
-    /// A clerk with a new identity: a new session, and another order of the nodes. Every fourth
-    /// client cannot reach the present leader, and in the workload `large` none can.
+    /// Returns a clerk with a new identity: a new session, and another order of the nodes. Every
+    /// fourth client cannot reach the present leader, and in the workload `large` none can.
     fn clerk(&mut self) -> Result<Clerk, String> {
         let mut endpoints = self.options.endpoints.clone();
         self.rng.shuffle(&mut endpoints);
@@ -303,6 +313,7 @@ impl Client {
         Clerk::new(endpoints, options).map_err(|error: ClerkError| error.to_string())
     }
 
+    /// Records a finished request, or keeps a write of unknown outcome in order to settle it later.
     fn record(&mut self, mut op: Op, request: Request, ended: Ended) -> Result<(), String> {
         if let Some(error) = ended.local {
             return Err(error);
@@ -325,7 +336,7 @@ impl Client {
         }
     }
 
-    /// The name of this client in the history.
+    /// Returns the name of this client in the recording.
     fn name(&self) -> String {
         format!("c{}.{}", self.number, self.incarnation)
     }
@@ -345,8 +356,8 @@ impl Client {
         self.settle(unsettled, tries).map(drop)
     }
 
-    /// Another clerk, at another node, settles a write of unknown outcome. `tries`: the attempts so
-    /// far. Returns whether there was an answer.
+    /// Resumes a write of unknown outcome with a new clerk, and returns whether there was a
+    /// definite reply. `tries` is the number of attempts, including this one.
     fn settle(&mut self, unsettled: Unsettled, tries: usize) -> Result<bool, String> {
         let Unsettled { mut op, request, token, .. } = unsettled;
         let ended = settle(&self.clerk()?, token, request.clone(), self.options.timeout);
@@ -370,7 +381,8 @@ impl Client {
         Ok(is_answered)
     }
 
-    /// `call_ns`: when the call began; `None` if the answer may be older.
+    /// Reports an event to the workload's checker. `call_ns` is when the request was sent, or
+    /// `None` if the reply may show an older state.
     fn tell(
         &self,
         call_ns: Option<u64>,
@@ -387,7 +399,8 @@ impl Client {
         self.events.send(event).map_err(|_| "the run has ended".into())
     }
 
-    /// Errors of the cluster are expected, those of this machine are not.
+    /// Ignores an error of the cluster, which is expected under faults, but returns an error of
+    /// this machine.
     fn tolerate(&self, error: &ClerkError) -> Result<(), String> {
         if let ClerkError::Local { .. } = error { Err(error.to_string()) } else { Ok(()) }
     }
@@ -402,7 +415,7 @@ impl Client {
 
     fn pause_until(&self, end: Instant) {
         while !self.is_over() && Instant::now() < end {
-            // sleeps because a client is idle between two calls; in pieces, to be stopped meanwhile
+            // sleeps because a client is idle between requests; briefly, to notice a stop
             std::thread::sleep(
                 end.saturating_duration_since(Instant::now()).min(Duration::from_millis(100)),
             );

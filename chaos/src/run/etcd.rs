@@ -13,7 +13,8 @@ use prost::Message;
 use prost::bytes::Bytes;
 use tokio::runtime::{Builder, Runtime};
 
-/// A message follows a byte that is 0 without compression, and four bytes with its length.
+/// The length of the header before each gRPC message: a compression flag, and four bytes with the
+/// length.
 const FRAME_HEADER_LEN: usize = 5;
 
 /// A connection to one endpoint. It reads and writes only while one of its methods runs.
@@ -24,7 +25,7 @@ pub(super) struct Connection {
     runtime: Runtime,
 }
 
-/// The two directions of one call.
+/// The request and response streams of one gRPC call.
 pub(super) struct Stream {
     requests: SendStream<Bytes>,
     response: ResponseFuture,
@@ -118,7 +119,7 @@ fn check_status(headers: &HeaderMap) -> Result<()> {
     Ok(())
 }
 
-/// Defines messages. Each field has its name, its type, and the arguments of `#[prost]`.
+/// Defines protobuf messages. Each field has its name, its type, and the arguments of `#[prost]`.
 macro_rules! messages {
     ($($name:ident { $($field:ident: $type:ty = $prost:tt,)* })*) => {$(
         #[derive(Clone, PartialEq, Message, serde::Serialize)]
@@ -215,7 +216,7 @@ impl Compare {
 }
 
 impl Event {
-    /// The event that a put, or else a delete, of `key` must cause at `revision`.
+    /// Returns the event that a put, or else a delete, of `key` must cause at `revision`.
     pub(super) fn of(key: &str, put: Option<Put>, old: Option<KeyValue>, revision: i64) -> Event {
         let mut kv = KeyValue { key: key.into(), mod_revision: revision, ..KeyValue::default() };
         let is_delete = put.is_none();
@@ -231,7 +232,7 @@ impl Event {
         self.kv.mod_revision
     }
 
-    /// What tells one change from all others.
+    /// Returns the revision and the key, which together identify a change.
     pub(super) fn id(&self) -> (i64, &str) {
         (self.revision(), &self.kv.key)
     }

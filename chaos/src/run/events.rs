@@ -1,5 +1,5 @@
-//! What clients did and saw besides the calls of the history: the input of the checkers of
-//! `registry` and `locks`.
+//! The lease, lock and watch events that clients report to the checkers of the workloads `registry`
+//! and `locks`.
 
 use std::fmt;
 
@@ -8,15 +8,16 @@ use serde::Serialize;
 /// The maximum number of violations that a checker reports.
 pub(crate) const WRONG_MAX: usize = 10;
 
-/// What a client did or saw. A line of `registry.jsonl` or `locks.jsonl`.
+/// A request or an observation of a client that concerns leases, locks or watches. A line of
+/// `registry.jsonl` or `locks.jsonl`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Event {
     pub(crate) client: usize,
-    /// When the call began. `None`: the answer may show an older state.
+    /// When the request began. It is `None` if the answer may show an older state.
     pub(crate) call_ns: Option<u64>,
     pub(crate) return_ns: u64,
-    /// The position of the answer. `None`: it had none, or there was no answer, and a write may
-    /// have happened.
+    /// The position of the answer. It is `None` if it had none, or there was no answer, and a write
+    /// may have happened.
     pub(crate) position: Option<u64>,
     #[serde(flatten)]
     pub(crate) what: EventKind,
@@ -25,7 +26,7 @@ pub(crate) struct Event {
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
 pub(crate) enum EventKind {
-    /// The position is the id of the lease.
+    /// A lease was granted. The event's position is the id of the lease.
     Grant {
         ttl_ms: u64,
     },
@@ -36,7 +37,7 @@ pub(crate) enum EventKind {
     Revoke {
         lease: u64,
     },
-    /// A write was refused because this lease had ended.
+    /// A write was refused because this lease had expired or been revoked.
     Refused {
         lease: u64,
     },
@@ -45,13 +46,13 @@ pub(crate) enum EventKind {
         value: String,
         lease: u64,
     },
-    /// The position is the id of the key's own lease.
+    /// A key was put with a lease of its own. The event's position is the id of that lease.
     PutWithTtl {
         key: String,
         value: String,
         ttl_ms: u64,
     },
-    /// A read of one key, or of all. Also what a watcher knows.
+    /// A read of one key or of all keys, or a report of all keys that a watcher knows.
     Read {
         key: Option<String>,
         found: Vec<KeyState>,
@@ -61,7 +62,7 @@ pub(crate) enum EventKind {
         since: u64,
         changes: Vec<KeyState>,
     },
-    /// The token is that of a claim of this lock.
+    /// A step in the life of the claim that has this fencing token.
     Lock {
         lock: String,
         token: u64,
@@ -73,7 +74,8 @@ pub(crate) enum EventKind {
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum LockStep {
-    /// `held`: the lock was free. No other client may get it before `until_ns`.
+    /// The client has claimed the lock, and `held` says whether it got it at once. The claim must
+    /// not expire before `until_ns`.
     Claim {
         shared: bool,
         held: bool,
@@ -88,7 +90,8 @@ pub(crate) enum LockStep {
     Write {
         is_refused: bool,
     },
-    /// `None`: no definite answer. `Some(false)`: the claim had ended before.
+    /// The client has tried to release its claim. `existed` says whether the claim was still there,
+    /// and is `None` without a definite reply.
     Release {
         existed: Option<bool>,
     },
@@ -100,15 +103,15 @@ pub(crate) enum LockStep {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub(crate) struct KeyState {
     pub(crate) key: String,
-    /// Of the write, or of the end of the key.
+    /// The log position at which the key was written or deleted.
     pub(crate) position: u64,
     pub(crate) version: u64,
-    /// `None`: the key has ended.
+    /// The key's value, or `None` if it was deleted.
     pub(crate) value: Option<String>,
 }
 
 impl Event {
-    /// The keys and changes that the client received.
+    /// Returns the keys and changes that the client received.
     pub(crate) fn keys(&self) -> &[KeyState] {
         if let EventKind::Read { found: keys, .. } | EventKind::Changes { changes: keys, .. } =
             &self.what
@@ -154,10 +157,11 @@ impl fmt::Display for Event {
     }
 }
 
-/// Shows when an entry of the log was applied: at the latest when any client received its position
-/// or a higher one.
+/// An index that gives the latest time at which a log entry can have been applied. That is when any
+/// client first received its position or a higher one.
 pub(crate) struct Known<'e> {
-    /// The events with a position, in its order, each with the earliest of them from there on.
+    /// The reported positions in ascending order, each with the earliest event that has this or a
+    /// higher position.
     events: Vec<(u64, &'e Event)>,
 }
 
@@ -174,13 +178,14 @@ impl<'e> Known<'e> {
         Known { events }
     }
 
-    /// The first event that shows that the entry at this position was applied.
+    /// Returns the first event that shows that the entry at this position was applied.
     pub(crate) fn first(&self, position: u64) -> &'e Event {
         self.events[self.events.partition_point(|(at, _)| *at < position)].1
     }
 }
 
-/// A call must not be answered with an older position than one that any client knew when it began.
+/// Describes the first reply whose position is older than one that any client knew when the request
+/// was sent, if there is such a reply.
 pub(crate) fn real_time_violation(events: &[Event]) -> Option<String> {
     let mut by_return: Vec<&Event> =
         events.iter().filter(|event| event.position.is_some()).collect();
@@ -199,7 +204,7 @@ pub(crate) fn real_time_violation(events: &[Event]) -> Option<String> {
     })
 }
 
-/// An event of a hand-written run.
+/// Builds an event for a test, with times in milliseconds.
 #[cfg(test)]
 pub(crate) fn event(
     client: usize,

@@ -1,20 +1,20 @@
-//! Problems that are not visible in the history.
+//! Problems that are not visible in the recording.
 
 use crate::cluster::node::Node;
 use crate::exit::{Exit, Failure};
 
-/// The exit code and the text of each problem.
+/// The problems that a run has found besides those in its recording.
 #[derive(Debug, Default)]
 pub(crate) struct Findings(pub(crate) Vec<(Exit, String)>);
 
 impl Findings {
-    /// Adds violations.
+    /// Adds a violation for each of these messages.
     pub(crate) fn wrong(&mut self, why: impl IntoIterator<Item = String>) {
         self.0.extend(why.into_iter().map(|why| (Exit::Violation, why)));
     }
 
-    /// Records a missed deadline, so that the run goes on: the history may show something worse.
-    /// Other errors are not the cluster's and are returned.
+    /// Turns a missed deadline in `outcome` into a finding and `None`, so that the run goes on: the
+    /// recording may show something worse. Other errors are not the cluster's and are returned.
     pub(crate) fn late<T>(&mut self, outcome: Result<T, Failure>) -> Result<Option<T>, Failure> {
         match outcome {
             Ok(value) => Ok(Some(value)),
@@ -27,7 +27,7 @@ impl Findings {
     }
 }
 
-/// Failed assertions in the logs of the nodes.
+/// Returns the first failed assertion in the log of each kvnode.
 pub(crate) fn bugs(nodes: &[Node]) -> Vec<String> {
     let bug = |node: &Node| {
         let log = std::fs::read(&node.log_file).unwrap_or_default();

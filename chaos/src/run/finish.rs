@@ -14,10 +14,10 @@ use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
 use crate::report::records::Coverage;
 
-/// The timeout of a call when all faults are healed.
+/// The timeout of a request when all faults are healed.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Waits until every lease has ended, so that no key expires while the final states are compared.
+/// Waits until every lease has expired, so that no key expires while the final states are compared.
 pub(crate) fn wait_for_leases(endpoints: &[String], limit: Duration) -> Result<(), Failure> {
     let began = Instant::now();
     let clerk = clerk(endpoints).map_err(|error| Exit::Io.with_message(error))?;
@@ -36,7 +36,7 @@ pub(crate) fn wait_for_leases(endpoints: &[String], limit: Duration) -> Result<(
                 last.lease
             )));
         }
-        // sleeps because a lease ends at its time and not before; it is deleted shortly after
+        // sleeps because a lease is deleted only when its TTL has passed
         std::thread::sleep(Duration::from_millis(last.remaining_ms.clamp(10, 1_000)));
     }
 }
@@ -69,7 +69,7 @@ pub(crate) fn restart_all(cluster: &mut Cluster, limit: Duration) -> Result<(), 
     })
 }
 
-/// Lists the final checks. `is_complete`: all their steps could be taken.
+/// Adds the final checks to `coverage`. `is_complete` says whether all their steps could be taken.
 pub(crate) fn cover(is_complete: bool, is_kvraft: bool, coverage: &mut Coverage) {
     let why = if is_complete { "" } else { ": the final checks could not be completed" };
     let survive = "whether acknowledged writes survive";
@@ -79,7 +79,7 @@ pub(crate) fn cover(is_complete: bool, is_kvraft: bool, coverage: &mut Coverage)
     coverage.add(why.is_empty(), format!("whether all nodes end with the same data{why}"));
 }
 
-/// Waits until the nodes have converged. Then reads every key, for the history, and the state of
+/// Waits until the nodes have converged. Then reads every key, for the recording, and the state of
 /// every node, and writes a new key.
 pub(crate) fn finish(
     cluster: &mut Cluster,
@@ -124,7 +124,8 @@ pub(crate) fn finish(
     Ok(reads)
 }
 
-/// Reads every key of the history. An error: a key cannot be read.
+/// Reads every key that occurs in `ops`, and adds the reads to `reads`. Fails at the first key that
+/// cannot be read.
 fn read_all(
     ops: &[Op],
     endpoints: &[String],
@@ -157,7 +158,7 @@ fn read_all(
 
 type Items = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// All keys and values of `source`: the cluster, or one node.
+/// Returns all keys and values of `source`: the cluster, or one node.
 fn state(source: &str, endpoints: &[String], stale: bool) -> Result<Items, Failure> {
     let read = || scan(&clerk(endpoints)?, Range::default().with_stale(stale));
     let (_, state) = read().map_err(|error| {

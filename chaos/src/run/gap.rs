@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::scenario::Scenario;
 use crate::cluster::conditions::Connectivity;
 
-/// A time without a successful write, on the clock of the history.
+/// A time without a successful write, on the clock of the recording.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub(crate) struct Gap {
     pub(crate) at_ms: u64,
@@ -18,7 +18,7 @@ pub(crate) struct Gap {
 }
 
 impl Gap {
-    /// The longest gap inside one of the `periods`. The history's clock began at `start`.
+    /// Returns the longest gap inside one of the `periods`. The recording's clock began at `start`.
     pub(crate) fn longest(ops: &[Op], start: Instant, periods: &[Range<Instant>]) -> Gap {
         let mut writes: Vec<Instant> = ops
             .iter()
@@ -37,7 +37,7 @@ impl Gap {
             .unwrap_or_default()
     }
 
-    /// The reason to fail the run, if the gap has reached the limit of the scenario.
+    /// Returns the reason to fail the run, if the gap has reached the limit of the scenario.
     pub(crate) fn too_long(self, scenario: &Scenario) -> Option<String> {
         let [at, length] = [self.at_ms, self.for_ms].map(Duration::from_millis);
         scenario.max_gap.filter(|max| *max <= length).map(|max| {
@@ -52,8 +52,8 @@ impl Gap {
     }
 }
 
-/// The parts of `run` in which a majority of the nodes could have served a client. Clients send
-/// their calls only to the first `asked` nodes.
+/// Returns the parts of `run` in which a majority of the nodes could have served a client. Clients
+/// send their requests only to the first `asked` nodes.
 pub(crate) fn periods_with_majority(
     changes: &[Connectivity],
     run: Range<Instant>,
@@ -73,8 +73,8 @@ pub(crate) fn periods_with_majority(
     periods
 }
 
-/// Whether more than half of the nodes all reach each other, and a client reaches them. A run has
-/// few nodes, so this tries every subset.
+/// Returns whether more than half of the nodes all reach each other, and a client reaches them. A
+/// run has few nodes, so this tries every subset.
 fn has_majority(reaches: &[Vec<usize>], nodes: usize, asked: usize) -> bool {
     (0..1_usize << nodes).any(|subset| {
         let group: Vec<usize> = (0..nodes).filter(|node| subset >> node & 1 == 1).collect();
@@ -92,7 +92,8 @@ mod tests {
 
     use super::*;
 
-    /// A word for each host, with the numbers of the nodes that it reaches. The last is a client.
+    /// Parses a connectivity table, which has a word for each host with the numbers of the nodes
+    /// that it reaches. The last host is a client.
     fn reaches(words: &str) -> Vec<Vec<usize>> {
         let nodes = |word: &str| word.matches(char::is_numeric).flat_map(str::parse).collect();
         words.split(' ').map(nodes).collect()

@@ -1,5 +1,5 @@
-//! Statistics of a history: the number of calls, and whether there was enough concurrency for a
-//! violation to show.
+//! Statistics of a recording: the number of requests, and whether there was enough concurrency for
+//! a violation to show.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use serde::Serialize;
 
 use super::memory::is_from_memory;
 
-/// The start time of stale reads in a history: they may show the state of any moment since then.
+/// The call time that stale reads get in a recording, because they may show the state of any moment
+/// since the start.
 pub(crate) const STALE_SINCE_NS: u64 = 0;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
@@ -16,14 +17,15 @@ pub(crate) struct HistoryStats {
     pub(crate) ok: usize,
     pub(crate) fail: usize,
     pub(crate) unknown: usize,
-    /// Calls of unknown outcome that a node has applied. `None`: the system tells no positions.
+    /// The number of writes of unknown outcome that a node has applied, or `None` if the system
+    /// reports no positions.
     pub(crate) unknown_applied: Option<usize>,
     /// Transactions that have taken effect.
     pub(crate) committed: usize,
     /// Reads that were concurrent with a write of the same key, and scans that were concurrent with
     /// any write.
     pub(crate) contended_reads: usize,
-    /// Reads that a client answered from its own memory.
+    /// The number of reads that were served from a client's cache.
     pub(crate) from_memory: usize,
 }
 
@@ -59,7 +61,7 @@ impl HistoryStats {
 
 fn contended_reads(ops: &[Op]) -> usize {
     // A write of unknown outcome may happen at any time, but counts as concurrent only until the
-    // end of its call.
+    // end of its request.
     let mut writes: BTreeMap<&[u8], Vec<(u64, u64)>> = BTreeMap::new();
     for op in ops.iter().filter(|op| !op.call.is_read()) {
         if let Some(end) = op.return_ns {
@@ -69,7 +71,7 @@ fn contended_reads(ops: &[Op]) -> usize {
                 .for_each(|key| writes.entry(key).or_default().push((op.call_ns, end)));
         }
     }
-    // In the order of the calls, each with the latest end of all writes up to it.
+    // In the order of the requests, each with the latest end of all writes up to it.
     let mut latest: BTreeMap<&[u8], Vec<u64>> = BTreeMap::new();
     for (key, writes) in &mut writes {
         writes.sort_unstable();

@@ -1,9 +1,9 @@
-//! Checks the workload `registry`: no key ends before its lease, every watcher receives every
-//! change once and in order, and all answers agree on which keys there were at each position of the
-//! log.
+//! Checks the workload `registry`: no key is deleted before its lease expires or is revoked, every
+//! watcher receives every change once and in order, and all replies agree on which keys existed at
+//! each position of the log.
 //!
-//! A lease has ended too early if an entry that ended it was known before the lease's TTL had
-//! passed since the beginning of the last call that renewed it.
+//! A lease has expired too early if the entry that removed it was known less than a TTL after its
+//! last renewal was sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,12 +12,12 @@ use super::events::{Event, EventKind, KeyState, Known, WRONG_MAX, real_time_viol
 use super::findings::Findings;
 use crate::exit::Exit;
 
-/// How much a run has tested.
+/// The numbers of renewals, changes and expiries that a run has checked.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(crate) struct Tested {
     renewals: usize,
     changes: usize,
-    /// Keys that expired: their lease was not revoked.
+    /// The number of keys that were deleted because their lease expired without being revoked.
     expired: usize,
 }
 
@@ -32,6 +32,7 @@ impl fmt::Display for Tested {
     }
 }
 
+/// Checks the events of the workload `registry`, and adds any problems to `found`.
 pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
     let judge = Judge::new(events);
     let mut tested =
@@ -51,23 +52,22 @@ pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
 struct Judge<'e> {
     events: &'e [Event],
     known: Known<'e>,
-    /// The successful grants and renewals of each lease: position, the time before which it may not
-    /// end, and the event.
+    /// The successful grant and renewals of each lease.
     renewals: BTreeMap<u64, Vec<(u64, u64, &'e Event)>>,
     /// When the first attempt to revoke a lease began.
     revoked_ns: BTreeMap<u64, u64>,
     /// The writes of each key, by position.
     writes: BTreeMap<(&'e str, u64), Write<'e>>,
-    /// The lease of each value, if it is not the key's own.
+    /// The lease under which each value was put, except for keys with a lease of their own.
     lease_of: BTreeMap<&'e str, u64>,
 }
 
-/// By key and position of its write: a position, and the event that shows it.
+/// An observation of each write, by the write's key and position.
 type Observations<'e> = BTreeMap<(&'e str, u64), (u64, &'e Event)>;
 
 /// A write of a key, as clients saw it.
 struct Write<'e> {
-    /// `None`: only its own client knows it.
+    /// The key's version after the write, or `None` if no read or watch has shown it.
     version: Option<u64>,
     value: &'e str,
     by: &'e Event,
@@ -134,7 +134,8 @@ impl<'e> Judge<'e> {
         self.renewals.entry(lease).or_default().push((position, end_ns, event));
     }
 
-    /// Watchers receive the same changes: no gap, no repetition, no other order.
+    /// Checks that all watchers received the same changes, without gaps, repetitions or reordering.
+    /// Returns the first violation.
     fn changes(&self, tested: &mut Tested) -> Option<String> {
         let mut log: BTreeMap<u64, (&Event, Vec<&KeyState>)> = BTreeMap::new();
         let updates = || {
@@ -167,7 +168,7 @@ impl<'e> Judge<'e> {
         })
     }
 
-    /// The last write of a key up to this position.
+    /// Returns the last write of a key up to this position.
     fn last_write<'a>(&'a self, key: &'a str, position: u64) -> Option<(u64, &'a Write<'a>)> {
         self.writes
             .range((key, 0)..=(key, position))
@@ -175,8 +176,8 @@ impl<'e> Judge<'e> {
             .map(|((_, at), write)| (*at, write))
     }
 
-    /// Every write of a key is there from its position up to the end of the key or the next write,
-    /// and all answers agree on that.
+    /// Checks that each write is visible in all replies from its position until its key is deleted
+    /// or overwritten. Returns the violations.
     fn states(&self) -> Vec<String> {
         let mut wrong = Vec::new();
         // For each write the last position at which the key was found with it, and the first one at
@@ -265,7 +266,8 @@ impl<'e> Judge<'e> {
         keys
     }
 
-    /// No lease ends early, and none is renewed after its end.
+    /// Checks that no lease expired early, and that none was renewed after it was gone. Returns the
+    /// violations.
     fn ends(&self, tested: &mut Tested) -> Vec<String> {
         let mut wrong = BTreeMap::new();
         let mut expired = BTreeSet::new();
@@ -294,7 +296,8 @@ impl<'e> Judge<'e> {
         wrong.into_values().collect()
     }
 
-    /// The violation, if it is one that this lease had ended at this position.
+    /// Describes the violation if this lease, which was gone at `position`, expired too early or
+    /// was renewed later.
     fn ended_early(&self, lease: u64, position: u64) -> Option<String> {
         let renewals = self.renewals.get(&lease)?;
         if let Some((_, _, late)) = renewals.iter().find(|(at, ..)| position < *at) {
@@ -327,8 +330,8 @@ mod tests {
         KeyState { key: KEY.into(), position, version: 1, value: value.map(str::to_owned) }
     }
 
-    /// A lease of a second, renewed after half of it. Two watchers see its key come and go, and
-    /// then a read finds nothing.
+    /// Returns the events of a correct run, in which a lease of one second is renewed once and then
+    /// expires. Two watchers see its key come and go, and then a read finds nothing.
     fn good() -> Vec<Event> {
         let read = |found| EventKind::Read { key: Some(KEY.into()), found };
         vec![

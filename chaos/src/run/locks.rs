@@ -13,13 +13,13 @@ use super::events::{Event, EventKind, Known, LockStep, WRONG_MAX, real_time_viol
 use super::findings::Findings;
 use crate::exit::Exit;
 
-/// How much a run has tested.
+/// The numbers of acquisitions, renewals and refused writes that a run has checked.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(crate) struct Tested {
-    /// Claims that have held their lock.
+    /// The number of claims that have held their lock.
     held: usize,
     renewals: usize,
-    /// Writes under a lock that the client had lost or released.
+    /// The number of writes that were refused because the client had lost or released its lock.
     refused: usize,
 }
 
@@ -34,6 +34,7 @@ impl fmt::Display for Tested {
     }
 }
 
+/// Checks the events of the workload `locks`, and adds any problems to `found`.
 pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
     let judge = Judge::new(events);
     let mut wrong: Vec<String> = real_time_violation(events).into_iter().collect();
@@ -71,20 +72,19 @@ fn steps(events: &[Event]) -> impl Iterator<Item = (ClaimId<'_>, &LockStep, &Eve
 struct Judge<'e> {
     events: &'e [Event],
     claims: BTreeMap<ClaimId<'e>, Claim<'e>>,
-    /// By lock and position: the token of a claim that held the lock there, and an event that shows
-    /// it.
+    /// The claim that is known to have held each lock, by lock and log position.
     holders: BTreeMap<(&'e str, u64), (u64, &'e Event)>,
 }
 
 struct Claim<'e> {
     shared: bool,
-    /// It must not end before this time, unless it is released. With the event that says so.
+    /// The time before which the claim must not expire.
     until: (u64, &'e Event),
-    /// When the client began to release it.
+    /// When the client began to release the claim.
     released_ns: Option<u64>,
-    /// The first event that shows that it held the lock.
+    /// The first event that shows that the claim held the lock.
     held: Option<&'e Event>,
-    /// The first event that shows that it has ended.
+    /// The first event that shows that the claim has expired or was released.
     ended: Option<&'e Event>,
 }
 
@@ -93,7 +93,8 @@ fn note<'e>(first: &mut Option<&'e Event>, event: Option<&'e Event>) {
     *first = first.iter().copied().chain(event).min_by_key(|event| event.return_ns);
 }
 
-/// The kinds of claims, shared or not, that cannot hold a lock together with one of this kind.
+/// Returns the kinds of claims, shared or not, that cannot hold a lock together with one of this
+/// kind.
 fn excluded_by(shared: bool) -> &'static [bool] {
     if shared { &[false] } else { &[false, true] }
 }
@@ -143,7 +144,8 @@ impl<'e> Judge<'e> {
         judge
     }
 
-    /// A claim has ended once a later one holds the lock, unless both are shared.
+    /// Infers when each claim is first known to be gone. A claim is gone once a later one holds the
+    /// lock, unless both are shared.
     fn find_ends(&mut self) {
         let known = Known::new(self.events);
         for ((lock, position), (token, _)) in &self.holders {
@@ -161,8 +163,8 @@ impl<'e> Judge<'e> {
         }
     }
 
-    /// In the order of the log no lock goes back to a lower token, unless both claims are shared.
-    /// Each claim is reported once.
+    /// Returns a violation for each claim that held its lock after a claim with a higher token did,
+    /// unless both are shared. Each claim is reported once.
     fn order(&self) -> impl Iterator<Item = String> {
         let (mut wrong, mut highest) =
             (BTreeMap::new(), BTreeMap::<(&str, bool), (u64, &Event)>::new());
@@ -186,7 +188,8 @@ impl<'e> Judge<'e> {
         wrong.into_values()
     }
 
-    /// No claim is renewed after its end, and no write succeeds with its token.
+    /// Returns a violation for each renewal or write that succeeded although its claim was known to
+    /// be gone.
     fn uses_after_the_end(&self) -> Vec<String> {
         let uses = steps(self.events).filter(|(_, step, _)| {
             matches!(step, LockStep::Renew { .. } | LockStep::Write { is_refused: false })
@@ -199,7 +202,7 @@ impl<'e> Judge<'e> {
         wrong.collect()
     }
 
-    /// No claim ends before its time, unless it is released.
+    /// Returns a violation for each claim that expired too early without having been released.
     fn early_ends(&self) -> Vec<String> {
         let wrong = self.claims.iter().filter_map(|((lock, token), claim)| {
             let ((until_ns, renewal), ended) = (claim.until, claim.ended?);
@@ -216,7 +219,8 @@ impl<'e> Judge<'e> {
         wrong.collect()
     }
 
-    /// A client that waits and renews its claim gets the lock in the end.
+    /// Returns a message for each client that never got its lock although it kept renewing its
+    /// claim.
     fn vain_waits(&self) -> impl Iterator<Item = String> {
         steps(self.events).filter(|(_, step, _)| matches!(step, LockStep::GiveUp)).filter_map(
             |(id, _, event)| {
@@ -246,7 +250,7 @@ mod tests {
         LockStep::Renew { until_ns: until_ms * 1_000_000 }
     }
 
-    /// A call that was answered after a millisecond. Position 0: with none.
+    /// Builds a lock event whose reply came after a millisecond. A `position` of 0 stands for none.
     fn step(client: usize, call_ms: u64, position: u64, token: u64, step: LockStep) -> Event {
         let event = event(
             client,
@@ -258,8 +262,8 @@ mod tests {
         Event { position: event.position.filter(|position| *position > 0), ..event }
     }
 
-    /// Client 1 releases the lock, and client 2 gets it. That one stands still until its time is
-    /// over, and clients 3 and 4 share the lock.
+    /// Returns the events of a correct run. Client 1 releases the lock, client 2 gets it and pauses
+    /// until its claim expires, and then clients 3 and 4 share the lock.
     fn good() -> Vec<Event> {
         vec![
             step(1, 0, 5, 5, claim(false, true, 1_000)),
@@ -292,7 +296,7 @@ mod tests {
         assert_eq!((tested, found.0), (Tested { held: 4, renewals: 1, refused: 2 }, vec![]));
     }
 
-    /// Replaces or adds events, and returns what is wrong then.
+    /// Replaces or adds events in the correct run, and returns the checker's findings.
     fn with(events: impl IntoIterator<Item = (usize, Event)>) -> String {
         let mut all = good();
         for (place, event) in events {

@@ -1,4 +1,4 @@
-//! Positions for reads that clients answered from their own memory.
+//! Assigns log positions to reads that were served from a client's cache.
 //!
 //! Such a read has the position at which the memory was filled, perhaps long before. No write of
 //! these keys takes effect while a client reads them from memory, so they must still be the same at
@@ -6,15 +6,16 @@
 
 use checker::Op;
 
-/// The node name in a history for a read that a cache answered.
+/// The node name in a recording for a read that a cache answered.
 pub(crate) const MEMORY: &str = "memory";
 
-/// Whether a client has answered the call from its own memory.
+/// Returns whether the operation was served from a client's cache.
 pub(crate) fn is_from_memory(op: &Op) -> bool {
     op.node == Some(MEMORY.into())
 }
 
-/// Moves all such reads to the latest position that they must agree with. Returns their number.
+/// Moves each cached read to the latest position that any client knew when the read began. Returns
+/// their number.
 pub(crate) fn place(ops: &mut [Op]) -> usize {
     let mut known: Vec<(u64, u64)> =
         ops.iter().filter_map(|op| Some((op.return_ns?, op.position?))).collect();
@@ -49,7 +50,8 @@ mod tests {
         Op { node: Some(MEMORY.into()), ..op }
     }
 
-    /// A write of `a` at position 5 and one of `b` at 7, then these reads.
+    /// Returns whether these reads are linearizable with a write of `a` at position 5 and one of
+    /// `b` at 7.
     fn is_linearizable(reads: &[Op]) -> bool {
         let put = |key: &str, [call, end, position]: [u64; 3]| {
             Op::new(call, Call::Put { key: key.into(), value: b"v".into() }, call)
@@ -73,7 +75,7 @@ mod tests {
             is_linearizable(&[from_memory(get("b", None, [35, 36, 5]))]),
             "the write may come later"
         );
-        // Filled during the call, and with a later state than anybody else knew.
+        // Filled during the request, and with a later state than anybody else knew.
         assert!(is_linearizable(&[from_memory(get("b", Some("v"), [35, 50, 7]))]));
         // A read of another client has shown that the write is over.
         assert!(!is_linearizable(&[

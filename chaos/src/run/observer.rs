@@ -12,7 +12,7 @@ use crate::report::records::Leadership;
 /// The polling interval; a leader that leads for a shorter time may be missed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The polling thread.
+/// A thread that polls the cluster for its leader, and records each change.
 pub(crate) struct Observer {
     thread: JoinHandle<()>,
     stop: Arc<AtomicBool>,
@@ -48,18 +48,18 @@ impl Observer {
         Ok(Observer { thread, stop, seen })
     }
 
-    /// The last leader seen.
+    /// Returns the last leader seen.
     pub(crate) fn last(&self) -> Option<Leadership> {
         self.seen.lock().expect("nobody panics with it").last().cloned()
     }
 
-    /// The number of leaders so far. One that is seen again in the same term counts once.
+    /// Returns the number of leaders so far. One that is seen again in the same term counts once.
     pub(crate) fn count(&self) -> usize {
         let seen = self.seen.lock().expect("nobody panics with it");
         seen.chunk_by(|a, b| a.term == b.term && a.leader == b.leader).count()
     }
 
-    /// All leaders seen, in order.
+    /// Stops polling, and returns all leaders that were seen, in order.
     pub(crate) fn stop(self) -> Vec<Leadership> {
         self.stop.store(true, Ordering::Relaxed);
         let _ = self.thread.join();

@@ -1,5 +1,5 @@
-//! Makes a call with a real Clerk, and converts the result for the history. Long keys and values
-//! are written there without their filler (`sim::shorten`), so their bytes are checked here.
+//! Sends a request with a real Clerk, and converts the result for the recording. Long keys and
+//! values are written there without their filler (`sim::shorten`), so their bytes are checked here.
 
 use std::time::{Duration, Instant};
 
@@ -11,24 +11,23 @@ use wire::{Condition, Query, Reply, TxnBuilder, WriteOutcome, Written};
 
 use super::applied::session_name;
 
-/// The result of a call.
+/// The result of a request.
 pub(crate) struct Ended {
     pub(crate) outcome: Outcome,
     pub(crate) position: Option<u64>,
     pub(crate) version: Option<u64>,
-    /// The versions of the keys that a read of several has found.
+    /// The versions of the keys that a multi-key read has found.
     pub(crate) versions: Vec<u64>,
-    /// The token that settles an unknown write.
+    /// The resume token of a write whose outcome is unknown.
     pub(crate) token: Option<ResumeToken>,
-    /// The nodes belong to a different cluster than the clerk: the old one was recovered under a
-    /// new id.
+    /// Whether the nodes refused the clerk, because its cluster was recovered under a new id.
     pub(crate) is_refused: bool,
     /// A local error, which says nothing about the cluster.
     pub(crate) local: Option<String>,
 }
 
 impl Ended {
-    /// Only the outcome; all other fields are empty.
+    /// Creates a result that has only an outcome.
     pub(crate) fn of(outcome: Outcome) -> Ended {
         Ended {
             outcome,
@@ -41,8 +40,9 @@ impl Ended {
         }
     }
 
-    /// Completes an operation of the history. An unknown write has no end, because it may still
-    /// happen; the traces identify it by its call.
+    /// Copies this result into an operation of the recording. A write of unknown outcome gets no
+    /// return time, because it may still happen. Its session and sequence number identify it in the
+    /// traces.
     pub(crate) fn close(&self, op: &mut Op, now_ns: u64) {
         op.return_ns = (self.outcome != Outcome::Unknown).then_some(now_ns);
         (op.outcome, op.position, op.version) = (self.outcome.clone(), self.position, self.version);
@@ -77,7 +77,7 @@ impl Ended {
         Ended { position, version, ..Ended::of(Outcome::Ok(answer)) }
     }
 
-    /// The checker has a call of its own for a read of one key.
+    /// Converts a list of records into a single value if `call` is a get, as the checker expects.
     pub(crate) fn for_call(mut self, call: &Call) -> Ended {
         if let (Call::Get { .. }, Outcome::Ok(Answer::List(items))) = (call, &mut self.outcome) {
             self.outcome = Outcome::Ok(Answer::Value(items.pop().map(|(_, value)| value)));
@@ -115,7 +115,8 @@ impl Ended {
         }
     }
 
-    /// A read without a reply has failed. A write without a definite reply may have happened.
+    /// Converts a clerk's error into a result. A read without a reply has failed. A write without a
+    /// definite reply may have happened.
     fn failed(error: &ClerkError) -> Ended {
         match error {
             ClerkError::Refused { resume: None, .. } => {
@@ -132,17 +133,18 @@ impl Ended {
     }
 }
 
-/// The clock of a history that began at `start`.
+/// Returns the nanoseconds since `start`, which is the time on a recording's clock.
 pub(crate) fn now_ns(start: Instant) -> u64 {
     u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Makes a call and waits for its end.
+/// Sends the request for `call`, and waits for the result.
 pub(crate) fn perform(clerk: &Clerk, call: &Call, timeout: Duration) -> Ended {
     perform_request(clerk, call, request_for(call), timeout)
 }
 
-/// Makes a call with a given request, which may also be stale, or expect a version.
+/// Performs `call` by sending `request`, which may be a variant such as a stale read or a write
+/// that expects a version.
 pub(crate) fn perform_request(
     clerk: &Clerk,
     call: &Call,
@@ -156,7 +158,7 @@ pub(crate) fn perform_request(
     Ended::answered(answer).for_call(call)
 }
 
-/// The records of a range, in ascending order.
+/// Reads all pages of a range, and returns its records in ascending order.
 fn all_pages(clerk: &Clerk, mut request: Request, timeout: Duration) -> Result<Reply, ClerkError> {
     let mut records = Vec::new();
     let is_descending =
@@ -175,7 +177,7 @@ fn all_pages(clerk: &Clerk, mut request: Request, timeout: Duration) -> Result<R
     }
 }
 
-/// Settles an earlier clerk's write of unknown outcome.
+/// Resumes an earlier clerk's write of unknown outcome, to learn its result.
 pub(crate) fn settle(
     clerk: &Clerk,
     token: ResumeToken,
@@ -192,7 +194,7 @@ pub(crate) fn settle(
 
 type Items = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// All items of a range, and the position at which they were read.
+/// Returns all items of a range, and the position at which they were read.
 pub(crate) fn scan(clerk: &Clerk, range: Range) -> Result<(u64, Items), ClerkError> {
     let scan = clerk.scan(range)?;
     let position = scan.position().0;
@@ -201,7 +203,7 @@ pub(crate) fn scan(clerk: &Clerk, range: Range) -> Result<(u64, Items), ClerkErr
     Ok((position, items.collect::<Result<_, _>>()?))
 }
 
-/// Converts a call of a history into a request.
+/// Converts a checker's `Call` into a clerk's request.
 pub(crate) fn request_for(call: &Call) -> Request {
     let long = |bytes: &Vec<u8>| lengthen(bytes);
     match call {
@@ -251,7 +253,8 @@ mod tests {
 
     use super::*;
 
-    /// Sets a key, if it does not exist, and appends to another.
+    /// Builds a transaction with this result, which sets one key if it is absent and appends to
+    /// another.
     fn transaction(name: &str, ended: &Ended) -> Op {
         let writes = vec![
             Call::Put { key: b"a".into(), value: name.into() },

@@ -23,7 +23,8 @@ pub(crate) struct Step {
 }
 
 impl Step {
-    /// Says so if the nodes that it names have other roles than in the original run.
+    /// Returns a warning if, in a replay, the nodes that the fault names have other roles than in
+    /// the original run.
     pub(crate) fn change_of_roles(&self, leader: Option<&str>) -> Option<String> {
         let then = self.leader.as_deref()?;
         let now = leader.unwrap_or("no node");
@@ -34,7 +35,8 @@ impl Step {
             .then(|| format!("{then} led in the original run, but {now} leads in this one"))
     }
 
-    /// Whether it makes a new cluster, which has other versions, and no locks or caches.
+    /// Returns whether the fault is `recover`, which makes a new cluster with other key versions,
+    /// and without locks or caches.
     pub(crate) fn recovers(&self) -> bool {
         matches!(self.fault, Fault::Process(ProcessFault::Recover, ..))
     }
@@ -53,16 +55,17 @@ impl Serialize for Step {
 
 /// A kind of fault that may be drawn.
 pub(crate) struct Kind {
-    /// Its name in `--faults`.
+    /// The kind's name in `--faults`.
     pub(crate) name: &'static str,
-    /// Its variants.
+    /// The faults of this kind from which one is drawn. A fault that is listed twice is twice as
+    /// likely.
     forms: &'static [&'static str],
-    /// Whether it disables so much of the cluster that another fault at the same time would prove
-    /// nothing.
+    /// Whether the fault must not overlap with others, because it disables so much of the cluster
+    /// that they would prove nothing.
     alone: bool,
 }
 
-/// In the order of the help.
+/// All kinds of faults that can be drawn, in the order in which error messages list them.
 pub(crate) const KINDS: [Kind; 24] = [
     Kind {
         name: names::KILL,
@@ -135,7 +138,7 @@ pub(crate) const KINDS: [Kind; 24] = [
         forms: &["slow-disk leader", "slow-disk majority 50ms"],
         alone: true,
     },
-    // No other rates: with them leases may rightly end early.
+    // Only jumps are drawn, because under a fast clock leases may rightly expire early.
     Kind {
         name: names::CLOCK_SKEW,
         forms: &["clock-skew leader +1h", "clock-skew one -1h"],
@@ -154,9 +157,9 @@ pub(crate) const DEFAULT_KINDS: [&str; 8] = [
     names::LOSS,
     names::RESET,
 ];
-/// Stands for every kind that is possible in this cluster and on this host.
+/// The word in `--faults` for every kind that is possible in this cluster and on this host.
 pub(crate) const ALL: &str = "all";
-/// The kinds that a bridge and iptables do not support.
+/// The kinds of faults that the iptables backend does not support.
 const ONLY_WITH_TUN: [&str; 5] =
     [names::DELAY, names::JITTER, names::REORDER, names::DUPLICATE, names::RATE];
 
@@ -176,7 +179,7 @@ pub(crate) fn named(names: Vec<String>, nodes: usize, backend: Backend) -> Vec<S
     all
 }
 
-/// The kind of this name.
+/// Returns the kind of fault with this name.
 pub(crate) fn kind(name: &str) -> Option<&'static Kind> {
     KINDS.iter().find(|kind| kind.name == name)
 }
@@ -187,7 +190,7 @@ const QUIET: Duration = Duration::from_secs(2);
 const AFTERWARDS: Duration = Duration::from_secs(1);
 
 impl Kind {
-    /// The variants that are possible with this many nodes.
+    /// Returns the faults of this kind that are possible with this many nodes.
     fn faults(&self, nodes: usize) -> Vec<Fault> {
         let fault = |form: &&str| {
             Fault::parse(&form.split(' ').collect::<Vec<_>>()).expect("our own words")
@@ -195,7 +198,7 @@ impl Kind {
         self.forms.iter().map(fault).filter(|fault| fault.check(nodes, 1).is_ok()).collect()
     }
 
-    /// Whether any variant is possible.
+    /// Returns whether any fault of this kind is possible with this many nodes.
     pub(crate) fn fits(&self, nodes: usize) -> bool {
         !self.faults(nodes).is_empty()
     }
@@ -204,12 +207,13 @@ impl Kind {
 /// The shortest duration of a fault: a shorter one may have no effect.
 const HOLD_MIN: Duration = Duration::from_millis(300);
 
-/// The time for each kind of fault, including the pause after it, if all kinds must occur in a run.
+/// Returns the time for each kind of fault, including the pause after it, if all kinds must occur
+/// in a run.
 fn share(kinds: usize, time: Duration) -> Duration {
     time.saturating_sub(QUIET + AFTERWARDS) / u32::try_from(kinds.max(1)).unwrap_or(u32::MAX)
 }
 
-/// The shortest run in which this many kinds can occur.
+/// Returns the shortest run in which this many kinds of faults can occur.
 pub(crate) fn time_min(kinds: usize) -> Duration {
     QUIET + AFTERWARDS + HOLD_MIN * 3 / 2 * u32::try_from(kinds).unwrap_or(u32::MAX)
 }
@@ -249,7 +253,7 @@ pub(crate) fn draw(names: &[String], nodes: usize, time: Duration, seed: u64) ->
     steps
 }
 
-/// Whether one of these faults must lead to a new leader.
+/// Returns whether one of these faults must lead to a new leader.
 pub(crate) fn deposes(steps: &[Step]) -> bool {
     // Faults shorter than an election timeout do not depose a leader.
     steps.iter().any(|step| step.fault.deposes() && step.hold >= Duration::from_secs(1))

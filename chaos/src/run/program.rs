@@ -1,6 +1,6 @@
 //! The client program of a system file: one JSON request per line in, one reply per line out.
 //!
-//! A program that breaks the protocol is killed. Its call has an unknown outcome, and the run
+//! A program that breaks the protocol is killed. Its request has an unknown outcome, and the run
 //! cannot pass.
 
 use std::collections::BTreeSet;
@@ -23,42 +23,44 @@ use crate::host::namespaces::NetNs;
 
 /// How much longer than its timeout a program may take before it counts as hung.
 const GRACE: Duration = Duration::from_secs(5);
-/// The grace period for the first call of a client, when all programs start at once.
+/// The grace period for the first request of a client, when all programs start at once.
 const FIRST_GRACE: Duration = Duration::from_secs(30);
-/// The pause before a broken program is started again, or a final call is repeated.
+/// The pause before a broken program is started again, or a final request is repeated.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 const REPLY_LEN_MAX: usize = 1 << 20;
-/// The part of a wrong reply that a message quotes.
+/// The maximum number of bytes of an invalid reply that an error message quotes.
 const QUOTED_LEN_MAX: usize = 100;
 
-/// What all client programs of a run have in common.
+/// The settings and the error list that all client programs of a run share.
 #[derive(Clone)]
 pub(crate) struct Programs {
     pub(crate) runner: Runner,
     pub(crate) timeout: Duration,
-    /// The origin of the history's clock.
+    /// The origin of the recording's clock.
     pub(crate) start: Instant,
     /// A message for each time that a program broke the protocol.
     pub(crate) errors: Arc<Mutex<Vec<String>>>,
 }
 
-/// One client. Its process starts with its first call, on the host of the calling thread.
+/// One instance of a system's client program. Its process starts with its first request, on the
+/// host of the calling thread.
 pub(crate) struct Program {
     common: Programs,
-    /// The node that it is told to use.
+    /// The index of the node that the program is told to use.
     node: usize,
     last_id: u64,
     process: Option<(ProcessGroup, BufReader<UnixStream>)>,
 }
 
 impl Programs {
-    /// Clients are spread evenly over the nodes.
+    /// Creates client `number`, without starting its process. Clients are spread evenly over the
+    /// nodes.
     pub(crate) fn client(&self, number: usize) -> Program {
         let node = number % self.runner.deployment.nodes.len();
         Program { common: self.clone(), node, last_id: 0, process: None }
     }
 
-    /// Reads every key of the history once more, at the nodes in turn, and the newest at all of
+    /// Reads every key of the recording once more, at the nodes in turn, and the newest at all of
     /// them. Gives up on a key after `limit`.
     pub(crate) fn read_all(&self, ops: &[Op], limit: Duration, found: &mut Findings) -> Vec<Op> {
         let mut clients = self.client_per_node();
@@ -95,8 +97,8 @@ impl Programs {
         reads
     }
 
-    /// Writes a new key, at the nodes in turn, until that succeeds or `limit` has passed. The call
-    /// is of a kind that has succeeded before, since a client need not know the others.
+    /// Writes a new key, at the nodes in turn, until that succeeds or `limit` has passed. The
+    /// request is of a kind that has succeeded before, since a client need not know the others.
     pub(crate) fn write_one(
         &self,
         name: &str,
@@ -136,7 +138,7 @@ impl Programs {
         (0..self.runner.deployment.nodes.len()).map(|node| self.client(node)).collect()
     }
 
-    /// The message for programs that broke the protocol, if any did.
+    /// Describes the first protocol error of a client program, if there was any.
     pub(crate) fn problem(&self) -> Option<String> {
         let errors = self.errors.lock().expect("nobody panics with it");
         Some(format!(
@@ -153,7 +155,7 @@ impl Programs {
 }
 
 impl Program {
-    /// Makes a call, and returns it for the history.
+    /// Sends `call` to the program, and returns the finished operation for the recording.
     pub(crate) fn perform(&mut self, client: &str, call: Call) -> Op {
         self.last_id += 1;
         let mut op = Op::new(client, call, now_ns(self.common.start));
@@ -207,7 +209,8 @@ impl Program {
         Ok((ProcessGroup(processes.spawn(&NetNs::current()?, command)?), BufReader::new(ours)))
     }
 
-    /// Sends a line and receives one.
+    /// Sends a request to the program, which is started if necessary, and returns its line of
+    /// reply.
     fn exchange(&mut self, request: &Value) -> io::Result<Vec<u8>> {
         let limit = self.limit();
         let process = self.process.take().map_or_else(|| self.spawn(), Ok)?;
@@ -249,6 +252,7 @@ fn request(id: u64, call: &Call) -> Value {
     request
 }
 
+/// Parses the program's reply to request `id`, or says how it breaks the protocol.
 fn outcome(id: u64, call: &Call, reply: &[u8]) -> Result<Outcome, &'static str> {
     let reply: Value = serde_json::from_slice(reply).map_err(|_| "that is not JSON")?;
     if reply["id"] != id {

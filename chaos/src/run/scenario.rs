@@ -43,17 +43,17 @@ const NAMED: &[(&str, &str)] = named![
     "membership"
 ];
 
-/// All settings, complete before anything is started. Written to `run.json`.
+/// The complete settings of a run. Written to `run.json`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Scenario {
     pub(crate) name: String,
-    /// What it would expose.
+    /// A description of the bugs that the scenario would expose.
     pub(crate) about: String,
     /// Whether the system can name its leader.
     #[serde(skip)]
     pub(crate) has_leader: bool,
     pub(crate) nodes: usize,
-    /// How long clients make calls while faults are injected.
+    /// How long clients send requests while faults are injected.
     #[serde(serialize_with = "as_words")]
     pub(crate) time: Duration,
     pub(crate) workload: Workload,
@@ -63,19 +63,21 @@ pub(crate) struct Scenario {
     /// Whether the run can pass although no read was concurrent with a write.
     pub(crate) sequential: bool,
     pub(crate) max_bytes: MaxBytes,
-    /// Calls per second, of all clients together; 0: as many as are answered.
+    /// The requests per second of all clients together, or 0 for no limit.
     pub(crate) rate: u32,
-    /// The timeout of every call.
+    /// The timeout of every request.
     #[serde(serialize_with = "as_words")]
     pub(crate) timeout: Duration,
-    /// The run fails if no write succeeds for this long although a majority is up and connected.
+    /// The time without a successful write that fails the run, if a majority is up and connected
+    /// meanwhile.
     #[serde(serialize_with = "as_optional_words")]
     pub(crate) max_gap: Option<Duration>,
-    /// Kinds of faults that the seed draws from.
+    /// The kinds of faults from which the plan is drawn at random.
     pub(crate) faults: Vec<String>,
-    /// Faults at given times instead of drawn ones.
+    /// The faults that the scenario schedules at fixed times, instead of random ones.
     pub(crate) fault: Vec<Step>,
-    /// The faults were drawn, perhaps in the run that this one replays. Then not each must count.
+    /// Whether the faults were drawn at random, perhaps in the run that this one replays. If so,
+    /// not every single fault needs to have an effect.
     pub(crate) drawn: bool,
     /// The speed of every node's disk, as `--disk` describes it.
     pub(crate) disk: Option<String>,
@@ -121,13 +123,13 @@ struct FileStep {
 pub(super) const CLIENT_HOSTS_MAX: usize = 3;
 /// The maximum number of nodes.
 const NODES_MAX: usize = 9;
-/// Each client has its own thread.
+/// The maximum number of clients. Each client has its own thread.
 const CLIENTS_MAX: usize = 1000;
-/// In a shorter run no fault could begin.
+/// The minimum duration of a run. In a shorter run no fault could begin.
 const TIME_MIN: Duration = Duration::from_secs(5);
-/// Gaps are measured in milliseconds.
+/// The smallest value of `--max-gap`, because gaps are measured in milliseconds.
 const GAP_MIN: Duration = Duration::from_millis(1);
-/// The whole plan and the whole history are held in memory.
+/// The maximum duration of a run. The whole plan and the whole recording are held in memory.
 const TIME_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 impl Scenario {
@@ -206,7 +208,7 @@ impl Scenario {
         Ok(scenario)
     }
 
-    /// The faults of a run with this seed.
+    /// Returns the faults of a run with this seed.
     pub(crate) fn plan(&self, seed: u64) -> Vec<Step> {
         let mut steps = plan::draw(&self.faults, self.nodes, self.time, seed);
         if !self.has_leader {
@@ -217,7 +219,7 @@ impl Scenario {
         steps
     }
 
-    /// A scenario file with the same settings and these faults.
+    /// Returns a scenario file with the same settings and these faults.
     pub(crate) fn to_file(&self, steps: &[Step]) -> String {
         let ms = |time: Duration| format!("{}ms", time.as_millis());
         let step = |step: &Step| FileStep {
@@ -253,6 +255,7 @@ impl Scenario {
         toml::to_string(&file).expect("TOML can hold strings and small numbers")
     }
 
+    /// Fails if a setting or a fault is not possible with this other system.
     fn check_for(&self, system: &System) -> Result<(), Failure> {
         use Workload::{Append, Cas, Insert, Kubernetes, Register};
         if !matches!(self.workload, Register | Insert | Cas | Append | Kubernetes) {
@@ -274,6 +277,7 @@ impl Scenario {
         self.fault.iter().try_for_each(|step| system.check(&step.fault))
     }
 
+    /// Fails if a setting is out of range, or the faults do not fit the cluster or the duration.
     fn check(&self) -> Result<(), Failure> {
         let wrong = |what: String| Err(Exit::Usage.with_message(what));
         if !(1..=NODES_MAX).contains(&self.nodes) {
@@ -353,8 +357,8 @@ fn checked_disk(disk: String) -> Result<String, Failure> {
     Ok(disk)
 }
 
-/// Whether `all` includes this kind: its tool must be installed, and be known to work for the
-/// system.
+/// Returns whether `--faults all` includes this kind: its tool must be installed, and be known to
+/// work for the system.
 fn is_in_all(kind: &str, args: &RunArgs, system: Option<&System>) -> bool {
     match kind {
         names::SLOW_DISK => programs::tool("strace").is_some(),
@@ -391,7 +395,7 @@ pub(crate) fn scenarios(name: Option<&Path>) -> Result<Exit, Failure> {
     Ok(Exit::Passed)
 }
 
-/// The file at `path`, otherwise the built-in scenario of that name.
+/// Returns the file at `path`, otherwise the built-in scenario of that name.
 fn text_of(path: &Path) -> Result<String, Failure> {
     std::fs::read_to_string(path).or_else(|error| {
         let named = NAMED.iter().find(|(name, _)| Path::new(name) == path);

@@ -1,5 +1,5 @@
-//! Whether the system served requests during the faults that left a majority. A system that gives
-//! no answer gives no wrong answer, so a run in which it was silent has not tested it.
+//! Checks that the system served requests during the faults that left a majority. A system that
+//! gives no answer gives no wrong answer, so a run in which it was silent has not tested it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,14 +13,17 @@ use crate::cluster::conditions;
 use crate::fault::Fault;
 use crate::report::records::Coverage;
 
-/// A fault that is shorter than this may end before a healthy system has elected a leader.
+/// The time that a healthy system may need to elect a new leader.
 const FAILOVER: Duration = Duration::from_secs(3);
-/// Faults that are planned to begin or end together leave a majority for a moment in between.
+/// The shortest period with a majority that is checked for service. Faults that are planned to
+/// begin or end together leave a majority for a moment in between.
 const WINDOW_MIN: Duration = Duration::from_millis(100);
-/// Drawn faults of these kinds take a node away, and a system must get over each kind.
+/// The kinds of faults that take a node away. A system must keep serving under each kind, even if
+/// the faults are random.
 const LOSSES: [&str; 3] = [names::KILL, names::PAUSE, names::PARTITION];
 
-/// Faults of which the system must have served during one, if they have lasted long enough.
+/// A group of faults that are judged together. If they lasted long enough, the system must have
+/// served during at least one.
 #[derive(Default)]
 struct Group {
     silent: Vec<String>,
@@ -29,8 +32,9 @@ struct Group {
     is_served: bool,
 }
 
-/// Adds the faults to `coverage`, and returns the reason if the run is inconclusive. `held` has the
-/// time in which each fault was fully in force, and `periods` the times with a majority.
+/// Checks that requests succeeded during each fault, adds the results to `coverage`, and returns
+/// the reason if the run is inconclusive. `held` has the time in which each fault was fully in
+/// force, and `periods` the times with a majority.
 ///
 /// Faults that a scenario schedules are judged one by one. Drawn ones are judged kind by kind,
 /// since a long run will meet some slow election.
@@ -115,8 +119,8 @@ mod tests {
         Op::new(1, Call::Get { key: b"k".into() }, from * S).ok(to * S, Answer::Value(None))
     }
 
-    /// Whether a run with these faults and requests can pass, and what it has not checked. Times
-    /// are in seconds, and there is no majority from 50 to 60.
+    /// Returns whether a run with these faults and requests can pass, and what it has not checked.
+    /// Times are in seconds, and there is no majority from 50 to 60.
     fn judged(faults: &[(&str, u64, u64)], ops: &[Op], are_scheduled: bool) -> (bool, String) {
         let start = Instant::now();
         let s = Duration::from_secs;

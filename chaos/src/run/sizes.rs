@@ -19,7 +19,8 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(200);
 pub(crate) struct MaxBytes {
     log: Option<u64>,
     snapshot: Option<u64>,
-    /// The cluster is given this budget for the history of keys, which is part of each snapshot.
+    /// The budget in bytes that the cluster is given for the history of keys, which is part of each
+    /// snapshot.
     history: Option<u64>,
 }
 

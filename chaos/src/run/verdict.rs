@@ -22,18 +22,18 @@ use crate::report::{count, records::Coverage};
 pub(crate) enum Outcome {
     /// The run ended before the step.
     NotBegun,
-    /// There was no target at that moment.
+    /// The fault could not be injected for this reason, such as a missing target.
     NotPossible(String),
-    /// The measured effect.
+    /// The fault was injected, and had this effect.
     Did(Effect),
 }
 
-/// The plan with its outcomes.
+/// The planned faults of a run, and what became of each.
 pub(crate) struct PlanOutcomes<'a> {
     pub(crate) steps: &'a [Step],
-    /// One for each step.
+    /// The outcome of each step of the plan, in the order of `steps`.
     pub(crate) outcomes: &'a [Outcome],
-    /// The longest time without a write that the faults do not excuse.
+    /// The longest time without a successful write while a majority was up and connected.
     pub(crate) gap: Gap,
 }
 
@@ -42,7 +42,7 @@ impl PlanOutcomes<'_> {
         self.steps.iter().zip(self.outcomes)
     }
 
-    /// The table of faults.
+    /// Returns the table of faults.
     fn lines(&self) -> Vec<FaultLine> {
         let mut lines: BTreeMap<String, FaultLine> = BTreeMap::new();
         for (step, outcome) in self.each() {
@@ -72,12 +72,12 @@ struct FaultLine {
     had_effect: usize,
     /// The number of faults without a target.
     not_possible: usize,
-    /// The number of faults for which there was no time.
+    /// The number of faults that were not injected before the run ended.
     not_begun: usize,
     effect: Effect,
 }
 
-/// `result.json`.
+/// The result of a run, as it is written to `result.json`.
 #[derive(Serialize)]
 pub(crate) struct Result {
     verdict: &'static str,
@@ -90,7 +90,8 @@ pub(crate) struct Result {
     write_gap: Gap,
     /// Writes of unknown outcome that were settled by another client later.
     settled: u64,
-    /// Before the final restart. `None`: the system has never named one.
+    /// The number of leaders seen before the final restart, or `None` if the system never named
+    /// one.
     leaders: Option<usize>,
     faults: Vec<FaultLine>,
     checked_ms: u64,
@@ -105,7 +106,8 @@ pub(crate) struct Result {
 }
 
 impl Result {
-    /// Computes the result. The worst problem decides.
+    /// Checks the recording, and combines that with the other findings into the run's result. The
+    /// worst problem decides.
     pub(crate) fn of(
         scenario: &Scenario,
         seed: u64,
@@ -199,8 +201,8 @@ impl Result {
     }
 }
 
-/// The first read that shows another sum of all accounts. The checker finds that, too, but may give
-/// up.
+/// Describes the first read in which the bank's accounts have the wrong total. The checker finds
+/// that, too, but may give up.
 fn wrong_total(history: &Recording) -> Option<String> {
     history.ops().iter().find_map(|op| {
         let (Call::GetMany { .. }, checker::Outcome::Ok(Answer::List(items))) =
@@ -213,9 +215,9 @@ fn wrong_total(history: &Recording) -> Option<String> {
     })
 }
 
-/// Says so if too few reads or writes have succeeded for a verdict.
+/// Returns the reason for an inconclusive run if too few reads or writes have succeeded.
 pub(crate) fn too_few(workload: Workload, history: &Recording) -> Option<String> {
-    // Few calls of these workloads write.
+    // Few requests of these workloads write.
     let needed = if matches!(workload, Workload::Cached | Workload::Bank) { 1 } else { 10 };
     let ok = history.ops().iter().filter(|op| matches!(op.outcome, checker::Outcome::Ok(_)));
     let reads = ok.clone().filter(|op| op.call.is_read()).count();
@@ -229,7 +231,7 @@ pub(crate) fn too_few(workload: Workload, history: &Recording) -> Option<String>
     })
 }
 
-/// The reasons why the run has proved nothing, if there are any.
+/// Returns the reasons why the run has proved nothing, if there are any.
 fn vacuous(
     scenario: &Scenario,
     plan: &PlanOutcomes<'_>,
@@ -314,7 +316,7 @@ mod tests {
     use super::*;
     use crate::fault::Fault;
 
-    /// A write, and a concurrent read that shows it, or shows a value that was never written.
+    /// Returns a recording with a write of `v`, and a concurrent read that returns `value`.
     fn history(value: &[u8]) -> Recording {
         let key = b"k".to_vec();
         let write = b"v".to_vec();

@@ -18,16 +18,18 @@ use crate::exit::Exit;
 /// A client, and the prefix that it watches or lists.
 pub(super) type Watcher = (usize, &'static str);
 
+/// The watcher of all keys, which never skips a revision.
 pub(super) const WITNESS: Watcher = (1, "/registry/");
 
-/// A record waits for this many later ones, which tell a late event from a lost one. As many
-/// earlier ones are kept as evidence.
+/// The number of later records that must arrive before a record is checked, so that a delayed event
+/// can be told from a lost one. As many earlier ones are kept as evidence.
 const CONTEXT: usize = 5_000;
-/// The most records that wait for the witness.
+/// The maximum number of records that wait for the watcher of all keys to reach their revision.
 const PENDING_MAX: usize = 200_000;
-/// The length of the log: minutes of changes, while compactions keep only seconds.
+/// The maximum number of revisions in the checker's log. That is minutes of changes, while
+/// compactions keep only seconds.
 const REVISIONS_MAX: usize = 50_000;
-/// A verdict needs this many of each of `NEEDED`.
+/// How often each thing in `NEEDED` must have been checked for a run to be conclusive.
 const COUNT_MIN: usize = 10;
 const NEEDED: [&str; 7] = [WRITES, EVENTS, SHARED, PREVIOUS, RESUMED, PROGRESS, PAGES];
 const WRITES: &str = "writes";
@@ -39,7 +41,7 @@ const PROGRESS: &str = "answers to progress requests";
 const PAGES: &str = "pages";
 const SKIPPED: &str = "changes and pages too old or too new to compare";
 
-/// What a client did or saw.
+/// A write, compaction, list or watch response that a client reports to the checker.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Record {
@@ -47,7 +49,7 @@ pub(super) enum Record {
     Wrote(Vec<Event>),
     /// A compaction is about to be requested.
     Compacting(i64),
-    /// `None`: the revision is said to be compacted.
+    /// A page of a list, or `None` if the server said that the revision is compacted.
     Listed(Range, Option<Page>),
     Watched(Watcher, Response),
 }
@@ -70,21 +72,22 @@ pub(super) struct Line {
     pub(super) record: Record,
 }
 
-/// An error has the name of the broken guarantee, and the evidence.
+/// The result of checking one record against etcd's guarantees.
 type Checked = Result<(), (&'static str, String)>;
 
+/// The checker of etcd's guarantees for watches.
 #[derive(Default)]
 pub(crate) struct Judge {
     log: Log,
     pending: VecDeque<Line>,
     judged: VecDeque<Line>,
     watches: BTreeMap<Watcher, Watch>,
-    /// The witness has received all changes up to this revision.
+    /// The revision up to which the watcher of all keys has received every change.
     witnessed: i64,
     /// The highest revision that a judged record has tried to compact.
     compacted: i64,
     counts: BTreeMap<&'static str, usize>,
-    /// Judging ends at the first violation, since later ones may only follow from it.
+    /// The first violation. Checking stops there, since later violations may only follow from it.
     violation: Option<String>,
     /// The number of clients that may still write.
     pub(super) writers: usize,
@@ -95,7 +98,7 @@ pub(crate) struct Judge {
 #[derive(Clone, Copy, Default)]
 struct Watch {
     start: i64,
-    /// The revision of its last event or progress notification.
+    /// The revision of the watch's last event or progress notification.
     reached: Option<i64>,
 }
 
@@ -104,7 +107,7 @@ struct Log {
     /// The keys that each revision has changed.
     revisions: BTreeMap<i64, Vec<String>>,
     keys: BTreeMap<String, BTreeMap<i64, Event>>,
-    /// Up to this revision only the last change of each key is kept.
+    /// The revision up to which only the last change of each key is kept.
     floor: i64,
 }
 
@@ -113,12 +116,12 @@ impl Judge {
         self.witnessed
     }
 
-    /// The revision of the last known change.
+    /// Returns the revision of the last known change.
     pub(super) fn latest(&self) -> i64 {
         self.log.revisions.last_key_value().map_or(0, |(revision, _)| *revision)
     }
 
-    /// The first revision after this one that has changed a key with this prefix.
+    /// Returns the first revision after this one that has changed a key with this prefix.
     pub(super) fn change_after(&self, revision: i64, prefix: &str) -> Option<i64> {
         Some(self.log.after(revision).find(|(_, key)| key.starts_with(prefix))?.0)
     }
@@ -160,11 +163,13 @@ impl Judge {
         format!("the guarantees of watches ({})", Vec::from_iter(counts).join(", "))
     }
 
-    /// The records around the violation, or else the last ones.
+    /// Returns the records around the violation, or else the last ones.
     pub(super) fn evidence(&self) -> Vec<&Line> {
         self.judged.iter().chain(&self.pending).collect()
     }
 
+    /// Adds the changes in a record to the log, and checks that the watcher of all keys has not
+    /// missed them.
     fn learn(&mut self, record: &Record) -> Checked {
         if matches!(record, Record::Watched(watcher, _) if *watcher == WITNESS) {
             self.witnessed = self.witnessed.max(record.revision());
@@ -241,7 +246,8 @@ impl Judge {
         Ok(())
     }
 
-    /// Checks that `events` are all that a watch lacked up to revision `to`.
+    /// Advances a watch to revision `to`, and checks that `events` include every change that it
+    /// should have received on the way.
     fn advance(&mut self, watcher: Watcher, events: &[Event], to: i64) -> Checked {
         let watch = self.watches[&watcher];
         self.watches.insert(watcher, Watch { reached: Some(to), ..watch });
@@ -336,7 +342,7 @@ impl Judge {
         Err(("true compaction", why))
     }
 
-    /// Whether the log has all keys as they were at this revision, and just before it.
+    /// Returns whether the log has all keys as they were at this revision, and just before it.
     fn knows(&mut self, revision: i64) -> bool {
         let knows = self.log.floor < revision && revision <= self.witnessed;
         self.count(SKIPPED, usize::from(!knows));
@@ -372,7 +378,7 @@ impl Record {
         }
     }
 
-    /// The last revision that it says something about, or 0.
+    /// Returns the last revision that the record covers, or 0.
     pub(super) fn revision(&self) -> i64 {
         match self {
             Record::Listed(Range { revision, .. }, Some(_))
@@ -383,14 +389,14 @@ impl Record {
 }
 
 impl Watch {
-    /// It needs no event up to this revision.
+    /// Returns the revision up to which the watch expects no more events.
     fn position(&self) -> i64 {
         self.reached.unwrap_or(0).max(self.start - 1)
     }
 }
 
 impl Log {
-    /// Returns whether the change is new.
+    /// Adds a change to the log. Returns whether the change is new.
     fn insert(&mut self, event: &Event) -> bool {
         let (revision, key) = event.id();
         let changes = self.keys.entry(key.into()).or_default();

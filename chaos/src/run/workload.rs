@@ -1,5 +1,5 @@
-//! The calls of a client. Every value is written only once, so that a read shows which write it has
-//! seen.
+//! Generates the requests of each workload. Every value is written only once, so that a read shows
+//! which write it has seen.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use wire::{Op, Query};
 
 use super::perform::request_for;
 
-/// What clients do.
+/// The mix of requests that the clients of a run send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Workload {
@@ -57,8 +57,9 @@ pub(crate) enum Workload {
 }
 
 impl Workload {
-    /// The timeout of a call, unless the scenario sets one. It is shorter than most faults: some
-    /// outcomes must be unknown, especially in workloads that test how they are settled.
+    /// Returns the timeout of a request, unless the scenario sets one. It is shorter than most
+    /// faults: some outcomes must be unknown, especially in workloads that test how they are
+    /// settled.
     pub(crate) fn timeout(self) -> Duration {
         match self {
             Workload::Session => Duration::from_millis(400),
@@ -77,17 +78,17 @@ impl Workload {
         }
     }
 
-    /// The name on the command line.
+    /// Returns the workload's name on the command line.
     pub(crate) fn name(self) -> String {
         format!("{self:?}").to_lowercase()
     }
 
-    /// With a system file, one in this many clients runs the client program.
+    /// Returns how many clients there are for each one that runs a system file's client program.
     pub(crate) fn clients_per_program(self) -> usize {
         if self == Workload::Kubernetes { 4 } else { 1 }
     }
 
-    /// Whether another client will later settle a write of unknown outcome.
+    /// Decides whether a write of unknown outcome will later be resumed by another clerk.
     pub(crate) fn settles(self, rng: &mut Rng) -> bool {
         match self {
             Workload::Session => true,
@@ -106,9 +107,10 @@ impl Workload {
     }
 }
 
-/// Fewer keys make every read contended; more make the history easier to judge.
+/// The default and maximum number of keys that clients use at a time. Fewer keys make every read
+/// contended; more make the recording easier to judge.
 pub(crate) const SLOTS: usize = 8;
-/// After this many appends a slot switches to a new key, so that values stay short.
+/// The number of appends after which a key is replaced by a new one, so that values stay short.
 const APPENDS_PER_KEY: u64 = 200;
 
 /// The length of values in the workload `large`.
@@ -117,17 +119,18 @@ const LARGE_LEN: usize = 1 << 20;
 /// The prefix of the keys that clients cache.
 pub(crate) const CACHED: &str = "cached/";
 
-/// Whether this client of the workload `cached` has a cache. Every fourth has none.
+/// Returns whether this client of the workload `cached` has a cache. Every fourth has none.
 pub(crate) fn has_cache(client: usize) -> bool {
     !client.is_multiple_of(4)
 }
 
-/// Which key of each slot is being appended to, by all clients.
+/// The shared count of appends in each key slot, which determines the key that all clients
+/// currently append to.
 #[derive(Debug, Default)]
 pub(crate) struct Rotation([AtomicU64; SLOTS]);
 
 impl Rotation {
-    /// The current key of a slot. `adds`: this call appends to it.
+    /// Returns the current key of a slot. With `adds`, it also counts an append.
     fn key(&self, prefix: &str, slot: usize, adds: bool) -> Vec<u8> {
         let counter = &self.0[slot];
         let count = if adds {
@@ -139,22 +142,22 @@ impl Rotation {
     }
 }
 
-/// The next call, in the form of the history and as an `Request`.
+/// A client's next operation, both as the checker's `Call` and as the clerk's `Request`.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct NextCall {
     pub(crate) call: Call,
     pub(crate) request: Request,
 }
 
-/// Whether the answer may show an older state.
+/// Returns whether the reply to this request may show an older state.
 pub(crate) fn is_stale(request: &Request) -> bool {
     request
         .query()
         .is_some_and(|query| query.is_stale() || matches!(query, Query::Range { view: false, .. }))
 }
 
-/// A compare-and-swap that reads its key in both lists. The checker judges the version that it has
-/// read, also after a retry.
+/// Rewrites a compare-and-swap as a transaction that reads its key in both branches. The checker
+/// judges the version that it has read, also after a retry.
 fn as_transaction(request: &Request) -> Option<Request> {
     use wire::{Compare, OwnedOp, RangeRead, Step, Txn};
     let Op::Key { key, only_if: Some(condition), write } = request.op()? else { return None };
@@ -167,7 +170,7 @@ fn as_transaction(request: &Request) -> Option<Request> {
     op.validate().is_ok().then_some(Request::Write(op))
 }
 
-/// Generates the calls of one client.
+/// Generates the requests of one client.
 pub(crate) struct Script {
     workload: Workload,
     client: usize,
@@ -192,7 +195,7 @@ impl Script {
         rotation: Arc<Rotation>,
     ) -> Script {
         let rng = Rng::with_seed(seed ^ (client as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        // The first word computes a table, which must not look like a gap in the history.
+        // The first call of `word` computes a table. Later, that would look like a write gap.
         word("", 100);
         Script { workload, client, slots: SLOTS, rng, rotation, writes: 0, seen: BTreeMap::new() }
     }
@@ -240,11 +243,12 @@ impl Script {
         NextCall { call, request }
     }
 
-    /// Forgets the values and versions that it has seen.
+    /// Forgets the values and versions that this client has seen.
     pub(crate) fn forget(&mut self) {
         self.seen.clear();
     }
 
+    /// Generates a transfer between bank accounts, based on the balances that this client last saw.
     fn transfer(&mut self) -> NextCall {
         self.writes += 1;
         let seen = |key: &[u8]| {
@@ -265,8 +269,8 @@ impl Script {
         NextCall { call: Call::Transaction { checks, writes }, request }
     }
 
-    /// Writes two keys and a counter. Some check one of the keys: with many clients most of these
-    /// checks fail.
+    /// Generates a transaction that writes two keys and a counter. A quarter of them check one of
+    /// the keys, which mostly fails if there are many clients.
     fn transaction(&mut self) -> Call {
         let slot = self.rng.usize(..SLOTS);
         let other = format!("m{}", (slot + self.rng.usize(1..SLOTS)) % SLOTS).into_bytes();
@@ -325,8 +329,9 @@ impl Script {
         }
     }
 
-    /// Takes the lock only if it was free, and releases only its own. So two holders at once would
-    /// make a history that is not linearizable.
+    /// Generates an operation of the workload `mutex`, which takes the lock only if it was free,
+    /// and releases only its own. So two holders at once would make a recording that is not
+    /// linearizable.
     fn mutex(&mut self, is_write: bool) -> Call {
         let key = b"mutex".to_vec();
         let mine = format!("held-c{}w", self.client);
@@ -339,9 +344,10 @@ impl Script {
         Call::Cas { key, expect, value: [state.to_vec(), self.value()].concat() }
     }
 
-    /// Few calls write, because each write ends the claims of all others. Most writes come from
-    /// clients without a cache, so that some of those with one only read while they are cut off.
-    /// The first writes come sooner, so that a short run has some, too.
+    /// Generates an operation of the workload `cached`. Few requests write, because each write ends
+    /// the claims of all others. Most writes come from clients without a cache, so that some of
+    /// those with one only read while they are cut off. The first writes come sooner, so that a
+    /// short run has some, too.
     fn cached(&mut self, slot: usize) -> Call {
         let key = |slot: usize| format!("{CACHED}{slot}").into_bytes();
         let calls_per_write = match self.writes {
@@ -373,8 +379,8 @@ impl Script {
         }
     }
 
-    /// Every operation. Few calls use long keys or values: a megabyte takes as long as hundreds of
-    /// them.
+    /// Generates an operation of any kind, for the workload `mixed`. Few requests use long keys or
+    /// values: a megabyte takes as long as hundreds of them.
     fn anything(&mut self, slot: usize) -> Call {
         match self.rng.u32(..32) {
             0 | 1 => return self.transaction(),
@@ -419,7 +425,7 @@ impl Script {
         self.value_of(None)
     }
 
-    /// A value of about this length; short if there is none.
+    /// Generates a unique value of about `len` bytes, or a short one if `len` is `None`.
     fn value_of(&mut self, len: Option<usize>) -> Vec<u8> {
         self.writes += 1;
         let len = len.or_else(|| {
@@ -442,8 +448,8 @@ impl Script {
         Call::Scan { from: bound(first.min(last)), to: bound(first.max(last) + 1), limit }
     }
 
-    /// Records an answer, for later calls that depend on it.
-    /// `versions`: that of the key, or of each key that a read of several has found.
+    /// Remembers the values in a reply, for later requests that depend on them. `versions` has the
+    /// version of the key, or of each key that a multi-key read has found.
     pub(crate) fn learn(&mut self, call: &Call, answer: &Answer, versions: &[u64]) {
         let version = versions.first().copied();
         match (call, answer) {
@@ -473,7 +479,7 @@ impl Script {
 mod tests {
     use super::*;
 
-    /// All calls; of transactions the writes.
+    /// Returns a client's first 1000 operations, with each transaction replaced by its writes.
     fn calls(workload: Workload, client: usize) -> Vec<Call> {
         let mut script = Script::new(workload, client, 7, Arc::default());
         let writes =
@@ -529,7 +535,8 @@ mod tests {
         }
     }
 
-    /// In a minute by default: 16 clients, 2000 calls a second.
+    /// Generates as many operations as a default run does in its minute, and checks that every kind
+    /// occurs.
     #[test]
     fn the_mixed_workload_contains_every_operation() {
         let mut script = Script::new(Workload::Mixed, 3, 7, Arc::default());
@@ -575,7 +582,7 @@ mod tests {
             kinds.len()
         );
         assert!(transactions > 1000, "{transactions}");
-        // In a history a counter is as long as its number: in hours it must not grow without end.
+        // In a recording a counter is as long as its number: in hours it must not grow without end.
         assert!(
             counters.len() > 2 && counters.values().all(|count| *count <= APPENDS_PER_KEY),
             "{counters:?}"

@@ -17,10 +17,11 @@ use crate::sim::totals::{Stopwatch, Totals};
 
 /// The default duration of a range without a last seed.
 const TIME: Duration = Duration::from_secs(30);
-/// One seed in so many is run twice, to compare the runs.
+/// The interval between seeds that are run twice, to check that runs are deterministic.
 const TWICE_EVERY: u64 = 20;
-/// A progress line is printed after so many seeds; on a terminal it depends on the time.
+/// The number of seeds between two progress lines, unless the output is a terminal.
 const STATUS_EVERY: u64 = 100;
+/// The time between two progress lines on a terminal.
 const STATUS_AFTER: Duration = Duration::from_secs(1);
 
 pub(crate) fn run(
@@ -113,7 +114,7 @@ pub(crate) fn run(
     Ok(Exit::Passed)
 }
 
-/// The results so far.
+/// The results of a range of seeds so far.
 #[derive(Default)]
 struct Range {
     totals: Totals,

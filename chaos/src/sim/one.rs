@@ -81,7 +81,7 @@ pub(crate) fn run(
     }
 }
 
-/// The kinds of the faults that the plan has in this time.
+/// Returns the kinds of the faults that the plan has in this time.
 fn faults_between(plan: &Plan, from_us: u64, to_us: u64) -> String {
     let active =
         super::records::spans(plan).filter(|(_, span)| span.start <= to_us && from_us < span.end);

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-/// The interval at which a wait for a result checks whether to go on.
+/// How long `in_order` waits for a result before it asks its caller whether to go on.
 const LOOK_UP_EVERY: Duration = Duration::from_millis(50);
 
 /// Runs `work` for every item on `threads` threads and passes the results to `take` in order, and

@@ -14,6 +14,7 @@ pub(crate) struct Recipe {
 }
 
 impl Recipe {
+    /// Returns the full plan of a seed, before any parts are left out.
     pub(crate) fn drawn(&self, seed: u64) -> Plan {
         Plan { sabotage: self.sabotage, ..Plan::draw(seed, self.node_count, self.profile) }
     }
@@ -22,13 +23,13 @@ impl Recipe {
         self.omissions.of(&self.drawn(seed))
     }
 
-    /// The command that repeats a run.
+    /// Returns the command that repeats a run.
     pub(crate) fn command(&self, seed: u64) -> String {
         format!("chaos sim --seed {seed} {self}{}", self.omissions)
     }
 }
 
-/// `--nodes 5 --profile storm`
+/// Formats the recipe as command-line options, such as `--nodes 5 --profile storm`.
 impl fmt::Display for Recipe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "--nodes {}", self.node_count)?;

@@ -16,10 +16,10 @@ use crate::report::{
 };
 use crate::run::artifacts::{Artifacts, cannot_write};
 
-/// The virtual time between two looks at the leader.
+/// The simulated time between two samples of which node leads.
 const SAMPLE_US: u64 = 5_000;
 
-/// The faults of a plan with their planned times, in microseconds.
+/// Returns the faults of a plan with their planned times, in microseconds.
 pub(super) fn spans(plan: &Plan) -> impl Iterator<Item = (&Fault, Range<u64>)> {
     plan.faults.iter().filter(|planned| planned.at_us <= plan.faulty_us).map(|planned| {
         let end_us = planned.at_us.saturating_add(planned.fault.duration_us());

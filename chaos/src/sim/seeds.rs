@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// From the first to the last, both included. Without a last seed the range ends by time.
+/// An inclusive range of seeds. Without a last seed, it runs until a time limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Seeds {
     pub(crate) first: u64,

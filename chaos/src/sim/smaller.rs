@@ -6,7 +6,7 @@ use crate::exit::Failure;
 use crate::interrupt::Interrupt;
 use crate::sim::recipe::Recipe;
 
-/// Prints the smaller run and the command that repeats it.
+/// Shrinks a failing run, and prints the smaller run and the command that repeats it.
 pub(crate) fn find(
     failure: &sim::Failure,
     recipe: &Recipe,

@@ -8,7 +8,7 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use sim::{Effect, Effects, FaultKind, Profile, Reached, Report};
 
-/// A range of the default profile with so many seeds must take every rare path.
+/// The number of seeds from which a range of the default profile must reach every rare code path.
 const SEEDS_FOR_RARE_PATHS: u64 = 10_000;
 
 /// The effects that count as faults, not as consequences of faults.
@@ -25,11 +25,12 @@ const FAULTS: [Effect; 10] = [
     Effect::FullDisk,
 ];
 
-/// Such a range must also have each of these effects.
+/// The effects that must occur in a range of at least `SEEDS_FOR_RARE_PATHS` seeds of the default
+/// profile.
 const MUST_HAPPEN: [Effect; 3] =
     [Effect::AddressChanged, Effect::LevelRaised, Effect::ClusterRecovered];
 
-/// The sums of many reports.
+/// The sums of the reports of many simulated runs.
 #[derive(Default)]
 pub(crate) struct Totals {
     pub(crate) seeds: u64,
@@ -42,7 +43,7 @@ pub(crate) struct Totals {
     simulated_us: u64,
     /// The simulated time of repeated runs, which are not counted elsewhere.
     repeated_us: u64,
-    /// The longest time from the end of the faults for a majority until it served.
+    /// The longest time that a majority needed to resume serving after its faults had stopped.
     core_us_max: u64,
     clerk_faults: u64,
     scans: u64,
@@ -52,7 +53,7 @@ pub(crate) struct Totals {
     buffered_writes: u64,
     longest_key: usize,
     longest_value: usize,
-    /// Keys that were checked without positions, and those for which the checker gave up.
+    /// The number of keys that were checked a second time, without log positions.
     keys_alone: u64,
     keys_given_up: u64,
     effects: Effects,
@@ -84,12 +85,12 @@ impl Totals {
         self.reached.add(&report.reached);
     }
 
-    /// Counts a repeated run.
+    /// Adds the simulated time of a run that was repeated to check its determinism.
     pub(crate) fn repeated(&mut self, report: &Report) {
         self.repeated_us += report.simulated_us;
     }
 
-    /// The required events of this profile that never happened.
+    /// Returns the required events of this profile that never happened.
     pub(crate) fn missing(&self, profile: Profile) -> Vec<&'static str> {
         let has = |kind: FaultKind| profile.has(kind);
         let has_any = !matches!(
@@ -144,7 +145,7 @@ impl Totals {
         ]
     }
 
-    /// The speed: virtual time against real time and processor time.
+    /// Formats the simulator's speed, as simulated time per real time and per processor time.
     pub(crate) fn speed(&self, spent: &Elapsed) -> String {
         let simulated = (self.simulated_us + self.repeated_us) as f64 / 1e6;
         let wall = spent.wall.as_secs_f64();
@@ -158,7 +159,7 @@ impl Totals {
         )
     }
 
-    /// Operations and faults per second, and the longest recovery.
+    /// Formats the operations and faults per simulated second, and the longest recovery.
     pub(crate) fn rates(&self) -> String {
         let seconds = (self.simulated_us as f64 / 1e6).max(1e-6);
         let faults: u64 = FAULTS.iter().map(|effect| self.effects[*effect]).sum();
@@ -171,7 +172,8 @@ impl Totals {
         )
     }
 
-    /// The longest key and value, scans and transactions.
+    /// Formats the lengths of the longest key and value, and the counts of scans, cached reads and
+    /// transactions.
     pub(crate) fn sizes(&self) -> String {
         let Totals {
             scans,
@@ -193,7 +195,7 @@ impl Totals {
         )
     }
 
-    /// The number of keys that were also checked without positions.
+    /// Formats the number of keys that were also checked without log positions.
     pub(crate) fn alone(&self) -> String {
         format!(
             "keys checked again without log positions: {}, undecided: {}",
@@ -201,7 +203,7 @@ impl Totals {
         )
     }
 
-    /// The number of faults by kind.
+    /// Formats the number of faults of each kind.
     pub(crate) fn faults(&self) -> String {
         let effects =
             self.effects.iter().map(|(effect, count)| format!("{} {count}", effect.name()));
@@ -211,7 +213,7 @@ impl Totals {
     }
 }
 
-/// `operations 12345, crashes 67, ...`
+/// Lists the main counts, such as `operations 12345, crashes 67`.
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let counts: Vec<String> =
@@ -220,13 +222,13 @@ impl fmt::Display for Totals {
     }
 }
 
-/// Real time and processor time since the beginning.
+/// The real time and the processor time since a `Stopwatch` was started.
 pub(crate) struct Elapsed {
     pub(crate) wall: Duration,
     pub(crate) cpu: Duration,
 }
 
-/// The beginning.
+/// A starting point for measuring real time and processor time.
 pub(crate) struct Stopwatch {
     wall: Instant,
     cpu: Duration,
@@ -242,7 +244,7 @@ impl Stopwatch {
     }
 }
 
-/// The processor time of this process, in user space and in the kernel.
+/// Returns the processor time of this process, in user space and in the kernel.
 fn cpu_time() -> Duration {
     let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) else { return Duration::ZERO };
     let us = usage.user_time().num_microseconds() + usage.system_time().num_microseconds();

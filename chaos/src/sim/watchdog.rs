@@ -16,7 +16,8 @@ use crate::interrupt::Interrupt;
 
 /// The real seconds for which virtual time may stand still. A turn takes milliseconds.
 const STALL_S_MAX: u32 = 30;
-/// The same after a signal, which a run that makes progress obeys by itself.
+/// The real seconds for which virtual time may stand still after Ctrl-C or SIGTERM. A run that
+/// makes progress stops by itself.
 const INTERRUPTED_STALL_S_MAX: u32 = 2;
 
 /// Starts a thread that watches all simulations of this process.
@@ -52,7 +53,7 @@ fn endless_turn(run: Progress) -> sim::Failure {
     }
 }
 
-/// For how many seconds each simulation has shown the same progress.
+/// The number of seconds for which each simulation has made no progress.
 #[derive(Default)]
 struct Stalls(BTreeMap<Progress, u32>);
 

@@ -1,4 +1,4 @@
-//! The user's own commands on client hosts.
+//! Tests the commands that users run on client hosts with `chaos exec`.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::Stdio;

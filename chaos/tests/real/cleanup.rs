@@ -1,5 +1,5 @@
-//! If chaos is killed at any moment, it leaves nothing behind; and it never changes anything
-//! outside its own namespaces.
+//! Tests that chaos leaves nothing behind whenever it is killed, and never changes anything outside
+//! its own namespaces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -52,7 +52,7 @@ impl IsolatedHost {
         command
     }
 
-    /// Interfaces, addresses, routes, rules and mounts.
+    /// Lists the host's interfaces, addresses, routes, firewall rules and mounts.
     fn look(&self) -> String {
         let show = |program: &str, args: &[&str]| {
             let mut command = self.command(program);
@@ -79,7 +79,7 @@ impl Drop for IsolatedHost {
     }
 }
 
-/// A command for `chaos` on that host.
+/// Returns a command that runs `chaos` on the isolated host.
 fn chaos(outside: &IsolatedHost, dir: &Path, words: &[&str]) -> Command {
     let mut command = outside.command(programs::chaos());
     command.arg(words[0]).arg("--dir").arg(dir).args(&words[1..]);
@@ -90,8 +90,8 @@ fn up_words() -> [String; 3] {
     [format!("--kvnode={}", programs::kvnode().display()), crate::up::with_us(), "--seed=7".into()]
 }
 
-/// The processes of the runs in a directory: those with a mark from its journal, and those with the
-/// directory on their command line.
+/// Returns the processes of the runs in a directory: those with a mark from its journal, and those
+/// with the directory on their command line.
 fn processes(dir: &Path) -> Vec<String> {
     let journal = std::fs::read_to_string(dir.join("undo.jsonl")).unwrap_or_default();
     let mark = |line: &str| {
@@ -127,7 +127,7 @@ fn processes(dir: &Path) -> Vec<String> {
 /// number for another test.
 type Networks = BTreeMap<String, File>;
 
-/// The namespaces that another process still uses or holds open.
+/// Returns the namespaces that another process still uses or holds open.
 fn still_there(networks: &Networks) -> Vec<String> {
     let mut seen = Vec::new();
     for entry in std::fs::read_dir("/proc").expect("/proc") {
@@ -145,7 +145,7 @@ fn still_there(networks: &Networks) -> Vec<String> {
     seen
 }
 
-/// The network namespaces of the supervisor and the nodes of a directory.
+/// Returns the network namespaces of the supervisor and the nodes of a directory.
 fn networks_of(dir: &Path) -> Networks {
     let pid_files =
         ["pid", "n1.pid", "n2.pid", "n3.pid"].map(|name| std::fs::read_to_string(dir.join(name)));
@@ -157,7 +157,7 @@ fn networks_of(dir: &Path) -> Networks {
     pid_files.into_iter().flatten().filter_map(network).collect()
 }
 
-/// The process id of the supervisor; `None`: it has not written it yet.
+/// Returns the process id of the supervisor, or `None` if it has not written it yet.
 fn supervisor(dir: &Path) -> Option<Pid> {
     let text = std::fs::read_to_string(dir.join("pid")).ok()?;
     text.strip_suffix('\n')?.parse().ok().map(Pid::from_raw)
@@ -261,7 +261,8 @@ fn killed_at_any_moment_chaos_leaves_nothing_and_the_host_network_is_unchanged()
     }
 }
 
-/// Before it has its own namespace, a supervisor is in that of its parent.
+/// Returns the name of the isolated host's network namespace. A supervisor is in it until it has
+/// created its own.
 fn networks_of_holder(outside: &IsolatedHost) -> String {
     std::fs::read_link(format!("/proc/{}/ns/net", outside.holder.id()))
         .expect("a namespace")

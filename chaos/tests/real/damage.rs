@@ -1,4 +1,4 @@
-//! Faults of processes and of their files.
+//! Tests faults of processes and of their files.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

@@ -1,4 +1,4 @@
-//! `chaos doctor`.
+//! Tests what `chaos doctor` reports about the host.
 
 use serde_json::Value;
 use tests::{CommandOutput, host, programs, unique};

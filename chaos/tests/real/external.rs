@@ -1,5 +1,5 @@
-//! Nodes that chaos did not start, on its own host. The host is a namespace, so that only the
-//! test's firewall is changed.
+//! Tests faults of nodes that chaos did not start, but that run on its host. The host is a
+//! namespace, so that only the test's firewall is changed.
 
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
@@ -13,7 +13,8 @@ use tests::{CommandOutput, host, process, programs};
 
 use crate::up::{Up, figure, json, lacks};
 
-/// A cluster, and `chaos` on the host of its first node. It knows the nodes only from a file.
+/// A cluster that a second `chaos` treats as external. That `chaos` runs on the host of n1, and
+/// knows the nodes only from a file.
 struct ExternalCluster {
     up: Up,
     /// Keeps the namespace of the host while its node is down.

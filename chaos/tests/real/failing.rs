@@ -1,5 +1,5 @@
-//! Faults that cannot be injected, recorded or undone: they can always be healed later, and healed
-//! ones are not reported as active.
+//! Tests faults that cannot be injected, recorded or undone: they can always be healed later, and
+//! healed ones are not reported as active.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -13,7 +13,7 @@ use tests::{CommandOutput, programs, unique};
 
 use crate::up::{Up, chaos, lacks};
 
-/// The active faults.
+/// Returns the active faults.
 fn in_force(up: &Up) -> Vec<Value> {
     up.status()["faults"]
         .as_array()
@@ -23,7 +23,7 @@ fn in_force(up: &Up) -> Vec<Value> {
         .collect()
 }
 
-/// Processes that have this directory on their command line.
+/// Counts the processes that have this directory on their command line.
 fn processes_of(dir: &Path) -> usize {
     let entries = std::fs::read_dir("/proc").expect("/proc").flatten();
     let lines = entries.filter_map(|entry| std::fs::read(entry.path().join("cmdline")).ok());

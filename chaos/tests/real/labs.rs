@@ -1,5 +1,5 @@
-//! `chaos lab`, and a case of each kind on real nodes, with one round. `cargo xtask labs` runs all
-//! cases at full length.
+//! Tests `chaos lab`, with one round of a case of each kind on real nodes. `cargo xtask labs` runs
+//! all cases at full length.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ fn said(ran: &CommandOutput) -> String {
     String::from_utf8_lossy(&ran.stdout).into_owned()
 }
 
-/// Returns the output of cases that pass.
+/// Runs the named lab cases, expects them to pass, and returns the output.
 fn pass(out: &Path, names: &[&str]) -> String {
     with_evidence(|| {
         let mut command = chaos(&["lab", "--short", &format!("--seed={}", host::seed()), "--out"]);

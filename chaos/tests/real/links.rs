@@ -1,4 +1,4 @@
-//! Faults of links, measured by their users.
+//! Tests network faults by their effects on nodes and clients.
 
 use std::fs::File;
 use std::net::UdpSocket;
@@ -45,7 +45,7 @@ fn without_a_majority_no_write_succeeds_and_healing_restores_the_service() {
     up.kvcli(&["put", "city", "Turin"]).expect_code(0);
 }
 
-/// Sends datagrams from one node's host to another's: they need no reply.
+/// A UDP receiver on a node's host, for testing a link in one direction only.
 struct Datagrams {
     receiver: UdpSocket,
     to: String,
@@ -175,7 +175,8 @@ fn delay_jitter_and_rate_on_a_client_affect_only_that_client() {
     up.wait_healthy();
 }
 
-/// Sending the value to a node takes two seconds: several election timeouts.
+/// Replicates a value over links so slow that sending it takes two seconds, which is several
+/// election timeouts.
 #[test]
 fn a_long_value_is_replicated_over_slow_links_and_blocks_no_other_write() {
     if lacks("a_long_value_is_replicated_over_slow_links_and_blocks_no_other_write") {

@@ -1,4 +1,4 @@
-//! A cluster that stays up between commands.
+//! Tests `chaos up`, and the commands that use its running cluster.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `chaos` as an ordinary user, inside a user namespace.
+//! Tests `chaos` as an unprivileged user, inside a user namespace.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;

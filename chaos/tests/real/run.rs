@@ -1,4 +1,4 @@
-//! `chaos run`: its exit codes and its files.
+//! Tests the exit codes and the files of `chaos run`.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -13,7 +13,7 @@ use tests::{CommandOutput, host, process, programs, unique};
 
 use crate::up::{chaos, lacks};
 
-/// Runs with these flags, in a directory of the test's own.
+/// Runs `chaos run` with these flags, and with its output under `out`.
 fn run(out: &Path, flags: &[&str]) -> CommandOutput {
     let out = format!("--out={}", out.display());
     let kvnode = format!("--kvnode={}", programs::kvnode().display());
@@ -22,8 +22,8 @@ fn run(out: &Path, flags: &[&str]) -> CommandOutput {
     CommandOutput::run(chaos(&words), b"")
 }
 
-/// A machine that stalls can use up the few seconds of a run. So an attempt that lacks evidence
-/// says what is missing, and is repeated twice at most.
+/// Calls `attempt` up to three times until it succeeds, and panics otherwise. A machine that stalls
+/// can use up the few seconds of a run, so an attempt may fail by saying which evidence it lacks.
 pub(crate) fn with_evidence<T>(attempt: impl Fn() -> Result<T, String>) -> T {
     let found = (0..2).find_map(|_| attempt().inspect_err(|missing| host::repeated(missing)).ok());
     found.unwrap_or_else(|| {
@@ -32,8 +32,8 @@ pub(crate) fn with_evidence<T>(attempt: impl Fn() -> Result<T, String>) -> T {
     })
 }
 
-/// Returns the result of a run that passes and `suffices`. A violation, a checker that gives up and
-/// a late cluster fail at once.
+/// Repeats a run until it passes with a result that `suffices` accepts, and returns that result. A
+/// violation, an undecided check or a timeout fails the test at once.
 fn expect_pass_with(out: &Path, flags: &[&str], suffices: impl Fn(&Value) -> bool) -> Value {
     with_evidence(|| {
         let ran = run(out, flags).expect_one_of(&[0, 4]);
@@ -111,7 +111,7 @@ fn a_run_injects_its_planned_faults_and_keeps_the_history() {
             .all(|line| line["effect"].as_object().is_some_and(|effect| !effect.is_empty())),
         "{faults:?}"
     );
-    // The saved history can be checked again.
+    // The saved recording can be checked again.
     CommandOutput::run(
         chaos(&["check", out.join("latest/history.jsonl").to_str().expect("text")]),
         b"",
@@ -350,7 +350,7 @@ fn every_workload_is_checked() {
 fn is_judged(workload: &str) {
     let dir = unique::directory();
     let workload = format!("--workload={workload}");
-    // First no node answers for longer than a call's timeout: some outcomes are unknown, and are
+    // First no node answers for longer than a request's timeout: some outcomes are unknown, and are
     // settled later, at the latest after the last fault. Then a leader is killed: the next one is
     // elected without a timeout.
     let scenario = dir.path().join("scenario.toml");
@@ -394,7 +394,7 @@ fn ctrl_c_heals_and_keeps_the_history() {
     });
 }
 
-/// Interrupts a run in which replies are lost, and checks its history.
+/// Interrupts a run in which replies are lost, and checks its recording.
 fn interrupted_history() -> Vec<Value> {
     let dir = unique::directory();
     let out = format!("--out={}", dir.path().display());

@@ -1,4 +1,4 @@
-//! Nodes that systemd has started, on a simulated machine.
+//! Tests faults of nodes that systemd has started, on a simulated machine.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use crate::up::figure;
 
 const DIR: &str = "/tmp/here";
 
-/// Three services, and `chaos` on the same machine, which knows their units.
+/// Starts a machine with three kvnode services, and writes a nodes file that names their units.
 fn machine() -> Machine {
     let machine = Machine::with_services();
     machine.run(&format!(

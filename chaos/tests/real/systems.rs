@@ -1,4 +1,4 @@
-//! Other systems than kvraft: the shipped ones, and files and clients that are wrong.
+//! Tests `--system` with the shipped system files, and with invalid files and clients.
 
 use std::path::Path;
 use std::{fs, thread};
@@ -9,7 +9,8 @@ use tests::{CommandOutput, host, unique};
 use crate::run::{lines, result, with_evidence};
 use crate::up::{Up, chaos, lacks, with_us};
 
-/// Nodes that do nothing, with two processes each. One has left its session, as daemons do.
+/// A system file whose nodes do nothing, with two processes each. One has left its session, as
+/// daemons do.
 const IDLE: &str = r#"name = "idle"
 port = 1
 start = ['exec sleep 1000', 'setsid -w sleep 1000']
@@ -18,8 +19,9 @@ client = 'eval "$CLIENT"'
 env.CLIENT = 'true'
 "#;
 
-/// A store whose keys are files of n1, which the clients use directly. It needs its `setup`, and
-/// never has a leader. `START` runs at each start of a node, and `GUARD` before each request.
+/// A system file for a store whose keys are files of n1, which the clients use directly. It needs
+/// its `setup`, and never has a leader. `START` runs at each start of a node, and `GUARD` before
+/// each request.
 const FILES: &str = r#"name = "files"
 port = 1
 start = 'cd "$CHAOS_DATA"; eval "$START"; echo $$ > pid; exec sleep 1000'
@@ -46,8 +48,9 @@ fn run(out: &Path, system: &Path, flags: &[&str]) -> CommandOutput {
     CommandOutput::run(command, b"")
 }
 
-/// Runs a shipped system, and returns its page. A violation is certain once a second leader has
-/// served beside the first. Only a stalled machine prevents that; then the run is repeated.
+/// Runs a shipped system file until chaos exits with `code`, and returns the HTML report. A
+/// violation is certain once a second leader has served beside the first. Only a stalled machine
+/// prevents that; then the run is repeated.
 fn page_of(system: &str, flags: &[&str], code: i32) -> String {
     let dir = unique::directory();
     let system = Path::new(env!("CARGO_MANIFEST_DIR")).join("systems").join(system);
@@ -58,7 +61,8 @@ fn page_of(system: &str, flags: &[&str], code: i32) -> String {
     fs::read_to_string(dir.path().join("latest/report.html")).expect("a page")
 }
 
-/// The states of the processes that were started for nodes and clients with data under `dir`.
+/// Returns the states of the processes that were started for nodes and clients with data under
+/// `dir`.
 fn processes(dir: &Path) -> Vec<char> {
     let mark = format!("CHAOS_DATA={}", dir.display());
     let state = |entry: fs::DirEntry| {

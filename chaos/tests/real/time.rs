@@ -1,4 +1,4 @@
-//! Slow disks and wrong clocks, as nodes and clients notice them.
+//! Tests how slow disks and skewed clocks affect nodes and clients.
 
 use tests::host;
 use tests::wait::{WAIT_MAX, wait_until};

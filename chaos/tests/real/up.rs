@@ -13,23 +13,24 @@ pub(crate) struct Up {
     dir: TempDir,
 }
 
-/// Whether a test must be skipped on this host.
+/// Returns whether a test must be skipped on this host.
 pub(crate) fn lacks(name: &str) -> bool {
     ["netns", "mount", "tun"].into_iter().any(|facility| host::lacks(facility, name))
 }
 
-/// A number in an effect; 0 if it is missing.
+/// Returns the named counter of a fault's effect, or 0 if it is missing.
 pub(crate) fn figure(effect: &Value, name: &str) -> u64 {
     effect[name].as_u64().unwrap_or(0)
 }
 
-/// The node that a fault has affected. The leader may have changed since an earlier request.
+/// Returns the node that a fault has affected. The leader may have changed since an earlier
+/// request.
 pub(crate) fn target(injected: &Value) -> String {
     injected["targets"][0].as_str().expect("a name").to_owned()
 }
 
-/// A command for the program under test. A `kvcli` that it starts has a long timeout, because the
-/// speed of the machine does not matter here.
+/// Returns a command for the program under test. A `kvcli` that it starts has a long timeout,
+/// because the speed of the machine does not matter here.
 pub(crate) fn chaos(words: &[&str]) -> Command {
     let mut command = programs::command(programs::chaos());
     command
@@ -41,7 +42,7 @@ pub(crate) fn chaos(words: &[&str]) -> Command {
     command
 }
 
-/// The option that ends the cluster if this test is killed.
+/// Returns the option that ends the cluster if this test is killed.
 pub(crate) fn with_us() -> String {
     format!("--with={}", std::process::id())
 }
@@ -59,12 +60,12 @@ impl Up {
         up
     }
 
-    /// A directory without a running cluster.
+    /// Creates a cluster's directory without starting the cluster.
     pub(crate) fn nowhere() -> Up {
         Up { dir: unique::directory() }
     }
 
-    /// `chaos up`.
+    /// Runs `chaos up` with this many nodes and further arguments.
     pub(crate) fn up(&self, nodes: usize, more: &[&str]) -> CommandOutput {
         let nodes = format!("--nodes={nodes}");
         let kvnode = format!("--kvnode={}", programs::kvnode().display());
@@ -80,7 +81,7 @@ impl Up {
         CommandOutput::run(self.command(words), b"")
     }
 
-    /// A command for this cluster that is not started yet.
+    /// Builds a `chaos` command for this cluster, without starting it.
     pub(crate) fn command(&self, words: &[&str]) -> Command {
         let (name, rest) = words.split_first().expect("a command");
         let mut command = chaos(&[name, "--dir"]);
@@ -99,7 +100,7 @@ impl Up {
         json(&self.chaos(&all).expect_code(0))
     }
 
-    /// The effect of the only active fault so far.
+    /// Returns the effect of the only active fault so far.
     pub(crate) fn effect(&self) -> Value {
         self.status()["faults"][0]["effect"].clone()
     }
@@ -109,12 +110,12 @@ impl Up {
         json(&self.chaos(&["heal", "--json"]).expect_code(0))["effect"].clone()
     }
 
-    /// `kvcli` on the host of c1.
+    /// Runs `kvcli` on the host c1.
     pub(crate) fn kvcli(&self, words: &[&str]) -> CommandOutput {
         self.kvcli_as("c1", words)
     }
 
-    /// `kvcli` on any host.
+    /// Runs `kvcli` on the named host.
     pub(crate) fn kvcli_as(&self, host: &str, words: &[&str]) -> CommandOutput {
         let kvcli = programs::kvcli();
         let mut all = vec!["exec", "--as", host, "--", kvcli.to_str().expect("text")];
@@ -122,12 +123,12 @@ impl Up {
         self.chaos(&all)
     }
 
-    /// `chaos status --json`.
+    /// Returns the output of `chaos status --json`.
     pub(crate) fn status(&self) -> Value {
         json(&self.chaos(&["status", "--json"]).expect_code(0))
     }
 
-    /// The status of a node.
+    /// Returns the status of a node.
     pub(crate) fn node(&self, name: &str) -> Value {
         let status = self.status();
         let nodes = status["nodes"].as_array().expect("nodes");
@@ -138,7 +139,7 @@ impl Up {
             .clone()
     }
 
-    /// The process id of a node.
+    /// Returns the process id of a node.
     pub(crate) fn pid(&self, name: &str) -> u64 {
         let node = self.node(name);
         node["pid"].as_u64().unwrap_or_else(|| panic!("no process: {node:#}"))
@@ -160,17 +161,17 @@ impl Up {
         });
     }
 
-    /// The directory of the cluster.
+    /// Returns the directory of the cluster.
     pub(crate) fn path(&self) -> &Path {
         self.dir.path()
     }
 
-    /// A file in that directory.
+    /// Returns the path of a file in the cluster's directory.
     pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    /// The lines of `faults.jsonl`.
+    /// Returns the lines of `faults.jsonl`.
     pub(crate) fn record(&self) -> Vec<Value> {
         let text = std::fs::read_to_string(self.file("faults.jsonl")).expect("faults.jsonl");
         text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
@@ -189,7 +190,7 @@ impl Drop for Up {
     }
 }
 
-/// What a command printed.
+/// Parses a command's standard output as JSON.
 pub(crate) fn json(ran: &CommandOutput) -> Value {
     serde_json::from_slice(&ran.stdout).unwrap_or_else(|error| panic!("{error}\n{ran}"))
 }

@@ -12,7 +12,7 @@ use crate::run::perform::{Ended, now_ns};
 use crate::run::workload::{CACHED, NextCall};
 
 impl Client {
-    /// Uses one cache after the other.
+    /// Sends requests through a cache until the run is over, and replaces the cache when necessary.
     pub(super) fn use_caches(&mut self) -> Result<(), String> {
         while !self.is_over() {
             let mut clerk = self.clerk()?;
@@ -26,7 +26,8 @@ impl Client {
         Ok(())
     }
 
-    /// `None`: another cache is needed.
+    /// Performs and records the next operation through the cache. Returns `None` if the cache is to
+    /// be replaced.
     fn call_cached(&mut self, clerk: &mut Clerk, cached: &Cached) -> Result<Option<()>, String> {
         let NextCall { mut call, .. } = self.script.next();
         let misses = cached.misses();
@@ -61,7 +62,7 @@ impl Client {
         Ok((!needs_other).then_some(()))
     }
 
-    /// The position of the last write of a key, asked for until the run is over.
+    /// Returns the position of the last write of a key, retrying until the run is over.
     fn last_write_of(&mut self, clerk: &mut Clerk, key: &[u8]) -> Result<Option<u64>, String> {
         loop {
             match clerk.get(key) {
@@ -76,7 +77,7 @@ impl Client {
     }
 }
 
-/// Makes a call through a cache. The reads of a transaction become its checks.
+/// Sends a request through a cache. The reads of a transaction become its checks.
 fn perform(cached: &Cached, call: &mut Call) -> Ended {
     let written = |position| Reply::Written(Written { outcome: WriteOutcome::Done, position });
     let read = |records, position| Reply::Records { position, age_ms: None, records };

@@ -14,23 +14,25 @@ use crate::run::watches::Record;
 
 /// The number of keys of one kind, and of the keys in each transaction of a burst.
 const OBJECTS: usize = 16;
-/// At this interval all controllers make `BURST_WRITES` transactions without a pause.
+/// The seconds between two bursts, in which each controller makes `BURST_WRITES` transactions
+/// without a pause.
 const BURST_EVERY_S: u64 = 4;
 const BURST_WRITES: usize = 10;
-/// The shortest time that etcd grants.
+/// The TTL of the controllers' leases in seconds, which is the shortest that etcd grants.
 const LEASE_S: i64 = 2;
 
 #[derive(Default)]
 struct Controller {
-    /// The keys as it last saw them.
+    /// The keys as the controller last saw them.
     seen: BTreeMap<String, KeyValue>,
-    /// The number of the last burst.
+    /// The number of the last burst of writes that the controller has made.
     burst: u64,
-    /// The revision of its next compaction.
+    /// The revision of the controller's next compaction.
     mark: Option<i64>,
 }
 
 impl Client {
+    /// Acts as a Kubernetes controller until the run is over, and reconnects after each error.
     pub(super) fn control(&mut self) {
         let mut controller = Controller::default();
         let mut connection = None;
@@ -69,8 +71,8 @@ impl Client {
         Ok(())
     }
 
-    /// Like Kubernetes, it writes a key, and compacts at that revision the next time. The witness
-    /// must be past it.
+    /// Compacts etcd's history as Kubernetes does: writes a key, and compacts at that revision the
+    /// next time. The watcher of all keys must have passed the revision first.
     fn compact(&mut self, own: &mut Controller, etcd: &mut Connection) -> Result<()> {
         let witnessed = self.options.judge().witnessed();
         if let Some(revision) = own.mark.take_if(|mark| *mark <= witnessed) {

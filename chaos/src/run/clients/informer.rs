@@ -12,11 +12,11 @@ use crate::run::perform::now_ns;
 use crate::run::watches::{Line, Record, Response, WITNESS, Watcher};
 
 pub(super) const PODS: &str = "/registry/pods/";
-/// Keys with leases.
+/// The prefix of the keys that have leases.
 pub(super) const EVENTS: &str = "/registry/events/";
-/// Keys that change in bursts.
+/// The prefix of the keys that change in bursts.
 pub(super) const NODES: &str = "/registry/nodes/";
-/// A key that rarely changes.
+/// The prefix of a key that rarely changes.
 pub(super) const CONFIG: &str = "/registry/config/";
 
 /// The `watch_id` of the answer to a progress request.
@@ -26,11 +26,14 @@ const REWIND_MAX: i64 = 500;
 
 struct Informer {
     watcher: Watcher,
-    /// The first revision that it lacks. 0 means the present, and `None` that it must list.
+    /// The first revision that the informer has not yet received. 0 means the present, and `None`
+    /// that it must list.
     next: Option<i64>,
 }
 
 impl Client {
+    /// Acts as Kubernetes informers until the run is over, and then lets them catch up with the
+    /// last write.
     pub(super) fn inform(&mut self) {
         let widest = if self.number == WITNESS.0 { WITNESS.1 } else { NODES };
         let mut informers = [widest, PODS, EVENTS, CONFIG]
@@ -76,7 +79,8 @@ impl Client {
         }
     }
 
-    /// Prefers the revision of a change, where an error of one shows.
+    /// Picks a random recent revision. It prefers one that changed a key with `prefix`, because
+    /// off-by-one errors show there.
     fn past_revision(&mut self, prefix: &str) -> i64 {
         let judge = self.options.judge();
         let distance_max = self.rng.i64(0..REWIND_MAX);
@@ -84,7 +88,8 @@ impl Client {
         judge.change_after(revision, prefix).unwrap_or(revision)
     }
 
-    /// Watches on a new connection for `life`, or until the `goal` or else the end of the run.
+    /// Lists and then watches keys on a new connection, for about `life`. It stops sooner when all
+    /// informers reach the revision `goal` or, without a goal, when the run is over.
     fn list_and_watch(
         &mut self,
         informers: &mut [Informer],
@@ -164,7 +169,8 @@ impl Client {
 }
 
 impl Informer {
-    /// Moves past a response, and returns it for the judge.
+    /// Advances the informer past a watch response, and returns the response as a record for the
+    /// checker.
     fn take(&mut self, response: &WatchResponse) -> Result<Record> {
         if response.compact_revision != 0 && !response.created {
             self.next = None;
@@ -190,7 +196,7 @@ fn have_reached(informers: &[Informer], revision: i64) -> bool {
     informers.iter().all(|informer| informer.next > Some(revision))
 }
 
-/// The first key after all that begin with `prefix`, which ends with a slash.
+/// Returns the first key after all that begin with `prefix`, which ends with a slash.
 fn end_of(prefix: &str) -> String {
     format!("{}0", prefix.trim_end_matches('/'))
 }

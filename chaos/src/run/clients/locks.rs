@@ -11,11 +11,12 @@ use super::Client;
 use crate::run::events::{EventKind, LockStep};
 use crate::run::perform::now_ns;
 
-/// A lock and the key that is written under it have the same name.
+/// The prefix of the names of locks. A lock and the key that is written under it have the same
+/// name.
 const PREFIX: &str = "lock/";
-/// Few, so that most clients wait.
+/// The number of locks, which is small so that most clients have to wait.
 const LOCKS: usize = 2;
-/// The longest wait of one call, so that the end of the run is noticed.
+/// The longest wait of one request, so that the end of the run is noticed.
 const WAIT: Duration = Duration::from_millis(500);
 /// How long a client waits for its lock after the last fault. No client holds one for long then.
 const LAST_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -23,7 +24,7 @@ const LAST_WAIT_MAX: Duration = Duration::from_secs(30);
 struct Claim {
     name: String,
     shared: bool,
-    /// Whether it was recorded that it holds the lock.
+    /// Whether an event has already reported that this claim holds the lock.
     is_held: bool,
     lock: KeepAlive,
 }
@@ -42,13 +43,14 @@ impl Client {
         Ok(())
     }
 
-    /// A guard would renew its lock while the client pauses.
+    /// Creates a driver, with which locks are renewed by hand. A clerk's guard would renew its lock
+    /// even while the client pauses.
     fn driver(&mut self) -> Result<Driver, String> {
         self.clerk()?.driver().map_err(|error| error.to_string())
     }
 
-    /// Waits for a lock, works under it, and releases it. `None`: the client has died, or could not
-    /// claim the lock.
+    /// Waits for a lock, works under it, and releases it. Returns `None` if the client has died, or
+    /// could not claim the lock.
     fn take_lock(&mut self, clerk: &mut Driver) -> Result<Option<()>, String> {
         let name = format!("{PREFIX}{}", self.rng.usize(..LOCKS));
         let shared = self.rng.u32(..3) == 0;
@@ -85,7 +87,8 @@ impl Client {
         Ok(Some(()))
     }
 
-    /// Returns whether the client holds the lock now. Some do not wait for long.
+    /// Waits for the lock, and returns whether the client holds it. One wait in eight is abandoned
+    /// within a second.
     fn wait_for_lock(&mut self, clerk: &mut Driver, claim: &mut Claim) -> Result<bool, String> {
         let wait_max = if self.rng.u32(..8) == 0 {
             Duration::from_millis(self.rng.u64(..1_000))
@@ -113,7 +116,7 @@ impl Client {
         Ok(true)
     }
 
-    /// Makes a call that waits for a lock or renews it, and records what has changed.
+    /// Sends a request that waits for a lock or renews it, and records what has changed.
     fn follow(
         &mut self,
         clerk: &mut Driver,
@@ -176,7 +179,8 @@ impl Client {
         released.map_or_else(|error| self.go_on_after(clerk, &error), |_| Ok(()))
     }
 
-    /// A clerk that the nodes refuse is replaced: their cluster was recovered under a new id.
+    /// Handles a failed request, and replaces the driver if the nodes refuse it. They do so when
+    /// their cluster was recovered under a new id.
     fn go_on_after(&mut self, clerk: &mut Driver, error: &ClerkError) -> Result<(), String> {
         self.tolerate(error)?;
         if let ClerkError::Refused { .. } = error {
@@ -195,8 +199,8 @@ impl Client {
         self.tell_step(Some(call_ns), Some(claim.lock.token().0), claim, step)
     }
 
-    /// No other client may get the lock before its TTL has passed since this call began, or while
-    /// `KeepAlive::remaining` is above zero.
+    /// Returns the time before which no other client may get the lock. That is a TTL after
+    /// `call_ns`, or when `KeepAlive::remaining` reaches zero if that is later.
     fn until_ns(&self, call_ns: u64, lock: &KeepAlive) -> u64 {
         let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let now_ns = now_ns(self.options.start);

@@ -1,5 +1,5 @@
 //! The workload `registry`: services own some keys as long as they live, and others watch them.
-//! Every key ends with its service's lease, or with a lease of its own.
+//! Every key expires with its service's lease, or with a lease of its own.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,8 @@ use crate::run::events::EventKind;
 use crate::run::perform::now_ns;
 
 const PREFIX: &str = "service/";
-/// The keys of a service: two end with its lease, the last one with a lease of its own.
+/// The number of keys of a service. Two are attached to its lease, and the last has a lease of its
+/// own.
 const KEYS: usize = 3;
 
 impl Client {
@@ -30,8 +31,9 @@ impl Client {
         Ok(())
     }
 
-    /// A service registers, renews its lease for some seconds, and ends. `None`: a write had no
-    /// definite answer, so a new clerk is needed.
+    /// Plays one service, which registers its keys, renews its lease for some seconds, and then
+    /// revokes it or lets it expire. Returns `None` if a write had no definite answer, so a new
+    /// clerk is needed.
     fn live(&mut self, clerk: &Clerk) -> Result<Option<()>, String> {
         let ttl_ms = self.rng.u64(2_000..=4_000);
         let granted = self.write(
@@ -78,8 +80,8 @@ impl Client {
                 .write(clerk, revoke, EventKind::Revoke { lease: lease.0.get() })?
                 .map(drop));
         }
-        // It dies. The next service may register the same keys before this lease ends; then they
-        // must stay.
+        // The service dies. If the next one registers the same keys before this lease expires,
+        // they must stay.
         let pause_ms = self.rng.u64(..2 * ttl_ms);
         self.pause(pause_ms);
         Ok(Some(()))
@@ -109,7 +111,8 @@ impl Client {
         self.write(clerk, Op::put_leased(key.as_bytes(), value.as_bytes(), lease).into(), what)
     }
 
-    /// `None`: no definite answer.
+    /// Sends a write and reports it as the event `what`. Returns `None` if there was no definite
+    /// reply.
     fn write(
         &mut self,
         clerk: &Clerk,
@@ -139,7 +142,7 @@ impl Client {
         Ok(written)
     }
 
-    /// Reads all keys, or one of any service.
+    /// Reads all keys, or one key of a random service, and reports the result.
     fn read(&mut self, clerk: &Clerk) -> Result<(), String> {
         let service = self.rng.usize(..self.options.clients);
         let is_stale = self.rng.u32(..4) == 0;

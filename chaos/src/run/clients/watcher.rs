@@ -8,7 +8,7 @@ use clerk::{Change, ChangeKind, KeyRecord, Range, Update, WatchOptions};
 use super::Client;
 use crate::run::events::{EventKind, KeyState};
 
-/// After this many updates the view of a watcher is recorded.
+/// The number of updates between two reports of all keys that a watcher knows.
 const VIEW_EVERY: u64 = 16;
 
 /// The keys as a watcher knows them.

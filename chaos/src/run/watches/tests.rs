@@ -8,7 +8,8 @@ fn put(key: &str, old: Option<&Event>, revision: i64) -> Event {
     Event::of(&format!("/registry/{key}"), Some(put), old.map(|old| old.kv.clone()), revision)
 }
 
-/// Three writes, with gaps between them. The last shares its revision with an expiry.
+/// Returns the events of three writes, at revisions 10, 20 and 30. The last shares its revision
+/// with an expiry.
 fn changes() -> [Event; 4] {
     let a = put("a", None, 10);
     let b = put("b", None, 20);
@@ -21,7 +22,7 @@ fn add(judge: &mut Judge, record: Record) {
     judge.add(Line { at_ns: 0, endpoint: "n1".into(), record });
 }
 
-/// A judge whose witness has seen the `changes`.
+/// Returns a checker whose watcher of all keys has received the `changes`.
 fn judge() -> Judge {
     let mut judge = Judge::default();
     add(&mut judge, Record::Watched(WITNESS, Response::Created { start: 1 }));
@@ -29,7 +30,7 @@ fn judge() -> Judge {
     judge
 }
 
-/// The guarantee that these records break, or "none".
+/// Returns the guarantee that these records break, or "none".
 fn broken(records: impl IntoIterator<Item = Record>) -> String {
     let mut judge = judge();
     let mut found = Findings::default();
@@ -43,13 +44,13 @@ fn from(start: i64) -> Record {
     Record::Watched(OTHER, Response::Created { start })
 }
 
-/// A response with some of the `changes`.
+/// Returns a watch response with the `changes` that have these indexes.
 fn got(numbers: &[usize]) -> Record {
     let events = numbers.iter().map(|number| changes()[*number].clone());
     Record::Watched(OTHER, Response::Events(events.collect()))
 }
 
-/// A response with the last revision, whose update is altered.
+/// Returns a watch response for the last revision, after applying `alter` to its put.
 fn altered(alter: impl Fn(&mut Event)) -> Record {
     let [_, _, mut update, expiry] = changes();
     alter(&mut update);
