@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_may_have_any_name() {
+    fn an_external_node_is_targeted_by_its_name_in_the_nodes_file() {
         let node = Lookalike::start("turin-a");
         assert_eq!(node.inject(&["restart", "turin-a"]).outcome.ok().unwrap().targets, ["turin-a"]);
         let failure = node.inject(&["restart", "n1"]).outcome.err().unwrap();

@@ -600,7 +600,7 @@ mod tests {
     }
 
     #[test]
-    fn the_error_for_an_invalid_fault_shows_the_valid_words() {
+    fn the_error_for_an_invalid_fault_shows_the_valid_syntax() {
         let with_message = |line: &str, word: &str| {
             let error = parse(line).unwrap_err().to_string();
             assert!(error.contains(word), "{line}: {error}");

@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unfinished_entries_are_returned_newest_first() {
+    fn pending_undo_steps_are_returned_newest_first() {
         let dir = tempfile::tempdir().unwrap();
         let undo = |mark: &str| Undo::EndMarked(mark.to_owned());
         {

@@ -687,13 +687,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_that_repeats_a_run_names_its_disk() {
+    fn the_command_that_repeats_a_run_includes_the_disk_option() {
         let args = RunArgs { disk: Some("cloud".into()), ..RunArgs::default() };
         assert_eq!(command_line(&args, 1), "chaos run --disk cloud --seed 1");
     }
 
     #[test]
-    fn a_step_planned_after_the_end_of_a_fault_waits_for_that_end() {
+    fn a_fault_planned_after_another_waits_until_that_one_is_healed() {
         let second = Duration::from_secs(1);
         let step = Step {
             at: 3 * second,

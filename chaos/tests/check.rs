@@ -35,7 +35,7 @@ fn get(value: &str) -> String {
 }
 
 #[test]
-fn a_good_history_passes() {
+fn a_linearizable_recording_passes() {
     let output = check(&format!("{PUT_OLD}\n{PUT_NEW}\n{}\n", get("new")));
     assert_eq!(
         (output.status.code(), text(&output.stdout)),
@@ -67,12 +67,12 @@ fn a_lost_write_is_reported_and_exits_1() {
 }
 
 #[test]
-fn no_operations_are_inconclusive_and_exit_4() {
+fn an_empty_recording_is_inconclusive_and_exits_4() {
     assert_eq!(check("").status.code(), Some(4));
 }
 
 #[test]
-fn a_history_in_which_nothing_was_answered_is_inconclusive_and_exits_4() {
+fn a_recording_without_a_successful_operation_is_inconclusive_and_exits_4() {
     let refused = PUT_OLD.replace("\"ok\"", "\"fail\"");
     let unknown =
         r#"{"client":2,"op":"get","key":"x","call_ns":50,"return_ns":null,"outcome":"unknown"}"#;
@@ -99,7 +99,7 @@ fn a_missing_file_is_named_and_exits_64() {
 }
 
 #[test]
-fn jepsens_registers_are_judged_with_and_without_keys() {
+fn jepsen_register_recordings_are_checked_with_and_without_keys() {
     let history = |wrap: fn(&str) -> String, cas: &str, read: &str| {
         let events = [
             ("invoke", "write", "1"),
@@ -142,8 +142,8 @@ fn the_violation_in_the_documentation_is_explained_as_shown() {
 }
 
 #[test]
-fn a_browser_shows_the_wrong_answer_and_takes_no_value_for_markup() {
-    let name = "a_browser_shows_the_wrong_answer_and_takes_no_value_for_markup";
+fn the_report_highlights_the_violation_and_escapes_html_in_values() {
+    let name = "the_report_highlights_the_violation_and_escapes_html_in_values";
     if tests::host::lacks("browser", name) {
         return;
     }
@@ -165,7 +165,7 @@ fn a_browser_shows_the_wrong_answer_and_takes_no_value_for_markup() {
 }
 
 #[test]
-fn a_run_that_has_failed_keeps_its_exit_code_though_its_history_is_linearizable() {
+fn checking_a_failed_run_keeps_its_exit_code_even_if_its_recording_is_linearizable() {
     let dir = tests::unique::directory();
     let op = r#"{"client":1,"op":"delete","key":"x","call_ns":1,"return_ns":2,"outcome":"ok"}"#;
     std::fs::write(dir.path().join("history.jsonl"), format!("{op}\n")).expect("a file");

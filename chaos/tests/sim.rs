@@ -168,7 +168,7 @@ fn ctrl_c_ends_a_range_with_130_and_the_summary_so_far() {
 }
 
 #[test]
-fn ctrl_c_during_the_first_seed_does_not_call_the_range_passed() {
+fn ctrl_c_during_the_first_seed_does_not_report_the_range_as_passed() {
     let (mut child, mut out) =
         start(&["--seeds", "1..1000000", "--profile", "storm", "--nodes", "7"]);
     let mut text = String::new();
@@ -332,7 +332,7 @@ fn shrinking_leaves_a_handful_of_faults_and_a_command_that_fails_in_the_same_way
 }
 
 #[test]
-fn options_reduce_a_run_to_a_part() {
+fn a_seed_can_run_without_its_faults_and_clients() {
     let (code, out, _) = run(&[
         "--seed",
         "5",
@@ -351,7 +351,7 @@ fn options_reduce_a_run_to_a_part() {
 }
 
 #[test]
-fn a_fault_is_left_out_by_its_name() {
+fn the_without_option_omits_the_named_kinds_of_faults() {
     let (_, out, _) = run(&["--seed", "7", "--without", "partition,kill"]);
     let out = timeless(&out);
     assert!(out.ends_with("and a second run was identical") && !out.contains("partition"), "{out}");

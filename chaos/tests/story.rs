@@ -20,7 +20,7 @@ fn open(dir: &Path, page: &str) -> Browser {
 }
 
 #[test]
-fn every_story_happens_as_it_is_told_and_only_a_broken_one_has_a_wrong_answer() {
+fn every_story_follows_its_script_and_shows_a_violation_only_with_the_broken_option() {
     let dir = unique::directory();
     let list = chaos(dir.path(), "story", 0);
     for sim::Story { name, flaw, .. } in sim::STORIES {
@@ -38,7 +38,7 @@ fn every_story_happens_as_it_is_told_and_only_a_broken_one_has_a_wrong_answer() 
 }
 
 #[test]
-fn a_wrong_name_or_option_gets_the_right_ones() {
+fn the_error_for_an_invalid_story_or_option_suggests_valid_ones() {
     let dir = unique::directory();
     assert!(chaos(dir.path(), "story figure8", 64).contains("similar value exists: 'figure-8'"));
     assert!(chaos(dir.path(), "story election --broken", 64).contains("retry, stale-leader"));
@@ -46,8 +46,8 @@ fn a_wrong_name_or_option_gets_the_right_ones() {
 }
 
 #[test]
-fn figure_8_plays_by_keys_buttons_and_slider() {
-    if host::lacks("browser", "figure_8_plays_by_keys_buttons_and_slider") {
+fn the_story_player_responds_to_keys_buttons_and_the_slider() {
+    if host::lacks("browser", "the_story_player_responds_to_keys_buttons_and_the_slider") {
         return;
     }
     let dir = unique::directory();
@@ -73,8 +73,8 @@ fn figure_8_plays_by_keys_buttons_and_slider() {
 }
 
 #[test]
-fn the_example_of_the_docs_has_an_election_and_a_repair() {
-    if host::lacks("browser", "the_example_of_the_docs_has_an_election_and_a_repair") {
+fn the_documented_simulation_shows_an_election_and_a_log_repair() {
+    if host::lacks("browser", "the_documented_simulation_shows_an_election_and_a_log_repair") {
         return;
     }
     let dir = unique::directory();
@@ -89,9 +89,9 @@ fn the_example_of_the_docs_has_an_election_and_a_repair() {
 }
 
 #[test]
-fn a_long_simulation_says_what_it_leaves_out_and_shows_markup_as_text() {
+fn the_player_truncates_a_long_simulation_with_a_note_and_escapes_html() {
     const MARKUP: &str = "</script><img src=x>";
-    if host::lacks("browser", "a_long_simulation_says_what_it_leaves_out_and_shows_markup_as_text")
+    if host::lacks("browser", "the_player_truncates_a_long_simulation_with_a_note_and_escapes_html")
     {
         return;
     }

@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_completion_of_another_call_is_refused_with_its_line() {
+    fn an_edn_completion_that_mismatches_its_invocation_is_refused_with_its_line() {
         for (completion, is_valid) in [
             (":ok :f :write :value [1 2]", true),
             (":info :f :write :value :timed-out", true),

@@ -388,7 +388,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_file_with_data_is_drawn() {
+    fn damage_can_pick_any_file_with_data_but_none_that_is_all_zeros() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");
         std::fs::create_dir(&log).unwrap();

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_process_that_holds_a_directory_is_distinguished_from_others() {
+    fn only_the_process_that_locked_a_directory_is_reported_as_its_holder() {
         let dir = tempfile::tempdir().unwrap();
         let us = std::process::id().cast_signed();
         let held = take(dir.path(), Duration::ZERO).unwrap().unwrap();
@@ -87,7 +87,7 @@ mod tests {
         );
     }
     #[test]
-    fn the_holder_is_found_although_other_locks_come_and_go() {
+    fn the_lock_holder_is_found_while_other_locks_are_taken_and_released() {
         let dir = tempfile::tempdir().unwrap();
         let _held = take(dir.path(), Duration::ZERO).unwrap().unwrap();
         let is_over = AtomicBool::new(false);

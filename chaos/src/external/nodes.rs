@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_running_kvnode_is_a_target() {
+    fn a_pid_file_is_refused_unless_it_names_a_running_kvnode() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("pid");
         let with_file = || node(&format!("pid_file = {file:?}"));
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_word_in_the_file_is_an_error() {
+    fn an_unknown_field_in_the_nodes_file_is_an_error() {
         assert!(
             Nodes::parse("[[node]]\nname = \"n1\"\nclient = \"127.0.0.1:7117\"\npidfile = \"x\"")
                 .is_err()

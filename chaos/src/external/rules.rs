@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rule_is_found_by_its_comment() {
+    fn the_packet_counter_of_a_firewall_rule_is_found_by_its_comment() {
         let listed = "*filter\n:INPUT ACCEPT [9:9]\n[3:180] -A INPUT -s 10.0.0.9/32 -j \
                       DROP\n[12:720] -A INPUT -s 10.0.0.2/32 -d 10.0.0.1/32 -m comment --comment \
                       \"chaos:1f\" -j DROP\nCOMMIT\n";
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_has_its_firewall_rule() {
+    fn cuts_loss_and_resets_translate_to_iptables_rules() {
         let words = |fault| match rule("INPUT", [10, 0, 0, 1].into(), [10, 0, 0, 2].into(), fault) {
             Undo::DropRule { rule, comment, .. } => rule.join(" ").replace(&comment, "COMMENT"),
             other => panic!("{other:?}"),

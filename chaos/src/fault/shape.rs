@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_ring_every_node_sees_a_different_majority() {
+    fn in_a_ring_partition_every_node_reaches_a_different_majority() {
         for count in [5, 7, 9] {
             let circle: Vec<usize> = (0..count).rev().collect();
             let mut seen = seen(count, &ring(&circle));
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bridge_node_is_a_follower() {
+    fn a_random_bridge_partition_never_makes_the_leader_the_bridge() {
         for leader in [None, Some(0), Some(3), Some(4)] {
             let mut order = [4, 2, 3, 1, 0];
             move_leader_aside(&mut order, leader);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_is_described_by_its_sides() {
+    fn a_partition_description_names_the_hosts_on_each_side() {
         let said = |links| describe(links, |hosts| format!("{hosts:?}"));
         assert_eq!(said(&[(0, 1), (1, 0), (1, 2), (2, 1)]), "[1] cut off from [0, 2]");
         assert_eq!(said(&[(2, 0)]), "[2] cannot reach [0]");

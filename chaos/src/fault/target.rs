@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_and_numbers_become_names() {
+    fn targets_such_as_leader_and_majority_resolve_to_host_names() {
         assert_eq!(resolve("leader", Some(3)).unwrap(), ["n4"]);
         for leader in 0..5 {
             assert_ne!(resolve("follower", Some(leader)).unwrap(), [format!("n{}", leader + 1)]);

@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counters_are_separate_for_each_source_and_rule() {
+    fn iptables_counters_are_parsed_per_source_host_and_rule() {
         let addresses = (1..=3).map(|last| Ipv4Addr::new(10, 117, 0, last));
         let listed = "*filter\n:INPUT ACCEPT [99:9900]\n[12:720] -A INPUT -s 10.117.0.2/32 -j \
                       DROP\n[3:180] -A INPUT -s 10.117.0.2/32 -p tcp -j REJECT --reject-with \

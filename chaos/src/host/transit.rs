@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_is_one_way_and_counted() {
+    fn a_cut_link_drops_and_counts_packets_in_one_direction_only() {
         let (mut links, now) = links(Policy { cut: true, ..Policy::default() });
         assert_eq!(links.fate(0, 1, &[0; 40], now), PacketAction::Dropped);
         assert_eq!(
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn delay_and_jitter_keep_the_order() {
+    fn delay_and_jitter_do_not_reorder_packets() {
         let (times, _) = arrivals(Policy { delay: 30 * MS, ..Policy::default() }, 3);
         assert_eq!(times, [[30], [31], [32]]);
         let (times, counters) =

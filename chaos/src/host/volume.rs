@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_could_do_nothing_is_refused() {
+    fn a_malformed_or_too_low_disk_speed_is_refused() {
         for text in ["", "fast", "ops=0", "rate=0", "rate=125", "read=soon"] {
             assert!(text.parse::<Volume>().is_err(), "{text}");
         }

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_case_gets_the_nearest_names() {
+    fn the_error_for_an_unknown_lab_case_suggests_similar_names() {
         for (name, nearest) in [
             ("TestFigur83C", "TestFigure83C"),
             ("figure8", "TestFigure83C"),

@@ -90,7 +90,7 @@ mod tests {
     use crate::run::scenario::Scenario;
 
     #[test]
-    fn every_case_for_real_nodes_is_a_scenario_whose_settings_a_replay_keeps() {
+    fn every_lab_scenario_is_valid_and_round_trips_through_a_replay_file() {
         let path = tempfile::NamedTempFile::new().expect("a file").into_temp_path();
         let args = RunArgs { scenario: Some(path.to_path_buf()), ..RunArgs::default() };
         let read = |text: String| {

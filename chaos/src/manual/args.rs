@@ -227,7 +227,7 @@ mod tests {
     use super::bounded_duration;
 
     #[test]
-    fn durations_have_a_minimum_and_a_maximum() {
+    fn a_duration_of_zero_or_over_a_year_is_refused() {
         for bad in ["0s", "366d", "10000000000000000000s", "soon"] {
             assert!(bounded_duration(bad).is_err(), "{bad}");
         }

@@ -209,7 +209,7 @@ mod tests {
     use super::is_clusters;
 
     #[test]
-    fn only_files_with_names_used_by_a_cluster_are_stale() {
+    fn only_the_control_socket_and_cluster_pid_files_count_as_runtime_files() {
         for ours in ["control", "pid", "n1.pid", "n12.pid"] {
             assert!(is_clusters(ours), "{ours}");
         }

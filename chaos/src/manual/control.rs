@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_in_a_hint_can_be_copied() {
+    fn the_suggested_command_quotes_a_directory_with_spaces() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().join("two words");
         std::fs::create_dir(&dir).unwrap();

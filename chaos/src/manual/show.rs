@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_of_nodes_and_a_line_per_fault() {
+    fn status_shows_a_table_of_nodes_and_a_line_per_fault() {
         let shown = status(&json!({
             "nodes": [
                 {"name": "n1", "process": "running", "role": "leader", "term": 3,
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_on_this_host_is_active_healed_or_finished() {
+    fn an_external_fault_is_shown_as_active_healed_or_done() {
         let shown = |more: &str, effect: Value| {
             let mut line = json!({"fault": "restart n1", "targets": ["n1"]});
             line[more] = effect;

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gap_is_charged_to_the_fault_that_caused_it_also_after_its_end() {
+    fn a_write_gap_that_outlasts_a_fault_is_attributed_to_that_fault() {
         const MS: u64 = 1_000_000;
         let put =
             |ms: u64| Op::new(1, Call::Put { key: b"k".into(), value: b"v".into() }, ms * MS - 1);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn no_leader_is_named_for_a_time_without_one() {
+    fn a_period_without_a_leader_is_shown_as_a_dash() {
         let mut records = Records::default();
         for (leader, term, s) in [("n1", 1, 0), ("n1", 1, 3), ("n2", 2, 7), ("n2", 2, 9)] {
             crate::report::Leadership::note(&mut records.leaders, leader.into(), term, s * 1000);

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn different_nodes_and_writes_that_ran_twice_are_violations() {
+    fn diverging_traces_and_writes_applied_twice_are_violations() {
         let n1 = line(5, 7, 1, "done") + &line(6, 7, 2, "done");
         let wrong = |n2: &str| read(&[&n1, n2]).wrong;
         assert_eq!(wrong(&line(6, 7, 2, "done")), Vec::<String>::new());
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_not_a_trace_is_not_treated_as_an_empty_one() {
+    fn a_malformed_or_missing_apply_trace_is_an_error() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("n1");
         for text in ["milk\n", "{\"index\":1}\n", &line(1, 1, 1, "eaten")] {

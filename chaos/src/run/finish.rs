@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_final_read_is_reported_and_stays_in_the_history() {
+    fn a_failed_final_read_is_reported_and_stays_in_the_recording() {
         let ops = [Op::new(1, Call::Get { key: b"city".into() }, 0)];
         let mut reads = Vec::new();
         // No process listens on this port.

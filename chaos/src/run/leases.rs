@@ -381,14 +381,14 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_ends_with_its_lease_is_right() {
+    fn a_key_that_expires_with_its_lease_is_no_violation() {
         let mut found = Findings::default();
         let tested = judge(&good(), &mut found);
         assert_eq!((tested, found.0.len()), (Tested { renewals: 2, changes: 2, expired: 1 }, 0));
     }
 
     #[test]
-    fn every_deviation_is_noticed() {
+    fn early_expiries_wrong_watch_events_and_stale_reads_are_violations() {
         type Change = fn(&mut Vec<Event>);
         let cases: [(Change, &str); 10] = [
             (
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revoked_lease_may_end_at_once() {
+    fn revoking_a_lease_before_its_ttl_is_no_violation() {
         let mut events = good();
         events[2].what = EventKind::Keep { lease: 5, ttl_ms: 60_000 };
         events.push(event(1, Some(1_499), 1_500, 9, EventKind::Revoke { lease: 5 }));

@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn locks_that_are_released_lost_and_shared_are_right() {
+    fn released_expired_and_shared_locks_are_no_violation() {
         let mut found = Findings::default();
         let tested = judge(&good(), &mut found);
         assert_eq!((tested, found.0), (Tested { held: 4, renewals: 1, refused: 2 }, vec![]));
@@ -308,26 +308,26 @@ mod tests {
     const NEW: usize = usize::MAX;
 
     #[test]
-    fn a_lock_that_goes_back_to_an_earlier_claim_is_wrong() {
+    fn a_write_with_a_superseded_fencing_token_is_a_violation() {
         let all = with([(7, step(1, 420, 11, 5, WRITE))]);
         assert!(all.contains("lock/0: token 5 held it at position 11"), "{all}");
     }
 
     #[test]
-    fn two_holders_at_once_are_wrong() {
+    fn two_exclusive_lock_holders_at_once_are_a_violation() {
         // Client 1 has not yet released the lock, and both write in turns.
         let all = with([(NEW, step(2, 200, 8, 7, WRITE)), (NEW, step(1, 210, 9, 5, WRITE))]);
         assert!(all.contains("lock/0: token 5 held it at position 9"), "{all}");
     }
 
     #[test]
-    fn an_exclusive_holder_among_those_who_share_is_wrong() {
+    fn an_exclusive_holder_alongside_a_shared_holder_is_a_violation() {
         let all = with([(9, step(4, 510, 13, 13, claim(false, false, 1_510)))]);
         assert!(all.contains("lock/0: token 12 held it at position 22"), "{all}");
     }
 
     #[test]
-    fn a_late_write_that_only_a_watcher_has_seen_is_wrong() {
+    fn a_write_by_a_former_holder_is_a_violation_even_if_only_a_watcher_saw_it() {
         let state =
             KeyState { key: LOCK.into(), position: 15, version: 4, value: Some("5".into()) };
         let all = with([(
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_that_goes_to_another_client_before_its_time_is_wrong() {
+    fn granting_a_lock_to_another_client_before_it_expires_is_a_violation() {
         // Client 2 had renewed the lock, which clients 3 and 4 got nevertheless.
         let all = with([(NEW, step(2, 600, 0, 7, renew(1_600)))]);
         assert!(
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_that_is_lost_before_its_time_is_wrong_although_nobody_else_has_it() {
+    fn a_lock_that_expires_early_is_a_violation_even_without_a_new_holder() {
         let all = with([(12, step(3, 1_034, 22, 12, REFUSED))]);
         assert!(all.starts_with("lock/0, token 12: ended 465.000 ms too early"), "{all}");
         let all = with([(NEW, step(3, 1_040, 0, 12, LockStep::Release { existed: Some(false) }))]);
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_waits_in_vain_is_reported() {
+    fn a_client_that_renews_its_claim_but_never_gets_the_lock_is_reported() {
         let mut events = good();
         events.push(step(5, 1_100, 31, 31, claim(false, false, 2_100)));
         events.push(step(5, 31_999, 0, 31, LockStep::GiveUp));
@@ -389,13 +389,13 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_from_the_past_is_wrong() {
+    fn a_reply_with_a_stale_position_is_a_violation() {
         let all = with([(8, step(3, 500, 9, 9, claim(true, false, 1_500)))]);
         assert!(all.contains("is stale: it was sent after"), "{all}");
     }
 
     #[test]
-    fn a_run_without_a_refused_write_has_tested_nothing() {
+    fn a_lock_run_without_a_refused_write_is_inconclusive() {
         let events: Vec<Event> = good()
             .into_iter()
             .filter(|event| {

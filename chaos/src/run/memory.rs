@@ -66,8 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_from_memory_may_be_filled_before_writes_of_other_keys_but_not_before_one_of_its_own()
-    {
+    fn a_cached_read_is_a_violation_only_if_it_misses_a_finished_write_of_its_key() {
         let filled_early = |key, value| from_memory(get(key, value, [50, 51, 5]));
         assert!(is_linearizable(&[filled_early("a", Some("v"))]));
         assert!(!is_linearizable(&[filled_early("b", None)]));

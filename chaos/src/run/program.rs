@@ -279,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_complete_reply_to_this_request_counts() {
+    fn a_client_program_reply_must_be_well_formed_and_match_the_request_id() {
         let get = |reply: &str| outcome(7, &Call::Get { key: b"k".into() }, reply.as_bytes());
         assert_eq!(
             get(r#"{"id":7,"outcome":"ok","result":null}"#),

@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn all_faults_leave_out_wrong_clocks_if_kvnode_is_linked_statically() {
+    fn selecting_all_faults_omits_clock_skew_if_kvnode_is_linked_statically() {
         let skews = |head: &str| {
             let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
             let kvnode =
@@ -508,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_timeout_of_calls_allows_for_scheduled_slow_disks_and_delays() {
+    fn the_default_request_timeout_grows_with_scheduled_slow_disks_and_delays() {
         for (fault, timeout_s) in [("kill n1", 1), ("slow-disk all 1s", 11), ("delay 200ms", 5)] {
             let text = format!("[[fault]]\nat = '3s'\nfor = '2s'\ninject = '{fault}'");
             assert_eq!(scenario(&text, &[]).expect("good").timeout.as_secs(), timeout_s);

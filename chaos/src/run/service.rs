@@ -135,14 +135,14 @@ mod tests {
     }
 
     #[test]
-    fn only_a_request_within_a_fault_that_ends_in_its_second_half_tests_it() {
+    fn only_requests_sent_during_a_fault_and_answered_in_its_second_half_count_as_served() {
         let kill = [("kill", 10, 14)];
         assert!(!judged(&kill, &[read(1, 2), read(9, 13), read(10, 11), read(13, 15)], false).0);
         assert_eq!(judged(&kill, &[read(10, 13)], false), (true, String::new()));
     }
 
     #[test]
-    fn a_system_that_refuses_all_writes_or_all_reads_does_not_serve() {
+    fn a_run_is_inconclusive_if_all_writes_or_all_reads_fail_during_a_fault() {
         let write = || Op::new(1, Call::Put { key: b"k".into(), value: b"v".into() }, 13 * S);
         for (ops, what) in [
             ([read(13, 13), write().fail(13 * S)], "writes"),
@@ -154,13 +154,13 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_that_leaves_no_majority_needs_no_service() {
+    fn no_request_needs_to_succeed_during_a_fault_that_leaves_no_majority() {
         let (passes, not_checked) = judged(&[("kill", 50, 60)], &[], true);
         assert!(passes && not_checked.contains("no lasting fault left a majority"));
     }
 
     #[test]
-    fn a_long_silent_fault_is_excused_only_by_another_drawn_one_of_its_kind() {
+    fn a_long_outage_passes_only_if_requests_succeeded_in_another_random_fault_of_its_kind() {
         for (served, end, are_scheduled, expected) in [
             ("kill", 24, true, false),
             ("kill", 22, true, true),

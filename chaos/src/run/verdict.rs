@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_that_reaches_the_limit_makes_a_run_late() {
+    fn a_write_gap_that_reaches_max_gap_fails_the_run() {
         let plan = PlanOutcomes { gap: Gap { at_ms: 2_000, for_ms: 5_000 }, ..NOTHING };
         let exit = |max_s: Option<u64>| {
             let max_gap = max_s.map(Duration::from_secs);
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_of_the_sessions_workload_that_settles_nothing_is_inconclusive() {
+    fn the_session_workload_is_inconclusive_if_no_unknown_write_was_resumed() {
         let scenario = scenario(&[], &[], Workload::Session);
         let (exit, reasons) = judged(&scenario, b"v", &NOTHING, 0, Findings::default());
         assert_eq!(

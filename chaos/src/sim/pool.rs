@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_break_ends_an_endless_sequence_of_work() {
+    fn the_pool_stops_an_endless_input_when_the_consumer_breaks() {
         let mut taken = Vec::new();
         in_order(
             2,

@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_must_have_the_effects_that_its_profile_can_cause() {
+    fn a_seed_range_reports_the_expected_events_that_never_occurred() {
         let mut totals = Totals::default();
         let changes = ["leader changes", "installs", "leader transfers", "member changes"];
         assert_eq!(

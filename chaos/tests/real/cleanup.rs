@@ -271,8 +271,8 @@ fn networks_of_holder(outside: &IsolatedHost) -> String {
 }
 
 #[test]
-fn a_cluster_ends_with_the_process_given_to_the_option_with() {
-    if lacks("a_cluster_ends_with_the_process_given_to_the_option_with") {
+fn a_cluster_stops_when_the_process_it_is_tied_to_exits() {
+    if lacks("a_cluster_stops_when_the_process_it_is_tied_to_exits") {
         return;
     }
     let dir = unique::directory();

@@ -55,8 +55,8 @@ fn a_fault_that_cannot_be_recorded_is_undone() {
 }
 
 #[test]
-fn a_node_that_cannot_be_started_does_not_run_and_its_fault_stays_in_force() {
-    if lacks("a_node_that_cannot_be_started_does_not_run_and_its_fault_stays_in_force") {
+fn a_kill_stays_active_if_healing_cannot_restart_the_node() {
+    if lacks("a_kill_stays_active_if_healing_cannot_restart_the_node") {
         return;
     }
     let up = Up::start(3);

@@ -24,7 +24,7 @@ fn pass(out: &Path, names: &[&str]) -> String {
 }
 
 #[test]
-fn the_list_has_a_sentence_for_each_case() {
+fn lab_list_describes_each_case_in_a_sentence() {
     let list = said(&CommandOutput::run(chaos(&["lab", "list"]), b"").expect_code(0));
     assert!(list.lines().all(|line| line.ends_with('.')) && list.contains("TestSpeed4B"), "{list}");
     CommandOutput::run(chaos(&["lab", "list", "K-Z9"]), b"").expect_code(64);
@@ -49,8 +49,8 @@ fn each_of_several_cases_gets_a_verdict_and_a_report() {
 
 #[test]
 #[ignore = "full tier"]
-fn every_call_finishes_after_partitions_restarts_and_lost_packets() {
-    if lacks("every_call_finishes_after_partitions_restarts_and_lost_packets") {
+fn every_request_succeeds_despite_partitions_restarts_and_lost_packets() {
+    if lacks("every_request_succeeds_despite_partitions_restarts_and_lost_packets") {
         return;
     }
     for case in ["K-A6", "K-B9"] {

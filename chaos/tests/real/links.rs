@@ -92,8 +92,8 @@ fn on_host<T: Send>(pid: u64, work: impl FnOnce() -> T + Send) -> T {
 }
 
 #[test]
-fn a_one_way_cut_is_one_way() {
-    if lacks("a_one_way_cut_is_one_way") {
+fn a_one_way_fault_drops_packets_in_only_one_direction() {
+    if lacks("a_one_way_fault_drops_packets_in_only_one_direction") {
         return;
     }
     let up = Up::start(3);
@@ -114,8 +114,8 @@ fn a_one_way_cut_is_one_way() {
 }
 
 #[test]
-fn bridges_halves_and_client_cuts_leave_a_majority_that_serves() {
-    if lacks("bridges_halves_and_client_cuts_leave_a_majority_that_serves") {
+fn every_partition_shape_drops_packets_and_leaves_a_working_majority() {
+    if lacks("every_partition_shape_drops_packets_and_leaves_a_working_majority") {
         return;
     }
     let up = Up::start(5);

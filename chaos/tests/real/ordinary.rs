@@ -113,8 +113,8 @@ fn an_unprivileged_user_can_start_a_cluster() {
 }
 
 #[test]
-fn an_unprivileged_user_with_tun_devices_has_every_fault() {
-    let name = "an_unprivileged_user_with_tun_devices_has_every_fault";
+fn an_unprivileged_user_with_tun_devices_can_delay_packets() {
+    let name = "an_unprivileged_user_with_tun_devices_can_delay_packets";
     if ["userns", "mount", "tun"].into_iter().any(|facility| host::lacks(facility, name)) {
         return;
     }

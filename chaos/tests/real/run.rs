@@ -66,8 +66,8 @@ pub(crate) fn lines(out: &Path, name: &str) -> Vec<Value> {
 }
 
 #[test]
-fn a_run_injects_its_planned_faults_and_keeps_the_history() {
-    if lacks("a_run_injects_its_planned_faults_and_keeps_the_history") {
+fn a_run_injects_its_planned_faults_and_saves_the_recording() {
+    if lacks("a_run_injects_its_planned_faults_and_saves_the_recording") {
         return;
     }
     let dir = unique::directory();
@@ -186,8 +186,8 @@ fn nodes_find_each_other_after_any_number_of_them_has_moved() {
 }
 
 #[test]
-fn a_new_cluster_of_the_leader_has_every_acknowledged_write() {
-    if lacks("a_new_cluster_of_the_leader_has_every_acknowledged_write") {
+fn a_cluster_recovered_from_the_leader_has_every_acknowledged_write() {
+    if lacks("a_cluster_recovered_from_the_leader_has_every_acknowledged_write") {
         return;
     }
     let dir = unique::directory();
@@ -382,8 +382,8 @@ fn is_judged(workload: &str) {
 }
 
 #[test]
-fn ctrl_c_heals_and_keeps_the_history() {
-    if lacks("ctrl_c_heals_and_keeps_the_history") {
+fn ctrl_c_stops_a_run_and_leaves_a_checkable_recording() {
+    if lacks("ctrl_c_stops_a_run_and_leaves_a_checkable_recording") {
         return;
     }
     with_evidence(|| {
@@ -423,8 +423,8 @@ fn interrupted_history() -> Vec<Value> {
 }
 
 #[test]
-fn the_history_is_checked_even_if_another_process_killed_a_node() {
-    if lacks("the_history_is_checked_even_if_another_process_killed_a_node") {
+fn the_recording_is_checked_even_if_another_process_killed_a_node() {
+    if lacks("the_recording_is_checked_even_if_another_process_killed_a_node") {
         return;
     }
     let dir = unique::directory();
@@ -501,8 +501,8 @@ fn invalid_scenarios_are_refused_before_anything_starts() {
 }
 
 #[test]
-fn slow_disks_do_not_excuse_a_gap_without_writes() {
-    let name = "slow_disks_do_not_excuse_a_gap_without_writes";
+fn a_write_gap_caused_by_slow_disks_counts_against_max_gap() {
+    let name = "a_write_gap_caused_by_slow_disks_counts_against_max_gap";
     if lacks(name) || host::lacks("ptrace", name) {
         return;
     }
@@ -521,8 +521,8 @@ fn slow_disks_do_not_excuse_a_gap_without_writes() {
 
 #[test]
 #[ignore = "full tier"]
-fn a_disk_for_the_whole_run_delays_every_write_and_is_replayed() {
-    if lacks("a_disk_for_the_whole_run_delays_every_write_and_is_replayed") {
+fn the_disk_option_delays_writes_and_is_saved_for_a_replay() {
+    if lacks("the_disk_option_delays_writes_and_is_saved_for_a_replay") {
         return;
     }
     let dir = unique::directory();

@@ -82,8 +82,8 @@ fn etcd_passes_with_linearizable_reads() {
 }
 
 #[test]
-fn etcd_is_caught_with_serializable_reads() {
-    let name = "etcd_is_caught_with_serializable_reads";
+fn etcd_with_serializable_reads_is_reported_as_a_violation() {
+    let name = "etcd_with_serializable_reads_is_reported_as_a_violation";
     if lacks(name) || host::lacks("etcd", name) {
         return;
     }
@@ -128,8 +128,8 @@ fn redis_is_caught_losing_an_acknowledged_write() {
 }
 
 #[test]
-fn nats_is_caught_with_direct_reads() {
-    let name = "nats_is_caught_with_direct_reads";
+fn nats_with_direct_reads_is_reported_as_a_violation() {
+    let name = "nats_with_direct_reads_is_reported_as_a_violation";
     if lacks(name) || host::lacks("nats", name) {
         return;
     }
@@ -241,8 +241,8 @@ fn a_replay_aims_at_the_new_leader_and_warns_if_a_named_node_has_another_role() 
 }
 
 #[test]
-fn a_client_that_breaks_the_protocol_gives_unknown_calls_and_no_verdict() {
-    let name = "a_client_that_breaks_the_protocol_gives_unknown_calls_and_no_verdict";
+fn a_client_program_that_breaks_the_protocol_makes_the_run_inconclusive() {
+    let name = "a_client_program_that_breaks_the_protocol_makes_the_run_inconclusive";
     if lacks(name) {
         return;
     }

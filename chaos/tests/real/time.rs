@@ -22,8 +22,8 @@ fn a_write_waits_for_a_slow_disk_until_it_is_healed() {
 }
 
 #[test]
-fn a_key_outlives_a_jump_of_the_clock_but_not_a_fast_clock() {
-    let name = "a_key_outlives_a_jump_of_the_clock_but_not_a_fast_clock";
+fn a_key_with_a_ttl_survives_a_clock_jump_but_expires_on_a_fast_clock() {
+    let name = "a_key_with_a_ttl_survives_a_clock_jump_but_expires_on_a_fast_clock";
     if lacks(name) || host::lacks("faketime", name) {
         return;
     }

@@ -62,20 +62,20 @@ fn progress(revision: i64) -> Record {
 }
 
 #[test]
-fn gaps_and_an_expiry_in_the_revision_of_a_write_are_allowed() {
+fn revisions_may_have_gaps_and_may_hold_both_a_write_and_an_expiry() {
     let wrote = Record::Wrote(vec![changes()[2].clone()]);
     let records = [wrote, from(5), got(&[0]), progress(19), from(20), got(&[1, 3, 2])];
     assert_eq!(broken(records), "none");
 }
 
 #[test]
-fn swapped_events_are_not_ordered() {
+fn swapped_watch_events_violate_ordering() {
     assert_eq!(broken([from(1), got(&[1, 0])]), "ordered");
     assert_eq!(broken([from(1), got(&[1]), got(&[0])]), "ordered");
 }
 
 #[test]
-fn a_repeated_event_is_not_unique() {
+fn a_repeated_watch_event_violates_uniqueness() {
     assert_eq!(broken([from(1), got(&[0, 0])]), "unique");
     assert_eq!(broken([from(1), got(&[0]), got(&[0, 1])]), "unique");
 }
@@ -90,18 +90,18 @@ fn a_dropped_event_is_found_even_if_no_watcher_got_it() {
 }
 
 #[test]
-fn a_revision_in_two_responses_is_not_whole() {
+fn a_revision_split_over_two_watch_responses_is_a_violation() {
     assert_eq!(broken([from(21), got(&[2]), got(&[3])]), "whole revisions");
 }
 
 #[test]
-fn a_watch_must_begin_exactly_at_its_start() {
+fn a_watch_must_begin_exactly_at_its_start_revision() {
     assert_eq!(broken([from(11), got(&[0, 1])]), "resumable");
     assert_eq!(broken([from(10), got(&[1])]), "resumable");
 }
 
 #[test]
-fn progress_is_neither_ahead_of_the_events_nor_behind_them() {
+fn a_progress_notification_ahead_of_or_behind_the_events_is_a_violation() {
     assert_eq!(broken([from(1), progress(10), got(&[0])]), "true progress");
     assert_eq!(broken([from(1), got(&[0]), progress(9)]), "true progress");
 }
@@ -115,19 +115,19 @@ fn a_previous_value_is_never_wrong_and_missing_only_after_a_compaction() {
 }
 
 #[test]
-fn an_event_has_the_written_record_and_a_watched_key() {
+fn an_event_with_a_wrong_version_or_an_unwatched_key_is_a_violation() {
     assert_eq!(broken([from(30), altered(|it| it.kv.version += 1)]), "true events");
     assert_eq!(broken([from(30), altered(|it| it.kv.key = "other".into())]), "true events");
 }
 
 #[test]
-fn a_write_must_have_replaced_what_it_compared() {
+fn a_guarded_write_that_succeeds_despite_a_stale_comparison_is_a_violation() {
     let write = Event { prev_kv: None, ..changes()[2].clone() };
     assert_eq!(broken([Record::Wrote(vec![write])]), "true guards");
 }
 
 #[test]
-fn a_page_has_the_keys_and_the_count_that_the_events_left() {
+fn a_list_page_that_disagrees_with_the_watch_events_is_a_violation() {
     let list = |revision, count| {
         let range = Range { key: "/".into(), range_end: "0".into(), limit: 1, revision };
         let kvs = vec![changes()[0].kv.clone()];
