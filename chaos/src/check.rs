@@ -14,7 +14,7 @@ use crate::report::{
     self,
     records::{Conclusion, Records},
 };
-use crate::run::artifacts::HISTORY;
+use crate::run::artifacts::RECORDING;
 
 /// Runs `chaos report`, which regenerates the report in `dir`. The report keeps the run's verdict,
 /// because the run has checked more than the recording.
@@ -25,9 +25,9 @@ pub(crate) fn report(dir: &Path) -> Result<Exit, Failure> {
             dir.display()
         )));
     }
-    let ((history, records), page) = (read(dir)?, dir.join(report::FILE));
-    let verdict = checker::check(&history, &Limits::default());
-    let table = report::write(&records, history.ops(), Some(&verdict), &page)?;
+    let ((recording, records), page) = (read(dir)?, dir.join(report::FILE));
+    let verdict = checker::check(&recording, &Limits::default());
+    let table = report::write(&records, recording.ops(), Some(&verdict), &page)?;
     writeln!(io::stdout(), "{table}report: {}", page.display())?;
     Ok(Exit::Passed)
 }
@@ -37,7 +37,7 @@ pub(crate) fn report(dir: &Path) -> Result<Exit, Failure> {
 fn read(path: &Path) -> Result<(Recording, Records), Failure> {
     let (file, mut records) = if path.is_dir() {
         let jepsen = path.join("history.edn");
-        (if jepsen.is_file() { jepsen } else { path.join(HISTORY) }, Records::read(path)?)
+        (if jepsen.is_file() { jepsen } else { path.join(RECORDING) }, Records::read(path)?)
     } else {
         (path.to_owned(), Records::default())
     };
@@ -50,13 +50,13 @@ fn read(path: &Path) -> Result<(Recording, Records), Failure> {
         let cannot = |error| Exit::Usage.with_message(format!("cannot open {name}: {error}"));
         Box::new(BufReader::new(File::open(&file).map_err(cannot)?))
     };
-    let history = if input.fill_buf().is_ok_and(edn::is_edn) {
+    let recording = if input.fill_buf().is_ok_and(edn::is_edn) {
         let text = io::read_to_string(input).map_err(|error| wrong(error.to_string()))?;
         edn::read(&text, &mut records.faults).map_err(wrong)?
     } else {
         checker::read(input).map_err(|error| wrong(error.to_string()))?
     };
-    Ok((history, records))
+    Ok((recording, records))
 }
 
 /// Runs `chaos check`, which prints whether a recording is linearizable.
@@ -65,11 +65,11 @@ fn read(path: &Path) -> Result<(Recording, Records), Failure> {
 ///
 /// The recording cannot be read or parsed, or the output cannot be written.
 pub(crate) fn check(args: &CheckArgs) -> Result<Exit, Failure> {
-    let (history, mut records) = read(&args.history)?;
-    let count = history.ops().len();
-    let answered = history.ops().iter().any(|op| matches!(op.outcome, Outcome::Ok(_)));
+    let (recording, mut records) = read(&args.history)?;
+    let count = recording.ops().len();
+    let answered = recording.ops().iter().any(|op| matches!(op.outcome, Outcome::Ok(_)));
     let mut out = io::stdout().lock();
-    let verdict = checker::check(&history, &Limits::default());
+    let verdict = checker::check(&recording, &Limits::default());
     let exit = match &verdict {
         // A recording without any answer is linearizable, but proves nothing.
         Verdict::Linearizable if !answered => {
@@ -108,7 +108,7 @@ pub(crate) fn check(args: &CheckArgs) -> Result<Exit, Failure> {
             if let Verdict::Unknown(why) = &verdict { vec![why.to_string()] } else { Vec::new() };
         records.conclusion =
             failed_run.or(Some(Conclusion { verdict: exit.verdict().into(), reasons }));
-        let table = report::write(&records, history.ops(), Some(&verdict), page)?;
+        let table = report::write(&records, recording.ops(), Some(&verdict), page)?;
         writeln!(out, "{table}report: {}", page.display())?;
     }
     Ok(exit)

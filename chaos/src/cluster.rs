@@ -80,7 +80,7 @@ pub(crate) struct Cluster {
     record: Record,
     random: Rng,
     options: Options,
-    _marked: Marked,
+    _marked: ProcessMarkGuard,
     _lock: Lock,
 }
 
@@ -92,12 +92,12 @@ pub(crate) struct Converged {
 
 /// A guard for the journal step that tells `chaos clean` which processes to kill. Dropping it
 /// closes the step, because the processes exit together with this one.
-struct Marked {
+struct ProcessMarkGuard {
     dir: PathBuf,
     step: u64,
 }
 
-impl Drop for Marked {
+impl Drop for ProcessMarkGuard {
     fn drop(&mut self) {
         // If this fails, `chaos clean` only looks for processes that no longer exist.
         let _ = Journal::open(&self.dir).and_then(|mut journal| journal.end(self.step));
@@ -150,7 +150,7 @@ impl Cluster {
         let mark = format!("{:016x}", Rng::new().u64(..));
         let step =
             journal.begin(Undo::EndMarked(mark.clone())).map_err(io("write the undo journal"))?;
-        let marked = Marked { dir: options.dir.clone(), step };
+        let marked = ProcessMarkGuard { dir: options.dir.clone(), step };
         std::fs::write(options.dir.join(PID), format!("{}\n", std::process::id()))
             .map_err(io("write the pid file"))?;
         let record = Record::open(&options.dir, options.epoch).map_err(io("write faults.jsonl"))?;

@@ -62,7 +62,7 @@ pub(crate) fn inject(
     nodes_file: &Path,
     fault: &Fault,
 ) -> Result<StartedFault, Failure> {
-    let journal = Journal::open(dir).map_err(unwritten)?;
+    let journal = Journal::open(dir).map_err(journal_failure)?;
     let mut here =
         ExternalCluster { nodes: Nodes::read(nodes_file)?, journal, begun: Vec::new(), over: None };
     let targets = here.inject(fault);
@@ -90,10 +90,10 @@ pub(crate) fn inject(
 /// their effect. An error, for example a unit that does not start, does not prevent the other
 /// steps.
 pub(crate) fn heal(dir: &Path, only: Option<&[u64]>) -> Result<Effect, Failure> {
-    let mut journal = Journal::open(dir).map_err(unwritten)?;
+    let mut journal = Journal::open(dir).map_err(journal_failure)?;
     let mut effect = Effect::default();
     let mut failures = Vec::new();
-    let open = journal::pending_steps(dir).map_err(unwritten)?;
+    let open = journal::pending_steps(dir).map_err(journal_failure)?;
     for (id, step) in open
         .iter()
         .filter(|(id, step)| step.is_external() && only.is_none_or(|only| only.contains(id)))
@@ -101,7 +101,7 @@ pub(crate) fn heal(dir: &Path, only: Option<&[u64]>) -> Result<Effect, Failure> 
         match undo(step) {
             Ok(done) => {
                 effect = effect.with(&done);
-                journal.end(*id).map_err(unwritten)?;
+                journal.end(*id).map_err(journal_failure)?;
             }
             Err(failure) => failures.push(failure),
         }
@@ -121,7 +121,7 @@ pub(crate) fn undo(step: &Undo) -> Result<Effect, Failure> {
     match step {
         Undo::Resume { pid, begun, since_ms } => {
             // The start time tells it from a later process with the same number.
-            if nodes::begun(*pid).as_ref() == Some(begun) {
+            if nodes::start_time(*pid).as_ref() == Some(begun) {
                 if is_stopped(*pid) {
                     effect.stopped_ms =
                         since_ms.map_or(0, |since_ms| uptime_ms().saturating_sub(since_ms)).max(1);
@@ -134,8 +134,8 @@ pub(crate) fn undo(step: &Undo) -> Result<Effect, Failure> {
             // A service manager may have restarted it already: systemd, if the unit says
             // `Restart=`.
             let runs = || nodes::pid_of(pid_file.as_deref(), unit.as_deref()).ok();
-            let up_ms = match runs().and_then(nodes::begun_ms) {
-                Some(begun_ms) => begun_ms,
+            let up_ms = match runs().and_then(nodes::start_time_ms) {
+                Some(start_time_ms) => start_time_ms,
                 None => {
                     start(unit.as_deref(), command.as_deref())?;
                     uptime_ms()
@@ -255,12 +255,12 @@ impl ExternalCluster {
                 || Exit::Inconclusive.with_message(format!("{} has just ended", node.name));
             let (mut step, what) = match fault {
                 ProcessFault::Pause => {
-                    let begun = nodes::begun(pid).ok_or_else(has_ended)?;
+                    let begun = nodes::start_time(pid).ok_or_else(has_ended)?;
                     (Undo::Resume { pid, begun, since_ms: None }, Signal::SIGSTOP)
                 }
                 _ => (node.how_to_start()?, Signal::SIGKILL),
             };
-            let id = self.journal.begin(step.clone()).map_err(unwritten)?;
+            let id = self.journal.begin(step.clone()).map_err(journal_failure)?;
             self.begun.push(id);
             let sent = signal(pid, what);
             if !matches!(sent, Ok(true)) {
@@ -275,14 +275,14 @@ impl ExternalCluster {
             if let Undo::Resume { since_ms, .. } | Undo::Start { since_ms, .. } = &mut step {
                 *since_ms = Some(uptime_ms());
             }
-            self.journal.done(id, step.clone()).map_err(unwritten)?;
+            self.journal.done(id, step.clone()).map_err(journal_failure)?;
             if fault != ProcessFault::Pause {
                 node.wait_end(pid)?; // else an immediate heal could take it for the next process
             }
             if fault == ProcessFault::Restart {
                 let effect = undo(&step)?;
                 self.over = Some(self.over.unwrap_or_default().with(&effect));
-                self.journal.end(id).map_err(unwritten)?;
+                self.journal.end(id).map_err(journal_failure)?;
             }
         }
         Ok(self.names(hosts))
@@ -310,7 +310,7 @@ impl ExternalCluster {
                 )));
             }
             // Packets are dropped where they arrive, or else where they leave.
-            let chain = match (to.is_external(), from.is_external()) {
+            let chain = match (to.is_local(), from.is_local()) {
                 (true, _) => "INPUT",
                 (_, true) => "OUTPUT",
                 _ => {
@@ -324,7 +324,7 @@ impl ExternalCluster {
             steps.push(rules::rule(chain, from.address, to.address, fault));
         }
         for step in steps {
-            self.begun.push(self.journal.begin(step.clone()).map_err(unwritten)?);
+            self.begun.push(self.journal.begin(step.clone()).map_err(journal_failure)?);
             rules::add(&step)?;
         }
         Ok(self.names(hosts))
@@ -387,7 +387,7 @@ fn note(dir: &Path, line: &Value) {
     let _ = file.and_then(|mut file| writeln!(file, "{line}"));
 }
 
-fn unwritten(error: std::io::Error) -> Failure {
+fn journal_failure(error: std::io::Error) -> Failure {
     Exit::Io.with_message(format!("the undo journal: {error}"))
 }
 

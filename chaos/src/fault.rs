@@ -212,9 +212,9 @@ impl Fault {
                 _ => Err("it needs two targets".to_owned()),
             },
             names::RESET => link(LinkFault::Reset, rest),
-            names::LOSS => with_amount(&|figure| Ok(LinkFault::Loss(part(figure)?))),
-            names::REORDER => with_amount(&|figure| Ok(LinkFault::Reorder(part(figure)?))),
-            names::DUPLICATE => with_amount(&|figure| Ok(LinkFault::Duplicate(part(figure)?))),
+            names::LOSS => with_amount(&|figure| Ok(LinkFault::Loss(fraction(figure)?))),
+            names::REORDER => with_amount(&|figure| Ok(LinkFault::Reorder(fraction(figure)?))),
+            names::DUPLICATE => with_amount(&|figure| Ok(LinkFault::Duplicate(fraction(figure)?))),
             names::DELAY => with_amount(&|figure| Ok(LinkFault::Delay(time(figure)?))),
             names::JITTER => with_amount(&|figure| Ok(LinkFault::Jitter(time(figure)?))),
             names::RATE => with_amount(&|figure| Ok(LinkFault::Rate(size(figure)?))),
@@ -363,7 +363,7 @@ fn one_word(time: Duration) -> String {
 }
 
 /// Parses a percentage such as `10%` into a fraction above 0 and at most 1.
-fn part(text: &str) -> Result<f64, String> {
+fn fraction(text: &str) -> Result<f64, String> {
     let percent: f64 = text
         .strip_suffix('%')
         .and_then(|number| number.parse().ok())
@@ -456,8 +456,10 @@ impl fmt::Display for LinkFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())?;
         match self {
-            LinkFault::Loss(part) | LinkFault::Reorder(part) | LinkFault::Duplicate(part) => {
-                write!(f, " {}%", part * 100.0)
+            LinkFault::Loss(fraction)
+            | LinkFault::Reorder(fraction)
+            | LinkFault::Duplicate(fraction) => {
+                write!(f, " {}%", fraction * 100.0)
             }
             LinkFault::Delay(time) | LinkFault::Jitter(time) => {
                 write!(f, " {}", one_word(*time))

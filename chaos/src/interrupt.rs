@@ -25,7 +25,7 @@ impl Interrupt {
         Ok(Interrupt(flag))
     }
 
-    pub(crate) fn came(&self) -> bool {
+    pub(crate) fn is_requested(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }

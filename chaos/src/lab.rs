@@ -78,7 +78,7 @@ fn run_all(cases: &[Case], args: &LabArgs) -> Result<Exit, Failure> {
         if case.scenario.is_some() {
             verdicts.push(run_in_child(case, args)?);
         }
-        if interrupt.came() {
+        if interrupt.is_requested() {
             return Ok(Exit::Interrupted);
         }
     }

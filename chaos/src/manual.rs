@@ -97,7 +97,7 @@ fn inject_external(args: &InjectArgs, nodes: &Path, fault: &Fault) -> Result<Exi
     }
     let Some(lasts) = args.lasts else { return print(args.json, &line, show::external) };
     let end = begun.at + lasts;
-    while Instant::now() < end && !interrupt.came() {
+    while Instant::now() < end && !interrupt.is_requested() {
         // sleeps because the passing of time is what was asked for
         std::thread::sleep(
             Duration::from_millis(5).min(end.saturating_duration_since(Instant::now())),

@@ -71,7 +71,7 @@ pub(crate) fn write(
         "p99": quantile(99),
         "gap": gap,
         "impacts": impacts,
-        "player": records.recording.as_ref().map(html::player),
+        "player": records.playback.as_ref().map(html::player),
         "fault_lanes": lanes(faults.collect()),
         "leaders": records.leaders.iter().map(leader).collect::<Vec<_>>(),
         "errors": plots::errors(&timeline),

@@ -70,7 +70,7 @@ const CONVERGE_MAX: Duration = Duration::from_secs(30);
 /// The interval between two turns of the main loop.
 const TURN: Duration = Duration::from_millis(5);
 /// The interval between two updates of the terminal's status line.
-const LIVE_EVERY: Duration = Duration::from_millis(250);
+const STATUS_EVERY: Duration = Duration::from_millis(250);
 /// The scenario file with the faults of a run as they happened.
 const REPLAY: &str = "replay.toml";
 
@@ -327,10 +327,10 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     found.wrong(bugs(execution.cluster.nodes()));
 
     found.wrong(execution.place(&mut artifacts)?);
-    let mut history = Recording::new();
+    let mut recording = Recording::new();
     for op in std::mem::take(&mut execution.ops) {
         let asked = (op.client.clone(), op.call_ns);
-        if let Err(error) = history.push(op) {
+        if let Err(error) = recording.push(op) {
             found.wrong([format!(
                 "client {}, request at {:.3} s: {error}",
                 asked.0,
@@ -338,17 +338,17 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
             )]);
         }
     }
-    found
-        .0
-        .extend(verdict::too_few(scenario.workload, &history).map(|why| (Exit::Inconclusive, why)));
+    found.0.extend(
+        verdict::too_few(scenario.workload, &recording).map(|why| (Exit::Inconclusive, why)),
+    );
     let held = &execution.held;
     let are_scheduled = !scenario.drawn;
     let silence =
-        service::judge(history.ops(), start, held, &periods, are_scheduled, &mut coverage);
+        service::judge(recording.ops(), start, held, &periods, are_scheduled, &mut coverage);
     found.0.extend(silence.map(|why| (Exit::Inconclusive, why)));
-    let gap = Gap::longest(history.ops(), start, &periods);
+    let gap = Gap::longest(recording.ops(), start, &periods);
     let plan = PlanOutcomes { steps: &execution.steps, outcomes: &execution.outcomes, gap };
-    let result = RunResult::of(&scenario, seed, &history, &plan, leader_count, settled, found)
+    let result = RunResult::of(&scenario, seed, &recording, &plan, leader_count, settled, found)
         .covering(&scenario, coverage);
     artifacts.json("result.json", &result).map_err(cannot)?;
     if result.exit() == Exit::Passed {
@@ -361,7 +361,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     let page = artifacts.dir().join(report::FILE);
     let table = report::write(
         &Records::read(artifacts.dir())?,
-        history.ops(),
+        recording.ops(),
         Some(&result.judged),
         &page,
     )?;
@@ -484,13 +484,13 @@ impl Execution {
     ) -> Result<(), Failure> {
         let began = Instant::now();
         let mut due = self.steps.clone().into_iter().enumerate().peekable();
-        let mut live = Live::new(io::stderr(), io::stderr().is_terminal());
+        let mut status_line = StatusLine::new(io::stderr(), io::stderr().is_terminal());
         // A fault that began late still gets its time, or the system could not serve during it.
         while began.elapsed() < scenario.time
             || self.active.iter().any(|it| it.end <= scenario.time)
         {
-            if interrupt.came() {
-                live.clear();
+            if interrupt.is_requested() {
+                status_line.clear();
                 return Err(Exit::Interrupted.with_message(
                     "interrupted; all faults are healed, and history.jsonl has the recording so \
                      far",
@@ -501,15 +501,15 @@ impl Execution {
             while let Some((number, step)) = due.next_if(|(_, step)| {
                 step.at <= began.elapsed() && !comes_too_early(step, &self.active)
             }) {
-                live.clear();
+                status_line.clear();
                 self.inject(number, &step, began, observer)?;
             }
             self.sizes.sample_if_due(&self.cluster);
             let ops = clients.take(TURN).map_err(|why| Exit::Io.with_message(why))?;
             self.keep(ops, artifacts)?;
-            live.show(self.start.elapsed(), self.done, &self.cluster, observer);
+            status_line.show(self.start.elapsed(), self.done, &self.cluster, observer);
         }
-        live.clear();
+        status_line.clear();
         Ok(())
     }
 
@@ -636,7 +636,7 @@ impl Execution {
 }
 
 /// A status line that is rewritten on a terminal.
-struct Live<W> {
+struct StatusLine<W> {
     terminal: W,
     is_terminal: bool,
     shown: bool,
@@ -644,13 +644,13 @@ struct Live<W> {
     done: usize,
 }
 
-impl<W: Write> Live<W> {
-    fn new(terminal: W, is_terminal: bool) -> Live<W> {
-        Live { terminal, is_terminal, shown: false, last: Instant::now(), done: 0 }
+impl<W: Write> StatusLine<W> {
+    fn new(terminal: W, is_terminal: bool) -> StatusLine<W> {
+        StatusLine { terminal, is_terminal, shown: false, last: Instant::now(), done: 0 }
     }
 
     fn show(&mut self, at: Duration, done: usize, cluster: &Cluster, observer: &Observer) {
-        if !self.is_terminal || self.last.elapsed() < LIVE_EVERY {
+        if !self.is_terminal || self.last.elapsed() < STATUS_EVERY {
             return;
         }
         let rate = (done - self.done) as f64 / self.last.elapsed().as_secs_f64();
@@ -716,10 +716,10 @@ mod tests {
     fn closing_the_terminal_does_not_end_a_run() {
         let full = || File::options().write(true).open("/dev/full").expect("every Linux has it");
         assert!(full().write_all(b"x").is_err(), "it takes nothing");
-        let mut live = Live::new(full(), true);
-        live.write("nobody sees this");
-        live.shown = true;
-        live.clear();
-        assert!(!live.shown);
+        let mut status_line = StatusLine::new(full(), true);
+        status_line.write("nobody sees this");
+        status_line.shown = true;
+        status_line.clear();
+        assert!(!status_line.shown);
     }
 }

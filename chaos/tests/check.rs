@@ -3,11 +3,11 @@
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
-fn check(history: &str) -> Output {
-    check_bytes(history.as_bytes())
+fn check(recording: &str) -> Output {
+    check_bytes(recording.as_bytes())
 }
 
-fn check_bytes(history: &[u8]) -> Output {
+fn check_bytes(recording: &[u8]) -> Output {
     let mut child = Command::new(env!("CARGO_BIN_EXE_chaos"))
         .args(["check", "-"])
         .stdin(Stdio::piped())
@@ -15,7 +15,7 @@ fn check_bytes(history: &[u8]) -> Output {
         .stderr(Stdio::piped())
         .spawn()
         .expect("chaos starts");
-    child.stdin.take().expect("a pipe").write_all(history).expect("it reads its input");
+    child.stdin.take().expect("a pipe").write_all(recording).expect("it reads its input");
     child.wait_with_output().expect("it ends")
 }
 
@@ -100,7 +100,7 @@ fn a_missing_file_is_named_and_exits_64() {
 
 #[test]
 fn jepsen_register_recordings_are_checked_with_and_without_keys() {
-    let history = |wrap: fn(&str) -> String, cas: &str, read: &str| {
+    let recording = |wrap: fn(&str) -> String, cas: &str, read: &str| {
         let events = [
             ("invoke", "write", "1"),
             ("ok", "write", "1"),
@@ -124,11 +124,11 @@ fn jepsen_register_recordings_are_checked_with_and_without_keys() {
             ("info", "2", 0),
             ("info", "nil", 1),
         ] {
-            let history = history(wrap, cas, read);
-            assert_eq!(check(&history).status.code(), Some(code), "{history}");
+            let recording = recording(wrap, cas, read);
+            assert_eq!(check(&recording).status.code(), Some(code), "{recording}");
         }
         assert!(
-            text(&check(&history(wrap, "maybe", "1")).stderr).contains("line 6: :type must be")
+            text(&check(&recording(wrap, "maybe", "1")).stderr).contains("line 6: :type must be")
         );
     }
 }
@@ -148,11 +148,11 @@ fn the_report_highlights_the_violation_and_escapes_html_in_values() {
         return;
     }
     let dir = tempfile::tempdir().expect("a directory");
-    let history = format!("{PUT_OLD}\n{PUT_NEW}\n{}\n", get("old"))
+    let recording = format!("{PUT_OLD}\n{PUT_NEW}\n{}\n", get("old"))
         .replace("old", "<img src=a>")
         .replace("\"x\"", "\"<script>\"")
         .replace(":2,", r#":"\"><img src=b>","#);
-    std::fs::write(dir.path().join("history.jsonl"), history).expect("a file");
+    std::fs::write(dir.path().join("history.jsonl"), recording).expect("a file");
     let mut check = Command::new(env!("CARGO_BIN_EXE_chaos"));
     check.args(["check", ".", "--report", "page.html"]).current_dir(&dir);
     tests::CommandOutput::run(check, b"").expect_code(1);

@@ -53,9 +53,9 @@ pub(super) fn read(text: &str, faults: &mut Vec<FaultSpan>) -> Result<Recording,
         reader.add(event, faults).map_err(|why| at(place, why))?;
     }
     for op in reader.pending.into_values() {
-        reader.history.push(op).map_err(|error| error.to_string())?;
+        reader.recording.push(op).map_err(|error| error.to_string())?;
     }
-    Ok(reader.history)
+    Ok(reader.recording)
 }
 
 /// Skips blanks, comments, and the brackets around all events.
@@ -76,7 +76,7 @@ struct Reader {
     now_ns: u64,
     /// The operation that each Jepsen process has invoked but not completed.
     pending: BTreeMap<String, Op>,
-    history: Recording,
+    recording: Recording,
 }
 
 impl Reader {
@@ -118,7 +118,7 @@ impl Reader {
             ("info", _) => op,
             _ => return Err(":type must be :invoke, :ok, :fail or :info".into()),
         };
-        self.history.push(op).map_err(|error| error.to_string())
+        self.recording.push(op).map_err(|error| error.to_string())
     }
 
     /// Returns whether `event` is the completion of `call`. A completion that is not `:ok` may have

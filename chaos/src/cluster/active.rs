@@ -270,7 +270,7 @@ impl Cluster {
         if node.clock != before {
             done.killed += u64::from(node.kill()?);
         }
-        done.down_ms += self.start_after(at)?;
+        done.down_ms += self.start_if_down(at)?;
         Ok(())
     }
 
@@ -451,7 +451,7 @@ impl Cluster {
                 if self.nodes[at].down_since().is_none() {
                     self.active[number].done.killed += u64::from(self.nodes[at].kill()?);
                 } else {
-                    self.active[number].done.down_ms += self.start_after(at)?;
+                    self.active[number].done.down_ms += self.start_if_down(at)?;
                 }
             }
         }
@@ -589,14 +589,14 @@ impl Cluster {
     /// Starts these nodes, and removes each from the list once it runs.
     fn start_all(&mut self, nodes: &mut Vec<usize>, done: &mut Effect) -> Result<(), Failure> {
         while let Some(at) = nodes.first().copied() {
-            done.down_ms += self.start_after(at)?;
+            done.down_ms += self.start_if_down(at)?;
             nodes.remove(0);
         }
         Ok(())
     }
 
     /// Starts a node, unless it runs. Returns how long it was down, in milliseconds, at least 1.
-    pub(super) fn start_after(&mut self, at: usize) -> Result<u64, Failure> {
+    pub(super) fn start_if_down(&mut self, at: usize) -> Result<u64, Failure> {
         let Some(since) = self.nodes[at].down_since() else { return Ok(0) };
         self.start_node(at)?;
         Ok(ms(since.elapsed()).max(1))
@@ -722,7 +722,7 @@ impl Cluster {
             }
             Affected::Loop { nodes } => {
                 while let Some((at, _)) = nodes.first().copied() {
-                    done.down_ms += self.start_after(at)?;
+                    done.down_ms += self.start_if_down(at)?;
                     nodes.remove(0);
                 }
             }

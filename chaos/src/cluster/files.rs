@@ -27,7 +27,7 @@ const START_WAIT: Duration = Duration::from_secs(10);
 /// How long the cluster may take to replace a member. It is longer than an election.
 const REPLACE_WAIT: Duration = Duration::from_secs(10);
 /// The free disk space with which a node starts under the fault `disk-full`, in bytes.
-const ROOM: u64 = 24 << 20;
+const FREE_DISK_BYTES: u64 = 24 << 20;
 /// The name of the file that fills the disk.
 const FILLER: &str = "somebody-else's";
 
@@ -73,8 +73,8 @@ impl Cluster {
                     .map_err(cannot("write the undo journal for it"))?;
                 damages.push(Damage { node: at, how: DamageKind::Journalled(step, undo) });
                 if fault == ProcessFault::Flip {
-                    let turned = old[0] ^ 1 << self.random.u32(0..8);
-                    write_at(&file, offset, &[turned]).map_err(cannot("damage a file"))?;
+                    let flipped = old[0] ^ 1 << self.random.u32(0..8);
+                    write_at(&file, offset, &[flipped]).map_err(cannot("damage a file"))?;
                 } else {
                     OpenOptions::new()
                         .write(true)
@@ -83,7 +83,7 @@ impl Cluster {
                         .map_err(cannot("truncate a file"))?;
                 }
                 effect.bytes_lost += bytes;
-                effect.down_ms += self.start_after(at)?;
+                effect.down_ms += self.start_if_down(at)?;
                 if self.accepts_its_disk(at)? {
                     // accepted damage must not be undone, even if writing the journal fails
                     damages.pop();
@@ -94,7 +94,7 @@ impl Cluster {
                 }
             }
             ProcessFault::Wipe => {
-                let aside = nothing_at(dir.with_file_name(format!("{name}.wiped-{id}")))
+                let aside = ensure_absent(dir.with_file_name(format!("{name}.wiped-{id}")))
                     .map_err(cannot("move its directory"))?;
                 effect.bytes_lost += size_of(&dir).map_err(cannot("read its directory"))?;
                 let undo = Undo::MoveBack { from: aside.clone(), to: dir.clone() };
@@ -105,19 +105,20 @@ impl Cluster {
                 damages.push(Damage { node: at, how: DamageKind::Journalled(step, undo) });
                 std::fs::rename(&dir, &aside).map_err(cannot("move its directory"))?;
                 self.init_node(at)?;
-                effect.down_ms += self.start_after(at)?;
+                effect.down_ms += self.start_if_down(at)?;
             }
             ProcessFault::DiskFull => {
                 let aside = dir.with_file_name(format!("{name}.before-disk-full-{id}"));
-                let aside = nothing_at(aside).map_err(cannot("move its directory"))?;
+                let aside = ensure_absent(aside).map_err(cannot("move its directory"))?;
                 // Not in the journal: once the node has used the small disk, its old data lacks
                 // votes and acknowledgements. If this process ends, so does the small disk, and an
                 // empty directory is left, on which no node starts.
-                let room = size_of(&dir).map_err(cannot("read its directory"))? + ROOM;
+                let disk_bytes =
+                    size_of(&dir).map_err(cannot("read its directory"))? + FREE_DISK_BYTES;
                 std::fs::rename(&dir, &aside).map_err(cannot("move its directory"))?;
                 damages.push(Damage { node: at, how: DamageKind::Aside(aside.clone()) });
                 std::fs::create_dir(&dir).map_err(cannot("make a directory for a small disk"))?;
-                let options = format!("size={room},mode=0700");
+                let options = format!("size={disk_bytes},mode=0700");
                 mount(Some("chaos"), &dir, Some("tmpfs"), MsFlags::empty(), Some(options.as_str()))
                     .map_err(|errno| {
                         Exit::Unsupported
@@ -126,7 +127,7 @@ impl Cluster {
                 copy(&aside, &dir).map_err(cannot("copy its directory"))?;
                 damages.pop();
                 damages.push(Damage { node: at, how: DamageKind::SmallDisk(aside) });
-                effect.down_ms += self.start_after(at)?;
+                effect.down_ms += self.start_if_down(at)?;
                 self.accepts_its_disk(at)?;
                 effect.bytes_filled += fill(&dir.join(FILLER)).map_err(cannot("fill its disk"))?;
             }
@@ -223,14 +224,16 @@ impl Cluster {
             DamageKind::SmallDisk(aside) => {
                 let after = dir.with_file_name(format!("{name}.after"));
                 if is_mounted(&dir).map_err(cannot("inspect its disk"))? {
-                    gone(std::fs::remove_file(dir.join(FILLER)))
+                    ignore_not_found(std::fs::remove_file(dir.join(FILLER)))
                         .map_err(cannot("free its disk"))?;
                     copy(&dir, &after).map_err(cannot("copy its directory"))?;
                     umount2(&dir, MntFlags::MNT_DETACH)
                         .map_err(|errno| cannot("unmount its disk")(errno.into()))?;
                 }
-                gone(std::fs::rename(&after, &dir)).map_err(cannot("move its directory"))?;
-                gone(std::fs::remove_dir_all(aside)).map_err(cannot("remove its old directory"))?;
+                ignore_not_found(std::fs::rename(&after, &dir))
+                    .map_err(cannot("move its directory"))?;
+                ignore_not_found(std::fs::remove_dir_all(aside))
+                    .map_err(cannot("remove its old directory"))?;
             }
         }
         Ok(())
@@ -294,7 +297,7 @@ fn is_mounted(dir: &Path) -> io::Result<bool> {
 }
 
 /// Checks that a path is free, so that nothing else can be taken for the file that we move there.
-fn nothing_at(path: PathBuf) -> io::Result<PathBuf> {
+fn ensure_absent(path: PathBuf) -> io::Result<PathBuf> {
     if path.symlink_metadata().is_ok() {
         return Err(io::Error::new(
             io::ErrorKind::AlreadyExists,
@@ -305,7 +308,7 @@ fn nothing_at(path: PathBuf) -> io::Result<PathBuf> {
 }
 
 /// Ignores the error for a file that has been removed already.
-fn gone(outcome: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(outcome: io::Result<()>) -> io::Result<()> {
     match outcome {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         outcome => outcome,
@@ -370,9 +373,9 @@ fn fill(path: &Path) -> io::Result<u64> {
     let mut filled = 0;
     // Large pieces first, then small ones for the rest.
     for piece in [1 << 20, 4096] {
-        let zeros = vec![7; piece];
+        let filler = vec![7; piece];
         loop {
-            match file.write(&zeros) {
+            match file.write(&filler) {
                 Ok(len) if len > 0 => filled += len as u64,
                 Ok(_) => break,
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => break,

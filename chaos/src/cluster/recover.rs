@@ -23,11 +23,11 @@ impl Cluster {
         // writes that it does not have.
         effect.killed += self.kill_all(&others)? + self.kill_all(&[survivor])?;
         self.nodes[survivor].recover_cluster(&self.processes, &self.network.hosts()[survivor])?;
-        effect.down_ms += self.start_after(survivor)?;
+        effect.down_ms += self.start_if_down(survivor)?;
         down.retain(|at| *at != survivor);
         for at in others {
             self.rejoin(at, survivor, effect)?;
-            effect.down_ms += self.start_after(at)?;
+            effect.down_ms += self.start_if_down(at)?;
             down.retain(|other| *other != at);
         }
         self.await_voters()

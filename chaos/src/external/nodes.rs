@@ -77,7 +77,7 @@ impl Nodes {
 
 impl Node {
     /// Returns whether the node's address belongs to this host.
-    pub(super) fn is_external(&self) -> bool {
+    pub(super) fn is_local(&self) -> bool {
         UdpSocket::bind((self.address, 0)).is_ok()
     }
 
@@ -98,7 +98,7 @@ impl Node {
         let pid = pid.map_err(|why| Exit::Inconclusive.with_message(format!("{name}: {why}")))?;
         let line = || std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         // It has none for a moment, while its program is loaded.
-        self.wait("start", || !line().is_empty() || begun(pid).is_none())?;
+        self.wait("start", || !line().is_empty() || start_time(pid).is_none())?;
         let line = line();
         let program = line
             .split(|byte| *byte == 0)
@@ -130,12 +130,12 @@ impl Node {
 
     /// Waits until a killed process has ended.
     pub(super) fn wait_end(&self, pid: i32) -> Result<(), Failure> {
-        self.wait("end", || begun(pid).is_none())
+        self.wait("end", || start_time(pid).is_none())
     }
 
     /// Waits until a process has stopped after SIGSTOP, or has ended.
     pub(super) fn wait_stopped(&self, pid: i32) -> Result<(), Failure> {
-        self.wait("stop", || is_stopped(pid) || begun(pid).is_none())
+        self.wait("stop", || is_stopped(pid) || start_time(pid).is_none())
     }
 
     fn wait(&self, what: &str, is_so: impl Fn() -> bool) -> Result<(), Failure> {
@@ -169,7 +169,7 @@ fn pid_in(file: &Path) -> Result<i32, String> {
     let shown = file.display();
     let text = std::fs::read_to_string(file).map_err(|error| format!("{shown}: {error}"))?;
     let pid = text.trim().parse().map_err(|_| format!("{shown} contains no process id"))?;
-    if begun(pid).is_some() {
+    if start_time(pid).is_some() {
         Ok(pid)
     } else {
         Err(format!("process {pid} of {shown} is not running"))
@@ -188,14 +188,14 @@ fn unit_pid(unit: &str) -> Result<i32, String> {
 
 /// Returns the start time of a process, or `None` if it has ended, even if its parent has not
 /// waited for it yet.
-pub(super) fn begun(pid: i32) -> Option<String> {
+pub(super) fn start_time(pid: i32) -> Option<String> {
     let fields = stat(pid)?;
     (fields.first()? != "Z").then(|| fields.get(19).cloned())?
 }
 
 /// Returns the start time of a running process, in milliseconds since this machine started.
-pub(super) fn begun_ms(pid: i32) -> Option<u64> {
-    let ticks: u64 = begun(pid)?.parse().ok()?;
+pub(super) fn start_time_ms(pid: i32) -> Option<u64> {
+    let ticks: u64 = start_time(pid)?.parse().ok()?;
     let ticks_per_s =
         u64::try_from(nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK).ok()??).ok()?;
     Some(ticks * 1000 / ticks_per_s)

@@ -80,9 +80,9 @@ impl Target {
             Target::All => nodes.to_vec(),
             Target::Clients => topology.clients.to_vec(),
             Target::Named(names) => {
-                let known =
+                let is_unknown =
                     |name: &&String| !nodes.contains(name) && !topology.clients.contains(name);
-                if let Some(unknown) = names.iter().find(known) {
+                if let Some(unknown) = names.iter().find(is_unknown) {
                     let known: Vec<&str> =
                         nodes.iter().chain(topology.clients).map(String::as_str).collect();
                     return Err(format!(

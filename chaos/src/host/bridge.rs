@@ -86,7 +86,7 @@ impl Bridge {
         at.sort_unstable();
         at.dedup();
         for to in &at {
-            self.harvest(hosts, *to)?;
+            self.save_counters(hosts, *to)?;
         }
         for (from, to, policy) in changes {
             match *policy == Policy::default() {
@@ -114,7 +114,7 @@ impl Bridge {
     }
 
     /// Saves the counters of a host's rules, because new rules begin at 0.
-    fn harvest(&mut self, hosts: &[Host], to: usize) -> Result<(), Failure> {
+    fn save_counters(&mut self, hosts: &[Host], to: usize) -> Result<(), Failure> {
         for (from, counters) in counters_of(&hosts[to], hosts).map_err(failed)? {
             let sum = self.counted.entry((from, to)).or_default();
             *sum = sum.plus(counters);

@@ -29,7 +29,7 @@ const KILL_WAIT: Duration = Duration::from_secs(10);
 
 /// A request to start a command in a network namespace, with the channel on which the child is
 /// returned.
-type Order = (NetNs, Command, Sender<io::Result<Child>>);
+type SpawnRequest = (NetNs, Command, Sender<io::Result<Child>>);
 
 /// A handle that starts processes in the run's pid namespace. Dropping the last clone ends them
 /// all.
@@ -38,7 +38,7 @@ type Order = (NetNs, Command, Sender<io::Result<Child>>);
 /// thread may not start threads.
 #[derive(Clone, Debug)]
 pub(crate) struct Processes {
-    orders: Sender<Order>,
+    requests: Sender<SpawnRequest>,
     holder: u32,
     mark: String,
 }
@@ -46,7 +46,7 @@ pub(crate) struct Processes {
 impl Processes {
     /// Creates the pid namespace and its holder, which has this mark in its environment.
     pub(crate) fn begin(mark: &str) -> Result<Processes, Failure> {
-        let (orders, inbox) = channel::<Order>();
+        let (requests, inbox) = channel::<SpawnRequest>();
         let (tell, told) = channel();
         let holders_mark = mark.to_owned();
         let work = move || {
@@ -70,14 +70,14 @@ impl Processes {
             .recv()
             .map_err(|error| no_processes(&error))?
             .map_err(|error| no_processes(&error))?;
-        Ok(Processes { orders, holder, mark: mark.to_owned() })
+        Ok(Processes { requests, holder, mark: mark.to_owned() })
     }
 
     /// Starts a process on a host.
     pub(crate) fn spawn(&self, network: &NetNs, command: Command) -> io::Result<Child> {
         let (reply, child) = channel();
         let gone = |_| io::Error::other("the thread that starts processes has ended");
-        self.orders.send((network.try_clone()?, command, reply)).map_err(|_| gone(()))?;
+        self.requests.send((network.try_clone()?, command, reply)).map_err(|_| gone(()))?;
         child.recv().map_err(|_| gone(()))?
     }
 

@@ -32,7 +32,7 @@ struct Link {
     /// When a slow link has transmitted all queued packets.
     sent_at: Instant,
     /// The number of packets in transit on this link.
-    flying: usize,
+    in_transit: usize,
     /// The highest sequence number among the packets that have arrived, by which reordering is
     /// detected.
     newest: u64,
@@ -56,7 +56,7 @@ impl Links {
             counters: Counters::default(),
             last_due: now,
             sent_at: now,
-            flying: 0,
+            in_transit: 0,
             newest: 0,
         };
         let all = vec![link; addresses.len() * addresses.len()];
@@ -93,9 +93,9 @@ impl Links {
     /// counts up to now.
     pub(super) fn counters(&self, from: usize, to: usize, now: Instant) -> Counters {
         let mut counters = self.all[self.at(from, to)].counters;
-        let flying =
+        let in_transit =
             self.flights.iter().filter(|Reverse(flight)| (flight.from, flight.to) == (from, to));
-        flying.for_each(|Reverse(flight)| {
+        in_transit.for_each(|Reverse(flight)| {
             counters.add_delay(now.saturating_duration_since(flight.sent))
         });
         counters
@@ -110,7 +110,7 @@ impl Links {
         packet: &[u8],
         now: Instant,
     ) -> ImmediateAction {
-        let times = match self.fate(from, to, packet, now) {
+        let times = match self.decide(from, to, packet, now) {
             PacketAction::Dropped => return ImmediateAction::Nothing,
             PacketAction::Reset => return ImmediateAction::Reset,
             PacketAction::Due(times) => times,
@@ -118,11 +118,11 @@ impl Links {
         let at = self.at(from, to);
         self.count += 1;
         // A packet behind a waiting one waits too, so that the order is kept.
-        if self.all[at].flying == 0 && times.iter().all(|due| *due <= now) {
+        if self.all[at].in_transit == 0 && times.iter().all(|due| *due <= now) {
             self.all[at].newest = self.count;
             return ImmediateAction::Arrives { times: times.len() };
         }
-        self.all[at].flying += times.len();
+        self.all[at].in_transit += times.len();
         let flight = |due| {
             Reverse(Flight {
                 due,
@@ -146,8 +146,8 @@ impl Links {
             }
             let Reverse(flight) = self.flights.pop().expect("just seen");
             let at = self.at(flight.from, flight.to);
-            let Link { policy, counters, flying, newest, .. } = &mut self.all[at];
-            *flying -= 1;
+            let Link { policy, counters, in_transit, newest, .. } = &mut self.all[at];
+            *in_transit -= 1;
             counters.add_delay(now.saturating_duration_since(flight.sent));
             if !policy.cut {
                 counters.reordered += u64::from(flight.number < *newest);
@@ -159,7 +159,7 @@ impl Links {
     }
 
     /// Decides by the link's policy whether and when a packet arrives, and counts the decision.
-    fn fate(&mut self, from: usize, to: usize, packet: &[u8], now: Instant) -> PacketAction {
+    fn decide(&mut self, from: usize, to: usize, packet: &[u8], now: Instant) -> PacketAction {
         let at = self.at(from, to);
         let Link { policy, counters, last_due, sent_at, .. } = &mut self.all[at];
         if policy.cut {
@@ -249,16 +249,16 @@ mod tests {
     /// milliseconds, in order of sending.
     fn arrivals(policy: Policy, count: u32) -> (Vec<Vec<u128>>, Counters) {
         let (mut links, start) = links(policy);
-        let due = |(fate, _)| match fate {
+        let due = |(decide, _)| match decide {
             PacketAction::Due(times) => {
                 times.into_iter().map(|due| (due - start).as_millis()).collect()
             }
             PacketAction::Dropped | PacketAction::Reset => Vec::new(),
         };
-        let fates: Vec<_> = (0..count)
-            .map(|number| (links.fate(0, 1, &[0; 1000], start + MS * number), number))
+        let actions: Vec<_> = (0..count)
+            .map(|number| (links.decide(0, 1, &[0; 1000], start + MS * number), number))
             .collect();
-        (fates.into_iter().map(due).collect(), links.all[1].counters)
+        (actions.into_iter().map(due).collect(), links.all[1].counters)
     }
 
     #[test]
@@ -271,9 +271,9 @@ mod tests {
     #[test]
     fn a_cut_link_drops_and_counts_packets_in_one_direction_only() {
         let (mut links, now) = links(Policy { cut: true, ..Policy::default() });
-        assert_eq!(links.fate(0, 1, &[0; 40], now), PacketAction::Dropped);
+        assert_eq!(links.decide(0, 1, &[0; 40], now), PacketAction::Dropped);
         assert_eq!(
-            links.fate(1, 0, &[0; 40], now),
+            links.decide(1, 0, &[0; 40], now),
             PacketAction::Due(vec![now.max(links.all[2].last_due)])
         );
         assert_eq!((links.all[1].counters.cut, links.all[2].counters.passed), (1, 1));

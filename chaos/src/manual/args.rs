@@ -12,7 +12,7 @@ use crate::host::volume::Volume;
 use crate::system::SystemArgs;
 
 /// The longest duration that `--for` and `--wait` accept, which is a year.
-const WHILE_UP_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The subcommands for manual fault injection.
 #[derive(Subcommand)]
@@ -205,7 +205,7 @@ fn count(text: &str) -> Result<usize, String> {
 /// overflow.
 fn bounded_duration(text: &str) -> Result<Duration, String> {
     let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
-    if !time.is_zero() && time <= WHILE_UP_MAX {
+    if !time.is_zero() && time <= DURATION_MAX {
         Ok(time)
     } else {
         Err("expected a time above 0 and at most 365d".to_owned())

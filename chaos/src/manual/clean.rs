@@ -106,7 +106,7 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
     if had_cluster {
         for entry in std::fs::read_dir(dir).map_err(cannot("read the directory"))? {
             let entry = entry.map_err(cannot("read the directory"))?;
-            if entry.file_name().to_str().is_some_and(is_clusters) {
+            if entry.file_name().to_str().is_some_and(is_runtime_file) {
                 std::fs::remove_file(entry.path()).map_err(cannot("remove a stale file"))?;
             }
         }
@@ -117,7 +117,7 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
 
 /// Returns whether this is the name of a runtime file of a cluster: its socket, its process id,
 /// those of its nodes.
-fn is_clusters(name: &str) -> bool {
+fn is_runtime_file(name: &str) -> bool {
     let node = name.strip_prefix('n').and_then(|rest| rest.strip_suffix(".pid"));
     name == SOCKET
         || name == PID
@@ -206,12 +206,12 @@ fn marked(wanted: &str) -> io::Result<Vec<i32>> {
 
 #[cfg(test)]
 mod tests {
-    use super::is_clusters;
+    use super::is_runtime_file;
 
     #[test]
     fn only_the_control_socket_and_cluster_pid_files_count_as_runtime_files() {
         for ours in ["control", "pid", "n1.pid", "n12.pid"] {
-            assert!(is_clusters(ours), "{ours}");
+            assert!(is_runtime_file(ours), "{ours}");
         }
         for other in [
             "sshd.pid",
@@ -224,7 +224,7 @@ mod tests {
             "undo.jsonl",
             "n1",
         ] {
-            assert!(!is_clusters(other), "{other}");
+            assert!(!is_runtime_file(other), "{other}");
         }
     }
 }

@@ -42,20 +42,20 @@ struct Process {
 impl Process {
     fn of(pid: u32) -> Result<Process, Failure> {
         let stat = format!("/proc/{pid}/stat");
-        let begun = begun(&stat).ok_or_else(|| {
+        let begun = start_time(&stat).ok_or_else(|| {
             Exit::Usage.with_message(format!("--with {pid}: there is no such process"))
         })?;
         Ok(Process { stat, begun })
     }
 
     fn has_ended(&self) -> bool {
-        begun(&self.stat).as_ref() != Some(&self.begun)
+        start_time(&self.stat).as_ref() != Some(&self.begun)
     }
 }
 
 /// Returns the start time of a process, or `None` if it has ended, even if its parent has not
 /// waited for it yet.
-fn begun(stat: &str) -> Option<String> {
+fn start_time(stat: &str) -> Option<String> {
     let stat = std::fs::read_to_string(stat).ok()?;
     // 42 (name) S 1 ...: the name is whatever stands between the first and the last parenthesis;
     // the start is the 22nd field.

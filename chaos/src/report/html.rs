@@ -17,9 +17,9 @@ pub(crate) fn render(template: &str, values: &serde_json::Value) -> Result<Strin
 
 /// Returns the markup that plays a `sim::Playback`. Only a page with the value `player` may run
 /// scripts.
-pub(crate) fn player(recording: &serde_json::Value) -> String {
+pub(crate) fn player(playback: &serde_json::Value) -> String {
     // Without a `<`, no text can end the script.
-    let json = recording.to_string().replace('<', "\\u003c");
+    let json = playback.to_string().replace('<', "\\u003c");
     let markup = include_str!("player.html");
     let script = include_str!("player.js");
     format!("{markup}<script>\nconst recording = {json};\n{script}</script>\n")

@@ -20,7 +20,7 @@ pub(crate) struct Records {
     pub(crate) faults: Vec<FaultSpan>,
     pub(crate) leaders: Vec<Leadership>,
     /// The data for the player, which only a simulated run has.
-    pub(crate) recording: Option<serde_json::Value>,
+    pub(crate) playback: Option<serde_json::Value>,
 }
 
 /// The part of `run.json` that the page shows.
@@ -162,7 +162,7 @@ impl Records {
             coverage: read_values(&dir.join("result.json"))?.pop().unwrap_or_default(),
             faults,
             leaders: read_values(&dir.join("leaders.jsonl"))?,
-            recording: read_values(&dir.join("recording.json"))?.pop(),
+            playback: read_values(&dir.join("recording.json"))?.pop(),
         })
     }
 }

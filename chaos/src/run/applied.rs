@@ -71,12 +71,12 @@ enum TracedOutcome {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Entry {
     term: u64,
-    call: WriteId,
-    came: TracedOutcome,
+    write_id: WriteId,
+    outcome: TracedOutcome,
 }
 
 /// The maximum number of violations that are reported.
-const WRONG_MAX: usize = 10;
+const VIOLATIONS_MAX: usize = 10;
 
 /// Returns the name of a session in a recording.
 pub(crate) fn session_name(session: u128) -> Name {
@@ -105,10 +105,10 @@ impl Applied {
                     if *log.entry(index).or_insert(entry) != entry {
                         applied.wrong(format!(
                             "{name}: {} at index {index}, where another node applied another entry",
-                            call(entry.call)
+                            describe(entry.write_id)
                         ));
                     }
-                    applied.runs(index, entry, &name);
+                    applied.note_applied(index, entry, &name);
                 }
                 line.clear();
             }
@@ -118,8 +118,8 @@ impl Applied {
 
     /// Notes the index at which a write took effect, and reports a violation if it already did at
     /// another.
-    fn runs(&mut self, index: u64, entry: Entry, name: &str) {
-        match entry.came {
+    fn note_applied(&mut self, index: u64, entry: Entry, name: &str) {
+        match entry.outcome {
             TracedOutcome::Done
             | TracedOutcome::Deleted
             | TracedOutcome::NotFound
@@ -142,17 +142,17 @@ impl Applied {
             | TracedOutcome::Expired
             | TracedOutcome::OutOfWindow => return,
         }
-        let first = *self.ran.entry(entry.call).or_insert(index);
+        let first = *self.ran.entry(entry.write_id).or_insert(index);
         if first != index {
             self.wrong(format!(
                 "{name}: {} ran twice, at index {first} and at {index}",
-                call(entry.call)
+                describe(entry.write_id)
             ));
         }
     }
 
     fn wrong(&mut self, why: String) {
-        if self.wrong.len() < WRONG_MAX {
+        if self.wrong.len() < VIOLATIONS_MAX {
             self.wrong.push(why);
         }
     }
@@ -161,7 +161,7 @@ impl Applied {
     pub(crate) fn place(&self, ops: &mut [Op]) -> usize {
         let mut placed = 0;
         for op in ops.iter_mut().filter(|op| op.outcome == Outcome::Unknown) {
-            let position = call_of(op).and_then(|call| self.ran.get(&call));
+            let position = write_id_of(op).and_then(|write_id| self.ran.get(&write_id));
             op.position = position.copied();
             placed += usize::from(position.is_some());
         }
@@ -169,11 +169,11 @@ impl Applied {
     }
 }
 
-fn call((session, seq): WriteId) -> String {
+fn describe((session, seq): WriteId) -> String {
     format!("call {seq} of session {session:032x}")
 }
 
-fn call_of(op: &Op) -> Option<WriteId> {
+fn write_id_of(op: &Op) -> Option<WriteId> {
     let (Some(Name::Text(session)), Some(seq)) = (&op.session, op.seq) else { return None };
     Some((u128::from_str_radix(session, 16).ok()?, seq))
 }
@@ -182,7 +182,7 @@ fn parse(line: &str) -> Result<(u64, Entry), String> {
     let Line { index, term, session, seq, outcome } =
         serde_json::from_str(line).map_err(|error| error.to_string())?;
     let session = u128::from_str_radix(session, 16).map_err(|error| error.to_string())?;
-    Ok((index, Entry { term, call: (session, seq), came: outcome }))
+    Ok((index, Entry { term, write_id: (session, seq), outcome }))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::exit::{Exit, Failure};
 
 /// The name of the file with the clients' recording.
-pub(crate) const HISTORY: &str = "history.jsonl";
+pub(crate) const RECORDING: &str = "history.jsonl";
 
 /// Returns the failure for a file or directory that cannot be written.
 pub(crate) fn cannot_write(place: &Path, error: &io::Error) -> Failure {
@@ -21,7 +21,7 @@ pub(crate) fn cannot_write(place: &Path, error: &io::Error) -> Failure {
 /// The directory of a run, while it is written.
 pub(crate) struct Artifacts {
     dir: PathBuf,
-    history: BufWriter<File>,
+    recording: BufWriter<File>,
 }
 
 impl Artifacts {
@@ -60,8 +60,8 @@ impl Artifacts {
     /// Creates the files of a run directly in `dir`, without a link `latest`.
     pub(crate) fn create_in(dir: PathBuf) -> io::Result<Artifacts> {
         fs::create_dir_all(&dir)?;
-        let history = BufWriter::new(File::create(dir.join(HISTORY))?);
-        Ok(Artifacts { dir, history })
+        let recording = BufWriter::new(File::create(dir.join(RECORDING))?);
+        Ok(Artifacts { dir, recording })
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -87,15 +87,15 @@ impl Artifacts {
 
     /// Appends finished operations to the recording's file.
     pub(crate) fn record(&mut self, ops: &[Op]) -> Result<(), Failure> {
-        let written = ops.iter().try_for_each(|op| checker::write(op, &mut self.history));
-        written.map_err(|error| cannot_write(&self.dir.join(HISTORY), &error))
+        let written = ops.iter().try_for_each(|op| checker::write(op, &mut self.recording));
+        written.map_err(|error| cannot_write(&self.dir.join(RECORDING), &error))
     }
 
     /// Rewrites the whole recording after positions were added.
     pub(crate) fn rewrite(&mut self, ops: &[Op]) -> Result<(), Failure> {
         let fresh = self.dir.join(".history.jsonl");
-        let place = self.dir.join(HISTORY);
-        self.history =
+        let place = self.dir.join(RECORDING);
+        self.recording =
             BufWriter::new(File::create(&fresh).map_err(|error| cannot_write(&fresh, &error))?);
         self.record(ops)?;
         self.flush()?;
@@ -104,7 +104,7 @@ impl Artifacts {
 
     /// Flushes the recording, so that it can be read.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
-        self.history.flush().map_err(|error| cannot_write(&self.dir.join(HISTORY), &error))
+        self.recording.flush().map_err(|error| cannot_write(&self.dir.join(RECORDING), &error))
     }
 }
 
@@ -116,10 +116,10 @@ mod tests {
 
     #[test]
     fn a_full_disk_is_reported() {
-        let history = BufWriter::new(
+        let recording = BufWriter::new(
             File::options().write(true).open("/dev/full").expect("every Linux has it"),
         );
-        let mut artifacts = Artifacts { dir: "runs/x".into(), history };
+        let mut artifacts = Artifacts { dir: "runs/x".into(), recording };
         let ops = vec![Op::new(1, Call::Get { key: b"k".into() }, 0); 1000];
         let failure = artifacts.record(&ops).expect_err("it takes nothing");
         assert!(

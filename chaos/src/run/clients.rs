@@ -173,8 +173,8 @@ struct Unsettled {
 }
 
 /// Returns the address of a node that answers in time, and says that it leads.
-fn leader_among(endpoints: &[String], call_timeout: Duration) -> Option<String> {
-    let timeout = (call_timeout / 10).max(Duration::from_millis(100));
+fn leader_among(endpoints: &[String], request_timeout: Duration) -> Option<String> {
+    let timeout = (request_timeout / 10).max(Duration::from_millis(100));
     let mut driver =
         clerk::internal::Driver::new(endpoints, Options::default().with_timeout(timeout)).ok()?;
     endpoints

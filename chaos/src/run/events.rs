@@ -6,7 +6,7 @@ use std::fmt;
 use serde::Serialize;
 
 /// The maximum number of violations that a checker reports.
-pub(crate) const WRONG_MAX: usize = 10;
+pub(crate) const VIOLATIONS_MAX: usize = 10;
 
 /// A request or an observation of a client that concerns leases, locks or watches. A line of
 /// `registry.jsonl` or `locks.jsonl`.

@@ -13,7 +13,7 @@ use super::memory::is_from_memory;
 pub(crate) const STALE_SINCE_NS: u64 = 0;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
-pub(crate) struct HistoryStats {
+pub(crate) struct RecordingStats {
     pub(crate) ok: usize,
     pub(crate) fail: usize,
     pub(crate) unknown: usize,
@@ -29,14 +29,14 @@ pub(crate) struct HistoryStats {
     pub(crate) from_memory: usize,
 }
 
-impl HistoryStats {
-    pub(crate) fn of(history: &Recording) -> HistoryStats {
-        let mut stats = HistoryStats {
-            contended_reads: contended_reads(history.ops()),
-            unknown_applied: history.ops().iter().any(|op| op.position.is_some()).then_some(0),
-            ..HistoryStats::default()
+impl RecordingStats {
+    pub(crate) fn of(recording: &Recording) -> RecordingStats {
+        let mut stats = RecordingStats {
+            contended_reads: contended_reads(recording.ops()),
+            unknown_applied: recording.ops().iter().any(|op| op.position.is_some()).then_some(0),
+            ..RecordingStats::default()
         };
-        for op in history.ops() {
+        for op in recording.ops() {
             match &op.outcome {
                 Outcome::Ok(answer) => {
                     stats.ok += 1;
@@ -113,10 +113,10 @@ mod tests {
         Op::new(2, Call::Get { key: key.into() }, call).ok(end, Answer::Value(None))
     }
 
-    fn stats(ops: &[Op]) -> HistoryStats {
-        let mut history = Recording::new();
-        ops.iter().for_each(|op| history.push(op.clone()).expect("a good operation"));
-        HistoryStats::of(&history)
+    fn stats(ops: &[Op]) -> RecordingStats {
+        let mut recording = Recording::new();
+        ops.iter().for_each(|op| recording.push(op.clone()).expect("a good operation"));
+        RecordingStats::of(&recording)
     }
 
     #[test]

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::events::{Event, EventKind, KeyState, Known, WRONG_MAX, real_time_violation};
+use super::events::{Event, EventKind, KeyState, Known, VIOLATIONS_MAX, real_time_violation};
 use super::findings::Findings;
 use crate::exit::Exit;
 
@@ -41,7 +41,7 @@ pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
     wrong.extend(judge.changes(&mut tested));
     wrong.extend(judge.states());
     wrong.extend(judge.ends(&mut tested));
-    wrong.truncate(WRONG_MAX);
+    wrong.truncate(VIOLATIONS_MAX);
     found.wrong(wrong);
     if tested.expired == 0 || tested.renewals == 0 {
         found.0.push((Exit::Inconclusive, "no lease was renewed, or no key has expired".into()));

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::events::{Event, EventKind, Known, LockStep, WRONG_MAX, real_time_violation};
+use super::events::{Event, EventKind, Known, LockStep, VIOLATIONS_MAX, real_time_violation};
 use super::findings::Findings;
 use crate::exit::Exit;
 
@@ -41,9 +41,9 @@ pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
     wrong.extend(judge.order());
     wrong.extend(judge.uses_after_the_end());
     wrong.extend(judge.early_ends());
-    wrong.truncate(WRONG_MAX);
+    wrong.truncate(VIOLATIONS_MAX);
     found.wrong(wrong);
-    found.0.extend(judge.vain_waits().map(|why| (Exit::Late, why)));
+    found.0.extend(judge.starved_waiters().map(|why| (Exit::Late, why)));
     let count = |is: fn(&LockStep) -> bool| steps(events).filter(|(_, step, _)| is(step)).count();
     let tested = Tested {
         held: judge.claims.values().filter(|claim| claim.held.is_some()).count(),
@@ -221,7 +221,7 @@ impl<'e> Judge<'e> {
 
     /// Returns a message for each client that never got its lock although it kept renewing its
     /// claim.
-    fn vain_waits(&self) -> impl Iterator<Item = String> {
+    fn starved_waiters(&self) -> impl Iterator<Item = String> {
         steps(self.events).filter(|(_, step, _)| matches!(step, LockStep::GiveUp)).filter_map(
             |(id, _, event)| {
                 let (until_ns, renewal) = self.claims.get(&id)?.until;

@@ -281,12 +281,12 @@ mod tests {
             let read = Op::new("reader", Call::Get { key: b"b".into() }, 30)
                 .ok(40, Answer::Value(found.map(Into::into)))
                 .at(6);
-            let mut history = Recording::new();
+            let mut recording = Recording::new();
             ops.iter()
                 .copied()
                 .chain([&read])
-                .for_each(|op| history.push(op.clone()).expect("a valid operation"));
-            check(&history, &Limits::default()) == Verdict::Linearizable
+                .for_each(|op| recording.push(op.clone()).expect("a valid operation"));
+            check(&recording, &Limits::default()) == Verdict::Linearizable
         };
         assert!(is_linearizable(&[&first, &second], Some("x")));
         assert!(

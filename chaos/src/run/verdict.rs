@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::findings::Findings;
 use super::gap::Gap;
-use super::history_stats::HistoryStats;
+use super::history_stats::RecordingStats;
 use super::plan::{self, Step};
 use super::scenario::Scenario;
 use super::workload::Workload;
@@ -85,7 +85,7 @@ pub(crate) struct Result {
     seed: u64,
     operations: usize,
     #[serde(flatten)]
-    stats: HistoryStats,
+    stats: RecordingStats,
     /// The longest time without a write while a majority was up and connected.
     write_gap: Gap,
     /// Writes of unknown outcome that were settled by another client later.
@@ -111,16 +111,16 @@ impl Result {
     pub(crate) fn of(
         scenario: &Scenario,
         seed: u64,
-        history: &Recording,
+        recording: &Recording,
         plan: &PlanOutcomes<'_>,
         leaders: usize,
         settled: u64,
         found: Findings,
     ) -> Result {
         let begun = Instant::now();
-        let judged = checker::check(history, &Limits::default());
+        let judged = checker::check(recording, &Limits::default());
         let checked_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let stats = HistoryStats::of(history);
+        let stats = RecordingStats::of(recording);
         let Findings(mut reasons) = found;
         match &judged {
             Verdict::Linearizable => {}
@@ -131,10 +131,10 @@ impl Result {
         }
         reasons.extend(plan.gap.too_long(scenario).map(|why| (Exit::Late, why)));
         if scenario.workload == Workload::Bank {
-            reasons.extend(wrong_total(history).map(|why| (Exit::Violation, why)));
+            reasons.extend(wrong_total(recording).map(|why| (Exit::Violation, why)));
         }
         reasons.extend(
-            vacuous(scenario, plan, leaders, settled, &stats)
+            reasons_inconclusive(scenario, plan, leaders, settled, &stats)
                 .into_iter()
                 .map(|why| (Exit::Inconclusive, why)),
         );
@@ -145,7 +145,7 @@ impl Result {
             verdict: exit.verdict(),
             exit_code: exit as u8,
             seed,
-            operations: history.ops().len(),
+            operations: recording.ops().len(),
             stats,
             write_gap: plan.gap,
             settled,
@@ -203,8 +203,8 @@ impl Result {
 
 /// Describes the first read in which the bank's accounts have the wrong total. The checker finds
 /// that, too, but may give up.
-fn wrong_total(history: &Recording) -> Option<String> {
-    history.ops().iter().find_map(|op| {
+fn wrong_total(recording: &Recording) -> Option<String> {
+    recording.ops().iter().find_map(|op| {
         let (Call::GetMany { .. }, checker::Outcome::Ok(Answer::List(items))) =
             (&op.call, &op.outcome)
         else {
@@ -216,10 +216,10 @@ fn wrong_total(history: &Recording) -> Option<String> {
 }
 
 /// Returns the reason for an inconclusive run if too few reads or writes have succeeded.
-pub(crate) fn too_few(workload: Workload, history: &Recording) -> Option<String> {
+pub(crate) fn too_few(workload: Workload, recording: &Recording) -> Option<String> {
     // Few requests of these workloads write.
     let needed = if matches!(workload, Workload::Cached | Workload::Bank) { 1 } else { 10 };
-    let ok = history.ops().iter().filter(|op| matches!(op.outcome, checker::Outcome::Ok(_)));
+    let ok = recording.ops().iter().filter(|op| matches!(op.outcome, checker::Outcome::Ok(_)));
     let reads = ok.clone().filter(|op| op.call.is_read()).count();
     let writes = ok.count() - reads;
     (reads.min(writes) < needed).then(|| {
@@ -232,12 +232,12 @@ pub(crate) fn too_few(workload: Workload, history: &Recording) -> Option<String>
 }
 
 /// Returns the reasons why the run has proved nothing, if there are any.
-fn vacuous(
+fn reasons_inconclusive(
     scenario: &Scenario,
     plan: &PlanOutcomes<'_>,
     leaders: usize,
     settled: u64,
-    stats: &HistoryStats,
+    stats: &RecordingStats,
 ) -> Vec<String> {
     let mut why = Vec::new();
     if stats.ok == 0 {
@@ -317,16 +317,16 @@ mod tests {
     use crate::fault::Fault;
 
     /// Returns a recording with a write of `v`, and a concurrent read that returns `value`.
-    fn history(value: &[u8]) -> Recording {
+    fn recording(value: &[u8]) -> Recording {
         let key = b"k".to_vec();
         let write = b"v".to_vec();
-        let mut history = Recording::new();
+        let mut recording = Recording::new();
         let ops = [
             Op::new(1, Call::Put { key: key.clone(), value: write }, 0).ok(100, Answer::Done),
             Op::new(2, Call::Get { key }, 50).ok(150, Answer::Value(Some(value.into()))),
         ];
-        ops.into_iter().for_each(|op| history.push(op).expect("a good operation"));
-        history
+        ops.into_iter().for_each(|op| recording.push(op).expect("a good operation"));
+        recording
     }
 
     fn scenario(faults: &[&str], steps: &[Step], workload: Workload) -> Scenario {
@@ -364,7 +364,7 @@ mod tests {
         settled: u64,
         found: Findings,
     ) -> (Exit, String) {
-        let result = Result::of(scenario, 7, &history(value), plan, 1, settled, found);
+        let result = Result::of(scenario, 7, &recording(value), plan, 1, settled, found);
         (result.exit(), result.reasons.join("; "))
     }
 

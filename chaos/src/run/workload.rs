@@ -350,14 +350,14 @@ impl Script {
     /// short run has some, too.
     fn cached(&mut self, slot: usize) -> Call {
         let key = |slot: usize| format!("{CACHED}{slot}").into_bytes();
-        let calls_per_write = match self.writes {
+        let requests_per_write = match self.writes {
             _ if has_cache(self.client) => 512,
             0 => 1,
             1 => 4,
             2 => 16,
             _ => 64,
         };
-        if self.rng.u32(..calls_per_write) > 0 {
+        if self.rng.u32(..requests_per_write) > 0 {
             let Range { from, to, .. } = Range::prefix(CACHED);
             return match self.rng.u32(..32) {
                 0 => Call::Scan { from: Some(from), to, limit: None },

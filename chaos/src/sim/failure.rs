@@ -13,7 +13,7 @@ use crate::interrupt::Interrupt;
 const EVENTS_SHOWN: usize = 60;
 
 /// Prints the failure of a run, and the command that repeats it.
-pub(super) fn tell(
+pub(super) fn print_failure(
     failure: &sim::Failure,
     recipe: &Recipe,
     shrink: bool,

@@ -9,7 +9,7 @@ use sim::{FailureKind, Report};
 use crate::command_line::SimArgs;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::Interrupt;
-use crate::sim::failure::tell;
+use crate::sim::failure::print_failure;
 use crate::sim::pool;
 use crate::sim::recipe::Recipe;
 use crate::sim::seeds::Seeds;
@@ -54,7 +54,7 @@ pub(crate) fn run(
         (seed, is_repeated, if is_repeated { sim::run_twice(&plan) } else { sim::run(&plan) })
     };
     let mut range = Range::default();
-    let mut status = Status { for_people: std::io::stdout().is_terminal(), last: Instant::now() };
+    let mut status = Status { is_terminal: std::io::stdout().is_terminal(), last: Instant::now() };
     let mut printed = Ok(());
     pool::in_order(jobs, seeds.iter().take_while(in_time), work, |result| {
         if let Some((seed, is_repeated, result)) = result {
@@ -64,7 +64,7 @@ pub(crate) fn run(
                     writeln!(out, "up to seed {seed}: {}", range.totals).and_then(|()| out.flush());
             }
         }
-        range.interrupted |= interrupt.came();
+        range.interrupted |= interrupt.is_requested();
         if range.interrupted || range.failure.is_some() || printed.is_err() {
             ControlFlow::Break(())
         } else {
@@ -88,7 +88,7 @@ pub(crate) fn run(
         None => format!("seeds={seeds}"),
     };
     if let Some(failure) = range.failure {
-        return tell(&failure, recipe, args.shrink, interrupt, out);
+        return print_failure(&failure, recipe, args.shrink, interrupt, out);
     }
     if range.interrupted {
         match range.last {
@@ -145,13 +145,13 @@ impl Range {
 }
 
 struct Status {
-    for_people: bool,
+    is_terminal: bool,
     last: Instant,
 }
 
 impl Status {
     fn is_due(&mut self, seeds: u64) -> bool {
-        if !self.for_people {
+        if !self.is_terminal {
             return seeds.is_multiple_of(STATUS_EVERY);
         }
         let is_due = self.last.elapsed() >= STATUS_AFTER;

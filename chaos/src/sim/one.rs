@@ -9,7 +9,7 @@ use sim::{Keep, NodeView, Plan, Report, Run};
 use crate::command_line::SimArgs;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::Interrupt;
-use crate::sim::failure::tell;
+use crate::sim::failure::print_failure;
 use crate::sim::recipe::Recipe;
 use crate::sim::totals::{Stopwatch, Totals};
 
@@ -52,7 +52,7 @@ pub(crate) fn run(
             writeln!(out, "{}", columns(&format!("{:.1}", run.now_us() as f64 / 1e6), &nodes))?;
         }
         match advanced {
-            Ok(None) if interrupt.came() => {
+            Ok(None) if interrupt.is_requested() => {
                 writeln!(out, "interrupted")?;
                 break Ok((run.report(), Exit::Interrupted));
             }
@@ -77,7 +77,7 @@ pub(crate) fn run(
             }
             Ok(exit)
         }
-        Err(failure) => tell(&failure, recipe, args.shrink, interrupt, out),
+        Err(failure) => print_failure(&failure, recipe, args.shrink, interrupt, out),
     }
 }
 

@@ -62,8 +62,8 @@ pub(super) fn write(
     }
     let cannot = |error| cannot_write(dir, &error);
     let mut files = Artifacts::create_in(dir.into()).map_err(cannot)?;
-    let history = run.history();
-    files.record(history.ops())?;
+    let recording = run.history();
+    files.record(recording.ops())?;
     files.flush()?;
     let about = json!({"title": "kvraft, simulated", "seed": seed, "replay": recipe.command(seed)});
     files.json("run.json", &about).map_err(cannot)?;
@@ -83,8 +83,8 @@ pub(super) fn write(
     files.lines("faults.jsonl", &faults).map_err(cannot)?;
     files.lines("leaders.jsonl", &leaders).map_err(cannot)?;
     files.lines("recording.json", &[run.take_recording()]).map_err(cannot)?;
-    let verdict = (exit == Exit::Violation).then(|| checker::check(&history, &Limits::default()));
+    let verdict = (exit == Exit::Violation).then(|| checker::check(&recording, &Limits::default()));
     let page = dir.join(report::FILE);
-    let table = report::write(&Records::read(dir)?, history.ops(), verdict.as_ref(), &page)?;
+    let table = report::write(&Records::read(dir)?, recording.ops(), verdict.as_ref(), &page)?;
     Ok(writeln!(out, "{table}report: {}", page.display())?)
 }

@@ -23,7 +23,7 @@ pub(crate) fn find(
         if shown {
             let _ = write!(io::stderr(), "\r{tried} plans tried "); // progress only
         }
-        interrupted |= interrupt.came();
+        interrupted |= interrupt.is_requested();
         !interrupted
     });
     if shown {

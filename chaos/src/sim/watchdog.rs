@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use sim::{FailureKind, Progress};
 
-use super::failure::tell;
+use super::failure::print_failure;
 use super::recipe::Recipe;
 use crate::exit::Exit;
 use crate::interrupt::Interrupt;
@@ -29,10 +29,16 @@ pub(super) fn start(recipe: Recipe, interrupt: Interrupt) {
             std::thread::sleep(Duration::from_secs(1));
             stalls.count_second(sim::progress());
             if let Some(run) = stalls.longer_than(STALL_S_MAX) {
-                let _ = tell(&endless_turn(run), &recipe, false, &interrupt, &mut io::stdout());
+                let _ = print_failure(
+                    &endless_turn(run),
+                    &recipe,
+                    false,
+                    &interrupt,
+                    &mut io::stdout(),
+                );
                 std::process::exit(Exit::Late as i32);
             }
-            if interrupt.came()
+            if interrupt.is_requested()
                 && let Some(run) = stalls.longer_than(INTERRUPTED_STALL_S_MAX)
             {
                 crate::print_error(&format!("interrupted while seed {} was stuck", run.seed));

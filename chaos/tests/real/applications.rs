@@ -6,7 +6,7 @@ use std::process::Stdio;
 use tests::host;
 use tests::wait::{WAIT_MAX, wait_until};
 
-use crate::up::{Up, figure, lacks};
+use crate::up::{Up, counter, lacks};
 
 #[test]
 fn a_command_on_a_client_host_is_paused_killed_and_cut_off() {
@@ -23,7 +23,7 @@ fn a_command_on_a_client_host_is_paused_killed_and_cut_off() {
     assert_eq!(output.next().as_deref(), Some("started"));
 
     up.inject("pause c1");
-    wait_until("it has stopped", WAIT_MAX, || figure(&up.effect(), "stopped_ms") > 0);
+    wait_until("it has stopped", WAIT_MAX, || counter(&up.effect(), "stopped_ms") > 0);
     up.heal();
     writeln!(app.stdin.as_ref().expect("a pipe"), "resumed").expect("it reads");
     assert_eq!(output.next().as_deref(), Some("resumed"));

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use tests::wait::{WAIT_MAX, wait_until};
 
-use crate::up::{Up, figure, lacks, target};
+use crate::up::{Up, counter, lacks, target};
 
 #[test]
 fn kills_leave_a_node_down_and_restarts_do_not() {
@@ -28,13 +28,13 @@ fn kills_leave_a_node_down_and_restarts_do_not() {
     wait_until("the others elect another", WAIT_MAX, || up.leader() != leader);
     up.kvcli(&["put", "city", "Turin"]).expect_code(0);
     let effect = up.heal();
-    assert_eq!(figure(&effect, "killed"), 1);
-    assert!(figure(&effect, "down_ms") > 0, "{effect}");
+    assert_eq!(counter(&effect, "killed"), 1);
+    assert!(counter(&effect, "down_ms") > 0, "{effect}");
     up.wait_healthy();
 
     let before = ["n1", "n2", "n3"].map(|name| up.pid(name));
     let injected = up.inject("restart all");
-    assert_eq!(figure(&injected["over"], "killed"), 3, "{injected}");
+    assert_eq!(counter(&injected["over"], "killed"), 3, "{injected}");
     let after = ["n1", "n2", "n3"].map(|name| up.pid(name));
     assert!(before.iter().all(|pid| !after.contains(pid)), "{before:?} {after:?}");
     up.wait_healthy();
@@ -53,10 +53,10 @@ fn a_minority_in_a_crash_loop_does_not_stop_the_rest() {
     wait_until("they have crashed a few times, under ten calls at least", 4 * WAIT_MAX, || {
         up.kvcli(&["append", "k", "x"]).expect_code(0);
         count += 1;
-        count >= 10 && figure(&up.effect(), "killed") >= 6
+        count >= 10 && counter(&up.effect(), "killed") >= 6
     });
     let effect = up.heal();
-    assert!(figure(&effect, "killed") >= 6 && figure(&effect, "down_ms") > 0, "{effect}");
+    assert!(counter(&effect, "killed") >= 6 && counter(&effect, "down_ms") > 0, "{effect}");
     up.wait_healthy();
     assert_eq!(up.kvcli(&["get", "k"]).expect_code(0).stdout.len(), count);
 }
@@ -84,7 +84,7 @@ fn a_paused_leader_is_replaced_and_returns_as_a_follower() {
     let at_least = paused.elapsed();
     let effect = up.heal();
     assert!(
-        u128::from(figure(&effect, "stopped_ms")) >= at_least.as_millis(),
+        u128::from(counter(&effect, "stopped_ms")) >= at_least.as_millis(),
         "all that time: {effect}"
     );
     assert_ne!(state().as_deref(), Some("T"));
@@ -134,7 +134,7 @@ fn a_wiped_node_does_not_vote_until_it_has_its_disk_again() {
     up.kvcli(&["--timeout", "2s", "put", "city", "Rome"]).expect_one_of(&[3, 4]);
     up.chaos(&["heal"]).expect_code(0);
     up.wait_healthy();
-    assert!(figure(&up.record().last().expect("a line")["effect"], "bytes_lost") > 0);
+    assert!(counter(&up.record().last().expect("a line")["effect"], "bytes_lost") > 0);
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn a_node_with_a_full_disk_does_not_stop_the_others_and_recovers() {
         up.kvcli(&["put", &format!("k{}", number % 7), &value]).expect_code(0);
     }
     let effect = up.heal();
-    assert!(figure(&effect, "bytes_filled") > 1 << 20, "{effect}");
+    assert!(counter(&effect, "bytes_filled") > 1 << 20, "{effect}");
     up.wait_healthy();
     let mounts = std::fs::read_to_string("/proc/mounts").expect("mounts");
     assert!(

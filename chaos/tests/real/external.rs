@@ -11,7 +11,7 @@ use serde_json::Value;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{CommandOutput, host, process, programs};
 
-use crate::up::{Up, figure, json, lacks};
+use crate::up::{Up, counter, json, lacks};
 
 /// A cluster that a second `chaos` treats as external. That `chaos` runs on the host of n1, and
 /// knows the nodes only from a file.
@@ -96,7 +96,7 @@ fn a_node_on_this_host_is_isolated_paused_and_healed() {
     }
     let foreign = ExternalCluster::start();
     let before = foreign.rules();
-    for (words, figure_name) in [
+    for (words, counter_name) in [
         ("partition n1", "packets_cut"),
         ("one-way n2 n1", "packets_cut"),
         ("loss 50% n1", "packets_lost"),
@@ -112,12 +112,12 @@ fn a_node_on_this_host_is_isolated_paused_and_healed() {
             wait_until("n1 leads nobody", WAIT_MAX, || foreign.up.leader() != "n1");
         }
         let effect = foreign.heal();
-        assert!(figure(&effect, figure_name) > 0, "{words}: {effect}");
+        assert!(counter(&effect, counter_name) > 0, "{words}: {effect}");
         assert_eq!(foreign.rules(), before);
     }
     let pid = foreign.up.pid("n1");
     let ran = foreign.chaos(&["inject", "pause", "n1", "--for", "300ms", "--json"]).expect_code(0);
-    assert!(figure(&json(&ran)["effect"], "stopped_ms") >= 290, "{ran}");
+    assert!(counter(&json(&ran)["effect"], "stopped_ms") >= 290, "{ran}");
     assert!(!is_stopped(pid));
     foreign.up.wait_healthy();
 }
@@ -140,7 +140,7 @@ fn a_node_on_this_host_is_killed_and_started_with_its_configured_command() {
     foreign.chaos(&["inject", "kill", "n1"]).expect_code(0);
     wait_until("it has ended", WAIT_MAX, || foreign.up.node("n1")["process"] == "ended");
     let effect = foreign.heal();
-    assert!(figure(&effect, "killed") == 1 && figure(&effect, "down_ms") > 0, "{effect}");
+    assert!(counter(&effect, "killed") == 1 && counter(&effect, "down_ms") > 0, "{effect}");
     foreign.up.wait_healthy();
     let started =
         std::fs::read_to_string(foreign.up.file("n1.pid")).expect("a pid file").trim().to_owned();
@@ -170,7 +170,7 @@ fn after_chaos_was_killed_its_journal_heals_the_faults() {
     let record =
         std::fs::read_to_string(foreign.up.file("here").join("faults.jsonl")).expect("a record");
     let last: Value = serde_json::from_str(record.lines().last().expect("a line")).expect("JSON");
-    assert!(last["event"] == "end" && figure(&last["effect"], "stopped_ms") > 0, "{record}");
+    assert!(last["event"] == "end" && counter(&last["effect"], "stopped_ms") > 0, "{record}");
     assert!(!is_stopped(pid));
     assert_eq!(foreign.rules(), before);
     foreign.up.wait_healthy();

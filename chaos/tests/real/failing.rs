@@ -14,7 +14,7 @@ use tests::{CommandOutput, programs, unique};
 use crate::up::{Up, chaos, lacks};
 
 /// Returns the active faults.
-fn in_force(up: &Up) -> Vec<Value> {
+fn active_faults(up: &Up) -> Vec<Value> {
     up.status()["faults"]
         .as_array()
         .expect("faults")
@@ -39,14 +39,14 @@ fn a_fault_that_cannot_be_recorded_is_undone() {
     if lacks("a_fault_that_cannot_be_recorded_is_undone") {
         return;
     }
-    let up = Up::nowhere();
+    let up = Up::not_started();
     symlink("/dev/full", up.file("faults.jsonl")).expect("a link");
     up.up(3, &[]).expect_code(0);
     for words in ["kill n2", "pause n3", "partition n1"] {
         let mut all = vec!["inject"];
         all.extend(words.split(' '));
         up.chaos(&all).expect_code(74).expect_output(&["cannot write faults.jsonl"]);
-        assert_eq!(in_force(&up), Vec::<Value>::new());
+        assert_eq!(active_faults(&up), Vec::<Value>::new());
         for name in ["n1", "n2", "n3"] {
             assert_eq!(up.node(name)["process"], "running", "after {words}");
         }
@@ -66,7 +66,7 @@ fn a_kill_stays_active_if_healing_cannot_restart_the_node() {
     std::fs::create_dir(up.file("n1.pid")).expect("a directory, where a file should be written");
     // The last fault first; an error does not prevent the others.
     up.chaos(&["heal"]).expect_code(74).expect_output(&["n1: cannot write its pid file"]);
-    assert_eq!(in_force(&up), ["kill n1"]);
+    assert_eq!(active_faults(&up), ["kill n1"]);
     assert_eq!(
         (up.node("n1")["process"].clone(), processes_of(&up.file("n1"))),
         (json!("down"), 0)
@@ -74,7 +74,7 @@ fn a_kill_stays_active_if_healing_cannot_restart_the_node() {
     assert_eq!(up.node("n3")["process"], "running");
     // `chaos down` reports it, and nothing is lost.
     up.chaos(&["down"]).expect_code(74).expect_output(&["n1: cannot write its pid file"]);
-    assert_eq!(in_force(&up), ["kill n1"]);
+    assert_eq!(active_faults(&up), ["kill n1"]);
     std::fs::remove_dir(up.file("n1.pid")).expect("ours");
     let effect = up.heal();
     assert!(
@@ -122,7 +122,7 @@ fn if_the_second_of_two_nodes_cannot_be_wiped_the_first_is_restored() {
         .expect_code(74)
         .expect_output(&["n2: cannot move its directory"]);
     assert!(!up.file("n1.wiped-1").exists() && in_the_way.exists());
-    assert_eq!(in_force(&up), Vec::<Value>::new());
+    assert_eq!(active_faults(&up), Vec::<Value>::new());
     up.wait_healthy();
     // Both have their data, so each can be part of a majority.
     up.inject("kill n3");

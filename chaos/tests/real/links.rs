@@ -8,7 +8,7 @@ use std::time::Duration;
 use nix::sched::{CloneFlags, setns};
 use tests::wait::{WAIT_MAX, wait_until};
 
-use crate::up::{Up, figure, lacks, target};
+use crate::up::{Up, counter, lacks, target};
 
 #[test]
 fn an_isolated_leader_is_deposed_and_follows_after_healing() {
@@ -27,7 +27,7 @@ fn an_isolated_leader_is_deposed_and_follows_after_healing() {
         "it names the new one"
     );
     let effect = up.heal();
-    assert!(figure(&effect, "packets_cut") > 0, "{effect}");
+    assert!(counter(&effect, "packets_cut") > 0, "{effect}");
     up.wait_healthy();
 }
 
@@ -109,7 +109,7 @@ fn a_one_way_fault_drops_packets_in_only_one_direction() {
     Datagrams::to(&up, "n1").wait(&up, "n2"); // the other way is well
     Datagrams::to(&up, "n3").wait(&up, "n1"); // and so is another link
     let effect = up.heal();
-    assert!(figure(&effect, "packets_cut") >= 20, "{effect}");
+    assert!(counter(&effect, "packets_cut") >= 20, "{effect}");
     Datagrams::to(&up, "n2").wait(&up, "n1");
 }
 
@@ -125,16 +125,16 @@ fn every_partition_shape_drops_packets_and_leaves_a_working_majority() {
         // The write may not have used the cut links, but every node pings every other once per
         // heartbeat interval.
         wait_until(&format!("{words} cuts packets"), WAIT_MAX, || {
-            figure(&up.effect(), "packets_cut") > 0
+            counter(&up.effect(), "packets_cut") > 0
         });
         let effect = up.heal();
-        assert!(figure(&effect, "packets_cut") > 0, "{words}: {effect}");
+        assert!(counter(&effect, "packets_cut") > 0, "{words}: {effect}");
         up.wait_healthy();
     }
     up.inject("partition clients all");
     up.kvcli(&["--timeout", "1s", "get", "city"]).expect_code(3);
     up.wait_healthy(); // nodes do not notice
-    assert!(figure(&up.heal(), "packets_cut") > 0);
+    assert!(counter(&up.heal(), "packets_cut") > 0);
     assert_eq!(up.kvcli(&["get", "city"]).expect_code(0).stdout, b"partition ring");
 }
 
@@ -155,14 +155,14 @@ fn delay_jitter_and_rate_on_a_client_affect_only_that_client() {
         up.kvcli(&["status"]).expect_code(0); // nobody is called unreachable
         let effect = up.heal();
         assert!(
-            figure(&effect, "packets_delayed") > 0 && figure(&effect, "delayed_ms") >= 4 * delay,
+            counter(&effect, "packets_delayed") > 0 && counter(&effect, "delayed_ms") >= 4 * delay,
             "{effect}"
         );
     }
 
     up.inject("jitter 100ms c1");
     up.kvcli(&["get", "city"]).expect_code(0);
-    assert!(figure(&up.heal(), "packets_delayed") > 0);
+    assert!(counter(&up.heal(), "packets_delayed") > 0);
 
     up.inject("rate 64KiB c1");
     let value = "v".repeat(96 << 10);
@@ -171,7 +171,7 @@ fn delay_jitter_and_rate_on_a_client_affect_only_that_client() {
         took >= Duration::from_secs(1),
         "{took:?}: one and a half were enough for nothing else"
     );
-    assert!(figure(&up.heal(), "packets_delayed") > 60, "that is how many packets it takes");
+    assert!(counter(&up.heal(), "packets_delayed") > 60, "that is how many packets it takes");
     up.wait_healthy();
 }
 
@@ -210,9 +210,9 @@ fn loss_duplicates_and_reordering_have_an_effect_and_change_no_data() {
         for number in 0..5 {
             up.kvcli(&["append", name, &number.to_string()]).expect_code(0);
         }
-        wait_until(&format!("{words} meets packets"), WAIT_MAX, || figure(&up.effect(), name) > 0);
+        wait_until(&format!("{words} meets packets"), WAIT_MAX, || counter(&up.effect(), name) > 0);
         let effect = up.heal();
-        assert!(figure(&effect, name) > 0, "{words}: {effect}");
+        assert!(counter(&effect, name) > 0, "{words}: {effect}");
         assert_eq!(
             effect.as_object().map(serde_json::Map::len),
             Some(1),
@@ -231,7 +231,7 @@ fn resets_refuse_new_connections_and_end_existing_ones() {
     up.inject("reset c1");
     // Refused at once, not timed out.
     up.kvcli(&["--timeout", "3s", "get", "city"]).expect_code(3).expect_output(&["refused"]);
-    assert!(figure(&up.heal(), "packets_reset") > 0);
+    assert!(counter(&up.heal(), "packets_reset") > 0);
 
     let old = up.leader();
     let lost = |up: &Up| {
@@ -243,7 +243,7 @@ fn resets_refuse_new_connections_and_end_existing_ones() {
     let before = lost(&up);
     up.inject(&format!("reset {old}"));
     wait_until("its connections end", WAIT_MAX, || lost(&up) > before);
-    assert!(figure(&up.heal(), "packets_reset") > 0);
+    assert!(counter(&up.heal(), "packets_reset") > 0);
     up.wait_healthy();
 }
 
@@ -275,9 +275,9 @@ fn without_tun_devices_the_firewall_provides_cuts_loss_and_resets_only() {
     ] {
         up.inject(words);
         up.kvcli(&["put", "city", "Turin"]).expect_code(0);
-        wait_until(&format!("{words} meets packets"), WAIT_MAX, || figure(&up.effect(), name) > 0);
+        wait_until(&format!("{words} meets packets"), WAIT_MAX, || counter(&up.effect(), name) > 0);
         let effect = up.heal();
-        assert!(figure(&effect, name) > 0, "{words}: {effect}");
+        assert!(counter(&effect, name) > 0, "{words}: {effect}");
         up.wait_healthy();
     }
     for words in ["delay 5ms", "jitter 5ms", "reorder 5%", "duplicate 5%", "rate 64KiB"] {

@@ -6,7 +6,7 @@ use serde_json::Value;
 use tests::CommandOutput;
 use tests::wait::{WAIT_MAX, wait_until};
 
-use crate::up::{Up, figure, lacks, target};
+use crate::up::{Up, counter, lacks, target};
 
 #[test]
 fn a_cluster_stays_up_between_commands_and_keeps_its_data_when_started_again() {
@@ -134,7 +134,7 @@ fn a_removed_member_returns_and_leadership_goes_to_the_named_node() {
     let removed = target(&up.inject("remove leader"));
     assert_eq!(up.node(&removed)["process"], "down");
     up.kvcli(&["put", "city", "Paris"]).expect_code(0);
-    assert_eq!(figure(&up.heal(), "killed"), 1);
+    assert_eq!(counter(&up.heal(), "killed"), 1);
     up.wait_healthy();
     let headline = up.status()["headline"].to_string();
     assert!(headline.contains("3/3 voters"), "{headline}");

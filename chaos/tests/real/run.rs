@@ -91,8 +91,8 @@ fn a_run_injects_its_planned_faults_and_saves_the_recording() {
         "{result:#}"
     );
     assert!(result["contended_reads"].as_u64() > Some(0), "{result:#}");
-    let history = lines(&out, "history.jsonl");
-    assert_eq!(result["operations"].as_u64(), Some(history.len() as u64));
+    let recording = lines(&out, "history.jsonl");
+    assert_eq!(result["operations"].as_u64(), Some(recording.len() as u64));
     // Every fault of the plan began and ended, and had an effect; so did the restart at the end.
     let plan = lines(&out, "plan.jsonl");
     let faults = lines(&out, "faults.jsonl");
@@ -119,7 +119,7 @@ fn a_run_injects_its_planned_faults_and_saves_the_recording() {
     .expect_code(0);
     // At the end all nodes were killed after a write, which was found again.
     assert_eq!(
-        history.iter().filter(|op| op["key"] == "last" && op["outcome"] == "ok").count(),
+        recording.iter().filter(|op| op["key"] == "last" && op["outcome"] == "ok").count(),
         2,
         "one write and one read"
     );
@@ -311,8 +311,8 @@ fn an_applied_write_without_a_reply_gets_its_position() {
         [&scenario, "--nodes=3", "--time=7s", "--clients=8", "--rate=200", "--workload=mixed"];
     let result =
         expect_pass_with(dir.path(), &flags, |result| result["unknown_applied"].as_u64() > Some(0));
-    let history = lines(dir.path(), "history.jsonl");
-    let placed: Vec<&Value> = history.iter().filter(|op| is_placed(op)).collect();
+    let recording = lines(dir.path(), "history.jsonl");
+    let placed: Vec<&Value> = recording.iter().filter(|op| is_placed(op)).collect();
     assert!(!placed.is_empty(), "requests arrived and answers did not: {result:#}");
     assert!(
         placed.iter().all(|line| line["session"].is_string() && line["seq"].is_u64()),
@@ -387,7 +387,7 @@ fn ctrl_c_stops_a_run_and_leaves_a_checkable_recording() {
         return;
     }
     with_evidence(|| {
-        interrupted_history()
+        interrupted_recording()
             .into_iter()
             .find(is_placed)
             .ok_or("no write without a reply has a position".into())
@@ -395,7 +395,7 @@ fn ctrl_c_stops_a_run_and_leaves_a_checkable_recording() {
 }
 
 /// Interrupts a run in which replies are lost, and checks its recording.
-fn interrupted_history() -> Vec<Value> {
+fn interrupted_recording() -> Vec<Value> {
     let dir = unique::directory();
     let out = format!("--out={}", dir.path().display());
     let kvnode = format!("--kvnode={}", programs::kvnode().display());
@@ -410,15 +410,15 @@ fn interrupted_history() -> Vec<Value> {
     ]);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = process::spawn(command).expect("chaos starts");
-    let history = dir.path().join("latest/history.jsonl");
+    let recording = dir.path().join("latest/history.jsonl");
     wait_until("a write has got no reply, or the faults are long over", WAIT_MAX, || {
-        std::fs::read_to_string(&history)
+        std::fs::read_to_string(&recording)
             .is_ok_and(|text| text.contains("\"unknown\"") || text.lines().count() > 5000)
     });
     process::signal(&child, Signal::SIGINT);
     let output = child.wait_with_output().expect("it ends");
     assert_eq!(output.status.code(), Some(130), "{output:?}");
-    CommandOutput::run(chaos(&["check", history.to_str().expect("text")]), b"").expect_code(0);
+    CommandOutput::run(chaos(&["check", recording.to_str().expect("text")]), b"").expect_code(0);
     lines(dir.path(), "history.jsonl")
 }
 
@@ -443,9 +443,9 @@ fn the_recording_is_checked_even_if_another_process_killed_a_node() {
     ]);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = process::spawn(command).expect("chaos starts");
-    let history = dir.path().join("latest/history.jsonl");
+    let recording = dir.path().join("latest/history.jsonl");
     wait_until("clients have been answered", WAIT_MAX, || {
-        history.metadata().is_ok_and(|file| file.len() > 0)
+        recording.metadata().is_ok_and(|file| file.len() > 0)
     });
     let pid = std::fs::read_to_string(dir.path().join("latest/n1.pid")).expect("the pid of n1");
     kill(Pid::from_raw(pid.trim().parse().expect("a number")), Signal::SIGKILL).expect("it runs");

@@ -7,7 +7,7 @@ use tests::host;
 use tests::machine::Machine;
 use tests::wait::{WAIT_MAX, let_pass, wait_until};
 
-use crate::up::figure;
+use crate::up::counter;
 
 const DIR: &str = "/tmp/here";
 
@@ -48,7 +48,7 @@ fn services_are_stopped_killed_and_started_by_their_units() {
     }
     let machine = machine();
     let paused = inject(&machine, "pause leader --for 300ms");
-    assert!(figure(&paused["effect"], "stopped_ms") >= 290, "{paused}");
+    assert!(counter(&paused["effect"], "stopped_ms") >= 290, "{paused}");
 
     let before = machine.number("kvnode@n2", "MainPID");
     inject(&machine, "restart n2");
@@ -65,9 +65,9 @@ fn services_are_stopped_killed_and_started_by_their_units() {
     let down_at_most = begun.elapsed() + Duration::from_millis(20);
     let_pass(Duration::from_secs(1));
     let effect = heal(&machine);
-    let down = Duration::from_millis(figure(&effect, "down_ms"));
+    let down = Duration::from_millis(counter(&effect, "down_ms"));
     assert!(
-        figure(&effect, "killed") == 1 && down > Duration::from_millis(500) && down < down_at_most,
+        counter(&effect, "killed") == 1 && down > Duration::from_millis(500) && down < down_at_most,
         "{effect}, {down_at_most:?}"
     );
     machine.wait_healthy();
@@ -81,7 +81,7 @@ fn services_are_stopped_killed_and_started_by_their_units() {
     inject(&machine, "kill n3");
     wait_until("it is down", WAIT_MAX, || machine.property("kvnode@n3", "ActiveState") == "failed");
     let effect = heal(&machine);
-    assert!(figure(&effect, "killed") == 1 && figure(&effect, "down_ms") > 0, "{effect}");
+    assert!(counter(&effect, "killed") == 1 && counter(&effect, "down_ms") > 0, "{effect}");
     assert!(is_active(&machine, "n3"));
     machine.wait_healthy();
 }

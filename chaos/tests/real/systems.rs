@@ -199,7 +199,7 @@ fn setup_runs_at_each_start_until_it_has_succeeded_once() {
     if lacks("setup_runs_at_each_start_until_it_has_succeeded_once") {
         return;
     }
-    let up = Up::nowhere();
+    let up = Up::not_started();
     fs::write(up.file("files.toml"), FILES).expect("a file");
     let system = format!("--system={}", up.file("files.toml").display());
     let start = |setting| up.chaos(&["up", &system, &with_us(), "--set", setting]);
@@ -312,7 +312,7 @@ fn a_fault_hits_every_process_of_a_node() {
     if lacks(name) {
         return;
     }
-    let up = Up::nowhere();
+    let up = Up::not_started();
     fs::write(up.file("idle.toml"), IDLE).expect("a file");
     up.chaos(&["up", &format!("--system={}", up.file("idle.toml").display()), &with_us()])
         .expect_code(0);

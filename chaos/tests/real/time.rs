@@ -3,7 +3,7 @@
 use tests::host;
 use tests::wait::{WAIT_MAX, wait_until};
 
-use crate::up::{Up, figure, lacks};
+use crate::up::{Up, counter, lacks};
 
 #[test]
 fn a_write_waits_for_a_slow_disk_until_it_is_healed() {
@@ -15,7 +15,7 @@ fn a_write_waits_for_a_slow_disk_until_it_is_healed() {
     up.inject("slow-disk n1 1h");
     wait_until("a sync is held", WAIT_MAX, || {
         up.kvcli(&["--timeout=500ms", "put", "a", "1"]).expect_one_of(&[3, 4]);
-        figure(&up.effect(), "syncs_delayed") > 0
+        counter(&up.effect(), "syncs_delayed") > 0
     });
     up.heal();
     up.kvcli(&["put", "a", "2"]).expect_code(0);
@@ -37,11 +37,11 @@ fn a_key_with_a_ttl_survives_a_clock_jump_but_expires_on_a_fast_clock() {
         year(log().lines().last()) < year(log().lines().next())
     });
     let pid = up.pid("n1");
-    assert!(figure(&up.heal(), "skewed_ms") > 4 * 365 * 24 * 3_600_000);
+    assert!(counter(&up.heal(), "skewed_ms") > 4 * 365 * 24 * 3_600_000);
     assert_eq!(up.pid("n1"), pid, "the clock has jumped under the running process");
     up.kvcli(&["get", "a"]).expect_code(0);
 
     up.inject("clock-skew n1 x100");
     wait_until("the key has expired", WAIT_MAX, || up.kvcli(&["get", "a"]).code == 1);
-    assert!(figure(&up.heal(), "skewed_ms") > 0);
+    assert!(counter(&up.heal(), "skewed_ms") > 0);
 }

@@ -19,7 +19,7 @@ pub(crate) fn lacks(name: &str) -> bool {
 }
 
 /// Returns the named counter of a fault's effect, or 0 if it is missing.
-pub(crate) fn figure(effect: &Value, name: &str) -> u64 {
+pub(crate) fn counter(effect: &Value, name: &str) -> u64 {
     effect[name].as_u64().unwrap_or(0)
 }
 
@@ -55,13 +55,13 @@ impl Up {
 
     /// Starts a cluster with more arguments of `chaos up`, and waits until it is healthy.
     pub(crate) fn start_with(nodes: usize, more: &[&str]) -> Up {
-        let up = Up::nowhere();
+        let up = Up::not_started();
         up.up(nodes, more).expect_code(0);
         up
     }
 
     /// Creates a cluster's directory without starting the cluster.
-    pub(crate) fn nowhere() -> Up {
+    pub(crate) fn not_started() -> Up {
         Up { dir: unique::directory() }
     }
 

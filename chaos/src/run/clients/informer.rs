@@ -39,11 +39,11 @@ impl Client {
         let mut informers = [widest, PODS, EVENTS, CONFIG]
             .map(|prefix| Informer { watcher: (self.number, prefix), next: Some(1) });
         // Every other client resumes all the time. The rest keep their streams through faults.
-        let life_ms_max = if self.number % 8 == 1 { 200 } else { 20_000 };
+        let duration_ms_max = if self.number % 8 == 1 { 200 } else { 20_000 };
         while !self.is_over() {
-            let life = Duration::from_millis(self.rng.u64(..life_ms_max));
-            match self.list_and_watch(&mut informers, life, None) {
-                Ok(()) => informers.iter_mut().for_each(|informer| self.displace(informer)),
+            let duration = Duration::from_millis(self.rng.u64(..duration_ms_max));
+            match self.list_and_watch(&mut informers, duration, None) {
+                Ok(()) => informers.iter_mut().for_each(|informer| self.maybe_restart(informer)),
                 Err(_) => self.pause(50),
             }
         }
@@ -69,7 +69,7 @@ impl Client {
     }
 
     /// Sometimes makes an informer begin again: with a list, in the past, or in the present.
-    fn displace(&mut self, informer: &mut Informer) {
+    fn maybe_restart(&mut self, informer: &mut Informer) {
         match self.rng.u32(..8) {
             _ if informer.watcher == WITNESS => {}
             0 | 1 => informer.next = None,
@@ -88,12 +88,12 @@ impl Client {
         judge.change_after(revision, prefix).unwrap_or(revision)
     }
 
-    /// Lists and then watches keys on a new connection, for about `life`. It stops sooner when all
-    /// informers reach the revision `goal` or, without a goal, when the run is over.
+    /// Lists and then watches keys on a new connection, for about `duration`. It stops sooner when
+    /// all informers reach the revision `goal` or, without a goal, when the run is over.
     fn list_and_watch(
         &mut self,
         informers: &mut [Informer],
-        life: Duration,
+        duration: Duration,
         goal: Option<i64>,
     ) -> Result<()> {
         let mut etcd = self.connect()?;
@@ -111,10 +111,10 @@ impl Client {
             };
             stream.send(&WatchRequest { create: Some(create), progress: None })?;
         }
-        etcd.timeout += life / 4;
+        etcd.timeout += duration / 4;
         let began = Instant::now();
         let mut ids = Vec::new();
-        while (began.elapsed() < life || ids.len() < informers.len())
+        while (began.elapsed() < duration || ids.len() < informers.len())
             && !goal.map_or(self.is_over(), |goal| have_reached(informers, goal))
         {
             let response: WatchResponse = etcd.receive(&mut stream)?;
