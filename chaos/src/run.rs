@@ -15,7 +15,6 @@ mod events; // what clients did and saw besides the recording
 mod findings; // problems outside the recording
 mod finish; // the checks after the last fault
 mod gap; // times without a successful write
-mod history_stats; // statistics of a recording
 mod leases; // whether keys ended with their leases, and watchers saw it
 mod locks; // whether a lock had one holder at a time
 mod memory; // reads from the memory of clients
@@ -23,6 +22,7 @@ mod observer; // records the leaders
 mod perform; // one request
 mod plan; // the schedule of faults
 mod program; // the client program of a system file
+mod recording_stats; // statistics of a recording
 pub(crate) mod scenario; // the settings of a run
 mod service; // whether requests succeeded during faults
 mod sizes; // limits on logs and snapshots

@@ -25,9 +25,9 @@ use clerk::{Clerk, ClerkError, Options, ResumeToken};
 use fastrand::Rng;
 
 use super::events::{Event, EventKind};
-use super::history_stats::STALE_SINCE_NS;
 use super::perform::{Ended, now_ns, perform_request, settle};
 use super::program::{Program, Programs};
+use super::recording_stats::STALE_SINCE_NS;
 #[cfg(feature = "kubernetes")]
 use super::watches::Judge;
 use super::workload::{NextCall, Rotation, Script, Workload, has_cache, is_stale};

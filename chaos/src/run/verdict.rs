@@ -9,8 +9,8 @@ use serde::Serialize;
 
 use super::findings::Findings;
 use super::gap::Gap;
-use super::history_stats::RecordingStats;
 use super::plan::{self, Step};
+use super::recording_stats::RecordingStats;
 use super::scenario::Scenario;
 use super::workload::Workload;
 use crate::exit::Exit;
