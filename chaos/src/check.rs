@@ -25,7 +25,8 @@ pub(crate) fn report(dir: &Path) -> Result<Exit, Failure> {
             dir.display()
         )));
     }
-    let ((recording, records), page) = (read(dir)?, dir.join(report::FILE));
+    let (recording, records) = read(dir)?;
+    let page = dir.join(report::FILE);
     let verdict = checker::check(&recording, &Limits::default());
     let table = report::write(&records, recording.ops(), Some(&verdict), &page)?;
     writeln!(io::stdout(), "{table}report: {}", page.display())?;

@@ -175,7 +175,9 @@ impl Cluster {
             let addresses = hosts.iter().map(|host| (host.name.clone(), host.address)).collect();
             let deployment =
                 Arc::new(Deployment { system, nodes: addresses, dir: options.dir.clone(), mark });
-            nodes.iter_mut().enumerate().for_each(|(at, node)| node.deploy(&deployment, at));
+            for (at, node) in nodes.iter_mut().enumerate() {
+                node.deploy(&deployment, at);
+            }
             Monitor::Other(Runner { deployment, processes: processes.clone() })
         } else {
             Monitor::Kvraft {

@@ -57,7 +57,9 @@ pub(crate) fn write(
     let latencies = timeline::latencies(&timeline.calls);
     let quantile = |percent| timeline::percentile(&latencies, percent).map(duration);
     let cannot_draw = |error| Exit::Internal.with_message(format!("cannot draw a plot: {error}"));
-    let [ok, failed, unknown] = [End::Ok, End::Failed, End::Unknown].map(|end| end.count(all));
+    let ok = End::Ok.count(all);
+    let failed = End::Failed.count(all);
+    let unknown = End::Unknown.count(all);
     let gap = timeline.longest_gap(false, 0, u64::MAX).map(duration);
     let page = json!({
         "run": records.run,

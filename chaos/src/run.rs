@@ -578,7 +578,9 @@ impl Execution {
     }
 
     fn heal_all(&mut self) -> Result<(), Failure> {
-        self.held.iter_mut().for_each(|(.., span)| span.end = span.end.min(Instant::now()));
+        for (.., span) in &mut self.held {
+            span.end = span.end.min(Instant::now());
+        }
         for healed in self.cluster.heal_all()? {
             if let Some(running) = self.active.iter().find(|running| running.id == healed.id) {
                 self.outcomes[running.step] = Outcome::Did(healed.effect);
@@ -626,7 +628,9 @@ impl Execution {
         if self.workload == Workload::Registry || self.steps.iter().any(Step::recovers) {
             // The version of a new key is above those of all keys that have ended, which are not in
             // the recording. `recover` raises all versions.
-            ops.iter_mut().for_each(|op| op.version = None);
+            for op in &mut ops {
+                op.version = None;
+            }
         }
         artifacts.record(&ops)?;
         self.done += ops.len();
@@ -654,7 +658,9 @@ impl<W: Write> StatusLine<W> {
             return;
         }
         let rate = (done - self.done) as f64 / self.last.elapsed().as_secs_f64();
-        (self.last, self.done, self.shown) = (Instant::now(), done, true);
+        self.last = Instant::now();
+        self.done = done;
+        self.shown = true;
         let leader = observer.last().map_or("no leader yet".into(), |seen| seen.to_string());
         let faults: Vec<String> = cluster
             .faults()

@@ -53,7 +53,9 @@ fn list() -> Result<Exit, Failure> {
     let mut out = io::stdout().lock();
     for story in STORIES {
         writeln!(out, "{:<13} {} (Raft {})", story.name, story.title, story.section)?;
-        story.flaw.map_or(Ok(()), |flaw| writeln!(out, "{:<15} with --broken, {flaw}", ""))?;
+        if let Some(flaw) = story.flaw {
+            writeln!(out, "{:<15} with --broken, {flaw}", "")?;
+        }
     }
     writeln!(out, "\n`chaos story NAME` writes NAME.html, which plays the story in a browser.")?;
     Ok(Exit::Passed)

@@ -178,7 +178,8 @@ impl Deployment {
     }
 
     fn shell(&self, node: usize) -> Command {
-        let ((name, address), port) = (&self.nodes[node], self.system.port);
+        let (name, address) = &self.nodes[node];
+        let port = self.system.port;
         let list = |item: &dyn Fn(&(String, Ipv4Addr)) -> String| {
             self.nodes.iter().map(item).collect::<Vec<_>>().join(",")
         };

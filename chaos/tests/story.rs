@@ -100,14 +100,14 @@ fn the_player_truncates_a_long_simulation_with_a_note_and_escapes_html() {
     let path = dir.path().join("recording.json");
     let mut recording: Value = std::fs::read_to_string(&path).unwrap().parse().unwrap();
     for list in ["calls", "flights"] {
-        recording[list]
-            .as_array_mut()
-            .unwrap()
-            .iter_mut()
-            .for_each(|it| it["text"] = json!(MARKUP));
+        for it in recording[list].as_array_mut().unwrap().iter_mut() {
+            it["text"] = json!(MARKUP);
+        }
     }
     let entries = recording["entries"].as_object_mut().unwrap();
-    entries.values_mut().for_each(|entry| *entry = json!([MARKUP, MARKUP]));
+    for entry in entries.values_mut() {
+        *entry = json!([MARKUP, MARKUP]);
+    }
     std::fs::write(&path, recording.to_string()).unwrap();
     chaos(dir.path(), "report .", 0);
     assert!(dir.path().join("report.html").metadata().unwrap().len() < 8 << 20);

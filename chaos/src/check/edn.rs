@@ -177,7 +177,9 @@ impl Reader {
     fn nemesis(&self, action: &str, faults: &mut Vec<FaultSpan>) {
         let mut active = faults.iter_mut().filter(|fault| fault.to_ns == u64::MAX);
         if ["stop", "heal", "resume"].iter().any(|word| action.starts_with(word)) {
-            active.for_each(|fault| fault.to_ns = self.now_ns);
+            for fault in active {
+                fault.to_ns = self.now_ns;
+            }
         } else if !active.any(|fault| fault.name == action) {
             faults.push(FaultSpan {
                 name: action.into(),

@@ -430,10 +430,9 @@ impl Cluster {
             if let Err(failure) = self.heal(id) {
                 // Reported once. From now on the fault stays active until it is healed by a
                 // command.
-                self.active
-                    .iter_mut()
-                    .filter(|active| active.id == id)
-                    .for_each(|active| active.until = None);
+                for active in self.active.iter_mut().filter(|active| active.id == id) {
+                    active.until = None;
+                }
                 outcome = outcome.and(Err(failure));
             }
         }

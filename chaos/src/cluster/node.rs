@@ -117,7 +117,8 @@ impl Node {
         self.node.client_addr =
             format!("{}:{}", deployment.nodes[number].1, deployment.system.port);
         self.node.peer_addr.clear();
-        (self.http_addr, self.apply_trace) = (None, None);
+        self.http_addr = None;
+        self.apply_trace = None;
         self.deployment = Some((Arc::clone(deployment), number));
     }
 

@@ -78,10 +78,14 @@ impl Switch {
                 ImmediateAction::Reset => {
                     let Some((back, forth)) = packet::resets(packet) else { continue };
                     self.tuns[from].send(&back);
-                    forth.iter().for_each(|packet| self.tuns[to].send(packet));
+                    if let Some(packet) = &forth {
+                        self.tuns[to].send(packet);
+                    }
                 }
                 ImmediateAction::Arrives { times } => {
-                    (0..times).for_each(|_| self.tuns[to].send(packet))
+                    for _ in 0..times {
+                        self.tuns[to].send(packet);
+                    }
                 }
             }
         }

@@ -78,7 +78,8 @@ impl Links {
             return;
         }
         let latest = now + policy.delay;
-        (link.last_due, link.sent_at) = (link.last_due.min(latest), link.sent_at.min(now));
+        link.last_due = link.last_due.min(latest);
+        link.sent_at = link.sent_at.min(now);
         let mut flights = std::mem::take(&mut self.flights).into_vec();
         for Reverse(flight) in
             flights.iter_mut().filter(|Reverse(flight)| (flight.from, flight.to) == (from, to))
@@ -95,9 +96,9 @@ impl Links {
         let mut counters = self.all[self.at(from, to)].counters;
         let in_transit =
             self.flights.iter().filter(|Reverse(flight)| (flight.from, flight.to) == (from, to));
-        in_transit.for_each(|Reverse(flight)| {
-            counters.add_delay(now.saturating_duration_since(flight.sent))
-        });
+        for Reverse(flight) in in_transit {
+            counters.add_delay(now.saturating_duration_since(flight.sent));
+        }
         counters
     }
 

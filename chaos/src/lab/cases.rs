@@ -89,7 +89,9 @@ impl Case {
         if self.course == "2024" {
             // Earlier years had the same tests one lab sooner, and 2025 has kept those of Raft.
             parts.push(("6.824", self.part.replace('3', "2").replace('4', "3")));
-            parts.extend(self.part.starts_with('3').then(|| ("2025", self.part.to_owned())));
+            if self.part.starts_with('3') {
+                parts.push(("2025", self.part.to_owned()));
+            }
         }
         let mut names = vec![self.id.to_owned(), "all".to_owned()];
         for (course, part) in parts {

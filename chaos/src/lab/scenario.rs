@@ -29,7 +29,9 @@ pub(super) fn file(case: &Case, is_short: bool) -> String {
     for word in DEFAULTS.split(' ').chain(log.split(' ')).chain(words.iter().copied()) {
         settings.extend(word.split_once('='));
     }
-    settings.extend(has("clients=1").then_some(("sequential", "true")));
+    if has("clients=1") {
+        settings.insert("sequential", "true");
+    }
 
     let mut steps = Vec::new();
     let mut now_ms = 0;

@@ -23,10 +23,16 @@ pub(super) fn status(status: &Value) -> String {
             "-" => word(&node["process"]),
             ended => format!("ended: {ended}"),
         };
-        let [name, role, term, applied, pid, address] =
-            ["name", "role", "term", "applied_index", "pid", "client_addr"]
-                .map(|field| word(&node[field]));
-        rows.push([name, process, role, term, applied, pid, address]);
+        let field = |name: &str| word(&node[name]);
+        rows.push([
+            field("name"),
+            process,
+            field("role"),
+            field("term"),
+            field("applied_index"),
+            field("pid"),
+            field("client_addr"),
+        ]);
     }
     let mut text = cli::table(&rows);
     let _ = writeln!(text, "{}", word(&status["headline"]));

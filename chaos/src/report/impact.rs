@@ -71,11 +71,17 @@ fn leaders(records: &Records, from_ns: u64, to_ns: u64) -> Vec<String> {
     let mut names = Vec::new();
     let mut known_ns = from_ns;
     for seen in all[before..].iter().take_while(|seen| seen.at_ns() < to_ns) {
-        names.extend((seen.at_ns().saturating_sub(known_ns) > poll_ns).then_some("-"));
-        names.extend((from_ns.saturating_sub(seen.until_ns()) <= poll_ns).then_some(&*seen.leader));
+        if seen.at_ns().saturating_sub(known_ns) > poll_ns {
+            names.push("-");
+        }
+        if from_ns.saturating_sub(seen.until_ns()) <= poll_ns {
+            names.push(&*seen.leader);
+        }
         known_ns = seen.until_ns();
     }
-    names.extend((names.is_empty() || to_ns.saturating_sub(known_ns) > poll_ns).then_some("-"));
+    if names.is_empty() || to_ns.saturating_sub(known_ns) > poll_ns {
+        names.push("-");
+    }
     names.dedup();
     names.into_iter().map(String::from).collect()
 }
@@ -90,15 +96,14 @@ pub(super) fn table(impacts: &[Impact]) -> String {
     ];
     let mut rows = vec![head.map(String::from)];
     for it in impacts {
-        let [ok, failed, unknown] = [it.ok, it.failed, it.unknown].map(|count| count.to_string());
         let leaders = it.leaders.join(" > ");
         rows.push(
             [
                 &it.at,
                 &it.lasted,
-                &ok,
-                &failed,
-                &unknown,
+                &it.ok.to_string(),
+                &it.failed.to_string(),
+                &it.unknown.to_string(),
                 &it.slowest,
                 &it.write_gap,
                 &it.read_gap,

@@ -100,7 +100,8 @@ fn rows(violation: &Violation, ops: &[Op]) -> Vec<Value> {
             .zip(&violation.summaries)
             .zip('A'..)
             .find(|((other, _), _)| **other == id);
-        let [left, right] = [begin(op), end(op)].map(|moment| 100.0 * places[&moment] / total);
+        let left = 100.0 * places[&begin(op)] / total;
+        let right = 100.0 * places[&end(op)] / total;
         let (label, class) = match proof {
             Some(((_, text), letter)) => (
                 format!("{letter}: {text}"),

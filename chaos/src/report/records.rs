@@ -151,7 +151,8 @@ impl Records {
                 effect: None,
             });
             if line.event == "end" {
-                (fault.to_ns, fault.effect) = (line.at_ns.max(fault.from_ns), line.effect);
+                fault.to_ns = line.at_ns.max(fault.from_ns);
+                fault.effect = line.effect;
             }
         }
         let mut faults: Vec<FaultSpan> = faults.into_values().collect();

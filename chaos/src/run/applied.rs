@@ -209,7 +209,9 @@ mod tests {
             .zip(traces)
             .map(|(node, text)| (dir.path().join(format!("n{node}")), text))
             .collect();
-        files.iter().for_each(|(path, text)| std::fs::write(path, text).expect("a file"));
+        for (path, text) in &files {
+            std::fs::write(path, text).expect("a file");
+        }
         Applied::read(&files.iter().map(|(path, _)| path).collect::<Vec<_>>()).expect("good traces")
     }
 

@@ -221,9 +221,10 @@ impl Event {
         let mut kv = KeyValue { key: key.into(), mod_revision: revision, ..KeyValue::default() };
         let is_delete = put.is_none();
         if let Some(put) = put {
-            (kv.value, kv.lease) = (put.value, put.lease);
-            (kv.create_revision, kv.version) =
-                old.as_ref().map_or((revision, 1), |old| (old.create_revision, old.version + 1));
+            kv.value = put.value;
+            kv.lease = put.lease;
+            kv.create_revision = old.as_ref().map_or(revision, |old| old.create_revision);
+            kv.version = old.as_ref().map_or(1, |old| old.version + 1);
         }
         Event { is_delete, kv, prev_kv: old }
     }

@@ -152,7 +152,9 @@ impl fmt::Display for Event {
             write!(f, "sent at {:.6} s, ", s(call_ns))?;
         }
         write!(f, "answered at {:.6} s", s(self.return_ns))?;
-        self.position.map_or(Ok(()), |position| write!(f, ", position {position}"))?;
+        if let Some(position) = self.position {
+            write!(f, ", position {position}")?;
+        }
         f.write_str(")")
     }
 }

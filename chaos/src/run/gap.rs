@@ -39,7 +39,8 @@ impl Gap {
 
     /// Returns the reason to fail the run, if the gap has reached the limit of the scenario.
     pub(crate) fn too_long(self, scenario: &Scenario) -> Option<String> {
-        let [at, length] = [self.at_ms, self.for_ms].map(Duration::from_millis);
+        let at = Duration::from_millis(self.at_ms);
+        let length = Duration::from_millis(self.for_ms);
         scenario.max_gap.filter(|max| *max <= length).map(|max| {
             format!(
                 "no write succeeded for {length:?}, from {:.1} s on, although a majority was up \

@@ -166,8 +166,8 @@ impl<'e> Judge<'e> {
     /// Returns a violation for each claim that held its lock after a claim with a higher token did,
     /// unless both are shared. Each claim is reported once.
     fn order(&self) -> impl Iterator<Item = String> {
-        let (mut wrong, mut highest) =
-            (BTreeMap::new(), BTreeMap::<(&str, bool), (u64, &Event)>::new());
+        let mut wrong = BTreeMap::new();
+        let mut highest = BTreeMap::<(&str, bool), (u64, &Event)>::new();
         for ((lock, position), (token, event)) in &self.holders {
             let Some(claim) = self.claims.get(&(*lock, *token)) else { continue };
             let mut others = excluded_by(claim.shared)
@@ -205,7 +205,8 @@ impl<'e> Judge<'e> {
     /// Returns a violation for each claim that expired too early without having been released.
     fn early_ends(&self) -> Vec<String> {
         let wrong = self.claims.iter().filter_map(|((lock, token), claim)| {
-            let ((until_ns, renewal), ended) = (claim.until, claim.ended?);
+            let (until_ns, renewal) = claim.until;
+            let ended = claim.ended?;
             let is_released =
                 claim.released_ns.is_some_and(|released_ns| released_ns <= ended.return_ns);
             let early_ms = until_ns.saturating_sub(ended.return_ns) as f64 / 1e6;

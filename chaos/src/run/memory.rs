@@ -61,7 +61,9 @@ mod tests {
         let mut ops = [&[put("a", [10, 20, 5]), put("b", [30, 40, 7])], reads].concat();
         assert_eq!(place(&mut ops), reads.iter().filter(|op| is_from_memory(op)).count());
         let mut recording = Recording::new();
-        ops.into_iter().for_each(|op| recording.push(op).expect("a valid operation"));
+        for op in ops {
+            recording.push(op).expect("a valid operation");
+        }
         check(&recording, &Limits::default()) == Verdict::Linearizable
     }
 

@@ -45,9 +45,12 @@ impl Ended {
     /// traces.
     pub(crate) fn close(&self, op: &mut Op, now_ns: u64) {
         op.return_ns = (self.outcome != Outcome::Unknown).then_some(now_ns);
-        (op.outcome, op.position, op.version) = (self.outcome.clone(), self.position, self.version);
+        op.outcome = self.outcome.clone();
+        op.position = self.position;
+        op.version = self.version;
         if let Some(token) = &self.token {
-            (op.session, op.seq) = (Some(session_name(token.session.0)), Some(token.seq));
+            op.session = Some(session_name(token.session.0));
+            op.seq = Some(token.seq);
         }
     }
 
@@ -282,10 +285,9 @@ mod tests {
                 .ok(40, Answer::Value(found.map(Into::into)))
                 .at(6);
             let mut recording = Recording::new();
-            ops.iter()
-                .copied()
-                .chain([&read])
-                .for_each(|op| recording.push(op.clone()).expect("a valid operation"));
+            for op in ops.iter().copied().chain([&read]) {
+                recording.push(op.clone()).expect("a valid operation");
+            }
             check(&recording, &Limits::default()) == Verdict::Linearizable
         };
         assert!(is_linearizable(&[&first, &second], Some("x")));

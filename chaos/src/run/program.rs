@@ -248,7 +248,8 @@ fn request(id: u64, call: &Call) -> Value {
         }
         _ => unreachable!("workloads with other calls are refused for a system file"),
     };
-    (request["id"], request["key"]) = (json!(id), json!(call.key().map(text)));
+    request["id"] = json!(id);
+    request["key"] = json!(call.key().map(text));
     request
 }
 

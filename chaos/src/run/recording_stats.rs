@@ -65,10 +65,9 @@ fn contended_reads(ops: &[Op]) -> usize {
     let mut writes: BTreeMap<&[u8], Vec<(u64, u64)>> = BTreeMap::new();
     for op in ops.iter().filter(|op| !op.call.is_read()) {
         if let Some(end) = op.return_ns {
-            op.call
-                .keys()
-                .into_iter()
-                .for_each(|key| writes.entry(key).or_default().push((op.call_ns, end)));
+            for key in op.call.keys() {
+                writes.entry(key).or_default().push((op.call_ns, end));
+            }
         }
     }
     // In the order of the requests, each with the latest end of all writes up to it.
@@ -115,7 +114,9 @@ mod tests {
 
     fn stats(ops: &[Op]) -> RecordingStats {
         let mut recording = Recording::new();
-        ops.iter().for_each(|op| recording.push(op.clone()).expect("a good operation"));
+        for op in ops {
+            recording.push(op.clone()).expect("a good operation");
+        }
         RecordingStats::of(&recording)
     }
 

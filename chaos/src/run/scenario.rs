@@ -204,7 +204,9 @@ impl Scenario {
             node_args: file.node_args.unwrap_or_default(),
         };
         scenario.check()?;
-        system.map_or(Ok(()), |system| scenario.check_for(system))?;
+        if let Some(system) = system {
+            scenario.check_for(system)?;
+        }
         Ok(scenario)
     }
 
@@ -212,7 +214,9 @@ impl Scenario {
     pub(crate) fn plan(&self, seed: u64) -> Vec<Step> {
         let mut steps = plan::draw(&self.faults, self.nodes, self.time, seed);
         if !self.has_leader {
-            steps.iter_mut().for_each(|step| step.fault = step.fault.without_roles());
+            for step in &mut steps {
+                step.fault = step.fault.without_roles();
+            }
         }
         steps.extend(self.fault.clone());
         steps.sort_by_key(|step| step.at);

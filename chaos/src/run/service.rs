@@ -50,7 +50,9 @@ pub(super) fn judge(
     let mut ops = Vec::from_iter(ops.iter().filter(|op| !is_from_memory(op)));
     ops.sort_unstable_by_key(|op| op.call_ns);
     let place = |moment| ops.partition_point(|op| at(op.call_ns) < moment);
-    let (mut served, mut all, mut groups) = (0, 0, BTreeMap::<_, Group>::new());
+    let mut served = 0;
+    let mut all = 0;
+    let mut groups = BTreeMap::<_, Group>::new();
     for (fault, at_s, span) in held {
         let windows = periods
             .iter()
@@ -83,7 +85,8 @@ pub(super) fn judge(
         group.is_long |= (are_scheduled || LOSSES.contains(&fault.kind()))
             && conditions::extend(FAILOVER, fault.slowdown()) <= group.lasted;
         let Some(what) = missing else {
-            (served, group.is_served) = (served + 1, true);
+            served += 1;
+            group.is_served = true;
             continue;
         };
         let name = format!("`{fault}` at {at_s:.1} s");

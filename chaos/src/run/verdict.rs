@@ -325,7 +325,9 @@ mod tests {
             Op::new(1, Call::Put { key: key.clone(), value: write }, 0).ok(100, Answer::Done),
             Op::new(2, Call::Get { key }, 50).ok(150, Answer::Value(Some(value.into()))),
         ];
-        ops.into_iter().for_each(|op| recording.push(op).expect("a good operation"));
+        for op in ops {
+            recording.push(op).expect("a good operation");
+        }
         recording
     }
 

@@ -462,7 +462,9 @@ impl Script {
                 }
             }
             (Call::Transaction { writes, .. }, Answer::Done) if self.workload == Workload::Bank => {
-                writes.iter().for_each(|write| self.learn(write, answer, &[]));
+                for write in writes {
+                    self.learn(write, answer, &[]);
+                }
             }
             (Call::Get { key }, Answer::Value(value)) => {
                 drop(self.seen.insert(key.clone(), Seen { value: value.clone(), version }))
@@ -571,8 +573,8 @@ mod tests {
             if let Some(Op::Key { key, only_if: None, write: wire::Write::Put { value, .. } }) =
                 request.op()
             {
-                (longest_key, longest_value) =
-                    (longest_key.max(key.len()), longest_value.max(value.len()));
+                longest_key = longest_key.max(key.len());
+                longest_value = longest_value.max(value.len());
                 script.learn(call, &Answer::Done, &[1]);
             }
         }

@@ -70,10 +70,11 @@ pub(super) fn write(
     let mut coverage = Coverage::default();
     coverage.add(true, "Raft's invariants and every reply, at each step until the run ended");
     let end = "whether the nodes converge after the faults, and the recording is linearizable";
-    coverage.checked.extend((exit == Exit::Passed).then(|| end.into()));
-    coverage
-        .not_checked
-        .extend((exit != Exit::Passed).then(|| "anything after the failure".into()));
+    if exit == Exit::Passed {
+        coverage.add(true, end);
+    } else {
+        coverage.add(false, "anything after the failure");
+    }
     coverage.add(false, "real sockets, signals and file systems, which are simulated here");
     let result = json!({
         "verdict": exit.verdict(), "reasons": reasons,

@@ -281,7 +281,9 @@ mod tests {
         {
             report.effects[effect] = 1;
         }
-        (1..SEEDS_FOR_RARE_PATHS).for_each(|_| totals.add(&report));
+        for _ in 1..SEEDS_FOR_RARE_PATHS {
+            totals.add(&report);
+        }
         assert_eq!(totals.missing(Profile::Default), ["installs"]);
         totals.add(&Report { installs: 1, ..report });
         assert_eq!(

@@ -39,7 +39,11 @@ impl Client {
         self.options.judge().writers += 1;
         while self.wait_until_due() {
             connection = connection.or_else(|| self.connect().ok());
-            connection.take_if(|etcd| self.act(&mut controller, etcd).is_err());
+            if let Some(etcd) = &mut connection
+                && self.act(&mut controller, etcd).is_err()
+            {
+                connection = None;
+            }
         }
         self.options.judge().writers -= 1;
     }

@@ -43,7 +43,11 @@ impl Client {
         while !self.is_over() {
             let duration = Duration::from_millis(self.rng.u64(..duration_ms_max));
             match self.list_and_watch(&mut informers, duration, None) {
-                Ok(()) => informers.iter_mut().for_each(|informer| self.maybe_restart(informer)),
+                Ok(()) => {
+                    for informer in &mut informers {
+                        self.maybe_restart(informer);
+                    }
+                }
                 Err(_) => self.pause(50),
             }
         }
@@ -118,7 +122,9 @@ impl Client {
             && !goal.map_or(self.is_over(), |goal| have_reached(informers, goal))
         {
             let response: WatchResponse = etcd.receive(&mut stream)?;
-            ids.extend(response.created.then_some(response.watch_id));
+            if response.created {
+                ids.push(response.watch_id);
+            }
             for (informer, id) in informers.iter_mut().zip(&ids) {
                 if [*id, ALL_WATCHES].contains(&response.watch_id) {
                     self.report(&etcd, informer.take(&response)?);
@@ -152,7 +158,8 @@ impl Client {
             self.report(etcd, Record::Listed(range.clone(), Some(page)));
             let Some(next) = next else { return Ok(range.revision) };
             ensure!(next > range.key, "the pages do not advance");
-            (range.key, range.limit) = (next, range.limit + 4);
+            range.key = next;
+            range.limit += 4;
         }
     }
 

@@ -34,7 +34,9 @@ fn judge() -> Judge {
 fn broken(records: impl IntoIterator<Item = Record>) -> String {
     let mut judge = judge();
     let mut found = Findings::default();
-    records.into_iter().for_each(|record| add(&mut judge, record));
+    for record in records {
+        add(&mut judge, record);
+    }
     judge.finish(&mut found);
     let violation = found.0.iter().find(|(exit, _)| *exit == Exit::Violation);
     violation.map_or("none", |(_, why)| why.split('"').nth(1).expect("a name")).into()
