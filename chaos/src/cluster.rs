@@ -1,7 +1,7 @@
 //! A cluster of real nodes on its own hosts, and the faults in it.
 //!
 //! ```text
-//! let mut cluster = Cluster::start(options, None, false)?; // before a second thread starts
+//! let mut cluster = Cluster::start(options, None)?;    // before a second thread starts
 //! cluster.wait_healthy(limit)?;
 //! let id = cluster.inject(&Fault::parse(&["pause", "leader"])?, None)?;
 //! cluster.turn()?;                                     // every few milliseconds
@@ -44,7 +44,7 @@ use crate::host::network::{Backend, Network};
 use crate::host::processes::Processes;
 use crate::host::{namespaces, programs, tun};
 use crate::journal::{Journal, Undo, pending_steps};
-use crate::system::{Deployment, System};
+use crate::system::{DeployedNode, Deployment, System};
 
 /// The timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
@@ -110,18 +110,13 @@ impl Cluster {
     ///
     /// It must be called while the process has one thread.
     ///
-    /// Without a `system` the nodes are kvraft's. With `adjustable_clocks`, clocks can jump without
-    /// a restart.
+    /// Without a `system` the nodes are kvraft's.
     ///
     /// # Errors
     ///
     /// The directory is in use or needs `chaos clean`, this host cannot create namespaces, or a
     /// node cannot be initialised or started.
-    pub(crate) fn start(
-        mut options: Options,
-        system: Option<System>,
-        adjustable_clocks: bool,
-    ) -> Result<Cluster, Failure> {
+    pub(crate) fn start(mut options: Options, system: Option<System>) -> Result<Cluster, Failure> {
         let kvnode = match system {
             None => programs::given_or_ours(options.kvnode.as_deref(), "kvnode")?,
             Some(_) => PathBuf::new(),
@@ -167,12 +162,15 @@ impl Cluster {
             .zip(hosts)
             .map(|(node, host)| Node::new(node, host, &options, &mark))
             .collect();
-        if adjustable_clocks {
+        if options.adjustable_clocks {
             nodes.iter_mut().try_for_each(|node| node.set_clock_offset(0))?;
         }
         let slowdown = Slowdown::default();
         let monitor = if let Some(system) = system {
-            let addresses = hosts.iter().map(|host| (host.name.clone(), host.address)).collect();
+            let addresses = hosts
+                .iter()
+                .map(|host| DeployedNode { name: host.name.clone(), address: host.address })
+                .collect();
             let deployment =
                 Arc::new(Deployment { system, nodes: addresses, dir: options.dir.clone(), mark });
             for (at, node) in nodes.iter_mut().enumerate() {
@@ -451,7 +449,7 @@ impl Cluster {
     }
 
     fn leader_now(&self) -> Option<usize> {
-        self.network.find(&self.monitor.leader()?.0)
+        self.network.find(&self.monitor.leader()?.name)
     }
 
     fn names(&self, hosts: &[usize]) -> Vec<String> {
@@ -505,6 +503,8 @@ pub(crate) struct Options {
     pub(crate) short_logs: bool,
     /// Whether nodes write a trace of the entries that they apply.
     pub(crate) apply_traces: bool,
+    /// Whether nodes start under libfaketime, so that their clocks can jump without a restart.
+    pub(crate) adjustable_clocks: bool,
     /// The network backend, or `None` for the best one that this host supports.
     pub(crate) backend: Option<Backend>,
     /// The seed for the random choice of targets and packets.

@@ -142,7 +142,7 @@ pub(crate) fn pending_steps(dir: &Path) -> io::Result<Vec<(u64, Undo)>> {
     for line in lines(&dir.join(FILE))? {
         match line {
             Line::Begin { id, undo } => match open.iter_mut().find(|(open, _)| *open == id) {
-                Some(step) => step.1 = undo,
+                Some((_, earlier)) => *earlier = undo,
                 None => open.push((id, undo)),
             },
             Line::End { id } => open.retain(|(open, _)| *open != id),

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use self::html::{Bar, duration, lanes};
 use self::records::{Conclusion, Leadership, Records};
-use self::timeline::{End, Timeline};
+use self::timeline::{Access, End, Timeline};
 use crate::exit::{Exit, Failure};
 use crate::run::artifacts::cannot_write;
 
@@ -60,7 +60,7 @@ pub(crate) fn write(
     let ok = End::Ok.count(all);
     let failed = End::Failed.count(all);
     let unknown = End::Unknown.count(all);
-    let gap = timeline.longest_gap(false, 0, u64::MAX).map(duration);
+    let gap = timeline.longest_gap(Access::Write, 0, u64::MAX).map(duration);
     let page = json!({
         "run": records.run,
         "conclusion": conclusion,

@@ -32,7 +32,6 @@ mod watches; // whether watches kept etcd's guarantees
 mod workload; // the requests of the clients
 
 use std::io::{self, IsTerminal as _, Write};
-use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -43,7 +42,7 @@ use serde::{Deserialize, Serialize};
 use self::applied::Applied;
 pub(crate) use self::args::{ReplayArgs, RunArgs};
 use self::artifacts::Artifacts;
-use self::clients::{ClientOptions, Clients};
+use self::clients::{ClientOptions, Clients, StoppedClients};
 use self::findings::{Findings, bugs};
 use self::gap::Gap;
 use self::observer::Observer;
@@ -51,6 +50,7 @@ use self::plan::Step;
 use self::program::Programs;
 pub(crate) use self::scenario::scenarios;
 use self::scenario::{CLIENT_HOSTS_MAX, Scenario};
+use self::service::HeldFault;
 use self::sizes::Sizes;
 use self::verdict::{Outcome, PlanOutcomes, Result as RunResult};
 use self::workload::Workload;
@@ -190,11 +190,12 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         run_args: scenario.node_args.clone(),
         short_logs: true,
         apply_traces: true,
+        adjustable_clocks: skews_clocks,
         backend: None,
         seed,
         epoch: start,
     };
-    let mut cluster = Cluster::start(options, system, skews_clocks)?;
+    let mut cluster = Cluster::start(options, system)?;
     if let Err(failure) = cluster.set_up(CONVERGE_MAX) {
         return Err(bugs(cluster.nodes())
             .first()
@@ -243,8 +244,9 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         scenario.nodes,
         asked,
     );
-    let (rest, settled, events) = clients.stop().map_err(|why| Exit::Io.with_message(why))?;
-    execution.keep(rest, &mut artifacts)?;
+    let StoppedClients { last_ops, settled, events } =
+        clients.stop().map_err(|why| Exit::Io.with_message(why))?;
+    execution.keep(last_ops, &mut artifacts)?;
     artifacts.flush()?;
     std::fs::write(artifacts.dir().join(REPLAY), scenario.to_file(&execution.happened))
         .map_err(cannot)?;
@@ -273,23 +275,23 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     match scenario.workload {
         Workload::Registry => {
             artifacts.lines("registry.jsonl", &events).map_err(cannot)?;
-            coverage.add(true, leases::judge(&events, &mut found));
+            coverage.add_checked(leases::judge(&events, &mut found));
         }
         Workload::Locks => {
             artifacts.lines("locks.jsonl", &events).map_err(cannot)?;
-            coverage.add(true, locks::judge(&events, &mut found));
+            coverage.add_checked(locks::judge(&events, &mut found));
         }
         #[cfg(feature = "kubernetes")]
         Workload::Kubernetes => {
             let mut judge = options.judge();
-            coverage.add(true, judge.finish(&mut found));
-            if !found.0.is_empty() {
+            coverage.add_checked(judge.finish(&mut found));
+            if !found.all.is_empty() {
                 artifacts.lines("watches.jsonl", &judge.evidence()).map_err(cannot)?;
             }
         }
         _ => {}
     }
-    let earlier = found.0.len();
+    let earlier = found.all.len();
     if is_healthy {
         let writes = if let Some(programs) = &options.programs {
             programs.write_one("last", &execution.ops, CONVERGE_MAX, &mut found)
@@ -304,7 +306,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     let last_calls = if let Some(programs) = &options.programs {
         let mut calls = programs.read_all(&execution.ops, CONVERGE_MAX, &mut found);
         calls.extend(programs.write_one("final", &execution.ops, CONVERGE_MAX, &mut found));
-        found.0.extend(programs.problem().map(|why| (Exit::Inconclusive, why)));
+        found.extend(Exit::Inconclusive, programs.problem());
         calls
     } else {
         finish::finish(
@@ -318,7 +320,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     };
     let is_complete = is_healthy
         && last_calls.iter().any(|op| !op.call.is_read())
-        && found.0[earlier..].iter().all(|(exit, _)| *exit == Exit::Violation);
+        && found.all[earlier..].iter().all(|finding| finding.exit == Exit::Violation);
     finish::cover(is_complete, options.programs.is_none(), &mut coverage);
     execution.keep(last_calls, &mut artifacts)?;
     artifacts.flush()?;
@@ -338,14 +340,12 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
             )]);
         }
     }
-    found.0.extend(
-        verdict::too_few(scenario.workload, &recording).map(|why| (Exit::Inconclusive, why)),
-    );
+    found.extend(Exit::Inconclusive, verdict::too_few(scenario.workload, &recording));
     let held = &execution.held;
     let are_scheduled = !scenario.drawn;
     let silence =
         service::judge(recording.ops(), start, held, &periods, are_scheduled, &mut coverage);
-    found.0.extend(silence.map(|why| (Exit::Inconclusive, why)));
+    found.extend(Exit::Inconclusive, silence);
     let gap = Gap::longest(recording.ops(), start, &periods);
     let plan = PlanOutcomes { steps: &execution.steps, outcomes: &execution.outcomes, gap };
     let result = RunResult::of(&scenario, seed, &recording, &plan, leader_count, settled, found)
@@ -443,8 +443,8 @@ struct Execution {
     outcomes: Vec<Outcome>,
     /// The faults that were injected, with their real times, and names for random targets.
     happened: Vec<Step>,
-    /// Each lasting fault, its second in the output, and when it was fully in force.
-    held: Vec<(Fault, f64, Range<Instant>)>,
+    /// The injected faults that stayed active for a while.
+    held: Vec<HeldFault>,
     coverage: Coverage,
     active: Vec<ActiveStep>,
     workload: Workload,
@@ -537,7 +537,7 @@ impl Execution {
         if let Some(change) = step.change_of_roles(leader.as_deref()) {
             writeln!(self.out, "{at:7.1} s  warning: `{}` hits other roles: {change}", step.fault)?;
             let what = format!("`{}` at {at:.1} s on the same roles: {change}", step.fault);
-            self.coverage.add(false, what);
+            self.coverage.add_not_checked(what);
         }
         // A replay resolves roles again, because another node may lead by then.
         let has_role =
@@ -558,7 +558,8 @@ impl Execution {
             None => {
                 let until = Instant::now() + step.hold;
                 let end = step.at + step.hold;
-                self.held.push((step.fault.clone(), at, until - step.hold..until));
+                let span = until - step.hold..until;
+                self.held.push(HeldFault { fault: step.fault.clone(), at_s: at, span });
                 self.active.push(ActiveStep { until, id: injected.id, step: number, end });
             }
         }
@@ -578,7 +579,7 @@ impl Execution {
     }
 
     fn heal_all(&mut self) -> Result<(), Failure> {
-        for (.., span) in &mut self.held {
+        for HeldFault { span, .. } in &mut self.held {
             span.end = span.end.min(Instant::now());
         }
         for healed in self.cluster.heal_all()? {

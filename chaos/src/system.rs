@@ -158,9 +158,15 @@ impl System {
 pub(crate) struct Deployment {
     pub(crate) system: System,
     /// The name and the address of each node.
-    pub(crate) nodes: Vec<(String, Ipv4Addr)>,
+    pub(crate) nodes: Vec<DeployedNode>,
     pub(crate) dir: PathBuf,
     pub(crate) mark: String,
+}
+
+#[derive(Debug)]
+pub(crate) struct DeployedNode {
+    pub(crate) name: String,
+    pub(crate) address: Ipv4Addr,
 }
 
 impl Deployment {
@@ -178,9 +184,9 @@ impl Deployment {
     }
 
     fn shell(&self, node: usize) -> Command {
-        let (name, address) = &self.nodes[node];
+        let DeployedNode { name, address } = &self.nodes[node];
         let port = self.system.port;
-        let list = |item: &dyn Fn(&(String, Ipv4Addr)) -> String| {
+        let list = |item: &dyn Fn(&DeployedNode) -> String| {
             self.nodes.iter().map(item).collect::<Vec<_>>().join(",")
         };
         // Programs beside this one come first, as for the built-in system.
@@ -199,8 +205,11 @@ impl Deployment {
             .env("CHAOS_ADDRESS", address.to_string())
             .env("CHAOS_ENDPOINT", format!("{address}:{port}"))
             .env("CHAOS_DATA", self.dir.join(name))
-            .env("CHAOS_NODES", list(&|(name, address)| format!("{name}={address}")))
-            .env("CHAOS_ENDPOINTS", list(&|(_, address)| format!("{address}:{port}")))
+            .env("CHAOS_NODES", list(&|DeployedNode { name, address }| format!("{name}={address}")))
+            .env(
+                "CHAOS_ENDPOINTS",
+                list(&|DeployedNode { address, .. }| format!("{address}:{port}")),
+            )
             .current_dir(self.system.file.parent().unwrap_or(Path::new("/")))
             .stdin(Stdio::null())
             .process_group(0);

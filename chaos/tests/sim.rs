@@ -13,10 +13,17 @@ fn chaos(args: &[&str]) -> Command {
     command
 }
 
-fn run(args: &[&str]) -> (Option<i32>, String, String) {
+/// The exit code, standard output and standard error of `chaos sim`.
+struct Finished {
+    code: Option<i32>,
+    out: String,
+    err: String,
+}
+
+fn run(args: &[&str]) -> Finished {
     let Output { status, stdout, stderr } = chaos(args).output().expect("chaos starts");
     let text = |bytes| String::from_utf8(bytes).expect("text");
-    (status.code(), text(stdout), text(stderr))
+    Finished { code: status.code(), out: text(stdout), err: text(stderr) }
 }
 
 fn start(args: &[&str]) -> (Child, BufReader<impl Read>) {
@@ -34,7 +41,7 @@ fn timeless(text: &str) -> String {
 #[test]
 #[ignore = "full tier"]
 fn a_range_prints_its_seeds_first_and_ends_with_a_summary() {
-    let (code, out, err) = run(&["--seeds", "1..25", "--jobs", "2"]);
+    let Finished { code, out, err } = run(&["--seeds", "1..25", "--jobs", "2"]);
     assert_eq!((code, err.as_str()), (Some(0), ""), "{out}");
     let lines: Vec<&str> = out.lines().collect();
     assert_eq!(lines[0], "seeds=1..25 nodes=3 profile=default jobs=2");
@@ -83,7 +90,7 @@ fn a_range_prints_its_seeds_first_and_ends_with_a_summary() {
 #[ignore = "full tier"]
 fn the_same_seeds_print_the_same_on_any_number_of_cores() {
     let on = |jobs: &str| {
-        let (_, out, _) = run(&[
+        let Finished { out, .. } = run(&[
             "--seeds",
             &format!("31..{}", 30 + effort::share(30)),
             "--nodes",
@@ -98,7 +105,7 @@ fn the_same_seeds_print_the_same_on_any_number_of_cores() {
 
 #[test]
 fn one_seed_shows_a_line_per_second_with_a_column_per_node() {
-    let (code, out, err) = run(&["--seed", "7", "--nodes", "5"]);
+    let Finished { code, out, err } = run(&["--seed", "7", "--nodes", "5"]);
     assert_eq!((code, err.as_str()), (Some(0), ""), "{out}");
     let lines: Vec<&str> = out.lines().collect();
     assert_eq!(lines[0], "seed=7 nodes=5 profile=default");
@@ -116,18 +123,18 @@ fn one_seed_shows_a_line_per_second_with_a_column_per_node() {
     let nodes = last.split("  ").filter(|cell| cell.contains(" t")).count();
     assert_eq!((nodes, last.matches("L t").count()), (5, 1), "all are up and one leads: {last}");
     assert_eq!(lines[lines.len() - 1], "seed=7 passed, and a second run was identical");
-    let again = run(&["--seed", "7", "--nodes", "5"]).1;
+    let again = run(&["--seed", "7", "--nodes", "5"]).out;
     assert_eq!(timeless(&out), timeless(&again));
 }
 
 #[test]
 fn a_trace_shows_every_event_and_is_the_same_every_time() {
-    let (code, out, _) = run(&["--seed", "3", "--trace"]);
+    let Finished { code, out, .. } = run(&["--seed", "3", "--trace"]);
     assert_eq!(code, Some(0));
     for words in ["n1 starts, incarnation 1", " -> n", " append t", " leader i", "put "] {
         assert!(out.contains(words), "nothing says {words:?}");
     }
-    assert_eq!(timeless(&out), timeless(&run(&["--seed", "3", "--trace"]).1));
+    assert_eq!(timeless(&out), timeless(&run(&["--seed", "3", "--trace"]).out));
 }
 
 #[test]
@@ -182,7 +189,7 @@ fn ctrl_c_during_the_first_seed_does_not_report_the_range_as_passed() {
 
 #[test]
 fn a_range_without_operations_and_faults_is_inconclusive() {
-    let (code, out, _) = run(&["--seeds", "8..9", "--for", "0s"]);
+    let Finished { code, out, .. } = run(&["--seeds", "8..9", "--for", "0s"]);
     assert_eq!(code, Some(4), "{out}");
     let never = "inconclusive: seeds=8..9 never had operations, crashes, lost writes, leader \
                  changes, installs, leader transfers, member changes";
@@ -206,7 +213,7 @@ fn without_options_new_seeds_run_for_half_a_minute() {
 
 #[test]
 fn the_time_limit_ends_a_range_without_a_last_seed() {
-    let (code, out, _) = run(&["--seeds", "1..", "--for", "2s"]);
+    let Finished { code, out, .. } = run(&["--seeds", "1..", "--for", "2s"]);
     assert_eq!(
         out.lines().next(),
         Some(&*format!(
@@ -248,7 +255,7 @@ fn bad_input_is_named_and_exits_64() {
         (&["--no-such-flag"], "unexpected argument '--no-such-flag'"),
         (&["extra"], "unexpected argument 'extra'"),
     ] {
-        let (code, out, err) = run(args);
+        let Finished { code, out, err } = run(args);
         assert_eq!((code, out.as_str()), (Some(64), ""), "{args:?}: {err}");
         assert!(err.contains(said), "{args:?}: {err}");
     }
@@ -256,7 +263,7 @@ fn bad_input_is_named_and_exits_64() {
 
 #[test]
 fn help_shows_examples_that_are_accepted() {
-    let (code, out, _) = run(&["--help"]);
+    let Finished { code, out, .. } = run(&["--help"]);
     assert_eq!(code, Some(0));
     let examples: Vec<&str> =
         out.lines().filter_map(|line| line.trim().strip_prefix("chaos sim")).collect();
@@ -274,7 +281,7 @@ fn help_shows_examples_that_are_accepted() {
 
 /// Runs the first seeds with `--sabotage`; returns the output in lines.
 fn sabotaged(more: &[&str]) -> (Option<i32>, Vec<String>) {
-    let (code, out, err) =
+    let Finished { code, out, err } =
         run(&[&["--seeds", "1..40", "--jobs", "2", "--sabotage"], more].concat());
     assert_eq!(err, "");
     (code, out.lines().map(str::to_owned).collect())
@@ -286,7 +293,7 @@ fn replay(line: &str) -> (Option<i32>, String) {
         .unwrap_or_else(|| panic!("{line}"))
         .split(' ')
         .collect();
-    let (code, out, _) = run(&args);
+    let Finished { code, out, .. } = run(&args);
     (code, out)
 }
 
@@ -333,7 +340,7 @@ fn shrinking_leaves_a_handful_of_faults_and_a_command_that_fails_in_the_same_way
 
 #[test]
 fn a_seed_can_run_without_its_faults_and_clients() {
-    let (code, out, _) = run(&[
+    let Finished { code, out, .. } = run(&[
         "--seed",
         "5",
         "--faults",
@@ -352,7 +359,7 @@ fn a_seed_can_run_without_its_faults_and_clients() {
 
 #[test]
 fn the_without_option_omits_the_named_kinds_of_faults() {
-    let (_, out, _) = run(&["--seed", "7", "--without", "partition,kill"]);
+    let Finished { out, .. } = run(&["--seed", "7", "--without", "partition,kill"]);
     let out = timeless(&out);
     assert!(out.ends_with("and a second run was identical") && !out.contains("partition"), "{out}");
 }
@@ -365,7 +372,7 @@ fn a_seed_leaves_a_report_with_its_faults_its_leaders_and_the_violated_rule() {
         (&["--seed=7", &out][..], 0, ">Passed<"),
         (&["--seed=2", "--sabotage", &out], 1, ">Violation<"),
     ] {
-        let (ended, printed, _) = run(args);
+        let Finished { code: ended, out: printed, .. } = run(args);
         assert!(ended == Some(code) && !printed.contains("HardState"), "{printed}");
         let page = std::fs::read_to_string(dir.path().join("report.html")).expect("a page");
         assert!([words, "id=\"fault-1\"", " leads in term "].iter().all(|it| page.contains(it)));

@@ -19,7 +19,7 @@ use crate::fault::skew::Skew;
 use crate::fault::target::Target;
 use crate::fault::{Fault, LinkFault, ProcessFault};
 use crate::host::clock::{self, Clock, Gauge};
-use crate::host::link::{Counters, Policy};
+use crate::host::link::{Counters, LinkChange, Policy};
 use crate::host::processes::HostProcesses;
 use crate::host::slow_disk::SlowDisk;
 
@@ -445,7 +445,7 @@ impl Cluster {
                 // Set before the attempt, so that a failed one is not repeated at once.
                 let pause = Duration::from_millis(self.random.u64(LOOP_MS));
                 if let Affected::Loop { nodes } = &mut self.active[number].affected {
-                    nodes[place].1 = now + pause;
+                    nodes[place] = (at, now + pause);
                 }
                 if self.nodes[at].down_since().is_none() {
                     self.active[number].done.killed += u64::from(self.nodes[at].kill()?);
@@ -612,9 +612,12 @@ impl Cluster {
             .iter()
             .map(|(from, to)| self.network.counters(*from, *to))
             .collect::<Result<_, _>>()?;
-        let changes =
-            links.iter().map(|(from, to)| (*from, *to, self.policy_of(*from, *to).and(policy)));
-        let changes: Vec<(usize, usize, Policy)> = changes.collect();
+        let changes = links.iter().map(|&(from, to)| LinkChange {
+            from,
+            to,
+            policy: self.policy_of(from, to).and(policy),
+        });
+        let changes: Vec<LinkChange> = changes.collect();
         self.network.set(&changes)?;
         Ok(Affected::Links { links, policy, before })
     }
@@ -680,8 +683,10 @@ impl Cluster {
     fn release(&mut self, active: &mut ActiveFault) -> Result<(), Failure> {
         if let Affected::Links { links, .. } = &active.affected {
             let effect = self.effect_until_now(active)?;
-            let changes: Vec<_> =
-                links.iter().map(|(from, to)| (*from, *to, self.policy_of(*from, *to))).collect();
+            let changes: Vec<_> = links
+                .iter()
+                .map(|&(from, to)| LinkChange { from, to, policy: self.policy_of(from, to) })
+                .collect();
             self.network.set(&changes)?;
             active.done = effect;
             return Ok(());
@@ -828,9 +833,11 @@ pub(crate) enum Affected {
     Down {
         nodes: Vec<usize>,
     },
+    /// Paused nodes, each with the time at which it stopped.
     Stopped {
         nodes: Vec<(usize, Instant)>,
     },
+    /// Nodes in a crash loop, each with the time of its next kill or start.
     Loop {
         nodes: Vec<(usize, Instant)>,
     },

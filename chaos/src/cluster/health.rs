@@ -16,7 +16,7 @@ use super::{POLL_INTERVAL, cannot_ask};
 use crate::exit::Failure;
 use crate::host::namespaces::NetNs;
 use crate::host::processes::Processes;
-use crate::system::{Deployment, Script};
+use crate::system::{DeployedNode, Deployment, Script};
 
 /// The time limit of the commands `probe` and `leader`.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,6 +43,12 @@ pub(crate) struct NodeHealth {
     pub(crate) applied_index: Option<u64>,
 }
 
+/// A node that claims to lead.
+pub(crate) struct Leader {
+    pub(crate) name: String,
+    pub(crate) term: u64,
+}
+
 /// Queries the health and the leader of a cluster. It does so from the host of chaos, whose links
 /// have no faults.
 #[derive(Clone)]
@@ -60,19 +66,20 @@ pub(crate) struct Runner {
 
 impl Monitor {
     /// Returns the name of the leader and its term, which is 0 in a system without terms.
-    pub(crate) fn leader(&self) -> Option<(String, u64)> {
+    pub(crate) fn leader(&self) -> Option<Leader> {
         match self {
             Monitor::Kvraft { endpoints, slowdown } => {
                 let overview = driver(endpoints, slowdown).ok()?.overview().ok()?;
-                Some((overview.name_of(overview.leader?), overview.term()?.0))
+                Some(Leader { name: overview.name_of(overview.leader?), term: overview.term()?.0 })
             }
             Monitor::Other(runner) => {
                 let Deployment { system, nodes, .. } = &*runner.deployment;
                 let answers = runner.ask_all(system.leader.as_ref()?, STRAGGLER_WAIT);
-                let claims = nodes.iter().zip(answers).filter_map(|((name, _), answer)| {
-                    Some((name.clone(), answer.ok()?.parse().unwrap_or(0)))
-                });
-                claims.max_by_key(|(_, term)| *term)
+                let claims =
+                    nodes.iter().zip(answers).filter_map(|(DeployedNode { name, .. }, answer)| {
+                        Some(Leader { name: name.clone(), term: answer.ok()?.parse().unwrap_or(0) })
+                    });
+                claims.max_by_key(|leader| leader.term)
             }
         }
     }
@@ -121,12 +128,13 @@ impl Health {
     fn of_other(
         deployment: &Deployment,
         probes: &[Result<String, String>],
-        leader: Option<(String, u64)>,
+        leader: Option<Leader>,
     ) -> Health {
         let mut problem = None;
         let mut nodes = Vec::new();
-        for ((name, _), probe) in deployment.nodes.iter().zip(probes) {
-            let term = leader.as_ref().filter(|leader| leader.0 == *name).map(|leader| leader.1);
+        for (DeployedNode { name, .. }, probe) in deployment.nodes.iter().zip(probes) {
+            let term =
+                leader.as_ref().filter(|leader| leader.name == *name).map(|leader| leader.term);
             if let Err(why) = probe {
                 problem.get_or_insert(format!("; the probe of {name} {why}"));
             }
@@ -147,7 +155,7 @@ impl Health {
         let ready = probes.iter().flatten().count();
         let problem = problem.unwrap_or_default();
         let headline = format!("{verdict}: {ready}/{} nodes are ready{problem}", nodes.len());
-        Health { verdict, headline, leader: leader.map(|leader| leader.0), nodes }
+        Health { verdict, headline, leader: leader.map(|leader| leader.name), nodes }
     }
 }
 

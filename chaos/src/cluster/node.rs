@@ -115,7 +115,7 @@ impl Node {
     /// Turns this node into node `number` of a system other than kvraft.
     pub(super) fn deploy(&mut self, deployment: &Arc<Deployment>, number: usize) {
         self.node.client_addr =
-            format!("{}:{}", deployment.nodes[number].1, deployment.system.port);
+            format!("{}:{}", deployment.nodes[number].address, deployment.system.port);
         self.node.peer_addr.clear();
         self.http_addr = None;
         self.apply_trace = None;
@@ -292,7 +292,7 @@ impl Node {
     pub(super) fn pause(&mut self) -> Result<(), Failure> {
         self.node.pause().map_err(self.cannot("signal it"))?;
         self.processes.signal(Signal::SIGSTOP);
-        self.wait_for_stopped(true)
+        self.wait_after_signal("stop", || self.is_stopped())
     }
 
     /// Sends SIGCONT and waits until the process runs. It is no error if the node runs already or
@@ -300,7 +300,7 @@ impl Node {
     pub(super) fn resume(&mut self) -> Result<(), Failure> {
         self.node.resume().map_err(self.cannot("signal it"))?;
         self.processes.signal(Signal::SIGCONT);
-        self.wait_for_stopped(false)
+        self.wait_after_signal("continue", || !self.is_stopped())
     }
 
     /// Returns whether the node's process is stopped, according to /proc.
@@ -308,15 +308,12 @@ impl Node {
         self.pid().is_some_and(|pid| is_stopped(pid.cast_signed()))
     }
 
-    fn wait_for_stopped(&self, stopped: bool) -> Result<(), Failure> {
+    fn wait_after_signal(&self, action: &str, is_done: impl Fn() -> bool) -> Result<(), Failure> {
         let deadline = Instant::now() + SIGNAL_WAIT;
-        while self.is_stopped() != stopped {
+        while !is_done() {
             if Instant::now() > deadline {
-                return Err(Exit::Io.with_message(format!(
-                    "{} did not {} after the signal",
-                    self.name,
-                    if stopped { "stop" } else { "continue" }
-                )));
+                return Err(Exit::Io
+                    .with_message(format!("{} did not {action} after the signal", self.name,)));
             }
             std::thread::yield_now();
         }

@@ -189,8 +189,10 @@ fn unit_pid(unit: &str) -> Result<i32, String> {
 /// Returns the start time of a process, or `None` if it has ended, even if its parent has not
 /// waited for it yet.
 pub(super) fn start_time(pid: i32) -> Option<String> {
+    /// The index of `starttime` among the fields after the name: see proc_pid_stat(5).
+    const START_TIME: usize = 19;
     let fields = stat(pid)?;
-    (fields.first()? != "Z").then(|| fields.get(19).cloned())?
+    (fields.first()? != "Z").then(|| fields.get(START_TIME).cloned())?
 }
 
 /// Returns the start time of a running process, in milliseconds since this machine started.

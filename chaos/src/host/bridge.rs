@@ -10,7 +10,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::process::Command;
 
-use super::link::{Counters, Policy};
+use super::link::{Counters, LinkChange, Policy};
 use super::namespaces::{Host, NetNs};
 use super::programs;
 use crate::exit::{Exit, Failure};
@@ -71,24 +71,20 @@ impl Bridge {
     /// # Errors
     ///
     /// A policy needs TUN devices, or iptables fails.
-    pub(crate) fn set(
-        &mut self,
-        hosts: &[Host],
-        changes: &[(usize, usize, Policy)],
-    ) -> Result<(), Failure> {
-        if changes.iter().any(|(_, _, policy)| !policy.is_filter()) {
+    pub(crate) fn set(&mut self, hosts: &[Host], changes: &[LinkChange]) -> Result<(), Failure> {
+        if changes.iter().any(|change| !change.policy.is_filter()) {
             let needed = "delay, jitter, reorder, duplicate and rate need TUN devices";
             return Err(Exit::Unsupported.with_message(format!(
                 "{needed}, which this cluster does not have (`chaos doctor` says why)"
             )));
         }
-        let mut at: Vec<usize> = changes.iter().map(|(_, to, _)| *to).collect();
+        let mut at: Vec<usize> = changes.iter().map(|change| change.to).collect();
         at.sort_unstable();
         at.dedup();
         for to in &at {
             self.save_counters(hosts, *to)?;
         }
-        for (from, to, policy) in changes {
+        for LinkChange { from, to, policy } in changes {
             match *policy == Policy::default() {
                 true => self.policies.remove(&(*from, *to)),
                 false => self.policies.insert((*from, *to), *policy),

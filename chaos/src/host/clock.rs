@@ -73,9 +73,11 @@ pub(crate) fn check_process(pid: i32) -> io::Result<()> {
 pub(crate) fn check_program(program: &Path) -> io::Result<()> {
     /// The type and the owner of the ELF note with the id of a Go build.
     const GO_NOTE: &[u8] = b"\x04\0\0\0Go\0\0";
+    /// The bytes that are searched. ELF notes and the loader's path are near the start of a file.
+    const HEAD_LEN: u64 = 8192;
     let Ok(file) = File::open(program) else { return Ok(()) }; // its process may have ended
     let mut head = Vec::new();
-    file.take(8192).read_to_end(&mut head)?;
+    file.take(HEAD_LEN).read_to_end(&mut head)?;
     let has = |bytes: &[u8]| head.windows(bytes.len()).any(|window| window == bytes);
     if has(GO_NOTE) {
         refuse(program, "written in Go")

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Instant;
 
-use super::link::{Counters, Policy};
+use super::link::{Counters, LinkChange};
 use super::switch::Switch;
 use super::transit::Links;
 use super::tun::Tun;
@@ -40,10 +40,10 @@ impl Fabric {
     }
 
     /// Sets the policies of links.
-    pub(crate) fn set(&self, changes: &[(usize, usize, Policy)]) {
+    pub(crate) fn set(&self, changes: &[LinkChange]) {
         let mut links = self.links();
         let now = Instant::now();
-        for (from, to, policy) in changes {
+        for LinkChange { from, to, policy } in changes {
             links.set(*from, *to, *policy, now);
         }
     }

@@ -26,6 +26,13 @@ pub(crate) struct Policy {
     pub(crate) rate: Option<u64>,
 }
 
+/// A new policy for the link from one host to another.
+pub(crate) struct LinkChange {
+    pub(crate) from: usize,
+    pub(crate) to: usize,
+    pub(crate) policy: Policy,
+}
+
 /// The longest time that a packet is held back for reordering: long enough for many others to pass.
 pub(crate) const REORDER_HOLD: Duration = Duration::from_millis(20);
 /// The longest time that a packet may queue at a rate-limited link. Further packets are dropped, as

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::bridge::Bridge;
 use super::fabric::Fabric;
-use super::link::{Counters, Policy};
+use super::link::{Counters, LinkChange};
 use super::namespaces::{Host, NetNs};
 use super::programs;
 use super::tun::Tun;
@@ -75,7 +75,7 @@ impl Network {
             .map(name("n"))
             .chain((0..clients).zip(addresses(101)).map(name("c")));
         let named: Vec<(String, Ipv4Addr)> = named.collect();
-        let us = ("chaos".to_owned(), Ipv4Addr::new(10, 117, 0, 254));
+        let own_address = Ipv4Addr::new(10, 117, 0, 254);
 
         let mut hosts = Vec::new();
         let links = match backend {
@@ -87,23 +87,23 @@ impl Network {
                     ports.push((address, tun));
                     hosts.push(Host { name, address, network });
                 }
-                ports.push((us.1, create_interface(us.1).map_err(cannot)?));
+                ports.push((own_address, create_interface(own_address).map_err(cannot)?));
                 hosts.push(Host {
-                    name: us.0,
-                    address: us.1,
+                    name: "chaos".to_owned(),
+                    address: own_address,
                     network: NetNs::current().map_err(cannot)?,
                 });
                 Links::Fabric(Fabric::start(ports, seed)?)
             }
             Backend::Iptables => {
-                Bridge::make(us.1).map_err(cannot)?;
+                Bridge::make(own_address).map_err(cannot)?;
                 for (number, (name, address)) in named.into_iter().enumerate() {
                     let network = Bridge::attach(number, address).map_err(cannot)?;
                     hosts.push(Host { name, address, network });
                 }
                 hosts.push(Host {
-                    name: us.0,
-                    address: us.1,
+                    name: "chaos".to_owned(),
+                    address: own_address,
                     network: NetNs::current().map_err(cannot)?,
                 });
                 Links::Bridge(Box::new(Bridge::of(&hosts).map_err(cannot)?))
@@ -128,7 +128,7 @@ impl Network {
     ///
     /// The backend does not support one of the policies, in which case none is set, or iptables
     /// fails.
-    pub(crate) fn set(&mut self, changes: &[(usize, usize, Policy)]) -> Result<(), Failure> {
+    pub(crate) fn set(&mut self, changes: &[LinkChange]) -> Result<(), Failure> {
         match &mut self.links {
             Links::Fabric(fabric) => {
                 fabric.set(changes);

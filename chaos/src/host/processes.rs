@@ -29,7 +29,11 @@ const KILL_WAIT: Duration = Duration::from_secs(10);
 
 /// A request to start a command in a network namespace, with the channel on which the child is
 /// returned.
-type SpawnRequest = (NetNs, Command, Sender<io::Result<Child>>);
+struct SpawnRequest {
+    network: NetNs,
+    command: Command,
+    reply: Sender<io::Result<Child>>,
+}
 
 /// A handle that starts processes in the run's pid namespace. Dropping the last clone ends them
 /// all.
@@ -55,7 +59,7 @@ impl Processes {
                 Err(error) => return drop(tell.send(Err(error))),
             };
             let _ = tell.send(Ok(holder.id())); // `begin` waits for it
-            for (network, mut command, reply) in inbox {
+            for SpawnRequest { network, mut command, reply } in inbox {
                 let _ = reply.send(network.enter().and_then(|()| command.spawn()));
             }
             // No further process can be requested. Closing its stdin ends the holder.
@@ -77,7 +81,9 @@ impl Processes {
     pub(crate) fn spawn(&self, network: &NetNs, command: Command) -> io::Result<Child> {
         let (reply, child) = channel();
         let gone = |_| io::Error::other("the thread that starts processes has ended");
-        self.requests.send((network.try_clone()?, command, reply)).map_err(|_| gone(()))?;
+        self.requests
+            .send(SpawnRequest { network: network.try_clone()?, command, reply })
+            .map_err(|_| gone(()))?;
         child.recv().map_err(|_| gone(()))?
     }
 

@@ -16,18 +16,26 @@ use super::control::{Connection, Request};
 use crate::exit::{Exit, Failure};
 use crate::journal::MARK;
 
+/// What `chaos exec` does when its command is killed.
+#[derive(Clone, Copy, PartialEq)]
+enum OnKill {
+    Exit,
+    /// Start the command again once the fault is healed.
+    Restart,
+}
+
 pub(super) fn exec(args: &ExecArgs) -> Result<Exit, Failure> {
-    run(&args.dir.dir, &args.host, &args.command, args.restart)
+    let on_kill = if args.restart { OnKill::Restart } else { OnKill::Exit };
+    run(&args.dir.dir, &args.host, &args.command, on_kill)
 }
 
 pub(super) fn shell(args: &ShellArgs) -> Result<Exit, Failure> {
     let shell = std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into());
-    run(&args.dir.dir, &args.host, &[shell], false)
+    run(&args.dir.dir, &args.host, &[shell], OnKill::Exit)
 }
 
-/// Runs `command` on a host of the cluster, and exits with its exit code. With `restart`, a killed
-/// command is started again once its fault is healed.
-fn run(dir: &Path, host: &str, command: &[OsString], restart: bool) -> Result<Exit, Failure> {
+/// Runs `command` on a host of the cluster, and exits with its exit code.
+fn run(dir: &Path, host: &str, command: &[OsString], on_kill: OnKill) -> Result<Exit, Failure> {
     let ask = || Connection::to(dir)?.ask(&Request::Host { name: host.to_owned() });
     let host_info = ask()?;
     let field = |name: &str| host_info[name].as_str().unwrap_or_default().to_owned();
@@ -62,7 +70,10 @@ fn run(dir: &Path, host: &str, command: &[OsString], restart: bool) -> Result<Ex
         let status = child.status().map_err(|error| {
             Exit::Usage.with_message(format!("{}: {error}", OsStr::display(program)))
         })?;
-        if !(restart && status.signal() == Some(libc::SIGKILL) && wait_until_healed()) {
+        if !(on_kill == OnKill::Restart
+            && status.signal() == Some(libc::SIGKILL)
+            && wait_until_healed())
+        {
             break status;
         }
     };

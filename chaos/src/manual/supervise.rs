@@ -97,11 +97,12 @@ fn start(args: UpArgs) -> Result<(Supervisor, UnixListener), Failure> {
         run_args: args.run_args,
         short_logs: false,
         apply_traces: false,
+        adjustable_clocks: false,
         backend: args.net,
         seed,
         epoch: Instant::now(),
     };
-    let mut cluster = Cluster::start(options, args.system.load()?, false)?;
+    let mut cluster = Cluster::start(options, args.system.load()?)?;
     cluster.set_up(args.wait)?;
     let backend = super::show::backend(cluster.network().backend());
     let listener = listen(&args.dir)

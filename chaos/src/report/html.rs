@@ -57,7 +57,7 @@ pub(super) fn lanes(mut bars: Vec<Bar>) -> Vec<Vec<Bar>> {
 pub(super) fn unit(ns: f64) -> (&'static str, f64) {
     [("s", 1e9), ("ms", 1e6), ("µs", 1e3)]
         .into_iter()
-        .find(|unit| ns >= unit.1)
+        .find(|(_, unit_ns)| ns >= *unit_ns)
         .unwrap_or(("ns", 1.0))
 }
 

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::html::duration;
 use super::records::{FaultSpan, Records};
-use super::timeline::{End, Timeline, latencies, percentile};
+use super::timeline::{Access, End, Timeline, latencies, percentile};
 
 /// How long after a fault's end operations still count towards its impact, unless the next fault
 /// begins sooner.
@@ -40,7 +40,7 @@ pub(super) fn of(timeline: &Timeline, records: &Records) -> Vec<Impact> {
         let to_ns =
             fault.to_ns.saturating_add(RECOVERY_NS).min(next.map_or(u64::MAX, |next| next.from_ns));
         let calls = timeline.between(from_ns, to_ns);
-        let write_gap = timeline.longest_gap(false, from_ns, to_ns);
+        let write_gap = timeline.longest_gap(Access::Write, from_ns, to_ns);
         Impact {
             name: fault.name.clone(),
             detail: fault.detail.clone(),
@@ -56,7 +56,7 @@ pub(super) fn of(timeline: &Timeline, records: &Records) -> Vec<Impact> {
             slowest: time(percentile(&latencies(calls), 100)),
             write_gap: time(write_gap),
             write_gap_ns: write_gap.unwrap_or(0),
-            read_gap: time(timeline.longest_gap(true, from_ns, to_ns)),
+            read_gap: time(timeline.longest_gap(Access::Read, from_ns, to_ns)),
             leaders: leaders(records, from_ns, to_ns.min(timeline.len_ns)),
         }
     };

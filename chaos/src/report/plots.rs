@@ -22,6 +22,15 @@ const UNKNOWN: RGBColor = RGBColor(0xa8, 0x55, 0xf7);
 
 type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<RangedCoordf64, RangedCoordf64>>;
 
+/// The latencies in one time bucket, as decimal logarithms of nanoseconds.
+struct Point {
+    /// The index of the bucket.
+    at: f64,
+    median: f64,
+    p99: f64,
+    max: f64,
+}
+
 /// Plots latency over time as SVG. Each bucket shows the median, a bar up to the 99th percentile,
 /// and the maximum.
 pub(super) fn latency(timeline: &Timeline) -> Result<String> {
@@ -30,27 +39,31 @@ pub(super) fn latency(timeline: &Timeline) -> Result<String> {
         let sorted = latencies(calls);
         let log = |percent| percentile(&sorted, percent).map(|ns| (ns.max(1) as f64).log10());
         if let [Some(median), Some(p99), Some(max)] = [50, 99, 100].map(log) {
-            points.push((f64::from(at), median, p99, max));
+            points.push(Point { at: f64::from(at), median, p99, max });
         }
     }
-    let low = points.iter().map(|point| point.1).reduce(f64::min).unwrap_or(6.0).floor();
-    let high = points.iter().map(|point| point.3 + 0.2).fold(low + 3.0, f64::max);
+    // The axis starts at a power of ten, by default 1 ms, and spans at least three of them.
+    let low = points.iter().map(|point| point.median).reduce(f64::min).unwrap_or(6.0).floor();
+    let high = points.iter().map(|point| point.max + 0.2).fold(low + 3.0, f64::max);
     let label = |log: &f64| {
         let ns = 10f64.powf(*log).round();
-        format!("{} {}", ns / unit(ns).1, unit(ns).0)
+        let (name, unit_ns) = unit(ns);
+        format!("{} {name}", ns / unit_ns)
     };
     plot(timeline, low..high, &label, |chart, step| {
         let x = |at: f64| (at + 0.5) * step;
-        chart.draw_series(points.iter().map(|&(at, median, p99, _)| {
+        chart.draw_series(points.iter().map(|&Point { at, median, p99, .. }| {
             PathElement::new([(x(at), median), (x(at), p99)], OK.mix(0.3).stroke_width(4))
         }))?;
         chart.draw_series(
             points
                 .iter()
-                .map(|&(at, .., max)| Circle::new((x(at), max), 2, GREY.mix(0.7).filled())),
+                .map(|&Point { at, max, .. }| Circle::new((x(at), max), 2, GREY.mix(0.7).filled())),
         )?;
         chart.draw_series(
-            points.iter().map(|&(at, median, ..)| Circle::new((x(at), median), 2, OK.filled())),
+            points
+                .iter()
+                .map(|&Point { at, median, .. }| Circle::new((x(at), median), 2, OK.filled())),
         )?;
         Ok(())
     })

@@ -72,12 +72,19 @@ fn shown(violation: &Violation, ops: &[Op]) -> BTreeSet<usize> {
     shown
 }
 
+/// The start or the end of an operation.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Edge {
+    Call,
+    Return,
+}
+
 fn rows(violation: &Violation, ops: &[Op]) -> Vec<Value> {
     let shown = shown(violation, ops);
     // At one instant calls come before answers: such operations overlap.
-    let begin = |op: &Op| (op.call_ns, false);
+    let begin = |op: &Op| (op.call_ns, Edge::Call);
     let end = |op: &Op| {
-        (op.return_ns.filter(|_| op.outcome != Outcome::Unknown).unwrap_or(u64::MAX), true)
+        (op.return_ns.filter(|_| op.outcome != Outcome::Unknown).unwrap_or(u64::MAX), Edge::Return)
     };
     let mut places: BTreeMap<_, f64> =
         shown.iter().flat_map(|id| [(begin(&ops[*id]), 0.0), (end(&ops[*id]), 0.0)]).collect();
@@ -86,8 +93,8 @@ fn rows(violation: &Violation, ops: &[Op]) -> Vec<Value> {
         *place = total;
         total += match moment {
             _ if violation.ops.iter().any(|id| begin(&ops[*id]) == *moment) => TEXT_STEPS,
-            (_, false) => 1.5,
-            (_, true) => 0.4,
+            (_, Edge::Call) => 1.5,
+            (_, Edge::Return) => 0.4,
         };
     }
     let mut clients: BTreeMap<_, Vec<Bar>> = BTreeMap::new();

@@ -51,8 +51,15 @@ pub(crate) struct Coverage {
 
 impl Coverage {
     pub(crate) fn add(&mut self, is_checked: bool, what: impl fmt::Display) {
-        let list = if is_checked { &mut self.checked } else { &mut self.not_checked };
-        list.push(what.to_string());
+        if is_checked { self.add_checked(what) } else { self.add_not_checked(what) }
+    }
+
+    pub(crate) fn add_checked(&mut self, what: impl fmt::Display) {
+        self.checked.push(what.to_string());
+    }
+
+    pub(crate) fn add_not_checked(&mut self, what: impl fmt::Display) {
+        self.not_checked.push(what.to_string());
     }
 }
 

@@ -19,6 +19,13 @@ impl End {
     }
 }
 
+/// Whether an operation reads or writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
+
 /// One operation, as plots and tables need it.
 pub(super) struct Sample {
     /// When the operation returned, or when it was called if it never returned.
@@ -27,7 +34,7 @@ pub(super) struct Sample {
     /// not tell.
     latency_ns: Option<u64>,
     end: End,
-    is_read: bool,
+    access: Access,
     /// Whether the operation belongs to the workload, and not to the checks at the start and the
     /// end of a run.
     pub(super) is_load: bool,
@@ -44,8 +51,10 @@ pub(super) struct Timeline {
 impl Timeline {
     pub(super) fn new(ops: &[Op], records: &Records) -> Timeline {
         let checks = ["first", "last", "final"].map(Into::into);
+        let [.., final_check] = &checks;
         // `chaos check` may get the recording of a run without its other records.
-        let is_run = records.run.scenario.is_some() || ops.iter().any(|op| op.client == checks[2]);
+        let is_run =
+            records.run.scenario.is_some() || ops.iter().any(|op| op.client == *final_check);
         let sample = |op: &Op| {
             let at_ns = op.return_ns.unwrap_or(op.call_ns);
             let is_read = op.call.is_read();
@@ -59,7 +68,8 @@ impl Timeline {
             let is_load = !(is_run && checks.contains(&op.client));
             let latency_ns =
                 (end == End::Ok && is_load && !is_stretched).then(|| at_ns - op.call_ns);
-            Sample { at_ns, latency_ns, end, is_read, is_load }
+            let access = if is_read { Access::Read } else { Access::Write };
+            Sample { at_ns, latency_ns, end, access, is_load }
         };
         let mut calls: Vec<Sample> = ops.iter().map(sample).collect();
         calls.sort_by_key(|call| call.at_ns);
@@ -90,8 +100,8 @@ impl Timeline {
 
     /// Returns the longest time in this interval in which no read, or no write, succeeded. Returns
     /// `None` if clients made no such requests then.
-    pub(super) fn longest_gap(&self, of_reads: bool, from_ns: u64, to_ns: u64) -> Option<u64> {
-        let counts = |call: &&Sample| call.is_load && call.is_read == of_reads;
+    pub(super) fn longest_gap(&self, access: Access, from_ns: u64, to_ns: u64) -> Option<u64> {
+        let counts = |call: &&Sample| call.is_load && call.access == access;
         let from_ns = from_ns.max(self.calls.iter().find(counts)?.at_ns);
         let to_ns = to_ns.min(self.calls.iter().rfind(counts)?.at_ns);
         let successes = self

@@ -19,7 +19,11 @@ use checker::{Name, Op, Outcome};
 use serde::Deserialize;
 
 /// Session and sequence number of a write.
-type WriteId = (u128, u64);
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct WriteId {
+    session: u128,
+    seq: u64,
+}
 
 /// The writes that the nodes have applied, according to their traces.
 #[derive(Debug, Default)]
@@ -169,20 +173,20 @@ impl Applied {
     }
 }
 
-fn describe((session, seq): WriteId) -> String {
+fn describe(WriteId { session, seq }: WriteId) -> String {
     format!("call {seq} of session {session:032x}")
 }
 
 fn write_id_of(op: &Op) -> Option<WriteId> {
     let (Some(Name::Text(session)), Some(seq)) = (&op.session, op.seq) else { return None };
-    Some((u128::from_str_radix(session, 16).ok()?, seq))
+    Some(WriteId { session: u128::from_str_radix(session, 16).ok()?, seq })
 }
 
 fn parse(line: &str) -> Result<(u64, Entry), String> {
     let Line { index, term, session, seq, outcome } =
         serde_json::from_str(line).map_err(|error| error.to_string())?;
     let session = u128::from_str_radix(session, 16).map_err(|error| error.to_string())?;
-    Ok((index, Entry { term, write_id: (session, seq), outcome }))
+    Ok((index, Entry { term, write_id: WriteId { session, seq }, outcome }))
 }
 
 #[cfg(test)]

@@ -79,6 +79,15 @@ pub(crate) struct Clients {
     events: Receiver<Event>,
 }
 
+/// The results that are collected when the clients stop.
+pub(crate) struct StoppedClients {
+    /// The finished operations that `Clients::take` has not returned.
+    pub(crate) last_ops: Vec<Op>,
+    /// The number of writes of unknown outcome that were resumed successfully.
+    pub(crate) settled: u64,
+    pub(crate) events: Vec<Event>,
+}
+
 impl Clients {
     /// Starts a thread for each client. Client programs may be slow to start, so it waits until
     /// each has finished a first read.
@@ -137,13 +146,17 @@ impl Clients {
     /// # Errors
     ///
     /// A client has panicked, or has hit an error of this machine.
-    pub(crate) fn stop(self) -> Result<(Vec<Op>, u64, Vec<Event>), String> {
+    pub(crate) fn stop(self) -> Result<StoppedClients, String> {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
             thread.join().map_err(|_| "a client's thread panicked".to_owned())?;
         }
         let ops = self.ops.try_iter().collect::<Result<_, _>>()?;
-        Ok((ops, self.settled.load(Ordering::Relaxed), self.events.try_iter().collect()))
+        Ok(StoppedClients {
+            last_ops: ops,
+            settled: self.settled.load(Ordering::Relaxed),
+            events: self.events.try_iter().collect(),
+        })
     }
 }
 

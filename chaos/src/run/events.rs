@@ -159,22 +159,31 @@ impl fmt::Display for Event {
     }
 }
 
+/// A log position, and the event that shows what the state was there.
+#[derive(Clone, Copy)]
+pub(crate) struct Observation<'e> {
+    pub(crate) position: u64,
+    pub(crate) event: &'e Event,
+}
+
 /// An index that gives the latest time at which a log entry can have been applied. That is when any
 /// client first received its position or a higher one.
 pub(crate) struct Known<'e> {
     /// The reported positions in ascending order, each with the earliest event that has this or a
     /// higher position.
-    events: Vec<(u64, &'e Event)>,
+    events: Vec<Observation<'e>>,
 }
 
 impl<'e> Known<'e> {
     pub(crate) fn new(events: &'e [Event]) -> Known<'e> {
-        let mut events: Vec<(u64, &Event)> =
-            events.iter().filter_map(|event| Some((event.position?, event))).collect();
-        events.sort_by_key(|(position, _)| *position);
+        let mut events: Vec<Observation<'_>> = events
+            .iter()
+            .filter_map(|event| Some(Observation { position: event.position?, event }))
+            .collect();
+        events.sort_by_key(|seen| seen.position);
         for at in (1..events.len()).rev() {
-            if events[at].1.return_ns < events[at - 1].1.return_ns {
-                events[at - 1].1 = events[at].1;
+            if events[at].event.return_ns < events[at - 1].event.return_ns {
+                events[at - 1].event = events[at].event;
             }
         }
         Known { events }
@@ -182,7 +191,7 @@ impl<'e> Known<'e> {
 
     /// Returns the first event that shows that the entry at this position was applied.
     pub(crate) fn first(&self, position: u64) -> &'e Event {
-        self.events[self.events.partition_point(|(at, _)| *at < position)].1
+        self.events[self.events.partition_point(|seen| seen.position < position)].event
     }
 }
 

@@ -5,12 +5,31 @@ use crate::exit::{Exit, Failure};
 
 /// The problems that a run has found besides those in its recording.
 #[derive(Debug, Default)]
-pub(crate) struct Findings(pub(crate) Vec<(Exit, String)>);
+pub(crate) struct Findings {
+    pub(crate) all: Vec<Finding>,
+}
+
+/// A reason why a run does not pass.
+#[derive(PartialEq, Debug)]
+pub(crate) struct Finding {
+    /// The exit code of the run if this is its worst problem.
+    pub(crate) exit: Exit,
+    pub(crate) why: String,
+}
 
 impl Findings {
+    pub(crate) fn push(&mut self, exit: Exit, why: String) {
+        self.all.push(Finding { exit, why });
+    }
+
+    /// Adds a finding with this exit code for each of the messages.
+    pub(crate) fn extend(&mut self, exit: Exit, messages: impl IntoIterator<Item = String>) {
+        self.all.extend(messages.into_iter().map(|why| Finding { exit, why }));
+    }
+
     /// Adds a violation for each of these messages.
     pub(crate) fn wrong(&mut self, why: impl IntoIterator<Item = String>) {
-        self.0.extend(why.into_iter().map(|why| (Exit::Violation, why)));
+        self.extend(Exit::Violation, why);
     }
 
     /// Turns a missed deadline in `outcome` into a finding and `None`, so that the run goes on: the
@@ -19,7 +38,7 @@ impl Findings {
         match outcome {
             Ok(value) => Ok(Some(value)),
             Err(failure) if failure.exit == Exit::Late => {
-                self.0.push((Exit::Late, failure.to_string()));
+                self.push(Exit::Late, failure.to_string());
                 Ok(None)
             }
             Err(failure) => Err(failure),

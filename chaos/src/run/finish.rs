@@ -53,7 +53,7 @@ pub(crate) fn write_one(
     let mut op = Op::new(name, call.clone(), now_ns(start));
     perform(&clerk, &call, super::CONVERGE_MAX).close(&mut op, now_ns(start));
     if !matches!(op.outcome, Outcome::Ok(_)) {
-        found.0.push((Exit::Late, "all faults are healed, but no write succeeds".into()));
+        found.push(Exit::Late, "all faults are healed, but no write succeeds".into());
     }
     Ok(op)
 }
@@ -74,7 +74,8 @@ pub(crate) fn cover(is_complete: bool, is_kvraft: bool, coverage: &mut Coverage)
     let why = if is_complete { "" } else { ": the final checks could not be completed" };
     let survive = "whether acknowledged writes survive";
     coverage.add(is_complete, format!("{survive} a kill and restart of all nodes{why}"));
-    coverage.add(false, format!("{survive} a power failure: a kill does not lose unsynced data"));
+    coverage
+        .add_not_checked(format!("{survive} a power failure: a kill does not lose unsynced data"));
     let why = if is_kvraft { why } else { ": chaos can only compare kvraft's nodes" };
     coverage.add(why.is_empty(), format!("whether all nodes end with the same data{why}"));
 }
@@ -97,9 +98,12 @@ pub(crate) fn finish(
     let read = read_all(ops, endpoints, TIMEOUT, start, &mut reads);
     found.late(read)?;
     // Nodes that have not converged have different states; that is reported already.
-    if have_converged && let Some(truth) = found.late(state("all nodes", endpoints, false))? {
+    if have_converged
+        && let Some(truth) = found.late(state("all nodes", endpoints, Consistency::Linearizable))?
+    {
         for (node, address) in cluster.nodes().iter().zip(endpoints) {
-            let Some(state) = found.late(state(&node.name, std::slice::from_ref(address), true))?
+            let Some(state) =
+                found.late(state(&node.name, std::slice::from_ref(address), Consistency::Stale))?
             else {
                 continue;
             };
@@ -108,7 +112,7 @@ pub(crate) fn finish(
                     .iter()
                     .zip(&state)
                     .find(|(a, b)| a != b)
-                    .map(|(a, _)| String::from_utf8_lossy(&a.0).into_owned());
+                    .map(|((key, _), _)| String::from_utf8_lossy(key).into_owned());
                 let place = key.map_or(
                     format!("its number of keys is {}, not {}", state.len(), truth.len()),
                     |key| format!("first at key {key}"),
@@ -156,10 +160,18 @@ fn read_all(
     Ok(())
 }
 
+/// Whether a scan shows the leader's state, or that of the node that is asked.
+#[derive(Clone, Copy, PartialEq)]
+enum Consistency {
+    Linearizable,
+    Stale,
+}
+
 type Items = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Returns all keys and values of `source`: the cluster, or one node.
-fn state(source: &str, endpoints: &[String], stale: bool) -> Result<Items, Failure> {
+fn state(source: &str, endpoints: &[String], consistency: Consistency) -> Result<Items, Failure> {
+    let stale = consistency == Consistency::Stale;
     let read = || scan(&clerk(endpoints)?, Range::default().with_stale(stale));
     let (_, state) = read().map_err(|error| {
         Exit::Late

@@ -8,7 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::events::{Event, EventKind, KeyState, Known, VIOLATIONS_MAX, real_time_violation};
+use super::events::{
+    Event, EventKind, KeyState, Known, Observation, VIOLATIONS_MAX, real_time_violation,
+};
 use super::findings::Findings;
 use crate::exit::Exit;
 
@@ -44,7 +46,7 @@ pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
     wrong.truncate(VIOLATIONS_MAX);
     found.wrong(wrong);
     if tested.expired == 0 || tested.renewals == 0 {
-        found.0.push((Exit::Inconclusive, "no lease was renewed, or no key has expired".into()));
+        found.push(Exit::Inconclusive, "no lease was renewed, or no key has expired".into());
     }
     tested
 }
@@ -53,7 +55,7 @@ struct Judge<'e> {
     events: &'e [Event],
     known: Known<'e>,
     /// The successful grant and renewals of each lease.
-    renewals: BTreeMap<u64, Vec<(u64, u64, &'e Event)>>,
+    renewals: BTreeMap<u64, Vec<Renewal<'e>>>,
     /// When the first attempt to revoke a lease began.
     revoked_ns: BTreeMap<u64, u64>,
     /// The writes of each key, by position.
@@ -62,8 +64,16 @@ struct Judge<'e> {
     lease_of: BTreeMap<&'e str, u64>,
 }
 
+/// A successful grant or renewal of a lease.
+struct Renewal<'e> {
+    position: u64,
+    /// The time before which the lease must not expire.
+    end_ns: u64,
+    event: &'e Event,
+}
+
 /// An observation of each write, by the write's key and position.
-type Observations<'e> = BTreeMap<(&'e str, u64), (u64, &'e Event)>;
+type Observations<'e> = BTreeMap<(&'e str, u64), Observation<'e>>;
 
 /// A write of a key, as clients saw it.
 struct Write<'e> {
@@ -131,7 +141,7 @@ impl<'e> Judge<'e> {
 
     fn renewed(&mut self, lease: u64, position: u64, ttl_ms: u64, event: &'e Event) {
         let end_ns = event.call_ns.unwrap_or_default() + ttl_ms * 1_000_000;
-        self.renewals.entry(lease).or_default().push((position, end_ns, event));
+        self.renewals.entry(lease).or_default().push(Renewal { position, end_ns, event });
     }
 
     /// Checks that all watchers received the same changes, without gaps, repetitions or reordering.
@@ -185,12 +195,16 @@ impl<'e> Judge<'e> {
         let mut there = Observations::new();
         let mut gone = Observations::new();
         let mut is_there = |key: &'e str, write: u64, position: u64, event: &'e Event| {
-            let last = there.entry((key, write)).or_insert((position, event));
-            *last = if last.0 < position { (position, event) } else { *last };
+            let last = there.entry((key, write)).or_insert(Observation { position, event });
+            if last.position < position {
+                *last = Observation { position, event };
+            }
         };
         let mut is_gone = |key: &'e str, write: u64, position: u64, event: &'e Event| {
-            let first = gone.entry((key, write)).or_insert((position, event));
-            *first = if position < first.0 { (position, event) } else { *first };
+            let first = gone.entry((key, write)).or_insert(Observation { position, event });
+            if position < first.position {
+                *first = Observation { position, event };
+            }
         };
         for event in self.events {
             let Some(position) = event.position else { continue };
@@ -248,8 +262,9 @@ impl<'e> Judge<'e> {
                 _ => {}
             }
         }
-        wrong.extend(there.into_iter().filter_map(|((key, write), (last, sees))| {
-            let (first, misses) = gone.get(&(key, write))?;
+        wrong.extend(there.into_iter().filter_map(|((key, write), seen)| {
+            let Observation { position: last, event: sees } = seen;
+            let Observation { position: first, event: misses } = gone.get(&(key, write))?;
             (*first <= last).then(|| {
                 format!(
                     "{key}, written at {write}, exists at {last} ({sees}), but was already gone at \
@@ -300,12 +315,13 @@ impl<'e> Judge<'e> {
     /// was renewed later.
     fn ended_early(&self, lease: u64, position: u64) -> Option<String> {
         let renewals = self.renewals.get(&lease)?;
-        if let Some((_, _, late)) = renewals.iter().find(|(at, ..)| position < *at) {
+        if let Some(Renewal { event: late, .. }) = renewals.iter().find(|it| position < it.position)
+        {
             return Some(format!(
                 "lease {lease} had ended at position {position}, but was renewed: {late}"
             ));
         }
-        let (_, end_ns, renewal) = renewals.iter().max_by_key(|(_, end_ns, _)| *end_ns)?;
+        let Renewal { end_ns, event: renewal, .. } = renewals.iter().max_by_key(|it| it.end_ns)?;
         let known = self.known.first(position);
         let is_revoked =
             self.revoked_ns.get(&lease).is_some_and(|revoked_ns| *revoked_ns <= known.return_ns);
@@ -377,14 +393,14 @@ mod tests {
     fn wrong(events: &[Event]) -> String {
         let mut found = Findings::default();
         judge(events, &mut found);
-        found.0.into_iter().map(|(_, why)| why + "\n").collect()
+        found.all.into_iter().map(|finding| finding.why + "\n").collect()
     }
 
     #[test]
     fn a_key_that_expires_with_its_lease_is_no_violation() {
         let mut found = Findings::default();
         let tested = judge(&good(), &mut found);
-        assert_eq!((tested, found.0.len()), (Tested { renewals: 2, changes: 2, expired: 1 }, 0));
+        assert_eq!((tested, found.all.len()), (Tested { renewals: 2, changes: 2, expired: 1 }, 0));
     }
 
     #[test]

@@ -43,7 +43,7 @@ pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
     wrong.extend(judge.early_ends());
     wrong.truncate(VIOLATIONS_MAX);
     found.wrong(wrong);
-    found.0.extend(judge.starved_waiters().map(|why| (Exit::Late, why)));
+    found.extend(Exit::Late, judge.starved_waiters());
     let count = |is: fn(&LockStep) -> bool| steps(events).filter(|(_, step, _)| is(step)).count();
     let tested = Tested {
         held: judge.claims.values().filter(|claim| claim.held.is_some()).count(),
@@ -51,10 +51,10 @@ pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
         refused: count(|step| matches!(step, LockStep::Write { is_refused: true })),
     };
     if tested.held == 0 || tested.renewals == 0 || tested.refused == 0 {
-        found.0.push((
+        found.push(
             Exit::Inconclusive,
             "no lock was held, or none was renewed, or no write was refused".into(),
-        ));
+        );
     }
     tested
 }
@@ -73,13 +73,21 @@ struct Judge<'e> {
     events: &'e [Event],
     claims: BTreeMap<ClaimId<'e>, Claim<'e>>,
     /// The claim that is known to have held each lock, by lock and log position.
-    holders: BTreeMap<(&'e str, u64), (u64, &'e Event)>,
+    holders: BTreeMap<(&'e str, u64), Holder<'e>>,
+}
+
+/// The token of a claim that held a lock, and an event that shows it.
+struct Holder<'e> {
+    token: u64,
+    event: &'e Event,
 }
 
 struct Claim<'e> {
     shared: bool,
     /// The time before which the claim must not expire.
-    until: (u64, &'e Event),
+    until_ns: u64,
+    /// The claim or renewal that promised `until_ns`.
+    renewal: &'e Event,
     /// When the client began to release the claim.
     released_ns: Option<u64>,
     /// The first event that shows that the claim held the lock.
@@ -104,18 +112,25 @@ impl<'e> Judge<'e> {
         let mut judge = Judge { events, claims: BTreeMap::new(), holders: BTreeMap::new() };
         for (id, step, event) in steps(events) {
             if let LockStep::Claim { shared, until_ns, .. } = step {
-                let until = (*until_ns, event);
                 judge.claims.insert(
                     id,
-                    Claim { shared: *shared, until, released_ns: None, held: None, ended: None },
+                    Claim {
+                        shared: *shared,
+                        until_ns: *until_ns,
+                        renewal: event,
+                        released_ns: None,
+                        held: None,
+                        ended: None,
+                    },
                 );
             }
         }
         for (id, step, event) in steps(events) {
             let Some(claim) = judge.claims.get_mut(&id) else { continue };
             match step {
-                LockStep::Renew { until_ns } if claim.until.0 < *until_ns => {
-                    claim.until = (*until_ns, event)
+                LockStep::Renew { until_ns } if claim.until_ns < *until_ns => {
+                    claim.until_ns = *until_ns;
+                    claim.renewal = event;
                 }
                 LockStep::Hold => note(&mut claim.held, Some(event)),
                 LockStep::Write { is_refused: true } => note(&mut claim.ended, Some(event)),
@@ -124,9 +139,10 @@ impl<'e> Judge<'e> {
                     note(&mut claim.ended, existed.map(|_| event));
                 }
                 LockStep::Claim { held: true, .. } | LockStep::Write { is_refused: false } => {
-                    judge
-                        .holders
-                        .extend(event.position.map(|position| ((id.0, position), (id.1, event))));
+                    let (lock, token) = id;
+                    if let Some(position) = event.position {
+                        judge.holders.insert((lock, position), Holder { token, event });
+                    }
                 }
                 LockStep::Claim { .. } | LockStep::Renew { .. } | LockStep::GiveUp => {}
             }
@@ -136,7 +152,10 @@ impl<'e> Judge<'e> {
         for event in events {
             for state in event.keys() {
                 if let Some(token) = state.value.as_ref().and_then(|value| value.parse().ok()) {
-                    judge.holders.entry((&state.key, state.position)).or_insert((token, event));
+                    judge
+                        .holders
+                        .entry((&state.key, state.position))
+                        .or_insert(Holder { token, event });
                 }
             }
         }
@@ -148,7 +167,7 @@ impl<'e> Judge<'e> {
     /// lock, unless both are shared.
     fn find_ends(&mut self) {
         let known = Known::new(self.events);
-        for ((lock, position), (token, _)) in &self.holders {
+        for ((lock, position), Holder { token, .. }) in &self.holders {
             if let Some(claim) = self.claims.get_mut(&(*lock, *token)) {
                 note(&mut claim.held, Some(known.first(*position)));
             }
@@ -167,13 +186,15 @@ impl<'e> Judge<'e> {
     /// unless both are shared. Each claim is reported once.
     fn order(&self) -> impl Iterator<Item = String> {
         let mut wrong = BTreeMap::new();
-        let mut highest = BTreeMap::<(&str, bool), (u64, &Event)>::new();
-        for ((lock, position), (token, event)) in &self.holders {
+        let mut highest = BTreeMap::<(&str, bool), Holder<'_>>::new();
+        for ((lock, position), Holder { token, event }) in &self.holders {
             let Some(claim) = self.claims.get(&(*lock, *token)) else { continue };
             let mut others = excluded_by(claim.shared)
                 .iter()
                 .filter_map(|shared| highest.get(&(*lock, *shared)));
-            if let Some((later, other)) = others.find(|(later, _)| token < later) {
+            if let Some(Holder { token: later, event: other }) =
+                others.find(|other| *token < other.token)
+            {
                 let why = || {
                     format!(
                         "{lock}: token {token} held it at position {position} ({event}), after \
@@ -182,8 +203,11 @@ impl<'e> Judge<'e> {
                 };
                 wrong.entry((lock, token)).or_insert_with(why);
             }
-            let last = highest.entry((lock, claim.shared)).or_insert((*token, event));
-            *last = if last.0 < *token { (*token, event) } else { *last };
+            let last =
+                highest.entry((lock, claim.shared)).or_insert(Holder { token: *token, event });
+            if last.token < *token {
+                *last = Holder { token: *token, event };
+            }
         }
         wrong.into_values()
     }
@@ -205,7 +229,7 @@ impl<'e> Judge<'e> {
     /// Returns a violation for each claim that expired too early without having been released.
     fn early_ends(&self) -> Vec<String> {
         let wrong = self.claims.iter().filter_map(|((lock, token), claim)| {
-            let (until_ns, renewal) = claim.until;
+            let Claim { until_ns, renewal, .. } = *claim;
             let ended = claim.ended?;
             let is_released =
                 claim.released_ns.is_some_and(|released_ns| released_ns <= ended.return_ns);
@@ -225,7 +249,7 @@ impl<'e> Judge<'e> {
     fn starved_waiters(&self) -> impl Iterator<Item = String> {
         steps(self.events).filter(|(_, step, _)| matches!(step, LockStep::GiveUp)).filter_map(
             |(id, _, event)| {
-                let (until_ns, renewal) = self.claims.get(&id)?.until;
+                let Claim { until_ns, renewal, .. } = *self.claims.get(&id)?;
                 (event.return_ns < until_ns)
                     .then(|| format!("{event}, although the claim was renewed: {renewal}"))
             },
@@ -287,14 +311,14 @@ mod tests {
     fn wrong(events: &[Event]) -> Vec<String> {
         let mut found = Findings::default();
         judge(events, &mut found);
-        found.0.into_iter().map(|(_, why)| why).collect()
+        found.all.into_iter().map(|finding| finding.why).collect()
     }
 
     #[test]
     fn released_expired_and_shared_locks_are_no_violation() {
         let mut found = Findings::default();
         let tested = judge(&good(), &mut found);
-        assert_eq!((tested, found.0), (Tested { held: 4, renewals: 1, refused: 2 }, vec![]));
+        assert_eq!((tested, found.all), (Tested { held: 4, renewals: 1, refused: 2 }, vec![]));
     }
 
     /// Replaces or adds events in the correct run, and returns the checker's findings.

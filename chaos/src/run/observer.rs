@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crate::cluster::COMMAND_INTERVAL;
-use crate::cluster::health::Monitor;
+use crate::cluster::health::{Leader, Monitor};
 use crate::report::records::Leadership;
 
 /// The polling interval; a leader that leads for a shorter time may be missed.
@@ -29,7 +29,7 @@ impl Observer {
             let interval =
                 if let Monitor::Other(_) = monitor { COMMAND_INTERVAL } else { POLL_INTERVAL };
             while !stops.load(Ordering::Relaxed) {
-                if let Some((leader, term)) = monitor.leader() {
+                if let Some(Leader { name, term }) = monitor.leader() {
                     let now_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
                     let mut seen = sees.lock().expect("nobody panics with it");
                     // A slow poll is no evidence of a time without a leader.
@@ -37,7 +37,7 @@ impl Observer {
                     {
                         last.until_ms = now_ms;
                     }
-                    Leadership::note(&mut seen, leader, term, now_ms);
+                    Leadership::note(&mut seen, name, term, now_ms);
                 } else if let Some(last) = sees.lock().expect("nobody panics with it").last_mut() {
                     last.is_over = true;
                 }

@@ -30,6 +30,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 const REPLY_LEN_MAX: usize = 1 << 20;
 /// The maximum number of bytes of an invalid reply that an error message quotes.
 const QUOTED_LEN_MAX: usize = 100;
+/// The number of most recent writes whose keys the final check reads at every node.
+const NEWEST_WRITES: usize = 10;
 
 /// The settings and the error list that all client programs of a run share.
 #[derive(Clone)]
@@ -70,7 +72,8 @@ impl Programs {
         let mut reads = Vec::new();
         // The newest writes are the ones that a node is most likely to have lost.
         let writes = ops.iter().rev().filter(|op| is_ok(op) && !op.call.is_read());
-        let newest: BTreeSet<&[u8]> = writes.take(10).flat_map(|op| op.call.keys()).collect();
+        let newest: BTreeSet<&[u8]> =
+            writes.take(NEWEST_WRITES).flat_map(|op| op.call.keys()).collect();
         let times = |key| std::iter::repeat_n(key, if newest.contains(key) { count } else { 1 });
         for (number, key) in keys.into_iter().flat_map(times).enumerate() {
             let client = &mut clients[number % count];
@@ -84,10 +87,10 @@ impl Programs {
                 } else if Instant::now() > deadline {
                     let key = key.escape_ascii();
                     let node = client.node + 1;
-                    found.0.push((
+                    found.push(
                         Exit::Late,
                         format!("all faults are healed, but key {key} cannot be read at n{node}"),
-                    ));
+                    );
                     return reads;
                 }
                 // sleeps because nothing tells when the node serves again
@@ -126,7 +129,7 @@ impl Programs {
             if writes.last().is_some_and(is_ok) || client.process.is_none() {
                 return writes;
             } else if Instant::now() > deadline {
-                found.0.push((Exit::Late, "all faults are healed, but no write succeeds".into()));
+                found.push(Exit::Late, "all faults are healed, but no write succeeds".into());
                 return writes;
             }
             // sleeps because nothing tells when the nodes take writes again
@@ -159,7 +162,7 @@ impl Program {
     pub(crate) fn perform(&mut self, client: &str, call: Call) -> Op {
         self.last_id += 1;
         let mut op = Op::new(client, call, now_ns(self.common.start));
-        op.node = Some(self.common.runner.deployment.nodes[self.node].0.as_str().into());
+        op.node = Some(self.common.runner.deployment.nodes[self.node].name.as_str().into());
         let request = request(self.last_id, &op.call);
         let outcome = match self.exchange(&request) {
             Ok(reply) => outcome(self.last_id, &op.call, &reply).map_err(|why| {

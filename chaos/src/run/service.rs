@@ -22,6 +22,22 @@ const WINDOW_MIN: Duration = Duration::from_millis(100);
 /// the faults are random.
 const LOSSES: [&str; 3] = [names::KILL, names::PAUSE, names::PARTITION];
 
+/// A fault that stayed active for a while, unlike a restart.
+pub(super) struct HeldFault {
+    pub(super) fault: Fault,
+    /// When the fault began, in seconds as the output shows them.
+    pub(super) at_s: f64,
+    /// The time from the end of the injection until the fault was due to be healed.
+    pub(super) span: Range<Instant>,
+}
+
+/// How the reads, or the writes, fared during one fault.
+#[derive(Default)]
+struct Outcomes {
+    has_succeeded: bool,
+    has_failed: bool,
+}
+
 /// A group of faults that are judged together. If they lasted long enough, the system must have
 /// served during at least one.
 #[derive(Default)]
@@ -41,7 +57,7 @@ struct Group {
 pub(super) fn judge(
     ops: &[Op],
     start: Instant,
-    held: &[(Fault, f64, Range<Instant>)],
+    held: &[HeldFault],
     periods: &[Range<Instant>],
     are_scheduled: bool,
     coverage: &mut Coverage,
@@ -53,31 +69,33 @@ pub(super) fn judge(
     let mut served = 0;
     let mut all = 0;
     let mut groups = BTreeMap::<_, Group>::new();
-    for (fault, at_s, span) in held {
+    for HeldFault { fault, at_s, span } in held {
         let windows = periods
             .iter()
             .map(|period| period.start.max(span.start)..period.end.min(span.end))
             .filter(|window| window.start + WINDOW_MIN <= window.end);
         let Some(longest) = windows.clone().map(|it| it.end - it.start).max() else { continue };
-        // For writes and for reads.
-        let mut has_succeeded = [false; 2];
-        let mut has_failed = [false; 2];
+        let mut reads = Outcomes::default();
+        let mut writes = Outcomes::default();
         for Range { start, end } in windows {
             // At first a system may not have noticed the fault, and later the fault is over.
             let second_half = start + (end - start) / 2..end;
             for op in &ops[place(start)..place(end)] {
-                let kind = op.call.is_read();
+                let outcomes = if op.call.is_read() { &mut reads } else { &mut writes };
                 let is_ok = matches!(op.outcome, Outcome::Ok(_));
-                has_failed[usize::from(kind)] |= !is_ok;
-                has_succeeded[usize::from(kind)] |=
+                outcomes.has_failed |= !is_ok;
+                outcomes.has_succeeded |=
                     is_ok && op.return_ns.is_some_and(|ns| second_half.contains(&at(ns)));
             }
         }
-        let missing = match (has_succeeded, has_failed) {
-            ([false, false], _) => Some("request"),
-            ([false, _], [true, _]) => Some("write"),
-            ([_, false], [_, true]) => Some("read"),
-            _ => None,
+        let missing = if !writes.has_succeeded && !reads.has_succeeded {
+            Some("request")
+        } else if !writes.has_succeeded && writes.has_failed {
+            Some("write")
+        } else if !reads.has_succeeded && reads.has_failed {
+            Some("read")
+        } else {
+            None
         };
         all += 1;
         let group = groups.entry((fault.kind(), are_scheduled.then_some(all))).or_default();
@@ -90,17 +108,19 @@ pub(super) fn judge(
             continue;
         };
         let name = format!("`{fault}` at {at_s:.1} s");
-        coverage.add(false, format!("{what}s during {name}: none succeeded in its second half"));
+        coverage
+            .add_not_checked(format!("{what}s during {name}: none succeeded in its second half"));
         group.silent.push(format!("no {what} succeeded in the second half of {name}"));
     }
     match (served, all) {
-        (0, 0) => coverage.add(false, "requests during faults: no lasting fault left a majority"),
+        (0, 0) => {
+            coverage.add_not_checked("requests during faults: no lasting fault left a majority")
+        }
         (0, _) => {}
-        (_, 1) => coverage.add(true, "requests during the one fault that left a majority"),
-        _ => coverage.add(
-            true,
-            format!("requests during {served} of the {all} faults that left a majority"),
-        ),
+        (_, 1) => coverage.add_checked("requests during the one fault that left a majority"),
+        _ => coverage.add_checked(format!(
+            "requests during {served} of the {all} faults that left a majority"
+        )),
     }
     let outage = groups.values().find(|it| !it.is_served && (it.is_long || served == 0))?;
     Some(format!(
@@ -129,7 +149,8 @@ mod tests {
         let s = Duration::from_secs;
         let span = |(from, to)| start + s(from)..start + s(to);
         let held = Vec::from_iter(faults.iter().map(|&(kind, from, to)| {
-            (Fault::parse(&[kind, "n1"]).expect("a fault"), from as f64, span((from, to)))
+            let fault = Fault::parse(&[kind, "n1"]).expect("a fault");
+            HeldFault { fault, at_s: from as f64, span: span((from, to)) }
         }));
         let periods = [(0, 50), (60, 99)].map(span);
         let mut coverage = Coverage::default();

@@ -28,8 +28,16 @@ pub(crate) struct MaxBytes {
 #[derive(Default)]
 pub(crate) struct Sizes {
     max: MaxBytes,
-    largest: [Option<(u64, String)>; 2],
+    largest_log: Option<Sample>,
+    largest_snapshot: Option<Sample>,
     sampled: Option<Instant>,
+}
+
+/// The size of one node's log or snapshot. Samples are ordered by size.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Sample {
+    bytes: u64,
+    node: String,
 }
 
 impl Sizes {
@@ -49,23 +57,26 @@ impl Sizes {
             return;
         }
         for row in cluster.overview().iter().flat_map(|overview| &overview.rows) {
-            let sizes = row.status().map(|status| [status.log_bytes, status.snapshot_bytes]);
-            for (largest, bytes) in self.largest.iter_mut().zip(sizes.into_iter().flatten()) {
-                *largest = largest.take().max(Some((bytes, row.name().to_string())));
-            }
+            let Some(status) = row.status() else { continue };
+            let sample = |bytes| Some(Sample { bytes, node: row.name().to_string() });
+            self.largest_log = self.largest_log.take().max(sample(status.log_bytes));
+            self.largest_snapshot = self.largest_snapshot.take().max(sample(status.snapshot_bytes));
         }
         self.sampled = Some(Instant::now());
     }
 
     pub(crate) fn judge(&self, found: &mut Findings, coverage: &mut Coverage) {
-        let limits = [("log", self.max.log), ("snapshot", self.max.snapshot)];
-        for ((what, max), largest) in limits.into_iter().zip(&self.largest) {
-            let (Some(max), Some((bytes, node))) = (max, largest) else { continue };
+        let limits = [
+            ("log", self.max.log, &self.largest_log),
+            ("snapshot", self.max.snapshot, &self.largest_snapshot),
+        ];
+        for (what, max, largest) in limits {
+            let (Some(max), Some(Sample { bytes, node })) = (max, largest) else { continue };
             let line = match max {
                 0 => format!("whether the nodes keep no {what}"),
                 _ => format!("whether {what}s stay within {max} bytes (the largest had {bytes})"),
             };
-            coverage.add(true, line);
+            coverage.add_checked(line);
             found.wrong((max < *bytes).then(|| {
                 format!("{node} had a {what} of {bytes} bytes, but max_bytes.{what} is {max}")
             }));

@@ -7,7 +7,7 @@ use std::time::Instant;
 use checker::{Answer, Call, Limits, Recording, Verdict};
 use serde::Serialize;
 
-use super::findings::Findings;
+use super::findings::{Finding, Findings};
 use super::gap::Gap;
 use super::plan::{self, Step};
 use super::recording_stats::RecordingStats;
@@ -115,32 +115,30 @@ impl Result {
         plan: &PlanOutcomes<'_>,
         leaders: usize,
         settled: u64,
-        found: Findings,
+        mut found: Findings,
     ) -> Result {
         let begun = Instant::now();
         let judged = checker::check(recording, &Limits::default());
         let checked_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
         let stats = RecordingStats::of(recording);
-        let Findings(mut reasons) = found;
         match &judged {
             Verdict::Linearizable => {}
             Verdict::Violation(violation) => {
-                reasons.insert(0, (Exit::Violation, violation.to_string()))
+                found.all.insert(0, Finding { exit: Exit::Violation, why: violation.to_string() })
             }
-            Verdict::Unknown(why) => reasons.push((Exit::Unknown, why.to_string())),
+            Verdict::Unknown(why) => found.push(Exit::Unknown, why.to_string()),
         }
-        reasons.extend(plan.gap.too_long(scenario).map(|why| (Exit::Late, why)));
+        found.extend(Exit::Late, plan.gap.too_long(scenario));
         if scenario.workload == Workload::Bank {
-            reasons.extend(wrong_total(recording).map(|why| (Exit::Violation, why)));
+            found.extend(Exit::Violation, wrong_total(recording));
         }
-        reasons.extend(
-            reasons_inconclusive(scenario, plan, leaders, settled, &stats)
-                .into_iter()
-                .map(|why| (Exit::Inconclusive, why)),
+        found.extend(
+            Exit::Inconclusive,
+            reasons_inconclusive(scenario, plan, leaders, settled, &stats),
         );
         // The exit codes are ordered by severity: violation, unknown, late, inconclusive.
-        reasons.sort_by_key(|(exit, _)| *exit as u8);
-        let exit = reasons.first().map_or(Exit::Passed, |(exit, _)| *exit);
+        found.all.sort_by_key(|finding| finding.exit as u8);
+        let exit = found.all.first().map_or(Exit::Passed, |finding| finding.exit);
         Result {
             verdict: exit.verdict(),
             exit_code: exit as u8,
@@ -153,7 +151,7 @@ impl Result {
             faults: plan.lines(),
             checked_ms,
             coverage: Coverage::default(),
-            reasons: reasons.into_iter().map(|(_, why)| why).collect(),
+            reasons: found.all.into_iter().map(|finding| finding.why).collect(),
             exit,
             judged,
         }
@@ -168,30 +166,35 @@ impl Result {
             (self.stats.unknown_applied.unwrap_or(0), "write", "applied without a reply"),
             (usize::try_from(self.settled).unwrap_or(0), "unknown outcome", "settled later"),
         ];
-        let figures = figures.iter().filter(|figure| figure.0 > 0);
+        let figures = figures.iter().filter(|(n, ..)| *n > 0);
         let figures =
             Vec::from_iter(figures.map(|(n, noun, rest)| format!("{} {rest}", count(*n, noun))));
         let what = "whether the recording is linearizable";
         match self.judged {
-            Verdict::Unknown(_) => coverage.add(false, format!("{what}: the checker gave up")),
+            Verdict::Unknown(_) => coverage.add_not_checked(format!("{what}: the checker gave up")),
             _ if figures.is_empty() => coverage.add(self.stats.ok > 0, what),
-            _ => coverage.add(true, format!("{what} ({})", figures.join(", "))),
+            _ => coverage.add_checked(format!("{what} ({})", figures.join(", "))),
         }
         match self.leaders {
-            None => coverage.add(false, "leader changes: the system never named a leader"),
-            Some(1) => coverage.add(false, "leader changes: none was seen during faults"),
-            Some(all) => coverage.add(true, format!("{} of the leader", count(all - 1, "change"))),
+            None => coverage.add_not_checked("leader changes: the system never named a leader"),
+            Some(1) => coverage.add_not_checked("leader changes: none was seen during faults"),
+            Some(all) => {
+                coverage.add_checked(format!("{} of the leader", count(all - 1, "change")))
+            }
         }
         match scenario.max_gap {
-            Some(max) => coverage.add(true, format!("whether a majority writes within {max:?}")),
-            None => coverage.add(false, "how long writes may stop: --max-gap TIME sets a limit"),
+            Some(max) => coverage.add_checked(format!("whether a majority writes within {max:?}")),
+            None => {
+                coverage.add_not_checked("how long writes may stop: --max-gap TIME sets a limit")
+            }
         }
         let hit = self.faults.iter().filter(|line| line.had_effect > 0);
         let kinds = BTreeSet::from_iter(hit.filter_map(|line| line.fault.split(' ').next()));
         if !kinds.is_empty() {
-            coverage.add(false, format!("faults other than {}", Vec::from_iter(kinds).join(", ")));
+            coverage
+                .add_not_checked(format!("faults other than {}", Vec::from_iter(kinds).join(", ")));
         }
-        coverage.add(false, format!("workloads other than {}", scenario.workload.name()));
+        coverage.add_not_checked(format!("workloads other than {}", scenario.workload.name()));
         self.coverage = coverage;
         self
     }
@@ -376,7 +379,9 @@ mod tests {
     #[test]
     fn the_worst_finding_decides_and_a_timeout_hides_no_violation() {
         let scenario = scenario(&[], &[], Workload::Register);
-        let late = || Findings(vec![(Exit::Late, "not healthy after 30s".into())]);
+        let late = || Findings {
+            all: vec![Finding { exit: Exit::Late, why: "not healthy after 30s".into() }],
+        };
         assert_eq!(
             judged(&scenario, b"v", &NOTHING, 0, Findings::default()),
             (Exit::Passed, String::new())

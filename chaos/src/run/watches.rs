@@ -16,10 +16,21 @@ use super::findings::Findings;
 use crate::exit::Exit;
 
 /// A client, and the prefix that it watches or lists.
-pub(super) type Watcher = (usize, &'static str);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Watcher {
+    pub(super) client: usize,
+    pub(super) prefix: &'static str,
+}
+
+/// Writes a watcher as `[client, prefix]`, which keeps the lines of `watches.jsonl` short.
+impl Serialize for Watcher {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (self.client, self.prefix).serialize(serializer)
+    }
+}
 
 /// The watcher of all keys, which never skips a revision.
-pub(super) const WITNESS: Watcher = (1, "/registry/");
+pub(super) const WITNESS: Watcher = Watcher { client: 1, prefix: "/registry/" };
 
 /// The number of later records that must arrive before a record is checked, so that a delayed event
 /// can be told from a lost one. As many earlier ones are kept as evidence.
@@ -70,6 +81,13 @@ pub(super) struct Line {
     pub(super) endpoint: String,
     #[serde(flatten)]
     pub(super) record: Record,
+}
+
+/// Who has reported a change: the client that made it, or a watch that received it.
+#[derive(Clone, Copy, PartialEq)]
+enum Source {
+    Writer,
+    Watch,
 }
 
 /// The result of checking one record against etcd's guarantees.
@@ -147,17 +165,17 @@ impl Judge {
             self.judge_next();
         }
         found.wrong(self.violation.clone());
-        found.0.extend(self.late.drain(..).map(|why| (Exit::Late, why)));
+        found.extend(Exit::Late, self.late.drain(..));
         for what in NEEDED {
             let count = *self.counts.entry(what).or_default();
             if count < COUNT_MIN && self.violation.is_none() {
                 let why = format!("only {count} {what} were checked: a verdict needs {COUNT_MIN}");
-                found.0.push((Exit::Inconclusive, why));
+                found.push(Exit::Inconclusive, why);
             }
         }
         if let Some(skipped) = self.counts.get(SKIPPED).filter(|it| **it > self.counts[EVENTS] / 10)
         {
-            found.0.push((Exit::Inconclusive, format!("there were {skipped} {SKIPPED}")));
+            found.push(Exit::Inconclusive, format!("there were {skipped} {SKIPPED}"));
         }
         let counts = self.counts.iter().map(|(what, count)| format!("{what}: {count}"));
         format!("the guarantees of watches ({})", Vec::from_iter(counts).join(", "))
@@ -197,7 +215,7 @@ impl Judge {
         match record {
             Record::Wrote(events) => {
                 self.count(WRITES, 1);
-                events.iter().try_for_each(|event| self.judge_content(event, false))?;
+                events.iter().try_for_each(|event| self.judge_content(event, Source::Writer))?;
             }
             Record::Compacting(revision) => self.compacted = self.compacted.max(*revision),
             Record::Listed(range, Some(page)) => self.judge_page(range, page)?,
@@ -211,7 +229,7 @@ impl Judge {
             Record::Watched(watcher, Response::Events(events)) => {
                 self.judge_order(*watcher, events)?;
                 self.advance(*watcher, events, record.revision())?;
-                events.iter().try_for_each(|event| self.judge_content(event, true))?;
+                events.iter().try_for_each(|event| self.judge_content(event, Source::Watch))?;
             }
             Record::Watched(watcher, Response::Progress { revision, is_requested }) => {
                 if let Some(reached) = self.watches[watcher].reached.filter(|it| it > revision) {
@@ -229,7 +247,7 @@ impl Judge {
         let watch = self.watches[&watcher];
         let mut seen = BTreeSet::new();
         for event in events {
-            if !event.kv.key.starts_with(watcher.1) {
+            if !event.kv.key.starts_with(watcher.prefix) {
                 return Err(("true events", format!("it got {event}, which it does not watch")));
             } else if event.revision() < watch.start {
                 return Err(("resumable", format!("it began at {} and got {event}", watch.start)));
@@ -254,7 +272,8 @@ impl Judge {
         let from = watch.position();
         let got = BTreeSet::from_iter(events.iter().map(Event::id));
         let mut due = self.log.after(from).take_while(|(revision, _)| *revision <= to);
-        let Some((revision, key)) = due.find(|id| id.1.starts_with(watcher.1) && !got.contains(id))
+        let Some((revision, key)) =
+            due.find(|id @ (_, key)| key.starts_with(watcher.prefix) && !got.contains(id))
         else {
             return Ok(());
         };
@@ -287,7 +306,8 @@ impl Judge {
     }
 
     /// Compares an event, or a write and its guard, with the log.
-    fn judge_content(&mut self, event: &Event, is_watched: bool) -> Checked {
+    fn judge_content(&mut self, event: &Event, source: Source) -> Checked {
+        let is_watched = source == Source::Watch;
         let (revision, key) = event.id();
         if !self.knows(revision) {
             return Ok(());
@@ -358,7 +378,9 @@ impl Line {
     fn explain(&self, checked: Checked) -> Option<String> {
         let (guarantee, why) = checked.err()?;
         let who = match self.record {
-            Record::Watched((client, prefix), _) => format!("client {client} watching {prefix}"),
+            Record::Watched(Watcher { client, prefix }, _) => {
+                format!("client {client} watching {prefix}")
+            }
             _ => "a client".to_owned(),
         };
         Some(format!(

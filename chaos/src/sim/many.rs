@@ -51,13 +51,14 @@ pub(crate) fn run(
     let work = |seed: u64| {
         let plan = recipe.plan(seed);
         let is_repeated = (seed - seeds.first).is_multiple_of(TWICE_EVERY);
-        (seed, is_repeated, if is_repeated { sim::run_twice(&plan) } else { sim::run(&plan) })
+        let result = if is_repeated { sim::run_twice(&plan) } else { sim::run(&plan) };
+        SeedResult { seed, is_repeated, result }
     };
     let mut range = Range::default();
     let mut status = Status { is_terminal: std::io::stdout().is_terminal(), last: Instant::now() };
     let mut printed = Ok(());
     pool::in_order(jobs, seeds.iter().take_while(in_time), work, |result| {
-        if let Some((seed, is_repeated, result)) = result {
+        if let Some(SeedResult { seed, is_repeated, result }) = result {
             range.take(seed, is_repeated, result);
             if range.failure.is_none() && status.is_due(range.totals.seeds) {
                 printed =
@@ -112,6 +113,14 @@ pub(crate) fn run(
     }
     writeln!(out, "{done} passed")?;
     Ok(Exit::Passed)
+}
+
+/// The result of simulating one seed.
+struct SeedResult {
+    seed: u64,
+    /// Whether the seed was run twice, to check its determinism.
+    is_repeated: bool,
+    result: Result<Report, sim::Failure>,
 }
 
 /// The results of a range of seeds so far.

@@ -68,14 +68,14 @@ pub(super) fn write(
     let about = json!({"title": "kvraft, simulated", "seed": seed, "replay": recipe.command(seed)});
     files.json("run.json", &about).map_err(cannot)?;
     let mut coverage = Coverage::default();
-    coverage.add(true, "Raft's invariants and every reply, at each step until the run ended");
+    coverage.add_checked("Raft's invariants and every reply, at each step until the run ended");
     let end = "whether the nodes converge after the faults, and the recording is linearizable";
     if exit == Exit::Passed {
-        coverage.add(true, end);
+        coverage.add_checked(end);
     } else {
-        coverage.add(false, "anything after the failure");
+        coverage.add_not_checked("anything after the failure");
     }
-    coverage.add(false, "real sockets, signals and file systems, which are simulated here");
+    coverage.add_not_checked("real sockets, signals and file systems, which are simulated here");
     let result = json!({
         "verdict": exit.verdict(), "reasons": reasons,
         "checked": coverage.checked, "not_checked": coverage.not_checked,

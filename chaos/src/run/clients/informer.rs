@@ -35,9 +35,11 @@ impl Client {
     /// Acts as Kubernetes informers until the run is over, and then lets them catch up with the
     /// last write.
     pub(super) fn inform(&mut self) {
-        let widest = if self.number == WITNESS.0 { WITNESS.1 } else { NODES };
-        let mut informers = [widest, PODS, EVENTS, CONFIG]
-            .map(|prefix| Informer { watcher: (self.number, prefix), next: Some(1) });
+        let widest = if self.number == WITNESS.client { WITNESS.prefix } else { NODES };
+        let mut informers = [widest, PODS, EVENTS, CONFIG].map(|prefix| Informer {
+            watcher: Watcher { client: self.number, prefix },
+            next: Some(1),
+        });
         // Every other client resumes all the time. The rest keep their streams through faults.
         let duration_ms_max = if self.number % 8 == 1 { 200 } else { 20_000 };
         while !self.is_over() {
@@ -77,7 +79,7 @@ impl Client {
         match self.rng.u32(..8) {
             _ if informer.watcher == WITNESS => {}
             0 | 1 => informer.next = None,
-            2 | 3 => informer.next = Some(self.past_revision(informer.watcher.1)),
+            2 | 3 => informer.next = Some(self.past_revision(informer.watcher.prefix)),
             4 => informer.next = Some(0),
             _ => {}
         }
@@ -102,10 +104,10 @@ impl Client {
     ) -> Result<()> {
         let mut etcd = self.connect()?;
         for informer in informers.iter_mut().filter(|informer| informer.next.is_none()) {
-            informer.next = Some(self.list(&mut etcd, informer.watcher.1)? + 1);
+            informer.next = Some(self.list(&mut etcd, informer.watcher.prefix)? + 1);
         }
         let mut stream = etcd.stream("Watch/Watch")?;
-        for Informer { watcher: (_, prefix), next } in informers.iter() {
+        for Informer { watcher: Watcher { prefix, .. }, next } in informers.iter() {
             let create = WatchCreate {
                 key: (*prefix).into(),
                 range_end: end_of(prefix),

@@ -1,7 +1,7 @@
 use super::*;
 use crate::run::etcd::Put;
 
-const OTHER: Watcher = (5, "/registry/");
+const OTHER: Watcher = Watcher { client: 5, prefix: "/registry/" };
 
 fn put(key: &str, old: Option<&Event>, revision: i64) -> Event {
     let put = Put { value: format!("v{revision}"), ..Put::default() };
@@ -38,8 +38,8 @@ fn broken(records: impl IntoIterator<Item = Record>) -> String {
         add(&mut judge, record);
     }
     judge.finish(&mut found);
-    let violation = found.0.iter().find(|(exit, _)| *exit == Exit::Violation);
-    violation.map_or("none", |(_, why)| why.split('"').nth(1).expect("a name")).into()
+    let violation = found.all.iter().find(|finding| finding.exit == Exit::Violation);
+    violation.map_or("none", |finding| finding.why.split('"').nth(1).expect("a name")).into()
 }
 
 fn from(start: i64) -> Record {
@@ -156,7 +156,10 @@ fn only_a_revision_below_a_requested_compaction_may_be_refused() {
 fn a_run_that_checked_too_little_is_inconclusive() {
     let mut found = Findings::default();
     judge().finish(&mut found);
-    assert_eq!(Vec::from_iter(found.0.iter().map(|it| it.0)), [Exit::Inconclusive; NEEDED.len()]);
+    assert_eq!(
+        Vec::from_iter(found.all.iter().map(|it| it.exit)),
+        [Exit::Inconclusive; NEEDED.len()]
+    );
 }
 
 #[test]
