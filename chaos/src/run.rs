@@ -32,17 +32,19 @@ mod watches; // whether watches kept etcd's guarantees
 mod workload; // the requests of the clients
 
 use std::io::{self, IsTerminal as _, Write};
-use std::path::PathBuf;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use checker::{Op, Recording};
+use checker::{Op, Recording, Verdict};
 use serde::{Deserialize, Serialize};
 
 use self::applied::Applied;
 pub(crate) use self::args::{ReplayArgs, RunArgs};
 use self::artifacts::Artifacts;
 use self::clients::{ClientOptions, Clients, StoppedClients};
+use self::events::Event;
 use self::findings::{Findings, bugs};
 use self::gap::Gap;
 use self::observer::Observer;
@@ -63,7 +65,7 @@ use crate::report::{
     self,
     records::{Coverage, Records},
 };
-use crate::system::SystemArgs;
+use crate::system::{System, SystemArgs};
 
 /// How long nodes may take to form a cluster, and to converge after the last fault.
 const CONVERGE_MAX: Duration = Duration::from_secs(30);
@@ -127,123 +129,37 @@ pub(crate) fn replay(args: ReplayArgs) -> Result<Exit, Failure> {
     })
 }
 
+/// Runs `chaos run`, and returns the exit code of its verdict.
+///
+/// # Errors
+///
+/// The settings are invalid, the cluster does not start, a file cannot be written, or the run is
+/// interrupted.
 pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     let system = args.system.load()?;
-    let scenario = Scenario::new(args, system.as_ref())?;
-    let seed = args.seed.unwrap_or_else(|| fastrand::Rng::new().u64(..1_000_000_000));
-    let steps = scenario.plan(seed);
-    // checked first: otherwise `latest` would lead to an empty run
-    let kvnode = system
-        .is_none()
-        .then(|| programs::given_or_ours(args.kvnode.as_deref(), "kvnode"))
-        .transpose()?;
-    let other_kvnode = args.other_kvnode.as_deref().map(programs::given).transpose()?;
-    let are_mixed = other_kvnode.is_some();
-    // Other systems are first checked, at the fault, for whether they can run with libfaketime.
-    let skews_clocks =
-        system.is_none() && steps.iter().any(|step| step.fault.kind() == sim::names::CLOCK_SKEW);
-    if skews_clocks {
-        scenario::check_clocks(args)?;
-    }
-    let mut out = io::stdout();
-    writeln!(out, "seed={seed}")?;
+    let setup = Setup::new(args, system.as_ref())?;
+    let mut artifacts = setup.create_artifacts(args, system.as_ref())?;
     let cannot = |error: io::Error| artifacts::cannot_write(&args.out, &error);
-    let mut artifacts = Artifacts::create(&args.out, seed).map_err(cannot)?;
-    writeln!(
-        out,
-        "{}, {}, {:?} of workload {}: {}",
-        report::count(scenario.nodes, "node"),
-        report::count(scenario.clients, "client"),
-        scenario.time,
-        scenario.workload.name(),
-        artifacts.dir().display()
-    )?;
-    let mut title = vec![system.as_ref().map_or("kvraft", |system| &system.name)];
-    title.extend(args.system.set.iter().map(String::as_str));
-    let run = RunJson {
-        version: env!("CARGO_PKG_VERSION"),
-        title: title.join(", "),
-        inputs: Inputs {
-            seed,
-            system: SystemArgs {
-                system: system.as_ref().map(|system| system.file.clone()),
-                set: args.system.set.clone(),
-            },
-            kvnode: args.kvnode.as_ref().and(kvnode.clone()),
-            other_kvnode: other_kvnode.clone(),
-        },
-        replay: command_line(args, seed),
-        scenario: &scenario,
-        began: humantime::format_rfc3339_millis(std::time::SystemTime::now()).to_string(),
-    };
-    artifacts.json("run.json", &run).map_err(cannot)?;
-    artifacts.lines("plan.jsonl", &steps).map_err(cannot)?;
 
+    // The cluster comes first, because only a process with one thread can enter namespaces.
     let start = Instant::now();
-    let options = Options {
-        kvnode,
-        other_kvnode,
-        dir: artifacts.dir().into(),
-        nodes: scenario.nodes,
-        clients: scenario.clients.min(CLIENT_HOSTS_MAX),
-        disk: scenario.disk.clone(),
-        run_args: scenario.node_args.clone(),
-        short_logs: true,
-        apply_traces: true,
-        adjustable_clocks: skews_clocks,
-        backend: None,
-        seed,
-        epoch: start,
-    };
-    let mut cluster = Cluster::start(options, system)?;
-    if let Err(failure) = cluster.set_up(CONVERGE_MAX) {
-        return Err(bugs(cluster.nodes())
-            .first()
-            .map_or(failure, |bug| Exit::Violation.with_message(bug)));
-    }
-    if are_mixed {
-        cluster.pin_level()?;
-    }
+    let cluster = setup.start_cluster(system, artifacts.dir(), start)?;
+    let Setup { scenario, seed, steps, .. } = setup;
     let endpoints: Vec<String> =
         cluster.nodes().iter().map(|node| node.client_addr.clone()).collect();
     let sizes = Sizes::start(scenario.max_bytes, &endpoints)?;
     let observer = Observer::start(cluster.monitor().clone(), start)?;
-    let options = client_options(&scenario, &cluster, endpoints.clone(), seed, start);
+    let options = client_options(&scenario, &cluster, endpoints, seed, start);
     let clients = Clients::start(&options)?;
 
     let interrupt = Interrupt::catch()?;
-    let outcomes = vec![Outcome::NotBegun; steps.len()];
-    let mut execution = Execution {
-        cluster,
-        steps,
-        outcomes,
-        start,
-        happened: Vec::new(),
-        held: Vec::new(),
-        coverage: Coverage::default(),
-        active: Vec::new(),
-        workload: scenario.workload,
-        sizes,
-        ops: Vec::new(),
-        done: 0,
-        out,
-    };
+    let mut execution = Execution::new(cluster, start, steps, scenario.workload, sizes);
+
     let began = Instant::now();
     let faulty = execution.inject_plan(&scenario, &clients, &observer, &interrupt, &mut artifacts);
     // Also after an error the faults are healed and the records are kept.
     let healed = execution.heal_all().and_then(|()| execution.settle(&clients, &mut artifacts));
-    // A client program keeps to one node.
-    let asked = if options.programs.is_some() {
-        scenario.clients.div_ceil(scenario.workload.clients_per_program())
-    } else {
-        scenario.nodes
-    };
-    let periods = gap::periods_with_majority(
-        execution.cluster.connectivity(),
-        began..Instant::now(),
-        scenario.nodes,
-        asked,
-    );
+    let periods = execution.periods_with_majority(&scenario, began);
     let StoppedClients { last_ops, settled, events } =
         clients.stop().map_err(|why| Exit::Io.with_message(why))?;
     execution.keep(last_ops, &mut artifacts)?;
@@ -251,95 +167,27 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     std::fs::write(artifacts.dir().join(REPLAY), scenario.to_file(&execution.happened))
         .map_err(cannot)?;
     if faulty.as_ref().is_err_and(|failure| failure.exit == Exit::Interrupted) {
-        // Without the positions of unknown writes, `chaos check` may give up on this recording.
-        execution.cluster.stop()?;
-        if let Some(violation) = execution.place(&mut artifacts)?.first() {
-            return Err(Exit::Violation.with_message(violation));
-        }
+        execution.stop_interrupted(&mut artifacts)?;
         artifacts.lines("leaders.jsonl", &observer.stop()).map_err(cannot)?;
-        report::write(
-            &Records::read(artifacts.dir())?,
-            &execution.ops,
-            None,
-            &artifacts.dir().join(report::FILE),
-        )?;
+        write_report(artifacts.dir(), &execution.ops, None)?;
         return faulty.map(|()| Exit::Interrupted);
     }
+
     let mut found = Findings::default();
     found.late(faulty)?;
     let is_healthy = found.late(healed)?.is_some();
     // Counted now, because the final restart brings another leader.
     let leader_count = observer.count();
-    let mut coverage = std::mem::take(&mut execution.coverage);
-    execution.sizes.judge(&mut found, &mut coverage);
-    match scenario.workload {
-        Workload::Registry => {
-            artifacts.lines("registry.jsonl", &events).map_err(cannot)?;
-            coverage.add_checked(leases::judge(&events, &mut found));
-        }
-        Workload::Locks => {
-            artifacts.lines("locks.jsonl", &events).map_err(cannot)?;
-            coverage.add_checked(locks::judge(&events, &mut found));
-        }
-        #[cfg(feature = "kubernetes")]
-        Workload::Kubernetes => {
-            let mut judge = options.judge();
-            coverage.add_checked(judge.finish(&mut found));
-            if !found.all.is_empty() {
-                artifacts.lines("watches.jsonl", &judge.evidence()).map_err(cannot)?;
-            }
-        }
-        _ => {}
-    }
-    let earlier = found.all.len();
-    if is_healthy {
-        let writes = if let Some(programs) = &options.programs {
-            programs.write_one("last", &execution.ops, CONVERGE_MAX, &mut found)
-        } else {
-            found.late(finish::wait_for_leases(&endpoints, CONVERGE_MAX))?;
-            vec![finish::write_one("last", &endpoints, start, &mut found)?]
-        };
-        execution.keep(writes, &mut artifacts)?;
-    }
-    let is_healthy = is_healthy
-        && found.late(finish::restart_all(&mut execution.cluster, CONVERGE_MAX))?.is_some();
-    let last_calls = if let Some(programs) = &options.programs {
-        let mut calls = programs.read_all(&execution.ops, CONVERGE_MAX, &mut found);
-        calls.extend(programs.write_one("final", &execution.ops, CONVERGE_MAX, &mut found));
-        found.extend(Exit::Inconclusive, programs.problem());
-        calls
-    } else {
-        finish::finish(
-            &mut execution.cluster,
-            &execution.ops,
-            &endpoints,
-            start,
-            is_healthy.then_some(CONVERGE_MAX),
-            &mut found,
-        )?
-    };
-    let is_complete = is_healthy
-        && last_calls.iter().any(|op| !op.call.is_read())
-        && found.all[earlier..].iter().all(|finding| finding.exit == Exit::Violation);
-    finish::cover(is_complete, options.programs.is_none(), &mut coverage);
-    execution.keep(last_calls, &mut artifacts)?;
-    artifacts.flush()?;
+    execution.sizes.judge(&mut found, &mut execution.coverage);
+    execution.judge_workload(&options, &events, &artifacts, &mut found).map_err(cannot)?;
+    execution.check_durability(&options, is_healthy, &mut artifacts, &mut found)?;
     artifacts.lines("leaders.jsonl", &observer.stop()).map_err(cannot)?;
     execution.cluster.stop()?;
     found.wrong(bugs(execution.cluster.nodes()));
-
     found.wrong(execution.place(&mut artifacts)?);
-    let mut recording = Recording::new();
-    for op in std::mem::take(&mut execution.ops) {
-        let asked = (op.client.clone(), op.call_ns);
-        if let Err(error) = recording.push(op) {
-            found.wrong([format!(
-                "client {}, request at {:.3} s: {error}",
-                asked.0,
-                asked.1 as f64 / 1e9
-            )]);
-        }
-    }
+
+    let recording = execution.take_recording(&mut found);
+    let mut coverage = std::mem::take(&mut execution.coverage);
     found.extend(Exit::Inconclusive, verdict::too_few(scenario.workload, &recording));
     let held = &execution.held;
     let are_scheduled = !scenario.drawn;
@@ -351,23 +199,125 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     let result = RunResult::of(&scenario, seed, &recording, &plan, leader_count, settled, found)
         .covering(&scenario, coverage);
     artifacts.json("result.json", &result).map_err(cannot)?;
-    if result.exit() == Exit::Passed {
-        // After a passed run the traces hold nothing new. After others they may help to find the
-        // bug.
-        for trace in execution.traces() {
-            let _ = std::fs::remove_file(trace); // a leftover file is harmless
-        }
-    }
-    let page = artifacts.dir().join(report::FILE);
-    let table = report::write(
-        &Records::read(artifacts.dir())?,
-        recording.ops(),
-        Some(&result.judged),
-        &page,
-    )?;
-    writeln!(execution.out, "\n{table}\n{result}report: {}", page.display())?;
-    writeln!(execution.out, "{}", artifacts.dir().display())?;
+    execution.conclude(&result, &recording, artifacts.dir())?;
     Ok(result.exit())
+}
+
+/// The settings, the plan and the programs of a run, all checked before anything is created.
+struct Setup {
+    scenario: Scenario,
+    seed: u64,
+    steps: Vec<Step>,
+    /// The path of `kvnode`, or `None` if another system is tested.
+    kvnode: Option<PathBuf>,
+    other_kvnode: Option<PathBuf>,
+    /// Whether the plan skews the clocks of kvraft's nodes.
+    skews_clocks: bool,
+}
+
+impl Setup {
+    fn new(args: &RunArgs, system: Option<&System>) -> Result<Setup, Failure> {
+        let scenario = Scenario::new(args, system)?;
+        let seed = args.seed.unwrap_or_else(|| fastrand::Rng::new().u64(..1_000_000_000));
+        let steps = scenario.plan(seed);
+        // checked first: otherwise `latest` would lead to an empty run
+        let kvnode = system
+            .is_none()
+            .then(|| programs::given_or_ours(args.kvnode.as_deref(), "kvnode"))
+            .transpose()?;
+        let other_kvnode = args.other_kvnode.as_deref().map(programs::given).transpose()?;
+        // Other systems are first checked, at the fault, for whether they can run with libfaketime.
+        let skews_clocks = system.is_none()
+            && steps.iter().any(|step| step.fault.kind() == sim::names::CLOCK_SKEW);
+        if skews_clocks {
+            scenario::check_clocks(args)?;
+        }
+        Ok(Setup { scenario, seed, steps, kvnode, other_kvnode, skews_clocks })
+    }
+
+    /// Announces the run, and creates its directory with `run.json` and `plan.jsonl`.
+    fn create_artifacts(
+        &self,
+        args: &RunArgs,
+        system: Option<&System>,
+    ) -> Result<Artifacts, Failure> {
+        let Setup { scenario, steps, kvnode, other_kvnode, .. } = self;
+        let seed = self.seed;
+        let mut out = io::stdout();
+        writeln!(out, "seed={seed}")?;
+        let cannot = |error: io::Error| artifacts::cannot_write(&args.out, &error);
+        let artifacts = Artifacts::create(&args.out, seed).map_err(cannot)?;
+        writeln!(
+            out,
+            "{}, {}, {:?} of workload {}: {}",
+            report::count(scenario.nodes, "node"),
+            report::count(scenario.clients, "client"),
+            scenario.time,
+            scenario.workload.name(),
+            artifacts.dir().display()
+        )?;
+        let mut title = vec![system.map_or("kvraft", |system| &system.name)];
+        title.extend(args.system.set.iter().map(String::as_str));
+        let run = RunJson {
+            version: env!("CARGO_PKG_VERSION"),
+            title: title.join(", "),
+            inputs: Inputs {
+                seed,
+                system: SystemArgs {
+                    system: system.map(|system| system.file.clone()),
+                    set: args.system.set.clone(),
+                },
+                kvnode: args.kvnode.as_ref().and(kvnode.clone()),
+                other_kvnode: other_kvnode.clone(),
+            },
+            replay: command_line(args, seed),
+            scenario,
+            began: humantime::format_rfc3339_millis(std::time::SystemTime::now()).to_string(),
+        };
+        artifacts.json("run.json", &run).map_err(cannot)?;
+        artifacts.lines("plan.jsonl", steps).map_err(cannot)?;
+        Ok(artifacts)
+    }
+
+    /// Starts the nodes in `dir`, and waits until they are ready.
+    fn start_cluster(
+        &self,
+        system: Option<System>,
+        dir: &Path,
+        start: Instant,
+    ) -> Result<Cluster, Failure> {
+        let scenario = &self.scenario;
+        let options = Options {
+            kvnode: self.kvnode.clone(),
+            other_kvnode: self.other_kvnode.clone(),
+            dir: dir.into(),
+            nodes: scenario.nodes,
+            clients: scenario.clients.min(CLIENT_HOSTS_MAX),
+            disk: scenario.disk.clone(),
+            run_args: scenario.node_args.clone(),
+            short_logs: true,
+            apply_traces: true,
+            adjustable_clocks: self.skews_clocks,
+            backend: None,
+            seed: self.seed,
+            epoch: start,
+        };
+        let mut cluster = Cluster::start(options, system)?;
+        if let Err(failure) = cluster.set_up(CONVERGE_MAX) {
+            return Err(bugs(cluster.nodes())
+                .first()
+                .map_or(failure, |bug| Exit::Violation.with_message(bug)));
+        }
+        if self.other_kvnode.is_some() {
+            cluster.pin_level()?;
+        }
+        Ok(cluster)
+    }
+}
+
+/// Writes `report.html` from the records in `dir`, and returns its summary as text.
+fn write_report(dir: &Path, ops: &[Op], verdict: Option<&Verdict>) -> Result<String, Failure> {
+    report::write(&Records::read(dir)?, ops, verdict, &dir.join(report::FILE))
 }
 
 /// Returns the command that repeats the same plan.
@@ -473,6 +423,31 @@ struct ActiveStep {
 }
 
 impl Execution {
+    fn new(
+        cluster: Cluster,
+        start: Instant,
+        steps: Vec<Step>,
+        workload: Workload,
+        sizes: Sizes,
+    ) -> Execution {
+        let outcomes = vec![Outcome::NotBegun; steps.len()];
+        Execution {
+            cluster,
+            steps,
+            outcomes,
+            start,
+            happened: Vec::new(),
+            held: Vec::new(),
+            coverage: Coverage::default(),
+            active: Vec::new(),
+            workload,
+            sizes,
+            ops: Vec::new(),
+            done: 0,
+            out: io::stdout(),
+        }
+    }
+
     /// Injects and heals faults by the plan while clients send requests.
     fn inject_plan(
         &mut self,
@@ -597,6 +572,140 @@ impl Execution {
         self.cluster.wait_healthy(CONVERGE_MAX)?;
         let ops = clients.take(TURN).map_err(|why| Exit::Io.with_message(why))?;
         self.keep(ops, artifacts)
+    }
+
+    /// Returns the periods since `began` in which a majority could have served a client.
+    fn periods_with_majority(&self, scenario: &Scenario, began: Instant) -> Vec<Range<Instant>> {
+        // A client program keeps to one node.
+        let asked = if self.cluster.runner().is_some() {
+            scenario.clients.div_ceil(scenario.workload.clients_per_program())
+        } else {
+            scenario.nodes
+        };
+        gap::periods_with_majority(
+            self.cluster.connectivity(),
+            began..Instant::now(),
+            scenario.nodes,
+            asked,
+        )
+    }
+
+    /// Stops the nodes of an interrupted run, and fails if their traces show a violation.
+    fn stop_interrupted(&mut self, artifacts: &mut Artifacts) -> Result<(), Failure> {
+        // Without the positions of unknown writes, `chaos check` may give up on this recording.
+        self.cluster.stop()?;
+        if let Some(violation) = self.place(artifacts)?.first() {
+            return Err(Exit::Violation.with_message(violation));
+        }
+        Ok(())
+    }
+
+    /// Runs the workload's own checker of leases, locks or watches, and saves its evidence.
+    fn judge_workload(
+        &mut self,
+        options: &ClientOptions,
+        events: &[Event],
+        artifacts: &Artifacts,
+        found: &mut Findings,
+    ) -> io::Result<()> {
+        match options.workload {
+            Workload::Registry => {
+                artifacts.lines("registry.jsonl", events)?;
+                self.coverage.add_checked(leases::judge(events, found));
+            }
+            Workload::Locks => {
+                artifacts.lines("locks.jsonl", events)?;
+                self.coverage.add_checked(locks::judge(events, found));
+            }
+            #[cfg(feature = "kubernetes")]
+            Workload::Kubernetes => {
+                let mut judge = options.judge();
+                self.coverage.add_checked(judge.finish(found));
+                if !found.all.is_empty() {
+                    artifacts.lines("watches.jsonl", &judge.evidence())?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Writes a last key, restarts all nodes, and reads every key again, so that a lost write shows
+    /// in the recording. An unhealthy cluster skips the write and the restart.
+    fn check_durability(
+        &mut self,
+        options: &ClientOptions,
+        is_healthy: bool,
+        artifacts: &mut Artifacts,
+        found: &mut Findings,
+    ) -> Result<(), Failure> {
+        let endpoints = &options.endpoints;
+        let earlier = found.all.len();
+        if is_healthy {
+            let writes = if let Some(programs) = &options.programs {
+                programs.write_one("last", &self.ops, CONVERGE_MAX, found)
+            } else {
+                found.late(finish::wait_for_leases(endpoints, CONVERGE_MAX))?;
+                vec![finish::write_one("last", endpoints, self.start, found)?]
+            };
+            self.keep(writes, artifacts)?;
+        }
+        let is_healthy = is_healthy
+            && found.late(finish::restart_all(&mut self.cluster, CONVERGE_MAX))?.is_some();
+        let last_calls = if let Some(programs) = &options.programs {
+            let mut calls = programs.read_all(&self.ops, CONVERGE_MAX, found);
+            calls.extend(programs.write_one("final", &self.ops, CONVERGE_MAX, found));
+            found.extend(Exit::Inconclusive, programs.problem());
+            calls
+        } else {
+            finish::finish(
+                &mut self.cluster,
+                &self.ops,
+                endpoints,
+                self.start,
+                is_healthy.then_some(CONVERGE_MAX),
+                found,
+            )?
+        };
+        // A violation is a result of these checks, but any other new finding has cut them short.
+        let is_complete = is_healthy
+            && last_calls.iter().any(|op| !op.call.is_read())
+            && found.all[earlier..].iter().all(|finding| finding.exit == Exit::Violation);
+        finish::cover(is_complete, options.programs.is_none(), &mut self.coverage);
+        self.keep(last_calls, artifacts)?;
+        artifacts.flush()
+    }
+
+    /// Moves all operations into a recording, and reports each invalid one as a violation.
+    fn take_recording(&mut self, found: &mut Findings) -> Recording {
+        let mut recording = Recording::new();
+        for op in std::mem::take(&mut self.ops) {
+            let client = op.client.clone();
+            let at_s = op.call_ns as f64 / 1e9;
+            if let Err(error) = recording.push(op) {
+                found.wrong([format!("client {client}, request at {at_s:.3} s: {error}")]);
+            }
+        }
+        recording
+    }
+
+    /// Removes the traces of a passed run, writes the report, and prints the result.
+    fn conclude(
+        &mut self,
+        result: &RunResult,
+        recording: &Recording,
+        dir: &Path,
+    ) -> Result<(), Failure> {
+        if result.exit() == Exit::Passed {
+            // Only after a failure can the traces help to find a bug.
+            for trace in self.traces() {
+                let _ = std::fs::remove_file(trace); // a leftover file is harmless
+            }
+        }
+        let table = write_report(dir, recording.ops(), Some(&result.judged))?;
+        writeln!(self.out, "\n{table}\n{result}report: {}", dir.join(report::FILE).display())?;
+        writeln!(self.out, "{}", dir.display())?;
+        Ok(())
     }
 
     /// Adds log positions to the recording's cached reads and, from the traces of the stopped
