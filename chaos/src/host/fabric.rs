@@ -4,9 +4,11 @@
 //! seed; the arrival times of packets do not.
 
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
+
+use parking_lot::Mutex;
 
 use super::link::{Counters, LinkChange};
 use super::switch::Switch;
@@ -41,7 +43,7 @@ impl Fabric {
 
     /// Sets the policies of links.
     pub(crate) fn set(&self, changes: &[LinkChange]) {
-        let mut links = self.links();
+        let mut links = self.links.lock();
         let now = Instant::now();
         for LinkChange { from, to, policy } in changes {
             links.set(*from, *to, *policy, now);
@@ -50,11 +52,6 @@ impl Fabric {
 
     /// Returns the counters of a link since the beginning.
     pub(crate) fn counters(&self, from: usize, to: usize) -> Counters {
-        self.links().counters(from, to, Instant::now())
-    }
-
-    fn links(&self) -> MutexGuard<'_, Links> {
-        // a panic cannot leave these numbers inconsistent
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
+        self.links.lock().counters(from, to, Instant::now())
     }
 }

@@ -1,11 +1,12 @@
 //! The switch: the packets of all hosts pass through this thread.
 
 use std::cmp::Reverse;
-use std::sync::{Mutex, PoisonError, Weak};
+use std::sync::Weak;
 use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, ppoll};
 use nix::sys::time::TimeSpec;
+use parking_lot::Mutex;
 
 use super::packet;
 use super::transit::{ImmediateAction, Links};
@@ -34,7 +35,7 @@ impl Switch {
         loop {
             let ready = self.wait(timeout);
             let Some(links) = watched.upgrade() else { return };
-            let mut links = links.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut links = links.lock();
             for from in ready {
                 self.receive(from, &mut links);
             }

@@ -14,8 +14,6 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Barrier};
-#[cfg(feature = "kubernetes")]
-use std::sync::{Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -23,6 +21,8 @@ use checker::{Op, Outcome};
 use clerk::internal::{Request, adaptive_if_default};
 use clerk::{Clerk, ClerkError, Options, ResumeToken};
 use fastrand::Rng;
+#[cfg(feature = "kubernetes")]
+use parking_lot::{Mutex, MutexGuard};
 
 use super::events::{Event, EventKind};
 use super::perform::{Ended, now_ns, perform_request, settle};
@@ -59,7 +59,7 @@ pub(crate) struct ClientOptions {
 #[cfg(feature = "kubernetes")]
 impl ClientOptions {
     pub(crate) fn judge(&self) -> MutexGuard<'_, Judge> {
-        self.judge.lock().expect("nobody panics with it")
+        self.judge.lock()
     }
 }
 

@@ -1,9 +1,11 @@
 //! Records the leaders and their terms while faults are active.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::cluster::COMMAND_INTERVAL;
 use crate::cluster::health::{Leader, Monitor};
@@ -31,14 +33,14 @@ impl Observer {
             while !stops.load(Ordering::Relaxed) {
                 if let Some(Leader { name, term }) = monitor.leader() {
                     let now_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
-                    let mut seen = sees.lock().expect("nobody panics with it");
+                    let mut seen = sees.lock();
                     // A slow poll is no evidence of a time without a leader.
                     if let Some(last) = seen.last_mut().filter(|it| !it.is_over && it.term <= term)
                     {
                         last.until_ms = now_ms;
                     }
                     Leadership::note(&mut seen, name, term, now_ms);
-                } else if let Some(last) = sees.lock().expect("nobody panics with it").last_mut() {
+                } else if let Some(last) = sees.lock().last_mut() {
                     last.is_over = true;
                 }
                 // sleeps because there is no notification when a leader is elected
@@ -50,12 +52,12 @@ impl Observer {
 
     /// Returns the last leader seen.
     pub(crate) fn last(&self) -> Option<Leadership> {
-        self.seen.lock().expect("nobody panics with it").last().cloned()
+        self.seen.lock().last().cloned()
     }
 
     /// Returns the number of leaders so far. One that is seen again in the same term counts once.
     pub(crate) fn count(&self) -> usize {
-        let seen = self.seen.lock().expect("nobody panics with it");
+        let seen = self.seen.lock();
         seen.chunk_by(|a, b| a.term == b.term && a.leader == b.leader).count()
     }
 
@@ -63,7 +65,6 @@ impl Observer {
     pub(crate) fn stop(self) -> Vec<Leadership> {
         self.stop.store(true, Ordering::Relaxed);
         let _ = self.thread.join();
-        let seen = self.seen.lock().expect("nobody panics with it");
-        seen.clone()
+        self.seen.lock().clone()
     }
 }

@@ -9,10 +9,11 @@ use std::io::{self, BufRead as _, BufReader, ErrorKind, Write as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use checker::{Answer, Call, Op, Outcome};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::findings::Findings;
@@ -143,7 +144,7 @@ impl Programs {
 
     /// Describes the first protocol error of a client program, if there was any.
     pub(crate) fn problem(&self) -> Option<String> {
-        let errors = self.errors.lock().expect("nobody panics with it");
+        let errors = self.errors.lock();
         Some(format!(
             "the client program {}. Requests left unknown by such errors: {}. See {}",
             errors.first()?,
@@ -186,7 +187,7 @@ impl Program {
             Ok(outcome) => Ended::of(outcome).close(&mut op, now_ns(self.common.start)),
             Err(why) => {
                 self.process = None;
-                self.common.errors.lock().expect("nobody panics with it").push(why);
+                self.common.errors.lock().push(why);
                 // sleeps because a program that ends at once must not be started in a tight loop
                 std::thread::sleep(RETRY_AFTER);
             }

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// How long `in_order` waits for a result before it asks its caller whether to go on.
 const LOOK_UP_EVERY: Duration = Duration::from_millis(50);
@@ -29,9 +30,7 @@ pub(crate) fn in_order<I: Send, T: Send>(
             scope.spawn(|| {
                 let send = send;
                 while !stopped.load(Ordering::Relaxed) {
-                    // A thread that panics ends the process: no lock is ever poisoned.
-                    let Some((number, item)) = items.lock().expect("nobody panics with it").next()
-                    else {
+                    let Some((number, item)) = items.lock().next() else {
                         break;
                     };
                     if send.send((number, work(item))).is_err() {
