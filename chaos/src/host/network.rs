@@ -22,7 +22,8 @@ pub(crate) const HOSTS_MAX: usize = 50;
 const INTERFACE: &str = "kv0";
 
 /// The mechanism that connects hosts and injects network faults.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, clap::ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, clap::ValueEnum, strum::Display)]
+#[strum(serialize_all = "lowercase")]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Backend {
     /// chaos forwards every packet itself, through TUN devices. Supports all faults.

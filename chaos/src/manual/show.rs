@@ -4,16 +4,6 @@ use std::fmt::Write as _;
 
 use serde_json::Value;
 
-use crate::host::network::Backend;
-
-/// Returns the backend's name on the command line.
-pub(super) fn backend(backend: Backend) -> &'static str {
-    match backend {
-        Backend::Tun => "tun",
-        Backend::Iptables => "iptables",
-    }
-}
-
 /// Formats a cluster's status as a table of nodes, followed by a line per active fault.
 pub(super) fn status(status: &Value) -> String {
     let mut rows =

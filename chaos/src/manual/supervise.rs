@@ -26,7 +26,7 @@ const REQUEST_WAIT: Duration = Duration::from_secs(10);
 
 struct Supervisor {
     cluster: Cluster,
-    backend: &'static str,
+    backend: String,
     seed: u64,
     /// The process of `--with`, whose exit stops the cluster.
     with: Option<Process>,
@@ -104,7 +104,7 @@ fn start(args: UpArgs) -> Result<(Supervisor, UnixListener), Failure> {
     };
     let mut cluster = Cluster::start(options, args.system.load()?)?;
     cluster.set_up(args.wait)?;
-    let backend = super::show::backend(cluster.network().backend());
+    let backend = cluster.network().backend().to_string();
     let listener = listen(&args.dir)
         .map_err(|error| Exit::Io.with_message(format!("cannot listen to commands: {error}")))?;
     Ok((Supervisor { cluster, backend, seed, with }, listener))
