@@ -652,11 +652,11 @@ impl Execution {
         }
         let is_healthy = is_healthy
             && found.late(finish::restart_all(&mut self.cluster, CONVERGE_MAX))?.is_some();
-        let last_calls = if let Some(programs) = &options.programs {
-            let mut calls = programs.read_all(&self.ops, CONVERGE_MAX, found);
-            calls.extend(programs.write_one("final", &self.ops, CONVERGE_MAX, found));
+        let final_ops = if let Some(programs) = &options.programs {
+            let mut ops = programs.read_all(&self.ops, CONVERGE_MAX, found);
+            ops.extend(programs.write_one("final", &self.ops, CONVERGE_MAX, found));
             found.extend(Exit::Inconclusive, programs.problem());
-            calls
+            ops
         } else {
             finish::finish(
                 &mut self.cluster,
@@ -669,10 +669,10 @@ impl Execution {
         };
         // A violation is a result of these checks, but any other new finding has cut them short.
         let is_complete = is_healthy
-            && last_calls.iter().any(|op| !op.call.is_read())
+            && final_ops.iter().any(|op| !op.call.is_read())
             && found.all[earlier..].iter().all(|finding| finding.exit == Exit::Violation);
         finish::cover(is_complete, options.programs.is_none(), &mut self.coverage);
-        self.keep(last_calls, artifacts)?;
+        self.keep(final_ops, artifacts)?;
         artifacts.flush()
     }
 

@@ -98,17 +98,17 @@ fn the_player_truncates_a_long_simulation_with_a_note_and_escapes_html() {
     let dir = unique::directory();
     chaos(dir.path(), "sim --seed 1 --nodes 7 --profile large --faults none --out .", 0);
     let path = dir.path().join("recording.json");
-    let mut recording: Value = std::fs::read_to_string(&path).unwrap().parse().unwrap();
+    let mut playback: Value = std::fs::read_to_string(&path).unwrap().parse().unwrap();
     for list in ["calls", "flights"] {
-        for it in recording[list].as_array_mut().unwrap().iter_mut() {
+        for it in playback[list].as_array_mut().unwrap().iter_mut() {
             it["text"] = json!(MARKUP);
         }
     }
-    let entries = recording["entries"].as_object_mut().unwrap();
+    let entries = playback["entries"].as_object_mut().unwrap();
     for entry in entries.values_mut() {
         *entry = json!([MARKUP, MARKUP]);
     }
-    std::fs::write(&path, recording.to_string()).unwrap();
+    std::fs::write(&path, playback.to_string()).unwrap();
     chaos(dir.path(), "report .", 0);
     assert!(dir.path().join("report.html").metadata().unwrap().len() < 8 << 20);
     let mut browser = open(dir.path(), "report.html");

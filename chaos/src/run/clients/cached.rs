@@ -21,14 +21,14 @@ impl Client {
             let cached = clerk
                 .cached(CACHED, CacheOptions::default().with_ttl(ttl))
                 .map_err(|error| error.to_string())?;
-            while self.wait_until_due() && self.call_cached(&mut clerk, &cached)?.is_some() {}
+            while self.wait_until_due() && self.request_cached(&mut clerk, &cached)?.is_some() {}
         }
         Ok(())
     }
 
     /// Performs and records the next operation through the cache. Returns `None` if the cache is to
     /// be replaced.
-    fn call_cached(&mut self, clerk: &mut Clerk, cached: &Cached) -> Result<Option<()>, String> {
+    fn request_cached(&mut self, clerk: &mut Clerk, cached: &Cached) -> Result<Option<()>, String> {
         let NextCall { mut call, .. } = self.script.next();
         let misses = cached.misses();
         let begun = now_ns(self.options.start);
