@@ -1,4 +1,4 @@
-//! Checksums that depend on the place of the data. All are CRC-32C.
+//! CRC-32C checksums that also cover where the data is stored.
 
 use crc32c::{crc32c, crc32c_append};
 use raft::ClusterId;
@@ -6,15 +6,16 @@ use raft::ClusterId;
 use crate::log::salt::Salt;
 use crate::log::segment::SegmentName;
 
-/// CRC-32C of the cluster id and the numbers, little-endian: the seed of a checksum that is valid
-/// in one place only. Misplaced bytes, those of an earlier use of the same blocks, and those of
-/// another cluster do not pass.
+/// Returns the CRC-32C of the cluster id and the little-endian numbers of a location, as the
+/// initial value of a checksum that is valid only there. Misplaced bytes, those of an earlier use
+/// of the same blocks, and those of another cluster do not pass.
 pub(crate) fn seed(cluster_id: ClusterId, place: &[u64]) -> u32 {
     place.iter().fold(crc32c(&cluster_id.0.to_le_bytes()), |crc, number| {
         crc32c_append(crc, &number.to_le_bytes())
     })
 }
 
+/// The location and salt of a batch, on which its checksums depend.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Seed {
     pub(crate) cluster_id: ClusterId,
@@ -24,7 +25,7 @@ pub(crate) struct Seed {
 }
 
 impl Seed {
-    /// CRC-32C of the place followed by the bytes.
+    /// Returns the CRC-32C of `bytes`, salted with this location and the segment's salt.
     pub(crate) fn checksum(&self, bytes: &[u8]) -> u32 {
         crc32c_append(
             seed(self.cluster_id, &[self.segment.0, self.offset]) ^ self.salt.mask(),

@@ -1,4 +1,4 @@
-//! The small files of a data directory, and how it is made, locked and replaced.
+//! The metadata files of a data directory, and how the directory is created, locked and replaced.
 
 pub(crate) mod identity; // the identity of a node
 pub(crate) mod init; // initialising a data directory

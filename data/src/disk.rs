@@ -19,14 +19,16 @@ use crate::limits::BLOCK_LEN;
 pub enum SyncStatus {
     /// The data is on disk.
     Done,
-    /// Not finished: call [`Disk::sync_finished`].
+    /// The sync is still running. Poll [`Disk::sync_finished`] for its result.
     Pending,
 }
 
-/// A data directory. After a failed write or sync its content is uncertain, and the store makes no
-/// further calls.
+/// The file operations on a data directory, real or simulated. After a failed write or sync its
+/// content is uncertain, and the store makes no further calls.
+///
+/// Methods fail with the error of the underlying system call, such as `NotFound` or `StorageFull`.
 pub trait Disk: Debug {
-    /// Names in a directory, in any order. `NotFound` if the directory does not exist.
+    /// Returns the names in a directory, in any order. Fails with `NotFound` if it does not exist.
     fn list(&mut self, dir: &str) -> io::Result<Vec<String>>;
     /// Creates a directory, unless it exists.
     fn make_dir(&mut self, dir: &str) -> io::Result<()>;
@@ -44,9 +46,10 @@ pub trait Disk: Debug {
     fn remove(&mut self, path: &str) -> io::Result<()>;
     /// Returns once the names in a directory are on disk.
     fn sync_dir(&mut self, dir: &str) -> io::Result<()>;
-    /// Duration of the last sync, with that of `write_tail` before it, in microseconds.
+    /// Returns how long the last sync took, including the `write_tail` before it, in microseconds.
     fn last_sync_us(&self) -> u64;
-    /// The calls to this disk and its files so far. A disk that measures nothing reports zeros.
+    /// Returns the count, size and duration of the calls to this disk and its files so far. A disk
+    /// that measures nothing reports zeros.
     fn usage(&self) -> DiskUsage {
         DiskUsage::default()
     }
@@ -55,20 +58,22 @@ pub trait Disk: Debug {
     fn is_copy_on_write(&self) -> bool {
         false
     }
-    /// Free space in bytes. `None`: unknown.
+    /// Returns the free disk space in bytes, if it is known.
     fn free_bytes(&self) -> Option<u64> {
         None
     }
 }
 
 /// An open file of a [`Disk`].
+///
+/// Methods fail with the error of the underlying system call.
 pub trait File: Debug {
     /// Reads until `buf` is full or the file ends. Returns the number of bytes.
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize>;
-    /// Like `read_at`, but from the disk itself. The page cache may hide damage, or hold bytes that
-    /// a failed sync has lost.
+    /// Reads like `read_at`, but bypasses the page cache. The page cache may hide damage, or hold
+    /// bytes that a failed sync has lost.
     fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize>;
-    /// Length in bytes.
+    /// Returns the length of the file in bytes.
     fn size(&self) -> io::Result<u64>;
     /// Writes all of `bytes`. Extends the file if necessary.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
@@ -96,8 +101,8 @@ pub trait File: Debug {
     }
 }
 
-/// For the error of a sync of the log. It must not pass for a full disk, after which a step is
-/// repeated: a second sync can report success for pages that the first one has lost.
+/// Wraps the error of a failed sync so that it is not recognised as a full disk, after which the
+/// step would be retried. A second sync can report success for pages that the first one has lost.
 pub(crate) fn never_retried(error: io::Error) -> io::Error {
     if crate::snapshot::files::is_no_space(&error) { io::Error::other(error) } else { error }
 }
@@ -107,7 +112,7 @@ pub(crate) fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(dir, _)| dir)
 }
 
-/// Whether there is such a file.
+/// Returns whether a file exists at `path`.
 pub(crate) fn exists(disk: &mut dyn Disk, path: &str) -> io::Result<bool> {
     match disk.open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -126,7 +131,7 @@ pub(crate) fn create_anew(disk: &mut dyn Disk, path: &str) -> io::Result<Box<dyn
     }
 }
 
-/// The names in a directory. A missing one is empty.
+/// Returns the names in a directory, or an empty list if the directory does not exist.
 pub(crate) fn list_existing(disk: &mut dyn Disk, dir: &str) -> io::Result<Vec<String>> {
     match disk.list(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -144,8 +149,8 @@ pub(crate) fn is_lost(error: &io::Error) -> bool {
         )
 }
 
-/// Reads up to `len_max` bytes from the disk itself. Unreadable blocks become zeros, and a missing
-/// file is empty: checksums then find all kinds of damage alike.
+/// Reads up to `len_max` bytes of a possibly damaged file, bypassing the page cache. Unreadable
+/// blocks become zeros, and a missing file is empty: checksums then find all kinds of damage alike.
 pub(crate) fn salvage(
     disk: &mut dyn Disk,
     path: &str,
@@ -160,7 +165,8 @@ pub(crate) fn salvage(
     }
 }
 
-/// Like `salvage`, for an open file.
+/// Reads up to `len_max` bytes of an open file without the page cache. Unreadable blocks become
+/// zeros.
 pub(crate) fn salvage_file(
     file: &dyn File,
     offset: u64,
@@ -175,6 +181,7 @@ pub(crate) fn salvage_file(
     if file.read_direct(offset, bytes).is_ok() {
         return Ok(());
     }
+    // Read block by block, so that only the bad blocks are lost.
     let head_len = usize::try_from(offset.next_multiple_of(BLOCK_LEN as u64) - offset)
         .map_err(io::Error::other)?
         .min(bytes.len());
@@ -195,7 +202,7 @@ pub(crate) fn remove_existing(disk: &mut dyn Disk, path: &str) -> io::Result<()>
         .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
-/// Bytes compared at once.
+/// The number of bytes that `nonzero_len` compares with zeros at once.
 const ZERO_PIECE_LEN: usize = 512;
 
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];

@@ -1,5 +1,5 @@
-//! Errors, grouped by who can do something about them. Each names the file and, if possible, the
-//! offset.
+//! The errors of initialising, opening and using a data directory. Each names the file and, if
+//! possible, the offset.
 
 use std::{fmt, io};
 
@@ -11,21 +11,21 @@ use crate::snapshot::SnapshotDamage;
 /// Why a data directory cannot be initialised.
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
-    /// It has an identity already. Read that to compare it.
+    /// The directory already belongs to a node. `read_identity` tells to which one.
     #[error("identity: the directory is already initialised")]
     AlreadyInitialised,
-    /// It has a log, but no identity: the file was lost.
+    /// The directory has a log, but its identity file was lost.
     #[error(
         "{segment}: holds a log, but there is no identity: restore the file, or empty the \
          directory to give up this copy of the data"
     )]
     LogWithoutIdentity {
-        /// A segment of that log.
+        /// The first segment that was found.
         segment: SegmentName,
     },
     #[error("{file}: {source}")]
     Io {
-        /// Relative to the data directory.
+        /// The path of the file, relative to the data directory.
         file: String,
         source: io::Error,
     },
@@ -34,7 +34,7 @@ pub enum InitError {
 /// Why an identity cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The file is damaged.
+    /// The identity file is damaged, and has no intact copy.
     #[error("identity: {damage} at offset {offset}")]
     Corrupt { offset: u64, damage: &'static str },
     #[error("identity: the file is missing")]
@@ -62,7 +62,7 @@ pub enum IdentityError {
 /// Why a log cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The log has lost entries, and is not refilled. Nothing was changed.
+    /// The log has lost entries, and has not got them back from other nodes. Nothing was changed.
     #[error("{damage}. {missing}")]
     Lost { damage: String, missing: Missing },
     #[error(
@@ -74,7 +74,7 @@ pub enum OpenError {
     #[error("{segment}: {}", damage.message(*offset))]
     Corrupt {
         segment: SegmentName,
-        /// Where the damage begins.
+        /// The byte offset in the segment at which the damage begins.
         offset: u64,
         damage: Damage,
     },
@@ -86,7 +86,7 @@ pub enum OpenError {
     Snapshot { file: String, damage: SnapshotDamage },
     #[error("{file}: {source}")]
     Io {
-        /// Relative to the data directory.
+        /// The path of the file, relative to the data directory.
         file: String,
         source: io::Error,
     },
@@ -95,7 +95,9 @@ pub enum OpenError {
 /// The entries that a log has lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Missing {
+    /// The index of the first lost entry.
     pub first: Index,
+    /// The last entry that the log may have had.
     pub floor: EntryId,
 }
 
@@ -114,7 +116,7 @@ impl fmt::Display for Missing {
 }
 
 impl From<StoreError> for OpenError {
-    /// An error of the store while it was being opened.
+    /// Converts an error that the store met while it was being opened.
     fn from(error: StoreError) -> OpenError {
         match error {
             StoreError::Io { file, source, .. } => OpenError::Io { file, source },
@@ -123,7 +125,7 @@ impl From<StoreError> for OpenError {
     }
 }
 
-/// What is wrong with a log.
+/// A kind of damage to the files of a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Damage {
     /// A segment is missing, as a later one or `promised` proves.
@@ -134,13 +136,13 @@ pub enum Damage {
     SegmentHeader,
     #[error("a segment of another cluster, {0}")]
     OtherCluster(ClusterId),
-    /// The segment has the name of another one.
+    /// The segment's header has this sequence number, which differs from its file name.
     #[error("a segment with sequence number {0}")]
     OtherSequence(u64),
     /// The file has another length than its header says.
     #[error("the file is not {expected} bytes long")]
     Length {
-        /// According to the header.
+        /// The length that the segment's header states.
         expected: u64,
     },
     /// Batches are bad or missing.
@@ -152,7 +154,7 @@ pub enum Damage {
         None => "and there is no snapshot".to_owned(),
     })]
     Hole {
-        /// Its first entry.
+        /// The index of the log's first entry.
         first: Index,
         /// The last entry of the newest snapshot.
         snapshot: Option<EntryId>,
@@ -163,7 +165,7 @@ pub enum Damage {
 }
 
 impl Damage {
-    /// The full message: what is wrong, and where.
+    /// Returns a description of the damage, with its offset where that has a meaning.
     fn message(&self, offset: u64) -> String {
         match self {
             Damage::Missing | Damage::Hole { .. } => self.to_string(),
@@ -188,10 +190,10 @@ pub enum BatchDamage {
 /// How a batch contradicts itself or the log before it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Inconsistency {
-    /// Its first entry leaves a gap or lies below the log.
+    /// The batch's first entry leaves a gap, or lies before the start of the log.
     #[error("its first index leaves a gap or lies below the log")]
     Gap,
-    /// Its term is lower than that of an earlier batch.
+    /// The batch's term is lower than that of an earlier batch.
     #[error("the term fell")]
     TermFell,
     /// The vote has changed within a term.
@@ -218,7 +220,7 @@ pub enum Inconsistency {
 pub enum StoreError {
     #[error("{file}: {what} failed: {source}")]
     Io {
-        /// Relative to the data directory.
+        /// The path of the file, relative to the data directory.
         file: String,
         what: &'static str,
         source: io::Error,
@@ -229,10 +231,10 @@ pub enum StoreError {
     /// A save is too long for one batch.
     #[error("a save of {len} bytes is longer than a batch can be")]
     BatchTooLong {
-        /// Length of its body.
+        /// The length that the batch's body would have, in bytes.
         len: u64,
     },
-    /// An earlier call has failed.
+    /// The store refuses all work, because an earlier operation has failed.
     #[error("the log is unusable after an earlier failure")]
     Poisoned,
 }

@@ -22,10 +22,10 @@ use crate::limits::BLOCK_LEN;
 
 const SECTOR_LEN: usize = 512;
 
-/// `None`: zeros.
+/// The content of a disk sector, where `None` stands for all zeros.
 type Sector = Option<Rc<[u8; SECTOR_LEN]>>;
 
-/// Clones share the same disk.
+/// A disk in memory that can simulate crashes, failures and damage. Clones share the same disk.
 #[derive(Clone, Debug, Default)]
 pub struct FakeDisk(Rc<RefCell<State>>);
 
@@ -45,7 +45,7 @@ struct FileId {
 /// An injected failure, as the source of an `io::Error`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FakeError {
-    /// The disk has stopped until the next crash.
+    /// The disk fails every call until the next crash; see `FakeDisk::stop_after`.
     #[error("fake disk: stopped")]
     Stopped,
     #[error("fake disk: injected sync failure")]
@@ -56,7 +56,7 @@ pub enum FakeError {
 }
 
 impl FakeError {
-    /// The injected failure that caused this error.
+    /// Returns the injected failure that caused `error`, if any.
     pub fn of(error: &io::Error) -> Option<FakeError> {
         error.get_ref()?.downcast_ref().copied()
     }
@@ -68,7 +68,7 @@ struct State {
     names: BTreeMap<String, Node>,
     durable_names: BTreeMap<String, Node>,
     unsynced: Vec<NameChange>,
-    /// Files that have lost a name, perhaps their last.
+    /// The inodes that have lost a name, and can be freed if it was their last.
     unnamed: Vec<usize>,
     incarnation: u64,
     steps: u64,
@@ -83,7 +83,7 @@ struct State {
     space: Option<u64>,
     sync_us: u64,
     hold_syncs: bool,
-    /// Written, and lost in crashes.
+    /// The number of written sectors that crashes have lost.
     lost_sectors: u64,
     held: Option<FileId>,
     finished: Option<Outcome>,
@@ -115,9 +115,10 @@ struct Inode {
     sectors: Vec<Sector>,
     len: u64,
     durable_len: u64,
-    /// Written since the last sync, with the old content that is still on disk.
+    /// The sectors written since the last sync, with the old content that is still on disk.
     dirty: BTreeMap<usize, Sector>,
-    /// Written, then dropped by a failed sync, with the old content that is still on disk.
+    /// The sectors that were written but dropped by a failed sync, with the old content that is
+    /// still on disk.
     lost: BTreeMap<usize, Sector>,
     /// Blocks that cannot be read until they are written again.
     unreadable: BTreeSet<usize>,
@@ -129,13 +130,13 @@ impl FakeDisk {
         FakeDisk::default()
     }
 
-    /// An independent copy with the same content and history.
+    /// Returns an independent copy of the disk, including its unsynced data and injected faults.
     pub fn fork(&self) -> FakeDisk {
         FakeDisk(Rc::new(RefCell::new(self.0.borrow().clone())))
     }
 
-    /// Power cut. Any part of the unsynced data may survive. Closes files and clears injected
-    /// faults.
+    /// Simulates a power cut. Any part of the unsynced data may survive. Closes files and clears
+    /// injected faults.
     pub fn crash(&self, seed: u64) {
         let mut rng = Rng::with_seed(seed);
         let crash_outcome = match rng.u8(..8) {
@@ -148,23 +149,24 @@ impl FakeDisk {
         self.state().crash(crash_outcome);
     }
 
-    /// Power cut that loses all unsynced data.
+    /// Simulates a power cut that loses all unsynced data.
     pub fn crash_losing_all(&self) {
         self.state().crash(CrashOutcome::Gone);
     }
 
-    /// Power cut that keeps all names and writes, but only the first `bytes` of the last write.
+    /// Simulates a power cut that keeps all names and writes, but only the first `bytes` of the
+    /// last write.
     pub fn crash_tearing_at(&self, bytes: u64) {
         self.state().crash(CrashOutcome::Torn(bytes));
     }
 
-    /// Power cut that keeps all names but no unsynced bytes: a rename may reach the disk before the
-    /// file's content.
+    /// Simulates a power cut that keeps all names but no unsynced bytes: a rename may reach the
+    /// disk before the file's content.
     pub fn crash_keeping_names(&self) {
         self.state().crash(CrashOutcome::Named);
     }
 
-    /// The process is killed. The system keeps all written data.
+    /// Simulates killing the process. Files are closed, but the page cache keeps all written data.
     pub fn kill(&self) {
         self.state().crash(CrashOutcome::Kept);
     }
@@ -174,7 +176,7 @@ impl FakeDisk {
         self.state().lost_sectors
     }
 
-    /// The number of calls so far that change anything or make it durable.
+    /// Returns the number of *steps* so far: the calls that change the disk or sync it.
     pub fn steps(&self) -> u64 {
         self.state().steps
     }
@@ -184,30 +186,32 @@ impl FakeDisk {
         self.state().syncs
     }
 
-    /// Fails after `steps` more steps: from then on every call fails, until a crash.
+    /// Makes the disk stop after `steps` more modifying calls or syncs. From then on every call
+    /// fails, until a crash.
     pub fn stop_after(&self, steps: u64) {
         let mut state = self.state();
         state.stop_at = Some(state.steps + steps);
     }
 
-    /// Like `stop_after`, but counted from the next rename.
+    /// Makes the disk stop like `stop_after`, but counts the steps from the next rename.
     pub fn stop_behind_rename(&self, steps: u64) {
         self.state().stop_behind_rename = Some(steps);
     }
 
-    /// After `steps` more such calls, one fails because the disk is full, and changes nothing.
+    /// Makes one call fail with a full disk, without any effect, after `steps` more modifying calls
+    /// or syncs.
     pub fn full_after(&self, steps: u64) {
         let mut state = self.state();
         state.full_at = Some(state.steps + steps);
     }
 
-    /// After `writes` more writes, one fails halfway.
+    /// Makes one write fail halfway, after `writes` more have succeeded.
     pub fn fail_write_after(&self, writes: u64) {
         let mut state = self.state();
         state.fail_write = Some(state.writes + writes);
     }
 
-    /// After `syncs` more syncs of files or directories, one fails and drops its data.
+    /// Makes one sync fail and drop its data, after `syncs` more syncs of files or directories.
     pub fn fail_sync_after(&self, syncs: u64) {
         let mut state = self.state();
         state.fail_sync = Some(state.syncs + syncs);
@@ -260,8 +264,8 @@ impl FakeDisk {
         }
     }
 
-    /// Whether the bytes `from..to` of a file would survive any power cut now, under its name. Not
-    /// for a file that was shortened since its last sync.
+    /// Whether the bytes `from..to` of a file would survive any power cut now, under its name. The
+    /// answer is unreliable for a file that was shortened since its last sync.
     pub fn survives(&self, path: &str, from: u64, to: u64) -> bool {
         let state = self.state();
         let Some(Node::File(inode)) = state.names.get(path) else { return false };
@@ -274,7 +278,7 @@ impl FakeDisk {
             && state.inodes[*inode].survives(from, to)
     }
 
-    /// All files, in order of path.
+    /// Returns the paths of all files, sorted.
     pub fn files(&self) -> Vec<String> {
         self.state()
             .names
@@ -314,7 +318,11 @@ impl FakeDisk {
         }
     }
 
-    /// Changes one byte, to simulate damage.
+    /// XORs one byte of a file with `pattern`, to simulate damage.
+    ///
+    /// # Panics
+    ///
+    /// If the file does not exist, or ends before `offset`.
     pub fn flip(&self, path: &str, offset: u64, pattern: u8) {
         let mut state = self.state();
         let Some(Node::File(inode)) = state.names.get(path).copied() else {
@@ -388,7 +396,7 @@ impl State {
         Ok(&mut self.inodes[file.inode])
     }
 
-    /// Counts a call that changes something.
+    /// Counts a modifying call or sync, and fails it if an injected fault is due.
     fn step(&mut self) -> io::Result<()> {
         self.check_running()?;
         self.stopped = self.stop_at == Some(self.steps);
@@ -483,7 +491,7 @@ impl NameChange {
 }
 
 impl Inode {
-    /// Exchanges what the page cache and what the disk has of the lost sectors.
+    /// Swaps the cached and the on-disk content of the sectors that a failed sync has dropped.
     fn swap_lost(&mut self) {
         self.lost
             .iter_mut()
@@ -567,7 +575,7 @@ impl Inode {
             && self.lost.range(first..last).all(is_same)
     }
 
-    /// Returns how many sectors were lost.
+    /// Applies a power cut to the file's unsynced sectors, and returns how many were lost.
     fn crash(&mut self, crash_outcome: &mut CrashOutcome<'_>) -> u64 {
         let mut lost = 0;
         let torn_at = match crash_outcome {
@@ -610,12 +618,13 @@ impl Inode {
         lost
     }
 
-    /// Restores the length that is on disk.
+    /// Resets the file to its last synced length.
     fn truncate(&mut self) {
         self.cut(self.durable_len);
     }
 
-    /// After a crash that restores the length, bytes that were cut off may be zeros.
+    /// Truncates the file to `len` bytes. After a crash that restores the length, bytes that were
+    /// cut off may be zeros.
     fn cut(&mut self, len: u64) {
         self.len = len;
         let len = usize::try_from(self.len).expect("a fake file fits in memory");
@@ -820,10 +829,10 @@ pub(super) enum CrashOutcome<'a> {
     /// All survives: only the process was killed.
     Kept,
     Gone,
-    /// Names survive, bytes do not.
+    /// Changes of file names survive, but unsynced file content does not.
     Named,
     /// Only this many bytes of the last write of each file survive.
     Torn(u64),
-    /// Any part may survive.
+    /// A random part of the unsynced data survives.
     Random(&'a mut Rng),
 }

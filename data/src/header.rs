@@ -39,7 +39,7 @@ impl FileHeader {
         bytes
     }
 
-    /// `None`: the magic or the checksum is wrong.
+    /// Decodes a file header. Returns `None` if the magic or the checksum is wrong.
     pub(crate) fn decode(bytes: &[u8; FILE_HEADER_LEN], magic: &[u8; 8]) -> Option<FileHeader> {
         let (covered, crc) = bytes.split_at(CRC_OFFSET);
         if LE::read_u32(crc) != crc32c(covered) {

@@ -1,4 +1,4 @@
-//! Reads all files of a data directory for people, including damaged ones. It changes nothing.
+//! Reads all files of a data directory for display, including damaged ones. It changes nothing.
 
 use std::io;
 
@@ -16,12 +16,13 @@ use crate::log::segment::{
 use crate::snapshot::files::{DAMAGED, load};
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotMeta, parse_snapshot_name};
 
-/// A finding. They come in the order of their place.
+/// An item that [`inspect`] has found in a data directory. Items are reported file by file, in the
+/// order of their offsets.
 #[derive(Debug)]
 pub enum Record<'a> {
     Identity(&'a Identity),
     Promised(&'a Promised),
-    /// One of the files that a directory has twice is damaged.
+    /// The named copy of `identity` or `promised` is damaged or missing.
     BadCopy(&'static str),
     /// The identity is missing (`None`) or unreadable.
     NoIdentity(Option<IdentityError>),
@@ -37,18 +38,18 @@ pub enum Record<'a> {
     Segment {
         name: SegmentName,
         file_len: u64,
-        /// `None` if the segment is still being prepared, or is damaged.
+        /// The segment's header, or `None` if the segment is still being prepared or is damaged.
         header: Option<SegmentHeader>,
     },
     /// A batch, whose body may be bad.
     Batch {
-        /// In the segment.
+        /// The byte offset of the batch in its segment.
         offset: u64,
         header: BatchHeader,
         /// Whether the body's checksum is right. If not, no entries follow.
         intact: bool,
     },
-    /// An entry of the last batch.
+    /// A log entry of the batch that was reported last.
     Entry {
         index: Index,
         header: EntryHeader,
@@ -65,15 +66,15 @@ pub enum Record<'a> {
 /// The role of a snapshot file when the node starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SnapshotState {
-    /// The node starts from it. Its content follows.
+    /// The snapshot from which the node starts. Its content follows in further records.
     Newest(SnapshotMeta),
-    /// Replaced by a newer one, or unfinished. The node deletes it.
+    /// A snapshot that is unfinished or replaced by a newer one, which the node deletes.
     Leftover,
-    /// Damaged, and kept until the node has its entries again.
+    /// A damaged snapshot, which is kept until the node has its entries again.
     SetAside,
 }
 
-/// What `inspect` may find wrong.
+/// A kind of damage that [`inspect`] can find in a segment.
 #[derive(Debug, thiserror::Error)]
 pub enum Bad {
     /// The file or its header is bad.
@@ -91,8 +92,12 @@ pub enum Bad {
     Io(io::Error),
 }
 
-/// Passes everything in a data directory to `see`. Fails only if the log's directory cannot be
-/// listed.
+/// Passes everything in a data directory to `see`.
+///
+/// # Errors
+///
+/// Fails if a directory cannot be listed, or if the copies of `identity` and `promised` cannot be
+/// accessed. Damage is no error, but is passed to `see`.
 pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Result<()> {
     let identity = read_identity(disk);
     let mut cluster_id = None;
@@ -144,7 +149,8 @@ pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Res
     Ok(())
 }
 
-/// Checks the files that have a copy.
+/// Reports damaged copies of `identity` and `promised`, and reports and returns the newest intact
+/// `promised`.
 fn copies(
     disk: &mut dyn Disk,
     identity: &Identity,
@@ -167,7 +173,7 @@ fn begins_with_first_entry(bytes: &[u8]) -> bool {
     batches.first().is_some_and(|(_, header)| header.first_index == Index(1))
 }
 
-/// Returns whether there is a complete snapshot.
+/// Reports all snapshot files, and returns whether a complete one exists.
 fn snapshots(
     disk: &mut dyn Disk,
     cluster_id: Option<ClusterId>,

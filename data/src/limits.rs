@@ -13,49 +13,55 @@ const _: () = assert!(
     BATCH_BODY_LEN_MAX as u64 + (64 << 10) < SEGMENT_LEN_MAX,
     "the longest batch fits in a segment"
 );
-/// How many times longer than the last segment the next may be. The next one is filled while the
-/// current one is used up: with 16 MiB after 64 KiB a new node would have to write zeros in every
-/// turn.
+/// The maximum factor by which a segment is longer than the previous one. The next one is filled
+/// while the current one is used up: with 16 MiB after 64 KiB a new node would have to write zeros
+/// in every turn.
 pub const SEGMENT_GROWTH_MAX: u64 = 8;
 /// Default size of the log, in bytes, from which the length of segments follows.
 pub const LOG_BYTES_DEFAULT: u64 = 64 << 20;
-/// Bytes of the next segment that one call fills at least: about a millisecond on an ordinary disk.
+/// The minimum number of bytes by which one step fills the next segment: about a millisecond on an
+/// ordinary disk.
 pub const PREPARE_SLICE_LEN: u64 = 256 << 10;
-/// Bytes that one call fills at most, to keep up with large batches.
+/// The maximum number of bytes by which one step fills the next segment, to keep up with large
+/// batches.
 pub const PREPARE_SLICE_LEN_MAX: u64 = 2 << 20;
-/// While batches have this length, the next segment is only allocated. Their syncs then write some
-/// blocks of metadata, too, which is less than as many zeros as data.
+/// The batch length from which the next segment is only allocated, instead of filled with zeros.
+/// Syncs then write some blocks of metadata, too, but that costs less than writing as many zeros as
+/// data.
 pub const LONG_BATCH_LEN: u64 = 128 << 10;
-/// Only a slow follower gets longer batches. Its segments are then at least four times as long.
+/// The batch length above which the next segment is made about four times as long as usual, or as
+/// the batch. Only a slow follower gets such batches.
 pub const HUGE_BATCH_LEN: u64 = 4 << 20;
-/// The preparation of the next segment stays ahead of the current one's use by this fraction of its
-/// length: one eighth.
+/// The lead that filling the next segment keeps over the use of the current one, as a divisor of
+/// the length: one eighth.
 pub const PREPARE_LEAD: u64 = 8;
 /// Default size of the entry cache, in bytes. It holds entries until they are applied.
 pub const CACHE_BYTES_DEFAULT: usize = 16 << 20;
 /// Memory that an empty entry cache keeps, in bytes: enough for two batches of long values.
 pub const CACHE_KEPT_LEN: usize = 4 << 20;
-/// Direct writes cover whole blocks of this length, in bytes: the block of most file systems, and
-/// the longest sector of ordinary disks.
+/// The length of a block, the unit of direct writes, in bytes. It is the block of most file
+/// systems, and the longest sector of ordinary disks.
 pub const BLOCK_LEN: usize = 4 << 10;
 /// Memory for direct writes that is kept after a long batch, in bytes.
 pub const DIRECT_KEPT_LEN: usize = 2 * HUGE_PAGE_LEN;
-/// A huge page, in bytes, on machines whose ordinary pages have 4 KiB.
+/// The length of a huge page, in bytes, on machines whose ordinary pages have 4 KiB.
 pub const HUGE_PAGE_LEN: usize = 2 << 20;
-/// Starts of a node that its disk remembers: as many as a greeting may name.
+/// The maximum number of process starts that a data directory remembers: as many as a `Hello` to a
+/// peer may list.
 pub const STARTS_MAX: usize = 31;
-/// Largest identity file, in bytes: more than 32 members with names of 64 and addresses of 270
-/// bytes need.
+/// The maximum length of the identity file, in bytes. It suffices for 32 members with names of 64
+/// and addresses of 270 bytes.
 pub const IDENTITY_LEN_MAX: usize = 64 << 10;
-/// Largest file `promised`, in bytes: twice what 32 members with the longest names and addresses
-/// need.
+/// The maximum length of the file `promised`, in bytes: twice what 32 members with the longest
+/// names and addresses need.
 pub const PROMISED_LEN_MAX: u64 = 64 << 10;
-/// Bytes that the scrub reads at once: about a millisecond on an ordinary disk.
+/// The number of bytes that the background check for damage reads at once: about a millisecond on
+/// an ordinary disk.
 pub const SCRUB_SLICE_LEN: u64 = 256 << 10;
 /// Highest sequence number of a segment, so that the place of an entry fits into 16 bytes. With
 /// segments of 64 KiB this is 256 TiB of log.
 pub const SEQUENCE_MAX: u64 = u32::MAX as u64;
-/// Bytes of adjacent entries that one call reads at most.
+/// The maximum number of bytes that one read of adjacent log entries fetches.
 pub const READ_LEN_MAX: usize = 1 << 20;
 /// Bytes that are read ahead when an entry is not in memory: a restarted node applies its log in
 /// order.
@@ -64,19 +70,19 @@ pub const READ_AHEAD_LEN_MAX: usize = 256 << 10;
 pub const SNAPSHOT_CHUNK_LEN: usize = 64 << 10;
 /// Longest chunk that a reader accepts, in bytes. It must buffer a whole chunk to check it.
 pub const SNAPSHOT_CHUNK_LEN_MAX: usize = 256 << 10;
-/// Unsynced bytes of a snapshot that are worth a sync before its end. The node waits for each,
-/// about a millisecond per MiB.
+/// The number of unsynced bytes from which an unfinished snapshot is worth an intermediate sync.
+/// The node waits for each, about a millisecond per MiB.
 pub const SNAPSHOT_SYNC_LEN: u64 = 4 << 20;
 /// Bytes of an unneeded file that are freed at once. It takes one or two milliseconds if the system
 /// tells the device about freed blocks, otherwise less.
 pub const TRIM_SLICE_LEN: u64 = 1 << 20;
-/// After a long batch a slice is this many times as long: files must be freed faster than the log
-/// and its snapshots are written.
+/// The minimum ratio of the bytes freed in one step to the length of the last batch. Files must be
+/// freed faster than the log and its snapshots are written.
 pub const TRIM_PACE: u64 = 4;
-/// With more unneeded segments than this, freeing is sped up. It is twice what one compaction
-/// leaves.
+/// The number of unneeded segments above which their deletion is sped up. It is twice what one
+/// compaction leaves.
 pub const TRIM_LATE_SEGMENTS: u64 = 8;
-/// With more unneeded snapshots than this, freeing is sped up.
+/// The number of unneeded snapshots above which their deletion is sped up.
 pub const TRIM_LATE_SNAPSHOTS: usize = 4;
 /// Bytes of a snapshot that one call reads while loading it. They stay in the processor's cache
 /// while they are checked.

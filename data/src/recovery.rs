@@ -1,5 +1,5 @@
-//! Opens a log: what a crash can leave, what is damage, and what must be on disk before raft
-//! starts.
+//! Recovers a log at start: tells torn writes from damage, and makes the result durable before raft
+//! sees it.
 //!
 //! Saves are synced one after the other, so a crash can damage only the last batch. It may be
 //! there, missing, or any mixture of its sectors. `promised` names the last segment, and an offset
@@ -62,25 +62,26 @@ use crate::snapshot::files::{self, DAMAGED, SnapshotFiles, Snapshots, open_error
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotInfo, snapshot_path};
 use crate::store::{Notice, Repairs};
 
-/// What raft starts from.
+/// The persistent state that was found on disk, from which raft starts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Recovered {
     pub hard_state: HardState,
-    /// Entries up to here are committed; later ones may be, too.
+    /// The highest index that is known to be committed. Later entries may be committed, too.
     pub commit_index: Index,
     /// The newest snapshot. The log has its last entry, or begins right after it.
     pub snapshot: Option<SnapshotInfo>,
     /// The entry before the first in `entries`: `i0/t0` if nothing was compacted.
     pub base: EntryId,
-    /// The log. Entries up to the snapshot's end are kept for slow followers.
+    /// The metadata of all entries in the log. Entries up to the snapshot's end are kept for slow
+    /// followers.
     pub entries: Vec<EntryMeta>,
     /// Cluster time of the last entry, in milliseconds.
     pub last_time_ms: u64,
 }
 
 impl Recovered {
-    /// The state after the snapshot is installed. The term does not decrease, and a vote counts
-    /// only in its own term.
+    /// Returns this state with its log replaced by a snapshot that ends with `last`. The term does
+    /// not decrease, and a vote counts only in its own term.
     pub(crate) fn installed(self, last: EntryId, time_ms: u64) -> Recovered {
         let HardState { term, voted_for } = self.hard_state;
         let hard_state = HardState {
@@ -98,7 +99,7 @@ impl Recovered {
     }
 }
 
-/// What a store starts from.
+/// The result of recovering a data directory, from which a `Store` is built.
 pub(crate) struct Recovery {
     pub(crate) recovered: Recovered,
     pub(crate) places: VecDeque<Place>,
@@ -106,7 +107,7 @@ pub(crate) struct Recovery {
     /// The first existing segment.
     pub(crate) oldest: SegmentName,
     pub(crate) current: Segment,
-    /// Offset of the next batch in it.
+    /// The offset of the next batch in the current segment.
     pub(crate) used: u64,
     pub(crate) spare: Spare,
     pub(crate) free: FreeSegments,
@@ -119,8 +120,13 @@ pub(crate) struct Recovery {
     pub(crate) repairs: Repairs,
 }
 
-/// Reads the log like an opening store, but changes nothing. Returns what `kvnode run` would start
-/// from. Fails if entries are missing.
+/// Reads and checks the log without changing anything, and returns the state that `kvnode run`
+/// would start from.
+///
+/// # Errors
+///
+/// [`OpenError::Lost`] if entries are missing. It also fails if both files of `promised` are
+/// damaged, if a file has an unknown format version, or if the disk fails.
 pub fn verify(disk: &mut dyn Disk, identity: &Identity) -> Result<Recovered, OpenError> {
     let promised = &Promised::read(disk, identity)?;
     let Survey { log, found, holds_snapshot, loss, .. } = survey(disk, promised)?;
@@ -197,6 +203,7 @@ pub(crate) fn recover(
         current.header.size = used; // a file that was cut gets no more batches
     }
     if used < current.header.size {
+        // Write the end mark again, which also cuts off a torn batch.
         let mark = salt.end_mark(size - used);
         current
             .file
@@ -229,7 +236,8 @@ pub(crate) fn recover(
     })
 }
 
-/// Switches to an empty log after `base`.
+/// Abandons a damaged log for an empty one after `base`, and records in `promised` that the old one
+/// reached `floor`.
 fn begin_anew(
     disk: &mut dyn Disk,
     identity: &Identity,
@@ -237,6 +245,7 @@ fn begin_anew(
     base: EntryId,
     floor: EntryId,
 ) -> Result<(), OpenError> {
+    // If any entry of the floor's term may be lost, only a later term can reach the floor.
     let term = if floor == EntryId::end_of(floor.term) { floor.term.next() } else { floor.term }
         .max(base.term);
     if promised.hard_state.term < term {
@@ -293,7 +302,7 @@ fn sync(disk: &mut dyn Disk, path: &str) -> Result<(), OpenError> {
     }
 }
 
-/// What a directory has, before anything is written.
+/// The findings from reading a data directory, before recovery writes anything.
 struct Survey {
     log: LogReader,
     found: SnapshotFiles,
@@ -311,7 +320,8 @@ struct Loss {
 }
 
 impl Loss {
-    /// Fails unless what is left, up to `last`, is all that there was.
+    /// Fails with `OpenError::Lost` unless the intact data, which ends with `last`, reaches as far
+    /// as the log once did.
     fn check(&self, last: EntryId) -> Result<(), OpenError> {
         let missing = Missing { first: self.first, floor: self.floor };
         if last.rank() < self.floor.rank() {
@@ -340,6 +350,7 @@ fn survey(disk: &mut dyn Disk, promised: &Promised) -> Result<Survey, OpenError>
         Ok(_) => cause().filter(|_| is_loose),
         Err(hole) => cause().or(Some(hole.to_string())),
     });
+    // The first lost entry follows the parts that continue the snapshot without a gap.
     let parts = log.parts.iter().copied().chain([log.part()]);
     let first = parts
         .fold(
@@ -357,20 +368,20 @@ struct LogReader {
     oldest: SegmentName,
     /// The first damage after the last intact batch.
     gap: Option<String>,
-    /// A valid header follows that damage, so it is no torn write.
+    /// Whether the damage in `gap` cannot be a torn write, because a valid header follows it.
     is_gap_synced: bool,
-    /// The last gap in which entries may be lost.
+    /// A description of the last damage in which entries may have been lost.
     broken_by: Option<String>,
-    /// The entries before such gaps: see `part`.
+    /// The runs of intact entries that precede each damaged stretch of the log.
     parts: Vec<(Index, Index)>,
     /// All damage before the last intact batch, with the last segment that it concerns.
     skipped: Vec<(SegmentName, String)>,
-    // Of the last segment:
+    // The next five fields describe the last segment.
     is_last_missing: bool,
     file_len: u64,
-    /// Where its last intact batch ends.
+    /// The offset at which the last intact batch of the last segment ends.
     end: u64,
-    /// Where the batch of its last valid header ends.
+    /// The offset at which the last batch with a valid header ends, even if its body is bad.
     headers_end: u64,
     has_end_mark: bool,
     /// The most up-to-date entry that `promised` or a later header names.
@@ -446,6 +457,8 @@ impl LogReader {
                 corrupt(name, self.file_len, Damage::Length { expected: header.size }).to_string(),
             ));
         }
+        // Pad a truncated file and restore a damaged header, so that the intact batches can be
+        // read.
         bytes.resize(to_usize(header.size), 0);
         bytes[..SEGMENT_HEADER_LEN].copy_from_slice(&header.encode());
 
@@ -474,7 +487,7 @@ impl LogReader {
         Ok(())
     }
 
-    /// The entries since the last gap: the one before the first, and the last.
+    /// Returns the run of entries that were read since the last gap.
     fn part(&self) -> (Index, Index) {
         (self.replay.begin.base_index(), self.replay.log_end().last_index)
     }
@@ -508,7 +521,7 @@ impl LogReader {
         (self.end, self.is_gap_synced) = (offset + header.batch_len(), false);
     }
 
-    /// What has happened to the end of the log, if that is more than a torn write.
+    /// Returns a description of the damage at the end of the log, unless a torn write explains it.
     fn damage_at_end(&self, promised: &Promised) -> Option<String> {
         // A batch that fills its segment needs no end mark, so none is missing if the cut is within
         // that batch.
@@ -523,6 +536,7 @@ impl LogReader {
             .then(|| self.gap.clone().unwrap_or_else(ends_early))
     }
 
+    /// Returns the most up-to-date entry that this node may have acknowledged.
     fn floor(&self, promised: &Promised) -> EntryId {
         let knows_end =
             promised.is_closed || promised.offset <= self.headers_end && self.has_end_mark;
@@ -545,7 +559,7 @@ fn batch_bytes<'a>(segment: &'a [u8], offset: u64, header: &BatchHeader) -> &'a 
     &segment[to_usize(offset)..][..batch::BATCH_HEADER_LEN + header.body_len as usize]
 }
 
-/// For offsets and lengths within data in memory.
+/// Converts an offset or length within data that is in memory, and so always fits.
 fn to_usize(number: u64) -> usize {
     usize::try_from(number).expect("it is within what is in memory")
 }

@@ -16,10 +16,10 @@
 //! | offset | size | field    | meaning                                                                                   |
 //! |-------:|-----:|----------|----------------------------------------------------------------------------------------------|
 //! |      0 |    4 | body_len | lower 31 bits: 1 to `SNAPSHOT_CHUNK_LEN_MAX`, 0 only in a last one; top bit: the last chunk |
-//! |      4 |    4 | crc      | CRC-32C of body_len and body, seeded                                                      |
+//! |      4 |    4 | crc      | CRC-32C of body_len and body, salted                                                      |
 //! |      8 |      | body     | every chunk but the last is written with `SNAPSHOT_CHUNK_LEN` bytes                       |
 //!
-//! "Seeded" means that cluster id (16 bytes), last_index (8), last_term (8) and the chunk's offset
+//! "Salted" means that cluster id (16 bytes), last_index (8), last_term (8) and the chunk's offset
 //! in the file (8) go into the checksum first. So a chunk of another snapshot, of another cluster,
 //! or from another offset never passes. Nothing follows the last chunk.
 //!
@@ -47,16 +47,16 @@ fn body_len(len_field: u32) -> usize {
     (len_field & !LAST_CHUNK) as usize
 }
 
-/// The position of a snapshot.
+/// The log position and cluster time of a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct SnapshotMeta {
-    /// The last entry that it covers.
+    /// The last log entry that the snapshot covers.
     pub last: EntryId,
-    /// Cluster time at that entry, in milliseconds.
+    /// The cluster time of the last covered entry, in milliseconds.
     pub time_ms: u64,
 }
 
-/// A complete snapshot.
+/// The position and file length of a complete snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct SnapshotInfo {
     pub meta: SnapshotMeta,
@@ -69,7 +69,8 @@ pub fn snapshot_path(last: EntryId) -> String {
     format!("{SNAPSHOT_DIR}/{:016x}-{:016x}.snap", last.index.0, last.term.0)
 }
 
-/// `None`: not a complete snapshot.
+/// Parses the file name of a complete snapshot into its last entry. Returns `None` for any other
+/// name.
 pub(crate) fn parse_snapshot_name(file_name: &str) -> Option<EntryId> {
     let (index, term) = file_name.strip_suffix(".snap")?.split_once('-')?;
     let number = |digits| u64::from_str_radix(digits, 16).ok();
@@ -82,7 +83,7 @@ pub(crate) fn parse_snapshot_name(file_name: &str) -> Option<EntryId> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{what} at offset {offset}")]
 pub struct SnapshotDamage {
-    /// In the file: of the bad header or chunk, or the end of a truncated file.
+    /// The file offset of the bad header or chunk, or the length of a truncated file.
     pub offset: u64,
     pub what: SnapshotFault,
 }
@@ -93,12 +94,12 @@ pub enum SnapshotFault {
     /// The header has a wrong checksum or magic.
     #[error("bad snapshot header")]
     Header,
-    /// It has the format of another version.
+    /// The snapshot has this format version, which the program does not know.
     #[error("snapshot format version {0}, unknown to this program,")]
     Version(u32),
     #[error("a snapshot of another cluster, {0},")]
     OtherCluster(ClusterId),
-    /// It is another snapshot than its name or its sender says.
+    /// The snapshot ends with this entry, and not with the one that its name or its sender states.
     #[error("a snapshot that ends with {0}")]
     OtherEntry(EntryId),
     #[error("bad snapshot chunk")]
@@ -148,12 +149,12 @@ pub(crate) fn decode_header(
     }
 }
 
-/// Encodes content as a file.
+/// Encodes snapshot content as a file with a header and checksummed chunks.
 #[derive(Debug)]
 pub struct SnapshotEncoder {
     cluster_id: ClusterId,
     meta: SnapshotMeta,
-    /// Of the next byte in the file.
+    /// The file offset of the next byte to be written.
     offset: u64,
     /// Content that is not encoded yet. A full chunk waits until more content follows, because the
     /// last chunk is marked.
@@ -178,7 +179,7 @@ impl SnapshotEncoder {
         }
     }
 
-    /// Appends the rest of the file.
+    /// Appends the last chunk to `out`, which completes the file.
     pub fn finish(mut self, out: &mut Vec<u8>) {
         self.chunk(LAST_CHUNK, out);
     }
@@ -202,10 +203,10 @@ impl SnapshotEncoder {
 /// only content with a correct checksum, and nothing more after damage.
 #[derive(Debug)]
 pub struct SnapshotDecoder {
-    /// `None`: that of the header, which is not decoded yet.
+    /// The cluster that the snapshot must belong to. If `None`, it is taken from the header.
     cluster_id: Option<ClusterId>,
     meta: Option<SnapshotMeta>,
-    /// Of the first byte in `pending`.
+    /// The file offset of the first byte in `pending`.
     offset: u64,
     /// An incomplete header or chunk.
     pending: Vec<u8>,
@@ -219,7 +220,7 @@ impl SnapshotDecoder {
         SnapshotDecoder { cluster_id: Some(cluster_id), ..SnapshotDecoder::of_any_cluster() }
     }
 
-    /// Accepts the snapshot of any cluster.
+    /// Creates a decoder that accepts a snapshot of any cluster.
     pub fn of_any_cluster() -> SnapshotDecoder {
         SnapshotDecoder {
             cluster_id: None,
@@ -233,6 +234,10 @@ impl SnapshotDecoder {
     }
 
     /// Adds the next bytes of the file.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::push_until_complete`], and also if bytes follow the last chunk.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotDamage> {
         if !self.push_until_complete(bytes)?.is_empty() {
             let what = SnapshotFault::TrailingBytes;
@@ -242,6 +247,11 @@ impl SnapshotDecoder {
     }
 
     /// Adds the bytes up to the end of the last chunk, and returns the rest.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the header or a chunk is damaged, or if the snapshot is of another cluster or
+    /// format version. All later calls return the same error.
     pub fn push_until_complete<'a>(
         &mut self,
         mut bytes: &'a [u8],
@@ -256,7 +266,12 @@ impl SnapshotDecoder {
         self.damage.map_or(Ok(bytes), Err)
     }
 
-    /// The file has ended. Fails if the snapshot is incomplete.
+    /// Checks at the end of the file that the snapshot is complete, and returns its position.
+    ///
+    /// # Errors
+    ///
+    /// Returns the damage that was found earlier, or [`SnapshotFault::Truncated`] if the last chunk
+    /// is missing.
     pub fn end(&self) -> Result<SnapshotMeta, SnapshotDamage> {
         match (self.damage, self.meta) {
             (Some(damage), _) => Err(damage),
@@ -303,7 +318,7 @@ impl SnapshotDecoder {
         }
     }
 
-    /// `body_len` and `crc` of the incomplete chunk.
+    /// Returns the length field and the checksum of the pending chunk, once both have arrived.
     fn chunk_header(&self) -> Option<(u32, u32)> {
         let mut fields = &self.pending[..];
         Some((fields.read_u32::<LE>().ok()?, fields.read_u32::<LE>().ok()?))
@@ -355,7 +370,7 @@ mod tests {
     const META: SnapshotMeta =
         SnapshotMeta { last: EntryId { index: Index(0x2a), term: Term(7) }, time_ms: 1000 };
 
-    /// The file for `content`, written in slices of `slice_len`.
+    /// Encodes a snapshot file, passing `content` to the encoder in slices of `slice_len`.
     fn file(meta: SnapshotMeta, content: &[u8], slice_len: usize) -> Vec<u8> {
         let mut encoder = SnapshotEncoder::new(CLUSTER, meta);
         let mut bytes = Vec::new();

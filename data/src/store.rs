@@ -46,7 +46,8 @@ const HARD_STATE_LEN: u64 = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Options {
-    /// The log is compacted at this size. Segments have a quarter of it. `None`: the default.
+    /// The size at which the caller compacts the log, or `None` for the default. Segments have a
+    /// quarter of it.
     pub max_log_bytes: Option<u64>,
     /// Bytes of written entries kept in memory. Their buffer may be twice as long.
     pub cache_bytes: usize,
@@ -62,11 +63,13 @@ impl Default for Options {
 pub enum SaveStatus {
     /// The save is on disk.
     Synced,
-    /// It waits for `free_space_step`, or for the sync of a simulated disk: call `poll_saved`.
+    /// The save is not durable yet, and `poll_saved` will report it. It waits for
+    /// `free_space_step`, or for the sync of a simulated disk.
     Pending,
 }
 
-/// The log of a running node. After any error all later calls fail, and the process must stop.
+/// The log and snapshots of a running node. After any error except [`StoreError::Corrupt`] the
+/// store is *poisoned*: later operations fail, and the process must stop.
 #[derive(Debug)]
 pub struct Store {
     disk: Box<dyn Disk>,
@@ -78,7 +81,7 @@ pub struct Store {
     current: Segment,
     /// Offset of the next batch in the current segment.
     used: u64,
-    /// Including the header.
+    /// The length of the last written batch, including header and padding.
     last_batch_len: u64,
     last_sync_us: u64,
     spare: Spare,
@@ -90,17 +93,20 @@ pub struct Store {
     snapshots: Snapshots,
     /// A large file that is being freed.
     garbage: Option<Garbage>,
-    /// The older segment that was read last.
+    /// The older segment that was read last, with its file kept open for the next read.
     reader: Option<(SegmentName, Box<dyn File>)>,
+    /// The entry before the first that can be read.
     base: EntryId,
-    /// Places of the written entries, from the one after `base` on.
+    /// The locations on disk of the written entries, starting with the entry after `base`.
     places: VecDeque<Place>,
     entry_bytes: u64,
-    /// How much of that the newest snapshot covers.
+    /// The part of `entry_bytes` that the newest snapshot covers.
     below_snapshot_bytes: u64,
     terms: Terms,
     hard_state: HardState,
     commit_index: Index,
+    /// Whether the log ends with a seal: an empty batch that proves that the previous one was
+    /// synced.
     sealed: bool,
     cache: Cache,
     cache_bytes: usize,
@@ -122,15 +128,21 @@ struct DeferredSave {
     save: Save,
     entries_len: u64,
     found_disk_full: bool,
-    /// Its entries, since others may be staged in their place.
+    /// A copy of the save's entries, since others may be staged in their place meanwhile.
     entries: Cache,
-    /// The first entry that was staged since.
+    /// The first staged entry that is not part of this save, and so remains unsaved after it.
     restaged: Option<Index>,
 }
 
 impl Store {
     /// Opens a log created by `init`: reads all of it, repairs its end after a crash, and makes
     /// that durable.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenError::Lost`] if a sole voter has lost entries; other nodes start with an empty log
+    /// instead. It also fails if both files of `promised` are damaged, if a file has an unknown
+    /// format version, or if the disk fails.
     pub fn open(
         mut disk: impl Disk + 'static,
         identity: &Identity,
@@ -212,8 +224,13 @@ impl Store {
         Ok((store, recovered))
     }
 
-    /// Records this start of the process, and returns the last ones. `committed`: the newest that
-    /// the log names.
+    /// Records this start of the process durably, and returns the recent starts. `committed` is the
+    /// newest start that the log names.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if `promised` cannot be written, and [`StoreError::Poisoned`] after an
+    /// earlier failure.
     pub fn record_start(
         &mut self,
         committed: Option<Start>,
@@ -225,6 +242,10 @@ impl Store {
 
     /// Adds an encoded entry, given in parts, that raft has accepted or appended. It replaces the
     /// entry at `index` and all later ones, and stays in memory at least until it is written.
+    ///
+    /// # Panics
+    ///
+    /// If `index` is compacted, or would leave a gap after the last entry.
     pub fn stage(&mut self, index: Index, parts: &[&[u8]]) {
         assert!(
             self.base.index < index && index <= self.last_index().next(),
@@ -252,6 +273,16 @@ impl Store {
     /// do not save anything until `poll_saved` returns its id. A save that needs the next segment
     /// is pending until that is ready. On a full disk this may take long, but nothing was promised
     /// yet, so the node need not stop.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if the write or sync fails, [`StoreError::BatchTooLong`] if the entries
+    /// exceed `BATCH_BODY_LEN_MAX`, and [`StoreError::Poisoned`] after an earlier failure.
+    ///
+    /// # Panics
+    ///
+    /// If another save is pending, if the entries differ from the staged ones, or if the save
+    /// contradicts the log, for example by lowering the term.
     pub fn save(&mut self, save: &Save) -> Result<SaveStatus, StoreError> {
         self.poison_on_error(|_| Ok(()))?;
         assert!(self.waiting.is_none(), "a save while another waits for room");
@@ -329,7 +360,13 @@ impl Store {
         })
     }
 
-    /// Returns the pending save once its sync has finished.
+    /// Returns the id of the pending save once it is durable. A save that has waited for the next
+    /// segment is written here.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if the write or sync has failed, and [`StoreError::Poisoned`] after an
+    /// earlier failure.
     pub fn poll_saved(&mut self) -> Result<Option<SaveId>, StoreError> {
         if self.has_space_again() {
             let save = self
@@ -365,7 +402,8 @@ impl Store {
         !self.poisoned && self.waiting.is_some() && self.has_room(self.next_batch_len())
     }
 
-    /// Whether the log does not end with a seal yet, and can get one now.
+    /// Returns whether `seal` should be called: the log does not end with its empty batch yet, and
+    /// one can be written now.
     pub fn needs_seal(&self) -> bool {
         !self.sealed
             && self.is_idle()
@@ -375,6 +413,17 @@ impl Store {
 
     /// Writes and syncs the seal, an empty batch that repeats the hard state. It proves that the
     /// batch before it was synced.
+    ///
+    /// Does nothing if the seal needs a new segment and the disk is full.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if a write or sync fails, and [`StoreError::Poisoned`] after an earlier
+    /// failure.
+    ///
+    /// # Panics
+    ///
+    /// If a save is pending.
     pub fn seal(&mut self) -> Result<(), StoreError> {
         let fields = self.empty_batch();
         if !self.make_room(batch::padded_len(0))? {
@@ -406,6 +455,11 @@ impl Store {
 
     /// Takes one step of preparing the next segment. A full disk is not a failure yet: see
     /// `no_space`.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if the file cannot be created, filled or synced, and
+    /// [`StoreError::Poisoned`] after an earlier failure.
     pub fn prepare_slice(&mut self) -> Result<(), StoreError> {
         if !self.needs_prepare() && !self.poisoned {
             return Ok(());
@@ -413,8 +467,13 @@ impl Store {
         self.with_spare(|store| store.advance_spare(store.last_batch_len)).map(drop)
     }
 
-    /// If the current segment is full or damaged, makes one sync towards the next one. Returns
-    /// false if there is no need, or if the disk is full.
+    /// Takes one step, with one sync, towards switching to the next segment, if the current one is
+    /// full or damaged. Returns false if there is no need, or if the disk is full.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if the segment or `promised` cannot be written, and
+    /// [`StoreError::Poisoned`] after an earlier failure.
     pub fn free_space_step(&mut self) -> Result<bool, StoreError> {
         let batch_len = self.next_batch_len();
         let must_leave =
@@ -428,7 +487,8 @@ impl Store {
         self.no_space || self.waits_for_space()
     }
 
-    /// Free space on its disk in bytes, with that of free segments. `None`: unknown.
+    /// Returns the free disk space in bytes, including segments that wait to be recycled, if it is
+    /// known.
     pub fn free_bytes(&self) -> Option<u64> {
         Some(self.disk.free_bytes()? + self.free.total_len())
     }
@@ -439,6 +499,15 @@ impl Store {
     }
 
     /// Appends the encoded entries `first..=last` to `out`, from memory or disk.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Corrupt`] if an entry is damaged on disk, which leaves the store usable.
+    /// Reading from disk can also fail with [`StoreError::Io`] or [`StoreError::Poisoned`].
+    ///
+    /// # Panics
+    ///
+    /// If the range is not within the log.
     pub fn read(&mut self, first: Index, last: Index, out: &mut Vec<u8>) -> Result<(), StoreError> {
         self.assert_present(first, last);
         for index in first.0..=last.0 {
@@ -447,7 +516,15 @@ impl Store {
         Ok(())
     }
 
-    /// The encoded entries `first..=last`. They are not copied unless some were evicted.
+    /// Returns the encoded entries `first..=last`. They are not copied unless some were evicted.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Store::read`].
+    ///
+    /// # Panics
+    ///
+    /// If the range is not within the log.
     pub fn entries(&mut self, first: Index, last: Index) -> Result<Cow<'_, [u8]>, StoreError> {
         self.assert_present(first, last);
         let mut copy = Vec::new();
@@ -457,28 +534,44 @@ impl Store {
         Ok(self.cache.range(first, last).map_or(Cow::Owned(copy), Cow::Borrowed))
     }
 
-    /// One encoded entry. It reads ahead, since entries are usually requested in order.
+    /// Returns one encoded entry. It reads ahead, since entries are usually requested in order.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Store::read`].
+    ///
+    /// # Panics
+    ///
+    /// If `index` is not in the log.
     pub fn entry(&mut self, index: Index) -> Result<&[u8], StoreError> {
         self.assert_present(index, index);
         self.get_or_load(index, self.last_index(), READ_AHEAD_LEN_MAX)
     }
 
     /// Brings the entries from `first` on into memory, with one read of about `len` bytes, or of as
-    /// many as `entry` would read. Fails like `entry`.
+    /// many as `entry` would read.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Store::read`].
+    ///
+    /// # Panics
+    ///
+    /// If `first` is not in the log.
     pub fn read_ahead(&mut self, first: Index, len: u64) -> Result<(), StoreError> {
         self.assert_present(first, first);
         let len_max = usize::try_from(len).unwrap_or(usize::MAX).max(READ_AHEAD_LEN_MAX);
         self.get_or_load(first, self.last_index(), len_max).map(drop)
     }
 
-    /// The entries that `entry` and `entries` return without reading the disk.
+    /// Returns which entries `entry` and `entries` can provide without reading the disk.
     pub fn in_memory(&self) -> InMemory {
         let newest = self.cache.indexes();
         let newest_from = if newest.is_empty() { self.last_index().next() } else { newest.start };
         InMemory { newest_from, loaded: self.loaded.indexes() }
     }
 
-    /// One encoded entry, if it is in memory.
+    /// Returns one encoded entry, if it is in memory.
     fn cached_entry(&self, index: Index) -> Option<&[u8]> {
         self.cache.get(index).or_else(|| self.loaded.get(index))
     }
@@ -504,17 +597,18 @@ impl Store {
         self.disk.last_sync_us()
     }
 
-    /// The calls to the disk so far.
+    /// Returns the count, size and duration of the calls to the disk so far.
     pub fn disk_usage(&self) -> DiskUsage {
         self.disk.usage()
     }
 
-    /// The first entry that can be read, if there is one.
+    /// Returns the index of the first entry that can be read. In an empty log, that is the next
+    /// index.
     pub fn first_index(&self) -> Index {
         self.base.index.next()
     }
 
-    /// The last entry, including staged ones.
+    /// Returns the index of the last entry, including staged ones.
     pub fn last_index(&self) -> Index {
         match self.unsaved {
             Some(_) => self.cache.last().unwrap_or(self.written_last()),
@@ -522,7 +616,7 @@ impl Store {
         }
     }
 
-    /// The last written entry.
+    /// Returns the index of the last entry that was written to a segment.
     fn written_last(&self) -> Index {
         Index(self.base.index.0 + self.places.len() as u64)
     }
@@ -532,7 +626,7 @@ impl Store {
         self.pending.is_none() && self.waiting.is_none()
     }
 
-    /// A batch that changes nothing.
+    /// Returns the header fields of a batch without entries that repeats the current state.
     fn empty_batch(&self) -> BatchFields {
         BatchFields {
             kind: BatchKind::Entries,
@@ -570,9 +664,9 @@ impl Store {
         Ok(status)
     }
 
-    /// Writes a batch, in the next segment if the current one has no room.
+    /// Writes a batch, in the next segment if it does not fit into the current one.
     fn put_batch(&mut self, fields: &BatchFields, entry_count: usize) -> Result<(), StoreError> {
-        // For a save that has waited, its own entries.
+        // A deferred save has its own copy of its entries.
         let source = self.waiting.as_ref().map_or(&self.cache, |waiting| &waiting.entries);
         let last_index = Index(fields.first_index.0 + entry_count as u64 - 1);
         let body_len = batch::body_len(
@@ -595,7 +689,7 @@ impl Store {
         if !self.fits(batch_len) {
             self.roll(batch_len)?;
         }
-        // Only an installation that a start finishes has not waited for this.
+        // All callers have waited for this, except `open` when it finishes an installation.
         while !self.is_segment_recorded() {
             self.record_step()?;
         }
@@ -608,6 +702,7 @@ impl Store {
             .write_batch(self.used, fields, count, entries)
             .map_err(io_error(name, "write"))?;
 
+        // The batch is written. Forget the entries that it replaces, and note where its own are.
         if fields.kind == BatchKind::Base {
             self.reset_log(EntryId {
                 index: fields.first_index.prev(),
@@ -641,7 +736,7 @@ impl Store {
         Ok(())
     }
 
-    /// Whether the current segment has room for a batch of this length.
+    /// Returns whether a batch of this length fits into the rest of the current segment.
     fn fits(&self, batch_len: u64) -> bool {
         self.used + batch_len <= self.current.header.size
     }
@@ -651,18 +746,19 @@ impl Store {
         self.fits(batch_len) && self.is_segment_recorded()
     }
 
-    /// Until both files of `promised` name the current segment, a start may ignore it.
+    /// Returns whether both files of `promised` name the current segment. Until then, recovery may
+    /// ignore it.
     fn is_segment_recorded(&self) -> bool {
         self.recorded.segment <= self.recorded.in_both()
     }
 
-    /// The length of the save that waits, or else of the shortest batch.
+    /// Returns the batch length of the deferred save, or of an empty batch if there is none.
     fn next_batch_len(&self) -> u64 {
         batch::padded_len(self.waiting.as_ref().map_or(0, |waiting| waiting.entries_len))
     }
 
-    /// Makes room for a batch of this length, and waits as long as necessary. Returns false if the
-    /// disk is full.
+    /// Switches to the next segment if a batch of this length needs it, with as many syncs as that
+    /// takes. Returns false if the disk is full.
     fn make_room(&mut self, batch_len: u64) -> Result<bool, StoreError> {
         while !self.has_room(batch_len) && self.next_segment_step(batch_len)? {}
         Ok(self.has_room(batch_len))
@@ -689,8 +785,9 @@ impl Store {
         })
     }
 
-    /// How much room the next segment should have if this batch does not fit into the current one.
-    /// A new segment costs five syncs, so a slow follower must not need one for every batch.
+    /// Returns the capacity that the next segment should have, if this batch does not fit into the
+    /// current one. A new segment costs five syncs, so a slow follower must not need one for every
+    /// batch.
     fn room_len(&self, batch_len: u64) -> u64 {
         let long_len =
             (4 * self.segment_len.max(batch_len)).min(SEGMENT_LEN_MAX) - BLOCK_LEN as u64;
@@ -713,7 +810,8 @@ impl Store {
         self.spare.recycle(&mut *self.disk, &mut self.free)
     }
 
-    /// Works on the next segment. Returns false if the disk is full.
+    /// Runs `act`, which prepares the next segment. A full disk is no error, but sets `no_space`
+    /// and returns false.
     fn with_spare(
         &mut self,
         act: impl FnOnce(&mut Store) -> io::Result<()>,
@@ -760,8 +858,8 @@ impl Store {
         usize::try_from(index.0 - self.base.index.0 - 1).expect("a position in a queue in memory")
     }
 
-    /// An entry from memory. If it is not there, loads it with those after it: up to `last`, and up
-    /// to `len_max` bytes of its segment.
+    /// Returns an encoded entry. If it is not in memory, loads it together with its successors, up
+    /// to `last` and up to `len_max` bytes of its segment.
     fn get_or_load(
         &mut self,
         index: Index,
@@ -826,7 +924,7 @@ impl Store {
         error
     }
 
-    /// Fails if any earlier call has failed.
+    /// Runs `act` unless the store is poisoned, and poisons the store if `act` fails.
     fn poison_on_error<T>(
         &mut self,
         act: impl FnOnce(&mut Store) -> Result<T, StoreError>,

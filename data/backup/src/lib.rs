@@ -8,7 +8,7 @@
 //! | offset | size | field   | meaning                                                           |
 //! |-------:|-----:|---------|-------------------------------------------------------------------|
 //! |      0 |    1 | mark    | 0, which begins no record                                         |
-//! |      1 |    8 | time_ms | cluster time, little-endian: the ends of leases are relative to it |
+//! |      1 |    8 | time_ms | cluster time, little-endian: lease deadlines are relative to it   |
 //! |      9 |      | records | the content of a snapshot (`wire/src/snapshot.rs`)                   |
 //!
 //! A backup from the gateway ends with [`padding`] after its last chunk.
@@ -20,20 +20,22 @@ use raft::{ClusterId, EntryId, Index, Term};
 use wire::LEVEL_MAX;
 use wire::snapshot::{Record, decode_backup_record};
 
-/// The magic and the format version of the header.
+/// The bytes with which every backup begins: the magic and the format version.
 const BEGINNING: &[u8] = b"kvraftsn\x01\0\0\0";
 const HEADER_LEN: u64 = 64;
+/// The first byte of a backup's content, which tells it from a snapshot.
 const MARK: u8 = 0;
 const READ_LEN: u64 = 256 << 10;
 
 /// Whether a file that begins with these bytes is a backup, perhaps a damaged one.
 pub fn is_backup(beginning: &[u8]) -> bool {
+    // Two bytes may differ, so that a damaged header is reported as damage.
     BEGINNING.iter().zip(beginning).filter(|(expected, found)| expected == found).count()
         >= BEGINNING.len() - 2
 }
 
-/// The zeros that may follow a backup of `len` bytes. `etcdctl snapshot save` keeps a file only if
-/// its length is 32 more than a multiple of 512.
+/// Returns the zeros that may follow a backup of `len` bytes. `etcdctl snapshot save` keeps a file
+/// only if its length is 32 more than a multiple of 512.
 pub fn padding(len: u64) -> Vec<u8> {
     vec![0; (32_u64.wrapping_sub(len) % 512) as usize]
 }
@@ -42,24 +44,24 @@ pub fn padding(len: u64) -> Vec<u8> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
     pub cluster_id: ClusterId,
-    /// The state is that after this entry.
+    /// The log index of the last entry that the backup includes.
     pub position: Index,
-    /// Milliseconds since 1970.
+    /// The wall time at which the backup was made, in milliseconds since 1970.
     pub time_ms: u64,
-    /// Cluster time in milliseconds.
+    /// The cluster time at `position`, in milliseconds.
     pub cluster_time_ms: u64,
     pub keys: u64,
     pub users: u64,
     pub leases: u64,
-    /// Length of the file.
+    /// The length of the backup file.
     pub bytes: u64,
 }
 
 /// Why a file is not a complete backup.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// No checksum is wrong, but the bytes at this offset, or soon after it, are those of another
-    /// kind of file.
+    /// The file is of another kind. No checksum is wrong, but the content at or soon after this
+    /// offset is unexpected.
     #[error("it is not a backup: unexpected content at offset {offset}")]
     NotABackup { offset: u64 },
     #[error("its format has version {0}, which this program does not know: use a later one")]
@@ -71,7 +73,7 @@ pub enum Error {
     Level { level: u16, version: String },
     #[error("it is truncated at offset {offset}")]
     CutOff { offset: u64 },
-    /// The offset is that of the header or the chunk.
+    /// The header or chunk at this offset is corrupt, or unexpected bytes follow the last chunk.
     #[error("it is damaged at offset {offset}")]
     Damaged { offset: u64 },
     #[error("it cannot be read: {0}")]
@@ -92,12 +94,12 @@ impl From<SnapshotDamage> for Error {
 pub struct Writer {
     encoder: SnapshotEncoder,
     content: Content,
-    /// What precedes the records, until it is written.
+    /// The mark and the cluster time that precede the records. Empty once they are written.
     preamble: Vec<u8>,
 }
 
 impl Writer {
-    /// The arguments are those of [`Summary`].
+    /// Starts a backup. The arguments mean the same as the fields of [`Summary`].
     pub fn new(
         cluster_id: ClusterId,
         position: Index,
@@ -113,8 +115,12 @@ impl Writer {
         }
     }
 
-    /// Adds encoded records, and appends any completed chunks to `out`. Fails if a reader would
-    /// refuse them.
+    /// Adds encoded records, and appends any completed chunks to `out`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotABackup`] if the records are malformed or out of order, and [`Error::Level`] if
+    /// they need a newer program.
     pub fn push(&mut self, records: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
         let before = out.len();
         for bytes in [&std::mem::take(&mut self.preamble), records] {
@@ -125,7 +131,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Appends the end of the file. Fails if records are missing.
+    /// Appends the end of the file to `out`, and returns the backup's summary.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::CutOff`] if records are missing or incomplete.
     pub fn finish(mut self, out: &mut Vec<u8>) -> Result<Summary, Error> {
         let before = out.len();
         self.encoder.finish(out);
@@ -140,12 +150,17 @@ pub struct Reader<R> {
     decoder: SnapshotDecoder,
     content: Content,
     bytes: Vec<u8>,
-    /// What has followed the last chunk.
+    /// The bytes read after the last chunk, which may only be padding.
     tail: Vec<u8>,
 }
 
 impl<R: Read> Reader<R> {
-    /// Reads and checks the header.
+    /// Opens a backup by reading and checking its header.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be read or is no backup, or if its header is truncated, damaged or
+    /// of an unknown version.
     pub fn new(mut file: R) -> Result<Reader<R>, Error> {
         let mut decoder = SnapshotDecoder::of_any_cluster();
         let mut bytes = Vec::new();
@@ -163,8 +178,13 @@ impl<R: Read> Reader<R> {
         Ok(Reader { file, decoder, content, bytes, tail: Vec::new() })
     }
 
-    /// Passes the next records to `accept`, which may refuse the file. Returns the summary at the
-    /// end: only then is the backup known to be intact.
+    /// Passes the next records to `accept`, which may return false to refuse the file. Returns the
+    /// summary at the end: only then is the backup known to be intact.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be read, is truncated or damaged, or needs a newer program. Invalid
+    /// or refused records give [`Error::NotABackup`].
     pub fn read_some(
         &mut self,
         accept: impl FnMut(Record<'_>) -> bool,
@@ -188,8 +208,12 @@ impl<R: Read> Reader<R> {
     }
 }
 
-/// Reads a whole backup: see [`Reader::read_some`]. `progress` gets the number of bytes that were
-/// read so far.
+/// Reads and verifies a whole backup, and passes each record to `accept`. `progress` gets the
+/// number of bytes that were read so far.
+///
+/// # Errors
+///
+/// Those of [`Reader::new`] and [`Reader::read_some`].
 pub fn read(
     file: impl Read,
     mut accept: impl FnMut(Record<'_>) -> bool,
@@ -204,12 +228,12 @@ pub fn read(
     }
 }
 
-/// Splits the content into records, and checks and counts them.
+/// Splits the content of a backup into records, and checks and counts them.
 struct Content {
     summary: Summary,
     /// The beginning of an incomplete record.
     pending: Vec<u8>,
-    /// According to the head.
+    /// The number of keys that the head record announces, once it has been read.
     key_count: Option<u64>,
     last_key: Vec<u8>,
 }

@@ -30,23 +30,25 @@ use crate::limits::IDENTITY_LEN_MAX;
 
 pub(crate) const IDENTITY: &str = "identity";
 pub(crate) const IDENTITY_COPY: &str = "identity.copy";
-/// While the identity has this name, the directory counts as empty: see `init`.
+/// The name of the identity file during `init`. While it exists, the directory counts as empty.
 pub(crate) const INIT_IDENTITY: &str = "identity.init";
 const IDENTITY_TMP: &str = "identity.tmp";
 pub(crate) const NEW_IDENTITY: &str = "identity.new";
 const MAGIC: &[u8; 8] = b"kvraftid";
 const FORMAT_VERSION: u32 = 3;
 
+/// The node and cluster that a data directory belongs to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
     pub cluster_id: ClusterId,
     pub node: NodeId,
     pub name: String,
-    /// Identifies this data directory.
+    /// The random id of this data directory, by which peers notice a wiped disk.
     pub disk_id: DiskId,
     /// The initial members of the cluster, including this one.
     pub members: Vec<InitialMember>,
-    /// The origin of the cluster, from an invitation. First members learn it from the log.
+    /// The hash that tells clusters with the same id apart, as a joining member got it in its
+    /// invitation. Initial members learn it from the log instead.
     pub origin: Option<u64>,
 }
 
@@ -54,14 +56,18 @@ pub struct Identity {
 pub struct InitialMember {
     pub id: NodeId,
     pub name: String,
-    /// The address for peers.
+    /// The address at which other nodes reach this member.
     pub peer_addr: String,
 }
 
-/// The id of the cluster with these members and this token, whatever the order of the members. It
-/// is the first 16 bytes of a SHA-256 over the token and, in order of name, each member's name and
-/// address; every field follows its length (4 bytes, little-endian). It is shown as 32 hexadecimal
-/// digits, the first ones of the hash.
+/// Returns the id of the cluster with these members and this token, whatever the order of the
+/// members. It is the first 16 bytes of a SHA-256 over the token and, in order of name, each
+/// member's name and address; every field follows its length (4 bytes, little-endian). It is shown
+/// as 32 hexadecimal digits, the first ones of the hash.
+///
+/// # Panics
+///
+/// If the token, a name or an address has 4 GiB or more.
 pub fn cluster_id(token: &str, members: &[(&str, &str)]) -> ClusterId {
     let mut members = members.to_vec();
     members.sort_unstable();
@@ -78,7 +84,13 @@ pub fn cluster_id(token: &str, members: &[(&str, &str)]) -> ClusterId {
     ClusterId(u128::from_be_bytes(std::array::from_fn(|i| hash[i])))
 }
 
-/// `None`: the directory was never initialised, or an `init` did not finish.
+/// Reads the identity of a data directory. Returns `None` if the directory was never initialised,
+/// or if `init` did not finish.
+///
+/// # Errors
+///
+/// Fails if neither copy is intact, if the format is of another version, or if the disk fails.
+/// [`IdentityError::Unfinished`] means that `finish_replacement` must run first.
 pub fn read_identity(disk: &mut dyn Disk) -> Result<Option<Identity>, IdentityError> {
     if read(disk, &[NEW_IDENTITY])?.is_some() {
         return Err(IdentityError::Unfinished);
@@ -91,7 +103,7 @@ pub fn read_identity(disk: &mut dyn Disk) -> Result<Option<Identity>, IdentityEr
     if exists(disk, INIT_IDENTITY)? { Ok(None) } else { found }
 }
 
-/// The identity in the first of these files that is intact. `None`: none of them exists.
+/// Returns the identity from the first intact one of these files, or `None` if none of them exists.
 fn read(disk: &mut dyn Disk, paths: &[&str]) -> Result<Option<Identity>, IdentityError> {
     let mut bytes = Vec::new();
     let mut damage = None;
@@ -106,7 +118,7 @@ fn read(disk: &mut dyn Disk, paths: &[&str]) -> Result<Option<Identity>, Identit
     damage.map_or(Ok(None), Err)
 }
 
-/// The files that do not hold this identity.
+/// Returns the names of the identity files that are missing or differ from `identity`.
 pub(crate) fn bad_copies(
     disk: &mut dyn Disk,
     identity: &Identity,
@@ -118,7 +130,7 @@ pub(crate) fn bad_copies(
     Ok(bad)
 }
 
-/// Whether this one of the two files lacks the identity.
+/// Returns whether the identity file at `path` is missing or differs from `identity`.
 pub(crate) fn is_bad_copy(
     disk: &mut dyn Disk,
     path: &str,
@@ -129,7 +141,7 @@ pub(crate) fn is_bad_copy(
     Ok(bytes != identity.encode())
 }
 
-/// Replaces one of the two files atomically. If the disk is full, it is unchanged.
+/// Replaces one of the two identity files atomically. If the disk is full, the file is unchanged.
 pub(crate) fn write_copy(disk: &mut dyn Disk, path: &str, identity: &Identity) -> io::Result<()> {
     let file = create_anew(disk, IDENTITY_TMP)?;
     file.write_at(0, &identity.encode())?;

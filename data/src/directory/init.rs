@@ -19,20 +19,35 @@ use crate::log::salt::Salt;
 use crate::log::segment::{LOG_DIR, Segment, SegmentHeader, SegmentName, list_segments};
 use crate::snapshot::SNAPSHOT_DIR;
 
-/// The files that lie beside `identity`.
+/// The metadata files that `init` creates in addition to `identity`.
 pub(crate) const BESIDE_IDENTITY: [&str; 3] = [IDENTITY_COPY, PROMISED[0], PROMISED[1]];
 
-/// Creates a log in which `first_entry` is entry 1, committed. All is durable when it returns.
+/// Initialises a data directory durably, with a log whose committed entry 1 is `first_entry`.
+///
+/// # Errors
+///
+/// [`InitError::AlreadyInitialised`] or [`InitError::LogWithoutIdentity`] if the directory holds a
+/// node's files, and [`InitError::Io`] if the disk fails.
+///
+/// # Panics
+///
+/// If `first_entry` is not an encoded entry that fits into the first segment, or if the identity
+/// exceeds `IDENTITY_LEN_MAX`.
 pub fn init(disk: &mut dyn Disk, identity: &Identity, first_entry: &[u8]) -> Result<(), InitError> {
     create(disk, identity, &first_batch(EntryId::default()), Some(first_entry))
 }
 
-/// Like `init`, with an empty log, for a new member: it receives even the first entry from others.
+/// Initialises a data directory with an empty log, for a new member that receives even the first
+/// entry from others.
+///
+/// # Errors
+///
+/// Those of [`init`].
 pub fn init_empty(disk: &mut dyn Disk, identity: &Identity) -> Result<(), InitError> {
     create(disk, identity, &first_batch(EntryId::default()), None)
 }
 
-/// Like `init`, with an empty log after a snapshot, which is there already.
+/// Initialises a data directory that already holds a snapshot, with an empty log after `last`.
 pub(crate) fn init_after(
     disk: &mut dyn Disk,
     identity: &Identity,
@@ -42,8 +57,12 @@ pub(crate) fn init_after(
     create(disk, identity, &BatchFields::base(last, hard_state), None)
 }
 
-/// Whether the directory has a snapshot or a roster: then it belongs to a formed cluster. Its node
-/// may be running.
+/// Returns whether the directory has a snapshot or a saved list of members, and so belongs to a
+/// formed cluster. Its node may be running.
+///
+/// # Errors
+///
+/// Fails if the files cannot be accessed. Damage is no error: the directory may have state then.
 pub fn has_state(disk: &mut dyn Disk, identity: &Identity) -> io::Result<bool> {
     let may_have_roster = match Promised::read(disk, identity) {
         Ok(promised) => !promised.roster.bytes.is_empty(),
@@ -55,12 +74,16 @@ pub fn has_state(disk: &mut dyn Disk, identity: &Identity) -> io::Result<bool> {
 
 /// Makes the directory count as empty, atomically. Only for a node that has never voted or
 /// received an entry.
+///
+/// # Errors
+///
+/// Fails if the identity file cannot be renamed, or the directory cannot be synced.
 pub fn undo_init(disk: &mut dyn Disk) -> io::Result<()> {
     disk.rename(IDENTITY, INIT_IDENTITY)?;
     disk.sync_dir("")
 }
 
-/// A batch at the beginning of the log, which then ends with `last`.
+/// Returns the header fields of a batch that starts at index 1 and ends with `last`.
 fn first_batch(last: EntryId) -> BatchFields {
     BatchFields {
         kind: BatchKind::Entries,
@@ -99,7 +122,7 @@ fn create(
     disk.sync_dir("").map_err(io_error(IDENTITY))
 }
 
-/// Writes the first segment durably, and returns the record that describes it.
+/// Writes the first segment durably, and returns the matching content for the file `promised`.
 fn create_log(
     disk: &mut dyn Disk,
     identity: &Identity,

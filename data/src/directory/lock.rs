@@ -18,7 +18,7 @@ use nix::libc;
 
 pub(crate) const LOCK: &str = "lock";
 
-/// Releases the lock when dropped.
+/// Holds the lock on a data directory, and releases it when dropped.
 #[derive(Debug)]
 pub struct LockGuard {
     _file: File,
@@ -32,7 +32,12 @@ pub enum LockError {
     Io(#[from] io::Error),
 }
 
-/// Locks a data directory, or fails at once with the pid of the owner.
+/// Locks a data directory for this process, without waiting.
+///
+/// # Errors
+///
+/// [`LockError::Held`] with the owner's pid if another process has the lock, and [`LockError::Io`]
+/// if the lock file cannot be opened or locked.
 pub fn lock(dir: &Path) -> Result<LockGuard, LockError> {
     let file = OpenOptions::new()
         .read(true)
@@ -54,7 +59,7 @@ pub fn lock(dir: &Path) -> Result<LockGuard, LockError> {
         }
         // The owner has ended between the two calls.
     }
-    // A node must start on a full disk, too.
+    // Errors are ignored, because a node must start on a full disk, too.
     let pid = format!("{}\n", std::process::id());
     let _ = file.write_all_at(pid.as_bytes(), 0).and_then(|()| file.set_len(pid.len() as u64));
     Ok(LockGuard { _file: file })
@@ -84,7 +89,7 @@ mod tests {
 
     const DIR: &str = "KVRAFT_TEST_LOCK_DIR";
 
-    /// What another process finds: `free`, or `held by PID`.
+    /// Tries to lock `dir` from a child process, and returns its report: `free`, or `held by PID`.
     fn try_elsewhere(dir: &Path) -> String {
         let this = std::env::current_exe().expect("a running program has a file");
         let test = "directory::lock::tests::lock_in_another_process";
@@ -100,7 +105,8 @@ mod tests {
             .to_owned()
     }
 
-    /// Not a test: `try_elsewhere` runs it in another process.
+    /// Tries to take the lock, and prints the result. This is not a test, but the child process of
+    /// `try_elsewhere`.
     #[test]
     fn lock_in_another_process() {
         let Some(dir) = std::env::var_os(DIR) else { return };

@@ -1,5 +1,5 @@
-//! What a node must never forget, whatever happens to its log: its term, its vote, and how far the
-//! log reached.
+//! The file `promised`, which holds what a node must never forget, whatever happens to its log: its
+//! term, its vote, and how far the log reached.
 //!
 //! The record is in two files, `promised` and `promised.copy`. They are written in place, so that a
 //! full disk does not prevent it, and one is synced before the other is written. The valid one with
@@ -38,44 +38,53 @@ use crate::log::segment::{SegmentHeader, SegmentName};
 
 pub(crate) const PROMISED: [&str; 2] = ["promised", "promised.copy"];
 
+/// The content of the file `promised`: the facts that must survive any damage to the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Promised {
+    /// The number of changes of this record, which tells the newer of its two files.
     pub(crate) sequence: u64,
     pub hard_state: HardState,
-    /// Earlier segments belong to a damaged log, and are set aside.
+    /// The lowest segment that can belong to the log. Earlier ones are from a damaged log, and are
+    /// set aside.
     pub(crate) first: SegmentName,
     /// The last segment of the log.
     pub segment: SegmentHeader,
-    /// Its batches reach at least this far.
+    /// The byte offset in `segment` up to which batches are known to be synced.
     pub offset: u64,
-    /// The last entry at that offset.
+    /// The last entry of the log as of `offset`.
     pub last: EntryId,
-    /// The node has stopped cleanly, so there is no later entry.
+    /// Whether the node has stopped cleanly, so that the log has no entry after `last`.
     pub is_closed: bool,
-    /// An earlier log reached this far, and this one does not yet: see `raft::Raft::set_floor`.
+    /// The entry that the log had reached before it was damaged, until it gets there again: see
+    /// `raft::Raft::set_floor`.
     pub floor: Option<EntryId>,
     pub(crate) starts: Vec<Start>,
     pub roster: Roster,
 }
 
-/// What a node must know of its cluster even without its log.
+/// The facts about its cluster's members that a node must know even if its log is lost.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Roster {
-    /// Then no other node can refill its log.
+    /// Whether this node is the only voter, so that no other node can restore lost entries.
     pub is_sole_voter: bool,
-    /// Up to the caller. They are empty in a new directory.
+    /// The members as the caller has encoded them, opaque to this crate. Empty in a new directory.
     pub bytes: Vec<u8>,
 }
 
 impl Promised {
-    /// Reads the newer one of the files that are intact.
+    /// Reads the record from the newer of its two files, ignoring a damaged one.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenError::Promised`] if both files are damaged or missing, and [`OpenError::Io`] if they
+    /// cannot be accessed.
     pub fn read(disk: &mut dyn Disk, identity: &Identity) -> Result<Promised, OpenError> {
         let copies = Promised::read_copies(disk, identity)
             .map_err(|source| OpenError::Io { file: PROMISED[0].to_owned(), source })?;
         copies.into_iter().flatten().max_by_key(|copy| copy.sequence).ok_or(OpenError::Promised)
     }
 
-    /// The content of each file. `None`: it is damaged.
+    /// Reads both files of the record. A damaged or missing one gives `None`.
     pub(crate) fn read_copies(
         disk: &mut dyn Disk,
         identity: &Identity,
@@ -94,14 +103,14 @@ impl Promised {
         Ok(Promised::decode(&bytes, identity))
     }
 
-    /// Writes both files.
+    /// Raises the sequence number, and writes and syncs both files of the record in turn.
     pub(crate) fn write(&mut self, disk: &mut dyn Disk, identity: &Identity) -> io::Result<()> {
         self.sequence += 1;
         PROMISED.into_iter().try_for_each(|path| self.write_copy(disk, identity, path))
     }
 
-    /// Writes one of the files if it is invalid, or older than `sequence_min`. Returns whether it
-    /// was invalid.
+    /// Rewrites the copy at `path` if it is invalid, or older than `sequence_min`. Returns whether
+    /// it was invalid.
     pub(crate) fn repair(
         &self,
         disk: &mut dyn Disk,

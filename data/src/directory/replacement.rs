@@ -26,13 +26,18 @@ use crate::snapshot::{
     SNAPSHOT_DIR, SnapshotEncoder, SnapshotMeta, parse_snapshot_name, snapshot_path,
 };
 
-/// Suffix of the new files.
+/// The suffix that the files of a replacement have until it is complete.
 pub(crate) const NEW: &str = ".new";
 
 /// Replaces everything in the directory by a snapshot of the state at `meta`, and an empty log
 /// after it. `content` appends the next piece of the snapshot, and returns whether more follows.
 /// The disk needs space for both the old and the new content. The directory may be empty, but a log
 /// without an identity is not replaced.
+///
+/// # Errors
+///
+/// [`InitError::Io`] if the disk fails or is full, and another [`InitError`] if the directory has a
+/// node's files but no identity.
 pub fn replace(
     disk: &mut dyn Disk,
     identity: &Identity,
@@ -58,8 +63,13 @@ pub fn replace(
     finish_replacement(disk).map_err(io_error("."))
 }
 
-/// Finishes a replacement that a crash has interrupted. Call it when `read_identity` fails with
+/// Finishes a [`replace`] that a crash has interrupted. Call it when `read_identity` fails with
 /// `IdentityError::Unfinished`. The caller has locked the directory.
+///
+/// # Errors
+///
+/// Fails if a file cannot be deleted or renamed, or a directory cannot be listed or synced. The
+/// call can be repeated.
 pub fn finish_replacement(disk: &mut dyn Disk) -> io::Result<()> {
     if !exists(disk, NEW_IDENTITY)? {
         return Ok(()); // another process has finished it
@@ -129,7 +139,7 @@ fn path(dir: &str, name: &str) -> String {
     if dir.is_empty() { name.to_owned() } else { format!("{dir}/{name}") }
 }
 
-/// The new files of a directory, under their final names.
+/// A view of a disk that shows only the files ending in `.new`, without that suffix.
 #[derive(Debug)]
 struct NewFiles<'a>(&'a mut dyn Disk);
 
@@ -248,7 +258,8 @@ mod tests {
         })
     }
 
-    /// Checks that the directory is the old one or the new one. Returns which.
+    /// Checks that the directory has either the old or the new content, and returns 1 or 2
+    /// respectively.
     fn number(disk: &FakeDisk, what: &str) -> u128 {
         let found = read_identity(&mut disk.clone())
             .unwrap_or_else(|error| panic!("{what}: {error}"))

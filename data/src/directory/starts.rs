@@ -1,11 +1,12 @@
-//! The last starts of this node, which `promised` keeps. Its peers know the last one that was
-//! committed: a directory that lacks it is an older copy, and has forgotten promises.
+//! The list of this node's recent process starts, which the file `promised` keeps. Its peers know
+//! the last one that was committed: a directory that lacks it is an older copy, and has forgotten
+//! promises.
 
 use raft::{Incarnation, Start};
 
 use crate::limits::STARTS_MAX;
 
-/// Drops the starts before `committed`, and adds one, unless `STARTS_MAX` were never committed.
+/// Drops the starts before `committed`, and adds the current start, unless the list is still full.
 pub(crate) fn add(starts: &mut Vec<Start>, committed: Option<Start>, incarnation: Incarnation) {
     if let Some(committed) = committed
         && let Some(at) = starts.iter().position(|start| *start == committed)

@@ -30,7 +30,7 @@ impl DirectWriter {
         self.buffer
     }
 
-    /// Writes the parts from the beginning of a block on, and zeros up to the end of the last one.
+    /// Writes the parts at the block-aligned offset `start`, padded with zeros to a whole block.
     pub(crate) fn write(&mut self, file: &File, start: u64, parts: &[&[u8]]) -> io::Result<()> {
         assert!(start.is_multiple_of(BLOCK_LEN as u64), "a write within a block, at {start}");
         self.buffer.fill(parts)?;
@@ -48,8 +48,8 @@ impl DirectWriter {
     }
 }
 
-/// Reads the beginning of `buf` without the page cache, and returns its length; 0 at the end of the
-/// file.
+/// Reads into the beginning of `buf` without the page cache. Returns the number of bytes read,
+/// which is 0 at the end of the file.
 pub(crate) fn read_some(file: &File, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
     let start = offset - offset % BLOCK_LEN as u64;
     let skipped = usize::try_from(offset - start).expect("less than a block");
@@ -77,7 +77,8 @@ pub(crate) fn read_some(file: &File, offset: u64, buf: &mut [u8]) -> io::Result<
     Ok(count)
 }
 
-/// Opens a file again, for direct I/O. Its path may name another one by now.
+/// Opens a file again for direct I/O, through its descriptor, since its path may name another file
+/// by now.
 fn reopen(file: &File, options: &mut OpenOptions) -> Option<File> {
     options.custom_flags(libc::O_DIRECT).open(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
 }

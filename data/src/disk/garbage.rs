@@ -11,6 +11,7 @@ use crate::limits::TRIM_SLICE_LEN;
 /// Suffix of unfinished and unneeded files.
 pub(crate) const TEMPORARY: &str = ".tmp";
 
+/// A large unneeded file whose disk space is freed in slices.
 #[derive(Debug)]
 pub(crate) struct Garbage {
     path: String,
@@ -20,7 +21,8 @@ pub(crate) struct Garbage {
 }
 
 impl Garbage {
-    /// Removes a file durably from its name. Returns `None` if it was small and is gone.
+    /// Deletes a small file durably and returns `None`, or renames a large one and returns it for
+    /// `shorten` to free.
     pub(crate) fn discard(disk: &mut dyn Disk, path: &str) -> io::Result<Option<Garbage>> {
         let file = match disk.open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -38,15 +40,16 @@ impl Garbage {
         Ok(Some(Garbage { path: garbage, has_name: true, file, len }))
     }
 
-    /// Opens a large file that is about to lose its name. Its blocks then stay until it is
-    /// shortened, or the process ends.
+    /// Opens a large file that is about to be deleted or overwritten. Its blocks then stay until it
+    /// is shortened, or the process ends.
     pub(crate) fn hold(disk: &mut dyn Disk, path: &str) -> Option<Garbage> {
         let file = disk.open(path).ok()?;
         let len = file.size().ok().filter(|len| *len > TRIM_SLICE_LEN)?;
         Some(Garbage { path: path.to_owned(), has_name: false, file, len })
     }
 
-    /// Frees the next slice. Returns `None` after the last.
+    /// Truncates the file by `slice_len`, or deletes it and returns `None` if no more than that is
+    /// left.
     pub(crate) fn shorten(
         mut self,
         disk: &mut dyn Disk,
@@ -64,7 +67,7 @@ impl Garbage {
         Ok(Some(self))
     }
 
-    /// The space that it takes although no directory lists it.
+    /// Returns the disk space that the file still takes if it is already unlinked, and otherwise 0.
     pub(crate) fn unlisted_len(&self) -> u64 {
         if self.has_name { 0 } else { self.len }
     }

@@ -1,4 +1,4 @@
-//! A real directory. It times and counts every call.
+//! The `Disk` of a real data directory, which times and counts every system call.
 
 use std::cell::{Cell, RefCell};
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
@@ -26,13 +26,14 @@ use crate::limits::BLOCK_LEN;
 use crate::log::segment::LOG_DIR;
 use crate::snapshot::SNAPSHOT_DIR;
 
-/// Only the owner may read keys, values and the disk id.
+/// The permissions of a node's directories. Only the owner may read keys, values and the disk id.
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 
-/// A disk that needs longer to accept a write, without finishing it, is congested.
+/// The time for merely accepting a write above which a disk counts as congested.
 const CONGESTED: Duration = Duration::from_millis(20);
 
+/// A data directory in the real file system.
 #[derive(Debug)]
 pub struct RealDisk {
     dir: PathBuf,
@@ -40,15 +41,15 @@ pub struct RealDisk {
     shared: Rc<Shared>,
 }
 
-/// Shared by a directory and its open files.
+/// The statistics and buffers that a `RealDisk` shares with its open files.
 #[derive(Debug, Default)]
 struct Shared {
     usage: RefCell<DiskUsage>,
     last_call_us: Cell<u64>,
     last_sync_us: Cell<u64>,
-    /// `write_behind` has blocked, and does nothing until then.
+    /// The time until which `write_behind` does nothing, because its last call blocked.
     congested_until: Cell<Option<Instant>>,
-    /// From the last closed segment, for the next one.
+    /// The write buffer of the last closed segment, kept for reuse by the next one.
     free_buffer: RefCell<WriteBuffer>,
     on_read: RefCell<Option<Weak<dyn Fn()>>>,
 }
@@ -75,17 +76,29 @@ impl RealDisk {
         [IDENTITY, IDENTITY_COPY, PROMISED[0], PROMISED[1], LOCK, LOG_DIR, SNAPSHOT_DIR];
 
     /// Opens an existing directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `dir` does not exist, cannot be accessed, or is not a directory.
     pub fn open(dir: &Path) -> io::Result<RealDisk> {
         RealDisk::at(dir, true)
     }
 
     /// Opens an existing directory to read only, which works even on a read-only file system.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`RealDisk::open`].
     pub fn open_read_only(dir: &Path) -> io::Result<RealDisk> {
         RealDisk::at(dir, false)
     }
 
     /// Creates the directory and its parents durably, unless they exist. Only the owner can access
     /// it; its parents get the usual permissions.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a directory cannot be created or synced, or if `dir` is not a directory.
     pub fn create(dir: &Path) -> io::Result<RealDisk> {
         let dir = std::path::absolute(dir)?;
         let missing: Vec<&Path> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
@@ -109,6 +122,10 @@ impl RealDisk {
     }
 
     /// Removes the permissions of other users from the files. Returns whether there were any.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be listed, or if permissions cannot be read or changed.
     pub fn restrict(&self) -> io::Result<bool> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
@@ -134,7 +151,7 @@ impl RealDisk {
         Ok(restricted)
     }
 
-    /// The size of its file system. `None`: unknown.
+    /// Returns the size of the file system that holds the directory, if it is known.
     pub fn total_bytes(&self) -> Option<u64> {
         statvfs(&self.dir)
             .ok()
@@ -216,7 +233,7 @@ impl Disk for RealDisk {
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        // one without a size reports zeros
+        // A file system without a size reports zeros.
         let found =
             self.shared.metadata(|| statvfs(&self.dir)).ok().filter(|found| found.blocks() > 0)?;
         Some(found.blocks_available() * found.fragment_size())
@@ -235,7 +252,8 @@ impl Disk for RealDisk {
 struct RealFile {
     file: fs::File,
     direct: RefCell<Option<DirectWriter>>,
-    /// A direct write waits for the disk, so its time counts as part of the next sync.
+    /// The time spent in direct writes since the last sync. They wait for the disk, so it counts as
+    /// part of the next sync.
     write_us: Cell<u64>,
     shared: Rc<Shared>,
 }

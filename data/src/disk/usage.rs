@@ -1,6 +1,6 @@
 //! Counts the calls that a node makes to its disk, and the time that it waits for them.
 
-/// A kind of call to a disk.
+/// A kind of system call on the data directory, as metrics count it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskCall {
     Read,
@@ -14,7 +14,7 @@ impl DiskCall {
     pub const ALL: [DiskCall; 4] =
         [DiskCall::Read, DiskCall::Write, DiskCall::Sync, DiskCall::Metadata];
 
-    /// The name in metrics.
+    /// Returns the label of this kind of call in metrics.
     pub fn name(self) -> &'static str {
         match self {
             DiskCall::Read => "read",
@@ -25,7 +25,7 @@ impl DiskCall {
     }
 }
 
-/// The totals of the calls of one kind.
+/// The number, bytes and duration of all disk calls of one kind.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct CallTotals {
     pub count: u64,
@@ -34,7 +34,7 @@ pub struct CallTotals {
 }
 
 impl CallTotals {
-    /// The calls that were made after the totals were `earlier`.
+    /// Returns the difference between these totals and an `earlier` reading.
     pub fn since(self, earlier: CallTotals) -> CallTotals {
         CallTotals {
             count: self.count - earlier.count,
@@ -49,7 +49,7 @@ impl CallTotals {
 pub struct DiskUsage([CallTotals; DiskCall::ALL.len()]);
 
 impl DiskUsage {
-    /// Counts one call.
+    /// Counts one disk call with its size and duration.
     pub fn add(&mut self, call: DiskCall, bytes: u64, took_us: u64) {
         let totals = &mut self.0[call as usize];
         totals.count += 1;
@@ -57,7 +57,7 @@ impl DiskUsage {
         totals.took_us += took_us;
     }
 
-    /// The totals of one kind of call.
+    /// Returns the totals of one kind of call.
     pub fn of(&self, call: DiskCall) -> CallTotals {
         self.0[call as usize]
     }

@@ -10,12 +10,13 @@ use memmap2::{Advice, MmapMut};
 
 use crate::limits::{BLOCK_LEN, DIRECT_KEPT_LEN, HUGE_PAGE_LEN};
 
-/// Whole blocks at an aligned address.
+/// An aligned buffer of whole blocks, as direct I/O needs it.
 #[derive(Debug, Default)]
 pub(crate) struct WriteBuffer {
-    /// Huge pages. They are never replaced: the kernel may have to compact memory to find new ones.
+    /// The permanent buffer, in huge pages. They are never replaced: the kernel may have to compact
+    /// memory to find new ones.
     kept: Option<MmapMut>,
-    /// Ordinary pages, while the content is too long for `kept`.
+    /// A temporary buffer in ordinary pages, used while the content is too long for `kept`.
     long: Option<MmapMut>,
     content: Range<usize>,
 }
@@ -39,7 +40,7 @@ impl WriteBuffer {
         Ok(())
     }
 
-    /// Returns the memory for new content. It may hold old bytes.
+    /// Discards the content, and returns `len` aligned bytes for the next. They are not zeroed.
     fn reset(&mut self, len: usize) -> io::Result<&mut [u8]> {
         self.content = 0..0;
         let long = self.long.take().filter(|long| len <= long.len());

@@ -1,5 +1,5 @@
-//! Damage to synced data. Its unit is the physical sector, a block of 4 KiB: a disk writes all of
-//! it to change a part.
+//! Simulates damage to synced data. Its unit is the physical sector, a block of 4 KiB: a disk
+//! writes all of it to change a part.
 
 use std::rc::Rc;
 
@@ -10,7 +10,7 @@ use crate::limits::BLOCK_LEN;
 
 const BLOCK_SECTORS: usize = BLOCK_LEN / SECTOR_LEN;
 
-/// What happens to a file at some offset.
+/// A kind of damage that `FakeDisk::rot` inflicts on a file at some offset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rot {
     FlippedBit,
@@ -37,6 +37,10 @@ impl Rot {
 
 impl FakeDisk {
     /// Damages a file at an offset within it.
+    ///
+    /// # Panics
+    ///
+    /// If the file does not exist, unless the damage is `Rot::Deleted`.
     pub fn rot(&self, path: &str, offset: usize, rot: Rot, seed: u64) {
         let mut rng = Rng::with_seed(seed);
         let block = offset / BLOCK_LEN;
@@ -74,8 +78,8 @@ impl FakeDisk {
         inode.replace_block(block, &bytes);
     }
 
-    /// Like `crash`, and one block that was being written is garbled as a whole. Returns whether
-    /// there was one.
+    /// Simulates a power cut that also fills one block that was being written with random bytes.
+    /// Returns whether there was such a block.
     pub fn crash_garbling(&self, seed: u64) -> bool {
         let mut rng = Rng::with_seed(seed);
         let mut blocks = Vec::new();
@@ -92,7 +96,7 @@ impl FakeDisk {
 }
 
 impl Inode {
-    /// Changes the disk itself, as far as the block is within the file.
+    /// Overwrites a block durably, as far as it lies within the file.
     fn replace_block(&mut self, block: usize, bytes: &[u8; BLOCK_LEN]) {
         for (sector, bytes) in (block * BLOCK_SECTORS..self.sectors.len()).zip(bytes.as_chunks().0)
         {

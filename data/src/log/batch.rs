@@ -3,8 +3,8 @@
 //!
 //! | offset | size | field           | meaning; all integers are little-endian                                              |
 //! |-------:|-----:|-----------------|---------------------------------------------------------------------------------------|
-//! |      0 |    4 | header_crc      | CRC-32C of bytes 4 to 64, seeded with cluster, segment, offset                        |
-//! |      4 |    4 | body_crc        | of the body, zeros at its end included, seeded alike: a rotten body keeps its identity |
+//! |      0 |    4 | header_crc      | CRC-32C of bytes 4 to 64, salted with cluster, segment, offset                        |
+//! |      4 |    4 | body_crc        | of the body, zeros at its end included, salted alike: a bad body keeps a valid header |
 //! |      8 |    4 | body_len        | a multiple of 8, 0 to `BATCH_BODY_LEN_MAX`; 0: no entries, the hard state only        |
 //! |     12 |    4 | entry_count     | 0 if and only if `body_len` is                                                        |
 //! |     16 |    8 | first_index     | at or below the last index: replaces everything from here; no entries: the next index |
@@ -23,7 +23,7 @@
 //! The padding fills the last block of 4 KiB, so no save writes a physical sector that holds an
 //! earlier one. The first batch follows the segment's header, and each other one begins a block.
 //!
-//! "Seeded" means that cluster id (16 bytes), segment sequence (8) and the batch's offset (8) go
+//! "Salted" means that cluster id (16 bytes), segment sequence (8) and the batch's offset (8) go
 //! into the checksum first, and that their checksum is XORed with the high half of the salt.
 //! `recovery` describes what a crash can leave of a batch.
 
@@ -42,7 +42,7 @@ use crate::log::segment::{SEGMENT_HEADER_LEN, SegmentHeader};
 
 pub const BATCH_HEADER_LEN: usize = 64;
 const TAG_OFFSET: usize = 60;
-/// Lengths of bodies are multiples of this.
+/// The multiple to which the length of a batch's body is padded.
 const ALIGNMENT: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,7 +56,7 @@ pub enum BatchKind {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchHeader {
     pub body_crc: u32,
-    /// A multiple of 8.
+    /// The length of the body in bytes, a multiple of 8.
     pub body_len: u32,
     pub padding_len: u16,
     pub entry_count: u32,
@@ -65,13 +65,13 @@ pub struct BatchHeader {
     /// Term of the last entry of the log, including this batch.
     pub last_entry_term: Term,
     pub hard_state: HardState,
-    /// Entries up to here are committed.
+    /// The commit index that was known when the batch was written.
     pub commit_index: Index,
     pub kind: BatchKind,
 }
 
 impl BatchHeader {
-    /// From the start of this batch to the start of the next.
+    /// Returns the length of the whole batch: header, body and padding.
     pub fn batch_len(&self) -> u64 {
         BATCH_HEADER_LEN as u64 + u64::from(self.body_len) + u64::from(self.padding_len)
     }
@@ -84,7 +84,7 @@ impl BatchHeader {
         }
     }
 
-    /// Where the next batch begins, if this one begins at `offset`.
+    /// Returns the offset of the next batch, if this one begins at `offset`.
     pub(crate) fn end(&self, offset: usize) -> usize {
         offset + BATCH_HEADER_LEN + self.body_len as usize + usize::from(self.padding_len)
     }
@@ -159,7 +159,7 @@ pub(crate) struct BatchFields {
 }
 
 impl BatchFields {
-    /// Those of a log that begins anew after a snapshot up to `last`.
+    /// Returns the fields of a base batch, which restarts the log after a snapshot up to `last`.
     pub(crate) fn base(last: EntryId, hard_state: HardState) -> BatchFields {
         BatchFields {
             kind: BatchKind::Base,
@@ -171,17 +171,18 @@ impl BatchFields {
     }
 }
 
-/// Length of the body for entries of `entry_bytes` in total.
+/// Returns the padded length of a batch body that holds `entry_bytes` of entries.
 pub(crate) fn body_len(entry_bytes: u64) -> u64 {
     entry_bytes.next_multiple_of(ALIGNMENT as u64)
 }
 
-/// The space that a batch takes whose entries have this length.
+/// Returns the disk space of a batch with `entries_len` bytes of entries, in whole blocks.
 pub(crate) fn padded_len(entries_len: u64) -> u64 {
     (BATCH_HEADER_LEN as u64 + entries_len).next_multiple_of(BLOCK_LEN as u64)
 }
 
-/// What stands before and after these encoded entries in their batch. They must fit into a body.
+/// Returns the encoded header that precedes these entries in their batch, and the zeros that follow
+/// them. They must fit into a body.
 pub(crate) fn header_and_padding(
     seed: &Seed,
     fields: &BatchFields,
@@ -209,9 +210,9 @@ pub(crate) fn header_and_padding(
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BodyEntry<'a> {
     pub(crate) header: EntryHeader,
-    /// Header and payload.
+    /// The whole encoded entry, with header and payload.
     pub(crate) encoded: &'a [u8],
-    /// In the body.
+    /// The byte offset of the entry in the batch's body.
     pub(crate) offset: usize,
 }
 
@@ -245,18 +246,18 @@ pub(crate) fn entries<'a>(
     }
 }
 
-/// The end of the log, which the next batch must fit to.
+/// The state at the end of the log, with which the next batch must be consistent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogEnd {
-    /// No batch may replace entries at or below this.
+    /// The index before the log's first entry. No batch may replace entries at or below it.
     pub(crate) base_index: Index,
     pub(crate) last_index: Index,
     pub(crate) hard_state: HardState,
 }
 
 impl LogEnd {
-    /// Checks whether a batch may follow. `save` checks this too, since the log could not be opened
-    /// again otherwise.
+    /// Checks that a batch is consistent with the log that it would continue. `save` checks this
+    /// too, since the log could not be opened again otherwise.
     pub(crate) fn check_next(
         &self,
         fields: &BatchFields,
@@ -298,21 +299,22 @@ impl LogEnd {
 /// The valid batches of a segment, up to the first bad one.
 #[derive(Debug)]
 pub(crate) struct SegmentBatches {
-    /// With their offsets.
+    /// The headers of the valid batches, each with its offset in the segment.
     pub(crate) batches: Vec<(u64, BatchHeader)>,
-    /// Where the last valid batch ends.
+    /// The offset at which the last valid batch ends.
     pub(crate) end: u64,
-    /// What follows them, unless it is the end mark.
+    /// The invalid bytes after the valid batches, or `None` if the segment ends properly there.
     pub(crate) bad: Option<BadTail>,
 }
 
-/// The bytes after the valid batches.
+/// A description of the invalid bytes that follow the valid batches of a segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BadTail {
     pub(crate) damage: BatchDamage,
     /// The header, if only the body is bad.
     pub(crate) header: Option<BatchHeader>,
-    /// Proof that the bad batch had been synced: the offset of the next valid header.
+    /// The offset of the next valid header, if any, which proves that the bad batch had been
+    /// synced.
     pub(crate) next_offset: Option<u64>,
 }
 
@@ -352,8 +354,8 @@ pub(crate) fn read_batches(bytes: &[u8], start: usize, segment: &SegmentHeader) 
     SegmentBatches { batches, end: at as u64, bad: None }
 }
 
-/// The length of a segment up to its end mark. A missing end mark counts as used. Of any other
-/// file, it is the length without trailing zeros.
+/// Returns the used length of a segment file, up to the mark after its last batch. A missing end
+/// mark counts as used. Of any other file, it is the length without trailing zeros.
 pub fn written_len(bytes: &[u8]) -> usize {
     let Ok(segment) = SegmentHeader::decode_any(bytes) else { return nonzero_len(bytes) };
     // The search goes on after an end mark: a lost write may have left one in the middle of the
@@ -367,7 +369,7 @@ pub fn written_len(bytes: &[u8]) -> usize {
     if bytes[end..].starts_with(mark) { end } else { end + mark.len() }
 }
 
-/// The first valid header at `from` or in a later block, with its offset.
+/// Returns the first valid header at `from` or in a later block, with its offset.
 fn find_header(bytes: &[u8], from: usize, segment: &SegmentHeader) -> Option<(usize, BatchHeader)> {
     std::iter::once(from)
         .chain((next_block(from)..bytes.len()).step_by(BLOCK_LEN))
@@ -398,7 +400,7 @@ mod tests {
         salt: Salt::new(0xa8a7_a6a5_a4a3_a2a1),
     };
 
-    /// Header and body, without the padding.
+    /// Encodes the header and body of a batch, without the padding to a whole block.
     fn batch(fields: &BatchFields, entries: &[&[u8]]) -> Vec<u8> {
         let count = u32::try_from(entries.len()).unwrap();
         let entries = entries.concat();

@@ -1,5 +1,5 @@
-//! Consecutive encoded entries in one buffer. So a new entry needs no allocation, and several can
-//! be written or sent without a copy.
+//! A cache of consecutive encoded log entries in one buffer. So a new entry needs no allocation,
+//! and several can be written or sent without a copy.
 
 use std::collections::VecDeque;
 
@@ -52,13 +52,13 @@ impl Cache {
         self.bytes.clear();
     }
 
-    /// Like `range` of one entry, but faster.
+    /// Returns the encoded entry at `index`, if it is cached.
     pub(crate) fn get(&self, index: Index) -> Option<&[u8]> {
         let position = self.position(index)?;
         Some(&self.bytes[*self.starts.get(position)?..self.start(position + 1)])
     }
 
-    /// The entries `first..=last`, if all are here.
+    /// Returns the encoded entries `first..=last`, if all are cached.
     pub(crate) fn range(&self, first: Index, last: Index) -> Option<&[u8]> {
         if last < first {
             return Some(&[]);
@@ -68,7 +68,7 @@ impl Cache {
         )
     }
 
-    /// The indexes of its entries.
+    /// Returns the range of log indexes that are cached.
     pub(crate) fn indexes(&self) -> std::ops::Range<Index> {
         self.first..Index(self.first.0 + self.starts.len() as u64)
     }
@@ -78,7 +78,7 @@ impl Cache {
         (count > 0).then(|| Index(self.first.0 + count - 1))
     }
 
-    /// In `starts`: of an entry, or of the one after the last.
+    /// Returns the position in `starts` of a cached entry, or of the entry that would come next.
     fn position(&self, index: Index) -> Option<usize> {
         usize::try_from(index.0.checked_sub(self.first.0)?)
             .ok()
@@ -98,7 +98,7 @@ impl Cache {
 mod tests {
     use super::*;
 
-    /// Each entry is its index, twice.
+    /// Returns a cache in which each entry consists of two bytes that equal its index.
     fn cache(indexes: std::ops::RangeInclusive<u8>) -> Cache {
         let mut cache = Cache::default();
         indexes.for_each(|index| cache.put(Index(index.into()), &[&[index], &[index]]));

@@ -8,20 +8,21 @@ use crate::disk::garbage::Garbage;
 use crate::disk::{Disk, exists};
 use crate::log::segment::{LOG_DIR, SegmentName};
 
-/// Suffix of these files.
+/// The file name suffix of segments that wait to be recycled.
 const FREE: &str = ".free";
 
 #[derive(Debug)]
 pub(crate) struct FreeSegments {
     /// The length of each file.
     segment_len: u64,
-    /// Oldest first, so that deleted values do not stay for ever.
+    /// The paths of the free files. The oldest is reused first, so that deleted values do not stay
+    /// on disk for ever.
     paths: VecDeque<String>,
 }
 
 impl FreeSegments {
-    /// Finds those of the last process, and deletes any with another length. Their names must be
-    /// durable.
+    /// Finds the free segments that the last process left, and deletes those whose length is not
+    /// `segment_len`. Their names must be durable.
     pub(crate) fn open(disk: &mut dyn Disk, segment_len: u64) -> io::Result<FreeSegments> {
         let mut paths = VecDeque::new();
         for name in disk
@@ -47,8 +48,8 @@ impl FreeSegments {
         self.count() * self.segment_len
     }
 
-    /// Takes a segment out of the log, durably. Returns false, and changes nothing, if it has an
-    /// unusual length.
+    /// Moves a segment from the log to the free list, by a durable rename. Returns false, and
+    /// changes nothing, if it has an unusual length.
     pub(crate) fn try_add(&mut self, disk: &mut dyn Disk, name: SegmentName) -> io::Result<bool> {
         let path = name.path() + FREE;
         if !exists(disk, &name.path())? || disk.open(&name.path())?.size()? != self.segment_len {
@@ -66,8 +67,8 @@ impl FreeSegments {
         self.take_oldest(|path| disk.rename(path, &name.path()).map(|()| true))
     }
 
-    /// Deletes the oldest file. Unless that `is_urgent`, it returns a large one, to be deleted in
-    /// slices.
+    /// Deletes the oldest free file. Unless `is_urgent`, a large file is returned instead, to be
+    /// deleted in slices.
     pub(crate) fn discard(
         &mut self,
         disk: &mut dyn Disk,
@@ -78,7 +79,8 @@ impl FreeSegments {
         })
     }
 
-    /// Returns the default if the file is gone.
+    /// Passes the path of the oldest free file to `take`, and removes it from the list. Returns
+    /// `T::default()` if the file no longer exists.
     fn take_oldest<T: Default>(
         &mut self,
         take: impl FnOnce(&str) -> io::Result<T>,
@@ -92,7 +94,7 @@ impl FreeSegments {
     }
 }
 
-/// A file name without the suffix of free segments.
+/// Returns a file name without the suffix of free segments.
 pub(crate) fn without_suffix(name: &str) -> &str {
     name.strip_suffix(FREE).unwrap_or(name)
 }

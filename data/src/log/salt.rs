@@ -7,6 +7,7 @@
 use byteorder::{ByteOrder, LE};
 use raft::DiskId;
 
+/// A secret number of each segment, which goes into the checksums of its batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Salt([u8; 8]);
 
@@ -19,25 +20,25 @@ impl Salt {
         LE::read_u64(&self.0)
     }
 
-    /// The salt of a new segment. No client knows the disk id, and the `sequence` of `promised`
-    /// differs for each segment. A salt is odd, so that zeros never pass for it.
+    /// Derives the salt of a new segment. No client knows the disk id, and the `sequence` of
+    /// `promised` differs for each segment. A salt is odd, so that zeros never pass for it.
     pub(crate) fn derive(disk_id: DiskId, sequence: u64) -> Salt {
         let secret = LE::read_u64(&disk_id.0.to_le_bytes());
         Salt::new(secret.wrapping_add(sequence) << 1 | 1)
     }
 
-    /// The low half, which ends the header of each batch.
+    /// Returns the low half of the salt, with which each batch header ends.
     pub(crate) fn tag(&self) -> &[u8] {
         &self.0[..4]
     }
 
-    /// The high half, which changes all checksums of batches.
+    /// Returns the high half of the salt, which is XORed into the checksums of batches.
     pub(crate) fn mask(self) -> u32 {
         LE::read_u32(&self.0[4..])
     }
 
-    /// The bytes after the last batch, if the segment has `room` bytes left there. A full segment
-    /// has no end mark.
+    /// Returns the marker to write after the last batch, if the segment has `room` bytes left
+    /// there. A full segment has no end mark.
     pub(crate) fn end_mark(&self, room: u64) -> &[u8] {
         if self.0.len() as u64 <= room { &self.0 } else { &[] }
     }

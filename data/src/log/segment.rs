@@ -49,7 +49,7 @@ pub struct SegmentHeader {
     /// Length of the segment in bytes.
     pub size: u64,
     pub salt: Salt,
-    /// Its file held an earlier segment.
+    /// Whether the file held an earlier segment, whose bytes may remain in it.
     pub is_recycled: bool,
 }
 
@@ -61,7 +61,7 @@ pub(crate) enum HeaderError {
 }
 
 impl SegmentHeader {
-    /// The header of the segment with which a log begins.
+    /// Returns the header of a segment of the minimum length, with which a new log begins.
     pub(crate) fn shortest(cluster_id: ClusterId, name: SegmentName, salt: Salt) -> SegmentHeader {
         SegmentHeader { cluster_id, name, size: SEGMENT_LEN_MIN, salt, is_recycled: false }
     }
@@ -71,7 +71,7 @@ impl SegmentHeader {
         FileHeader { version: FORMAT_VERSION, cluster_id: self.cluster_id, numbers }.encode(MAGIC)
     }
 
-    /// The seed for the checksums of the batch at this offset.
+    /// Returns the location and salt for the checksums of the batch at this offset.
     pub(crate) fn seed(&self, offset: u64) -> Seed {
         Seed { cluster_id: self.cluster_id, segment: self.name, offset, salt: self.salt }
     }
@@ -90,7 +90,8 @@ impl SegmentHeader {
         Ok(header)
     }
 
-    /// Like `decode`, from the first bytes of a file. The caller checks its length.
+    /// Decodes a segment's header from the first bytes of its file, and checks cluster and name,
+    /// but not the file's length.
     pub(crate) fn decode_head(
         head: &[u8],
         cluster_id: ClusterId,
@@ -106,7 +107,7 @@ impl SegmentHeader {
         Ok(header)
     }
 
-    /// Like `decode_head`, for any segment of any cluster.
+    /// Decodes a segment's header without checking which cluster or file it belongs to.
     pub(crate) fn decode_any(head: &[u8]) -> Result<SegmentHeader, HeaderError> {
         let damaged = HeaderError::Damaged(Damage::SegmentHeader);
         let FileHeader { version, cluster_id, numbers: [sequence, size, salt, recycled] } =
@@ -126,7 +127,7 @@ impl SegmentHeader {
     }
 }
 
-/// A segment that gets batches. The caller syncs its file.
+/// An open segment file to which batches are appended. The caller syncs its file.
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) header: SegmentHeader,
@@ -177,13 +178,14 @@ impl Segment {
     }
 }
 
-/// Where an entry is on disk. It has only 16 bytes, because there is one for each entry of the log.
+/// The location and checksum of a log entry on disk. It has only 16 bytes, because there is one for
+/// each entry of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Place {
     segment: u32,
     offset: u32,
     pub(crate) len: u32,
-    /// Of the encoded entry; checked when it is read again.
+    /// The CRC-32C of the encoded entry, which is checked when the entry is read back.
     pub(crate) crc: u32,
 }
 
@@ -208,8 +210,8 @@ impl Place {
         u64::from(self.offset)
     }
 
-    /// Where it lies in bytes that were read from the start of `first` on. That is an earlier entry
-    /// of the same segment.
+    /// Returns the byte range of this entry relative to the start of `first`, an earlier entry of
+    /// the same segment.
     pub(crate) fn range_from(&self, first: &Place) -> std::ops::Range<usize> {
         let start = (self.offset - first.offset) as usize;
         start..start + self.len as usize
@@ -228,7 +230,7 @@ pub(crate) fn next_segment_len(segment_len: u64, current_len: u64) -> u64 {
 
 pub(crate) const LOG_DIR: &str = "log";
 
-/// All segments, in order.
+/// Returns the names of all segments on the disk, sorted.
 pub(crate) fn list_segments(disk: &mut dyn Disk) -> io::Result<Vec<SegmentName>> {
     let mut names: Vec<SegmentName> =
         list_existing(disk, LOG_DIR)?.iter().filter_map(|name| SegmentName::parse(name)).collect();
@@ -251,7 +253,7 @@ impl SegmentName {
         self.to_string()
     }
 
-    /// `None`: the file is not a segment.
+    /// Parses the file name of a segment. Returns `None` for any other name.
     pub(crate) fn parse(file_name: &str) -> Option<SegmentName> {
         let digits = file_name.strip_suffix(".seg")?;
         let sequence = u64::from_str_radix(digits, 16)

@@ -27,17 +27,17 @@ use crate::log::segment::{
     LOG_DIR, SEGMENT_HEADER_LEN, Segment, SegmentHeader, SegmentName, next_segment_len,
 };
 
-/// The segment after the current one.
+/// The file of the next segment, and how far its preparation has come.
 #[derive(Debug)]
 pub(crate) struct Spare {
     pub(crate) name: SegmentName,
     size: u64,
-    /// `None`: it is not created yet.
+    /// The open file, or `None` until it is created.
     file: Option<Box<dyn File>>,
     is_recycled: bool,
     /// How many bytes of the file are written or allocated.
     filled: u64,
-    /// How many of those are on disk.
+    /// How many of the filled bytes are synced.
     synced: u64,
     is_name_synced: bool,
 }
@@ -55,12 +55,13 @@ impl Spare {
         }
     }
 
-    /// `segment_len` is the usual length of a segment.
+    /// Plans the segment that follows `current`, without creating its file. `segment_len` is the
+    /// usual length of a segment.
     pub(crate) fn after(current: &SegmentHeader, segment_len: u64) -> Spare {
         Spare::new(current.name.next(), next_segment_len(segment_len, current.size))
     }
 
-    /// Takes over the file that the last process has left, because a full disk may have no room
+    /// Takes over the file that the last process has left, because a full disk may have no space
     /// for another.
     pub(crate) fn adopt_file(&mut self, disk: &mut dyn Disk) -> io::Result<()> {
         let file = match disk.open(&self.name.path()) {
@@ -93,18 +94,20 @@ impl Spare {
         self.filled < self.size
     }
 
-    /// Whether another slice is due: the preparation stays ahead of the current segment's use.
+    /// Returns whether another step of preparation is due, given that `used` bytes of the current
+    /// segment are taken.
     pub(crate) fn is_behind(&self, used: u64, current_len: u64) -> bool {
         let is_ahead = self.size * (used + current_len / PREPARE_LEAD) <= self.filled * current_len;
         if self.is_filling() { !is_ahead } else { !self.is_ready() }
     }
 
-    /// Whether a free segment of this length can become its file: it has none yet.
+    /// Returns whether a recycled file of this length can be used: the length fits, and no file was
+    /// created yet.
     pub(crate) fn is_replaceable(&self, segment_len: u64) -> bool {
         self.file.is_none() && self.size == segment_len
     }
 
-    /// Takes the file of a free segment, unless that is gone.
+    /// Reuses the oldest free segment as the next one. Does nothing if its file was deleted.
     pub(crate) fn recycle(
         &mut self,
         disk: &mut dyn Disk,
@@ -118,8 +121,8 @@ impl Spare {
         self.sync_name(disk)
     }
 
-    /// Fills the next slice without waiting for the disk. Once all are filled, it syncs them, and
-    /// then the name of the file.
+    /// Takes one step of preparation, which fills a slice of the file without waiting for the disk.
+    /// Once all are filled, it syncs them, and then the name of the file.
     pub(crate) fn prepare_slice(
         &mut self,
         disk: &mut dyn Disk,
@@ -155,7 +158,7 @@ impl Spare {
         Ok(())
     }
 
-    /// Makes it ready for a batch of this length now, and waits as long as necessary.
+    /// Finishes the preparation at once, with enough capacity for a batch of this length.
     pub(crate) fn make_ready(&mut self, disk: &mut dyn Disk, batch_len: u64) -> io::Result<()> {
         self.reserve(disk, batch_len)?;
         while !self.is_ready() {
@@ -164,8 +167,8 @@ impl Spare {
         Ok(())
     }
 
-    /// Goes back some steps if the file is lost, or too short for a batch of this length. It makes
-    /// no sync.
+    /// Enlarges the planned segment to hold a batch of this length, and restarts its preparation if
+    /// the file was deleted or truncated. It makes no sync.
     pub(crate) fn reserve(&mut self, disk: &mut dyn Disk, batch_len: u64) -> io::Result<()> {
         // Writes to a deleted file would succeed.
         if let Some(file) = &self.file

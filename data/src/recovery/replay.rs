@@ -1,4 +1,4 @@
-//! Combines intact batches to a log.
+//! Rebuilds a log by replaying its intact batches in order.
 
 use std::collections::VecDeque;
 
@@ -24,9 +24,9 @@ pub(super) struct Replay {
 /// Where the log begins, as far as it is known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum LogStart {
-    /// After this entry: at the start of the log, or at a base batch.
+    /// The log begins after this entry, which is `i0/t0` or the one that a base batch names.
     After(EntryId),
-    /// Earlier segments were deleted. Nothing was read yet.
+    /// The start is unknown, because earlier segments were deleted and no batch was read yet.
     Unknown,
     /// Earlier segments were deleted. The first remaining batch begins after this index, whose term
     /// may be known.
@@ -68,7 +68,8 @@ impl Replay {
         }
     }
 
-    /// The result for raft. The log may be long, so it is moved, not copied.
+    /// Returns the state for raft, and the location of each entry on disk. The log may be long, so
+    /// it is moved, not copied.
     pub(super) fn into_recovered(
         self,
         snapshot: Option<SnapshotInfo>,

@@ -1,4 +1,4 @@
-//! How batches with valid checksums and snapshots are combined to a log.
+//! Tests of how recovery combines snapshots and batches with valid checksums to a log.
 
 use fastrand::Rng;
 use raft::{ClusterId, DiskId, EntryHeader, EntryKind, NodeId, Term};
@@ -42,7 +42,7 @@ fn entry(term: u64, payload: &[u8]) -> Vec<u8> {
 
 type Batch = (BatchFields, Vec<Vec<u8>>);
 
-/// A segment with these batches, and where they end.
+/// Encodes a segment with these batches, and returns it with the offset at which they end.
 fn segment(header: &SegmentHeader, batches: &[Batch]) -> (Vec<u8>, u64) {
     let mut segment = header.encode().to_vec();
     for (fields, entries) in batches {
@@ -59,8 +59,8 @@ fn segment(header: &SegmentHeader, batches: &[Batch]) -> (Vec<u8>, u64) {
     (segment, end)
 }
 
-/// A disk with these segments, numbered from `first`, and a snapshot. It is that of a sole voter,
-/// so a loss of entries is an error.
+/// Returns a disk with these segments, numbered from `first`, and a snapshot. It is that of a sole
+/// voter, so a loss of entries is an error.
 fn disk_with(first: u64, segments: &[Vec<Batch>], snapshot: Option<EntryId>) -> FakeDisk {
     let mut disk = FakeDisk::new();
     crate::init_empty(&mut disk, &identity()).expect("it is healthy");
@@ -135,7 +135,7 @@ fn base(base: EntryId) -> Batch {
     (BatchFields { kind: BatchKind::Base, ..fields(base.index.0 + 1, base.term.0, 9) }, Vec::new())
 }
 
-/// The base of the log, and the terms of its entries.
+/// Returns the base of the log, and the terms of its entries.
 fn shape(recovered: &Recovered) -> (EntryId, Vec<u64>) {
     (recovered.base, recovered.entries.iter().map(|entry| entry.term.0).collect())
 }
@@ -155,7 +155,7 @@ fn survey_and_recover(disk: &mut dyn Disk) -> Result<Recovery, OpenError> {
     recover(disk, &identity(), 1 << 16)
 }
 
-/// The damage for which a log was refused.
+/// Returns the description of the damage for which opening a log has failed.
 #[track_caller]
 fn damage(opened: Result<Recovered, OpenError>) -> String {
     match opened {

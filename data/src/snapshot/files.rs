@@ -33,16 +33,16 @@ const INCOMING: &str = "snapshot/incoming.tmp";
 pub(crate) struct Snapshots {
     cluster_id: ClusterId,
     newest: Option<SnapshotInfo>,
-    /// Complete ones that a newer one has replaced, oldest first.
+    /// The complete snapshots that a newer one has replaced, oldest first.
     older: Vec<EntryId>,
-    /// Kept although they are replaced, because peers are receiving them.
+    /// The snapshots that must be kept even if they are replaced, because peers are receiving them.
     pinned: Vec<EntryId>,
     taking: Option<SnapshotWriter>,
     incoming: Option<IncomingFile>,
-    /// The complete snapshot that was read last.
+    /// The snapshot that was read last, with its file kept open for the next read.
     reader: Option<(SnapshotInfo, Box<dyn File>)>,
     no_space: bool,
-    /// The newest one is damaged.
+    /// Whether the newest snapshot was found to be damaged.
     pub(crate) is_damaged: bool,
     /// Files that were aborted or overwritten, and are not freed yet.
     pub(crate) garbage: Vec<Garbage>,
@@ -51,7 +51,7 @@ pub(crate) struct Snapshots {
 #[derive(Debug)]
 struct SnapshotWriter {
     meta: SnapshotMeta,
-    /// `None`: the file is complete and synced.
+    /// The encoder of the content, or `None` once the file is complete and synced.
     encoder: Option<SnapshotEncoder>,
     file: Box<dyn File>,
     len: u64,
@@ -64,11 +64,11 @@ struct IncomingFile {
     file: Box<dyn File>,
     len: u64,
     synced_len: u64,
-    /// The first bytes, until the header is complete.
+    /// The bytes of the file's header that have been received so far.
     header: Vec<u8>,
 }
 
-/// The files found at the start, before any change.
+/// The snapshot files that recovery has found, before it changes any.
 #[derive(Debug)]
 pub(crate) struct SnapshotFiles {
     pub(crate) newest: Option<SnapshotInfo>,
@@ -78,7 +78,7 @@ pub(crate) struct SnapshotFiles {
 }
 
 impl SnapshotFiles {
-    /// Marks for coverage what opening will delete.
+    /// Sets a coverage mark for each leftover file that recovery will delete.
     pub(crate) fn mark(&self, coverage: &mut CoverageMarks) {
         for leftover in &self.leftovers {
             coverage.mark(
@@ -114,7 +114,7 @@ pub(crate) fn survey(
     Ok((choose(disk, cluster_id, names)?, damaged))
 }
 
-/// `None`: there is no directory yet.
+/// Returns the names in the snapshot directory, or `None` if it does not exist yet.
 fn list(disk: &mut dyn Disk) -> Result<Option<Vec<String>>, OpenError> {
     match disk.list(SNAPSHOT_DIR) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -179,7 +179,8 @@ fn named(meta: SnapshotMeta, last: EntryId) -> Result<SnapshotMeta, SnapshotDama
 }
 
 impl Snapshots {
-    /// Deletes the leftovers.
+    /// Takes over the snapshot files that recovery has found, and deletes the unfinished and
+    /// replaced ones.
     pub(crate) fn open(
         disk: &mut dyn Disk,
         cluster_id: ClusterId,
@@ -374,7 +375,7 @@ impl Snapshots {
         }
     }
 
-    /// The disk has no room for the log entries after it.
+    /// Aborts the incoming snapshot because the disk has no space for the log that would follow it.
     pub(crate) fn abort_incoming_for_space(
         &mut self,
         disk: &mut dyn Disk,
@@ -412,7 +413,8 @@ impl Snapshots {
 
     // Complete snapshots.
 
-    /// Appends bytes of a file to `out`, and returns the length of the file.
+    /// Appends up to `len_max` bytes of a snapshot file to `out`. Returns the file's length, or
+    /// `None` if there is no such snapshot.
     pub(crate) fn read(
         &mut self,
         disk: &mut dyn Disk,
@@ -456,23 +458,24 @@ impl Snapshots {
         self.pinned = pinned;
     }
 
-    /// The oldest complete one that is no longer needed.
+    /// Returns the oldest complete snapshot that is no longer needed.
     pub(crate) fn removable(&self) -> Option<EntryId> {
         self.older.iter().copied().find(|last| !self.pinned.contains(last))
     }
 
-    /// The number of complete ones that are no longer needed.
+    /// Returns the number of complete snapshots that are no longer needed.
     pub(crate) fn removable_count(&self) -> usize {
         self.older.iter().filter(|last| !self.pinned.contains(last)).count()
     }
 
-    /// Its file is about to be deleted.
+    /// Stops tracking a replaced snapshot, whose file the caller is about to delete.
     pub(crate) fn forget(&mut self, last: EntryId) {
         self.reader.take_if(|(info, _)| info.meta.last == last);
         self.older.retain(|older| *older != last);
     }
 
-    /// Renames a synced file to its final name.
+    /// Makes a synced file the newest snapshot by renaming it durably. Returns `None` if the disk
+    /// is full.
     fn publish(
         &mut self,
         disk: &mut dyn Disk,
@@ -525,7 +528,7 @@ impl Snapshots {
     }
 }
 
-/// Passes the verified content of a complete snapshot to `each`, and returns its position.
+/// Passes the position and the verified content of a complete snapshot to `each`, in pieces.
 pub(crate) fn load(
     disk: &mut dyn Disk,
     cluster_id: ClusterId,

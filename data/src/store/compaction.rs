@@ -29,6 +29,15 @@ use crate::store::{HARD_STATE_LEN, Store, io_error};
 impl Store {
     /// Starts a snapshot of the state after `meta.last`. That entry is applied, and not older than
     /// the newest snapshot. Only one can be taken at a time.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if the file cannot be created although the disk is not full, and
+    /// [`StoreError::Poisoned`] after an earlier failure.
+    ///
+    /// # Panics
+    ///
+    /// If the log does not hold `meta.last`, if a newer snapshot exists, or if one is being taken.
     pub fn begin_snapshot(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
         assert!(
             self.holds(meta.last),
@@ -38,25 +47,50 @@ impl Store {
         self.poison_on_error(|store| store.snapshots.begin(&mut *store.disk, meta))
     }
 
-    /// Writes a slice of the content. Does nothing if the snapshot was aborted: see
-    /// `snapshot_in_progress`.
+    /// Appends content to the snapshot that is being taken. Does nothing if the snapshot was
+    /// aborted: see `snapshot_in_progress`.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if the write fails although the disk is not full, and
+    /// [`StoreError::Poisoned`] after an earlier failure.
+    ///
+    /// # Panics
+    ///
+    /// If it is called between `end_snapshot` and `finish_snapshot`.
     pub fn write_snapshot(&mut self, content: &[u8]) -> Result<(), StoreError> {
         self.poison_on_error(|store| store.snapshots.write(&mut *store.disk, content))
     }
 
     /// Syncs an unfinished snapshot, taken or received, if much of it is not synced yet. Returns
     /// whether there was one.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if the sync fails although the disk is not full, and
+    /// [`StoreError::Poisoned`] after an earlier failure.
     pub fn sync_snapshot_part(&mut self) -> Result<bool, StoreError> {
         self.poison_on_error(|store| store.snapshots.sync_part(&mut *store.disk))
     }
 
     /// Writes the end of the snapshot, and syncs the file. Returns false if that is done already.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if the write or sync fails although the disk is not full, and
+    /// [`StoreError::Poisoned`] after an earlier failure.
     pub fn end_snapshot(&mut self) -> Result<bool, StoreError> {
         self.poison_on_error(|store| store.snapshots.end(&mut *store.disk))
     }
 
-    /// Makes the snapshot the newest, durably. After `end_snapshot` that takes one sync.
-    /// `trim_slice` deletes older ones. `None`: it was aborted because the disk is full.
+    /// Completes the snapshot that is being taken, and makes it the newest, durably. After
+    /// `end_snapshot` that takes one sync. `trim_slice` deletes older ones. `None`: it was aborted
+    /// because the disk is full.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if the file cannot be written, renamed or synced, and
+    /// [`StoreError::Poisoned`] after an earlier failure.
     pub fn finish_snapshot(&mut self) -> Result<Option<SnapshotInfo>, StoreError> {
         let finished = self.poison_on_error(|store| store.snapshots.finish(&mut *store.disk))?;
         self.count_below_snapshot();
@@ -64,6 +98,11 @@ impl Store {
     }
 
     /// Aborts the snapshot that is being taken, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if its file cannot be deleted, and [`StoreError::Poisoned`] after an
+    /// earlier failure.
     pub fn abort_snapshot(&mut self) -> Result<(), StoreError> {
         self.poison_on_error(|store| store.snapshots.abort(&mut *store.disk))
     }
@@ -86,6 +125,11 @@ impl Store {
     /// Appends at most `len_max` bytes of a complete snapshot's file to `out`, from `offset` on;
     /// none after its end. Returns the length of the file. `None`: this snapshot does not exist
     /// (any more), or cannot be read.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if the read fails for another reason than lost data, and
+    /// [`StoreError::Poisoned`] after an earlier failure.
     pub fn read_snapshot(
         &mut self,
         last: EntryId,
@@ -112,34 +156,55 @@ impl Store {
     }
 
     /// Starts to receive a snapshot from a peer. Aborts an earlier one.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if the file cannot be created although the disk is not full, and
+    /// [`StoreError::Poisoned`] after an earlier failure.
     pub fn begin_incoming(&mut self, last: EntryId) -> Result<(), StoreError> {
         self.poison_on_error(|store| store.snapshots.begin_incoming(&mut *store.disk, last))
     }
 
-    /// Appends the next bytes of the file. Does nothing if the snapshot was aborted: see
-    /// `incoming_len`.
+    /// Appends bytes to the snapshot file that is being received. Does nothing if the snapshot was
+    /// aborted: see `incoming_len`.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if the write fails although the disk is not full, and
+    /// [`StoreError::Poisoned`] after an earlier failure.
     pub fn write_incoming(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         self.poison_on_error(|store| store.snapshots.write_incoming(&mut *store.disk, bytes))
     }
 
-    /// The snapshot that is being received, and its length so far, from which to resume. `None`
-    /// also if a full disk has aborted it.
+    /// Returns the last entry of the snapshot that is being received, and its length so far, from
+    /// which to resume. `None` also if a full disk has aborted it.
     pub fn incoming_len(&self) -> Option<(EntryId, u64)> {
         self.snapshots.incoming_len()
     }
 
     /// Aborts the snapshot that is being received, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if its file cannot be deleted, and [`StoreError::Poisoned`] after an
+    /// earlier failure.
     pub fn abort_incoming(&mut self) -> Result<(), StoreError> {
         self.poison_on_error(|store| store.snapshots.abort_incoming(&mut *store.disk))
     }
 
     /// Syncs the snapshot that is being received. Returns false if there was nothing to sync.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if the sync fails although the disk is not full, and
+    /// [`StoreError::Poisoned`] after an earlier failure.
     pub fn sync_incoming(&mut self) -> Result<bool, StoreError> {
         self.poison_on_error(|store| store.snapshots.sync_incoming(&mut *store.disk))
     }
 
-    /// Whether `sync_incoming` and `free_space_step` have done what they can, so that
-    /// `finish_incoming` and `install` take one sync each.
+    /// Returns whether a received snapshot can be installed quickly: `sync_incoming` and
+    /// `free_space_step` have done their part, so `finish_incoming` and `install` take one sync
+    /// each.
     pub fn is_ready_to_install(&self) -> bool {
         self.snapshots.incoming_unsynced_len() == 0
             && (self.no_space || self.has_room(batch::padded_len(0)))
@@ -149,9 +214,14 @@ impl Store {
     /// `SnapshotDecoder`. If the log does not have its last entry, call `install` before saving
     /// anything else; so no save may be pending. `None`: it was aborted, because the disk is full
     /// or because it is not newer than the newest.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if the file cannot be synced or renamed or the next segment cannot be
+    /// written, and [`StoreError::Poisoned`] after an earlier failure.
     pub fn finish_incoming(&mut self) -> Result<Option<SnapshotInfo>, StoreError> {
-        // Make room for the base batch first: once the snapshot has its name, the installation must
-        // succeed.
+        // Secure disk space for the base batch first: once the snapshot has its name, the
+        // installation must succeed.
         if !self.make_room(batch::padded_len(0))? {
             self.poison_on_error(|store| {
                 store.snapshots.abort_incoming_for_space(&mut *store.disk)
@@ -170,8 +240,18 @@ impl Store {
             && self.terms.at(entry.index) == entry.term
     }
 
-    /// Makes the log empty and begin after the newest snapshot, which must end with `last`, with
-    /// this hard state. Durable when it returns. Staged entries that were not saved are dropped.
+    /// Replaces the log by an empty one that begins after the newest snapshot, and saves
+    /// `hard_state`. Durable when it returns. Staged entries that were not saved are dropped.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if a write or sync fails, and [`StoreError::Poisoned`] after an earlier
+    /// failure.
+    ///
+    /// # Panics
+    ///
+    /// If the newest snapshot does not end with `last`, if a save is pending, or if `hard_state`
+    /// contradicts the log or the snapshot.
     pub fn install(&mut self, last: EntryId, hard_state: HardState) -> Result<(), StoreError> {
         assert_eq!(
             self.snapshot().map(|newest| newest.meta.last),
@@ -193,9 +273,16 @@ impl Store {
         self.record_vote()
     }
 
-    /// Raises the base to `to`, which the newest snapshot must cover. Entries up to there can no
-    /// longer be read; `trim_slice` deletes their files. Does nothing if the base is higher
-    /// already.
+    /// Drops the log entries up to `to`, if they are not dropped already. They can no longer be
+    /// read, and `trim_slice` deletes their files.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Poisoned`] after an earlier failure.
+    ///
+    /// # Panics
+    ///
+    /// If `to` is beyond the newest snapshot or the written entries.
     pub fn compact(&mut self, to: Index) -> Result<(), StoreError> {
         self.poison_on_error(|_| Ok(()))?;
         let covered = self.snapshot_index().min(self.written_last());
@@ -219,14 +306,14 @@ impl Store {
         Ok(())
     }
 
-    /// From now on unneeded segments are kept for recycling, up to this total length and one more
-    /// file. Until the first call they are deleted.
+    /// Turns on the recycling of unneeded segments, which are then kept up to this total length and
+    /// one more file. Until the first call they are deleted.
     pub fn set_recycling(&mut self, free_bytes_max: u64) {
         self.free_bytes_max = Some(free_bytes_max);
     }
 
-    /// While space is short, unneeded files are deleted without delay, and none are kept for
-    /// recycling.
+    /// Tells the store whether disk space is short. While space is short, unneeded files are
+    /// deleted without delay, and none are kept for recycling.
     pub fn set_space_short(&mut self, is_short: bool) {
         self.is_space_short = is_short;
     }
@@ -244,7 +331,8 @@ impl Store {
         self.segment_len
     }
 
-    /// Like `free_bytes`, without free segments.
+    /// Returns the free space that the file system reports, not counting segments that wait to be
+    /// recycled.
     pub fn disk_free_bytes(&self) -> Option<u64> {
         self.disk.free_bytes()
     }
@@ -271,7 +359,8 @@ impl Store {
         self.is_space_short || self.no_space() || self.snapshot_no_space()
     }
 
-    /// How many unneeded segments are kept. On a full disk their space is worth more.
+    /// Returns how many unneeded segments may be kept for recycling. On a full disk their space is
+    /// worth more.
     fn free_count_max(&self) -> u64 {
         let bytes_max = self.free_bytes_max.filter(|_| !self.is_disk_full());
         bytes_max.map_or(0, |bytes_max| bytes_max / self.segment_len + 1)
@@ -280,7 +369,7 @@ impl Store {
     /// Whether unneeded files can be freed now. Then call `trim_slice` once per tick.
     pub fn needs_trim(&self) -> bool {
         // Not while a save is pending, since it may be the first batch of its segment. But a save
-        // that waits for disk space is not written yet, and this may make room.
+        // that waits for disk space is not written yet, and this may free some.
         let is_settled = self.pending.is_none() && self.is_segment_recorded();
         !self.poisoned && is_settled && self.has_unneeded_files()
     }
@@ -299,7 +388,8 @@ impl Store {
         unneeded || self.free.count() > self.free_count_max()
     }
 
-    /// Whether there are so many that one `trim_slice` per tick is not enough.
+    /// Returns whether deleting unneeded files is urgent, because the disk is full or one
+    /// `trim_slice` per tick cannot keep up.
     pub fn trim_is_late(&self) -> bool {
         // A small log may get small snapshots faster than one per tick.
         self.is_disk_full()
@@ -308,6 +398,11 @@ impl Store {
     }
 
     /// Deletes an unneeded file, or a slice of a large one.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if a file cannot be renamed, truncated or deleted, and
+    /// [`StoreError::Poisoned`] after an earlier failure.
     pub fn trim_slice(&mut self) -> Result<(), StoreError> {
         if !self.needs_trim() && !self.poisoned {
             return Ok(());
@@ -342,6 +437,7 @@ impl Store {
                     let name = store.oldest;
                     store.reader.take_if(|(reader, _)| *reader == name);
                     store.oldest = name.next();
+                    // A segment that may be damaged is not recycled.
                     let is_wanted = store.free.count() < store.free_count_max()
                         && store.repairs.segment < Some(name);
                     if is_wanted
@@ -365,7 +461,7 @@ impl Store {
         })
     }
 
-    /// The first segment with an entry above the base, or the current one.
+    /// Returns the first segment that holds an uncompacted entry, or else the current segment.
     fn oldest_needed(&self) -> SegmentName {
         self.places.front().map_or(self.current.header.name, |place| place.segment())
     }
@@ -387,8 +483,8 @@ impl Store {
             - self.snapshot_index().max(self.base.index).min(self.written_last()).0
     }
 
-    /// The lowest base at which at most `bytes_max` of the entries covered by the newest snapshot
-    /// remain, for slow followers.
+    /// Returns the lowest index to compact to that leaves at most `bytes_max` of the entries that
+    /// the newest snapshot covers. They are kept for slow followers.
     pub fn tail_start(&self, bytes_max: u64) -> Index {
         let covered = self.snapshot_index().clamp(self.base.index, self.written_last());
         let count = usize::try_from(covered.0 - self.base.index.0).unwrap_or(0);
@@ -405,8 +501,8 @@ impl Store {
         Index(covered.0 - kept.count() as u64)
     }
 
-    /// The lowest base at which the full segments of the log take at most `bytes_max`, and one
-    /// segment more. Short batches take much more space than their entries.
+    /// Returns the lowest index to compact to so that the log's full segments take at most
+    /// `bytes_max` plus one segment. Short batches take much more space than their entries.
     pub fn base_for_space(&self, bytes_max: u64) -> Index {
         let first = self.current.header.name.0.saturating_sub(bytes_max / self.segment_len + 1);
         Index(
@@ -417,6 +513,11 @@ impl Store {
 
     /// Passes the verified content of the newest snapshot to `each`. Returns its position; `None`:
     /// there is none.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenError::Snapshot`] if the file is damaged, and [`OpenError::Io`] if it cannot be read.
+    /// `each` may have received a part of the content by then.
     pub fn load_snapshot(
         &mut self,
         mut each: impl FnMut(&[u8]),
@@ -432,7 +533,7 @@ impl Store {
         self.snapshot().map_or(Index(0), |newest| newest.meta.last.index)
     }
 
-    /// Call it when the newest snapshot has changed.
+    /// Recomputes `below_snapshot_bytes`, as is necessary whenever the newest snapshot has changed.
     pub(crate) fn count_below_snapshot(&mut self) {
         let covered = self.snapshot_index().0.saturating_sub(self.base.index.0);
         let count = usize::try_from(covered)

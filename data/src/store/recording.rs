@@ -1,4 +1,5 @@
-//! Keeps `promised` up to date. Part of [`Store`].
+//! Keeps the term, the vote and the synced end of the log up to date in the file `promised`. Part
+//! of [`Store`].
 
 use raft::EntryId;
 
@@ -10,24 +11,25 @@ use crate::store::Store;
 
 const BLOCK: u64 = BLOCK_LEN as u64;
 
-/// How far the files of `promised` have followed the record in memory. All numbers are values of
-/// its `sequence`.
+/// Tracks which changes of the `Promised` record in memory have reached its two files. All numbers
+/// are values of its `sequence`.
 #[derive(Debug)]
 pub(super) struct Recorded {
+    /// The sequence number that each of the two files holds.
     files: [u64; 2],
-    /// The change that named the current segment.
+    /// The sequence number of the change that named the current segment.
     pub(super) segment: u64,
-    /// The last change of the roster.
+    /// The sequence number of the last change of the roster.
     roster: u64,
 }
 
 impl Recorded {
-    /// Both files hold this record.
+    /// Returns the state in which both files hold `promised`.
     pub(super) fn up_to_date(promised: &Promised) -> Recorded {
         Recorded { files: [promised.sequence; 2], segment: 0, roster: 0 }
     }
 
-    /// The last change that both files have.
+    /// Returns the sequence number of the last change that both files have.
     pub(super) fn in_both(&self) -> u64 {
         self.files[0].min(self.files[1])
     }
@@ -38,7 +40,8 @@ impl Store {
         &self.promised
     }
 
-    /// Replaces the roster. Call `record_step` until `has_unrecorded_roster` returns false.
+    /// Replaces the saved facts about the cluster's members, so far only in memory. Call
+    /// `record_step` until `has_unrecorded_roster` returns false.
     pub fn set_roster(&mut self, roster: Roster) {
         self.recorded.roster = self.change_record(|promised| promised.roster = roster);
     }
@@ -53,13 +56,18 @@ impl Store {
         self.promised.offset < self.reach()
     }
 
-    /// Whether one file of `promised` is older than the record.
+    /// Returns whether a file of `promised` is older than the record in memory.
     pub fn has_lagging_copy(&self) -> bool {
         self.recorded.in_both() < self.promised.sequence
     }
 
     /// Brings one file of `promised` up to date, with one sync. That is the older file, so that a
     /// torn write loses nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if the write or sync fails, and [`StoreError::Poisoned`] after an earlier
+    /// failure.
     pub fn record_step(&mut self) -> Result<(), StoreError> {
         if self.pending.is_none() && self.has_unrecorded_reach() {
             self.change_record(|_| {});
@@ -76,11 +84,21 @@ impl Store {
     }
 
     /// Brings both files of `promised` up to date.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if a write or sync fails, and [`StoreError::Poisoned`] after an earlier
+    /// failure.
     pub fn record_reach(&mut self) -> Result<(), StoreError> {
         self.record(|_| {})
     }
 
-    /// Before a clean stop: seals the log, and records that it ends here.
+    /// Prepares a clean stop: seals the log, and records in `promised` that it ends here.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if a write or sync fails, and [`StoreError::Poisoned`] after an earlier
+    /// failure.
     pub fn close(&mut self) -> Result<(), StoreError> {
         if self.needs_seal() {
             self.seal()?;
@@ -89,20 +107,21 @@ impl Store {
         self.record(|promised| promised.is_closed = is_closed)
     }
 
-    /// A batch is synced. Records its term and vote if they are new, before anything relies on
-    /// them.
+    /// Writes a new term or vote to `promised`, and clears the mark of a clean stop. Call it once a
+    /// batch is synced, before anything relies on that batch.
     pub(super) fn record_vote(&mut self) -> Result<(), StoreError> {
         let is_outdated = self.promised.hard_state != self.hard_state || self.promised.is_closed;
         if is_outdated { self.record_reach() } else { Ok(()) }
     }
 
-    /// Changes the record, and writes both of its files.
+    /// Changes the `Promised` record, and writes both of its files.
     pub(super) fn record(&mut self, change: impl FnOnce(&mut Promised)) -> Result<(), StoreError> {
         self.change_record(change);
         PROMISED.iter().try_for_each(|_| self.record_step())
     }
 
-    /// Changes the record in memory, and adds the synced end of the log. Returns its `sequence`.
+    /// Changes the `Promised` record in memory, and adds the synced end of the log. Returns its
+    /// `sequence`.
     pub(super) fn change_record(&mut self, change: impl FnOnce(&mut Promised)) -> u64 {
         let last = self.written_last_id();
         let reach = self.reach();
@@ -118,7 +137,8 @@ impl Store {
         promised.sequence
     }
 
-    /// Where the batches end that anything relies on. Nothing relies on a seal.
+    /// Returns the byte offset after the last batch in the current segment, not counting a final
+    /// seal.
     fn reach(&self) -> u64 {
         if self.sealed { self.used.saturating_sub(BLOCK) } else { self.used }
     }

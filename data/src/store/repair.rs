@@ -20,12 +20,12 @@ use crate::snapshot::{SNAPSHOT_DIR, SnapshotDecoder, snapshot_path};
 use crate::store::Store;
 use crate::store::scrub::{Scrub, SegmentCheck, SnapshotCheck};
 
-/// Something that an operator should know.
+/// An event of damage or repair that the node should report to its operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Notice {
-    /// The start has cut off a torn write.
+    /// Recovery has cut off a torn write at the end of the log.
     TailCut { segment: SegmentName, offset: u64 },
-    /// Names the file and the damage.
+    /// Damage was found. The text names the file and what is wrong with it.
     Damaged(String),
     /// All damage found so far is repaired.
     Repaired,
@@ -35,25 +35,26 @@ pub enum Notice {
 #[derive(Debug, Default)]
 pub(crate) struct Repairs {
     pub(crate) notices: Vec<Notice>,
-    /// The latest damage, until all is repaired.
+    /// A description of the latest damage, kept until all damage is repaired.
     damage: Option<String>,
-    /// This segment and all earlier ones must go.
+    /// The last damaged segment. The repair deletes it and all earlier ones.
     pub(super) segment: Option<SegmentName>,
-    /// `free_space_step` must move the log out of this segment.
+    /// The damaged segment that `free_space_step` must stop writing to, if it is the current one.
     pub(super) leaving: Option<SegmentName>,
     /// The last entry that could not be read.
     pub(super) entry: Index,
-    /// The files of the identity for which the disk had no room.
+    /// The identity files that could not be rewritten because the disk was full.
     lacking_copies: Vec<&'static str>,
-    /// Files of a damaged log. They stay until the new log has reached the floor.
+    /// Files of a damaged log. They stay until the new log reaches as far as the damaged one did.
     pub(crate) set_aside: Vec<String>,
-    /// Or until the new log needs their space.
+    /// Whether the files in `set_aside` may be deleted early, because the new log needs their disk
+    /// space.
     is_space_needed: bool,
     scrub: Option<Scrub>,
 }
 
 impl Repairs {
-    /// The small files, each of which exists twice.
+    /// Both copies of each of the metadata files `promised` and `identity`.
     pub(crate) const COPIED_FILES: [&'static str; 4] =
         [PROMISED[0], PROMISED[1], IDENTITY, IDENTITY_COPY];
 
@@ -100,12 +101,12 @@ impl Repairs {
 }
 
 impl Store {
-    /// The notices since the last call.
+    /// Returns the notices of damage and repair since the last call.
     pub fn take_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.repairs.notices)
     }
 
-    /// The latest damage, until all is repaired.
+    /// Returns a description of the latest damage, or `None` once all damage is repaired.
     pub fn damage(&self) -> Option<&str> {
         self.repairs.damage.as_deref()
     }
@@ -120,9 +121,10 @@ impl Store {
         index <= self.repairs.entry
     }
 
-    /// The log must be compacted this far to get rid of damage; no further than `covered`. That is
-    /// the end of the last damaged segment. Until its entries are covered, it is the last
-    /// unreadable entry: the later ones may be committed only once a follower has got past that.
+    /// Returns the index, at most `covered`, up to which the log must be compacted to get rid of
+    /// damage. That is the end of the last damaged segment. Until its entries are covered, it is
+    /// the last unreadable entry: the later ones may be committed only once a follower has got past
+    /// that.
     pub fn repair_index(&self, covered: Index) -> Index {
         let Some(segment) = self.repairs.segment else { return Index(0) };
         let end = Index(
@@ -136,8 +138,8 @@ impl Store {
             .unwrap_or_default()
     }
 
-    /// Another node has all committed entries, and the disk is too small for them beside the files
-    /// of the damaged log: those may go now.
+    /// Allows the files of a damaged log to be deleted before the log is refilled. Call it if
+    /// another node has all committed entries, and the disk is too small for both.
     pub fn release_set_aside(&mut self) {
         self.repairs.is_space_needed = true;
     }
@@ -151,7 +153,13 @@ impl Store {
         self.promised.floor.is_some()
     }
 
-    /// Decides to leave a damaged segment, and notices when all is repaired. Call it once per tick.
+    /// Advances the repair of damage: recreates lost directories, schedules the switch from a
+    /// damaged segment, and reports when all is repaired. Call it once per tick.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if a lost directory cannot be created, and [`StoreError::Poisoned`] after
+    /// an earlier failure.
     pub fn advance_repairs(&mut self) -> Result<(), StoreError> {
         for dir in [LOG_DIR, SNAPSHOT_DIR] {
             if self.repairs.damage.is_some()
@@ -189,8 +197,15 @@ impl Store {
             .is_err_and(|error| matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)))
     }
 
-    /// Checks the next slice of the files, with one read unless it is damaged. Returns true at the
-    /// end of a pass; the next call begins another.
+    /// Checks the next slice of the node's files for damage, with one read if it is intact. Returns
+    /// true at the end of a pass; the next call begins another.
+    ///
+    /// Damage is no error, but is reported by `take_notices`.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Io`] if a file cannot be accessed or rewritten, and [`StoreError::Poisoned`]
+    /// after an earlier failure.
     pub fn scrub_slice(&mut self) -> Result<bool, StoreError> {
         self.poison_on_error(|store| {
             let newest = store.snapshot().map(|newest| newest.meta.last);
@@ -244,7 +259,7 @@ impl Store {
         })
     }
 
-    /// Returns whether the file is finished.
+    /// Checks the next slice of a snapshot for damage. Returns whether the file is finished.
     fn scrub_snapshot(&mut self, check: &mut SnapshotCheck) -> io::Result<bool> {
         let mut slice = Vec::new();
         salvage(
@@ -261,7 +276,7 @@ impl Store {
         }))
     }
 
-    /// Returns whether the file is finished.
+    /// Checks the next slice of a segment for damage. Returns whether the file is finished.
     fn scrub_segment(&mut self, check: &mut SegmentCheck, end: Option<u64>) -> io::Result<bool> {
         let mut slice = Vec::new();
         let file_len = match self.disk.open(&check.name.path()) {

@@ -12,13 +12,13 @@ use crate::log::batch::{BATCH_HEADER_LEN, BatchHeader};
 use crate::log::segment::{SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
 use crate::snapshot::{SnapshotDecoder, snapshot_path};
 
-/// What is left of one pass.
+/// The progress of one pass of checking all files for damage.
 #[derive(Debug)]
 pub(crate) struct Scrub {
     pub(crate) copied_files: &'static [&'static str],
     pub(crate) snapshot: Option<SnapshotCheck>,
     pub(crate) segment: SegmentCheck,
-    /// Where the log ended when the pass began.
+    /// The segment in which the log ended when the pass began.
     pub(crate) end: (SegmentName, u64),
 }
 
@@ -45,10 +45,10 @@ impl SnapshotCheck {
 #[derive(Debug)]
 pub(crate) struct SegmentCheck {
     pub(crate) name: SegmentName,
-    /// Where the next slice begins.
+    /// The offset in the segment at which the next slice begins.
     pub(crate) offset: u64,
     header: Option<SegmentHeader>,
-    /// The offset and the header of a batch, and the checksum of its body so far.
+    /// The batch whose body is being checked, which may span several slices.
     batch: Option<(u64, BatchHeader, u32)>,
 }
 
@@ -108,6 +108,7 @@ impl SegmentCheck {
             let seed = segment_header.seed(self.offset);
             match BatchHeader::decode(bytes, &seed) {
                 Some(header) => self.batch = Some((self.offset, header, seed.checksum(&[]))),
+                // The salt is the end mark of a segment.
                 None if end.contains(&self.offset)
                     && bytes.starts_with(&salt.number().to_le_bytes()) =>
                 {

@@ -4,10 +4,10 @@ use data::{
 };
 use raft::{DiskId, EntryHeader, EntryKind, HardState, Index, NodeId, Save, SaveId, Term};
 
-/// Where the log of a new directory begins.
+/// The path of the first segment in a new directory.
 pub(crate) const FIRST_SEGMENT: &str = "log/0000000000000001.seg";
 
-/// Segments of 64 KiB, the smallest.
+/// Store options with the smallest segments, of 64 KiB, and a tiny cache.
 pub(crate) const SMALL: Options = Options { max_log_bytes: Some(16 << 10), cache_bytes: 2 << 10 };
 
 pub(crate) fn identity() -> Identity {
@@ -22,7 +22,7 @@ pub(crate) fn identity() -> Identity {
     }
 }
 
-/// An encoded entry.
+/// Encodes a command entry with this term and payload.
 pub(crate) fn entry(term: u64, payload: &[u8]) -> Vec<u8> {
     let payload_len = u32::try_from(payload.len()).expect("test payloads are short");
     let header = EntryHeader {
@@ -35,7 +35,7 @@ pub(crate) fn entry(term: u64, payload: &[u8]) -> Vec<u8> {
     [&header.encode()[..], payload].concat()
 }
 
-/// Entry 1, as `init` writes it.
+/// Encodes the membership entry with which the tests initialise a log.
 pub(crate) fn first_entry() -> Vec<u8> {
     let header = EntryHeader {
         term: Term(0),
@@ -51,7 +51,8 @@ pub(crate) fn vote(term: u64, node: u64) -> HardState {
     HardState { term: Term(term), voted_for: (node > 0).then_some(NodeId(node)) }
 }
 
-/// A crash may tear a batch or one file of `promised`, and must not look like any other damage.
+/// Asserts that recovery has reported no damage, except a torn file of `promised`, which a crash
+/// may cause.
 pub(crate) fn assert_undamaged(store: &mut Store) {
     assert_eq!(store.promised().floor, None);
     for notice in store.take_notices() {
@@ -61,24 +62,24 @@ pub(crate) fn assert_undamaged(store: &mut Store) {
     }
 }
 
-/// A directory as `init` leaves it.
+/// Returns a fake disk with a freshly initialised data directory.
 pub(crate) fn new_disk() -> FakeDisk {
     let mut disk = FakeDisk::new();
     init(&mut disk, &identity(), &first_entry()).expect("a new disk is healthy");
     disk
 }
 
-/// What a log says: the model of everything that recovery may return.
+/// A model of a log's content, with which the result of recovery is compared.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Content {
     pub(crate) hard_state: HardState,
     pub(crate) commit_index: u64,
-    /// Encoded, from entry 1.
+    /// The encoded entries, starting at index 1.
     pub(crate) entries: Vec<Vec<u8>>,
 }
 
 impl Content {
-    /// After `init`.
+    /// Returns the content of a freshly initialised log.
     pub(crate) fn new() -> Content {
         Content { hard_state: HardState::default(), commit_index: 1, entries: vec![first_entry()] }
     }
@@ -178,7 +179,7 @@ pub(crate) fn start_save(
     })
 }
 
-/// A log and its model, side by side.
+/// A store on a fake disk, together with the content that it is expected to have.
 pub(crate) struct Log {
     pub(crate) disk: FakeDisk,
     pub(crate) store: Store,
@@ -192,7 +193,8 @@ impl Log {
         Log { disk, store, content }
     }
 
-    /// No other node could refill this log, so a start fails if it has lost entries.
+    /// Creates the log of a cluster's only voter. No other node could refill this log, so a start
+    /// fails if it has lost entries.
     pub(crate) fn of_sole_voter() -> Log {
         let mut log = Log::new();
         log.store.set_roster(Roster { is_sole_voter: true, bytes: Vec::new() });
@@ -200,7 +202,7 @@ impl Log {
         log
     }
 
-    /// A save that must succeed.
+    /// Saves entries from `first` on, asserts that they are synced, and updates the model.
     pub(crate) fn save(&mut self, hard_state: HardState, first: u64, entries: &[Vec<u8>]) {
         let commit_index = self.content.commit_index;
         let status = save(&mut self.store, hard_state, commit_index, first, entries)
@@ -209,7 +211,7 @@ impl Log {
         self.content = self.content.after(hard_state, commit_index, first, entries);
     }
 
-    /// One more entry of term 1.
+    /// Saves one more entry of term 1.
     pub(crate) fn append(&mut self, payload: &[u8]) {
         self.save(vote(1, 1), self.content.last_index() + 1, &[entry(1, payload)]);
     }
@@ -221,13 +223,13 @@ impl Log {
         }
     }
 
-    /// Offset and length of the last batch, and its segment.
+    /// Returns the location of the log's last batch.
     pub(crate) fn last_batch(&self) -> (String, u64, u64) {
         batches(&self.disk).pop().expect("a log is never without a batch")
     }
 }
 
-/// All batches, as the dump shows them: segment, offset, length.
+/// Returns the locations of all batches that `inspect` finds.
 pub(crate) fn batches(disk: &FakeDisk) -> Vec<(String, u64, u64)> {
     let mut found = Vec::new();
     let mut segment = String::new();
@@ -242,7 +244,7 @@ pub(crate) fn batches(disk: &FakeDisk) -> Vec<(String, u64, u64)> {
     found
 }
 
-/// The segments that hold a batch.
+/// Returns the paths of the segments that hold a batch.
 pub(crate) fn segments_in_use(disk: &FakeDisk) -> Vec<String> {
     let mut segments: Vec<String> =
         batches(disk).into_iter().map(|(segment, ..)| segment).collect();
@@ -250,7 +252,7 @@ pub(crate) fn segments_in_use(disk: &FakeDisk) -> Vec<String> {
     segments
 }
 
-/// All files, with their bytes.
+/// Returns the content and the path of every file.
 pub(crate) fn contents(disk: &FakeDisk) -> Vec<(Option<Vec<u8>>, String)> {
     disk.files().into_iter().map(|path| (disk.content(&path), path)).collect()
 }

@@ -1,5 +1,5 @@
-//! Any crash at any step: what was acknowledged comes back, and what was under way comes back whole
-//! or not at all.
+//! Tests of crashes at any step: acknowledged saves survive, and an unfinished save survives as a
+//! whole or not at all.
 
 use data::fake::FakeDisk;
 use data::{Options, SaveStatus, Store, StoreError};
@@ -9,8 +9,8 @@ use test_support::effort;
 
 use crate::common::{Content, entry, new_disk, open, open_with, save, term_of, vote};
 
-/// A node's log through many runs. The model knows what was acknowledged, and what was under way
-/// when the run ended.
+/// Drives a log through many random runs, each of which ends in a crash. The model knows what was
+/// acknowledged, and what was under way when the run ended.
 struct RandomRuns {
     rng: Rng,
     disk: FakeDisk,
@@ -19,7 +19,7 @@ struct RandomRuns {
     counts: Counts,
 }
 
-/// What happened, so that a run in which nothing did can be told from one that passed.
+/// Counts of the events in the random runs, which show that the test has exercised enough.
 #[derive(Default, Debug)]
 struct Counts {
     saves: u64,
@@ -43,7 +43,7 @@ impl RandomRuns {
         }
     }
 
-    /// One run: open, work, end somehow.
+    /// Recovers the log, makes random saves under injected faults, and ends with a crash.
     fn run(&mut self) {
         let mut store = self.recover();
         let steps = self.rng.u64(..60);
@@ -106,8 +106,8 @@ impl RandomRuns {
         }
     }
 
-    /// A save that raft might ask for: terms and votes do not fall, committed entries are not
-    /// replaced.
+    /// Draws a random save that raft might ask for: terms and votes do not fall, committed entries
+    /// are not replaced.
     fn draw_save(&mut self) -> (HardState, u64, u64, Vec<Vec<u8>>) {
         let Content { hard_state, commit_index, .. } = self.acknowledged;
         let next = self.acknowledged.last_index() + 1;
@@ -235,8 +235,8 @@ fn segment_count(disk: &FakeDisk) -> u64 {
     disk.files().iter().filter(|path| path.starts_with("log/")).count() as u64
 }
 
-/// A fixed run: small and large saves through several segments, with slices in between. Ends at the
-/// first failure.
+/// Makes a fixed series of small and large saves through several segments, with preparation steps
+/// in between. Ends at the first failure.
 fn fixed_run(
     disk: &FakeDisk,
     acknowledged: &mut Content,
@@ -300,8 +300,8 @@ fn a_crash_at_any_step_of_a_segment_change_loses_nothing() {
     assert!(effort::share(all_steps / 2) < cut_short, "few of {all_steps} steps were reached");
 }
 
-/// Opens the log; every recovery cut short at one of its steps, and then finished, must come to the
-/// same.
+/// Recovers the log and returns its content. Also crashes recovery at each of its steps, and checks
+/// that the log still opens with anything that recovery had returned.
 fn recover_through_crashes(disk: &FakeDisk, what: &str) -> Content {
     let straight = disk.fork();
     let before = straight.steps();

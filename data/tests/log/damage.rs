@@ -1,5 +1,5 @@
-//! What no crash can have done is found, and named with file and offset. These logs belong to a
-//! sole voter, so a start either has every entry, or fails and changes nothing.
+//! Tests that damage to a log is detected, and reported with file and offset. These logs belong to
+//! a sole voter, so a start either has every entry, or fails and changes nothing.
 
 use data::fake::FakeDisk;
 use data::{OpenError, Record, Recovered, SegmentName, Store, inspect, verify};
@@ -11,11 +11,11 @@ use crate::common::{
 };
 use crate::snapshots::{id, loaded, take, transfer};
 
-/// What a start has made of a directory.
+/// The result of opening a possibly damaged directory.
 #[derive(PartialEq, Debug)]
 enum Outcome {
     Intact,
-    /// It has lost nothing by this damage.
+    /// Recovery has found this damage, but lost no entry.
     Skipped(String),
     Refused(String),
 }
@@ -30,7 +30,7 @@ impl Outcome {
     }
 }
 
-/// Starts on a damaged copy of the log. If that succeeds, nothing may be lost or changed.
+/// Opens a damaged copy of the log. If that succeeds, nothing may be lost or changed.
 fn start(log: &mut Log, disk: &FakeDisk) -> Outcome {
     let steps = disk.steps();
     let verified = verify(&mut disk.clone(), &identity());
@@ -66,7 +66,7 @@ fn assert_names(damage: &str, segment: &str, offset: u64) {
     assert!(is_named, "not offset {offset} of {segment}: {damage}");
 }
 
-/// Several segments, and several kinds of batch. The last batch is a seal.
+/// Builds a log with three segments and several kinds of batch. The last batch is a seal.
 fn long_log() -> Log {
     let mut log = Log::of_sole_voter();
     log.append(b"a");
@@ -126,8 +126,8 @@ fn flipping_the_highest_bit_of_a_byte_before_the_last_batch_is_found() {
     flip_everything(long_log(), 0x80, 11);
 }
 
-/// A log whose first segments are gone: it begins with a kept tail, or behind a base batch. One
-/// more segment follows.
+/// Builds a log whose first segments are deleted, after a snapshot was `installed` or else taken
+/// locally. One more segment follows.
 fn compacted_log(installed: bool) -> Log {
     let mut log = long_log();
     let mut last = id(log.content.last_index() - 3, 2);

@@ -1,9 +1,9 @@
-//! What the fake disk says beforehand of a power cut, against power cuts.
+//! Tests that `FakeDisk::survives` correctly predicts what simulated power cuts keep.
 
 use data::{Disk, FakeDisk};
 use fastrand::Rng;
 
-/// Writes, syncs, failed syncs, renames and removals, in any order.
+/// Makes random writes, syncs, failed syncs, renames and removals.
 fn scribble(disk: &mut FakeDisk, rng: &mut Rng) {
     let path = |rng: &mut Rng| ["a", "b", "c"][rng.usize(..3)];
     for _ in 0..rng.usize(1..40) {

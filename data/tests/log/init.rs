@@ -1,4 +1,5 @@
-//! A new directory is complete or counts as empty, and survives damage from its first day.
+//! Tests of `init`: a new directory is either complete or counts as empty, and survives damage from
+//! the start.
 
 use data::{
     FakeDisk, Identity, IdentityError, InitError, InitialMember, Roster, Store, has_state, init,

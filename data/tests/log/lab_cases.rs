@@ -14,8 +14,8 @@ use crate::common::{
 };
 use crate::snapshots::{content, id, loaded, take, transfer};
 
-/// T-60, PeerStorageTerm: every entry of the log gives its term, the base gives its own, and below
-/// it there is nothing.
+/// Recovery returns the term of every entry, and of the entry before the first (T-60,
+/// PeerStorageTerm).
 #[test]
 fn t60_the_terms_of_all_entries_and_of_the_base_are_known() {
     let mut log = Log::new();
@@ -30,8 +30,8 @@ fn t60_the_terms_of_all_entries_and_of_the_base_are_known() {
     assert_eq!(store.first_index(), Index(1));
 }
 
-/// T-61, PeerStorageClearMeta: after appends there are exactly these files, and an interrupted
-/// beginning leaves none of its own.
+/// Appends create exactly the expected files, and a repeated `init` leaves nothing of the old log
+/// (T-61, PeerStorageClearMeta).
 #[test]
 fn t61_appends_create_exactly_the_files_of_a_log_and_a_reset_deletes_the_old_ones() {
     let mut log = Log::new();
@@ -49,8 +49,8 @@ fn t61_appends_create_exactly_the_files_of_a_log_and_a_reset_deletes_the_old_one
     assert_eq!(open(&disk).expect("a new log opens").1, Content::new());
 }
 
-/// T-62, PeerStorageEntries: any range of the log comes back exactly, from memory and from the
-/// disk; a range that leaves it does not.
+/// Any range of the log is read back exactly, from memory or disk, and a range outside the log
+/// panics (T-62, PeerStorageEntries).
 #[test]
 fn t62_any_range_of_entries_is_read_back_exactly() {
     let mut log = Log::new();
@@ -86,8 +86,8 @@ fn t62_any_range_of_entries_is_read_back_exactly() {
     }
 }
 
-/// T-63, PeerStorageAppend: six shapes of an append to entries 3/t3, 4/t4, 5/t5; what stood behind
-/// the new end is gone for ever.
+/// Six kinds of append to the entries 3/t3, 4/t4 and 5/t5 each replace all entries from their first
+/// index on (T-63, PeerStorageAppend).
 #[test]
 fn t63_an_append_replaces_everything_from_its_first_entry_on() {
     // First index and terms of the append, terms of entries 3, 4, ... afterwards.
@@ -122,8 +122,8 @@ fn t63_an_append_replaces_everything_from_its_first_entry_on() {
     }
 }
 
-/// Also T-63: the older tail stays in the file, in its old batch, and still never comes back,
-/// however the log ends.
+/// Replaced entries stay in the file in their old batch, but recovery never brings them back
+/// (T-63).
 #[test]
 fn t63_a_replaced_tail_stays_replaced_after_later_saves_and_crashes() {
     let mut log = Log::new();
@@ -138,8 +138,8 @@ fn t63_a_replaced_tail_stays_replaced_after_later_saves_and_crashes() {
     assert_eq!(found.entries.len(), 2);
 }
 
-/// T-65, GcRaftLog: 100 entries, of which ranges from below go, each once; what is above stays,
-/// byte for byte, and so does all else.
+/// Compacting a log of 100 entries in several steps drops each entry once, and leaves later entries
+/// and the snapshot unchanged (T-65, GcRaftLog).
 #[test]
 fn t65_compaction_drops_exactly_the_entries_up_to_the_base_and_each_once() {
     let mut log = Log::new();
@@ -191,9 +191,8 @@ fn t65_compaction_drops_exactly_the_entries_up_to_the_base_and_each_once() {
     assert!((46..=61).contains(&recovered.base.index.0), "whole segments go: {}", recovered.base);
 }
 
-/// T-69, SnapFile: with and without data. A file is there when it is complete and not before, on
-/// both sides; size and content survive the way; it goes when a newer one has come, and with it the
-/// bytes it took.
+/// A snapshot file appears at sender and receiver only when it is complete, arrives unchanged, and
+/// is deleted once a newer one exists (T-69, SnapFile).
 #[test]
 fn t69_a_snapshot_file_is_built_sent_received_and_removed() {
     for data in [content(200_000), Vec::new()] {

@@ -1,5 +1,5 @@
-//! The log as a whole, on a fake disk: what is found again after a crash, what is refused after
-//! damage.
+//! Tests of the whole store, mostly on a fake disk: what it recovers after a crash, and what it
+//! refuses after damage.
 
 mod common; // a log, and the model that it is compared with
 

@@ -1,4 +1,5 @@
-//! Recycled segments: old bytes never count, no crash looks like damage, and damage is still found.
+//! Tests of recycled segment files: their old bytes are ignored, no crash looks like damage, and
+//! damage is still found.
 
 use data::fake::FakeDisk;
 use data::{Disk, Identity, OpenError, Record, Store, StoreError};
@@ -16,7 +17,7 @@ fn open<'a>(disk: &FakeDisk, known: &'a mut Known) -> Node<'a> {
     node
 }
 
-/// One batch for each length of a payload.
+/// Saves one batch for each length in `lens`, and prepares the next segment in between.
 fn append(node: &mut Node<'_>, lens: &[usize]) -> Result<(), StoreError> {
     for len in lens {
         node.append(*len)?;
@@ -34,7 +35,7 @@ fn compact(node: &mut Node<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// A log whose last segments are recycled, and which has free ones.
+/// Builds a log whose segments are all recycled files, with five more files waiting to be recycled.
 fn recycled_log() -> (FakeDisk, Known) {
     let disk = new_disk();
     let mut known = Known::new();

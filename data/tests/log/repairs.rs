@@ -1,5 +1,5 @@
-//! A directory may lose bytes, but never its term, its vote, or the knowledge of how far its log
-//! reached.
+//! Tests of recovery and repair after damage. A directory may lose bytes, but never its term, its
+//! vote, or the knowledge of how far its log reached.
 
 use data::fake::Rot;
 use data::limits::BLOCK_LEN;
@@ -16,7 +16,7 @@ fn id(index: u64, term: u64) -> EntryId {
     EntryId { index: Index(index), term: Term(term) }
 }
 
-/// Entries up to `last`, each in a batch of its own. A segment holds 15 of them.
+/// Builds a log with entries up to `last`, each in a batch of its own. A segment holds 15 of them.
 fn log_up_to(last: u64) -> Log {
     let mut log = Log::new();
     (2..=last).for_each(|index| log.append(format!("<{index}>").as_bytes()));
@@ -29,7 +29,7 @@ fn take_snapshot(store: &mut Store, last: EntryId) {
     store.finish_snapshot().unwrap().unwrap();
 }
 
-/// The file and the offset of an entry.
+/// Returns the file and the offset of an entry.
 fn place(disk: &FakeDisk, index: u64) -> (String, usize) {
     let text = format!("<{index}>").into_bytes();
     let find = |path: String| {
@@ -314,8 +314,9 @@ fn what_a_start_has_found_in_the_page_cache_survives_a_power_cut() {
     }
 }
 
-/// A start that finds one file of `promised` newer writes the other. If the newer one were only in
-/// the page cache, one power cut could tear both.
+/// The process is killed while it saves a vote, and the power fails during the next start. A start
+/// that finds one file of `promised` newer writes the other. If the newer one were only in the page
+/// cache, one power cut could tear both.
 #[test]
 fn a_power_cut_during_the_start_after_a_kill_leaves_a_file_of_promised() {
     for (kill_at, cut_at) in (0..6).flat_map(|kill_at| (0..20).map(move |at| (kill_at, at))) {

@@ -1,4 +1,4 @@
-//! A log at work: what is read, when it wants a seal or a segment, and what ends it.
+//! Tests of a running store: reading, sealing, switching segments, full disks and failures.
 
 use std::borrow::Cow;
 use std::io::ErrorKind;
@@ -15,7 +15,8 @@ use crate::common::{
     segments_in_use, start_save, vote,
 };
 
-/// A write and a sync. To begin a segment takes three more of each.
+/// The numbers of disk calls that a save may take: a write and a sync, or three more of each if it
+/// begins a segment.
 const SAVE_STEPS: [u64; 2] = [2, 8];
 
 #[test]
@@ -222,7 +223,7 @@ fn a_restart_on_a_full_disk_keeps_the_space_of_the_next_segment() {
     log.fill_segments(2);
 }
 
-/// Appends until a save waits for room: the log, and the entry that waits.
+/// Appends until a save waits for disk space. Returns the log and the entry of that save.
 fn full() -> (Log, Vec<u8>) {
     let mut log = Log::new();
     log.disk.set_space(Some(log.disk.used() + (74 << 10)));
@@ -241,7 +242,7 @@ fn full() -> (Log, Vec<u8>) {
     }
 }
 
-/// As the loop does it, as long as it gets on.
+/// Takes steps towards the next segment for as long as they make progress, as the event loop does.
 fn prepare(store: &mut Store) {
     while store.free_space_step().expect("a full disk is no failure") {}
 }
@@ -484,7 +485,7 @@ fn a_fake_disk_can_keep_names_without_content_and_can_be_full() {
     assert_eq!(full, Err(std::io::ErrorKind::StorageFull));
     file.write_at(3, b"three").expect("not any more");
     assert_eq!((disk.content("named"), disk.used()), (Some(b"onethree".to_vec()), 8));
-    // What has no name takes no room, and no crash brings it back.
+    // A deleted file takes no space, and no crash brings it back once the directory is synced.
     file.sync().expect("it is healthy");
     disk.sync_dir("").expect("it is healthy");
     disk.remove("named").expect("it is healthy");

@@ -1,5 +1,5 @@
-//! Any crash at any step of taking, receiving and installing snapshots, and of dropping what they
-//! cover; and a full disk at any step.
+//! Tests of crashes and full disks at any step of taking, receiving and installing snapshots, and
+//! of compacting the log.
 
 use data::fake::FakeDisk;
 use data::{SnapshotMeta, StoreError};
@@ -11,13 +11,14 @@ use crate::common::{entry, new_disk, segments_in_use, vote};
 use crate::snapshot_model::{Known, Node};
 use crate::snapshots::id;
 
-/// A fixed run with one of everything. Ends at the first failure.
+/// Runs a fixed scenario with every kind of snapshot operation. Ends at the first failure.
 fn fixed_run(disk: &FakeDisk, known: &mut Known) -> Result<(), StoreError> {
     first_half(disk, known)?;
     second_half(disk, known)
 }
 
-/// Taken while the log goes on, compacted with a tail, rolled, replaced.
+/// Takes snapshots between saves, compacts the log, replaces its tail, and leaves two snapshots
+/// unfinished.
 fn first_half(disk: &FakeDisk, known: &mut Known) -> Result<(), StoreError> {
     let Ok(mut node) = Node::open(disk, known) else { return Err(StoreError::Poisoned) };
     node.new_term(1)?;
@@ -65,7 +66,8 @@ fn first_half(disk: &FakeDisk, known: &mut Known) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Received: one that the log holds, one that it does not, one beyond the end.
+/// Receives three snapshots: one whose last entry the log holds, one that conflicts with the log,
+/// and one beyond its end.
 fn second_half(disk: &FakeDisk, known: &mut Known) -> Result<(), StoreError> {
     let Ok(mut node) = Node::open(disk, known) else { return Err(StoreError::Poisoned) };
     for _ in 0..3 {
@@ -100,10 +102,10 @@ fn second_half(disk: &FakeDisk, known: &mut Known) -> Result<(), StoreError> {
     node.store.seal()
 }
 
-/// A way in which power may be lost, or the process alone.
+/// A function that simulates one kind of power cut, or a killed process.
 pub(crate) type Crash = fn(&FakeDisk);
 
-/// All of them.
+/// The kinds of crash that the tests try, each with a description.
 pub(crate) const CRASHES: [(&str, Crash); 9] = [
     ("killed", FakeDisk::kill),
     ("all unsynced lost", FakeDisk::crash_losing_all),
@@ -137,9 +139,9 @@ fn a_crash_at_any_step_of_a_snapshot_loses_nothing_that_was_acknowledged() {
     assert!(effort::share(5 * all_steps) < recoveries, "{recoveries} recoveries were cut short");
 }
 
-/// Opens the disk; every recovery cut short at one of its steps, and then finished, must come to
-/// something that may be, and to the same if it was shown before. Afterwards the node works.
-/// Returns how many recoveries were cut short.
+/// Crashes recovery at each of its steps, and checks that the disk still opens in a state that the
+/// model allows. Also checks that the recovered node works. Returns how many recoveries were
+/// interrupted.
 pub(crate) fn recover_through_crashes(disk: &FakeDisk, known: &Known, what: &str) -> u64 {
     let straight = disk.fork();
     let before = straight.steps();
@@ -166,7 +168,8 @@ pub(crate) fn recover_through_crashes(disk: &FakeDisk, known: &Known, what: &str
     recovery_steps
 }
 
-/// A node on this disk can go on.
+/// Asserts that a node on this disk can save, take a snapshot, compact and restart, and leaves no
+/// unneeded files.
 fn works(disk: &FakeDisk, known: &mut Known, what: &str) {
     let mut node = Node::open(disk, known).unwrap_or_else(|error| panic!("{what}: again: {error}"));
     let mut go_on = || {
@@ -188,7 +191,7 @@ fn works(disk: &FakeDisk, known: &mut Known, what: &str) {
     drop(Node::open(disk, known).unwrap_or_else(|error| panic!("{what}: after that: {error}")));
 }
 
-/// A node with a log and a snapshot.
+/// Returns a disk with a committed log and a snapshot.
 fn settled(known: &mut Known) -> FakeDisk {
     let disk = new_disk();
     let mut node = Node::open(&disk, known).expect("a new log opens");
@@ -204,12 +207,13 @@ fn settled(known: &mut Known) -> FakeDisk {
     disk
 }
 
-/// What is done on a full disk: a snapshot of three chunks, taken or received.
+/// Takes or receives a snapshot of three chunks.
 fn take_or_receive(node: &mut Node<'_>, taken: bool) -> Result<(), StoreError> {
     if taken { node.take(13, 50_000) } else { node.receive(id(34, 5), 50_000) }
 }
 
-/// Nothing of it is left, and the node goes on as before. With room it succeeds.
+/// Asserts that a snapshot that a full disk has aborted left no files, that saves still work, and
+/// that a retry succeeds once there is space.
 fn goes_on_without(disk: &FakeDisk, mut node: Node<'_>, taken: bool, what: &str) {
     assert!(node.store.snapshot_no_space(), "{what}");
     assert!(!node.store.snapshot_in_progress() && node.store.incoming_len().is_none(), "{what}");
@@ -297,8 +301,7 @@ fn a_full_disk_at_any_step_of_a_snapshot_stops_the_node_only_during_a_rename() {
     }
 }
 
-/// What happened in random runs, so that a run in which nothing did can be told from one that
-/// passed.
+/// Counts of the events in the random runs, which show that the test has exercised enough.
 #[derive(Default, Debug)]
 struct Counts {
     taken: u64,
@@ -313,7 +316,7 @@ struct Counts {
     recoveries_cut_short: u64,
 }
 
-/// One run of a node, at random; it ends with the first failure, or when it has done enough.
+/// Opens a node and makes a random number of random operations, up to the first injected failure.
 fn random_run(disk: &FakeDisk, known: &mut Known, rng: &mut Rng, counts: &mut Counts) {
     let mut node = Node::open(disk, known).expect("no crash leaves damage");
     let steps = rng.u64(..120);
@@ -406,8 +409,8 @@ fn random_act(
             let base = node.model().base;
             let before = node.model().snapshot;
             let last_incoming = node.incoming.as_ref().map_or(id(0, 0), |(last, _)| *last);
-            // What is committed is the same everywhere: a leader does not send another history of
-            // that.
+            // Committed entries are the same everywhere, so no leader sends a snapshot that
+            // contradicts them.
             let committed = node.model().id_at(last_incoming.index.0.clamp(base.index.0, commit));
             if committed.index == last_incoming.index && committed != last_incoming
                 || last_incoming.term < committed.term
@@ -465,7 +468,7 @@ fn random_act(
     Ok(())
 }
 
-/// Crashes it, maybe also during recoveries.
+/// Crashes the disk, and sometimes again during the recoveries that follow.
 fn end_run(disk: &FakeDisk, known: &mut Known, rng: &mut Rng, counts: &mut Counts) {
     disk.set_space(None);
     loop {
@@ -554,7 +557,7 @@ impl Counts {
     }
 }
 
-/// A node that has a segment and an older snapshot to remove, both large.
+/// Returns a node that has a segment and an older snapshot to remove, both large.
 fn with_large_files<'a>(disk: &FakeDisk, known: &'a mut Known) -> Node<'a> {
     disk.set_space(Some(100 << 20)); // too little for a segment with room for later batches
     let mut node = Node::open(disk, known).expect("a new log opens");

@@ -1,5 +1,5 @@
-//! A node's disk with snapshots, and the model of what it must give back: what was acknowledged,
-//! and what may have happened besides.
+//! A model of a store with snapshots. It tracks which changes were acknowledged and must survive a
+//! crash, and which were under way and may.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,15 @@ use crate::common::{
 };
 use crate::snapshots::{content, id, take};
 
-/// The content of the snapshot that ends with `last`: another for each, some of several chunks.
+/// Returns test content for the snapshot that ends with `last`. It differs between snapshots, and
+/// may span several chunks.
 pub(crate) fn state_at(last: EntryId) -> Vec<u8> {
     let len = [200, 70_000, 0, 3000, 140_000]
         [usize::try_from((last.index.0 + last.term.0) % 5).expect("below 5")];
     content(len + usize::try_from(last.index.0).expect("tests are short"))
 }
 
-/// The file of that snapshot, as a peer would send it.
+/// Returns the file of the test snapshot that ends with `last`, as a peer would send it.
 pub(crate) fn file_of(last: EntryId) -> Vec<u8> {
     let disk = new_disk();
     let (mut store, _) = Store::open(disk, &identity(), SMALL).expect("a new log opens");
@@ -32,7 +33,8 @@ pub(crate) fn file_of(last: EntryId) -> Vec<u8> {
     bytes
 }
 
-/// Something that must be there after it was acknowledged, and may be before.
+/// A change of the store, which must survive a crash once it is acknowledged, and may survive
+/// before.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
     Save {
@@ -41,34 +43,35 @@ pub(crate) enum Change {
         first: u64,
         entries: Vec<Vec<u8>>,
     },
-    /// A snapshot, taken or received, has its name.
+    /// A snapshot, taken or received, was renamed to its final name.
     Named(EntryId),
     Installed(EntryId, HardState),
 }
 
-/// Everything that a disk has promised.
+/// The durable state that a store is expected to have.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Model {
     pub(crate) hard_state: HardState,
     pub(crate) commit_index: u64,
     pub(crate) snapshot: Option<EntryId>,
-    /// The entry before the first that was ever there since the last installation.
+    /// The last entry of the last installed snapshot, after which `entries` begin. Compaction does
+    /// not move it.
     pub(crate) base: EntryId,
     pub(crate) entries: BTreeMap<u64, Vec<u8>>,
 }
 
-/// What a start shows, besides the tail below the snapshot.
+/// The state that recovery returns, without the entries that the snapshot covers.
 #[derive(PartialEq, Eq, Debug)]
 struct Shown {
     hard_state: HardState,
     commit_index: u64,
     snapshot: Option<EntryId>,
-    /// Above the snapshot.
+    /// The entries after the snapshot, with their indexes.
     entries: Vec<(u64, Vec<u8>)>,
 }
 
 impl Model {
-    /// After `init`.
+    /// Returns the model of a freshly initialised directory.
     pub(crate) fn new() -> Model {
         let entries = BTreeMap::from([(1, first_entry())]);
         Model {
@@ -124,7 +127,8 @@ impl Model {
         }
     }
 
-    /// What the next start makes of it: a snapshot that does not end in the log takes its place.
+    /// Returns the model after a restart, in which a snapshot that does not end in the log replaces
+    /// the log.
     pub(crate) fn recovered(&self) -> Model {
         let mut model = self.clone();
         if let Some(last) = self.snapshot.filter(|last| !self.holds(*last)) {
@@ -154,13 +158,13 @@ impl Model {
     }
 }
 
-/// What is known of a disk.
+/// The test's knowledge of a disk: its acknowledged state, and the changes under way.
 #[derive(Clone, Debug)]
 pub(crate) struct Known {
     pub(crate) acknowledged: Model,
-    /// Begun and not acknowledged: each may have happened or not.
+    /// The changes that were begun but not acknowledged. Each may or may not survive a crash.
     pub(crate) under_way: Vec<Change>,
-    /// The base that was compacted to.
+    /// The index up to which the log was compacted.
     pub(crate) compacted_to: u64,
 }
 
@@ -169,7 +173,7 @@ impl Known {
         Known { acknowledged: Model::new(), under_way: Vec::new(), compacted_to: 0 }
     }
 
-    /// Everything the disk may say now.
+    /// Returns all states that recovery may find now.
     fn possible(&self) -> Vec<Model> {
         let mut models = vec![self.acknowledged.clone()];
         for change in &self.under_way {
@@ -181,7 +185,8 @@ impl Known {
         models.iter().map(Model::recovered).collect()
     }
 
-    /// Opens the disk, which must be one of the things that it may be, and settles on it.
+    /// Opens the disk, asserts that its state is one of the possible ones, and adopts that state as
+    /// acknowledged.
     pub(crate) fn open(&mut self, disk: &FakeDisk) -> Result<Store, OpenError> {
         let (mut store, recovered) = Store::open(disk.clone(), &identity(), SMALL)?;
         assert_undamaged(&mut store);
@@ -208,8 +213,8 @@ impl Known {
         let Some(model) = possible.iter().find(|model| model.shown() == shown) else {
             panic!("the disk says {shown:?}\nwhat may be is {possible:#?}");
         };
-        // The tail is no promise, but what is there of it is true, and not more is gone than was
-        // compacted away, and one entry.
+        // Entries that the snapshot covers need not survive. But those that do must be right, and
+        // at most one more may be gone than was compacted.
         for (index, entry) in &tail {
             assert_eq!(Some(entry), model.entries.get(index), "entry {index} of the tail");
         }
@@ -238,7 +243,7 @@ impl Known {
         Ok(store)
     }
 
-    /// What a running store says of itself.
+    /// Asserts that the sizes and indexes that a running store reports agree with the model.
     pub(crate) fn check(&self, store: &Store) {
         let model = &self.acknowledged;
         let len = |index: u64| model.entries.get(&index).map_or(0, |entry| entry.len() as u64);
@@ -263,7 +268,7 @@ impl Known {
     }
 }
 
-/// A running node, of which everything is known.
+/// A running store whose operations also update the model.
 pub(crate) struct Node<'a> {
     pub(crate) store: Store,
     pub(crate) known: &'a mut Known,
@@ -271,7 +276,7 @@ pub(crate) struct Node<'a> {
     pub(crate) untaken: Option<(EntryId, Vec<u8>)>,
     /// The file of the snapshot that is being received.
     pub(crate) incoming: Option<(EntryId, Vec<u8>)>,
-    /// Snapshots aborted on a full disk.
+    /// The number of snapshots that a full disk has aborted.
     pub(crate) given_up: u64,
 }
 
@@ -285,7 +290,8 @@ impl<'a> Node<'a> {
         &self.known.acknowledged
     }
 
-    /// Does something that changes what the disk promises. `None`: it was given up.
+    /// Runs `act` while `change` counts as under way, and acknowledges the change unless `act`
+    /// returns `None`.
     fn change<T>(
         &mut self,
         change: Change,
@@ -319,12 +325,12 @@ impl<'a> Node<'a> {
         Ok(synced.is_some())
     }
 
-    /// One entry more, which takes as much of a segment as `len` takes of 4 KiB.
+    /// Saves one more entry, which fills about the fraction `len` / 4096 of a segment.
     pub(crate) fn append(&mut self, len: usize) -> Result<(), StoreError> {
         self.append_exactly(15 * len)
     }
 
-    /// One entry more, of the current term.
+    /// Saves one more entry of the current term, with a payload of this length.
     pub(crate) fn append_exactly(&mut self, payload_len: usize) -> Result<(), StoreError> {
         let Model { hard_state, commit_index, .. } = *self.model();
         let next = self.model().last_index() + 1;
@@ -337,7 +343,7 @@ impl<'a> Node<'a> {
         .map(|_| ())
     }
 
-    /// Everything is committed.
+    /// Saves a commit index that covers the whole log.
     pub(crate) fn commit(&mut self) -> Result<(), StoreError> {
         let hard_state = self.model().hard_state;
         let last = self.model().last_index();
@@ -356,7 +362,8 @@ impl<'a> Node<'a> {
         Ok(())
     }
 
-    /// Writes a slice, or finishes. Whether it is over.
+    /// Writes the next slice of the snapshot, or finishes it. Returns whether it is finished or
+    /// aborted.
     pub(crate) fn go_on_taking(&mut self, slice_len: usize) -> Result<bool, StoreError> {
         if !self.store.snapshot_in_progress() {
             self.untaken = None;
@@ -399,7 +406,8 @@ impl<'a> Node<'a> {
         Ok(())
     }
 
-    /// Writes a piece, or finishes and installs. Whether it is over.
+    /// Writes the next piece of the incoming snapshot, or finishes and installs it. Returns whether
+    /// it is finished or aborted.
     pub(crate) fn go_on_receiving(&mut self, piece_len: usize) -> Result<bool, StoreError> {
         let Some((last, offset)) = self.store.incoming_len() else {
             self.incoming = None;
@@ -448,7 +456,7 @@ impl<'a> Node<'a> {
         Ok(())
     }
 
-    /// A term begins, with a vote or without.
+    /// Saves the next term with a vote for this node id, or without a vote for 0.
     pub(crate) fn new_term(&mut self, voted_for: u64) -> Result<(), StoreError> {
         let Model { hard_state: HardState { term: Term(term), .. }, commit_index, .. } =
             *self.model();

@@ -1,5 +1,5 @@
-//! Snapshots as a node uses them: taken in slices, sent, received, installed; and the log that
-//! shrinks behind them.
+//! Tests of taking, sending, receiving and installing snapshots, and of compacting the log after
+//! them.
 
 use std::sync::LazyLock;
 
@@ -16,7 +16,7 @@ pub(crate) fn id(index: u64, term: u64) -> EntryId {
     EntryId { index: Index(index), term: Term(term) }
 }
 
-/// Content that differs at every byte, so that no piece of it passes for another.
+/// Returns `len` bytes of a pattern with a long period, so that a misplaced piece is noticed.
 pub(crate) fn content(len: usize) -> Vec<u8> {
     const PERIOD_LEN: usize = 251 * 256;
     static PERIOD: LazyLock<Vec<u8>> =
@@ -35,7 +35,7 @@ pub(crate) fn take(store: &mut Store, last: EntryId, content: &[u8]) -> Snapshot
     store.finish_snapshot().expect("the disk is healthy").expect("enough space")
 }
 
-/// All content of the newest snapshot.
+/// Returns all content of the newest snapshot.
 pub(crate) fn loaded(store: &mut Store) -> Vec<u8> {
     let mut content = Vec::new();
     store.load_snapshot(|piece| content.extend_from_slice(piece)).expect("undamaged data");
@@ -134,7 +134,7 @@ fn an_interrupted_installation_is_finished_at_the_next_start() {
         leader.append(&[7; 900]);
     }
     let info = take(&mut leader.store, id(30, 1), b"state");
-    // It holds an entry 30, but of another term: all of its log is another history.
+    // The follower holds an entry 30, but of another term, so its log has diverged.
     let mut follower = Log::new();
     follower.save(vote(0, 3), 2, &(2..=35).map(|_| entry(0, b"lost")).collect::<Vec<_>>());
     transfer(&mut leader.store, &mut follower.store, 50);
@@ -449,7 +449,7 @@ fn a_received_snapshot_is_not_renamed_without_space_to_install_it() {
     }
     let info = take(&mut leader.store, id(30, 1), b"state");
     let mut follower = Log::new();
-    // The segment is used up to its last byte, and there is no room for another.
+    // The segment is used up to its last byte, and there is no space for another.
     follower.append(&vec![1; 55_000]);
     let (segment, offset, len) = follower.last_batch();
     assert_eq!(follower.disk.content(&segment).expect("it exists").len() as u64, offset + len);
@@ -544,7 +544,7 @@ fn snapshots_work_on_a_real_disk() {
     assert!(files("log").len() <= 3, "{:?}", files("log"));
 }
 
-/// So many entries of this term.
+/// Saves `count` more entries of the term of `hard_state`, one per batch.
 fn append(store: &mut Store, hard_state: HardState, count: u64) {
     for _ in 0..count {
         let index = store.last_index().next();

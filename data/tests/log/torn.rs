@@ -1,5 +1,5 @@
-//! The last batch, cut or torn at every byte: the synced prefix comes back, or that plus the whole
-//! batch, and never anything else.
+//! Tests that tear the last batch at every byte. Recovery must return the synced batches, with the
+//! last one either complete or absent.
 
 use data::{SaveStatus, Store};
 use raft::HardState;
@@ -8,8 +8,8 @@ use test_support::effort;
 use crate::common::{Content, Log, SMALL, entry, identity, open, save, vote};
 use crate::snapshots::{id, take, transfer};
 
-/// Saves with the sync held back, so that the batch is written and not durable. Returns the model
-/// with it.
+/// Saves with the sync held back, so that the batch is written and not durable. Returns the content
+/// that the log has if the batch survives.
 fn begin_save(log: &mut Log, hard_state: HardState, first: u64, entries: &[Vec<u8>]) -> Content {
     log.disk.hold_syncs(true);
     let commit_index = log.content.commit_index;
@@ -20,7 +20,8 @@ fn begin_save(log: &mut Log, hard_state: HardState, first: u64, entries: &[Vec<u
     log.content.after(hard_state, commit_index, first, entries)
 }
 
-/// Tears the last write at every byte of it.
+/// Tears the last write at every byte, and checks that recovery keeps the batch only if it is
+/// complete.
 fn tear_everywhere(log: &Log, with_batch: &Content) {
     let (segment, offset, len) = log.last_batch();
     let whole = log.disk.content(&segment).expect("the segment is there");
@@ -51,7 +52,8 @@ fn tear_everywhere(log: &Log, with_batch: &Content) {
     }
 }
 
-/// Lets any subset of its sectors reach the disk.
+/// Crashes with random subsets of the last batch's sectors on disk, and checks that the batch is
+/// complete or absent.
 fn scatter(log: &Log, with_batch: &Content) {
     let mut without = 0;
     let mut with = 0;
@@ -68,7 +70,8 @@ fn scatter(log: &Log, with_batch: &Content) {
     assert!(0 < with && 0 < without, "the crashes were all alike: {with} with, {without} without");
 }
 
-/// Shows the same of a log in several shapes of its last batch.
+/// Builds a log with `prepare`, writes one more batch without a sync, and checks recovery from all
+/// ways of tearing it.
 fn torn(prepare: impl Fn(&mut Log), hard_state: HardState, first: u64, entries: &[Vec<u8>]) {
     let mut log = Log::new();
     prepare(&mut log);
@@ -123,7 +126,7 @@ fn a_torn_payload_that_contains_a_batch_is_complete_or_absent() {
 fn a_torn_first_batch_of_a_segment_is_complete_or_absent() {
     let fill = |log: &mut Log| {
         log.fill_segments(3);
-        // Leaves no room in segment 3 for the batch that follows.
+        // Leaves no space in segment 3 for the batch that follows.
         log.append(&vec![1; 44_000]);
     };
     let mut log = Log::new();
