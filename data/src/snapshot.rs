@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_bytes_are_fixed_for_ever() {
+    fn the_snapshot_encoding_matches_its_pinned_bytes() {
         let bytes = hex("6b 76 72 61 66 74 73 6e 01 00 00 00 10 0f 0e 0d 0c 0b 0a 09 08 07 06 05 \
                          04 03 02 01 2a 00 00 00 00 00 00 00 07 00 00 00 00 00 00 00 e8 03 00 00 \
                          00 00 00 00 00 00 00 00 00 00 00 00 40 63 a6 f5 03 00 00 80 42 21 00 8f \
@@ -625,7 +625,7 @@ mod tests {
     }
 
     #[test]
-    fn one_file_name_per_snapshot() {
+    fn only_the_canonical_file_name_of_a_snapshot_is_parsed() {
         assert_eq!(snapshot_path(META.last), "snapshot/000000000000002a-0000000000000007.snap");
         assert_eq!(parse_snapshot_name("000000000000002a-0000000000000007.snap"), Some(META.last));
         let others = [

@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_exact_padding_may_follow() {
+    fn only_the_exact_padding_may_follow_the_last_chunk() {
         let (written, file) = backup(&[b"a"]);
         let padded = [file, padding(written.bytes)].concat();
         assert_eq!(read_all(&padded).unwrap().bytes % 512, 32);

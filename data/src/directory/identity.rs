@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn identity_bytes_are_fixed_for_ever() {
+    fn the_identity_encoding_matches_its_pinned_bytes() {
         let bytes = hex("6b 76 72 61 66 74 69 64 03 00 00 00 10 0f 0e 0d 0c 0b 0a 09 08 07 06 05 \
                          04 03 02 01 02 00 00 00 00 00 00 00 b0 af ae ad ac ab aa a9 a8 a7 a6 a5 \
                          a4 a3 a2 a1 02 00 6e 32 02 00 01 00 00 00 00 00 00 00 02 00 6e 31 07 00 \
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn cluster_ids_are_fixed_for_ever_and_independent_of_member_order() {
+    fn cluster_ids_match_their_pinned_values_in_any_member_order() {
         let members = [("n3", "h3:7217"), ("n1", "h1:7217"), ("n2", "h2:7217")];
         assert_eq!(cluster_id("", &members).to_string(), "67c938bd9ce86849a7de3e91a0bab20f");
         assert_eq!(cluster_id("secret", &members).to_string(), "1a25fd4c5347bf5567f4e134401894e4");
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn the_origin_of_an_invitation_is_kept() {
+    fn an_identity_with_a_cluster_origin_survives_encoding_and_decoding() {
         let joined = Identity { origin: Some(7), ..identity() };
         assert_eq!(Identity::decode(&joined.encode()).expect("intact"), joined);
     }

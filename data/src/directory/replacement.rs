@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_init_is_replaced() {
+    fn a_directory_with_an_interrupted_init_can_be_replaced() {
         let mut disk = old_disk();
         crate::undo_init(&mut disk).expect("nothing fails");
         replace_all(&mut disk).expect("nothing fails");

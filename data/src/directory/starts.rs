@@ -38,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_never_meets_the_others_adds_no_starts_beyond_the_limit() {
+    fn the_list_of_uncommitted_starts_stops_growing_at_its_limit() {
         let mut starts = vec![start(1, 1)];
         (2..=100).for_each(|_| add(&mut starts, Some(start(1, 1)), Incarnation(7)));
         assert_eq!(

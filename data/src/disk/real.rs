@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_file_gets_the_write_buffer_but_none_of_its_bytes() {
+    fn a_reused_write_buffer_leaks_no_old_bytes_into_the_next_file() {
         let dir = tempfile::tempdir().unwrap();
         let mut disk = RealDisk::open(dir.path()).unwrap();
         disk.create("first").unwrap().write_tail(0, &[b"old bytes"]).unwrap();

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn long_batches_get_more_memory_until_the_next_short_one() {
+    fn the_write_buffer_grows_for_long_batches_and_shrinks_at_the_next_short_one() {
         const KEPT: usize = DIRECT_KEPT_LEN;
         let mut buffer = WriteBuffer::default();
         for (byte, len) in (1..).zip([5000, KEPT, KEPT + 9, KEPT + 5000, KEPT + 1, 9, 1]) {

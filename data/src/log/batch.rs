@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn batch_bytes_are_fixed_for_ever() {
+    fn the_batch_encoding_matches_its_pinned_bytes() {
         let bytes = hex("75 81 c6 8e 55 1f 68 4d 20 00 00 00 01 00 00 00 09 00 00 00 00 00 00 00 \
                          07 00 00 00 00 00 00 00 08 00 00 00 00 00 00 00 03 00 00 00 00 00 00 00 \
                          06 00 00 00 00 00 00 00 00 00 a0 0f a1 a2 a3 a4 07 00 00 00 00 00 00 00 \
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn seal_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_an_empty_batch_matches_its_pinned_bytes() {
         let bytes = hex("3f 50 15 dd a2 f0 29 33 00 00 00 00 00 00 00 00 0a 00 00 00 00 00 00 00 \
                          07 00 00 00 00 00 00 00 08 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 \
                          09 00 00 00 00 00 00 00 00 00 c0 0f a1 a2 a3 a4");
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn base_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_a_base_batch_matches_its_pinned_bytes() {
         let bytes = hex("ef c9 d0 4d a2 f0 29 33 00 00 00 00 00 00 00 00 2b 00 00 00 00 00 00 00 \
                          07 00 00 00 00 00 00 00 08 00 00 00 00 00 00 00 02 00 00 00 00 00 00 00 \
                          2a 00 00 00 00 00 00 00 01 00 c0 0f a1 a2 a3 a4");
@@ -534,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_mark_is_the_salt_and_old_bytes_may_follow_it() {
+    fn reading_batches_stops_at_the_end_mark_and_ignores_old_bytes_after_it() {
         let segment = SegmentHeader::shortest(SEED.cluster_id, SEED.segment, SEED.salt);
         let (batch, padding) = header_and_padding(&segment.seed(64), &one_entry().0, 0, &[]);
         let mark = hex("a1 a2 a3 a4 a5 a6 a7 a8");

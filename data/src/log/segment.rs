@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn segment_header_bytes_are_fixed_for_ever() {
+    fn the_segment_header_encoding_matches_its_pinned_bytes() {
         let bytes = hex("6b 76 72 61 66 74 73 67 03 00 00 00 10 0f 0e 0d 0c 0b 0a 09 08 07 06 05 \
                          04 03 02 01 1f 00 00 00 00 00 00 00 00 00 00 01 00 00 00 00 a1 a2 a3 a4 \
                          a5 a6 a7 a8 01 00 00 00 00 00 00 00 a7 e4 8a 87");
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn one_file_name_per_segment() {
+    fn only_the_canonical_file_name_of_a_segment_is_parsed() {
         const NAME: SegmentName = SegmentName(0x1f);
         assert_eq!(NAME.path(), "log/000000000000001f.seg");
         assert_eq!(SegmentName::parse("000000000000001f.seg"), Some(NAME));

@@ -288,7 +288,7 @@ fn a_base_batch_restarts_the_log_and_nothing_may_go_below_it() {
 }
 
 #[test]
-fn a_base_batch_without_its_snapshot_is_a_hole() {
+fn a_base_batch_without_its_snapshot_is_reported_as_missing_entries() {
     let opened = open_log(&[of_terms(1, &[1, 2, 3]), base(id(7, 5)), of_terms(8, &[5])]);
     let hole = Damage::Hole { first: Index(8), snapshot: None };
     assert!(damage(opened).ends_with(&hole.to_string()));
@@ -307,7 +307,7 @@ fn a_log_that_continues_right_after_the_snapshot_has_its_last_entry_as_base() {
 }
 
 #[test]
-fn the_first_entry_of_a_kept_tail_becomes_the_base() {
+fn a_compacted_log_whose_previous_term_is_unknown_uses_its_first_entry_as_base() {
     let opened =
         open_rest(&[vec![of_terms(7, &[2, 3, 3, 3, 4])]], Some(id(10, 3))).expect("it fits");
     assert_eq!(shape(&opened), (id(7, 2), vec![3, 3, 3, 4]));
@@ -331,7 +331,7 @@ fn the_first_entry_of_a_kept_tail_becomes_the_base() {
 }
 
 #[test]
-fn entries_replaced_from_below_the_start_of_the_log_are_dropped() {
+fn a_batch_that_starts_before_a_compacted_log_replaces_all_its_entries() {
     // Entries 20 and 21 are the first that remain. They were replaced from 9 on, and the ones
     // before them were deleted.
     let rest = [vec![of_terms(20, &[5, 5])], vec![of_terms(9, &[6, 6, 7])]];

@@ -606,7 +606,7 @@ mod tests {
     }
 
     #[test]
-    fn a_received_snapshot_must_leave_room_for_later_terms_and_indexes() {
+    fn a_received_snapshot_whose_index_or_term_is_at_the_limit_is_refused() {
         let mut disk = FakeDisk::new();
         let cluster_id = ClusterId(5);
         let (found, _) = survey(&mut disk, cluster_id).expect("it is healthy");

@@ -240,7 +240,7 @@ fn a_zeroed_sealed_batch_is_detected() {
 }
 
 #[test]
-fn a_damaged_last_batch_is_refused_once_it_is_recorded() {
+fn damage_to_the_last_batch_is_refused_once_its_sync_is_recorded() {
     let mut log = Log::of_sole_voter();
     log.append(b"one");
     log.append(&[1; 100]);
@@ -251,7 +251,7 @@ fn a_damaged_last_batch_is_refused_once_it_is_recorded() {
 }
 
 #[test]
-fn any_missing_segment_is_named() {
+fn a_missing_segment_is_named_in_the_error() {
     let log = long_log();
     let in_use = segments_in_use(&log.disk);
     for path in &in_use {
@@ -270,7 +270,7 @@ fn any_missing_segment_is_named() {
 }
 
 #[test]
-fn a_truncated_segment_is_named() {
+fn a_truncated_segment_is_named_in_the_damage_report() {
     let mut log = long_log();
     for segment in segments_in_use(&log.disk) {
         for len in [65_535, 65_024, 4096, 64, 63, 1, 0] {
@@ -413,7 +413,7 @@ fn a_used_segment_zeroed_after_its_header_is_refused() {
 }
 
 #[test]
-fn a_loss_is_described_with_its_place_and_its_positions() {
+fn the_error_for_lost_entries_names_file_offset_and_missing_positions() {
     let mut log = Log::of_sole_voter();
     log.append(&[1; 100]);
     log.append(b"x");

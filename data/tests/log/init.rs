@@ -54,7 +54,7 @@ fn after_a_crash_during_init_the_directory_is_complete_or_init_can_be_repeated()
 }
 
 #[test]
-fn a_crash_while_an_unused_directory_gets_another_identity_leaves_no_mixture() {
+fn a_crash_while_reinitialising_a_directory_never_mixes_old_and_new_files() {
     let mut log = Log::new();
     while log.store.needs_prepare() {
         log.store.prepare_slice().unwrap();
@@ -101,7 +101,7 @@ fn a_new_directory_survives_the_loss_of_any_file() {
 }
 
 #[test]
-fn the_only_first_member_is_a_sole_voter_from_the_beginning() {
+fn a_new_single_member_directory_refuses_to_open_without_its_log() {
     let own = InitialMember { id: NodeId(1), name: "n1".into(), peer_addr: "h1:7217".into() };
     let mut disk = FakeDisk::new();
     init(&mut disk, &Identity { members: vec![own], ..identity() }, &first_entry()).unwrap();
@@ -110,7 +110,7 @@ fn the_only_first_member_is_a_sole_voter_from_the_beginning() {
 }
 
 #[test]
-fn a_directory_has_state_once_it_has_a_roster() {
+fn has_state_is_true_once_the_members_are_saved() {
     let mut log = Log::new();
     log.append(b"not formed yet");
     assert!(!has_state(&mut log.disk, &identity()).unwrap());
@@ -120,6 +120,6 @@ fn a_directory_has_state_once_it_has_a_roster() {
 }
 
 #[test]
-fn a_new_directory_takes_few_syncs() {
+fn initialising_and_opening_a_directory_take_a_fixed_small_number_of_syncs() {
     assert_eq!((new_disk().syncs(), Log::new().disk.syncs()), (9, 9 + 7));
 }

@@ -196,7 +196,7 @@ fn a_lost_write_that_leaves_an_end_mark_before_later_batches_is_refused() {
 }
 
 #[test]
-fn batches_that_were_forged_without_the_secret_are_old_bytes() {
+fn a_batch_forged_without_the_secret_salt_is_ignored() {
     // The forger knows everything but the disk id, and writes one batch more.
     let [disk, forged] =
         [(identity().disk_id, 20), (DiskId(7 << 40), 21)].map(|(disk_id, count)| {

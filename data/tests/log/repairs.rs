@@ -74,7 +74,7 @@ fn tidy(store: &mut Store) {
 }
 
 #[test]
-fn no_damage_to_any_block_makes_a_log_forget_its_vote_or_its_reach() {
+fn no_damaged_block_makes_a_node_forget_its_vote_or_how_far_its_log_reached() {
     let mut log = log_up_to(20);
     take_snapshot(&mut log.store, id(8, 1));
     log.store.compact(Index(4)).unwrap();
@@ -110,7 +110,7 @@ fn no_damage_to_any_block_makes_a_log_forget_its_vote_or_its_reach() {
 }
 
 #[test]
-fn a_power_cut_that_garbles_the_sector_being_written_loses_nothing_and_sets_no_floor() {
+fn a_power_cut_that_garbles_the_block_being_written_loses_nothing_and_needs_no_refill() {
     let start = log_up_to(12);
     for (steps, seed) in (0..70).flat_map(|steps| (0..4).map(move |seed| (steps, 4 * steps + seed)))
     {
@@ -141,7 +141,7 @@ fn a_power_cut_that_garbles_the_sector_being_written_loses_nothing_and_sets_no_f
 }
 
 #[test]
-fn a_vote_outlives_the_whole_log() {
+fn a_node_that_loses_all_segments_cannot_vote_twice_in_its_term() {
     for is_pending in [false, true] {
         let mut log = log_up_to(3);
         log.disk.hold_syncs(is_pending);
@@ -162,7 +162,7 @@ fn a_vote_outlives_the_whole_log() {
 }
 
 #[test]
-fn a_destroyed_end_is_known_only_after_a_clean_stop() {
+fn the_last_entry_of_a_truncated_log_is_known_only_after_a_clean_stop() {
     for (is_clean, expected) in [(true, id(9, 1)), (false, EntryId::end_of(Term(1)))] {
         let mut log = log_up_to(9);
         if is_clean {
@@ -186,7 +186,7 @@ fn a_file_that_ends_within_its_last_batch_is_damaged_even_if_that_batch_filled_i
 }
 
 #[test]
-fn an_entry_that_has_lost_only_zeros_to_a_cut_is_read() {
+fn an_entry_whose_trailing_zeros_were_truncated_is_still_readable() {
     let mut log = log_up_to(1);
     (2..40).for_each(|index| log.append(format!("<{index}>\0\0\0\0").as_bytes()));
     let last_of_segment =
@@ -227,7 +227,7 @@ fn replaced_entries_do_not_come_back_when_their_replacement_is_lost() {
 }
 
 #[test]
-fn a_floor_survives_crashes_and_more_damage_until_the_log_has_reached_it() {
+fn the_record_of_lost_entries_survives_crashes_and_damage_until_the_log_is_refilled() {
     let log = log_up_to(9);
     damage(&log.disk, 4, Rot::FlippedBit);
     for steps in 0..40 {
@@ -260,7 +260,7 @@ fn a_floor_survives_crashes_and_more_damage_until_the_log_has_reached_it() {
 }
 
 #[test]
-fn a_sole_voter_skips_what_it_does_not_need_and_otherwise_changes_nothing() {
+fn a_sole_voter_skips_harmless_damage_and_refuses_a_loss_without_changing_files() {
     let mut log = log_up_to(9);
     take_snapshot(&mut log.store, id(5, 1));
     log.store.set_roster(Roster { is_sole_voter: true, bytes: Vec::new() });
@@ -280,7 +280,7 @@ fn a_sole_voter_skips_what_it_does_not_need_and_otherwise_changes_nothing() {
 }
 
 #[test]
-fn either_copy_keeps_the_starts_and_without_both_nothing_opens() {
+fn one_intact_promised_file_suffices_but_losing_both_copies_of_a_file_is_an_error() {
     let mut log = log_up_to(3);
     log.store.record_start(None, Incarnation(1)).unwrap();
     for (path, count) in [("promised", 2), ("promised", 3), ("promised.copy", 4)] {
@@ -295,7 +295,7 @@ fn either_copy_keeps_the_starts_and_without_both_nothing_opens() {
 }
 
 #[test]
-fn a_batch_that_a_failed_sync_has_left_in_the_page_cache_does_not_count() {
+fn recovery_ignores_a_batch_that_a_failed_sync_left_only_in_the_page_cache() {
     let mut log = log_up_to(3);
     log.disk.fail_sync_after(0);
     save(&mut log.store, vote(1, 1), 1, 4, &[entry(1, b"lost")]).unwrap_err();
@@ -303,7 +303,7 @@ fn a_batch_that_a_failed_sync_has_left_in_the_page_cache_does_not_count() {
 }
 
 #[test]
-fn what_a_start_has_found_in_the_page_cache_survives_a_power_cut() {
+fn unsynced_entries_that_recovery_returns_survive_a_later_power_cut() {
     for last in 2..20 {
         let mut log = log_up_to(last);
         log.disk.hold_syncs(true);
@@ -318,7 +318,7 @@ fn what_a_start_has_found_in_the_page_cache_survives_a_power_cut() {
 /// that finds one file of `promised` newer writes the other. If the newer one were only in the page
 /// cache, one power cut could tear both.
 #[test]
-fn a_power_cut_during_the_start_after_a_kill_leaves_a_file_of_promised() {
+fn a_power_cut_during_recovery_from_a_kill_leaves_one_promised_file_intact() {
     for (kill_at, cut_at) in (0..6).flat_map(|kill_at| (0..20).map(move |at| (kill_at, at))) {
         let mut log = log_up_to(3);
         log.disk.stop_after(kill_at);
@@ -352,7 +352,7 @@ fn a_flipped_bit_in_any_recorded_batch_is_noticed_and_forgets_no_entry() {
 }
 
 #[test]
-fn no_segment_is_deleted_while_a_file_of_promised_names_it() {
+fn no_segment_is_deleted_while_a_promised_file_still_refers_to_it() {
     let mut log = log_up_to(15);
     take_snapshot(&mut log.store, id(15, 1));
     log.store.compact(Index(15)).unwrap();
@@ -370,7 +370,7 @@ fn no_segment_is_deleted_while_a_file_of_promised_names_it() {
 }
 
 #[test]
-fn either_file_of_promised_names_the_segment_of_every_saved_entry() {
+fn losing_one_of_the_two_promised_files_loses_no_saved_entry() {
     for (index, path) in (2..20).flat_map(|index| [(index, "promised"), (index, "promised.copy")]) {
         let log = log_up_to(index);
         log.disk.delete(path);
@@ -379,7 +379,7 @@ fn either_file_of_promised_names_the_segment_of_every_saved_entry() {
 }
 
 #[test]
-fn a_torn_record_of_the_reach_leaves_the_one_before() {
+fn a_torn_write_of_a_promised_file_falls_back_to_the_previous_record() {
     let mut log = log_up_to(3);
     for index in 4..8 {
         log.store.record_step().unwrap();
@@ -446,7 +446,7 @@ fn the_scrub_finds_damage_in_every_file_and_a_snapshot_repairs_it() {
 }
 
 #[test]
-fn an_unreadable_entry_is_an_error_that_stops_nothing_else() {
+fn reading_a_damaged_entry_fails_but_leaves_the_store_usable() {
     let mut log = log_up_to(9);
     log.store.evict(Index(9));
     damage(&log.disk, 4, Rot::UnreadableBlock);
@@ -473,7 +473,7 @@ fn nothing_is_saved_into_a_next_segment_that_was_deleted() {
 }
 
 #[test]
-fn a_snapshot_that_ends_early_when_it_is_sent_is_damaged() {
+fn a_snapshot_found_truncated_while_it_is_sent_is_marked_as_damaged() {
     let mut log = log_up_to(9);
     take_snapshot(&mut log.store, id(5, 1));
     log.disk.rot(&data::snapshot_path(id(5, 1)), 70, Rot::Truncated, 1);
@@ -482,7 +482,7 @@ fn a_snapshot_that_ends_early_when_it_is_sent_is_damaged() {
 }
 
 #[test]
-fn the_bytes_of_promised_are_fixed() {
+fn the_promised_file_matches_its_pinned_bytes() {
     let mut log = log_up_to(3);
     log.save(vote(5, 2), 4, &[]);
     log.store.record_start(None, Incarnation(9)).unwrap();

@@ -29,7 +29,7 @@ fn one_save_is_one_batch_one_write_and_one_sync() {
 }
 
 #[test]
-fn a_save_waits_for_the_steps_to_its_segment_without_calling_the_disk_full() {
+fn a_save_that_needs_a_new_segment_waits_without_reporting_a_full_disk() {
     let mut log = Log::new();
     let mut syncs = log.disk.syncs();
     let status = start_save(&mut log.store, vote(0, 0), 1, 2, &[entry(0, &vec![1; 70_000])]);
@@ -43,7 +43,7 @@ fn a_save_waits_for_the_steps_to_its_segment_without_calling_the_disk_full() {
 }
 
 #[test]
-fn a_seal_is_due_once_after_every_save() {
+fn the_log_needs_sealing_exactly_once_after_every_save() {
     let mut log = Log::new();
     assert!(log.store.needs_seal(), "of a new directory too");
     log.append(b"x");
@@ -365,7 +365,7 @@ fn a_pending_save_is_reported_once_its_sync_has_finished() {
 }
 
 #[test]
-fn a_pending_sync_fails_with_the_error_that_ended_it() {
+fn a_pending_sync_on_the_fake_disk_reports_the_injected_error() {
     type Fault = fn(&FakeDisk);
     let faults: [(Fault, Option<FakeError>); 3] = [
         (|disk| disk.fail_sync_after(0), Some(FakeError::Sync)),

@@ -247,7 +247,7 @@ fn a_snapshot_is_not_deleted_while_it_is_pinned_for_sending() {
 }
 
 #[test]
-fn a_snapshot_of_three_members_one_session_and_one_key_is_small() {
+fn a_snapshot_file_with_one_chunk_adds_72_bytes_to_its_content() {
     // Header and one chunk: what is left for the content of the 500 bytes is 428.
     let mut log = Log::new();
     log.append(b"value");
