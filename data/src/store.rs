@@ -4,7 +4,7 @@
 //! steps with one sync each, and the caller decides when to take them.
 
 mod compaction; // snapshots and compaction
-mod recording; // term, vote and reach in `promised`
+mod promised; // term, vote and reach in `promised`
 mod repair; // the scrub, and repairs
 pub(crate) mod scrub; // finds damage while the node runs
 
@@ -12,11 +12,11 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io;
 
+use promised::Recorded;
 use raft::{
     CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, InMemory, Incarnation, Index, Save,
     SaveId, Start, Terms,
 };
-use recording::Recorded;
 pub use repair::Notice;
 pub(crate) use repair::Repairs;
 
