@@ -92,32 +92,32 @@ pub enum Bad {
     Io(io::Error),
 }
 
-/// Passes everything in a data directory to `see`.
+/// Passes everything in a data directory to `visit`.
 ///
 /// # Errors
 ///
 /// Fails if a directory cannot be listed, or if the copies of `identity` and `promised` cannot be
-/// accessed. Damage is no error, but is passed to `see`.
-pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Result<()> {
+/// accessed. Damage is no error, but is passed to `visit`.
+pub fn inspect(disk: &mut dyn Disk, visit: &mut impl FnMut(Record<'_>)) -> io::Result<()> {
     let identity = read_identity(disk);
     let mut cluster_id = None;
     let mut promised = None;
     match &identity {
         Ok(Some(identity)) => {
             cluster_id = Some(identity.cluster_id);
-            see(Record::Identity(identity));
-            promised = copies(disk, identity, see)?;
+            visit(Record::Identity(identity));
+            promised = copies(disk, identity, visit)?;
         }
-        Ok(None) => see(Record::NoIdentity(None)),
+        Ok(None) => visit(Record::NoIdentity(None)),
         Err(IdentityError::Unfinished) => {
             // The other files are those of two contents, and may be incomplete.
-            see(Record::NoIdentity(identity.err()));
+            visit(Record::NoIdentity(identity.err()));
             return Ok(());
         }
-        Err(_) => see(Record::NoIdentity(identity.err())),
+        Err(_) => visit(Record::NoIdentity(identity.err())),
     }
     let names = list_segments(disk)?;
-    let has_snapshot = snapshots(disk, cluster_id, see)?;
+    let has_snapshot = snapshots(disk, cluster_id, visit)?;
     let mut expected = SegmentName::FIRST;
     for name in names {
         let mut bytes = Vec::new();
@@ -126,7 +126,7 @@ pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Res
             promised.as_ref().filter(|promised| promised.segment.name < name)
         {
             let header = SegmentHeader::decode(&bytes, last.cluster_id, name).ok();
-            see(Record::Segment { name, file_len: bytes.len() as u64, header });
+            visit(Record::Segment { name, file_len: bytes.len() as u64, header });
             continue; // unused
         }
         // The first segments are deleted once a snapshot covers their entries, or if they never had
@@ -134,17 +134,21 @@ pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Res
         let is_first = expected == SegmentName::FIRST;
         let may_be_first = is_first && (has_snapshot || begins_with_first_entry(&bytes));
         if expected < name && !may_be_first {
-            see(Record::Bad { segment: expected, offset: 0, what: Bad::Segment(Damage::Missing) });
+            visit(Record::Bad {
+                segment: expected,
+                offset: 0,
+                what: Bad::Segment(Damage::Missing),
+            });
         }
         expected = name.next();
         if let Err(error) = read {
-            see(Record::Bad { segment: name, offset: 0, what: Bad::Io(error) });
+            visit(Record::Bad { segment: name, offset: 0, what: Bad::Io(error) });
             continue;
         }
         // Without an identity, use the cluster id of the log.
         cluster_id =
             cluster_id.or(SegmentHeader::decode_any(&bytes).ok().map(|header| header.cluster_id));
-        segment(name, &bytes, cluster_id, see);
+        segment(name, &bytes, cluster_id, visit);
     }
     Ok(())
 }
@@ -154,17 +158,20 @@ pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Res
 fn copies(
     disk: &mut dyn Disk,
     identity: &Identity,
-    see: &mut impl FnMut(Record<'_>),
+    visit: &mut impl FnMut(Record<'_>),
 ) -> io::Result<Option<Promised>> {
     let copies = Promised::read_copies(disk, identity)?;
     let bad =
         PROMISED.into_iter().zip(&copies).filter(|(_, copy)| copy.is_none()).map(|(path, _)| path);
-    bad_copies(disk, identity)?.into_iter().chain(bad).for_each(|path| see(Record::BadCopy(path)));
+    bad_copies(disk, identity)?
+        .into_iter()
+        .chain(bad)
+        .for_each(|path| visit(Record::BadCopy(path)));
     Ok(copies
         .into_iter()
         .flatten()
         .max_by_key(|copy| copy.sequence)
-        .inspect(|promised| see(Record::Promised(promised))))
+        .inspect(|promised| visit(Record::Promised(promised))))
 }
 
 fn begins_with_first_entry(bytes: &[u8]) -> bool {
@@ -177,7 +184,7 @@ fn begins_with_first_entry(bytes: &[u8]) -> bool {
 fn snapshots(
     disk: &mut dyn Disk,
     cluster_id: Option<ClusterId>,
-    see: &mut impl FnMut(Record<'_>),
+    visit: &mut impl FnMut(Record<'_>),
 ) -> io::Result<bool> {
     let mut names = list_existing(disk, SNAPSHOT_DIR)?;
     names.sort_unstable();
@@ -190,22 +197,22 @@ fn snapshots(
                 let mut header_seen = false;
                 let result = load(disk, cluster_id, last, |meta, content| {
                     if !std::mem::replace(&mut header_seen, true) {
-                        see(Record::Snapshot {
+                        visit(Record::Snapshot {
                             file: &file,
                             file_len,
                             state: SnapshotState::Newest(meta),
                         });
                     }
-                    see(Record::SnapshotContent(content));
+                    visit(Record::SnapshotContent(content));
                 });
                 if let Err(error) = result {
-                    see(Record::BadSnapshot(&error));
+                    visit(Record::BadSnapshot(&error));
                 }
             }
             _ if name.contains(DAMAGED) => {
-                see(Record::Snapshot { file: &file, file_len, state: SnapshotState::SetAside })
+                visit(Record::Snapshot { file: &file, file_len, state: SnapshotState::SetAside })
             }
-            _ => see(Record::Snapshot { file: &file, file_len, state: SnapshotState::Leftover }),
+            _ => visit(Record::Snapshot { file: &file, file_len, state: SnapshotState::Leftover }),
         }
     }
     Ok(newest.is_some())
@@ -215,23 +222,23 @@ fn segment(
     name: SegmentName,
     bytes: &[u8],
     cluster_id: Option<ClusterId>,
-    see: &mut impl FnMut(Record<'_>),
+    visit: &mut impl FnMut(Record<'_>),
 ) {
     let file_len = bytes.len() as u64;
     let Some(cluster_id) = cluster_id else {
-        see(Record::Segment { name, file_len, header: None });
+        visit(Record::Segment { name, file_len, header: None });
         return;
     };
     let header = SegmentHeader::decode(bytes, cluster_id, name);
-    see(Record::Segment { name, file_len, header: header.ok() });
+    visit(Record::Segment { name, file_len, header: header.ok() });
     let unused = nonzero_len(bytes) <= SEGMENT_HEADER_LEN;
     match header {
         Err(HeaderError::Version(version)) => {
-            see(Record::Bad { segment: name, offset: 8, what: Bad::Version(version) })
+            visit(Record::Bad { segment: name, offset: 8, what: Bad::Version(version) })
         }
         // A segment that is being prepared has no header yet.
         Err(HeaderError::Damaged(damage)) if !unused => {
-            see(Record::Bad { segment: name, offset: 0, what: Bad::Segment(damage) })
+            visit(Record::Bad { segment: name, offset: 0, what: Bad::Segment(damage) })
         }
         _ => {}
     }
@@ -241,28 +248,28 @@ fn segment(
     loop {
         let SegmentBatches { batches, end, bad } = read_batches(bytes, from, &segment);
         for (offset, header) in batches {
-            see(Record::Batch { offset, header, intact: true });
+            visit(Record::Batch { offset, header, intact: true });
             let body = usize::try_from(offset).map_or(0, |offset| offset + BATCH_HEADER_LEN);
             match batch::entries(&header, &bytes[body..body + header.body_len as usize]) {
                 Ok(entries) => {
                     for (index, entry) in (header.first_index.0..).zip(entries) {
-                        see(Record::Entry {
+                        visit(Record::Entry {
                             index: Index(index),
                             header: entry.header,
                             payload: entry.payload(),
                         });
                     }
                 }
-                Err(nonsense) => {
-                    see(Record::Bad { segment: name, offset, what: Bad::Entries(nonsense) })
+                Err(inconsistency) => {
+                    visit(Record::Bad { segment: name, offset, what: Bad::Entries(inconsistency) })
                 }
             }
         }
         let Some(bad) = bad else { return };
         if let Some(header) = bad.header {
-            see(Record::Batch { offset: end, header, intact: false });
+            visit(Record::Batch { offset: end, header, intact: false });
         }
-        see(Record::Bad { segment: name, offset: end, what: Bad::Batch(bad.damage) });
+        visit(Record::Bad { segment: name, offset: end, what: Bad::Batch(bad.damage) });
         match bad.next_offset.and_then(|next| usize::try_from(next).ok()) {
             Some(next) => from = next,
             None => return,

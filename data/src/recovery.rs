@@ -184,7 +184,7 @@ pub(crate) fn recover(
     if let Some(Loss { damage, floor, .. }) = loss {
         coverage.mark("a damaged log is set aside");
         repairs.found(damage);
-        begin_anew(disk, identity, &mut promised, base, floor)?;
+        start_empty_log(disk, identity, &mut promised, base, floor)?;
         (log, holds_snapshot) = (LogReader::read(disk, &promised)?, true);
     }
     for (segment, damage) in log.skipped {
@@ -238,7 +238,7 @@ pub(crate) fn recover(
 
 /// Abandons a damaged log for an empty one after `base`, and records in `promised` that the old one
 /// reached `floor`.
-fn begin_anew(
+fn start_empty_log(
     disk: &mut dyn Disk,
     identity: &Identity,
     promised: &mut Promised,
@@ -504,8 +504,9 @@ impl LogReader {
         let continues = (header.first_index.prev(), last_term)
             == (self.replay.log_end().last_index, self.replay.last_entry_term());
         let mut is_broken = self.gap.is_some() && !continues;
-        if !is_broken && let Err(nonsense) = self.replay.batch(segment, offset, header, bytes) {
-            self.damaged(segment, offset, Damage::Inconsistency(nonsense));
+        if !is_broken && let Err(inconsistency) = self.replay.batch(segment, offset, header, bytes)
+        {
+            self.damaged(segment, offset, Damage::Inconsistency(inconsistency));
             is_broken = true;
         }
         if is_broken {

@@ -32,7 +32,7 @@ use byteorder::{LE, ReadBytesExt};
 use crc32c::crc32c_append;
 use raft::{ClusterId, EntryId, Index, Term};
 
-use crate::checksum::seed;
+use crate::checksum::location_crc;
 use crate::header::{FILE_HEADER_LEN, FileHeader};
 use crate::limits::{SNAPSHOT_CHUNK_LEN, SNAPSHOT_CHUNK_LEN_MAX};
 
@@ -120,8 +120,8 @@ fn chunk_crc(
     len_field: u32,
     body: &[u8],
 ) -> u32 {
-    let seed = seed(cluster_id, &[last.index.0, last.term.0, offset]);
-    crc32c_append(crc32c_append(seed, &len_field.to_le_bytes()), body)
+    let initial = location_crc(cluster_id, &[last.index.0, last.term.0, offset]);
+    crc32c_append(crc32c_append(initial, &len_field.to_le_bytes()), body)
 }
 
 fn encode_header(cluster_id: ClusterId, meta: &SnapshotMeta) -> [u8; SNAPSHOT_HEADER_LEN] {
@@ -261,7 +261,7 @@ impl SnapshotDecoder {
             let (now, later) = bytes.split_at(bytes.len().min(self.wanted() - self.pending.len()));
             self.pending.extend_from_slice(now);
             bytes = later;
-            self.damage = self.take_whole().err();
+            self.damage = self.decode_pending().err();
         }
         self.damage.map_or(Ok(bytes), Err)
     }
@@ -325,7 +325,7 @@ impl SnapshotDecoder {
     }
 
     /// Decodes the pending header or chunk, if it is complete.
-    fn take_whole(&mut self) -> Result<(), SnapshotDamage> {
+    fn decode_pending(&mut self) -> Result<(), SnapshotDamage> {
         let damage = |what| Err(SnapshotDamage { offset: self.offset, what });
         if let (Some(cluster_id), Some(SnapshotMeta { last, .. })) = (self.cluster_id, self.meta) {
             let Some((len_field, crc)) = self.chunk_header() else { return Ok(()) };

@@ -285,7 +285,7 @@ impl Store {
     /// contradicts the log, for example by lowering the term.
     pub fn save(&mut self, save: &Save) -> Result<SaveStatus, StoreError> {
         self.poison_on_error(|_| Ok(()))?;
-        assert!(self.waiting.is_none(), "a save while another waits for room");
+        assert!(self.waiting.is_none(), "a save while another waits for disk space");
         let first_index =
             save.entries.first().map_or(self.written_last().next(), |entry| entry.index);
         for (entry, index) in save.entries.iter().zip(first_index.0..) {
@@ -305,7 +305,7 @@ impl Store {
         }
         let entries_len = save.entries.iter().map(EntryMeta::encoded_len).sum::<usize>() as u64;
         let is_too_long = u64::from(BATCH_BODY_LEN_MAX) < entries_len;
-        if is_too_long || self.has_room(batch::padded_len(entries_len)) {
+        if is_too_long || self.can_write_now(batch::padded_len(entries_len)) {
             return self.write_save(save);
         }
         let mut entries = Cache::default();
@@ -373,7 +373,7 @@ impl Store {
                 .waiting
                 .as_ref()
                 .map(|waiting| waiting.save.clone())
-                .expect("it waits for room");
+                .expect("it waits for disk space");
             return Ok((self.write_save(&save)? == SaveStatus::Synced).then_some(save.id));
         }
         if self.pending.is_none() && !self.poisoned {
@@ -399,7 +399,7 @@ impl Store {
 
     /// Whether a save that waits for the next segment could be written now: call `poll_saved`.
     pub fn has_space_again(&self) -> bool {
-        !self.poisoned && self.waiting.is_some() && self.has_room(self.next_batch_len())
+        !self.poisoned && self.waiting.is_some() && self.can_write_now(self.next_batch_len())
     }
 
     /// Returns whether `seal` should be called: the log does not end with its empty batch yet, and
@@ -426,7 +426,7 @@ impl Store {
     /// If a save is pending.
     pub fn seal(&mut self) -> Result<(), StoreError> {
         let fields = self.empty_batch();
-        if !self.make_room(batch::padded_len(0))? {
+        if !self.ensure_writable(batch::padded_len(0))? {
             return Ok(());
         }
         self.poison_on_error(|store| {
@@ -476,8 +476,8 @@ impl Store {
     /// [`StoreError::Poisoned`] after an earlier failure.
     pub fn free_space_step(&mut self) -> Result<bool, StoreError> {
         let batch_len = self.next_batch_len();
-        let must_leave =
-            !self.has_room(batch_len) || self.repairs.leaving == Some(self.current.header.name);
+        let must_leave = !self.can_write_now(batch_len)
+            || self.repairs.leaving == Some(self.current.header.name);
         Ok(must_leave && self.pending.is_none() && self.next_segment_step(batch_len)?)
     }
 
@@ -742,7 +742,7 @@ impl Store {
     }
 
     /// Whether a batch of this length can be written without another sync before it.
-    fn has_room(&self, batch_len: u64) -> bool {
+    fn can_write_now(&self, batch_len: u64) -> bool {
         self.fits(batch_len) && self.is_segment_recorded()
     }
 
@@ -759,9 +759,9 @@ impl Store {
 
     /// Switches to the next segment if a batch of this length needs it, with as many syncs as that
     /// takes. Returns false if the disk is full.
-    fn make_room(&mut self, batch_len: u64) -> Result<bool, StoreError> {
-        while !self.has_room(batch_len) && self.next_segment_step(batch_len)? {}
-        Ok(self.has_room(batch_len))
+    fn ensure_writable(&mut self, batch_len: u64) -> Result<bool, StoreError> {
+        while !self.can_write_now(batch_len) && self.next_segment_step(batch_len)? {}
+        Ok(self.can_write_now(batch_len))
     }
 
     /// Makes one sync towards a new segment for a batch of this length: prepares it, begins it, or
@@ -770,8 +770,8 @@ impl Store {
         if !self.is_segment_recorded() {
             return self.record_step().map(|()| true);
         }
-        let room_len = self.room_len(batch_len);
-        if !self.with_spare(|store| store.spare.reserve(&mut *store.disk, room_len))? {
+        let capacity = self.next_segment_capacity(batch_len);
+        if !self.with_spare(|store| store.spare.reserve(&mut *store.disk, capacity))? {
             return Ok(false);
         }
         if self.spare.is_ready() {
@@ -788,7 +788,7 @@ impl Store {
     /// Returns the capacity that the next segment should have, if this batch does not fit into the
     /// current one. A new segment costs five syncs, so a slow follower must not need one for every
     /// batch.
-    fn room_len(&self, batch_len: u64) -> u64 {
+    fn next_segment_capacity(&self, batch_len: u64) -> u64 {
         let long_len =
             (4 * self.segment_len.max(batch_len)).min(SEGMENT_LEN_MAX) - BLOCK_LEN as u64;
         let is_worth_it = HUGE_BATCH_LEN.min(self.segment_len) < batch_len

@@ -325,7 +325,7 @@ mod tests {
 
     static VALUE: [u8; 40_000] = [7; 40_000];
 
-    fn image(key: &[u8]) -> SavedKey<'_> {
+    fn saved_key(key: &[u8]) -> SavedKey<'_> {
         SavedKey { generation: None, version: 3, modified: Index(8), key, value: &VALUE }
     }
 
@@ -333,7 +333,7 @@ mod tests {
         let mut records = Vec::new();
         SnapshotHead { key_count: keys.len() as u64, ..SnapshotHead::default() }
             .encode(&mut records);
-        keys.iter().for_each(|key| image(key).encode(None, &mut records));
+        keys.iter().for_each(|key| saved_key(key).encode(None, &mut records));
         records
     }
 
@@ -356,7 +356,7 @@ mod tests {
         let accept = |record: Record<'_>| {
             let Record::Key(None, key) = record else { return found.is_empty() };
             found.push(key.key.to_vec());
-            key == image(key.key)
+            key == saved_key(key.key)
         };
         let summary = read(&file[..], accept, |_| {});
         assert_eq!((summary.unwrap(), &found[..]), (written, &names.map(<[u8]>::to_vec)[..]));
@@ -414,7 +414,7 @@ mod tests {
         };
         let marked = |keys| [vec![MARK; 9], records(keys)].concat();
         let mut headless = vec![MARK; 9];
-        image(b"a").encode(None, &mut headless);
+        saved_key(b"a").encode(None, &mut headless);
         let snapshot = records(&[b"a"]);
         for content in [marked(&[b"b", b"a"]), marked(&[b"a", b"a"]), headless, snapshot] {
             assert!(matches!(

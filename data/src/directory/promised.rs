@@ -28,7 +28,7 @@ use byteorder::{LE, ReadBytesExt};
 use crc32c::crc32c_append;
 use raft::{EntryId, HardState, Incarnation, Index, NodeId, Start, Term};
 
-use crate::checksum::seed;
+use crate::checksum::location_crc;
 use crate::directory::identity::Identity;
 use crate::disk::{Disk, salvage};
 use crate::error::OpenError;
@@ -233,5 +233,5 @@ impl Promised {
 }
 
 fn checksum(identity: &Identity, body: &[u8]) -> u32 {
-    crc32c_append(seed(identity.cluster_id, &[identity.node.0]), body)
+    crc32c_append(location_crc(identity.cluster_id, &[identity.node.0]), body)
 }

@@ -34,7 +34,7 @@ use raft::{
     ENTRY_HEADER_LEN, EntryHeader, EntryId, HardState, Index, NodeId, TERM_AND_INDEX_LIMIT, Term,
 };
 
-use crate::checksum::Seed;
+use crate::checksum::BatchLocation;
 use crate::disk::nonzero_len;
 use crate::error::{BatchDamage, Inconsistency};
 use crate::limits::{BATCH_BODY_LEN_MAX, BLOCK_LEN};
@@ -89,12 +89,12 @@ impl BatchHeader {
         offset + BATCH_HEADER_LEN + self.body_len as usize + usize::from(self.padding_len)
     }
 
-    fn encode(&self, seed: &Seed) -> [u8; BATCH_HEADER_LEN] {
+    fn encode(&self, location: &BatchLocation) -> [u8; BATCH_HEADER_LEN] {
         let mut bytes = [0; BATCH_HEADER_LEN];
-        bytes[TAG_OFFSET..].copy_from_slice(seed.salt.tag());
+        bytes[TAG_OFFSET..].copy_from_slice(location.salt.tag());
         let (header_crc, fields) = bytes.split_at_mut(size_of::<u32>());
         self.write(fields).expect("the fields are as long as the header");
-        LE::write_u32(header_crc, seed.checksum(fields));
+        LE::write_u32(header_crc, location.checksum(fields));
         bytes
     }
 
@@ -112,18 +112,21 @@ impl BatchHeader {
     }
 
     /// Decodes a header. `None`: the checksum is wrong, or the fields are impossible.
-    pub(crate) fn decode(bytes: &[u8; BATCH_HEADER_LEN], seed: &Seed) -> Option<BatchHeader> {
-        if bytes[TAG_OFFSET..] != *seed.salt.tag() {
+    pub(crate) fn decode(
+        bytes: &[u8; BATCH_HEADER_LEN],
+        location: &BatchLocation,
+    ) -> Option<BatchHeader> {
+        if bytes[TAG_OFFSET..] != *location.salt.tag() {
             return None;
         }
         let (header_crc, fields) = bytes.split_at(size_of::<u32>());
         let header = BatchHeader::read(fields).ok()?;
         let is_plausible = header.body_len <= BATCH_BODY_LEN_MAX
             && (header.body_len as usize).is_multiple_of(ALIGNMENT)
-            && (seed.offset + header.batch_len()).is_multiple_of(BLOCK_LEN as u64)
+            && (location.offset + header.batch_len()).is_multiple_of(BLOCK_LEN as u64)
             && (header.body_len == 0) == (header.entry_count == 0)
             && (header.body_len == 0 || header.kind == BatchKind::Entries);
-        (is_plausible && LE::read_u32(header_crc) == seed.checksum(fields)).then_some(header)
+        (is_plausible && LE::read_u32(header_crc) == location.checksum(fields)).then_some(header)
     }
 
     fn read(mut fields: &[u8]) -> io::Result<BatchHeader> {
@@ -184,17 +187,17 @@ pub(crate) fn padded_len(entries_len: u64) -> u64 {
 /// Returns the encoded header that precedes these entries in their batch, and the zeros that follow
 /// them. They must fit into a body.
 pub(crate) fn header_and_padding(
-    seed: &Seed,
+    location: &BatchLocation,
     fields: &BatchFields,
     entry_count: u32,
     entries: &[u8],
 ) -> ([u8; BATCH_HEADER_LEN], &'static [u8]) {
     let padding = &[0; ALIGNMENT][..entries.len().next_multiple_of(ALIGNMENT) - entries.len()];
-    let end = seed.offset + (BATCH_HEADER_LEN + entries.len() + padding.len()) as u64;
+    let end = location.offset + (BATCH_HEADER_LEN + entries.len() + padding.len()) as u64;
     let header = BatchHeader {
         padding_len: u16::try_from(end.next_multiple_of(BLOCK_LEN as u64) - end)
             .expect("less than a block"),
-        body_crc: crc32c::crc32c_append(seed.checksum(entries), padding),
+        body_crc: crc32c::crc32c_append(location.checksum(entries), padding),
         body_len: u32::try_from(entries.len() + padding.len())
             .expect("the caller checks it against BATCH_BODY_LEN_MAX"),
         entry_count,
@@ -204,7 +207,7 @@ pub(crate) fn header_and_padding(
         commit_index: fields.commit_index,
         kind: fields.kind,
     };
-    (header.encode(seed), &[0; BLOCK_LEN][..padding.len() + usize::from(header.padding_len)])
+    (header.encode(location), &[0; BLOCK_LEN][..padding.len() + usize::from(header.padding_len)])
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -320,7 +323,7 @@ pub(crate) struct BadTail {
 
 /// Reads the batches of a whole segment, from offset `start` on.
 pub(crate) fn read_batches(bytes: &[u8], start: usize, segment: &SegmentHeader) -> SegmentBatches {
-    let seed = |offset: usize| segment.seed(offset as u64);
+    let location = |offset: usize| segment.location(offset as u64);
     let written_end = written_len(bytes);
     let mut batches = Vec::new();
     let mut at = start;
@@ -331,7 +334,7 @@ pub(crate) fn read_batches(bytes: &[u8], start: usize, segment: &SegmentHeader) 
             Some((header, bytes.get(at + BATCH_HEADER_LEN..)?.get(..header.body_len as usize)?))
         });
         if let Some((header, body)) = batch
-            && seed(at).checksum(body) == header.body_crc
+            && location(at).checksum(body) == header.body_crc
         {
             batches.push((at as u64, header));
             at = header.end(at);
@@ -377,7 +380,7 @@ fn find_header(bytes: &[u8], from: usize, segment: &SegmentHeader) -> Option<(us
 }
 
 fn header_at(bytes: &[u8], offset: usize, segment: &SegmentHeader) -> Option<BatchHeader> {
-    BatchHeader::decode(bytes.get(offset..)?.first_chunk()?, &segment.seed(offset as u64))
+    BatchHeader::decode(bytes.get(offset..)?.first_chunk()?, &segment.location(offset as u64))
 }
 
 fn next_block(offset: usize) -> usize {
@@ -393,7 +396,7 @@ mod tests {
     use crate::log::salt::Salt;
     use crate::log::segment::SegmentName;
 
-    const SEED: Seed = Seed {
+    const LOCATION: BatchLocation = BatchLocation {
         cluster_id: ClusterId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10),
         segment: SegmentName(0x1f),
         offset: 0x3000,
@@ -404,12 +407,12 @@ mod tests {
     fn batch(fields: &BatchFields, entries: &[&[u8]]) -> Vec<u8> {
         let count = u32::try_from(entries.len()).unwrap();
         let entries = entries.concat();
-        let (header, zeros) = header_and_padding(&SEED, fields, count, &entries);
+        let (header, zeros) = header_and_padding(&LOCATION, fields, count, &entries);
         [&header, &entries[..], &zeros[..zeros.len() % ALIGNMENT]].concat()
     }
 
     fn decoded(bytes: &[u8]) -> Option<BatchHeader> {
-        BatchHeader::decode(bytes.first_chunk()?, &SEED)
+        BatchHeader::decode(bytes.first_chunk()?, &LOCATION)
     }
 
     fn one_entry() -> (BatchFields, Vec<u8>) {
@@ -448,7 +451,7 @@ mod tests {
             (header.hard_state, header.commit_index),
             (fields.hard_state, fields.commit_index)
         );
-        assert_eq!(SEED.checksum(&bytes[64..]), header.body_crc);
+        assert_eq!(LOCATION.checksum(&bytes[64..]), header.body_crc);
         let entries = entries(&header, &bytes[64..]).expect("it makes sense");
         assert_eq!(entries.iter().map(|entry| entry.encoded).collect::<Vec<_>>(), [&entry[..]]);
         assert_eq!(entries[0].payload(), b"abc");
@@ -498,7 +501,7 @@ mod tests {
         let (fields, entry) = one_entry();
         let with_kind = |mut bytes: Vec<u8>, at: usize, value| {
             bytes[at] = value;
-            let crc = SEED.checksum(&bytes[4..64]);
+            let crc = LOCATION.checksum(&bytes[4..64]);
             bytes[0..4].copy_from_slice(&crc.to_le_bytes());
             decoded(&bytes).map(|header| header.kind)
         };
@@ -519,24 +522,24 @@ mod tests {
             batch(&fields, &[&entry]),
             batch(&BatchFields { kind: BatchKind::Base, ..fields }, &[]),
         ] {
-            no_flipped_bit_of(&whole);
+            assert_flipped_bits_are_detected(&whole);
         }
     }
 
-    fn no_flipped_bit_of(whole: &[u8]) {
+    fn assert_flipped_bits_are_detected(whole: &[u8]) {
         for bit in 0..whole.len() * 8 {
             let mut bytes = whole.to_vec();
             bytes[bit / 8] ^= 1 << (bit % 8);
             let passes = decoded(&bytes)
-                .is_some_and(|header| header.body_crc == SEED.checksum(&bytes[64..]));
+                .is_some_and(|header| header.body_crc == LOCATION.checksum(&bytes[64..]));
             assert!(!passes, "bit {bit}");
         }
     }
 
     #[test]
     fn reading_batches_stops_at_the_end_mark_and_ignores_old_bytes_after_it() {
-        let segment = SegmentHeader::shortest(SEED.cluster_id, SEED.segment, SEED.salt);
-        let (batch, padding) = header_and_padding(&segment.seed(64), &one_entry().0, 0, &[]);
+        let segment = SegmentHeader::shortest(LOCATION.cluster_id, LOCATION.segment, LOCATION.salt);
+        let (batch, padding) = header_and_padding(&segment.location(64), &one_entry().0, 0, &[]);
         let mark = hex("a1 a2 a3 a4 a5 a6 a7 a8");
         let bytes = [&segment.encode(), &batch, padding, &mark, &[0xee; 9000]].concat();
         let SegmentBatches { batches, end, bad } = read_batches(&bytes, 64, &segment);
@@ -549,18 +552,22 @@ mod tests {
         let whole = batch(&fields, &[&entry]);
         let header = decoded(&whole).expect("in its place it passes");
         let elsewhere = [
-            Seed { offset: SEED.offset + 4096, ..SEED },
-            Seed { segment: SEED.segment.next(), ..SEED },
-            Seed { cluster_id: ClusterId(1), ..SEED },
-            Seed { salt: Salt::new(SEED.salt.number() ^ 1 << 32), ..SEED },
+            BatchLocation { offset: LOCATION.offset + 4096, ..LOCATION },
+            BatchLocation { segment: LOCATION.segment.next(), ..LOCATION },
+            BatchLocation { cluster_id: ClusterId(1), ..LOCATION },
+            BatchLocation { salt: Salt::new(LOCATION.salt.number() ^ 1 << 32), ..LOCATION },
         ];
-        for seed in elsewhere {
+        for location in elsewhere {
             assert_eq!(
-                BatchHeader::decode(whole.first_chunk().expect("64 bytes"), &seed),
+                BatchHeader::decode(whole.first_chunk().expect("64 bytes"), &location),
                 None,
-                "{seed:?}"
+                "{location:?}"
             );
-            assert_ne!(seed.checksum(&whole[64..]), header.body_crc, "{seed:?}: a body alone");
+            assert_ne!(
+                location.checksum(&whole[64..]),
+                header.body_crc,
+                "{location:?}: a body alone"
+            );
         }
     }
 

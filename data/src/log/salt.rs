@@ -37,9 +37,9 @@ impl Salt {
         LE::read_u32(&self.0[4..])
     }
 
-    /// Returns the marker to write after the last batch, if the segment has `room` bytes left
+    /// Returns the marker to write after the last batch, if the segment has `bytes_left` bytes left
     /// there. A full segment has no end mark.
-    pub(crate) fn end_mark(&self, room: u64) -> &[u8] {
-        if self.0.len() as u64 <= room { &self.0 } else { &[] }
+    pub(crate) fn end_mark(&self, bytes_left: u64) -> &[u8] {
+        if self.0.len() as u64 <= bytes_left { &self.0 } else { &[] }
     }
 }

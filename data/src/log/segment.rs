@@ -28,7 +28,7 @@ use std::{fmt, io};
 use crc32c::crc32c;
 use raft::ClusterId;
 
-use crate::checksum::Seed;
+use crate::checksum::BatchLocation;
 use crate::disk::{Disk, File, create_anew, list_existing, nonzero_len, write_zeros};
 use crate::error::Damage;
 use crate::header::{FILE_HEADER_LEN, FileHeader};
@@ -72,8 +72,8 @@ impl SegmentHeader {
     }
 
     /// Returns the location and salt for the checksums of the batch at this offset.
-    pub(crate) fn seed(&self, offset: u64) -> Seed {
-        Seed { cluster_id: self.cluster_id, segment: self.name, offset, salt: self.salt }
+    pub(crate) fn location(&self, offset: u64) -> BatchLocation {
+        BatchLocation { cluster_id: self.cluster_id, segment: self.name, offset, salt: self.salt }
     }
 
     /// Decodes the header of a whole segment file, found as `name` in the log of `cluster_id`.
@@ -152,8 +152,8 @@ impl Segment {
         header: SegmentHeader,
         fields: &BatchFields,
     ) -> io::Result<Segment> {
-        let seed = header.seed(SEGMENT_HEADER_LEN as u64);
-        let (batch, padding) = batch::header_and_padding(&seed, fields, 0, &[]);
+        let location = header.location(SEGMENT_HEADER_LEN as u64);
+        let (batch, padding) = batch::header_and_padding(&location, fields, 0, &[]);
         file.write_tail(
             0,
             &[&header.encode(), &batch, padding, header.salt.end_mark(header.size)],
@@ -169,11 +169,13 @@ impl Segment {
         entry_count: u32,
         entries: &[u8],
     ) -> io::Result<u64> {
-        let seed = self.header.seed(offset);
-        let (batch, padding) = batch::header_and_padding(&seed, fields, entry_count, entries);
+        let location = self.header.location(offset);
+        let (batch, padding) = batch::header_and_padding(&location, fields, entry_count, entries);
         let end = offset + (batch.len() + entries.len() + padding.len()) as u64;
-        let room = self.header.size.checked_sub(end).expect("the batch fits into the segment");
-        self.file.write_tail(offset, &[&batch, entries, padding, seed.salt.end_mark(room)])?;
+        let bytes_left =
+            self.header.size.checked_sub(end).expect("the batch fits into the segment");
+        self.file
+            .write_tail(offset, &[&batch, entries, padding, location.salt.end_mark(bytes_left)])?;
         Ok(end)
     }
 }

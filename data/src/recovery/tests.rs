@@ -48,8 +48,8 @@ fn segment(header: &SegmentHeader, batches: &[Batch]) -> (Vec<u8>, u64) {
     for (fields, entries) in batches {
         let count = u32::try_from(entries.len()).expect("few");
         let entries = entries.concat();
-        let seed = header.seed(segment.len() as u64);
-        let (batch, padding) = batch::header_and_padding(&seed, fields, count, &entries);
+        let location = header.location(segment.len() as u64);
+        let (batch, padding) = batch::header_and_padding(&location, fields, count, &entries);
         segment.extend_from_slice(&[&batch, &entries[..], padding].concat());
     }
     let end = segment.len() as u64;
@@ -166,7 +166,7 @@ fn damage(opened: Result<Recovered, OpenError>) -> String {
 
 /// Checks that the log is refused because of its last batch, and returns what is wrong with that.
 #[track_caller]
-fn nonsense(batches: &[Batch]) -> Inconsistency {
+fn inconsistency(batches: &[Batch]) -> Inconsistency {
     use Inconsistency::{Entries, EntryTermAhead, EntryTermFell, Gap, TermFell};
     let found = damage(open_log(batches));
     let offset = ((batches.len() - 1) * BLOCK_LEN).max(64);
@@ -181,28 +181,31 @@ fn nonsense(batches: &[Batch]) -> Inconsistency {
 fn inconsistent_batches_with_valid_checksums_are_refused() {
     let first = (fields(1, 2, 5), vec![entry(1, b"a"), entry(2, b"b")]);
     assert_eq!(open_log(std::slice::from_ref(&first)).expect("it makes sense").entries.len(), 2);
-    let nonsense = |second: Batch| nonsense(&[first.clone(), second]);
-    assert_eq!(nonsense((fields(4, 5, 5), vec![entry(5, b"")])), Inconsistency::Gap);
-    assert_eq!(nonsense((fields(0, 5, 5), vec![entry(5, b"")])), Inconsistency::Gap);
-    assert_eq!(nonsense((fields(3, 4, 4), vec![entry(4, b"")])), Inconsistency::TermFell);
-    assert_eq!(nonsense((fields(3, 6, 5), vec![entry(6, b"")])), Inconsistency::EntryTermAhead);
-    assert_eq!(nonsense((fields(3, 1, 5), vec![entry(1, b"")])), Inconsistency::EntryTermFell);
+    let inconsistency = |second: Batch| inconsistency(&[first.clone(), second]);
+    assert_eq!(inconsistency((fields(4, 5, 5), vec![entry(5, b"")])), Inconsistency::Gap);
+    assert_eq!(inconsistency((fields(0, 5, 5), vec![entry(5, b"")])), Inconsistency::Gap);
+    assert_eq!(inconsistency((fields(3, 4, 4), vec![entry(4, b"")])), Inconsistency::TermFell);
     assert_eq!(
-        nonsense((fields(3, 3, 5), vec![entry(4, b""), entry(3, b"")])),
+        inconsistency((fields(3, 6, 5), vec![entry(6, b"")])),
+        Inconsistency::EntryTermAhead
+    );
+    assert_eq!(inconsistency((fields(3, 1, 5), vec![entry(1, b"")])), Inconsistency::EntryTermFell);
+    assert_eq!(
+        inconsistency((fields(3, 3, 5), vec![entry(4, b""), entry(3, b"")])),
         Inconsistency::EntryTermFell
     );
     assert_eq!(
-        nonsense((fields(3, 3, 5), vec![entry(4, b"")])),
+        inconsistency((fields(3, 3, 5), vec![entry(4, b"")])),
         Inconsistency::Entries,
         "another last term than it says"
     );
     assert_eq!(
-        nonsense((fields(3, 3, 5), vec![])),
+        inconsistency((fields(3, 3, 5), vec![])),
         Inconsistency::Entries,
         "a seal that tells another last term"
     );
     assert_eq!(
-        nonsense((fields(3, 3, 5), vec![vec![7; 40]])),
+        inconsistency((fields(3, 3, 5), vec![vec![7; 40]])),
         Inconsistency::Entries,
         "bytes that are no entry"
     );
@@ -210,7 +213,7 @@ fn inconsistent_batches_with_valid_checksums_are_refused() {
 
 #[test]
 fn a_log_must_start_with_its_first_entry() {
-    assert_eq!(nonsense(&[(fields(2, 1, 1), vec![entry(1, b"")])]), Inconsistency::Gap);
+    assert_eq!(inconsistency(&[(fields(2, 1, 1), vec![entry(1, b"")])]), Inconsistency::Gap);
 }
 
 #[test]
@@ -267,24 +270,27 @@ fn a_base_batch_restarts_the_log_and_nothing_may_go_below_it() {
     ));
     assert_eq!(shape(&opened.expect("it makes sense").recovered), (id(7, 5), vec![5, 6]));
     assert_eq!(
-        nonsense(&[old.clone(), base(id(7, 5)), of_terms(7, &[5])]),
+        inconsistency(&[old.clone(), base(id(7, 5)), of_terms(7, &[5])]),
         Inconsistency::Gap,
         "at the base"
     );
-    assert_eq!(nonsense(&[old.clone(), base(id(7, 5)), of_terms(9, &[5])]), Inconsistency::Gap);
     assert_eq!(
-        nonsense(&[old.clone(), base(id(7, 5)), of_terms(8, &[4])]),
+        inconsistency(&[old.clone(), base(id(7, 5)), of_terms(9, &[5])]),
+        Inconsistency::Gap
+    );
+    assert_eq!(
+        inconsistency(&[old.clone(), base(id(7, 5)), of_terms(8, &[4])]),
         Inconsistency::EntryTermFell
     );
     assert_eq!(
-        nonsense(&[old.clone(), base(id(7, 5)), base(id(6, 5))]),
+        inconsistency(&[old.clone(), base(id(7, 5)), base(id(6, 5))]),
         Inconsistency::Gap,
         "the base does not go down"
     );
-    assert_eq!(nonsense(&[old.clone(), base(id(7, 10))]), Inconsistency::EntryTermAhead);
+    assert_eq!(inconsistency(&[old.clone(), base(id(7, 10))]), Inconsistency::EntryTermAhead);
     let mut at_zero = base(id(7, 5));
     at_zero.0.first_index = Index(0);
-    assert_eq!(nonsense(&[old, at_zero]), Inconsistency::Gap);
+    assert_eq!(inconsistency(&[old, at_zero]), Inconsistency::Gap);
 }
 
 #[test]

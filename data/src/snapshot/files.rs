@@ -163,14 +163,14 @@ fn read_info(
         decode_header(&header, cluster_id)
     };
     let meta = meta
-        .and_then(|meta| named(meta, last))
+        .and_then(|meta| check_name(meta, last))
         .map_err(|damage| OpenError::Snapshot { file: path.clone(), damage })?;
     let len = file.size().map_err(open_error(&path))?;
     Ok(SnapshotInfo { meta, len })
 }
 
 /// Checks the header against the file name.
-fn named(meta: SnapshotMeta, last: EntryId) -> Result<SnapshotMeta, SnapshotDamage> {
+fn check_name(meta: SnapshotMeta, last: EntryId) -> Result<SnapshotMeta, SnapshotDamage> {
     if meta.last == last {
         Ok(meta)
     } else {
@@ -238,7 +238,7 @@ impl Snapshots {
         self.no_space = false;
         let path = taking_path(meta.last);
         let created = create_anew(disk, &path);
-        if let Some(file) = self.settle(disk, &path, "create", created)? {
+        if let Some(file) = self.abort_if_disk_full(disk, &path, "create", created)? {
             self.taking = Some(SnapshotWriter {
                 meta,
                 encoder: Some(SnapshotEncoder::new(self.cluster_id, meta)),
@@ -265,7 +265,7 @@ impl Snapshots {
         }
         let written = append(&*taking.file, taking.len, &bytes);
         taking.len += bytes.len() as u64;
-        if self.settle(disk, &path, "write", written)?.is_some() {
+        if self.abort_if_disk_full(disk, &path, "write", written)?.is_some() {
             self.taking = Some(taking);
         }
         Ok(())
@@ -296,7 +296,8 @@ impl Snapshots {
         bytes: &[u8],
     ) -> Result<(), StoreError> {
         let written = taking.file.write_at(taking.len, bytes).and_then(|()| taking.file.sync());
-        let settled = self.settle(disk, &taking_path(taking.meta.last), "write", written)?;
+        let settled =
+            self.abort_if_disk_full(disk, &taking_path(taking.meta.last), "write", written)?;
         let len = taking.len + bytes.len() as u64;
         self.taking = settled.map(|()| SnapshotWriter { len, synced_len: len, ..taking });
         Ok(())
@@ -328,7 +329,7 @@ impl Snapshots {
         self.abort_incoming(disk)?;
         self.no_space = false;
         let created = create_anew(disk, INCOMING);
-        if let Some(file) = self.settle(disk, INCOMING, "create", created)? {
+        if let Some(file) = self.abort_if_disk_full(disk, INCOMING, "create", created)? {
             self.incoming =
                 Some(IncomingFile { last, file, len: 0, synced_len: 0, header: Vec::new() });
         }
@@ -342,7 +343,7 @@ impl Snapshots {
     ) -> Result<(), StoreError> {
         let Some(mut incoming) = self.incoming.take() else { return Ok(()) };
         let written = append(&*incoming.file, incoming.len, bytes);
-        if self.settle(disk, INCOMING, "write", written)?.is_some() {
+        if self.abort_if_disk_full(disk, INCOMING, "write", written)?.is_some() {
             let missing = SNAPSHOT_HEADER_LEN - incoming.header.len();
             incoming.header.extend_from_slice(&bytes[..bytes.len().min(missing)]);
             incoming.len += bytes.len() as u64;
@@ -363,7 +364,7 @@ impl Snapshots {
         let Some(incoming) = self.incoming.take_if(|file| file.synced_len < file.len) else {
             return Ok(false);
         };
-        let settled = self.settle(disk, INCOMING, "sync", incoming.file.sync())?;
+        let settled = self.abort_if_disk_full(disk, INCOMING, "sync", incoming.file.sync())?;
         self.incoming = settled.map(|()| IncomingFile { synced_len: incoming.len, ..incoming });
         Ok(true)
     }
@@ -485,7 +486,7 @@ impl Snapshots {
         let last = info.meta.last;
         let overwritten = Garbage::hold(disk, &snapshot_path(last));
         let renamed = disk.rename(path, &snapshot_path(last));
-        if self.settle(disk, path, "rename", renamed)?.is_none() {
+        if self.abort_if_disk_full(disk, path, "rename", renamed)?.is_none() {
             return Ok(None);
         }
         // If this fails, it is unknown whether the name is durable, so it is an error.
@@ -511,7 +512,7 @@ impl Snapshots {
 
     /// Handles the result of a step on an unfinished file. `None`: the disk was full, and the file
     /// was deleted.
-    fn settle<T>(
+    fn abort_if_disk_full<T>(
         &mut self,
         disk: &mut dyn Disk,
         path: &str,
@@ -550,7 +551,7 @@ pub(crate) fn load(
         }
         decoder.push(&bytes[..read]).map_err(damaged)?;
         if let Some(meta) = decoder.meta() {
-            each(named(meta, last).map_err(damaged)?, &decoder.take_content());
+            each(check_name(meta, last).map_err(damaged)?, &decoder.take_content());
         }
     }
 }

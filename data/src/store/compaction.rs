@@ -207,7 +207,7 @@ impl Store {
     /// each.
     pub fn is_ready_to_install(&self) -> bool {
         self.snapshots.incoming_unsynced_len() == 0
-            && (self.no_space || self.has_room(batch::padded_len(0)))
+            && (self.no_space || self.can_write_now(batch::padded_len(0)))
     }
 
     /// Makes the received snapshot the newest, durably. The caller has verified all of it with a
@@ -222,7 +222,7 @@ impl Store {
     pub fn finish_incoming(&mut self) -> Result<Option<SnapshotInfo>, StoreError> {
         // Secure disk space for the base batch first: once the snapshot has its name, the
         // installation must succeed.
-        if !self.make_room(batch::padded_len(0))? {
+        if !self.ensure_writable(batch::padded_len(0))? {
             self.poison_on_error(|store| {
                 store.snapshots.abort_incoming_for_space(&mut *store.disk)
             })?;

@@ -105,9 +105,9 @@ impl SegmentCheck {
                 return Ok(true);
             }
             let Some(bytes) = rest.first_chunk() else { return Ok(false) };
-            let seed = segment_header.seed(self.offset);
-            match BatchHeader::decode(bytes, &seed) {
-                Some(header) => self.batch = Some((self.offset, header, seed.checksum(&[]))),
+            let location = segment_header.location(self.offset);
+            match BatchHeader::decode(bytes, &location) {
+                Some(header) => self.batch = Some((self.offset, header, location.checksum(&[]))),
                 // The salt is the end mark of a segment.
                 None if end.contains(&self.offset)
                     && bytes.starts_with(&salt.number().to_le_bytes()) =>

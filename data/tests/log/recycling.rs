@@ -232,7 +232,7 @@ fn free_segments_are_deleted_when_the_disk_is_full() {
     disk.set_space(Some(disk.used()));
     node.take(node.model().last_index(), 1 << 20).unwrap();
     while node.trim().unwrap() {}
-    assert_eq!((node.given_up, free_count(&disk)), (1, 0));
+    assert_eq!((node.aborted, free_count(&disk)), (1, 0));
 }
 
 #[test]

@@ -200,7 +200,7 @@ fn a_full_disk_is_detected_while_the_current_segment_still_accepts_saves() {
     while log.store.needs_prepare() && !log.store.no_space() {
         log.store.prepare_slice().expect("a full disk is no failure");
     }
-    assert!(!log.store.no_space(), "64 KiB had room");
+    assert!(!log.store.no_space(), "64 KiB were free");
     while segments_in_use(&log.disk).len() < 2 {
         log.append(&[1; 900]);
     }
@@ -210,7 +210,7 @@ fn a_full_disk_is_detected_while_the_current_segment_still_accepts_saves() {
     log.append(b"still taken");
     log.disk.set_space(None);
     log.store.prepare_slice().expect("it is healthy");
-    assert!(!log.store.no_space(), "room was made");
+    assert!(!log.store.no_space(), "space was freed");
 }
 
 #[test]

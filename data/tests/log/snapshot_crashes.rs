@@ -30,7 +30,7 @@ fn first_half(disk: &FakeDisk, known: &mut Known) -> Result<(), StoreError> {
     node.commit()?;
     // With saves between its slices, one of them in a new segment.
     node.begin_taking(6)?;
-    while !node.go_on_taking(60_000)? {
+    while !node.continue_taking(60_000)? {
         node.append(1800)?;
         node.prepare()?;
     }
@@ -58,11 +58,11 @@ fn first_half(disk: &FakeDisk, known: &mut Known) -> Result<(), StoreError> {
     while node.trim()? {}
     // Two that are not finished.
     node.begin_taking(last)?;
-    node.go_on_taking(70_000)?;
+    node.continue_taking(70_000)?;
     node.store.abort_snapshot()?;
     node.begin_taking(last)?;
     node.begin_receiving(id(last + 9, 9))?;
-    node.go_on_receiving(100)?;
+    node.continue_receiving(100)?;
     Ok(())
 }
 
@@ -79,7 +79,7 @@ fn second_half(disk: &FakeDisk, known: &mut Known) -> Result<(), StoreError> {
     node.compact(last - 2)?;
     while node.trim()? {}
     node.begin_receiving(id(last, 7))?;
-    while !node.go_on_receiving(40_000)? {
+    while !node.continue_receiving(40_000)? {
         node.append(100)?;
     }
     while node.trim()? {}
@@ -150,7 +150,7 @@ pub(crate) fn recover_through_crashes(disk: &FakeDisk, known: &Known, what: &str
     let recovery_steps = straight.steps() - before;
     straight.crash_losing_all();
     let shown = found.acknowledged.clone();
-    works(&straight, &mut found, what);
+    assert_works(&straight, &mut found, what);
     for steps in 0..recovery_steps {
         let disk = disk.fork();
         let mut after = known.clone();
@@ -170,7 +170,7 @@ pub(crate) fn recover_through_crashes(disk: &FakeDisk, known: &Known, what: &str
 
 /// Asserts that a node on this disk can save, take a snapshot, compact and restart, and leaves no
 /// unneeded files.
-fn works(disk: &FakeDisk, known: &mut Known, what: &str) {
+fn assert_works(disk: &FakeDisk, known: &mut Known, what: &str) {
     let mut node = Node::open(disk, known).unwrap_or_else(|error| panic!("{what}: again: {error}"));
     let mut go_on = || {
         node.new_term(0)?;
@@ -214,7 +214,7 @@ fn take_or_receive(node: &mut Node<'_>, taken: bool) -> Result<(), StoreError> {
 
 /// Asserts that a snapshot that a full disk has aborted left no files, that saves still work, and
 /// that a retry succeeds once there is space.
-fn goes_on_without(disk: &FakeDisk, mut node: Node<'_>, taken: bool, what: &str) {
+fn assert_works_after_abort(disk: &FakeDisk, mut node: Node<'_>, taken: bool, what: &str) {
     assert!(node.store.snapshot_no_space(), "{what}");
     assert!(!node.store.snapshot_in_progress() && node.store.incoming_len().is_none(), "{what}");
     let leftovers: Vec<String> =
@@ -224,14 +224,17 @@ fn goes_on_without(disk: &FakeDisk, mut node: Node<'_>, taken: bool, what: &str)
     node.known.check(&node.store);
     disk.set_space(None);
     let before = node.model().snapshot;
-    take_or_receive(&mut node, taken).unwrap_or_else(|error| panic!("{what}, with room: {error}"));
-    assert!(before < node.model().snapshot && !node.store.snapshot_no_space(), "{what}, with room");
+    take_or_receive(&mut node, taken).unwrap_or_else(|error| panic!("{what}, with space: {error}"));
+    assert!(
+        before < node.model().snapshot && !node.store.snapshot_no_space(),
+        "{what}, with space"
+    );
 }
 
 #[test]
 fn without_space_for_a_snapshot_the_node_continues_without_one() {
     for taken in [true, false] {
-        let mut given_up = 0;
+        let mut aborted = 0;
         let mut finished = 0;
         for space in (0..160_000).step_by(4000) {
             let mut known = Known::new();
@@ -240,23 +243,23 @@ fn without_space_for_a_snapshot_the_node_continues_without_one() {
             disk.set_space(Some(disk.used() + space));
             take_or_receive(&mut node, taken)
                 .unwrap_or_else(|error| panic!("{space} bytes: {error}"));
-            if node.given_up > 0 {
-                given_up += 1;
-                goes_on_without(&disk, node, taken, &format!("{space} bytes"));
+            if node.aborted > 0 {
+                aborted += 1;
+                assert_works_after_abort(&disk, node, taken, &format!("{space} bytes"));
             } else {
                 finished += 1;
             }
             disk.crash_losing_all();
             drop(known.open(&disk).unwrap_or_else(|error| panic!("{space} bytes: {error}")));
         }
-        assert!(10 < given_up && 1 < finished, "{given_up} given up, {finished} finished");
+        assert!(10 < aborted && 1 < finished, "{aborted} aborted, {finished} finished");
     }
 }
 
 #[test]
 fn a_full_disk_at_any_step_of_a_snapshot_stops_the_node_only_during_a_rename() {
     for taken in [true, false] {
-        let mut given_up = 0;
+        let mut aborted = 0;
         let mut stopped = Vec::new();
         for steps in 0.. {
             let mut known = Known::new();
@@ -265,10 +268,10 @@ fn a_full_disk_at_any_step_of_a_snapshot_stops_the_node_only_during_a_rename() {
             disk.full_after(steps);
             let before = node.model().snapshot;
             match take_or_receive(&mut node, taken) {
-                Ok(()) if node.given_up > 0 => {
-                    given_up += 1;
+                Ok(()) if node.aborted > 0 => {
+                    aborted += 1;
                     assert_eq!(node.model().snapshot, before);
-                    goes_on_without(&disk, node, taken, &format!("step {steps}"));
+                    assert_works_after_abort(&disk, node, taken, &format!("step {steps}"));
                 }
                 Ok(()) => break,
                 Err(error) => {
@@ -297,7 +300,7 @@ fn a_full_disk_at_any_step_of_a_snapshot_stops_the_node_only_during_a_rename() {
             if taken { 1 } else { 7 },
             "the name, then write and sync of the base batch and of `promised`: {stopped:?}"
         );
-        assert!(6 <= given_up, "{given_up} given up");
+        assert!(6 <= aborted, "{aborted} aborted");
     }
 }
 
@@ -311,7 +314,7 @@ struct Counts {
     replaced: u64,
     pending: u64,
     beside_pending: u64,
-    given_up: u64,
+    aborted: u64,
     failures: u64,
     recoveries_cut_short: u64,
 }
@@ -346,7 +349,7 @@ fn random_run(disk: &FakeDisk, known: &mut Known, rng: &mut Rng, counts: &mut Co
             }
         }
     }
-    counts.given_up += node.given_up;
+    counts.aborted += node.aborted;
 }
 
 fn random_act(
@@ -387,7 +390,7 @@ fn random_act(
         }
         5..=7 if node.store.snapshot_in_progress() => {
             counts.taken += u64::from(
-                node.go_on_taking(rng.usize(1..100_000))? && node.model().covered() > covered,
+                node.continue_taking(rng.usize(1..100_000))? && node.model().covered() > covered,
             );
         }
         8 => {
@@ -418,7 +421,7 @@ fn random_act(
                 node.incoming = None;
                 return node.store.abort_incoming();
             }
-            node.go_on_receiving(rng.usize(1..100_000))?;
+            node.continue_receiving(rng.usize(1..100_000))?;
             counts.received += u64::from(node.model().snapshot != before);
             counts.installed += u64::from(node.model().base != base);
         }
@@ -510,7 +513,7 @@ fn random_crashes_with_snapshots_lose_nothing_and_invent_nothing() {
         total.add(&counts);
     }
     let Counts { taken, received, installed, trimmed, replaced, .. } = total;
-    let Counts { pending, beside_pending, given_up, failures, recoveries_cut_short, .. } = total;
+    let Counts { pending, beside_pending, aborted, failures, recoveries_cut_short, .. } = total;
     let enough = [
         (taken, 1500),
         (received, 500),
@@ -520,7 +523,7 @@ fn random_crashes_with_snapshots_lose_nothing_and_invent_nothing() {
         (pending, 2000),
     ];
     let faults =
-        [(beside_pending, 5000), (given_up, 200), (failures, 500), (recoveries_cut_short, 1000)];
+        [(beside_pending, 5000), (aborted, 200), (failures, 500), (recoveries_cut_short, 1000)];
     assert!(
         enough.iter().chain(&faults).all(|(count, least)| effort::share(*least) <= *count),
         "too little happened: {total:?}"
@@ -537,7 +540,7 @@ impl Counts {
             replaced,
             pending,
             beside_pending,
-            given_up,
+            aborted,
             ..
         } = self;
         for (sum, count) in [
@@ -548,7 +551,7 @@ impl Counts {
             (replaced, other.replaced),
             (pending, other.pending),
             (beside_pending, other.beside_pending),
-            (given_up, other.given_up),
+            (aborted, other.aborted),
             (&mut self.failures, other.failures),
             (&mut self.recoveries_cut_short, other.recoveries_cut_short),
         ] {
@@ -559,7 +562,7 @@ impl Counts {
 
 /// Returns a node that has a segment and an older snapshot to remove, both large.
 fn with_large_files<'a>(disk: &FakeDisk, known: &'a mut Known) -> Node<'a> {
-    disk.set_space(Some(100 << 20)); // too little for a segment with room for later batches
+    disk.set_space(Some(100 << 20)); // too little for a segment with capacity for later batches
     let mut node = Node::open(disk, known).expect("a new log opens");
     let mut fill = || {
         node.new_term(1)?;

@@ -277,13 +277,13 @@ pub(crate) struct Node<'a> {
     /// The file of the snapshot that is being received.
     pub(crate) incoming: Option<(EntryId, Vec<u8>)>,
     /// The number of snapshots that a full disk has aborted.
-    pub(crate) given_up: u64,
+    pub(crate) aborted: u64,
 }
 
 impl<'a> Node<'a> {
     pub(crate) fn open(disk: &FakeDisk, known: &'a mut Known) -> Result<Node<'a>, OpenError> {
         let store = known.open(disk)?;
-        Ok(Node { store, known, untaken: None, incoming: None, given_up: 0 })
+        Ok(Node { store, known, untaken: None, incoming: None, aborted: 0 })
     }
 
     pub(crate) fn model(&self) -> &Model {
@@ -358,32 +358,32 @@ impl<'a> Node<'a> {
         let last = self.model().id_at(index);
         self.store.begin_snapshot(SnapshotMeta { last, time_ms: index * 10 })?;
         self.untaken = Some((last, state_at(last)));
-        self.given_up += u64::from(!self.store.snapshot_in_progress());
+        self.aborted += u64::from(!self.store.snapshot_in_progress());
         Ok(())
     }
 
     /// Writes the next slice of the snapshot, or finishes it. Returns whether it is finished or
     /// aborted.
-    pub(crate) fn go_on_taking(&mut self, slice_len: usize) -> Result<bool, StoreError> {
+    pub(crate) fn continue_taking(&mut self, slice_len: usize) -> Result<bool, StoreError> {
         if !self.store.snapshot_in_progress() {
             self.untaken = None;
         }
         let Some((last, mut rest)) = self.untaken.take() else { return Ok(true) };
         if rest.is_empty() {
-            self.given_up +=
+            self.aborted +=
                 u64::from(self.change(Change::Named(last), Store::finish_snapshot)?.is_none());
             return Ok(true);
         }
         let later = rest.split_off(rest.len().min(slice_len));
         self.store.write_snapshot(&rest)?;
-        self.given_up += u64::from(!self.store.snapshot_in_progress());
+        self.aborted += u64::from(!self.store.snapshot_in_progress());
         self.untaken = Some((last, later));
         Ok(false)
     }
 
     pub(crate) fn take(&mut self, index: u64, slice_len: usize) -> Result<(), StoreError> {
         self.begin_taking(index)?;
-        while !self.go_on_taking(slice_len)? {}
+        while !self.continue_taking(slice_len)? {}
         Ok(())
     }
 
@@ -402,13 +402,13 @@ impl<'a> Node<'a> {
     pub(crate) fn begin_receiving(&mut self, last: EntryId) -> Result<(), StoreError> {
         self.store.begin_incoming(last)?;
         self.incoming = Some((last, file_of(last)));
-        self.given_up += u64::from(self.store.incoming_len().is_none());
+        self.aborted += u64::from(self.store.incoming_len().is_none());
         Ok(())
     }
 
     /// Writes the next piece of the incoming snapshot, or finishes and installs it. Returns whether
     /// it is finished or aborted.
-    pub(crate) fn go_on_receiving(&mut self, piece_len: usize) -> Result<bool, StoreError> {
+    pub(crate) fn continue_receiving(&mut self, piece_len: usize) -> Result<bool, StoreError> {
         let Some((last, offset)) = self.store.incoming_len() else {
             self.incoming = None;
             return Ok(true);
@@ -417,13 +417,13 @@ impl<'a> Node<'a> {
         let rest = &file[usize::try_from(offset).expect("short")..];
         if !rest.is_empty() {
             self.store.write_incoming(&rest[..rest.len().min(piece_len)])?;
-            self.given_up += u64::from(self.store.incoming_len().is_none());
+            self.aborted += u64::from(self.store.incoming_len().is_none());
             return Ok(false);
         }
         self.incoming = None;
         let newer = self.model().snapshot.is_none_or(|newest| newest < last);
         let named = self.change(Change::Named(last), Store::finish_incoming)?;
-        self.given_up += u64::from(named.is_none() && newer);
+        self.aborted += u64::from(named.is_none() && newer);
         assert!(newer || named.is_none(), "an older snapshot took a newer one's place");
         if named.is_some() && !self.model().holds(last) {
             // The leader that sent it may be of a later term than any that was saved.
@@ -452,7 +452,7 @@ impl<'a> Node<'a> {
 
     pub(crate) fn receive(&mut self, last: EntryId, piece_len: usize) -> Result<(), StoreError> {
         self.begin_receiving(last)?;
-        while !self.go_on_receiving(piece_len)? {}
+        while !self.continue_receiving(piece_len)? {}
         Ok(())
     }
 
