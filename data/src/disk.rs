@@ -185,7 +185,8 @@ pub(crate) fn salvage_file(
     let head_len = usize::try_from(offset.next_multiple_of(BLOCK_LEN as u64) - offset)
         .map_err(io::Error::other)?
         .min(bytes.len());
-    let ((head, rest), mut offset) = (bytes.split_at_mut(head_len), offset);
+    let (head, rest) = bytes.split_at_mut(head_len);
+    let mut offset = offset;
     for block in std::iter::once(head).chain(rest.chunks_mut(BLOCK_LEN)) {
         match file.read_direct(offset, block) {
             Err(error) if is_lost(&error) => block.fill(0),

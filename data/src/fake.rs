@@ -220,8 +220,12 @@ impl FakeDisk {
     /// Clears the injected faults that have not happened yet.
     pub fn disarm(&self) {
         let mut state = self.state();
-        (state.stop_at, state.stop_behind_rename, state.full_at) = (None, None, None);
-        (state.fail_write, state.fail_sync, state.space) = (None, None, None);
+        state.stop_at = None;
+        state.stop_behind_rename = None;
+        state.full_at = None;
+        state.fail_write = None;
+        state.fail_sync = None;
+        state.space = None;
     }
 
     /// Sets the capacity of the disk. `None`: unlimited.
@@ -359,9 +363,13 @@ impl State {
         }
         self.incarnation += 1;
         self.stopped = false;
-        (self.stop_at, self.stop_behind_rename, self.full_at, self.fail_write, self.fail_sync) =
-            (None, None, None, None, None);
-        (self.held, self.finished) = (None, None);
+        self.stop_at = None;
+        self.stop_behind_rename = None;
+        self.full_at = None;
+        self.fail_write = None;
+        self.fail_sync = None;
+        self.held = None;
+        self.finished = None;
     }
 
     fn crash_names(&mut self, crash_outcome: &mut CrashOutcome<'_>) {
@@ -493,9 +501,9 @@ impl NameChange {
 impl Inode {
     /// Swaps the cached and the on-disk content of the sectors that a failed sync has dropped.
     fn swap_lost(&mut self) {
-        self.lost
-            .iter_mut()
-            .for_each(|(sector, other)| std::mem::swap(&mut self.sectors[*sector], other));
+        for (sector, other) in &mut self.lost {
+            std::mem::swap(&mut self.sectors[*sector], other);
+        }
     }
 
     fn try_read(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
@@ -595,7 +603,9 @@ impl Inode {
                 continue;
             }
             let mut bytes = on_disk.as_deref().copied().unwrap_or([0; SECTOR_LEN]);
-            if let (true, Some(written)) = (start < torn_at, &self.sectors[sector]) {
+            if start < torn_at
+                && let Some(written) = &self.sectors[sector]
+            {
                 bytes[..torn_at - start].copy_from_slice(&written[..torn_at - start]);
             }
             let left = (bytes != [0; SECTOR_LEN]).then(|| Rc::new(bytes));
@@ -632,7 +642,8 @@ impl Inode {
         self.sectors.truncate(sectors);
         self.dirty.retain(|sector, _| *sector < sectors);
         self.lost.retain(|sector, _| *sector < sectors);
-        if let (Some(Some(last)), true) = (self.sectors.last_mut(), !len.is_multiple_of(SECTOR_LEN))
+        if let Some(Some(last)) = self.sectors.last_mut()
+            && !len.is_multiple_of(SECTOR_LEN)
         {
             Rc::make_mut(last)[len % SECTOR_LEN..].fill(0);
         }

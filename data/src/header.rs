@@ -15,6 +15,7 @@ use crc32c::crc32c;
 use raft::ClusterId;
 
 pub(crate) const FILE_HEADER_LEN: usize = 64;
+pub(crate) const VERSION_OFFSET: u64 = 8;
 const CRC_OFFSET: usize = FILE_HEADER_LEN - size_of::<u32>();
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

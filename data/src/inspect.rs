@@ -8,6 +8,7 @@ use crate::directory::identity::{Identity, bad_copies, read_identity};
 use crate::directory::promised::{PROMISED, Promised};
 use crate::disk::{Disk, list_existing, nonzero_len, salvage};
 use crate::error::{BatchDamage, Damage, IdentityError, Inconsistency, OpenError};
+use crate::header::VERSION_OFFSET;
 use crate::limits::SEGMENT_LEN_MAX;
 use crate::log::batch::{self, BATCH_HEADER_LEN, BatchHeader, SegmentBatches, read_batches};
 use crate::log::segment::{
@@ -163,15 +164,14 @@ fn copies(
     let copies = Promised::read_copies(disk, identity)?;
     let bad =
         PROMISED.into_iter().zip(&copies).filter(|(_, copy)| copy.is_none()).map(|(path, _)| path);
-    bad_copies(disk, identity)?
-        .into_iter()
-        .chain(bad)
-        .for_each(|path| visit(Record::BadCopy(path)));
-    Ok(copies
-        .into_iter()
-        .flatten()
-        .max_by_key(|copy| copy.sequence)
-        .inspect(|promised| visit(Record::Promised(promised))))
+    for path in bad_copies(disk, identity)?.into_iter().chain(bad) {
+        visit(Record::BadCopy(path));
+    }
+    let newest = copies.into_iter().flatten().max_by_key(|copy| copy.sequence);
+    if let Some(promised) = &newest {
+        visit(Record::Promised(promised));
+    }
+    Ok(newest)
 }
 
 fn begins_with_first_entry(bytes: &[u8]) -> bool {
@@ -233,9 +233,11 @@ fn segment(
     visit(Record::Segment { name, file_len, header: header.ok() });
     let unused = nonzero_len(bytes) <= SEGMENT_HEADER_LEN;
     match header {
-        Err(HeaderError::Version(version)) => {
-            visit(Record::Bad { segment: name, offset: 8, what: Bad::Version(version) })
-        }
+        Err(HeaderError::Version(version)) => visit(Record::Bad {
+            segment: name,
+            offset: VERSION_OFFSET,
+            what: Bad::Version(version),
+        }),
         // A segment that is being prepared has no header yet.
         Err(HeaderError::Damaged(damage)) if !unused => {
             visit(Record::Bad { segment: name, offset: 0, what: Bad::Segment(damage) })

@@ -140,8 +140,12 @@ pub fn verify(disk: &mut dyn Disk, identity: &Identity) -> Result<Recovered, Ope
         first: last.index.next(),
         floor,
     });
-    loss.map_or(Ok(()), |loss| loss.check(meta.last))?;
-    earlier.map_or(Ok(()), |loss| loss.check(last))?;
+    if let Some(loss) = loss {
+        loss.check(meta.last)?;
+    }
+    if let Some(loss) = earlier {
+        loss.check(last)?;
+    }
     Ok(recovered)
 }
 
@@ -152,7 +156,9 @@ pub(crate) fn recover(
     segment_len: u64,
 ) -> Result<Recovery, OpenError> {
     // What is read must stay, even if the last process ended before its syncs.
-    PROMISED.into_iter().try_for_each(|path| sync(disk, path))?;
+    for path in PROMISED {
+        sync(disk, path)?;
+    }
     let mut promised = Promised::read(disk, identity)?;
     sync(disk, &promised.segment.name.path())?;
     let Survey { mut log, found, bad_snapshots, mut holds_snapshot, loss } =
@@ -185,7 +191,8 @@ pub(crate) fn recover(
         coverage.mark("a damaged log is set aside");
         repairs.found(damage);
         start_empty_log(disk, identity, &mut promised, base, floor)?;
-        (log, holds_snapshot) = (LogReader::read(disk, &promised)?, true);
+        log = LogReader::read(disk, &promised)?;
+        holds_snapshot = true;
     }
     for (segment, damage) in log.skipped {
         coverage.mark("damage is skipped at start");
@@ -258,8 +265,11 @@ fn start_empty_log(
         .and_then(|segment| segment.file.sync())
         .and_then(|()| disk.sync_dir(LOG_DIR))
         .map_err(io_error(name))?;
-    (promised.first, promised.segment, promised.offset) = (name, header, BLOCK_LEN as u64);
-    (promised.last, promised.floor) = (base, Some(floor));
+    promised.first = name;
+    promised.segment = header;
+    promised.offset = BLOCK_LEN as u64;
+    promised.last = base;
+    promised.floor = Some(floor);
     promised.write(disk, identity).map_err(open_error(PROMISED[0]))
 }
 
@@ -351,15 +361,22 @@ fn survey(disk: &mut dyn Disk, promised: &Promised) -> Result<Survey, OpenError>
         Err(hole) => cause().or(Some(hole.to_string())),
     });
     // The first lost entry follows the parts that continue the snapshot without a gap.
-    let parts = log.parts.iter().copied().chain([log.part()]);
-    let first = parts
-        .fold(
-            snapshot.unwrap_or_default().index,
-            |have, (base, last)| if base <= have { have.max(last) } else { have },
-        )
-        .next();
+    let mut intact = snapshot.unwrap_or_default().index;
+    for part in log.parts.iter().chain([&log.part()]) {
+        if part.base <= intact {
+            intact = intact.max(part.last);
+        }
+    }
+    let first = intact.next();
     let loss = damage.map(|damage| Loss { damage, first, floor: log.floor(promised) });
     Ok(Survey { holds_snapshot: loss.is_none() && settled?, log, found, bad_snapshots, loss })
+}
+
+/// A run of consecutive intact entries in a log that may have gaps.
+struct LogPart {
+    /// The index before the first entry of the run.
+    base: Index,
+    last: Index,
 }
 
 /// Reads all intact batches. After a gap, the log begins with the next one.
@@ -373,7 +390,7 @@ struct LogReader {
     /// A description of the last damage in which entries may have been lost.
     broken_by: Option<String>,
     /// The runs of intact entries that precede each damaged stretch of the log.
-    parts: Vec<(Index, Index)>,
+    parts: Vec<LogPart>,
     /// All damage before the last intact batch, with the last segment that it concerns.
     skipped: Vec<(SegmentName, String)>,
     // The next five fields describe the last segment.
@@ -395,8 +412,12 @@ impl LogReader {
         let is_last_missing = !names.contains(&last);
         names.retain(|name| (promised.first..last).contains(name));
         names.push(last);
+        let begin = match names[0] {
+            SegmentName::FIRST => LogStart::After(EntryId::default()),
+            _ => LogStart::Unknown,
+        };
         let mut log = LogReader {
-            replay: Replay::new(names[0] == SegmentName::FIRST),
+            replay: Replay::new(begin),
             oldest: names[0],
             gap: None,
             is_gap_synced: false,
@@ -429,7 +450,9 @@ impl LogReader {
         bytes: &mut Vec<u8>,
         promised: &Promised,
     ) -> Result<(), OpenError> {
-        (self.file_len, self.end, self.headers_end) = (bytes.len() as u64, 0, 0);
+        self.file_len = bytes.len() as u64;
+        self.end = 0;
+        self.headers_end = 0;
         let is_last = name == promised.segment.name;
         let header = match SegmentHeader::decode_head(bytes, promised.segment.cluster_id, name) {
             Err(HeaderError::Version(version)) => {
@@ -488,8 +511,8 @@ impl LogReader {
     }
 
     /// Returns the run of entries that were read since the last gap.
-    fn part(&self) -> (Index, Index) {
-        (self.replay.begin.base_index(), self.replay.log_end().last_index)
+    fn part(&self) -> LogPart {
+        LogPart { base: self.replay.begin.base_index(), last: self.replay.log_end().last_index }
     }
 
     fn damaged(&mut self, segment: SegmentName, offset: u64, damage: Damage) {
@@ -511,15 +534,19 @@ impl LogReader {
         }
         if is_broken {
             self.parts.push(self.part());
-            (self.replay, self.broken_by, self.is_gap_synced) =
-                (Replay::new(false), self.gap.clone(), true);
+            self.replay = Replay::new(LogStart::Unknown);
+            self.broken_by = self.gap.clone();
+            self.is_gap_synced = true;
             if self.replay.batch(segment, offset, header, bytes).is_err() {
-                self.replay = Replay::new(false);
+                self.replay = Replay::new(LogStart::Unknown);
                 return;
             }
         }
-        self.skipped.extend(self.gap.take().map(|damage| (segment, damage)));
-        (self.end, self.is_gap_synced) = (offset + header.batch_len(), false);
+        if let Some(damage) = self.gap.take() {
+            self.skipped.push((segment, damage));
+        }
+        self.end = offset + header.batch_len();
+        self.is_gap_synced = false;
     }
 
     /// Returns a description of the damage at the end of the log, unless a torn write explains it.

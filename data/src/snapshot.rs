@@ -43,6 +43,12 @@ const FORMAT_VERSION: u32 = 1;
 const CHUNK_HEADER_LEN: usize = 2 * size_of::<u32>();
 const LAST_CHUNK: u32 = 1 << 31;
 
+struct ChunkHeader {
+    /// The length of the chunk's body, with the bit `LAST_CHUNK` set in the last chunk.
+    len_field: u32,
+    crc: u32,
+}
+
 fn body_len(len_field: u32) -> usize {
     (len_field & !LAST_CHUNK) as usize
 }
@@ -314,21 +320,25 @@ impl SnapshotDecoder {
         match (self.meta, self.chunk_header()) {
             (None, _) => SNAPSHOT_HEADER_LEN,
             (Some(_), None) => CHUNK_HEADER_LEN,
-            (Some(_), Some((len_field, _))) => CHUNK_HEADER_LEN + body_len(len_field),
+            (Some(_), Some(ChunkHeader { len_field, .. })) => {
+                CHUNK_HEADER_LEN + body_len(len_field)
+            }
         }
     }
 
     /// Returns the length field and the checksum of the pending chunk, once both have arrived.
-    fn chunk_header(&self) -> Option<(u32, u32)> {
+    fn chunk_header(&self) -> Option<ChunkHeader> {
         let mut fields = &self.pending[..];
-        Some((fields.read_u32::<LE>().ok()?, fields.read_u32::<LE>().ok()?))
+        let len_field = fields.read_u32::<LE>().ok()?;
+        let crc = fields.read_u32::<LE>().ok()?;
+        Some(ChunkHeader { len_field, crc })
     }
 
     /// Decodes the pending header or chunk, if it is complete.
     fn decode_pending(&mut self) -> Result<(), SnapshotDamage> {
         let damage = |what| Err(SnapshotDamage { offset: self.offset, what });
         if let (Some(cluster_id), Some(SnapshotMeta { last, .. })) = (self.cluster_id, self.meta) {
-            let Some((len_field, crc)) = self.chunk_header() else { return Ok(()) };
+            let Some(ChunkHeader { len_field, crc }) = self.chunk_header() else { return Ok(()) };
             let body_len = body_len(len_field);
             let is_last = len_field & LAST_CHUNK != 0;
             if SNAPSHOT_CHUNK_LEN_MAX < body_len || (body_len == 0 && !is_last) {

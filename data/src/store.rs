@@ -44,6 +44,12 @@ use crate::snapshot::{SnapshotInfo, SnapshotMeta};
 /// Encoded length of term and vote, as counted by `log_bytes`.
 const HARD_STATE_LEN: u64 = 16;
 
+/// The factor by which a segment for huge batches is longer than the batch or a usual segment.
+const LONG_SEGMENT_FACTOR: u64 = 4;
+
+/// The number of extra long segments that must fit into the free disk space before one is created.
+const LONG_SEGMENTS_FREE_MIN: u64 = 16;
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Options {
     /// The size at which the caller compacts the log, or `None` for the default. Segments have a
@@ -94,7 +100,7 @@ pub struct Store {
     /// A large file that is being freed.
     garbage: Option<Garbage>,
     /// The older segment that was read last, with its file kept open for the next read.
-    reader: Option<(SegmentName, Box<dyn File>)>,
+    reader: Option<SegmentReader>,
     /// The entry before the first that can be read.
     base: EntryId,
     /// The locations on disk of the written entries, starting with the entry after `base`.
@@ -120,6 +126,12 @@ pub struct Store {
     is_space_short: bool,
     poisoned: bool,
     coverage: CoverageMarks,
+}
+
+#[derive(Debug)]
+struct SegmentReader {
+    segment: SegmentName,
+    file: Box<dyn File>,
 }
 
 /// A save that waits for the next segment. For the caller its sync just takes long.
@@ -284,7 +296,7 @@ impl Store {
     /// If another save is pending, if the entries differ from the staged ones, or if the save
     /// contradicts the log, for example by lowering the term.
     pub fn save(&mut self, save: &Save) -> Result<SaveStatus, StoreError> {
-        self.poison_on_error(|_| Ok(()))?;
+        self.ensure_not_poisoned()?;
         assert!(self.waiting.is_none(), "a save while another waits for disk space");
         let first_index =
             save.entries.first().map_or(self.written_last().next(), |entry| entry.index);
@@ -672,10 +684,9 @@ impl Store {
         let body_len = batch::body_len(
             source.range(fields.first_index, last_index).map_or(0, <[u8]>::len) as u64,
         );
-        let (Ok(count), true) =
-            (u32::try_from(entry_count), body_len <= u64::from(BATCH_BODY_LEN_MAX))
-        else {
-            return Err(StoreError::BatchTooLong { len: body_len });
+        let count = match u32::try_from(entry_count) {
+            Ok(count) if body_len <= u64::from(BATCH_BODY_LEN_MAX) => count,
+            _ => return Err(StoreError::BatchTooLong { len: body_len }),
         };
         let log_end = self.log_end();
         let admitted = log_end.check_next(fields, count);
@@ -789,11 +800,11 @@ impl Store {
     /// current one. A new segment costs five syncs, so a slow follower must not need one for every
     /// batch.
     fn next_segment_capacity(&self, batch_len: u64) -> u64 {
-        let long_len =
-            (4 * self.segment_len.max(batch_len)).min(SEGMENT_LEN_MAX) - BLOCK_LEN as u64;
+        let long_len = (LONG_SEGMENT_FACTOR * self.segment_len.max(batch_len)).min(SEGMENT_LEN_MAX)
+            - BLOCK_LEN as u64;
         let is_worth_it = HUGE_BATCH_LEN.min(self.segment_len) < batch_len
             && !self.spare.is_ready_for(batch_len)
-            && self.disk.free_bytes().is_none_or(|free| 16 * long_len < free);
+            && self.disk.free_bytes().is_none_or(|free| LONG_SEGMENTS_FREE_MIN * long_len < free);
         if is_worth_it { long_len } else { batch_len }
     }
 
@@ -838,9 +849,12 @@ impl Store {
             .map_err(io_error(name, "write"))?;
         self.spare = Spare::after(&self.current.header, self.segment_len);
         self.used = BLOCK_LEN as u64;
-        let end = (self.current.header, self.used);
-        self.recorded.segment =
-            self.change_record(|promised| (promised.segment, promised.offset) = end);
+        let segment = self.current.header;
+        let offset = self.used;
+        self.recorded.segment = self.change_record(|promised| {
+            promised.segment = segment;
+            promised.offset = offset;
+        });
         Ok(())
     }
 
@@ -894,10 +908,12 @@ impl Store {
         let io = io_error(segment, "read");
         let file = match self.reader.take() {
             _ if segment == self.current.header.name => &self.current.file,
-            Some((name, file)) if name == segment => &self.reader.insert((name, file)).1,
+            Some(reader) if reader.segment == segment => &self.reader.insert(reader).file,
             _ => match self.disk.open(&segment.path()) {
                 Err(error) if is_lost(&error) => return Ok(()),
-                file => &self.reader.insert((segment, file.map_err(&io)?)).1,
+                file => {
+                    &self.reader.insert(SegmentReader { segment, file: file.map_err(&io)? }).file
+                }
             },
         };
         let mut bytes = Vec::new();
@@ -924,14 +940,16 @@ impl Store {
         error
     }
 
+    fn ensure_not_poisoned(&self) -> Result<(), StoreError> {
+        if self.poisoned { Err(StoreError::Poisoned) } else { Ok(()) }
+    }
+
     /// Runs `act` unless the store is poisoned, and poisons the store if `act` fails.
     fn poison_on_error<T>(
         &mut self,
         act: impl FnOnce(&mut Store) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        if self.poisoned {
-            return Err(StoreError::Poisoned);
-        }
+        self.ensure_not_poisoned()?;
         let result = act(self);
         if result.is_err() {
             self.poisoned = true;

@@ -25,6 +25,8 @@ const BEGINNING: &[u8] = b"kvraftsn\x01\0\0\0";
 const HEADER_LEN: u64 = 64;
 /// The first byte of a backup's content, which tells it from a snapshot.
 const MARK: u8 = 0;
+/// The length of the mark and the cluster time.
+const PREAMBLE_LEN: usize = 1 + size_of::<u64>();
 const READ_LEN: u64 = 256 << 10;
 
 /// Whether a file that begins with these bytes is a backup, perhaps a damaged one.
@@ -264,13 +266,15 @@ impl Content {
         let mut rest = &pending[..];
         if key_count.is_none() {
             // The preamble stays pending until the head is complete.
-            let Some(([mark, time_ms @ ..], records)) = rest.split_first_chunk::<9>() else {
+            let Some(([mark, time_ms @ ..], records)) = rest.split_first_chunk::<PREAMBLE_LEN>()
+            else {
                 return Ok(());
             };
             if *mark != MARK {
                 return Err(Error::NotABackup { offset });
             }
-            (summary.cluster_time_ms, rest) = (u64::from_le_bytes(*time_ms), records);
+            summary.cluster_time_ms = u64::from_le_bytes(*time_ms);
+            rest = records;
         }
         while let Some((record, len)) =
             decode_backup_record(rest).map_err(|_| Error::NotABackup { offset })?
@@ -333,7 +337,9 @@ mod tests {
         let mut records = Vec::new();
         SnapshotHead { key_count: keys.len() as u64, ..SnapshotHead::default() }
             .encode(&mut records);
-        keys.iter().for_each(|key| saved_key(key).encode(None, &mut records));
+        for key in keys {
+            saved_key(key).encode(None, &mut records);
+        }
         records
     }
 

@@ -125,7 +125,9 @@ pub(crate) fn bad_copies(
 ) -> io::Result<Vec<&'static str>> {
     let mut bad = Vec::new();
     for path in [IDENTITY, IDENTITY_COPY] {
-        bad.extend(is_bad_copy(disk, path, identity)?.then_some(path));
+        if is_bad_copy(disk, path, identity)? {
+            bad.push(path);
+        }
     }
     Ok(bad)
 }
@@ -168,12 +170,15 @@ impl Identity {
         out.write_u128::<LE>(self.disk_id.0)?;
         write_text(out, &self.name)?;
         out.write_u16::<LE>(u16::try_from(self.members.len()).expect("members are few"))?;
-        self.members.iter().try_for_each(|member| {
+        for member in &self.members {
             out.write_u64::<LE>(member.id.0)?;
             write_text(out, &member.name)?;
-            write_text(out, &member.peer_addr)
-        })?;
-        self.origin.map_or(Ok(()), |origin| out.write_u64::<LE>(origin))
+            write_text(out, &member.peer_addr)?;
+        }
+        if let Some(origin) = self.origin {
+            out.write_u64::<LE>(origin)?;
+        }
+        Ok(())
     }
 
     fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {

@@ -181,7 +181,9 @@ fn remove_leftovers(disk: &mut dyn Disk) -> io::Result<()> {
         disk.remove(&name.path())?;
         disk.sync_dir(LOG_DIR)?;
     }
-    BESIDE_IDENTITY.into_iter().try_for_each(|path| remove_existing(disk, path))?;
+    for path in BESIDE_IDENTITY {
+        remove_existing(disk, path)?;
+    }
     disk.sync_dir("")?;
     disk.remove(INIT_IDENTITY)
 }

@@ -38,6 +38,11 @@ use crate::log::segment::{SegmentHeader, SegmentName};
 
 pub(crate) const PROMISED: [&str; 2] = ["promised", "promised.copy"];
 
+// The bits of the field `flags`.
+const FLAG_CLOSED: u64 = 1;
+const FLAG_SOLE_VOTER: u64 = 2;
+const FLAG_RECYCLED: u64 = 4;
+
 /// The content of the file `promised`: the facts that must survive any damage to the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Promised {
@@ -156,9 +161,10 @@ impl Promised {
             roster,
         } = self;
         let floor = floor.unwrap_or_default();
-        let flags = u64::from(*is_closed)
-            | u64::from(roster.is_sole_voter) << 1
-            | u64::from(segment.is_recycled) << 2;
+        let flag_if = |is_set, flag| if is_set { flag } else { 0 };
+        let flags = flag_if(*is_closed, FLAG_CLOSED)
+            | flag_if(roster.is_sole_voter, FLAG_SOLE_VOTER)
+            | flag_if(segment.is_recycled, FLAG_RECYCLED);
         let mut numbers = vec![
             *sequence,
             hard_state.term.0,
@@ -211,12 +217,12 @@ impl Promised {
         let flags = next()?;
         let count = next()?;
         let cluster_id = identity.cluster_id;
-        let is_recycled = flags & 4 != 0;
+        let is_recycled = flags & FLAG_RECYCLED != 0;
         let segment = SegmentHeader { cluster_id, name, size, salt, is_recycled };
         let start =
             |_| Some(Start { number: next()?.try_into().ok()?, incarnation: Incarnation(next()?) });
         let starts = (0..count).map(start).collect::<Option<_>>()?;
-        let roster = Roster { is_sole_voter: flags & 2 != 0, bytes: body.to_vec() };
+        let roster = Roster { is_sole_voter: flags & FLAG_SOLE_VOTER != 0, bytes: body.to_vec() };
         Some(Promised {
             sequence,
             hard_state,
@@ -224,7 +230,7 @@ impl Promised {
             segment,
             offset,
             last,
-            is_closed: flags & 1 != 0,
+            is_closed: flags & FLAG_CLOSED != 0,
             floor,
             starts,
             roster,

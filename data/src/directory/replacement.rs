@@ -88,7 +88,9 @@ pub fn finish_replacement(disk: &mut dyn Disk) -> io::Result<()> {
             }
             disk.sync_dir(dir)?;
         }
-        BESIDE_IDENTITY.into_iter().try_for_each(|path| remove_existing(disk, path))?;
+        for path in BESIDE_IDENTITY {
+            remove_existing(disk, path)?;
+        }
         disk.sync_dir("")?;
         disk.remove(IDENTITY)?;
         disk.sync_dir("")?;

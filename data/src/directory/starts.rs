@@ -31,7 +31,9 @@ mod tests {
     #[test]
     fn starts_are_kept_from_the_last_committed_one_on() {
         let mut starts = Vec::new();
-        (1..=4).for_each(|number| add(&mut starts, None, Incarnation(10 * number)));
+        for number in 1..=4 {
+            add(&mut starts, None, Incarnation(10 * number));
+        }
         assert_eq!(starts, [start(1, 10), start(2, 20), start(3, 30), start(4, 40)]);
         add(&mut starts, Some(start(3, 30)), Incarnation(50));
         assert_eq!(starts, [start(3, 30), start(4, 40), start(5, 50)]);
@@ -40,7 +42,9 @@ mod tests {
     #[test]
     fn the_list_of_uncommitted_starts_stops_growing_at_its_limit() {
         let mut starts = vec![start(1, 1)];
-        (2..=100).for_each(|_| add(&mut starts, Some(start(1, 1)), Incarnation(7)));
+        for _ in 2..=100 {
+            add(&mut starts, Some(start(1, 1)), Incarnation(7));
+        }
         assert_eq!(
             (starts.len(), starts[0], starts[STARTS_MAX - 1].number as usize),
             (STARTS_MAX, start(1, 1), STARTS_MAX)

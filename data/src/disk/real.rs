@@ -81,7 +81,7 @@ impl RealDisk {
     ///
     /// Fails if `dir` does not exist, cannot be accessed, or is not a directory.
     pub fn open(dir: &Path) -> io::Result<RealDisk> {
-        RealDisk::at(dir, true)
+        Ok(RealDisk { writable: true, ..RealDisk::open_read_only(dir)? })
     }
 
     /// Opens an existing directory to read only, which works even on a read-only file system.
@@ -90,7 +90,10 @@ impl RealDisk {
     ///
     /// Those of [`RealDisk::open`].
     pub fn open_read_only(dir: &Path) -> io::Result<RealDisk> {
-        RealDisk::at(dir, false)
+        if !fs::metadata(dir)?.is_dir() {
+            return Err(io::ErrorKind::NotADirectory.into());
+        }
+        Ok(RealDisk { dir: dir.to_owned(), writable: false, shared: Rc::default() })
     }
 
     /// Creates the directory and its parents durably, unless they exist. Only the owner can access
@@ -157,13 +160,6 @@ impl RealDisk {
             .ok()
             .map(|found| found.blocks() * found.fragment_size())
             .filter(|total| *total > 0)
-    }
-
-    fn at(dir: &Path, writable: bool) -> io::Result<RealDisk> {
-        if !fs::metadata(dir)?.is_dir() {
-            return Err(io::ErrorKind::NotADirectory.into());
-        }
-        Ok(RealDisk { dir: dir.to_owned(), writable, shared: Rc::default() })
     }
 
     fn open_with(&self, path: &str, options: &OpenOptions) -> io::Result<Box<dyn File>> {

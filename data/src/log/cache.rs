@@ -28,7 +28,9 @@ impl Cache {
         self.bytes.truncate(self.start(position));
         self.starts.truncate(position);
         self.starts.push_back(self.bytes.len());
-        parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
+        for part in parts {
+            self.bytes.extend_from_slice(part);
+        }
     }
 
     /// Evicts the oldest entries until at most `len_max` bytes are left, but none from `keep_from`
@@ -43,7 +45,9 @@ impl Cache {
         if evicted_len > self.len() {
             self.bytes.drain(..evicted_len);
             self.bytes.shrink_to(CACHE_KEPT_LEN.max(2 * self.bytes.len()));
-            self.starts.iter_mut().for_each(|start| *start -= evicted_len);
+            for start in &mut self.starts {
+                *start -= evicted_len;
+            }
         }
     }
 
@@ -101,7 +105,9 @@ mod tests {
     /// Returns a cache in which each entry consists of two bytes that equal its index.
     fn cache(indexes: std::ops::RangeInclusive<u8>) -> Cache {
         let mut cache = Cache::default();
-        indexes.for_each(|index| cache.put(Index(index.into()), &[&[index], &[index]]));
+        for index in indexes {
+            cache.put(Index(index.into()), &[&[index], &[index]]);
+        }
         cache
     }
 

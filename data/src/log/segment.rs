@@ -41,6 +41,8 @@ use crate::log::salt::Salt;
 pub const SEGMENT_HEADER_LEN: usize = FILE_HEADER_LEN;
 const MAGIC: &[u8; 8] = b"kvraftsg";
 const FORMAT_VERSION: u32 = 3;
+/// The number of segments into which a full log is divided. Compaction frees only whole segments.
+const SEGMENTS_PER_LOG: u64 = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentHeader {
@@ -222,7 +224,8 @@ impl Place {
 
 /// Length of new segments for a log of at most `log_bytes_max`.
 pub(crate) fn segment_len(log_bytes_max: u64) -> u64 {
-    (log_bytes_max / 4).clamp(SEGMENT_LEN_MIN, SEGMENT_LEN_MAX) & !(BLOCK_LEN as u64 - 1)
+    (log_bytes_max / SEGMENTS_PER_LOG).clamp(SEGMENT_LEN_MIN, SEGMENT_LEN_MAX)
+        & !(BLOCK_LEN as u64 - 1)
 }
 
 /// Length of the segment after one of `current_len`. Segments grow to `segment_len` in steps.

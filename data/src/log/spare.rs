@@ -117,7 +117,9 @@ impl Spare {
             return Ok(());
         }
         self.file = Some(disk.open(&self.name.path())?);
-        (self.is_recycled, self.filled, self.synced) = (true, self.size, self.size);
+        self.is_recycled = true;
+        self.filled = self.size;
+        self.synced = self.size;
         self.sync_name(disk)
     }
 

@@ -52,9 +52,7 @@ impl LogStart {
 }
 
 impl Replay {
-    pub(super) fn new(from_entry_1: bool) -> Replay {
-        let begin =
-            if from_entry_1 { LogStart::After(EntryId::default()) } else { LogStart::Unknown };
+    pub(super) fn new(begin: LogStart) -> Replay {
         let hard_state = HardState::default();
         let commit_index = Index(0);
         Replay {

@@ -70,10 +70,12 @@ fn disk_with(first: u64, segments: &[Vec<Batch>], snapshot: Option<EntryId>) -> 
         let header = SegmentHeader::shortest(CLUSTER, name, Salt::new(7));
         let (bytes, end) = segment(&header, batches);
         disk.set_content(&name.path(), &bytes);
-        (promised.segment, promised.offset) = (header, end);
+        promised.segment = header;
+        promised.offset = end;
     }
     // Later than any snapshot of these tests.
-    (promised.last, promised.hard_state.term) = (id(99, 9), Term(9));
+    promised.last = id(99, 9);
+    promised.hard_state.term = Term(9);
     promised.roster.is_sole_voter = true;
     promised.write(&mut disk, &identity()).expect("it is healthy");
     if let Some(last) = snapshot {

@@ -284,7 +284,7 @@ impl Store {
     ///
     /// If `to` is beyond the newest snapshot or the written entries.
     pub fn compact(&mut self, to: Index) -> Result<(), StoreError> {
-        self.poison_on_error(|_| Ok(()))?;
+        self.ensure_not_poisoned()?;
         let covered = self.snapshot_index().min(self.written_last());
         assert!(
             to <= covered,
@@ -435,7 +435,7 @@ impl Store {
                 }
                 None => {
                     let name = store.oldest;
-                    store.reader.take_if(|(reader, _)| *reader == name);
+                    store.reader.take_if(|reader| reader.segment == name);
                     store.oldest = name.next();
                     // A segment that may be damaged is not recycled.
                     let is_wanted = store.free.count() < store.free_count_max()

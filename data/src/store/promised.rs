@@ -127,8 +127,9 @@ impl Store {
         let reach = self.reach();
         let promised = &mut self.promised;
         if self.pending.is_none() {
-            (promised.hard_state, promised.last, promised.offset) =
-                (self.hard_state, last, promised.offset.max(reach));
+            promised.hard_state = self.hard_state;
+            promised.last = last;
+            promised.offset = promised.offset.max(reach);
             promised.floor.take_if(|floor| floor.rank() <= last.rank());
         }
         promised.is_closed = false;

@@ -221,7 +221,8 @@ impl Store {
                         copied_files: &Repairs::COPIED_FILES,
                         snapshot,
                         segment: SegmentCheck::new(store.oldest),
-                        end: (store.current.header.name, store.used - unsynced),
+                        end_segment: store.current.header.name,
+                        end_offset: store.used - unsynced,
                     }
                 }
             };
@@ -245,16 +246,17 @@ impl Store {
                     scrub.snapshot = None;
                 }
             } else if let name = scrub.segment.name
-                && name <= scrub.end.0
-                && let end = (name == scrub.end.0).then_some(scrub.end.1)
+                && name <= scrub.end_segment
+                && let end = (name == scrub.end_segment).then_some(scrub.end_offset)
                 && store
                     .scrub_segment(&mut scrub.segment, end)
                     .map_err(store_error(&name.path(), "read"))?
             {
                 scrub.segment = SegmentCheck::new(name.next());
             }
-            store.repairs.scrub = Some(scrub)
-                .filter(|scrub| scrub.snapshot.is_some() || scrub.segment.name <= scrub.end.0);
+            store.repairs.scrub = Some(scrub).filter(|scrub| {
+                scrub.snapshot.is_some() || scrub.segment.name <= scrub.end_segment
+            });
             Ok(store.repairs.scrub.is_none())
         })
     }

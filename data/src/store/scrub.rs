@@ -19,7 +19,9 @@ pub(crate) struct Scrub {
     pub(crate) snapshot: Option<SnapshotCheck>,
     pub(crate) segment: SegmentCheck,
     /// The segment in which the log ended when the pass began.
-    pub(crate) end: (SegmentName, u64),
+    pub(crate) end_segment: SegmentName,
+    /// The offset in `end_segment` at which the synced batches ended when the pass began.
+    pub(crate) end_offset: u64,
 }
 
 #[derive(Debug)]
@@ -49,7 +51,15 @@ pub(crate) struct SegmentCheck {
     pub(crate) offset: u64,
     header: Option<SegmentHeader>,
     /// The batch whose body is being checked, which may span several slices.
-    batch: Option<(u64, BatchHeader, u32)>,
+    batch: Option<BatchCheck>,
+}
+
+#[derive(Debug)]
+struct BatchCheck {
+    offset: u64,
+    header: BatchHeader,
+    /// The checksum of the part of the body that has been read.
+    crc: u32,
 }
 
 impl SegmentCheck {
@@ -83,7 +93,7 @@ impl SegmentCheck {
                 .ok()
                 .and_then(|at| slice.get(at..))
                 .unwrap_or_default();
-            if let Some((offset, header, crc)) = &mut self.batch {
+            if let Some(BatchCheck { offset, header, crc }) = &mut self.batch {
                 let body_end = *offset + BATCH_HEADER_LEN as u64 + u64::from(header.body_len);
                 let part = usize::try_from(body_end - self.offset)
                     .ok()
@@ -107,7 +117,10 @@ impl SegmentCheck {
             let Some(bytes) = rest.first_chunk() else { return Ok(false) };
             let location = segment_header.location(self.offset);
             match BatchHeader::decode(bytes, &location) {
-                Some(header) => self.batch = Some((self.offset, header, location.checksum(&[]))),
+                Some(header) => {
+                    let crc = location.checksum(&[]);
+                    self.batch = Some(BatchCheck { offset: self.offset, header, crc });
+                }
                 // The salt is the end mark of a segment.
                 None if end.contains(&self.offset)
                     && bytes.starts_with(&salt.number().to_le_bytes()) =>

@@ -224,19 +224,27 @@ impl Log {
     }
 
     /// Returns the location of the log's last batch.
-    pub(crate) fn last_batch(&self) -> (String, u64, u64) {
+    pub(crate) fn last_batch(&self) -> BatchSpan {
         batches(&self.disk).pop().expect("a log is never without a batch")
     }
 }
 
+/// The segment file of a batch, and the bytes that the batch takes in it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct BatchSpan {
+    pub(crate) path: String,
+    pub(crate) offset: u64,
+    pub(crate) len: u64,
+}
+
 /// Returns the locations of all batches that `inspect` finds.
-pub(crate) fn batches(disk: &FakeDisk) -> Vec<(String, u64, u64)> {
+pub(crate) fn batches(disk: &FakeDisk) -> Vec<BatchSpan> {
     let mut found = Vec::new();
     let mut segment = String::new();
     data::inspect(&mut disk.clone(), &mut |record| match record {
         data::Record::Segment { name, .. } => segment = name.to_string(),
         data::Record::Batch { offset, header, .. } => {
-            found.push((segment.clone(), offset, header.batch_len()))
+            found.push(BatchSpan { path: segment.clone(), offset, len: header.batch_len() })
         }
         _ => {}
     })
@@ -246,8 +254,7 @@ pub(crate) fn batches(disk: &FakeDisk) -> Vec<(String, u64, u64)> {
 
 /// Returns the paths of the segments that hold a batch.
 pub(crate) fn segments_in_use(disk: &FakeDisk) -> Vec<String> {
-    let mut segments: Vec<String> =
-        batches(disk).into_iter().map(|(segment, ..)| segment).collect();
+    let mut segments: Vec<String> = batches(disk).into_iter().map(|batch| batch.path).collect();
     segments.dedup();
     segments
 }

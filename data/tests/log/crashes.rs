@@ -31,6 +31,13 @@ struct Counts {
     segments: u64,
 }
 
+struct RandomSave {
+    hard_state: HardState,
+    commit_index: u64,
+    first: u64,
+    entries: Vec<Vec<u8>>,
+}
+
 impl RandomRuns {
     fn new(seed: u64) -> RandomRuns {
         let counts = Counts::default();
@@ -83,7 +90,7 @@ impl RandomRuns {
                 Ok(())
             }
             _ => {
-                let (hard_state, commit_index, first, entries) = self.draw_save();
+                let RandomSave { hard_state, commit_index, first, entries } = self.draw_save();
                 self.under_way =
                     Some(self.acknowledged.after(hard_state, commit_index, first, &entries));
                 self.disk.hold_syncs(self.rng.u8(..8) == 0);
@@ -108,7 +115,7 @@ impl RandomRuns {
 
     /// Draws a random save that raft might ask for: terms and votes do not fall, committed entries
     /// are not replaced.
-    fn draw_save(&mut self) -> (HardState, u64, u64, Vec<Vec<u8>>) {
+    fn draw_save(&mut self) -> RandomSave {
         let Content { hard_state, commit_index, .. } = self.acknowledged;
         let next = self.acknowledged.last_index() + 1;
         let hard_state = match self.rng.u8(..5) {
@@ -119,7 +126,7 @@ impl RandomRuns {
             _ => hard_state,
         };
         if self.rng.u8(..6) == 0 {
-            return (hard_state, commit_index, next, Vec::new());
+            return RandomSave { hard_state, commit_index, first: next, entries: Vec::new() };
         }
         let first =
             if self.rng.u8(..4) == 0 { self.rng.u64(commit_index + 1..=next) } else { next };
@@ -142,7 +149,7 @@ impl RandomRuns {
             })
             .collect();
         let last = first + entries.len() as u64 - 1;
-        (hard_state, self.rng.u64(commit_index..=last), first, entries)
+        RandomSave { hard_state, commit_index: self.rng.u64(commit_index..=last), first, entries }
     }
 
     fn end_run(&mut self) {

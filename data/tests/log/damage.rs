@@ -7,7 +7,8 @@ use raft::Index;
 use test_support::effort;
 
 use crate::common::{
-    FIRST_SEGMENT, Log, SMALL, batches, entry, identity, open, refused, save, segments_in_use, vote,
+    BatchSpan, FIRST_SEGMENT, Log, SMALL, batches, entry, identity, open, refused, save,
+    segments_in_use, vote,
 };
 use crate::snapshots::{id, loaded, take, transfer};
 
@@ -126,12 +127,17 @@ fn flipping_the_highest_bit_of_a_byte_before_the_last_batch_is_found() {
     flip_everything(long_log(), 0x80, 11);
 }
 
-/// Builds a log whose first segments are deleted, after a snapshot was `installed` or else taken
-/// locally. One more segment follows.
-fn compacted_log(installed: bool) -> Log {
+enum SnapshotSource {
+    Taken,
+    Installed,
+}
+
+/// Builds a log whose first segments were deleted after a snapshot, and which has grown into
+/// another segment since.
+fn compacted_log(source: SnapshotSource) -> Log {
     let mut log = long_log();
     let mut last = id(log.content.last_index() - 3, 2);
-    if installed {
+    if let SnapshotSource::Installed = source {
         last = id(log.content.last_index() + 100, 2);
         let mut leader = Log::new();
         leader.save(vote(2, 0), 2, &(2..=last.index.0).map(|_| entry(2, b"")).collect::<Vec<_>>());
@@ -156,8 +162,8 @@ fn compacted_log(installed: bool) -> Log {
 
 #[test]
 fn flipping_any_byte_of_a_log_that_starts_after_a_snapshot_is_found() {
-    for installed in [false, true] {
-        let log = compacted_log(installed);
+    for source in [SnapshotSource::Taken, SnapshotSource::Installed] {
+        let log = compacted_log(source);
         assert!(log.disk.content(FIRST_SEGMENT).is_none());
         assert!(2 <= segments_in_use(&log.disk).len());
         flip_everything(log, 0xff, 3);
@@ -167,7 +173,9 @@ fn flipping_any_byte_of_a_log_that_starts_after_a_snapshot_is_found() {
 #[test]
 fn random_damage_is_refused_or_loses_nothing() {
     let mut rng = fastrand::Rng::with_seed(0x5a9);
-    for mut log in [long_log(), compacted_log(false), compacted_log(true)] {
+    for mut log in
+        [long_log(), compacted_log(SnapshotSource::Taken), compacted_log(SnapshotSource::Installed)]
+    {
         let mut files = log.disk.files();
         files.retain(|path| path.contains('/'));
         let mut opened = 0;
@@ -209,7 +217,7 @@ fn damage_to_a_sealed_batch_is_detected_and_an_unsealed_one_looks_torn() {
     log.append(b"one");
     let before = log.content.clone();
     log.append(b"two");
-    let (segment, offset, _) = log.last_batch();
+    let BatchSpan { path: segment, offset, .. } = log.last_batch();
     let len = 64 + 32; // without the padding
     for at in offset..offset + len {
         let disk = log.disk.fork();
@@ -229,7 +237,7 @@ fn damage_to_a_sealed_batch_is_detected_and_an_unsealed_one_looks_torn() {
 fn a_zeroed_sealed_batch_is_detected() {
     let mut log = Log::of_sole_voter();
     log.append(&[1; 300]);
-    let (segment, offset, len) = log.last_batch();
+    let BatchSpan { path: segment, offset, len } = log.last_batch();
     log.store.seal().expect("the disk is healthy");
     let mut bytes = log.disk.content(&segment).expect("it exists");
     let range =
@@ -245,7 +253,7 @@ fn damage_to_the_last_batch_is_refused_once_its_sync_is_recorded() {
     log.append(b"one");
     log.append(&[1; 100]);
     log.store.record_step().expect("the disk is healthy");
-    let (segment, offset, _) = log.last_batch();
+    let BatchSpan { path: segment, offset, .. } = log.last_batch();
     log.disk.flip(&segment, offset + 70, 1);
     assert_names(&refused(&log.disk), &segment, offset);
 }
@@ -265,7 +273,9 @@ fn a_missing_segment_is_named_in_the_error() {
             assert_eq!(damage, format!("{path}: the file is missing"));
         }
     }
-    in_use.iter().for_each(|path| log.disk.delete(path));
+    for path in &in_use {
+        log.disk.delete(path);
+    }
     assert_eq!(refused(&log.disk), format!("{}: the file is missing", in_use[2]));
 }
 
@@ -358,10 +368,10 @@ fn the_log_of_another_cluster_is_refused() {
 fn a_batch_copied_elsewhere_is_never_accepted() {
     let log = long_log();
     let all = batches(&log.disk);
-    let (last_segment, last_offset, last_len) =
+    let BatchSpan { path: last_segment, offset: last_offset, len: last_len } =
         all.last().expect("a log is never without a batch").clone();
     let end = usize::try_from(last_offset + last_len).expect("short");
-    for (segment, offset, len) in &all {
+    for BatchSpan { path: segment, offset, len } in &all {
         let from = usize::try_from(*offset).expect("short");
         let batch = log.disk.content(segment).expect("it exists")[from..]
             [..usize::try_from(*len).expect("short")]
@@ -394,7 +404,7 @@ fn parts_of_another_nodes_log_are_never_accepted() {
     data::init(&mut disk, &other, &crate::common::first_entry()).expect("a new disk is healthy");
     let ours = log.disk.content(FIRST_SEGMENT).expect("it exists");
     let mut theirs = disk.content(FIRST_SEGMENT).expect("it exists");
-    let (_, second, _) = batches(&log.disk)[2].clone();
+    let BatchSpan { offset: second, .. } = batches(&log.disk)[2].clone();
     let second = usize::try_from(second).expect("short");
     theirs[second..].copy_from_slice(&ours[second..]);
     disk.set_content(FIRST_SEGMENT, &theirs);
@@ -428,7 +438,7 @@ fn the_error_for_lost_entries_names_file_offset_and_missing_positions() {
 fn inspect_shows_the_readable_part_of_a_damaged_log() {
     let log = long_log();
     let all = batches(&log.disk);
-    let (segment, offset, _) = all[4].clone();
+    let BatchSpan { path: segment, offset, .. } = all[4].clone();
     log.disk.flip(&segment, offset + 70, 1);
     let mut intact = 0;
     let mut not_intact = 0;

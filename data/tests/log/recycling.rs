@@ -7,7 +7,7 @@ use fastrand::Rng;
 use raft::{DiskId, HardState};
 use test_support::effort;
 
-use crate::common::{SMALL, batches, entry, identity, new_disk, save, vote};
+use crate::common::{BatchSpan, SMALL, batches, entry, identity, new_disk, save, vote};
 use crate::snapshot_crashes::{CRASHES, recover_through_crashes};
 use crate::snapshot_model::{Known, Node};
 
@@ -21,7 +21,9 @@ fn open<'a>(disk: &FakeDisk, known: &'a mut Known) -> Node<'a> {
 fn append(node: &mut Node<'_>, lens: &[usize]) -> Result<(), StoreError> {
     for len in lens {
         node.append(*len)?;
-        (0..3).try_for_each(|_| node.prepare())?;
+        for _ in 0..3 {
+            node.prepare()?;
+        }
     }
     Ok(())
 }
@@ -153,7 +155,7 @@ fn a_torn_end_mark_is_written_again() {
     disk.stop_after(1);
     node.append(104).expect_err("it is written, and not synced");
     disk.kill();
-    disk.crash_tearing_at(batches(&disk).pop().unwrap().2);
+    disk.crash_tearing_at(batches(&disk).pop().unwrap().len);
     // Before the last segment, a missing mark would be damage.
     append(&mut open(&disk, &mut known), &[3000]).unwrap();
     open(&disk, &mut known);
@@ -165,8 +167,8 @@ fn damage_before_the_last_batch_of_a_recycled_log_is_refused() {
     let mut node = open(&disk, &mut known);
     append(&mut node, &[904; 6]).and_then(|()| node.store.seal()).unwrap();
     // Those with the entries after the snapshot. No checksum covers their padding.
-    let with_entries = batches(&disk).into_iter().filter(|(.., len)| *len > 4096);
-    for (path, offset, len) in with_entries.rev().take(6) {
+    let with_entries = batches(&disk).into_iter().filter(|batch| batch.len > 4096);
+    for BatchSpan { path, offset, len } in with_entries.rev().take(6) {
         for at in effort::sample((offset..offset + 64).chain((offset..offset + 13_600).step_by(47)))
         {
             let damaged = disk.fork();
@@ -185,7 +187,7 @@ fn damage_before_the_last_batch_of_a_recycled_log_is_refused() {
 fn a_lost_write_that_leaves_an_end_mark_before_later_batches_is_refused() {
     let (disk, mut known) = recycled_log();
     append(&mut open(&disk, &mut known), &[3000, 3000, 100, 100]).unwrap();
-    for (path, offset, _) in batches(&disk).into_iter().rev().skip(1).take(2) {
+    for BatchSpan { path, offset, .. } in batches(&disk).into_iter().rev().skip(1).take(2) {
         let damaged = disk.fork();
         let mut bytes = disk.content(&path).unwrap();
         let end = data::written_len(&bytes);
@@ -209,7 +211,7 @@ fn a_batch_forged_without_the_secret_salt_is_ignored() {
             }
             disk
         });
-    let (path, ..) = batches(&disk).pop().unwrap();
+    let BatchSpan { path, .. } = batches(&disk).pop().unwrap();
     let mut bytes = disk.content(&path).unwrap();
     let end = data::written_len(&bytes);
     bytes[end..].copy_from_slice(&forged.content(&path).unwrap()[end..]);
@@ -240,10 +242,9 @@ fn an_operator_may_delete_free_segments_while_the_node_runs() {
     for free_bytes_max in [256 << 10, 0] {
         let (mut disk, mut known) = recycled_log();
         let mut node = open(&disk, &mut known);
-        disk.files()
-            .iter()
-            .filter(|path| path.ends_with(".free"))
-            .for_each(|path| disk.remove(path).unwrap());
+        for path in disk.files().iter().filter(|path| path.ends_with(".free")) {
+            disk.remove(path).unwrap();
+        }
         node.store.set_recycling(free_bytes_max);
         while node.trim().unwrap() {}
         append(&mut node, &[904; 14]).unwrap();

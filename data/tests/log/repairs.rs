@@ -19,7 +19,9 @@ fn id(index: u64, term: u64) -> EntryId {
 /// Builds a log with entries up to `last`, each in a batch of its own. A segment holds 15 of them.
 fn log_up_to(last: u64) -> Log {
     let mut log = Log::new();
-    (2..=last).for_each(|index| log.append(format!("<{index}>").as_bytes()));
+    for index in 2..=last {
+        log.append(format!("<{index}>").as_bytes());
+    }
     log
 }
 
@@ -148,11 +150,9 @@ fn a_node_that_loses_all_segments_cannot_vote_twice_in_its_term() {
         save(&mut log.store, vote(5, 2), 1, 4, &[]).unwrap();
         log.disk.finish_sync();
         log.store.poll_saved().unwrap();
-        log.disk
-            .files()
-            .iter()
-            .filter(|path| path.starts_with("log/"))
-            .for_each(|path| log.disk.delete(path));
+        for path in log.disk.files().iter().filter(|path| path.starts_with("log/")) {
+            log.disk.delete(path);
+        }
         let (store, recovered) = restart(&log.disk);
         assert_eq!(
             (recovered.hard_state, floor(&store)),
@@ -188,7 +188,9 @@ fn a_file_that_ends_within_its_last_batch_is_damaged_even_if_that_batch_filled_i
 #[test]
 fn an_entry_whose_trailing_zeros_were_truncated_is_still_readable() {
     let mut log = log_up_to(1);
-    (2..40).for_each(|index| log.append(format!("<{index}>\0\0\0\0").as_bytes()));
+    for index in 2..40 {
+        log.append(format!("<{index}>\0\0\0\0").as_bytes());
+    }
     let last_of_segment =
         (3..39).find(|index| place(&log.disk, *index).0 != place(&log.disk, index + 1).0).unwrap();
     let (path, offset) = place(&log.disk, last_of_segment);
@@ -287,10 +289,14 @@ fn one_intact_promised_file_suffices_but_losing_both_copies_of_a_file_is_an_erro
         log.disk.rot(path, 20, Rot::FlippedBit, 1);
         assert_eq!(restart(&log.disk).0.record_start(None, Incarnation(2)).unwrap().len(), count);
     }
-    ["promised", "promised.copy"].into_iter().for_each(|path| log.disk.delete(path));
+    for path in ["promised", "promised.copy"] {
+        log.disk.delete(path);
+    }
     assert!(matches!(open(&log.disk), Err(OpenError::Promised)));
     let mut disk = log_up_to(3).disk;
-    ["identity", "identity.copy"].into_iter().for_each(|path| disk.delete(path));
+    for path in ["identity", "identity.copy"] {
+        disk.delete(path);
+    }
     assert!(matches!(read_identity(&mut disk), Err(data::IdentityError::Missing)));
 }
 
@@ -335,7 +341,7 @@ fn a_power_cut_during_recovery_from_a_kill_leaves_one_promised_file_intact() {
 fn a_flipped_bit_in_any_recorded_batch_is_noticed_and_forgets_no_entry() {
     let mut log = log_up_to(20);
     log.store.record_reach().unwrap();
-    for (path, offset, _) in batches(&log.disk) {
+    for BatchSpan { path, offset, .. } in batches(&log.disk) {
         // The header, and the entry or padding after it.
         for at in effort::sample(0..96) {
             let disk = log.disk.fork();
@@ -463,12 +469,13 @@ fn nothing_is_saved_into_a_next_segment_that_was_deleted() {
     let mut log = log_up_to(9);
     log.store.prepare_slice().unwrap();
     let (current, _) = place(&log.disk, 9);
-    log.disk
-        .files()
-        .iter()
-        .filter(|path| path.starts_with("log/") && current < **path)
-        .for_each(|path| log.disk.delete(path));
-    (0..40).for_each(|_| log.append(b"more"));
+    for path in log.disk.files().iter().filter(|path| path.starts_with("log/") && current < **path)
+    {
+        log.disk.delete(path);
+    }
+    for _ in 0..40 {
+        log.append(b"more");
+    }
     assert_eq!(open(&log.disk).unwrap().1, log.content);
 }
 
@@ -487,7 +494,9 @@ fn the_promised_file_matches_its_pinned_bytes() {
     log.save(vote(5, 2), 4, &[]);
     log.store.record_start(None, Incarnation(9)).unwrap();
     log.store.set_roster(Roster { is_sole_voter: true, bytes: vec![7] });
-    (0..2).for_each(|_| log.store.record_step().unwrap());
+    for _ in 0..2 {
+        log.store.record_step().unwrap();
+    }
     let bytes = log.disk.content("promised").unwrap();
     let numbers: Vec<u64> =
         bytes.as_chunks().0.iter().take(19).map(|number| u64::from_le_bytes(*number)).collect();

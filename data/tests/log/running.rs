@@ -11,8 +11,8 @@ use data::{
 use raft::{EntryHeader, Index, Save, SaveId};
 
 use crate::common::{
-    Content, Log, SMALL, batches, entry, first_entry, identity, new_disk, open, open_with, save,
-    segments_in_use, start_save, vote,
+    BatchSpan, Content, Log, SMALL, batches, entry, first_entry, identity, new_disk, open,
+    open_with, save, segments_in_use, start_save, vote,
 };
 
 /// The numbers of disk calls that a save may take: a write and a sync, or three more of each if it
@@ -23,9 +23,10 @@ const SAVE_STEPS: [u64; 2] = [2, 8];
 fn one_save_is_one_batch_one_write_and_one_sync() {
     let mut log = Log::new();
     log.fill_segments(3);
-    let before = (log.disk.steps(), batches(&log.disk).len());
+    let steps = log.disk.steps();
+    let batch_count = batches(&log.disk).len();
     log.save(vote(1, 1), 2, &[entry(1, b"a"), entry(1, b"b"), entry(1, b"c")]);
-    assert_eq!((log.disk.steps(), batches(&log.disk).len()), (before.0 + 2, before.1 + 1));
+    assert_eq!((log.disk.steps(), batches(&log.disk).len()), (steps + 2, batch_count + 1));
 }
 
 #[test]
@@ -137,7 +138,7 @@ fn an_entry_damaged_on_disk_is_not_returned_by_a_running_node() {
     let (mut store, _) =
         open_with(&disk, Options { cache_bytes: 0, ..SMALL }).expect("a new log opens");
     save(&mut store, vote(1, 1), 1, 2, &[entry(1, b"value")]).expect("it is healthy");
-    let (segment, offset, _) = batches(&disk).pop().expect("it exists");
+    let BatchSpan { path: segment, offset, .. } = batches(&disk).pop().expect("it exists");
     disk.flip(&segment, offset + 64 + 24 + 2, 4);
     match store.read(Index(1), Index(2), &mut Vec::new()) {
         Err(StoreError::Corrupt { segment: found, offset: at, index: Index(2) }) => {
@@ -322,7 +323,7 @@ fn a_failed_sync_is_reported_once_and_nothing_is_retried() {
     assert!(
         matches!(
             &first,
-            Err(StoreError::Io { file, what: "sync", .. }) if *file == log.last_batch().0
+            Err(StoreError::Io { file, what: "sync", .. }) if *file == log.last_batch().path
         ),
         "{first:?}"
     );

@@ -600,7 +600,8 @@ fn a_large_file_is_deleted_in_slices() {
     let mut calls = 0;
     while node.trim().expect("the disk is healthy") {
         assert!(used - disk.used() <= 4 << 20, "{used} bytes, then {}", disk.used());
-        (used, calls) = (disk.used(), calls + 1);
+        used = disk.used();
+        calls += 1;
     }
     assert!(8 <= calls, "{calls} calls");
     assert!(

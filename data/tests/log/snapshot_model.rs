@@ -109,7 +109,8 @@ impl Model {
     pub(crate) fn apply(&mut self, change: &Change) {
         match change {
             Change::Save { hard_state, commit_index, first, entries } => {
-                (self.hard_state, self.commit_index) = (*hard_state, *commit_index);
+                self.hard_state = *hard_state;
+                self.commit_index = *commit_index;
                 if !entries.is_empty() {
                     self.entries.split_off(first);
                     self.entries.extend((*first..).zip(entries.iter().cloned()));
@@ -120,8 +121,9 @@ impl Model {
                 self.commit_index = self.commit_index.max(last.index.0);
             }
             Change::Installed(last, hard_state) => {
-                (self.hard_state, self.commit_index, self.base) =
-                    (*hard_state, last.index.0, *last);
+                self.hard_state = *hard_state;
+                self.commit_index = last.index.0;
+                self.base = *last;
                 self.entries.clear();
             }
         }

@@ -10,7 +10,9 @@ use data::{
 };
 use raft::{EntryId, HardState, Index, Term};
 
-use crate::common::{Log, SMALL, entry, identity, open, refused, save, segments_in_use, vote};
+use crate::common::{
+    BatchSpan, Log, SMALL, entry, identity, open, refused, save, segments_in_use, vote,
+};
 
 pub(crate) fn id(index: u64, term: u64) -> EntryId {
     EntryId { index: Index(index), term: Term(term) }
@@ -451,7 +453,7 @@ fn a_received_snapshot_is_not_renamed_without_space_to_install_it() {
     let mut follower = Log::new();
     // The segment is used up to its last byte, and there is no space for another.
     follower.append(&vec![1; 55_000]);
-    let (segment, offset, len) = follower.last_batch();
+    let BatchSpan { path: segment, offset, len } = follower.last_batch();
     assert_eq!(follower.disk.content(&segment).expect("it exists").len() as u64, offset + len);
     follower.disk.set_space(Some(follower.disk.used() + info.len));
     let receive = |follower: &mut Log, leader: &mut Log| {

@@ -5,7 +5,7 @@ use data::{SaveStatus, Store};
 use raft::HardState;
 use test_support::effort;
 
-use crate::common::{Content, Log, SMALL, entry, identity, open, save, vote};
+use crate::common::{BatchSpan, Content, Log, SMALL, entry, identity, open, save, vote};
 use crate::snapshots::{id, take, transfer};
 
 /// Saves with the sync held back, so that the batch is written and not durable. Returns the content
@@ -23,7 +23,7 @@ fn begin_save(log: &mut Log, hard_state: HardState, first: u64, entries: &[Vec<u
 /// Tears the last write at every byte, and checks that recovery keeps the batch only if it is
 /// complete.
 fn tear_everywhere(log: &Log, with_batch: &Content) {
-    let (segment, offset, len) = log.last_batch();
+    let BatchSpan { path: segment, offset, len } = log.last_batch();
     let whole = log.disk.content(&segment).expect("the segment is there");
     let from = usize::try_from(offset).expect("test logs are short");
     let batch = from..from + usize::try_from(len).expect("short");
@@ -112,7 +112,7 @@ fn a_torn_payload_that_contains_a_batch_is_complete_or_absent() {
     // data behind it.
     let mut log = Log::new();
     three(&mut log);
-    let (segment, offset, len) = log.last_batch();
+    let BatchSpan { path: segment, offset, len } = log.last_batch();
     let from = usize::try_from(offset).expect("test logs are short");
     let copy = log.disk.content(&segment).expect("it exists")[from..]
         [..usize::try_from(len).expect("short")]
@@ -142,7 +142,7 @@ fn a_torn_batch_longer_than_a_segment_is_complete_or_absent() {
     log.fill_segments(3);
     let next = log.content.last_index() + 1;
     let with_batch = begin_save(&mut log, vote(1, 1), next, &[entry(1, &vec![5; 70_000])]);
-    let (segment, ..) = log.last_batch();
+    let BatchSpan { path: segment, .. } = log.last_batch();
     assert_eq!(
         log.disk.content(&segment).map(|bytes| bytes.len()),
         Some(4 * (72 << 10)),
