@@ -126,6 +126,36 @@ fn only_the_owner_or_an_admin_may_use_a_lease_or_release_a_claim() {
     );
 }
 
+/// An admin attaches a key or a lock outside the user's roles to the user's own lease. Revoking the
+/// lease would delete it, so that is denied.
+#[test]
+fn a_user_cannot_revoke_its_own_lease_with_a_key_or_lock_outside_its_roles() {
+    let mut world = World::of_two_users();
+    let mut grant = |key: &[u8]| {
+        let granted = world.done(USER, Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 }));
+        let lease = LeaseId::granted_at(granted.position);
+        world.done(USER, Op::put_leased(key, b"", lease.into()));
+        lease
+    };
+    let with_key = grant(b"a1");
+    let with_lock = grant(b"a2");
+    let within_roles = grant(b"a3");
+    world.done(ADMIN, Op::put_leased(b"b", b"", with_key.into()));
+    world.done(
+        ADMIN,
+        Op::Lock(LockOp::Claim { name: b"b", shared: false, lease: with_lock.into() }),
+    );
+
+    for lease in [with_key, with_lock] {
+        let reply = world.answer(USER, Op::Lease(LeaseOp::Revoke { lease }));
+        assert!(is_denied(&reply), "{reply:?}");
+    }
+    assert!(world.node.state().get(b"b").is_some());
+    assert_eq!(world.node.state().claims().len(), 1);
+    let revoked = world.done(USER, Op::Lease(LeaseOp::Revoke { lease: within_roles }));
+    assert_eq!(revoked.outcome, WriteOutcome::Done);
+}
+
 #[test]
 fn a_transaction_with_an_else_list_waits_for_the_cache_that_it_checks() {
     let mut world = World::of_two_users();
