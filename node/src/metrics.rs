@@ -358,9 +358,10 @@ impl Node {
 
 fn add_disk_usage(metrics: &mut Metrics, usage: &DiskUsage) {
     let by_kind = |figure: fn(CallTotals) -> u64| {
-        let sample =
-            |call: DiskCall| (vec![("kind", call.name().to_owned())], figure(usage.of(call)));
-        DiskCall::ALL.map(sample).into_iter()
+        let sample = move |&call: &DiskCall| {
+            (vec![("kind", call.name().to_owned())], figure(usage.of(call)))
+        };
+        DiskCall::ALL.iter().map(sample)
     };
     metrics.counters("disk_calls", "Calls to the disk", by_kind(|totals| totals.count));
     metrics.counters("disk_bytes", "Bytes read and written", by_kind(|totals| totals.bytes));

@@ -1,7 +1,10 @@
 //! Counts the calls that a node makes to its disk, and the time that it waits for them.
 
+use strum::{IntoStaticStr, VariantArray};
+
 /// A kind of system call on the data directory, as metrics count it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "lowercase")]
 pub enum DiskCall {
     Read,
     Write,
@@ -11,17 +14,11 @@ pub enum DiskCall {
 }
 
 impl DiskCall {
-    pub const ALL: [DiskCall; 4] =
-        [DiskCall::Read, DiskCall::Write, DiskCall::Sync, DiskCall::Metadata];
+    pub const ALL: &[DiskCall] = DiskCall::VARIANTS;
 
     /// Returns the label of this kind of call in metrics.
     pub fn name(self) -> &'static str {
-        match self {
-            DiskCall::Read => "read",
-            DiskCall::Write => "write",
-            DiskCall::Sync => "sync",
-            DiskCall::Metadata => "metadata",
-        }
+        self.into()
     }
 }
 

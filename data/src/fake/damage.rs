@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use fastrand::Rng;
+use strum::VariantArray;
 
 use super::{FakeDisk, Inode, Node, SECTOR_LEN};
 use crate::limits::BLOCK_LEN;
@@ -11,7 +12,7 @@ use crate::limits::BLOCK_LEN;
 const BLOCK_SECTORS: usize = BLOCK_LEN / SECTOR_LEN;
 
 /// A kind of damage that `FakeDisk::rot` inflicts on a file at some offset.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, VariantArray)]
 pub enum Rot {
     FlippedBit,
     ZeroedBlock,
@@ -24,15 +25,7 @@ pub enum Rot {
 }
 
 impl Rot {
-    pub const ALL: [Rot; 7] = [
-        Rot::FlippedBit,
-        Rot::ZeroedBlock,
-        Rot::GarbledBlock,
-        Rot::MisdirectedBlock,
-        Rot::UnreadableBlock,
-        Rot::Truncated,
-        Rot::Deleted,
-    ];
+    pub const ALL: &[Rot] = Rot::VARIANTS;
 }
 
 impl FakeDisk {

@@ -88,7 +88,9 @@ fn no_damaged_block_makes_a_node_forget_its_vote_or_how_far_its_log_reached() {
         let offsets = (0..log.disk.content(&path).unwrap().len())
             .step_by(BLOCK_LEN)
             .flat_map(|block| [block + 5, block + 55]);
-        for (offset, rot) in offsets.flat_map(|offset| Rot::ALL.map(|rot| (offset, rot))) {
+        for (offset, rot) in
+            offsets.flat_map(|offset| Rot::ALL.iter().map(move |&rot| (offset, rot)))
+        {
             let disk = log.disk.fork();
             let case = format!("{rot:?} at {offset} of {path}");
             disk.rot(&path, offset, rot, offset as u64);
@@ -403,9 +405,7 @@ fn a_torn_write_of_a_promised_file_falls_back_to_the_previous_record() {
 #[test]
 #[ignore = "full tier"]
 fn the_scrub_finds_damage_in_every_file_and_a_snapshot_repairs_it() {
-    for (rot, number) in
-        Rot::ALL.into_iter().flat_map(|rot| (0..8).map(move |number| (rot, number)))
-    {
+    for (rot, number) in Rot::ALL.iter().flat_map(|&rot| (0..8).map(move |number| (rot, number))) {
         let mut log = log_up_to(18);
         log.append(&[&[7; 600_000][..], b"<19>"].concat());
         log.append(b"<20>");

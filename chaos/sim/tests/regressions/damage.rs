@@ -50,7 +50,7 @@ fn wait_repaired(cluster: &mut Cluster, node: usize, repairs: u64) {
 #[test]
 #[ignore = "full tier"]
 fn a_damaged_node_waits_for_an_intact_peer_and_reports_the_missing_entries() {
-    for rot in Rot::ALL {
+    for &rot in Rot::ALL {
         let (mut cluster, [leader, holder, behind]) = without_source(rot);
         cluster.start(behind);
         cluster.run_for_ms(3_000);
