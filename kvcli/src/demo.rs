@@ -93,13 +93,15 @@ fn run_steps(
     shell: impl FnOnce(&mut Controls<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     demo.open()?;
-    let gateway = args.etcd.then(|| Gateway::start(demo)).transpose()?;
+    let gateway = if args.etcd { Some(Gateway::start(demo)?) } else { None };
     say(&demo.table())?;
     tour::tour(demo)?;
     say("")?;
     output::warn_if_unoptimised(Mode::Plain);
     failover::failover(demo)?;
-    gateway.iter().try_for_each(Gateway::show)?;
+    if let Some(gateway) = &gateway {
+        gateway.show()?;
+    }
     if std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
         let endpoints = demo.cluster.endpoints();
         let kvcli = demo.kvcli_as_typed();

@@ -336,7 +336,9 @@ pub(crate) fn bench(
         Mode::Json | Mode::Jsonl => document(out, report),
         Mode::Plain | Mode::Raw => {
             writeln!(out, "ops_per_s\t{}", report.ops_per_s)?;
-            latencies.iter().try_for_each(|(name, us)| writeln!(out, "{name}_us\t{us}"))?;
+            for (name, us) in latencies {
+                writeln!(out, "{name}_us\t{us}")?;
+            }
             writeln!(out, "longest_gap_ms\t{}\nerrors\t{}", report.longest_gap_ms, report.errors)
         }
         Mode::Table => {
@@ -415,9 +417,13 @@ pub(crate) fn overview(
             let (verdict, rest) = headline.split_at(overview.verdict.name().len());
             writeln!(out, "{}{rest}", terminal.paint(colour, verdict))?;
             let problems: Vec<String> = overview.problems().collect();
-            problems.iter().try_for_each(|problem| {
-                writeln!(out, "{}", terminal.paint(AnsiColor::Yellow, &escape(problem.as_bytes())))
-            })?;
+            for problem in &problems {
+                writeln!(
+                    out,
+                    "{}",
+                    terminal.paint(AnsiColor::Yellow, &escape(problem.as_bytes()))
+                )?;
+            }
             if overview.verdict != Verdict::Healthy || !problems.is_empty() {
                 writeln!(out, "what to do: kvcli doctor")?;
             }
@@ -879,7 +885,9 @@ pub(crate) mod tests {
     #[test]
     fn control_characters_from_a_node_are_escaped() {
         let mut evil = status(1, RoleName::Leader, Some(1));
-        evil.members.iter_mut().for_each(|member| member.name = "\x1b[2J".into());
+        for member in &mut evil.members {
+            member.name = "\x1b[2J".into();
+        }
         let overview_of = Overview::new(BTreeMap::from([("h1:7117".to_string(), Ok(evil))]), None);
         let [table, plain, _, json, _] =
             shown(|out, mode| overview(out, mode, SCREEN, &overview_of));

@@ -84,8 +84,11 @@ impl Supervised {
         prepare: impl FnOnce(&mut Command) -> io::Result<()>,
     ) -> Result<Supervised, Failure> {
         let start = || -> io::Result<Supervised> {
-            let ((inbox, orders), (report, outbox)) = (io::pipe()?, io::pipe()?);
-            first.iter().try_for_each(|order| send(&orders, order))?;
+            let (inbox, orders) = io::pipe()?;
+            let (report, outbox) = io::pipe()?;
+            for order in first {
+                send(&orders, order)?;
+            }
             // Clear close-on-exec, so that the supervisor inherits its ends of the pipes.
             fcntl(&inbox, FcntlArg::F_SETFD(FdFlag::empty()))?;
             fcntl(&outbox, FcntlArg::F_SETFD(FdFlag::empty()))?;
@@ -104,7 +107,9 @@ impl Supervised {
     }
 
     pub(crate) fn order(&self, order: Order) {
-        self.orders.iter().for_each(|orders| drop(send(orders, &order))); // it may have ended
+        if let Some(orders) = &self.orders {
+            let _ = send(orders, &order); // the supervisor may have exited
+        }
     }
 
     /// Forwards the signal that has just arrived to the command.

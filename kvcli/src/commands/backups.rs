@@ -132,11 +132,12 @@ fn save(path: &Path, force: bool, settings: &Settings) -> Result<Summary, Failur
     let summary = fetch(settings, |bytes, _| {
         let file = new.as_file_mut();
         unsynced += bytes.len();
-        let written = file.write_all(bytes).and_then(|()| match unsynced < UNSYNCED_MAX {
-            true => Ok(()),
-            false => file.sync_data().map(|()| unsynced = 0),
-        });
-        written.map_err(|error| cannot_write(path, error))
+        file.write_all(bytes).map_err(|error| cannot_write(path, error))?;
+        if unsynced >= UNSYNCED_MAX {
+            file.sync_data().map_err(|error| cannot_write(path, error))?;
+            unsynced = 0;
+        }
+        Ok(())
     })?;
     match keep(new, path, force) {
         Ok(()) => Ok(summary),

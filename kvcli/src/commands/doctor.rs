@@ -66,13 +66,15 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
         .map(|finding| for_service(&overview, finding))
         .collect();
     if !matches!(settings.mode, Mode::Json | Mode::Jsonl) {
-        overview
+        let notes = overview
             .rows
             .iter()
             .filter_map(scrubbed)
             .chain(election_timeouts(&overview))
-            .chain(members_that_avoid_leading(&overview))
-            .for_each(|line| _ = writeln!(std::io::stderr(), "{line}"));
+            .chain(members_that_avoid_leading(&overview));
+        for line in notes {
+            let _ = writeln!(std::io::stderr(), "{line}");
+        }
     }
     say(|out| match settings.mode {
         Mode::Json => document(out, &findings),
@@ -100,7 +102,9 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
 /// as a systemd service.
 fn for_service(overview: &Overview, mut finding: Finding) -> Finding {
     if let Some(service) = service(overview, finding.member.as_deref().unwrap_or("NAME")) {
-        finding.next.iter_mut().for_each(|step| *step = service.advice(step));
+        for step in &mut finding.next {
+            *step = service.advice(step);
+        }
     }
     finding
 }
@@ -387,7 +391,8 @@ mod tests {
             ),
             (
                 |node| {
-                    (node.snapshot_bytes, node.log_bytes) = (64 << 20, 0);
+                    node.snapshot_bytes = 64 << 20;
+                    node.log_bytes = 0;
                     node.setup.disk_free_bytes = Some(300 << 20);
                 },
                 "n3: its disk is nearly full: 300MiB are free, and snapshots may need 320MiB",
@@ -412,14 +417,18 @@ mod tests {
             (|node| node.disk_full = true, "n3: its disk is full"),
             (|node| node.refused = "it was wiped".into(), ""),
             (
-                |node| (node.refused, node.leader) = ("it was wiped".into(), None),
+                |node| {
+                    node.refused = "it was wiped".into();
+                    node.leader = None;
+                },
                 "n3: refused by the others: it was wiped",
             ),
         ];
         for (change, expected) in cases {
-            let texts: Vec<String> = found(change)
+            let findings = found(change);
+            assert!(findings.iter().all(|finding| !finding.next.is_empty()));
+            let texts: Vec<String> = findings
                 .into_iter()
-                .inspect(|finding| assert!(!finding.next.is_empty()))
                 .map(|finding| {
                     finding
                         .member

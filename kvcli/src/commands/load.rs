@@ -211,7 +211,9 @@ impl Load<'_> {
             }
             if interrupts.came() {
                 interrupted = true;
-                self.outcomes.in_flight.keys().for_each(|call| self.clerk.cancel(*call));
+                for call in self.outcomes.in_flight.keys() {
+                    self.clerk.cancel(*call);
+                }
             }
             progress.show(|time| output::rate(self.outcomes.acknowledged, time));
         }

@@ -166,9 +166,9 @@ impl Holder<'_> {
     }
 
     fn deadlines(&self) -> Order {
-        let [stop, kill] = [TERM_LEFT, KILL_LEFT]
-            .map(|part| self.lock.expires().saturating_sub(self.lock.ttl().mul_f64(part)));
-        Order::Deadlines { stop, kill }
+        let before_expiry =
+            |part| self.lock.expires().saturating_sub(self.lock.ttl().mul_f64(part));
+        Order::Deadlines { stop: before_expiry(TERM_LEFT), kill: before_expiry(KILL_LEFT) }
     }
 
     /// Runs the user's command while renewing the lock. The lock is released only when all
@@ -265,9 +265,9 @@ fn shown_time(time: Duration) -> String {
 
 fn list(clerk: &mut Driver, prefix: &[u8], settings: &Settings) -> Result<(), Failure> {
     let mut claims = clerk.locks(settings.namespace.key(prefix)).map_err(plainly)?;
-    claims
-        .iter_mut()
-        .for_each(|claim| drop(claim.item.name.drain(..settings.namespace.prefix().len())));
+    for claim in &mut claims {
+        claim.item.name.drain(..settings.namespace.prefix().len());
+    }
     let shown: Vec<Listed<'_>> = claims.iter().map(Listed::new).collect();
     let rows = claims.iter().map(|claim| {
         let state = match (claim.cache, claim.held) {

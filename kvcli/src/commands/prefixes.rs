@@ -32,12 +32,12 @@ struct Deleted {
 pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failure> {
     let prefix = args.prefix.as_deref().unwrap_or_default();
     let named = option(prefix.as_bytes(), args.all, "delete")?;
-    let ((keys, position), done) = if args.dry_run {
+    let (keys, position) = if args.dry_run {
         let keys = RangeRead::prefix(settings.namespace.key(prefix.as_bytes()));
         let request = requests::scan(RangeRead { keys_only: true, ..keys }, false);
         let Streamed { count, position } = scans::stream(request, settings, |_, _| Ok(()))?;
         history::before_delete(prefix.as_bytes(), settings)?;
-        ((count, position), "would be deleted")
+        (count, position)
     } else {
         let mut arguments = named.clone();
         if args.must_exist {
@@ -47,7 +47,7 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
         let written =
             calls::settle(settings, OwnedOp::delete_prefix(&stored), "delete", &arguments)?;
         let deleted = Transacted::try_from(written).map_err(plainly)?.deleted;
-        ((deleted.into(), written.position), "deleted")
+        (deleted.into(), written.position)
     };
     if keys == 0 {
         warn_of_wildcard(prefix.as_bytes(), settings);
@@ -55,6 +55,7 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
     if args.must_exist && keys == 0 {
         return Err(Failure::No(format!("no such keys: {}", escape(prefix.as_bytes()))));
     }
+    let done = if args.dry_run { "would be deleted" } else { "deleted" };
     let deleted = if args.dry_run { 0 } else { keys };
     let revertible =
         (deleted > 0).then(|| history::can_undo(prefix.as_bytes(), position, settings)).flatten();

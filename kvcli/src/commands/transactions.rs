@@ -359,8 +359,8 @@ mod tests {
             {"op": "incr", "key": "d"}, {"op": "incr", "key": "e", "amount": -2},
             {"op": "put", "key": "f", "value": "x", "ttl_ms": 3000}, {"op": "put", "key": "g", "value": "y", "lease": 7}]}"#;
         let namespace = Namespace::new("n");
-        let [lines, document] = [lines.as_slice(), document]
-            .map(|input| parse(input, &namespace).expect("it is valid"));
+        let lines = parse(lines, &namespace).expect("it is valid");
+        let document = parse(document, &namespace).expect("it is valid");
         assert_eq!(lines.transaction, document.transaction);
         assert_eq!(
             lines.transaction.build().borrow().unwrap().decode_txn().unwrap().compares[0],

@@ -193,7 +193,9 @@ fn new_token(
         Err(Failure::Clerk { error: ClerkError::Unknown { .. }, .. }
             | Failure::Interrupted { error: ClerkError::Unknown { .. }, .. })
     );
-    written.iter_mut().for_each(|written| written.disable_cleanup(made.is_ok() || is_unknown));
+    if let Some(written) = &mut written {
+        written.disable_cleanup(made.is_ok() || is_unknown);
+    }
     match &written {
         Some(written) if is_unknown => {
             let kept = written.path().display();

@@ -49,9 +49,9 @@ fn picture(overview: &Overview, mode: Mode, terminal: Terminal) -> io::Result<Ve
     output::overview(&mut picture, mode, terminal, overview)?;
     if mode == Mode::Table && overview.verdict == Verdict::Unreachable {
         // Other commands print these reasons with their error.
-        overview.tried().iter().try_for_each(|tried| {
-            writeln!(picture, "  {}", escape(tried.to_string().as_bytes()))
-        })?;
+        for tried in overview.tried() {
+            writeln!(picture, "  {}", escape(tried.to_string().as_bytes()))?;
+        }
     }
     Ok(picture)
 }

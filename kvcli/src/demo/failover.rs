@@ -95,7 +95,10 @@ fn judge(appends: Vec<Op>, read: Op) -> anyhow::Result<String> {
         summary += &format!(", {unknown} of unknown outcome");
     }
     let mut history = Recording::new();
-    appends.into_iter().chain([read]).try_for_each(|op| history.push(op))?;
+    for op in appends {
+        history.push(op)?;
+    }
+    history.push(read)?;
     let why = match checker::check(&history, &Limits::default()) {
         Verdict::Linearizable => return Ok(summary),
         Verdict::Violation(why) => format!("a promise was broken: please report this\n{why}"),

@@ -64,9 +64,9 @@ impl LineReader {
             };
             match open() {
                 Ok((input, warnings)) => {
-                    warnings
-                        .into_iter()
-                        .for_each(|warning| _ = give(ReaderMessage::Warning(warning)));
+                    for warning in warnings {
+                        give(ReaderMessage::Warning(warning));
+                    }
                     read(input, from_line, give);
                 }
                 Err(error) => _ = give(ReaderMessage::Failed(error)),
@@ -159,7 +159,9 @@ fn read(mut input: impl Read, from_line: u64, mut give: impl FnMut(ReaderMessage
                 }
                 number += 1;
             }
-            let _ = give(ReaderMessage::Lines(lines)) && give(ReaderMessage::End(number - 1));
+            if give(ReaderMessage::Lines(lines)) {
+                give(ReaderMessage::End(number - 1));
+            }
             return;
         }
         if !lines.is_empty() && !give(ReaderMessage::Lines(lines)) {

@@ -28,9 +28,9 @@ fn is_escaped(c: char) -> bool {
 
 fn hex(escaped: &mut Vec<u8>, bytes: &[u8]) {
     let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
-    bytes.iter().for_each(|byte| {
-        escaped.extend_from_slice(&[b'\\', b'x', digit(byte >> 4), digit(byte & 0xf)])
-    });
+    for byte in bytes {
+        escaped.extend_from_slice(&[b'\\', b'x', digit(byte >> 4), digit(byte & 0xf)]);
+    }
 }
 
 #[cfg(test)]

@@ -201,8 +201,8 @@ pub(crate) struct Pair<'a> {
 
 impl<'a> Pair<'a> {
     pub(crate) fn new(key: &'a [u8], value: Option<&'a [u8]>) -> Pair<'a> {
-        let ((key, key_b64), (value, value_b64)) =
-            (text_or_base64(key), value.map_or((None, None), text_or_base64));
+        let (key, key_b64) = text_or_base64(key);
+        let (value, value_b64) = value.map_or((None, None), text_or_base64);
         Pair { key, key_b64, value, value_b64 }
     }
 }

@@ -194,8 +194,8 @@ mod tests {
     use super::*;
 
     fn complete(before: &str) -> Vec<String> {
-        let [controls, nodes] = [vec!["\\kill", "\\status"], vec!["leader", "n1", "n2"]]
-            .map(|all| all.into_iter().map(str::to_owned).collect());
+        let controls = ["\\kill", "\\status"].map(str::to_owned).into();
+        let nodes = ["leader", "n1", "n2"].map(str::to_owned).into();
         let completion = Completion {
             endpoints: Vec::new(),
             namespace: Namespace::default(),

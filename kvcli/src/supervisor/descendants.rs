@@ -21,15 +21,17 @@ pub(super) fn signal(signal: Signal, except: Option<Pid>) -> bool {
         .flatten()
         .flatten()
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    ids.filter_map(read)
-        .for_each(|process| children.entry(process.parent).or_default().push(process));
+    for process in ids.filter_map(read) {
+        children.entry(process.parent).or_default().push(process);
+    }
     let mut parents = vec![Pid::this()];
     let mut is_any_alive = false;
     while let Some(parent) = parents.pop() {
         for process in children.remove(&parent).unwrap_or_default() {
-            is_any_alive |= Some(process.group) != except
-                && kill(process.id, signal).is_ok()
-                && !process.is_dead;
+            if Some(process.group) != except {
+                let is_signalled = kill(process.id, signal).is_ok();
+                is_any_alive |= is_signalled && !process.is_dead;
+            }
             parents.push(process.id);
         }
     }

@@ -122,8 +122,8 @@ impl Supervisor {
         loop {
             self.relay(signals);
             self.take_orders();
-            let (now, (stop_at, kill_at)) =
-                (since_boot(), self.deadlines.unwrap_or((Duration::MAX, Duration::MAX)));
+            let now = since_boot();
+            let (stop_at, kill_at) = self.deadlines.unwrap_or((Duration::MAX, Duration::MAX));
             is_late |= stop_at <= now && self.code.is_none();
             // Without a lock, a command that ends by itself may leave a daemon.
             if !self.reap()
@@ -180,7 +180,9 @@ impl Supervisor {
                 Order::Deadlines { stop, kill } => self.deadlines = Some((stop, kill)),
                 Order::Signal { number, is_typed, stops } => {
                     let Ok(signal) = Signal::try_from(number) else { continue };
-                    self.stopping_since = self.stopping_since.or(stops.then(since_boot));
+                    if stops {
+                        self.stopping_since.get_or_insert_with(since_boot);
+                    }
                     if stops || matches!(signal, Signal::SIGINT | Signal::SIGTERM) {
                         // The terminal has already sent a typed signal to kvcli's process group.
                         self.signal_all(signal, is_typed.then_some(self.job));

@@ -140,7 +140,9 @@ impl Load {
             Phase::Preparing { .. } if self.pending_count == 0 => {
                 let from_us = now_us + self.warmup_us;
                 self.phase = Phase::Running { from_us, until_us: from_us + self.measured_us };
-                self.clients.iter_mut().for_each(|client| client.replacements_due = self.in_flight);
+                for client in &mut self.clients {
+                    client.replacements_due = self.in_flight;
+                }
             }
             Phase::Running { from_us, until_us } => {
                 if now_us >= from_us {
@@ -250,9 +252,7 @@ impl Load {
                     BenchOp::Get => Kind::Get,
                     BenchOp::Append => Kind::Append,
                     BenchOp::Txn => Kind::Txn,
-                    BenchOp::Mixed => {
-                        *[Kind::Put, Kind::Get].get(self.random.usize(..2)).unwrap_or(&Kind::Put)
-                    }
+                    BenchOp::Mixed => [Kind::Put, Kind::Get][self.random.usize(..2)],
                 };
                 (kind, self.random.u64(..self.keys))
             }

@@ -136,7 +136,9 @@ mod tests {
         let longest = |times_us: &[u64]| {
             let mut meter = Meter::new();
             meter.begin(1_000_000);
-            times_us.iter().for_each(|now_us| meter.done(*now_us, 10, true));
+            for now_us in times_us {
+                meter.done(*now_us, 10, true);
+            }
             meter.end(2_000_000);
             meter.report(1_000_000).longest_gap_ms
         };
@@ -161,7 +163,9 @@ mod tests {
     fn json_fields_have_a_fixed_order() {
         let mut meter = Meter::new();
         meter.begin(0);
-        (1..=1000).for_each(|us| meter.done(us * 1000, us, true));
+        for us in 1..=1000 {
+            meter.done(us * 1000, us, true);
+        }
         meter.missed("first");
         meter.missed("second");
         meter.end(1_000_000);

@@ -72,7 +72,8 @@ fn print(
     loop {
         // Only the first change of a key has replaced a value that no other row shows.
         let shows_start = !printer.is_prefix && printer.first.is_none();
-        (read.previous_values, read.brief) = (shows_start, !shows_start);
+        read.previous_values = shows_start;
+        read.brief = !shows_start;
         let page = match ask(requests::events(read.clone()), settings) {
             Ok(page) => page,
             // Frequently written keys can lose their oldest changes during the read. Continue with
@@ -80,7 +81,8 @@ fn print(
             Err(Failure::Clerk { error: ClerkError::PositionGone { .. }, .. })
                 if read.since.is_some() =>
             {
-                (read.since, read.cursor) = (None, None);
+                read.since = None;
+                read.cursor = None;
                 continue;
             }
             Err(failure) => return Err(failure),
@@ -169,9 +171,10 @@ impl Printer<'_> {
                 &event.of_key(&row.key, row.version, row.value.as_deref()),
             );
         }
-        let [position, version] = [row.position.0, row.version].map(|number| number.to_string());
-        let [time, age] = [row.time(self.mode), row.age_ms.map(output::rough_time)]
-            .map(|text| text.unwrap_or("-".into()));
+        let position = row.position.0.to_string();
+        let version = row.version.to_string();
+        let time = row.time(self.mode).unwrap_or("-".into());
+        let age = row.age_ms.map_or("-".into(), output::rough_time);
         let event = row.event.to_owned();
         let key = self.is_prefix.then(|| escape(&row.key));
         let value = |width| output::cut(row.value.as_deref().unwrap_or_default(), width);

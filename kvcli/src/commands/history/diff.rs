@@ -43,8 +43,8 @@ pub(crate) fn run(args: DiffArgs, settings: &Settings) -> Result<(), Failure> {
         printer.write(&mut out, &difference)?;
     }
     out.flush()?;
-    let ([Index(from), Index(to)], Counts { added, changed, removed }) =
-        (differences.positions(), counts);
+    let [Index(from), Index(to)] = differences.positions();
+    let Counts { added, changed, removed } = counts;
     let summary = format!(
         "from position {from} to {to}: {added} added, {changed} changed, {removed} removed"
     );
@@ -175,8 +175,8 @@ impl Printer {
         match self.mode {
             Mode::Json | Mode::Jsonl => {
                 let (previous, previous_b64) = values[0].map_or((None, None), text_or_base64);
-                let (pair, [previous_lease, lease]) =
-                    (json::Pair::new(key, values[1]), difference.leases());
+                let pair = json::Pair::new(key, values[1]);
+                let [previous_lease, lease] = difference.leases();
                 document(out, &Line { change, pair, previous, previous_b64, lease, previous_lease })
             }
             Mode::Plain | Mode::Raw => {

@@ -69,7 +69,8 @@ pub(super) struct Records<'a> {
 impl<'a> Records<'a> {
     pub(super) fn open(read: RangeRead, settings: &'a Settings) -> Result<Records<'a>, Failure> {
         let first = page(read.clone(), false, settings)?;
-        let (rest, RangePage { position, records, .. }) = (read.after(&first), first);
+        let rest = read.after(&first);
+        let RangePage { position, records, .. } = first;
         Ok(Records { position, page: records.into_iter(), rest, settings })
     }
 

@@ -188,8 +188,8 @@ fn make_plan(
         writeln!(out, "and {} more; --dry-run prints all", steps.len() - shown_max)?;
     }
     out.flush()?;
-    let ([_, Index(target)], Counts { added, changed, removed }) =
-        (differences.positions(), counts);
+    let [_, Index(target)] = differences.positions();
+    let Counts { added, changed, removed } = counts;
     let summary = format!(
         "back to position {target}: {added} to add, {changed} to change, {removed} to remove"
     );

@@ -33,7 +33,9 @@ pub(super) fn run(
                 let mut pairs = lines.into_iter().map(pair).collect::<Result<Vec<_>, _>>()?;
                 pairs.retain(|pair| pair.key.starts_with(args.prefix()));
                 total += pairs.len() as u64;
-                pairs.chunks(KEYS_MAX).try_for_each(|some| compare(some, &mut counts, settings))?;
+                for chunk in pairs.chunks(KEYS_MAX) {
+                    compare(chunk, &mut counts, settings)?;
+                }
             }
             ReaderMessage::Warning(warning) => output::warn(settings.mode, &warning),
             ReaderMessage::SkippedMark => {}
@@ -66,10 +68,13 @@ fn compare(pairs: &[Pair], counts: &mut Counts, settings: &Settings) -> Result<(
     let printer = Printer::new(settings.mode);
     say(|out| {
         differing.try_for_each(|Pair { key, value, .. }| {
-            let [before, after] = [present.get(key), Some(value)].map(|value| {
-                Some(KeyRecord { key: key.clone(), value: value?.clone(), ..KeyRecord::default() })
-            });
-            let difference = Difference { before, after };
+            let record = |value: &Vec<u8>| KeyRecord {
+                key: key.clone(),
+                value: value.clone(),
+                ..KeyRecord::default()
+            };
+            let difference =
+                Difference { before: present.get(key).map(record), after: Some(record(value)) };
             counts.add(&difference);
             printer.write(out, &difference)
         })

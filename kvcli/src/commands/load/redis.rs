@@ -63,12 +63,15 @@ impl<R: BufRead> Iterator for Strings<R> {
     type Item = io::Result<Vec<u8>>;
 
     fn next(&mut self) -> Option<io::Result<Vec<u8>>> {
+        // Skip separators. The input may only end after a line feed, unless it is empty.
         let mut is_terminated = self.count == 0;
-        let mut bytes =
-            self.input.by_ref().inspect(|byte| is_terminated = matches!(byte, Ok(b'\n')));
-        let Some(first) = bytes.find(|byte| !matches!(byte, Ok(b',' | b'\r' | b'\n'))) else {
-            return (!is_terminated)
-                .then(|| self.invalid(&format!("is the last, and {UNTERMINATED}")));
+        let first = loop {
+            match self.input.next() {
+                Some(Ok(byte @ (b',' | b'\r' | b'\n'))) => is_terminated = byte == b'\n',
+                Some(first) => break first,
+                None if is_terminated => return None,
+                None => return Some(self.invalid(&format!("is the last, and {UNTERMINATED}"))),
+            }
         };
         self.count += 1;
         Some(match first {

@@ -40,7 +40,9 @@ pub(super) fn run(
     if report.code != 0 {
         let key =
             event.key.as_ref().map(|key| format!(" {}", escape(key.name))).unwrap_or_default();
-        let (event, position, code) = (event.name, event.position.0, report.code);
+        let position = event.position.0;
+        let code = report.code;
+        let event = event.name;
         output::warn(
             settings.mode,
             &format!(

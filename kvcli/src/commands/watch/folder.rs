@@ -134,7 +134,8 @@ impl Folder {
                 ) => break,
                 Err(error) => return Err(error.into()),
             }
-            (path, unlink) = (parent_of(path), UnlinkatFlags::RemoveDir);
+            path = parent_of(path);
+            unlink = UnlinkatFlags::RemoveDir;
             self.changed.insert(path.to_vec());
         }
         Ok(removed.split_off(removed.len().min(1))) // without the file

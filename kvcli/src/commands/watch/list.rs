@@ -36,7 +36,9 @@ impl List {
 
     fn decode(content: &[u8]) -> Option<List> {
         let mut texts = content.strip_suffix(b"\0")?.split(|byte| *byte == 0).map(<[u8]>::to_vec);
-        (texts.next()? == FORMAT).then_some(())?;
+        if texts.next()? != FORMAT {
+            return None;
+        }
         let list = List { prefix: texts.next()?, files: texts.collect() };
         list.files.iter().all(|path| unfit(path).is_none()).then_some(list)
     }

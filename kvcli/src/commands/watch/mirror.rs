@@ -78,15 +78,14 @@ impl Mirror {
             None => return Err(OpenError::OthersFiles),
         };
         folder.remove_temporary()?;
-        let (checksums, found, skipped, unreported) = Default::default();
         Ok(Mirror {
             folder,
             list,
             is_list_changed: false,
-            checksums,
-            found,
-            skipped,
-            unreported,
+            checksums: BTreeMap::new(),
+            found: BTreeSet::new(),
+            skipped: BTreeMap::new(),
+            unreported: BTreeSet::new(),
             needs_state: false,
             has_changed: true,
         })

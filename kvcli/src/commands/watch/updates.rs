@@ -73,7 +73,9 @@ impl<'a> Updates<'a> {
                             &mut changes.iter_mut().map(|change| &mut change.key)
                         }
                     };
-                    keys.for_each(|key| drop(key.drain(..self.prefix_len)));
+                    for key in keys {
+                        key.drain(..self.prefix_len);
+                    }
                     return Ok(update);
                 }
                 Ok(None) => self.is_lost = false,
