@@ -113,7 +113,7 @@ fn run_steps(
              greeting\n"
         ))?;
         say(r"Here: \kill leader, \status, any kvcli command, help; Ctrl-D ends it.")?;
-        shell(&mut Controls(demo))?;
+        shell(&mut Controls { demo })?;
     }
     Ok(())
 }

@@ -71,10 +71,17 @@ impl TlsArgs {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct TlsFiles {
     ca: Option<PathBuf>,
-    own: Option<(PathBuf, PathBuf)>,
+    own: Option<ClientFiles>,
     token: Option<PathBuf>,
     /// The TLS and token options as they were typed, which suggested commands must repeat.
     pub(crate) flags: String,
+}
+
+/// The files with the client's own certificate and its private key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct ClientFiles {
+    cert: PathBuf,
+    key: PathBuf,
 }
 
 /// The result of looking up an option or its environment variable.
@@ -108,7 +115,7 @@ impl TlsFiles {
         let files = match one {
             Some(one) => TlsFiles {
                 ca: Some(one.clone()),
-                own: Some((one.clone(), one)),
+                own: Some(ClientFiles { cert: one.clone(), key: one }),
                 ..TlsFiles::default()
             },
             None => TlsFiles::in_three(args, &file)?,
@@ -129,7 +136,7 @@ impl TlsFiles {
         let cert = file(&args.tls_cert, "--tls-cert", "KVCLI_TLS_CERT")?;
         let key = file(&args.tls_key, "--tls-key", "KVCLI_TLS_KEY")?;
         let own = match (cert, key) {
-            (Some(cert), Some(key)) => Some((cert.into(), key.into())),
+            (Some(cert), Some(key)) => Some(ClientFiles { cert: cert.into(), key: key.into() }),
             (None, None) => None,
             (Some(_), None) => {
                 return Err(Failure::Usage("--tls-cert needs its key: set --tls-key".into()));
@@ -169,9 +176,9 @@ impl TlsFiles {
     /// Returns the name of the option with which `path` was given, for error messages.
     fn option(&self, path: &Path) -> &'static str {
         match &self.own {
-            Some((cert, _)) if self.ca.as_ref() == Some(cert) => "--tls",
-            Some((cert, _)) if cert == path => "--tls-cert",
-            Some((_, key)) if key == path => "--tls-key",
+            Some(own) if self.ca.as_ref() == Some(&own.cert) => "--tls",
+            Some(own) if own.cert == path => "--tls-cert",
+            Some(own) if own.key == path => "--tls-key",
             _ => "--tls-ca",
         }
     }
@@ -179,7 +186,7 @@ impl TlsFiles {
     fn tls(&self) -> Result<Option<Tls>, Failure> {
         let Some(ca) = &self.ca else { return Ok(None) };
         let own: Option<(&Path, &Path)> =
-            self.own.as_ref().map(|(cert, key)| (cert.as_path(), key.as_path()));
+            self.own.as_ref().map(|own| (own.cert.as_path(), own.key.as_path()));
         let tls = Tls::load(ca, own)
             .map_err(|error| Failure::Usage(format!("{} {error}", self.option(&error.path))))?;
         if let Some(warning) = own.and_then(|(_, key)| tls::exposed_key(key)) {

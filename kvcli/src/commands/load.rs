@@ -126,7 +126,7 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
             // A continued load does not know where the first part began.
             let is_whole = args.from_line == 1 && settings.resume.is_none();
             match written.filter(|_| is_whole) {
-                Some((first, prefix)) => offer_undo(first, &prefix, settings),
+                Some(WrittenKeys { first, prefix }) => offer_undo(first, &prefix, settings),
                 None => Ok(()),
             }
         }
@@ -343,8 +343,17 @@ struct LineOutcomes {
     position: Option<u64>,
     /// The position of the first write and the common prefix of all written keys, which an undo
     /// needs.
-    written: Option<(Index, Vec<u8>)>,
+    written: Option<WrittenKeys>,
     failed: BTreeMap<u64, (Sent, ClerkError)>,
+}
+
+/// The extent of a load's acknowledged writes.
+#[derive(Debug)]
+struct WrittenKeys {
+    /// The position of the earliest write.
+    first: Index,
+    /// The longest common prefix of the written keys.
+    prefix: Vec<u8>,
 }
 
 impl LineOutcomes {
@@ -377,8 +386,9 @@ impl LineOutcomes {
             Ok(written) => {
                 self.acknowledged += 1;
                 self.position = self.position.max(Some(written.position.0));
-                let (first, prefix) =
-                    self.written.get_or_insert_with(|| (written.position, sent.key.clone()));
+                let WrittenKeys { first, prefix } = self.written.get_or_insert_with(|| {
+                    WrittenKeys { first: written.position, prefix: sent.key.clone() }
+                });
                 *first = written.position.min(*first);
                 prefix.truncate(prefix.iter().zip(&sent.key).take_while(|(a, b)| a == b).count());
             }

@@ -12,7 +12,9 @@ use super::context::{DemoContext, StdoutFailed, say, show};
 use crate::calls::interrupts::Interrupted;
 
 /// The handle through which the demo's shell kills, restarts and pauses nodes.
-pub(crate) struct Controls<'a>(pub(super) &'a mut DemoContext);
+pub(crate) struct Controls<'a> {
+    pub(super) demo: &'a mut DemoContext,
+}
 
 /// A parsed backslash command, such as `\kill n1`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,7 +47,7 @@ impl Controls<'_> {
 
     /// Returns the names of the nodes and the word `leader`, for tab completion.
     pub(crate) fn nodes(&self) -> Vec<String> {
-        self.0
+        self.demo
             .cluster
             .nodes
             .iter()
@@ -56,22 +58,22 @@ impl Controls<'_> {
 
     /// Returns the client addresses of the nodes.
     pub(crate) fn endpoints(&self) -> Vec<String> {
-        self.0.cluster.nodes.iter().map(|node| node.client_addr.clone()).collect()
+        self.demo.cluster.nodes.iter().map(|node| node.client_addr.clone()).collect()
     }
 
     /// Waits until the descriptor is readable. Fails after a signal that ends the demo.
     pub(crate) fn wait_readable(&self, descriptor: BorrowedFd<'_>) -> anyhow::Result<()> {
-        Ok(self.0.interrupts.wait_readable(descriptor)?)
+        Ok(self.demo.interrupts.wait_readable(descriptor)?)
     }
 
     /// Runs a command that begins with `\`. An error ends the demo.
     pub(crate) fn run(&mut self, line: &str) -> anyhow::Result<()> {
         let done = match parse(line) {
             Control::Status => {
-                let table = self.0.table();
+                let table = self.demo.table();
                 show(table.as_bytes()).map_err(Into::into)
             }
-            Control::Node(verb, name) => act(self.0, verb, &name),
+            Control::Node(verb, name) => act(self.demo, verb, &name),
             Control::Wrong(why) => say(&why).map_err(Into::into),
         };
         self.go_on(done)
@@ -80,10 +82,10 @@ impl Controls<'_> {
     /// Runs a kvcli command on the terminal, and returns its exit code.
     pub(crate) fn kvcli(&mut self, words: &[OsString]) -> anyhow::Result<u8> {
         let mut code = 0;
-        let mut command = self.0.kvcli_command();
+        let mut command = self.demo.kvcli_command();
         command.args(words);
         let done = spawn(command).map_err(Into::into).and_then(|mut child| {
-            let status = self.0.wait_foreground(&mut child)?;
+            let status = self.demo.wait_foreground(&mut child)?;
             let number = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
             code = u8::try_from(number).unwrap_or(u8::MAX);
             Ok(())
@@ -96,7 +98,7 @@ impl Controls<'_> {
     /// failure of standard output is returned.
     fn go_on(&mut self, done: anyhow::Result<()>) -> anyhow::Result<()> {
         // Also report a node that has ended by itself.
-        match done.and_then(|()| Ok(self.0.cluster.check_running()?)) {
+        match done.and_then(|()| Ok(self.demo.cluster.check_running()?)) {
             Err(error) if error.is::<Interrupted>() || error.is::<StdoutFailed>() => Err(error),
             Err(error) => Ok(say(&error.to_string())?),
             Ok(()) => Ok(()),

@@ -43,9 +43,12 @@ pub(super) fn signal(signal: Signal, except: Option<Pid>) -> bool {
 fn read(id: i32) -> Option<Process> {
     let stat = std::fs::read(format!("/proc/{id}/stat")).ok()?;
     let stat = String::from_utf8_lossy(&stat);
-    let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
-    let pid = |at: usize| fields.get(at)?.parse().ok().map(Pid::from_raw);
+    let (_, after_name) = stat.rsplit_once(") ")?;
+    let mut fields = after_name.split(' ');
+    let state = fields.next()?;
+    let parent = Pid::from_raw(fields.next()?.parse().ok()?);
+    let group = Pid::from_raw(fields.next()?.parse().ok()?);
     // A zombie child is about to be reaped, and may have left a child that this scan has missed.
-    let is_dead = fields[0] == "Z" && pid(1)? != Pid::this();
-    Some(Process { id: Pid::from_raw(id), parent: pid(1)?, group: pid(2)?, is_dead })
+    let is_dead = state == "Z" && parent != Pid::this();
+    Some(Process { id: Pid::from_raw(id), parent, group, is_dead })
 }

@@ -110,10 +110,21 @@ struct Supervisor {
     code: Option<u8>,
     grace: Duration,
     /// The times at which to send SIGTERM and SIGKILL, if the command runs under a lock.
-    deadlines: Option<(Duration, Duration)>,
+    deadlines: Option<Deadlines>,
     stopping_since: Option<Duration>,
     /// Whether SIGTERM has been sent. Many programs take a second SIGTERM as a request to abort.
     has_sent_term: bool,
+}
+
+/// The times since boot at which a command gets SIGTERM and SIGKILL.
+#[derive(Clone, Copy)]
+struct Deadlines {
+    stop_at: Duration,
+    kill_at: Duration,
+}
+
+impl Deadlines {
+    const NEVER: Deadlines = Deadlines { stop_at: Duration::MAX, kill_at: Duration::MAX };
 }
 
 impl Supervisor {
@@ -123,7 +134,7 @@ impl Supervisor {
             self.relay(signals);
             self.take_orders();
             let now = since_boot();
-            let (stop_at, kill_at) = self.deadlines.unwrap_or((Duration::MAX, Duration::MAX));
+            let Deadlines { stop_at, kill_at } = self.deadlines.unwrap_or(Deadlines::NEVER);
             is_late |= stop_at <= now && self.code.is_none();
             // Without a lock, a command that ends by itself may leave a daemon.
             if !self.reap()
@@ -177,7 +188,9 @@ impl Supervisor {
         {
             match order {
                 Order::Grace(grace) => self.grace = grace,
-                Order::Deadlines { stop, kill } => self.deadlines = Some((stop, kill)),
+                Order::Deadlines { stop, kill } => {
+                    self.deadlines = Some(Deadlines { stop_at: stop, kill_at: kill })
+                }
                 Order::Signal { number, is_typed, stops } => {
                     let Ok(signal) = Signal::try_from(number) else { continue };
                     if stops {

@@ -64,7 +64,7 @@ struct Shared {
     members: Vec<(u64, String)>,
     unformed: bool,
     applied_index: u64,
-    state: BTreeMap<Vec<u8>, (Vec<u8>, u64, u64)>,
+    state: BTreeMap<Vec<u8>, Stored>,
     /// The reply to each write by session and sequence number, which a retry gets again.
     replies: BTreeMap<(SessionId, u64), Reply>,
     /// The lowest unanswered sequence number of each session. Writes with lower numbers are
@@ -91,6 +91,13 @@ struct Shared {
     pages_left: usize,
     /// The number of further writes to accept before replying that memory is full.
     room: usize,
+}
+
+/// The value of a key, with its version and the position of its last write.
+struct Stored {
+    value: Vec<u8>,
+    version: u64,
+    modified: u64,
 }
 
 struct OpenScan {
@@ -192,7 +199,7 @@ impl Fake {
         for (key, value) in pairs {
             shared.applied_index += 1;
             let at = shared.applied_index;
-            shared.state.insert(key, (value, 1, at));
+            shared.state.insert(key, Stored { value, version: 1, modified: at });
         }
     }
 
@@ -203,7 +210,7 @@ impl Fake {
 
     /// Returns the value of a key.
     pub(crate) fn value(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.shared().state.get(key).map(|(value, ..)| value.clone())
+        self.shared().state.get(key).map(|stored| stored.value.clone())
     }
 
     /// Returns all stored keys in order.
@@ -424,7 +431,7 @@ impl Shared {
                             usize::try_from(limit).unwrap_or(usize::MAX)
                         }),
                     )
-                    .map(|(key, (value, version, modified))| KeyRecord {
+                    .map(|(key, Stored { value, version, modified })| KeyRecord {
                         key: key.clone(),
                         value: if *keys_only { Vec::new() } else { value.clone() },
                         version: *version,
@@ -452,7 +459,7 @@ impl Shared {
         let mut records = Vec::new();
         match (1..).zip(&self.state).find(|(number, _)| *number == part) {
             None => SnapshotHead { key_count, ..SnapshotHead::default() }.encode(&mut records),
-            Some((_, (key, (value, version, modified)))) => {
+            Some((_, (key, Stored { value, version, modified }))) => {
                 SavedKey {
                     key,
                     value,
@@ -504,7 +511,7 @@ impl Shared {
     }
 
     fn value(&self, key: &[u8]) -> Option<KeyRecord> {
-        let (value, version, modified) = self.state.get(key)?;
+        let Stored { value, version, modified } = self.state.get(key)?;
         Some(KeyRecord {
             key: key.to_vec(),
             value: value.clone(),
@@ -567,7 +574,7 @@ impl Shared {
     }
 
     fn holds(&self, key: &[u8], condition: Condition<'_>) -> bool {
-        let held = self.state.get(key).map(|(value, ..)| value.as_slice());
+        let held = self.state.get(key).map(|stored| stored.value.as_slice());
         match condition {
             Condition::Absent => held.is_none(),
             Condition::Present => held.is_some(),
@@ -578,11 +585,11 @@ impl Shared {
     }
 
     fn version(&self, key: &[u8]) -> u64 {
-        self.state.get(key).map_or(0, |(_, version, _)| *version)
+        self.state.get(key).map_or(0, |stored| stored.version)
     }
 
     fn write_key(&mut self, key: &[u8], write: wire::Write<'_>) -> WriteOutcome {
-        let held = self.state.get(key).map(|(value, ..)| value.as_slice());
+        let held = self.state.get(key).map(|stored| stored.value.as_slice());
         let version = self.version(key) + 1;
         let stored = WriteOutcome::Stored { version };
         let (value, outcome) = match write {
@@ -606,7 +613,7 @@ impl Shared {
             }
             _ => unreachable!("other writes are tested with real nodes"),
         };
-        self.state.insert(key.to_vec(), (value, version, self.applied_index));
+        self.state.insert(key.to_vec(), Stored { value, version, modified: self.applied_index });
         outcome
     }
 

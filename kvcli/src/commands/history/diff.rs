@@ -34,7 +34,8 @@ pub(crate) struct DiffArgs {
 pub(crate) fn run(args: DiffArgs, settings: &Settings) -> Result<(), Failure> {
     let keys =
         RangeRead::prefix(settings.namespace.key(args.prefix.unwrap_or_default().as_bytes()));
-    let mut differences = Differences::open(keys, [args.at, args.until], settings)?;
+    let mut differences =
+        Differences::open(keys, Sides { before: args.at, after: args.until }, settings)?;
     let mut out = BufWriter::new(io::stdout().lock());
     let printer = Printer::new(settings.mode);
     let mut counts = Counts::default();
@@ -43,12 +44,18 @@ pub(crate) fn run(args: DiffArgs, settings: &Settings) -> Result<(), Failure> {
         printer.write(&mut out, &difference)?;
     }
     out.flush()?;
-    let [Index(from), Index(to)] = differences.positions();
+    let Sides { before: Index(from), after: Index(to) } = differences.positions();
     let Counts { added, changed, removed } = counts;
     let summary = format!(
         "from position {from} to {to}: {added} added, {changed} changed, {removed} removed"
     );
     Ok(output::summary(&mut io::stderr(), settings.mode, &summary)?)
+}
+
+/// A value for each of the two states that are compared.
+pub(super) struct Sides<T> {
+    pub(super) before: T,
+    pub(super) after: T,
 }
 
 /// A key whose value or lease differs between two states. At least one record is present.
@@ -62,18 +69,22 @@ impl Difference {
         self.before.as_ref().or(self.after.as_ref()).map_or(&[], |record| &record.key)
     }
 
-    pub(crate) fn values(&self) -> [Option<&[u8]>; 2] {
-        [&self.before, &self.after].map(|record| record.as_ref().map(|record| &record.value[..]))
+    pub(super) fn values(&self) -> Sides<Option<&[u8]>> {
+        Sides {
+            before: self.before.as_ref().map(|record| &record.value[..]),
+            after: self.after.as_ref().map(|record| &record.value[..]),
+        }
     }
 
-    fn leases(&self) -> [Option<u64>; 2] {
-        [&self.before, &self.after].map(|record| Some(record.as_ref()?.lease?.0.get()))
+    fn leases(&self) -> Sides<Option<u64>> {
+        let lease = |record: &Option<KeyRecord>| Some(record.as_ref()?.lease?.0.get());
+        Sides { before: lease(&self.before), after: lease(&self.after) }
     }
 
     fn name(&self) -> &'static str {
         match self.values() {
-            [None, _] => "added",
-            [_, None] => "removed",
+            Sides { before: None, .. } => "added",
+            Sides { after: None, .. } => "removed",
             _ => "changed",
         }
     }
@@ -88,15 +99,15 @@ pub(super) struct Differences<'a> {
 impl<'a> Differences<'a> {
     pub(super) fn open(
         keys: RangeRead,
-        [before, after]: [At; 2],
+        at: Sides<At>,
         settings: &'a Settings,
     ) -> Result<Differences<'a>, Failure> {
         let open = |at| Records::open(keys.clone().at(at), settings);
-        Ok(Differences { before: open(before)?, after: open(after)? })
+        Ok(Differences { before: open(at.before)?, after: open(at.after)? })
     }
 
-    pub(super) fn positions(&self) -> [Index; 2] {
-        [self.before.position, self.after.position]
+    pub(super) fn positions(&self) -> Sides<Index> {
+        Sides { before: self.before.position, after: self.after.position }
     }
 
     pub(super) fn next(&mut self) -> Result<Option<Difference>, Failure> {
@@ -114,7 +125,7 @@ impl<'a> Differences<'a> {
             };
             let values = pair.values();
             let leases = pair.leases();
-            if values[0] != values[1] || leases[0] != leases[1] {
+            if values.before != values.after || leases.before != leases.after {
                 return Ok(Some(pair));
             }
         }
@@ -131,8 +142,8 @@ pub(crate) struct Counts {
 impl Counts {
     pub(crate) fn add(&mut self, difference: &Difference) {
         match difference.values() {
-            [None, _] => self.added += 1,
-            [_, None] => self.removed += 1,
+            Sides { before: None, .. } => self.added += 1,
+            Sides { after: None, .. } => self.removed += 1,
             _ => self.changed += 1,
         }
     }
@@ -174,13 +185,14 @@ impl Printer {
         let values = difference.values();
         match self.mode {
             Mode::Json | Mode::Jsonl => {
-                let (previous, previous_b64) = values[0].map_or((None, None), text_or_base64);
-                let pair = json::Pair::new(key, values[1]);
-                let [previous_lease, lease] = difference.leases();
+                let (previous, previous_b64) = values.before.map_or((None, None), text_or_base64);
+                let pair = json::Pair::new(key, values.after);
+                let Sides { before: previous_lease, after: lease } = difference.leases();
                 document(out, &Line { change, pair, previous, previous_b64, lease, previous_lease })
             }
             Mode::Plain | Mode::Raw => {
-                let [before, after] = values.map(|value| escape(value.unwrap_or_default()));
+                let before = escape(values.before.unwrap_or_default());
+                let after = escape(values.after.unwrap_or_default());
                 writeln!(out, "{change}\t{}\t{before}\t{after}", escape(key))
             }
             Mode::Table => {

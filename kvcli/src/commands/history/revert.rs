@@ -23,8 +23,8 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use self::apply::Outcome;
-use self::plan::{PlanFile, Step};
-use super::diff::{Counts, Difference, Differences, Printer};
+use self::plan::{PlanFile, SavedPlan, Step};
+use super::diff::{Counts, Difference, Differences, Printer, Sides};
 use crate::calls::interrupts::Interrupts;
 use crate::command_line::settings::{Settings, clerk, command_line};
 use crate::command_line::{Mode, parse_at, parse_ttl};
@@ -85,9 +85,10 @@ pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure>
                 .into(),
         ));
     }
-    let differences =
-        Differences::open(keys, [At::Now, args.target.unwrap_or_default()], settings)?;
-    let [seen, Index(target)] = differences.positions();
+    // A revert leads from the present to the past, so the past is the state after it.
+    let at = Sides { before: At::Now, after: args.target.unwrap_or_default() };
+    let differences = Differences::open(keys, at, settings)?;
+    let Sides { before: seen, after: Index(target) } = differences.positions();
     let (steps, expired) = make_plan(differences, args, settings)?;
     if steps.is_empty() && expired == 0 {
         prefixes::suggest_prefix(args.key.as_deref().unwrap_or_default().as_bytes(), settings);
@@ -162,7 +163,7 @@ fn make_plan(
     let mut leases = None;
     while let Some(mut difference) = differences.next()? {
         let has_ended = drop_ended_lease(&mut difference, &mut leases, settings)?;
-        let [present, earlier] = difference.values();
+        let Sides { before: present, after: earlier } = difference.values();
         let is_leased = difference.before.as_ref().is_some_and(|record| record.lease.is_some());
         // The key already has the old value under a newer lease, so there is nothing to restore.
         if has_ended && present == earlier && is_leased {
@@ -176,7 +177,7 @@ fn make_plan(
             printer.write(&mut out, &difference)?;
         }
         counts.add(&difference);
-        let [seen_at, _] = differences.positions();
+        let seen_at = differences.positions().before;
         steps.push(Step::new(
             difference,
             seen_at,
@@ -188,7 +189,7 @@ fn make_plan(
         writeln!(out, "and {} more; --dry-run prints all", steps.len() - shown_max)?;
     }
     out.flush()?;
-    let [_, Index(target)] = differences.positions();
+    let Index(target) = differences.positions().after;
     let Counts { added, changed, removed } = counts;
     let summary = format!(
         "back to position {target}: {added} to add, {changed} to change, {removed} to remove"
@@ -247,7 +248,7 @@ fn confirm(count: usize) -> Result<(), Failure> {
 }
 
 fn resume(path: &Path, settings: &Settings) -> Result<(), Failure> {
-    let (file, cluster, steps) = PlanFile::open(path).map_err(Failure::Local)?;
+    let SavedPlan { file, cluster, steps } = PlanFile::open(path).map_err(Failure::Local)?;
     if cluster != cluster_id(settings)? {
         let message = format!(
             "{} is for another cluster, {cluster}: check --endpoints",

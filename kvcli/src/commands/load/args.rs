@@ -23,7 +23,7 @@ pub(crate) struct LoadArgs {
     pub(crate) from_line: u64,
     /// FILE is CSV with a header. The columns of these names have the keys and the values.
     #[arg(long, value_name = "KEY,VALUE", value_parser = parse_columns, group = "format")]
-    pub(crate) csv: Option<(String, String)>,
+    pub(crate) csv: Option<CsvColumns>,
     /// FILE is the output of `etcdctl get --prefix '' -w json`. It is also recognised without this
     /// option.
     #[arg(long, group = "format")]
@@ -47,6 +47,13 @@ pub(crate) struct LoadArgs {
     pub(crate) lease_ttl: Option<Duration>,
 }
 
+/// The names of the CSV columns that have the keys and the values.
+#[derive(Clone, Debug)]
+pub(crate) struct CsvColumns {
+    pub(super) key: String,
+    pub(super) value: String,
+}
+
 impl LoadArgs {
     pub(crate) fn reads_stdin(&self) -> bool {
         self.path() == "-"
@@ -64,7 +71,7 @@ impl LoadArgs {
     /// quoted for a shell and followed by a space.
     pub(crate) fn repeat_input(&self) -> String {
         let mut words = String::new();
-        if let Some((key, value)) = &self.csv {
+        if let Some(CsvColumns { key, value }) = &self.csv {
             words += &format!("--csv={} ", quote(format!("{key},{value}").as_bytes()));
         }
         if self.etcd {
@@ -92,10 +99,10 @@ impl LoadArgs {
     }
 }
 
-fn parse_columns(text: &str) -> Result<(String, String), String> {
+fn parse_columns(text: &str) -> Result<CsvColumns, String> {
     let columns = text
         .split_once(',')
         .filter(|(key, value)| !key.is_empty() && !value.is_empty() && !value.contains(','));
     let (key, value) = columns.ok_or("write the names of two columns: --csv id,email")?;
-    Ok((key.to_owned(), value.to_owned()))
+    Ok(CsvColumns { key: key.to_owned(), value: value.to_owned() })
 }

@@ -112,14 +112,10 @@ fn pairs(
     args: &LoadArgs,
     warnings: &mut Vec<String>,
 ) -> io::Result<Vec<Pair>> {
-    const LOSSES: [&str; 3] = [
-        "a lease or session, and will never expire here, unless you load them with --lease-ttl \
-         TIME",
-        "flags, which are dropped",
-        "a namespace or partition, which is dropped: load each with its own --namespace",
-    ];
     let mut pairs = Vec::new();
-    let mut losses = LOSSES.map(|what| (what, 0, None));
+    let mut lost_leases = Loss::default();
+    let mut lost_flags = Loss::default();
+    let mut lost_scopes = Loss::default();
     for (number, Entry { key, value, lease, flags, namespace, partition }) in (1..).zip(entries) {
         let wrong = |why: &str| invalid(format!("record {number}: {why}"));
         let key = decode_key(key).ok_or_else(|| wrong("the key is not base 64"))?;
@@ -134,20 +130,50 @@ fn pairs(
             .iter()
             .flatten()
             .any(|name| !["", "default"].contains(&name.as_str()));
-        let is_lost = [is_leased && ttl.is_none(), flags > Some(0), is_scoped];
-        for ((_, count, first), _) in losses.iter_mut().zip(is_lost).filter(|(_, is_lost)| *is_lost)
-        {
-            *count += 1;
-            first.get_or_insert_with(|| escape(&key));
+        if is_leased && ttl.is_none() {
+            lost_leases.add(&key);
+        }
+        if flags > Some(0) {
+            lost_flags.add(&key);
+        }
+        if is_scoped {
+            lost_scopes.add(&key);
         }
         let remaining_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         pairs.push(Pair { remaining_ms, ..Pair::new(key, value).map_err(|why| wrong(&why))? });
     }
-    warnings.extend(losses.into_iter().filter_map(|(what, count, first)| {
-        Some(match count {
-            1 => format!("the key {} has {what}", first?),
-            _ => format!("{count} keys, such as {}, have {what}", first?),
-        })
-    }));
+    warnings.extend(lost_leases.warning(
+        "a lease or session, and will never expire here, unless you load them with --lease-ttl \
+         TIME",
+    ));
+    warnings.extend(lost_flags.warning("flags, which are dropped"));
+    warnings.extend(
+        lost_scopes.warning(
+            "a namespace or partition, which is dropped: load each with its own --namespace",
+        ),
+    );
     Ok(pairs)
+}
+
+/// Counts the keys of an export that have an attribute which cannot be loaded.
+#[derive(Default)]
+struct Loss {
+    count: usize,
+    first_key: Option<String>,
+}
+
+impl Loss {
+    fn add(&mut self, key: &[u8]) {
+        self.count += 1;
+        self.first_key.get_or_insert_with(|| escape(key));
+    }
+
+    /// Returns the warning that the keys have `attribute`, unless there are none.
+    fn warning(self, attribute: &str) -> Option<String> {
+        let first = self.first_key?;
+        Some(match self.count {
+            1 => format!("the key {first} has {attribute}"),
+            count => format!("{count} keys, such as {first}, have {attribute}"),
+        })
+    }
 }

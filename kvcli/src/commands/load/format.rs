@@ -84,7 +84,7 @@ pub(super) fn open(mut file: File, args: &LoadArgs) -> io::Result<(Box<dyn Read>
     }
     let mut input = Cursor::new(sample).chain(rest.into_inner());
     let converted = match (format, &args.csv) {
-        (Format::Text, Some((key, value))) => Converted::csv(input, key, value)?,
+        (Format::Text, Some(columns)) => Converted::csv(input, &columns.key, &columns.value)?,
         (Format::Text, None) if args.redis => Converted::redis(input),
         (Format::Text, None) => return Ok((Box::new(input), warnings)),
         (Format::Etcd, _) => {

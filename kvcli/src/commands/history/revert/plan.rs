@@ -126,6 +126,14 @@ pub(super) struct PlanFile {
     ends: Vec<u64>,
 }
 
+/// An opened plan file with its content.
+pub(super) struct SavedPlan {
+    pub(super) file: PlanFile,
+    /// The id of the cluster for which the plan was made.
+    pub(super) cluster: String,
+    pub(super) steps: Vec<Step>,
+}
+
 impl PlanFile {
     pub(super) fn create(cluster: &str, steps: &[Step]) -> Result<PlanFile> {
         let dir = state_dir().unwrap_or_else(std::env::temp_dir);
@@ -163,11 +171,11 @@ impl PlanFile {
     /// # Errors
     ///
     /// Fails if the file is unreadable, damaged, not a plan, or in use by another revert.
-    pub(super) fn open(path: &Path) -> Result<(PlanFile, String, Vec<Step>)> {
+    pub(super) fn open(path: &Path) -> Result<SavedPlan> {
         PlanFile::read(path).with_context(|| format!("cannot continue with {}", path.display()))
     }
 
-    fn read(path: &Path) -> Result<(PlanFile, String, Vec<Step>)> {
+    fn read(path: &Path) -> Result<SavedPlan> {
         let file = File::options().read(true).write(true).open(path)?;
         file.try_lock().context("another revert is using it")?;
         let mut lines = BufReader::new(&file).lines();
@@ -184,7 +192,8 @@ impl PlanFile {
             );
         }
         steps.reverse();
-        Ok((PlanFile { path: path.into(), file, ends }, cluster.into(), steps))
+        let file = PlanFile { path: path.into(), file, ends };
+        Ok(SavedPlan { file, cluster: cluster.into(), steps })
     }
 
     /// Marks the next `count` steps as done, by truncating the file. Fails if it cannot be
@@ -257,7 +266,7 @@ mod tests {
             file.advance(1).unwrap();
             assert!(PlanFile::open(&file.path).is_err());
             file.file.unlock().unwrap();
-            let (reopened, cluster, steps) = PlanFile::open(&file.path).unwrap();
+            let SavedPlan { file: reopened, cluster, steps } = PlanFile::open(&file.path).unwrap();
             let keys: Vec<u8> = steps.iter().map(|step| step.key[0]).collect();
             assert_eq!((&*cluster, &*keys), ("c", left));
             file = reopened;
