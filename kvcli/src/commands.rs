@@ -205,7 +205,7 @@ fn get(keys: &[OsString], stale: bool, settings: &Settings) -> Result<(), Failur
             let reading = Reading { record: records.pop(), position };
             output::reading(out, settings.mode, key.as_bytes(), &reading)
         }
-        _ => output::Items::new(settings.mode, false).write(out, &records),
+        _ => output::Items::new(settings.mode).write(out, &records),
     })?;
     outcome
 }

@@ -47,24 +47,26 @@ pub(crate) fn run(
     let interrupts = match Interrupts::catch() {
         // Never dropped, so that a second Ctrl-C cannot cut the cleanup short.
         Ok(interrupts) => Box::leak(Box::new(interrupts)),
-        Err(failure) => return exit::report(Err(failure), false),
+        Err(failure) => return exit::report(Err(failure), Mode::Plain),
     };
     let error = match start_and_run(args, interrupts, shell) {
         Ok(()) => return 0,
         Err(error) => error,
     };
     if let Some(Interrupted(signal)) = error.downcast_ref() {
-        return u8::try_from(128 + *signal as i32).unwrap_or(130);
+        return exit::SIGNAL_BASE + *signal as u8;
     }
     match error.downcast_ref() {
-        Some(StdoutFailed(io)) if io.kind() == std::io::ErrorKind::BrokenPipe => return 141,
+        Some(StdoutFailed(io)) if io.kind() == std::io::ErrorKind::BrokenPipe => {
+            return exit::CLOSED_PIPE;
+        }
         // Ignore errors of stderr.
         _ => drop(writeln!(std::io::stderr(), "kvcli: demo: {error:#}")),
     }
     match error {
-        error if error.is::<CheckFailed>() => 1,
-        error if error.is::<NotEmpty>() => 2,
-        _ => 74,
+        error if error.is::<CheckFailed>() => exit::NO,
+        error if error.is::<NotEmpty>() => exit::USAGE,
+        _ => exit::LOCAL_IO,
     }
 }
 

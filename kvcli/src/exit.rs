@@ -8,9 +8,30 @@ use wire::RejectedReason;
 
 use crate::calls::shared_clerk::SharedClerk;
 use crate::command_line::settings::Settings;
-use crate::command_line::{Cli, Command};
+use crate::command_line::{Cli, Command, Mode};
 use crate::failure::Failure;
 use crate::output;
+
+/// The exit code for a definite negative result, such as a missing key.
+pub(crate) const NO: u8 = 1;
+/// The exit code for an invalid command line or input.
+pub(crate) const USAGE: u8 = 2;
+/// The exit code for a request that had no effect, and is safe to retry.
+const NOT_DONE: u8 = 3;
+/// The exit code for a write that may or may not have taken effect.
+const UNKNOWN: u8 = 4;
+/// The exit code for a request to the wrong cluster, without permission, or above its level.
+const REFUSED: u8 = 5;
+/// The exit code for an invalid request, such as one with an empty key.
+const REJECTED: u8 = 6;
+/// The exit code for a position that the history no longer keeps.
+const POSITION_GONE: u8 = 7;
+/// The exit code for an I/O error on this machine: `EX_IOERR` of sysexits.h.
+pub(crate) const LOCAL_IO: u8 = 74;
+/// The number that is added to a signal's number to form an exit code, as shells do.
+pub(crate) const SIGNAL_BASE: u8 = 128;
+/// The exit code for a closed output pipe, as if SIGPIPE had killed the process.
+pub(crate) const CLOSED_PIPE: u8 = 141;
 
 /// Runs a command and returns its exit code.
 pub(crate) fn run(
@@ -18,19 +39,21 @@ pub(crate) fn run(
     shared_clerk: &SharedClerk,
     command: impl FnOnce(Command, &Settings) -> Result<u8, Failure>,
 ) -> u8 {
-    let json = is_json(cli.global.output.as_deref())
-        || matches!(&cli.command, Command::Bench(args) if args.json);
+    let mode = match &cli.command {
+        Command::Bench(args) if args.json => Mode::Json,
+        _ => error_mode(cli.global.output.as_deref()),
+    };
     let settings = Settings::new(cli.global, &cli.command, |name| std::env::var_os(name));
     let settings =
         settings.map(|settings| Settings { shared_clerk: shared_clerk.clone(), ..settings });
-    report(settings.and_then(|settings| command(cli.command, &settings)), json)
+    report(settings.and_then(|settings| command(cli.command, &settings)), mode)
 }
 
 /// Prints the error, if there is one, and returns the exit code.
-pub(crate) fn report(result: Result<u8, Failure>, json: bool) -> u8 {
+pub(crate) fn report(result: Result<u8, Failure>, mode: Mode) -> u8 {
     result.unwrap_or_else(|failure| {
         let code = exit_code(&failure);
-        print_error(&failure, code, json);
+        print_error(&failure, code, mode);
         code
     })
 }
@@ -38,33 +61,35 @@ pub(crate) fn report(result: Result<u8, Failure>, json: bool) -> u8 {
 /// Returns the exit code for a failure.
 fn exit_code(failure: &Failure) -> u8 {
     match failure {
-        Failure::No(_) | Failure::NotHealthy(_) => 1,
-        Failure::Usage(_) | Failure::OtherInput(_) => 2,
+        Failure::No(_) | Failure::NotHealthy(_) => NO,
+        Failure::Usage(_) | Failure::OtherInput(_) => USAGE,
         Failure::Clerk { error, .. } => match error {
-            ClerkError::NotDone { .. } | ClerkError::ScanLost { .. } => 3,
-            ClerkError::Conflict { .. } | ClerkError::BufferLost { .. } => 3,
-            ClerkError::Unknown { .. } => 4,
+            ClerkError::NotDone { .. } | ClerkError::ScanLost { .. } => NOT_DONE,
+            ClerkError::Conflict { .. } | ClerkError::BufferLost { .. } => NOT_DONE,
+            ClerkError::Unknown { .. } => UNKNOWN,
             ClerkError::Refused { .. }
             | ClerkError::Denied { .. }
-            | ClerkError::Rejected { reason: RejectedReason::Level } => 5,
-            ClerkError::Rejected { .. } => 6,
-            ClerkError::PositionGone { .. } => 7,
-            ClerkError::Local { .. } => 74,
-            _ => 1, // the cluster has said no
+            | ClerkError::Rejected { reason: RejectedReason::Level } => REFUSED,
+            ClerkError::Rejected { .. } => REJECTED,
+            ClerkError::PositionGone { .. } => POSITION_GONE,
+            ClerkError::Local { .. } => LOCAL_IO,
+            _ => NO, // the cluster has said no
         },
         Failure::Lines { why, .. } | Failure::Unfinished { why, .. } => exit_code(why),
         Failure::Exited(code) => *code,
-        Failure::Interrupted { signal, .. } | Failure::Stopped(signal) => 128 + *signal as u8,
-        Failure::Output(error) if error.kind() == ErrorKind::BrokenPipe => 141,
-        Failure::Local(_) | Failure::Output(_) => 74,
+        Failure::Interrupted { signal, .. } | Failure::Stopped(signal) => {
+            SIGNAL_BASE + *signal as u8
+        }
+        Failure::Output(error) if error.kind() == ErrorKind::BrokenPipe => CLOSED_PIPE,
+        Failure::Local(_) | Failure::Output(_) => LOCAL_IO,
     }
 }
 
-fn print_error(failure: &Failure, code: u8, json: bool) {
-    if code == 141 {
+fn print_error(failure: &Failure, code: u8, mode: Mode) {
+    if code == CLOSED_PIPE {
         return; // the reader of the output has closed it
     }
-    let text = if json {
+    let text = if mode == Mode::Json {
         serde_json::to_string(&failure.json(code)).unwrap_or_default()
     } else {
         failure.text()
@@ -76,30 +101,33 @@ fn print_error(failure: &Failure, code: u8, json: bool) {
 
 /// Prints clap's message for a command line that runs no command, and returns the exit code. Help
 /// and version go to standard output with code 0, other texts to standard error with 2.
-pub(crate) fn not_a_command(error: &clap::Error, words: &[OsString], json: bool) -> u8 {
+pub(crate) fn not_a_command(error: &clap::Error, words: &[OsString], mode: Mode) -> u8 {
     let is_error = error.use_stderr();
-    if is_error && wants_json(words).unwrap_or(json) {
+    if is_error && requested_error_mode(words).unwrap_or(mode) == Mode::Json {
         let message = error.render().to_string();
         return report(
             Err(Failure::Usage(message.trim_end().trim_start_matches("error: ").into())),
-            true,
+            Mode::Json,
         );
     }
     match error.print() {
-        Err(error) if !is_error => report(Err(Failure::Output(error)), json),
-        _ => u8::from(is_error) * 2,
+        Err(error) if !is_error => report(Err(Failure::Output(error)), mode),
+        _ if is_error => USAGE,
+        _ => 0,
     }
 }
 
-/// Returns whether errors are printed as JSON.
-pub(crate) fn is_json(output: Option<&str>) -> bool {
+/// Returns the mode in which errors are printed, `Json` or `Plain`, given the text of `--output`.
+pub(crate) fn error_mode(output: Option<&str>) -> Mode {
     let variable = std::env::var("KVCLI_OUTPUT").ok();
-    output.or(variable.as_deref()).is_some_and(|mode| mode == "json" || mode == "jsonl")
+    match output.or(variable.as_deref()) {
+        Some("json" | "jsonl") => Mode::Json,
+        _ => Mode::Plain,
+    }
 }
 
-/// Returns whether an unparsable command line asks for JSON output, or `None` if it has no
-/// `--output`.
-fn wants_json(words: &[OsString]) -> Option<bool> {
+/// Returns the mode for errors that an unparsable command line asks for, if it has `--output`.
+fn requested_error_mode(words: &[OsString]) -> Option<Mode> {
     let args: Vec<String> = words
         .iter()
         .map(|arg| arg.to_string_lossy().into_owned())
@@ -113,5 +141,5 @@ fn wants_json(words: &[OsString]) -> Option<bool> {
         arg.strip_prefix("--output=").or(arg.strip_prefix("-o").filter(|rest| !rest.is_empty()))
     });
     let flag = separate.chain(joined).last().map(|mode| mode.trim_start_matches('=').to_string());
-    flag.map(|mode| is_json(Some(&mode)))
+    flag.map(|mode| error_mode(Some(&mode)))
 }

@@ -194,8 +194,19 @@ pub(crate) struct Items {
 const KEY_WIDTH_MAX: usize = 48;
 
 impl Items {
-    pub(crate) fn new(mode: Mode, keys_only: bool) -> Items {
-        Items { mode, keys_only, key_width: 3, headed: false, line_width: usize::MAX }
+    pub(crate) fn new(mode: Mode) -> Items {
+        Items {
+            mode,
+            keys_only: false,
+            key_width: "KEY".len(),
+            headed: false,
+            line_width: usize::MAX,
+        }
+    }
+
+    /// Sets whether the values are left out.
+    pub(crate) fn keys_only(self, keys_only: bool) -> Items {
+        Items { keys_only, ..self }
     }
 
     /// Makes a table truncate long values to the width of the terminal, if there is one.
@@ -602,7 +613,7 @@ pub(crate) mod tests {
             ..KeyRecord::default()
         };
         let mut out = Vec::new();
-        Items { line_width: 32, ..Items::new(Mode::Table, false) }
+        Items { line_width: 32, ..Items::new(Mode::Table) }
             .write(&mut out, &[item(18), item(19)])
             .unwrap();
         assert_eq!(
@@ -682,7 +693,7 @@ pub(crate) mod tests {
             [vec![item(b"a\t", b"1\x1b")], vec![item(b"longer", b""), item(b"\xff", b"\xfe")]];
         let all = |keys_only| {
             shown(|out, mode| {
-                let mut items = Items::new(mode, keys_only);
+                let mut items = Items::new(mode).keys_only(keys_only);
                 pages.iter().try_for_each(|page| items.write(out, page))
             })
         };

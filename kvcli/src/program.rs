@@ -13,9 +13,9 @@ pub fn main() -> ExitCode {
     cli::exit_70_on_panic(report_bug);
     let words: Vec<OsString> = std::env::args_os().collect();
     if words.first().is_some_and(|name| name == supervisor::NAME) {
-        return ExitCode::from(exit::report(supervisor::main(&words[1..]), false));
+        return ExitCode::from(exit::report(supervisor::main(&words[1..]), Mode::Plain));
     }
-    if let Some(exit) = cli::write_pages_if_asked(command_line::definition, 2) {
+    if let Some(exit) = cli::write_pages_if_asked(command_line::definition, exit::USAGE) {
         return exit;
     }
     ExitCode::from(match parse::parse(&words) {
@@ -23,16 +23,16 @@ pub fn main() -> ExitCode {
         Ok(Cli { command: Command::Demo(args), .. }) => demo::run(&args, shell::run_in_demo),
         Ok(cli) => {
             let global = cli.global.clone();
-            let is_json = exit::is_json(global.output.as_deref());
+            let mode = exit::error_mode(global.output.as_deref());
             for warning in cli::unknown_variables("KVCLI_", &VARIABLES) {
-                output::warn(if is_json { Mode::Json } else { Mode::Plain }, &warning);
+                output::warn(mode, &warning);
             }
             exit::run(cli, &SharedClerk::default(), |command, settings| match command {
                 Command::Shell => shell::run(&global, settings),
                 command => commands::run(command, settings).map(|()| 0),
             })
         }
-        Err(error) => exit::not_a_command(&error, &words, exit::is_json(None)),
+        Err(error) => exit::not_a_command(&error, &words, exit::error_mode(None)),
     })
 }
 

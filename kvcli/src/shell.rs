@@ -20,7 +20,7 @@ use self::completion::Completion;
 use self::prompt::Prompt;
 use crate::calls::shared_clerk::SharedClerk;
 use crate::command_line::settings::Settings;
-use crate::command_line::{self, Cli, Command, Global};
+use crate::command_line::{self, Cli, Command, Global, Mode};
 use crate::commands;
 use crate::demo::Controls;
 use crate::exit::{self, report};
@@ -114,7 +114,7 @@ impl Shell<'_> {
             }
             if std::mem::take(&mut is_first)
                 && byte_order_mark::skip(&mut line).map_err(Failure::Usage)?
-                && !exit::is_json(self.global.output.as_deref())
+                && exit::error_mode(self.global.output.as_deref()) != Mode::Json
             {
                 // ignore errors of stderr
                 let _ = writeln!(io::stderr(), "{}", byte_order_mark::SKIPPED);
@@ -124,7 +124,7 @@ impl Shell<'_> {
                 Step::Done(code) => code,
                 Step::Run(cli, _) => self.run(*cli),
             };
-            if code > 1 {
+            if code > exit::NO {
                 return Ok(code);
             }
         }
@@ -158,7 +158,7 @@ impl Shell<'_> {
             };
             match code {
                 0 => {}
-                141 => return Ok(141),
+                exit::CLOSED_PIPE => return Ok(code),
                 // The error was printed to stderr; scripts would see this number.
                 code => writeln!(io::stderr(), "[exit {code}]")?,
             }
@@ -168,8 +168,8 @@ impl Shell<'_> {
     /// Parses a line, prints help or a usage error if that is all it needs, and returns what to do
     /// next. `more_help` is printed after the help of the shell.
     fn understand(&self, line: &[u8], more_help: &str) -> Step {
-        let json = exit::is_json(self.global.output.as_deref());
-        let refuse = |why: String| Step::Done(report(Err(Failure::Usage(why)), json));
+        let mode = exit::error_mode(self.global.output.as_deref());
+        let refuse = |why: String| Step::Done(report(Err(Failure::Usage(why)), mode));
         let words = match parse(line) {
             Ok(Line::Nothing) => return Step::Done(0),
             Ok(Line::Exit) => return Step::End,
@@ -177,7 +177,7 @@ impl Shell<'_> {
                 let help = command_line::definition().render_help();
                 return Step::Done(report(
                     say(|out| writeln!(out, "{help}\n{HELP}{more_help}")).map(|()| 0),
-                    json,
+                    mode,
                 ));
             }
             Ok(Line::Command(words)) => words,
@@ -187,7 +187,7 @@ impl Shell<'_> {
         line.extend(words.iter().cloned());
         let cli = match crate::command_line::parse::parse(&line) {
             Ok(cli) => cli,
-            Err(error) => return Step::Done(exit::not_a_command(&error, &line, json)),
+            Err(error) => return Step::Done(exit::not_a_command(&error, &line, mode)),
         };
         match &cli.command {
             // The demo blocks all signals permanently.

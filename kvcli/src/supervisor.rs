@@ -51,6 +51,15 @@ pub(crate) enum Order {
     Signal { number: i32, is_typed: bool, stops: bool },
 }
 
+/// What the supervisor does with its command after forwarding a signal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AfterSignal {
+    /// The command decides for itself whether to exit.
+    LetRun,
+    /// The command is killed unless it exits within the grace period.
+    Stop,
+}
+
 /// The supervisor's report on how its command has exited.
 #[derive(Default, Serialize, Deserialize, Debug)]
 pub(crate) struct Report {
@@ -113,11 +122,11 @@ impl Supervised {
     }
 
     /// Forwards the signal that has just arrived to the command.
-    pub(crate) fn pass_on(&self, signals: &Interrupts, stops: bool) {
+    pub(crate) fn pass_on(&self, signals: &Interrupts, after: AfterSignal) {
         self.order(Order::Signal {
             number: signals.last() as i32,
             is_typed: signals.was_typed(),
-            stops,
+            stops: after == AfterSignal::Stop,
         });
     }
 

@@ -364,11 +364,10 @@ mod tests {
 
     type Change = fn(&mut NodeStatus);
 
-    /// Gives the node a certificate that expires in five days and an hour, or one that has expired.
-    fn certificate_until(node: &mut NodeStatus, is_valid: bool) {
+    /// Gives the node a certificate that expires in five days and an hour.
+    fn let_certificate_expire_soon(node: &mut NodeStatus) {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
-        let certificate_until_s = Some(if is_valid { now_s + (5 * 24 + 1) * 60 * 60 } else { 0 });
-        node.setup.certificate_until_s = certificate_until_s;
+        node.setup.certificate_until_s = Some(now_s + (5 * 24 + 1) * 60 * 60);
     }
 
     /// Returns the findings for a healthy cluster after `change` is applied to the status of n3.
@@ -376,15 +375,16 @@ mod tests {
         let mut third = status(3, RoleName::Follower, Some(2));
         change(&mut third);
         let overview = seen(Ok(third));
-        problems(&overview, false).into_iter().chain(warnings(&overview)).collect()
+        let has_tls = false;
+        problems(&overview, has_tls).into_iter().chain(warnings(&overview)).collect()
     }
 
     #[test]
     fn every_warning_names_the_member_or_the_difference() {
         assert_eq!(found(|_| {}), []);
         let cases: [(Change, &str); 12] = [
-            (|node| certificate_until(node, true), "n3: its certificate expires in 5 days"),
-            (|node| certificate_until(node, false), "n3: others refuse its certificate"),
+            (let_certificate_expire_soon, "n3: its certificate expires in 5 days"),
+            (|node| node.setup.certificate_until_s = Some(0), "n3: others refuse its certificate"),
             (
                 |node| node.setup.disk_free_bytes = Some(100 << 20),
                 "n3: its disk is nearly full: 100MiB are free",
@@ -457,7 +457,8 @@ mod tests {
             let finding = Finding::of(member, String::new(), &["a: kvnode run --data-dir DIR"]);
             assert!(for_service(&overview, finding).next[0].ends_with(command), "{member}");
         }
-        let line = start_line(&overview, "n4", "h:7217", true);
+        let has_tls = true;
+        let line = start_line(&overview, "n4", "h:7217", has_tls);
         let end = "'tls = \"/etc/kvnode/n4.pem\"' 'insecure = true'; do echo \"$line\"; done > \
                    /etc/kvnode/n4.toml; systemctl enable --now kvnode@n4";
         assert!(line.contains("'name = \"n4\"' 'cluster = ") && line.ends_with(end), "{line}");

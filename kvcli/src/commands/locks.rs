@@ -17,7 +17,7 @@ use crate::command_line::{LockArgs, Mode, one_word};
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
 use crate::output::{self, document, holder, json, say};
-use crate::supervisor::{Order, Supervised, caught_signals};
+use crate::supervisor::{AfterSignal, Order, Supervised, caught_signals};
 
 const COLUMNS: [&str; 9] =
     ["LOCK", "TOKEN", "STATE", "KIND", "LEFT", "LEASE", "USER", "HOST", "SINCE"];
@@ -185,7 +185,7 @@ impl Holder<'_> {
         let mut warned = None;
         let report = loop {
             while self.next_signal().is_some() {
-                command.pass_on(self.signals, false);
+                command.pass_on(self.signals, AfterSignal::LetRun);
             }
             if let Some(report) = command.ended()? {
                 break report;

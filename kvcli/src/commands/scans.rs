@@ -22,7 +22,7 @@ use crate::output::escape::escape;
 use crate::output::{self, Items, document, json, say};
 
 pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {
-    let mut items = Items::new(settings.mode, args.range.keys_only).fitted();
+    let mut items = Items::new(settings.mode).keys_only(args.range.keys_only).fitted();
     let read = RangeRead {
         at: args.at.unwrap_or_default(),
         limit: if args.count { Some(0) } else { args.limit },
@@ -48,7 +48,7 @@ pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {
 /// Runs `kvcli dump`, which prints all keys. A final line on standard error shows that the dump is
 /// complete.
 pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(), Failure> {
-    let mut items = Items::new(settings.mode, false);
+    let mut items = Items::new(settings.mode);
     let is_plain = matches!(settings.mode, Mode::Plain | Mode::Raw);
     let read = RangeRead::prefix(settings.namespace.prefix()).at(at.unwrap_or_default());
     let request =

@@ -16,6 +16,14 @@ use crate::output::terminal::Terminal;
 
 const EVERY: Duration = Duration::from_secs(1);
 
+// ANSI escape sequences.
+const CLEAR_SCREEN: &[u8] = b"\x1b[2J";
+const CLEAR_LINE: &[u8] = b"\x1b[K";
+const CLEAR_BELOW: &[u8] = b"\x1b[J";
+const CURSOR_HOME: &[u8] = b"\x1b[H";
+const WRAP_OFF: &[u8] = b"\x1b[?7l";
+const WRAP_ON: &[u8] = b"\x1b[?7h";
+
 /// Prints the status every second until Ctrl-C. On a terminal each table replaces the previous one.
 pub(crate) fn run(clerk: &mut ClerkGuard, settings: &Settings) -> Result<(), Failure> {
     let interrupts = Interrupts::catch()?;
@@ -60,16 +68,18 @@ fn picture(overview: &Overview, mode: Mode, terminal: Terminal) -> io::Result<Ve
 /// clears each line just before writing it, and the rest of a longer picture afterwards. If the
 /// terminal's size has changed, its lines have moved, so it is cleared first.
 fn over_the_last(picture: &[u8], terminal: Terminal, last: Option<Terminal>) -> Vec<u8> {
-    let mut bytes = if last == Some(terminal) { Vec::new() } else { b"\x1b[2J".to_vec() };
+    let mut bytes = if last == Some(terminal) { Vec::new() } else { CLEAR_SCREEN.to_vec() };
     // A wrapped or surplus line would scroll the picture: the terminal cuts long lines, and the
     // last row stays empty.
-    bytes.extend_from_slice(b"\x1b[H\x1b[?7l");
+    bytes.extend_from_slice(CURSOR_HOME);
+    bytes.extend_from_slice(WRAP_OFF);
     let lines_max = terminal.height.map_or(usize::MAX, |height| height.saturating_sub(1));
     for line in picture.split_inclusive(|byte| *byte == b'\n').take(lines_max) {
-        bytes.extend_from_slice(b"\x1b[K");
+        bytes.extend_from_slice(CLEAR_LINE);
         bytes.extend_from_slice(line);
     }
-    bytes.extend_from_slice(b"\x1b[J\x1b[?7h");
+    bytes.extend_from_slice(CLEAR_BELOW);
+    bytes.extend_from_slice(WRAP_ON);
     bytes
 }
 

@@ -10,6 +10,7 @@ use launcher::{ProcessState, spawn};
 
 use super::context::{DemoContext, StdoutFailed, say, show};
 use crate::calls::interrupts::Interrupted;
+use crate::exit::SIGNAL_BASE;
 
 /// The handle through which the demo's shell kills, restarts and pauses nodes.
 pub(crate) struct Controls<'a> {
@@ -86,7 +87,9 @@ impl Controls<'_> {
         command.args(words);
         let done = spawn(command).map_err(Into::into).and_then(|mut child| {
             let status = self.demo.wait_foreground(&mut child)?;
-            let number = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
+            let number = status
+                .code()
+                .unwrap_or_else(|| i32::from(SIGNAL_BASE) + status.signal().unwrap_or_default());
             code = u8::try_from(number).unwrap_or(u8::MAX);
             Ok(())
         });

@@ -89,16 +89,17 @@ mod tests {
 
     use super::*;
 
-    fn write(value: Option<&str>, literal: bool) -> Write {
-        Write { key: "k".into(), value: value.map(OsString::from), file: None, literal }
+    fn write(value: Option<&str>) -> Write {
+        Write { key: "k".into(), value: value.map(OsString::from), file: None, literal: false }
     }
 
     #[test]
     fn a_value_is_literal_unless_it_is_a_dash() {
-        assert_eq!(Source::of(&write(Some("-1"), false)), Source::Literal(b"-1".to_vec()));
-        assert_eq!(Source::of(&write(Some(""), false)), Source::Literal(Vec::new()));
-        assert_eq!(Source::of(&write(Some("-"), false)), Source::Stdin);
-        assert_eq!(Source::of(&write(Some("-"), true)), Source::Literal(b"-".to_vec()));
+        assert_eq!(Source::of(&write(Some("-1"))), Source::Literal(b"-1".to_vec()));
+        assert_eq!(Source::of(&write(Some(""))), Source::Literal(Vec::new()));
+        assert_eq!(Source::of(&write(Some("-"))), Source::Stdin);
+        let literal = Write { literal: true, ..write(Some("-")) };
+        assert_eq!(Source::of(&literal), Source::Literal(b"-".to_vec()));
     }
 
     #[test]

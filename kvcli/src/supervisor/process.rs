@@ -1,7 +1,7 @@
 //! The main loop of the supervisor process, which runs a command and enforces its deadlines.
 
 use std::ffi::{CString, OsStr, OsString};
-use std::fs::File;
+use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read as _};
 use std::os::fd::{AsFd, RawFd};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -21,6 +21,7 @@ use nix::unistd::{Pid, close, getpgrp, setsid};
 
 use super::{NAME, Order, Report, caught_signals, descendants};
 use crate::calls::interrupts::Interrupts;
+use crate::exit::SIGNAL_BASE;
 use crate::failure::Failure;
 
 /// The shortest wait of the supervisor's loop. It separates rounds of SIGKILL, which are repeated
@@ -29,6 +30,10 @@ const WAIT_MIN: Duration = Duration::from_millis(5);
 /// The longest wait of the supervisor's loop. It is short because a timeout does not advance while
 /// the machine is suspended.
 const WAIT_MAX: Duration = Duration::from_millis(250);
+/// The exit code with which shells report a program that exists but cannot be run.
+const CANNOT_EXECUTE: u8 = 126;
+/// The exit code with which shells report a missing program.
+const NOT_FOUND: u8 = 127;
 
 /// Runs this process as a supervisor. The arguments are the descriptors for the orders and the
 /// report, and the command.
@@ -43,8 +48,8 @@ fn run(arguments: &[OsString], signals: &Interrupts) -> anyhow::Result<()> {
     let [orders, report, program, arguments @ ..] = arguments else {
         bail!("only kvcli starts {NAME}")
     };
-    let orders = inherited(orders, false)?;
-    let report_pipe = inherited(report, true)?;
+    let orders = inherited(orders, File::options().read(true))?;
+    let report_pipe = inherited(report, File::options().write(true))?;
     prctl::set_name(&CString::new(NAME)?)?;
     prctl::set_child_subreaper(true)?;
     let mut command = Command::new(program);
@@ -75,7 +80,7 @@ fn run(arguments: &[OsString], signals: &Interrupts) -> anyhow::Result<()> {
             supervisor.run(signals)
         }
         Err(error) => Report {
-            code: if error.kind() == ErrorKind::NotFound { 127 } else { 126 },
+            code: if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { CANNOT_EXECUTE },
             is_late: false,
             error: Some(error.to_string()),
         },
@@ -85,15 +90,10 @@ fn run(arguments: &[OsString], signals: &Interrupts) -> anyhow::Result<()> {
 }
 
 /// Opens an inherited pipe again, so that the command does not inherit it.
-fn inherited(number: &OsStr, is_written: bool) -> anyhow::Result<File> {
+fn inherited(number: &OsStr, options: &mut OpenOptions) -> anyhow::Result<File> {
     let number: RawFd = number.to_string_lossy().parse()?;
     let path = format!("/proc/self/fd/{number}");
-    let file = File::options()
-        .read(!is_written)
-        .write(is_written)
-        .custom_flags(OFlag::O_NONBLOCK.bits())
-        .open(&path)
-        .context(path)?;
+    let file = options.custom_flags(OFlag::O_NONBLOCK.bits()).open(&path).context(path)?;
     close(number)?;
     Ok(file)
 }
@@ -140,7 +140,7 @@ impl Supervisor {
             if !self.reap()
                 || self.deadlines.is_none()
                     && self.stopping_since.is_none()
-                    && self.code.is_some_and(|code| code < 128)
+                    && self.code.is_some_and(|code| code < SIGNAL_BASE)
             {
                 break;
             }
@@ -221,7 +221,9 @@ impl Supervisor {
             let code = match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
                 Ok(WaitStatus::StillAlive) => return true,
                 Ok(WaitStatus::Exited(id, code)) if id == self.main => code,
-                Ok(WaitStatus::Signaled(id, signal, _)) if id == self.main => 128 + signal as i32,
+                Ok(WaitStatus::Signaled(id, signal, _)) if id == self.main => {
+                    i32::from(SIGNAL_BASE) + signal as i32
+                }
                 Err(Errno::ECHILD) => return false,
                 // a real-time signal, which nix cannot name
                 Err(_) if kill(self.main, None) == Err(Errno::ESRCH) => u8::MAX.into(),

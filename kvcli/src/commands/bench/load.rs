@@ -203,11 +203,10 @@ impl Load {
                     // Phases change with ticks, so a request may be the first to notice that the
                     // measurement has begun.
                     self.meter.begin(from_us);
-                    self.meter.done(
-                        now_us,
-                        now_us - call.began_us,
-                        is_write || self.op == BenchOp::Get,
-                    );
+                    self.meter.done(now_us - call.began_us);
+                    if is_write || self.op == BenchOp::Get {
+                        self.meter.gap_until(now_us);
+                    }
                 }
             }
             Err(ClerkError::Unknown { resume: Some(token), .. }) if may_try_again => {

@@ -72,11 +72,8 @@ impl Meter {
     }
 
     /// Records the latency of a successful request.
-    pub(super) fn done(&mut self, now_us: u64, latency_us: u64, ends_gap: bool) {
+    pub(super) fn done(&mut self, latency_us: u64) {
         self.latencies_us.saturating_record(latency_us.max(1));
-        if ends_gap {
-            self.gap_until(now_us);
-        }
     }
 
     /// Counts a failed request, and keeps the reason of the first one.
@@ -111,7 +108,8 @@ impl Meter {
         }
     }
 
-    fn gap_until(&mut self, now_us: u64) {
+    /// Ends the current gap without progress at `now_us`, and starts the next one.
+    pub(super) fn gap_until(&mut self, now_us: u64) {
         self.longest_gap_us = self.longest_gap_us.max(now_us.saturating_sub(self.last_us));
         self.last_us = now_us;
     }
@@ -137,7 +135,8 @@ mod tests {
             let mut meter = Meter::new();
             meter.begin(1_000_000);
             for now_us in times_us {
-                meter.done(*now_us, 10, true);
+                meter.done(10);
+                meter.gap_until(*now_us);
             }
             meter.end(2_000_000);
             meter.report(1_000_000).longest_gap_ms
@@ -152,8 +151,9 @@ mod tests {
     fn reads_count_as_calls_but_do_not_end_a_gap_between_writes() {
         let mut meter = Meter::new();
         meter.begin(0);
-        meter.done(100_000, 10, true);
-        meter.done(500_000, 20, false);
+        meter.done(10);
+        meter.gap_until(100_000);
+        meter.done(20);
         meter.end(1_000_000);
         let report = meter.report(1_000_000);
         assert_eq!((report.ops_per_s, report.longest_gap_ms, report.max_us), (2, 900, 20));
@@ -164,7 +164,8 @@ mod tests {
         let mut meter = Meter::new();
         meter.begin(0);
         for us in 1..=1000 {
-            meter.done(us * 1000, us, true);
+            meter.done(us);
+            meter.gap_until(us * 1000);
         }
         meter.missed("first");
         meter.missed("second");

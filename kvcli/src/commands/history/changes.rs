@@ -22,6 +22,8 @@ use crate::output::{self, document, json};
 /// The maximum number of rows that are buffered for a table. A longer table is printed in parts,
 /// since all its rows must be known to align it.
 const TABLE_ROWS_MAX: usize = 10_000;
+/// The approximate width of all columns of the table other than the key and the value.
+const FIXED_COLUMNS_WIDTH: usize = 56;
 
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
@@ -183,7 +185,7 @@ impl Printer<'_> {
             cells.extend(key);
             return writeln!(self.out, "{}", cells.join("\t"));
         }
-        let other_columns = 56 + key.as_ref().map_or(0, String::len);
+        let other_columns = FIXED_COLUMNS_WIDTH + key.as_ref().map_or(0, String::len);
         let value = value(output::line_width().saturating_sub(other_columns));
         self.table.push(
             [position, time, age, event].into_iter().chain(key).chain([version, value]).collect(),

@@ -114,13 +114,14 @@ pub(crate) fn get(
     say(|out| match (keys, records.first(), settings.mode) {
         ([_], None, _) => Ok(()),
         ([_], Some(record), Mode::Json | Mode::Jsonl) => {
-            document(out, &json::Record::new(record, false, Some(position)))
+            let keys_only = false;
+            document(out, &json::Record::new(record, keys_only, Some(position)))
         }
         ([key], Some(record), mode) => {
             let value = Some(record.clone());
             output::reading(out, mode, key.as_bytes(), &Reading { record: value, position })
         }
-        (.., mode) => Items::new(mode, false).write_records(out, &records),
+        (.., mode) => Items::new(mode).write_records(out, &records),
     })?;
     outcome
 }

@@ -13,6 +13,10 @@ use crate::output::escape::escape;
 /// The maximum number of bytes that are read to recognise the format. A line with the longest key
 /// has its tab within them.
 const SAMPLE_LEN: u64 = 128 << 10;
+/// The number of bytes of JSON, without white space, that suffice to recognise its first field.
+const JSON_START_LEN: usize = 16;
+/// The maximum number of bytes that are quoted if the input is an error message.
+const ERROR_SHOWN_MAX: usize = 300;
 
 /// The signatures of file types that users may load by mistake. Each row has an offset, the bytes
 /// at that offset, and the error message.
@@ -131,8 +135,12 @@ fn recognise(sample: &[u8], args: &LoadArgs) -> Result<Format, String> {
     {
         return Ok(Format::Text);
     }
-    let json: Vec<u8> =
-        text.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).take(16).collect();
+    let json: Vec<u8> = text
+        .iter()
+        .copied()
+        .filter(|byte| !byte.is_ascii_whitespace())
+        .take(JSON_START_LEN)
+        .collect();
     let begins_with = |fields: &[&str]| {
         fields.iter().any(|field| json.starts_with(format!("{{\"{field}\"").as_bytes()))
     };
@@ -141,7 +149,10 @@ fn recognise(sample: &[u8], args: &LoadArgs) -> Result<Format, String> {
     } else if json.starts_with(b"[{") || json == b"[]" {
         Ok(Format::Consul)
     } else if begins_with(&["error", "errors", "errorCode", "code", "message", "level"]) {
-        Err(format!("it is an error message: {}", escape(text[..text.len().min(300)].trim_ascii())))
+        Err(format!(
+            "it is an error message: {}",
+            escape(text[..text.len().min(ERROR_SHOWN_MAX)].trim_ascii())
+        ))
     } else if !is_binary(text)
         && (args.csv.is_some() || args.redis || args.from_line > 1 || text.contains(&b'\t'))
     {

@@ -41,8 +41,8 @@ impl<R: BufRead> Strings<R> {
                     b'n' => b'\n',
                     b'r' => b'\r',
                     b't' => b'\t',
-                    b'a' => 7,
-                    b'b' => 8,
+                    b'a' => 0x07, // bell
+                    b'b' => 0x08, // backspace
                     b'x' => 16 * self.digit()? + self.digit()?,
                     _ => return self.invalid("has an unknown escape"),
                 },

@@ -36,6 +36,13 @@ pub(super) struct Folder {
     changed: BTreeSet<Vec<u8>>,
 }
 
+/// What to do when a folder on a path does not exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfMissing {
+    Fail,
+    Create,
+}
+
 impl Folder {
     /// Opens and locks the directory, and creates it if necessary. An error of the kind
     /// `WouldBlock` means that another process has locked it.
@@ -51,7 +58,7 @@ impl Folder {
         // Opening a pipe would wait for its writer.
         let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
         let opened = self
-            .parent(path, false)
+            .parent(path, IfMissing::Fail)
             .and_then(|(parent, name)| openat(&parent, name, flags, Mode::empty()));
         let mut file = match opened {
             Ok(file) => File::from(file),
@@ -69,7 +76,7 @@ impl Folder {
     /// Returns whether a file, folder or link exists at `path`.
     pub(super) fn holds(&self, path: &[u8]) -> io::Result<bool> {
         match self
-            .parent(path, false)
+            .parent(path, IfMissing::Fail)
             .and_then(|(parent, name)| fstatat(&parent, name, AtFlags::AT_SYMLINK_NOFOLLOW))
         {
             Ok(_) => Ok(true),
@@ -81,7 +88,7 @@ impl Folder {
     /// Creates or replaces a file, and the folders above it. A reader sees the old content or the
     /// new one. Returns false if the name cannot be used.
     pub(super) fn write(&mut self, path: &[u8], content: &[u8]) -> io::Result<bool> {
-        let (parent, name) = match self.parent(path, true) {
+        let (parent, name) = match self.parent(path, IfMissing::Create) {
             Err(error) if NAME_REFUSED.contains(&error) => return Ok(false),
             parent => parent?,
         };
@@ -121,7 +128,7 @@ impl Folder {
         let mut unlink = UnlinkatFlags::NoRemoveDir;
         while !path.is_empty() {
             match self
-                .parent(path, false)
+                .parent(path, IfMissing::Fail)
                 .and_then(|(parent, name)| unlinkat(&parent, name, unlink))
             {
                 Ok(()) | Err(Errno::ENOENT) => removed.push(path.to_vec()),
@@ -144,7 +151,7 @@ impl Folder {
     /// Syncs all folders whose entries have changed.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         for path in std::mem::take(&mut self.changed) {
-            match self.folder(&path, false) {
+            match self.folder(&path, IfMissing::Fail) {
                 Ok(folder) => folder.sync_all()?,
                 Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => {} // it has gone meanwhile
                 Err(error) => return Err(error.into()),
@@ -162,20 +169,20 @@ impl Folder {
     }
 
     /// Opens the parent folder of `path`, and returns it with the last component of the path.
-    fn parent<'a>(&self, path: &'a [u8], is_made: bool) -> Result<(File, &'a [u8]), Errno> {
+    fn parent<'a>(&self, path: &'a [u8], if_missing: IfMissing) -> Result<(File, &'a [u8]), Errno> {
         let parent = parent_of(path);
         let name = if parent.is_empty() { path } else { &path[parent.len() + 1..] };
-        Ok((self.folder(parent, is_made)?, name))
+        Ok((self.folder(parent, if_missing)?, name))
     }
 
     /// Opens a folder one path component at a time, because the kernel would follow symbolic links
     /// within a path.
-    fn folder(&self, path: &[u8], is_made: bool) -> Result<File, Errno> {
+    fn folder(&self, path: &[u8], if_missing: IfMissing) -> Result<File, Errno> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
         let mut folder = File::from(openat(&self.root, ".", flags, Mode::empty())?);
         for part in path.split(|byte| *byte == b'/').filter(|part| !part.is_empty()) {
             let mut opened = openat(&folder, part, flags, Mode::empty());
-            if is_made && matches!(opened, Err(Errno::ENOENT)) {
+            if if_missing == IfMissing::Create && matches!(opened, Err(Errno::ENOENT)) {
                 mkdirat(&folder, part, Mode::from_bits_truncate(0o777))?;
                 fsync(&folder)?;
                 opened = openat(&folder, part, flags, Mode::empty());

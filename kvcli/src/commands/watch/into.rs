@@ -9,7 +9,7 @@ use clerk::{Range, Update, WatchOptions};
 
 use super::command;
 use super::event::Event;
-use super::mirror::{Mirror, OpenError};
+use super::mirror::{Mirror, OpenError, PagePlace};
 use super::signals::Signals;
 use super::updates::Updates;
 use crate::command_line::WatchArgs;
@@ -63,7 +63,8 @@ pub(super) fn keep(
     loop {
         match updates.next()? {
             Update::State { items, first, last, .. } => {
-                mirror.take_state(items, first, last).map_err(failed)?
+                let place = PagePlace { is_first: first, is_last: last };
+                mirror.take_state(items, place).map_err(failed)?
             }
             Update::Changes { changes, .. } => {
                 count += changes.len() as u64;

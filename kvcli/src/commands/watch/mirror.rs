@@ -43,6 +43,13 @@ pub(super) struct Mirror {
     has_changed: bool,
 }
 
+/// Whether a page begins or ends the list of all keys. A single page does both.
+#[derive(Clone, Copy)]
+pub(super) struct PagePlace {
+    pub(super) is_first: bool,
+    pub(super) is_last: bool,
+}
+
 /// Why a directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OpenError {
@@ -93,20 +100,15 @@ impl Mirror {
 
     /// Applies one page of the list of all keys. After the last page it removes the files of keys
     /// that no longer exist.
-    pub(super) fn take_state(
-        &mut self,
-        items: Vec<KeyRecord>,
-        is_first: bool,
-        is_last: bool,
-    ) -> io::Result<()> {
-        if is_first {
+    pub(super) fn take_state(&mut self, items: Vec<KeyRecord>, place: PagePlace) -> io::Result<()> {
+        if place.is_first {
             self.found.clear();
             self.needs_state = false;
         }
         let page: Batch = items.into_iter().map(|item| (item.key, Some(item.value))).collect();
         self.found.extend(page.keys().cloned());
         self.apply(page)?;
-        if is_last {
+        if place.is_last {
             let found = std::mem::take(&mut self.found);
             self.skipped.retain(|path, _| found.contains(path));
             self.apply(
@@ -273,6 +275,10 @@ mod tests {
 
     use super::*;
 
+    const ONLY_PAGE: PagePlace = PagePlace { is_first: true, is_last: true };
+    const FIRST_PAGE: PagePlace = PagePlace { is_first: true, is_last: false };
+    const LAST_PAGE: PagePlace = PagePlace { is_first: false, is_last: true };
+
     fn items(pairs: &[(&str, &str)]) -> Vec<KeyRecord> {
         let item = |(key, value): &(&str, &str)| {
             let key = key.as_bytes().to_vec();
@@ -306,7 +312,7 @@ mod tests {
 
     fn filled(dir: &TempDir, pairs: &[(&str, &str)]) -> Mirror {
         let mut mirror = open(dir);
-        mirror.take_state(items(pairs), true, true).unwrap();
+        mirror.take_state(items(pairs), ONLY_PAGE).unwrap();
         mirror
     }
 
@@ -375,10 +381,10 @@ mod tests {
         fs::write(dir.path().join("a"), "somebody has changed it").unwrap();
         fs::write(dir.path().join("others"), "x").unwrap();
         let mut mirror = open(&dir);
-        mirror.take_state(items(&[("a", "1")]), true, false).unwrap();
-        mirror.take_state(items(&[("b", "cut off")]), true, false).unwrap();
-        mirror.take_state(items(&[("a", "1"), ("d", "4")]), true, false).unwrap();
-        mirror.take_state(items(&[("others", "5"), ("same", "s")]), false, true).unwrap();
+        mirror.take_state(items(&[("a", "1")]), FIRST_PAGE).unwrap();
+        mirror.take_state(items(&[("b", "cut off")]), FIRST_PAGE).unwrap();
+        mirror.take_state(items(&[("a", "1"), ("d", "4")]), FIRST_PAGE).unwrap();
+        mirror.take_state(items(&[("others", "5"), ("same", "s")]), LAST_PAGE).unwrap();
         assert_eq!(files(dir.path()), "a=1 d=4 others=x same=s");
         assert_eq!(skipped(&mut mirror), "others", "contains other files stay");
         assert_eq!(fs::metadata(dir.path().join("same")).unwrap().modified().unwrap(), before);
@@ -415,7 +421,7 @@ mod tests {
             assert!(!mirror.needs_state());
             mirror.take_changes(vec![delete("a/b")]).unwrap();
             assert!(mirror.needs_state(), "the value of `a` is needed");
-            mirror.take_state(items(&[("a", "1+")]), true, true).unwrap();
+            mirror.take_state(items(&[("a", "1+")]), ONLY_PAGE).unwrap();
             assert_eq!(
                 (files(dir.path()).as_str(), skipped(&mut mirror).as_str(), mirror.needs_state()),
                 ("a=1+", "", false)
@@ -429,7 +435,7 @@ mod tests {
         drop(filled(&dir, &[("a/b", "1")]));
         let mut mirror = filled(&dir, &[("a", "2")]);
         assert!(mirror.needs_state());
-        mirror.take_state(items(&[("a", "2")]), true, true).unwrap();
+        mirror.take_state(items(&[("a", "2")]), ONLY_PAGE).unwrap();
         assert_eq!((files(dir.path()).as_str(), mirror.needs_state()), ("a=2", false));
     }
 
@@ -443,7 +449,7 @@ mod tests {
         let keys =
             ["", "..", "../a", "/a", "a//b", "a\0", "file", "file/a", "link", "link/a", "ok"]
                 .map(|key| (key, "1"));
-        mirror.take_state(items(&keys), true, true).unwrap();
+        mirror.take_state(items(&keys), ONLY_PAGE).unwrap();
         assert_eq!(mirror.newly_skipped().len(), keys.len() - 1);
         mirror.take_changes(keys.iter().map(|(key, _)| put(key, "2")).collect()).unwrap();
         assert_eq!(mirror.newly_skipped(), [], "once is enough");
@@ -466,7 +472,7 @@ mod tests {
             change_file(dir.path().join("a")).unwrap();
             mirror.take_changes(vec![change(ChangeKind::Append, "a", "+")]).unwrap();
             assert!(mirror.needs_state());
-            mirror.take_state(items(&[("a", "1++")]), true, true).unwrap();
+            mirror.take_state(items(&[("a", "1++")]), ONLY_PAGE).unwrap();
             assert_eq!(files(dir.path()), "a=1++");
         }
     }

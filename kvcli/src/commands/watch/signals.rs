@@ -14,7 +14,7 @@ use nix::sys::stat::{SFlag, fstat};
 
 use crate::calls::interrupts::Interrupts;
 use crate::failure::Failure;
-use crate::supervisor::{Order, Report, Supervised, caught_signals};
+use crate::supervisor::{AfterSignal, Order, Report, Supervised, caught_signals};
 
 pub(super) struct Signals {
     interrupts: Interrupts,
@@ -79,10 +79,11 @@ impl Signals {
                 Some(Signal::SIGINT) if stopped.is_some() => {
                     command.order(Order::Grace(Duration::ZERO))
                 }
-                Some(signal) => {
-                    command.pass_on(&self.interrupts, ends_watch(signal));
-                    stopped = stopped.or(ends_watch(signal).then_some(signal));
+                Some(signal) if ends_watch(signal) => {
+                    command.pass_on(&self.interrupts, AfterSignal::Stop);
+                    stopped.get_or_insert(signal);
                 }
+                Some(_) => command.pass_on(&self.interrupts, AfterSignal::LetRun),
             }
         }
     }
