@@ -192,7 +192,8 @@ pub(crate) fn definition() -> clap::Command {
     })
 }
 
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand, Debug, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub(crate) enum Command {
     /// Write VALUE under KEY, and wait until a majority has it on disk. Exits 4 if the outcome is
     /// unknown.
@@ -803,36 +804,7 @@ pub(crate) enum Mode {
 impl Command {
     /// Returns the name of the command as it is typed.
     pub(crate) fn name(&self) -> &'static str {
-        match self {
-            Command::Put { .. } => "put",
-            Command::Append(_) => "append",
-            Command::Get { .. } => "get",
-            Command::Delete(_) => "delete",
-            Command::Cas { .. } => "cas",
-            Command::Incr { .. } => "incr",
-            Command::Lease { .. } => "lease",
-            Command::Lock(_) => "lock",
-            Command::Txn { .. } => "txn",
-            Command::Scan(_) => "scan",
-            Command::Watch(_) => "watch",
-            Command::Dump { .. } => "dump",
-            Command::Load(_) => "load",
-            Command::Backup(_) => "backup",
-            Command::History(_) => "history",
-            Command::Diff(_) => "diff",
-            Command::Revert(_) => "revert",
-            Command::Compact { .. } => "compact",
-            Command::Status { .. } => "status",
-            Command::Doctor => "doctor",
-            Command::Wait { .. } => "wait",
-            Command::Member { .. } => "member",
-            Command::TransferLeader { .. } => "transfer-leader",
-            Command::Cluster { .. } => "cluster",
-            Command::User(_) => "user",
-            Command::Bench(_) => "bench",
-            Command::Shell => "shell",
-            Command::Demo(_) => "demo",
-        }
+        self.into()
     }
 
     /// Returns whether the command supports this output mode. Checked before the command runs.

@@ -353,7 +353,7 @@ pub(crate) fn bench(
             writeln!(out, "longest_gap_ms\t{}\nerrors\t{}", report.longest_gap_ms, report.errors)
         }
         Mode::Table => {
-            let op = args.op.name();
+            let op = args.op;
             let clients = args.clients;
             let in_flight = args.in_flight;
             let size = args.value_size;

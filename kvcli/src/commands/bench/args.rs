@@ -61,7 +61,8 @@ pub(crate) struct BenchArgs {
 }
 
 /// The operation that the clients of a benchmark run.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub(crate) enum BenchOp {
     /// Write.
     Put,
@@ -73,19 +74,6 @@ pub(crate) enum BenchOp {
     Mixed,
     /// Write two keys at once if both exist.
     Txn,
-}
-
-impl BenchOp {
-    /// Returns the name of the operation as it is typed.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            BenchOp::Put => "put",
-            BenchOp::Get => "get",
-            BenchOp::Append => "append",
-            BenchOp::Mixed => "mixed",
-            BenchOp::Txn => "txn",
-        }
-    }
 }
 
 fn parse_size(text: &str) -> Result<usize, String> {
