@@ -190,7 +190,7 @@ pub(crate) fn run(options: Options) -> Result<()> {
         let mut command = script("run.sh");
         command.arg(name).arg(&programs).arg(&dir);
         let has_ended_well = shell::run_reading(&mut command, &[], |line| verdict.add(line))?;
-        if !has_ended_well || (verdict.passed, verdict.failed) != (*checks, 0) {
+        if !has_ended_well || verdict.passed != *checks || verdict.failed > 0 {
             failed.push(*name);
         }
         let Verdict { version, passed, excluded, .. } = verdict;
@@ -277,7 +277,8 @@ fn script(name: &str) -> Command {
 }
 
 fn write_page(results: &str) -> Result<()> {
-    let (page, [begin, end]) = (read(PAGE)?, MARKS);
+    let page = read(PAGE)?;
+    let [begin, end] = MARKS;
     let parts = page.split_once(begin).zip(page.split_once(end));
     let ((before, _), (_, after)) = parts.with_context(|| format!("{PAGE} lacks {MARKS:?}"))?;
     std::fs::write(root().join(PAGE), format!("{before}{begin}\n\n{results}\n{end}{after}"))?;

@@ -130,8 +130,8 @@ fn pack_deb(files: &Path, to: &Path, compression: &str) -> Result<Option<String>
         )?;
     }
     shell::run(Command::new("chmod").args(["--recursive", MODES]).arg(files))?;
-    let (deb, mut dpkg) =
-        (format!("kvraft_{VERSION}_{architecture}.deb"), Command::new("dpkg-deb"));
+    let deb = format!("kvraft_{VERSION}_{architecture}.deb");
+    let mut dpkg = Command::new("dpkg-deb");
     dpkg.args(["--root-owner-group", compression, "--build"]).arg(files).arg(to.join(&deb));
     shell::run(&mut dpkg)?;
     Ok(Some(deb))
@@ -176,7 +176,8 @@ fn licences_of_crates() -> Result<String> {
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
     let home = home.or_else(|| Some(std::env::home_dir()?.join(".cargo"))).context("no HOME")?;
     let registries = Vec::from_iter(std::fs::read_dir(home.join("registry/src"))?.flatten());
-    let (mut all, mut texts) = (String::new(), BTreeMap::<_, BTreeSet<_>>::new());
+    let mut all = String::new();
+    let mut texts = BTreeMap::<_, BTreeSet<_>>::new();
     let tree = String::from_utf8(tree.stdout)?.replace(" (*)", "");
     // Our own crates have their path in brackets.
     for line in BTreeSet::from_iter(tree.lines().filter(|line| !line.contains(" (/"))) {
@@ -248,7 +249,8 @@ END
             }' | cc -g -include unistd.h -x c -o kvnode -
             grep -q debug_info kvnode; ln kvnode kvcli; ln kvnode kvetcd; ln kvnode chaos"#;
         sh(make_programs).unwrap();
-        run(Some(dir.path().into()), false, Some(dir.path().into())).unwrap();
+        let quick = false;
+        run(Some(dir.path().into()), quick, Some(dir.path().into())).unwrap();
         let check = "sha256sum *.tar.gz *.deb | cmp - SHA256SUMS; tar xf *.tar.gz; dpkg -x *.deb .
             for prefix in usr kvraft-*-linux; do
                 $prefix/bin/kvnode

@@ -49,7 +49,9 @@ fn findings(table: &str, known_tests: &BTreeSet<String>) -> Vec<String> {
             continue;
         };
         let mut require = |holds: bool, otherwise: &str| {
-            wrong.extend((!holds).then(|| format!("{id}: {otherwise}")));
+            if !holds {
+                wrong.push(format!("{id}: {otherwise}"));
+            }
         };
         require(missing.remove(id), "no such case, or twice in the table");
         for test in tests.split(' ').filter(|test| *test != "-") {
@@ -90,7 +92,7 @@ fn collect_test_names(text: &str, names: &mut BTreeSet<String>) {
         if line == "#[test]" {
             marked = true;
         } else if let Some(rest) = line.strip_prefix("fn ") {
-            if let (true, Some(name)) = (marked, rest.split(['(', '<']).next()) {
+            if marked && let Some(name) = rest.split(['(', '<']).next() {
                 names.insert(name.to_owned());
             }
             marked = false;

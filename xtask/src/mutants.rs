@@ -46,6 +46,12 @@ const BASELINE_S_MAX: u32 = 1800;
 /// The number of mutants from which two copies of the sources work in parallel. Fewer mutants do
 /// not pay for the first build of a second copy.
 const MUTANTS_FOR_TWO_COPIES: usize = 40;
+/// The exit code of `cargo test` when a test fails.
+const EXIT_TEST_FAILED: i32 = 101;
+/// The exit code of `timeout` when the time limit has passed.
+const EXIT_TIMED_OUT: i32 = 124;
+/// The exit code of `timeout` when its command was killed with SIGKILL.
+const EXIT_KILLED: i32 = 137;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -92,6 +98,14 @@ enum Verdict {
     NotHere(String),
     /// The mutant was not caught, for this reason.
     Wrong(String),
+}
+
+/// The verdict of one test on a mutant, with the last seed that was tried and the time taken.
+#[derive(Clone)]
+struct Trial {
+    verdict: Verdict,
+    seed: u64,
+    seconds: f64,
 }
 
 pub(crate) fn run(seed: u64, count: Option<u64>, names: &[String]) -> Result<()> {
@@ -172,11 +186,13 @@ struct Tally {
 
 impl Tally {
     /// Adds the results of a mutant to the tally, and prints a line for each of its tests.
-    fn count(&mut self, seed: u64, mutant: &Mutant, verdicts: Vec<(Verdict, u64, f64)>) {
+    fn count(&mut self, seed: u64, mutant: &Mutant, verdicts: Vec<Trial>) {
         let mut wrongs = Vec::new();
         let mut caught = 0;
         let mut lines = String::new();
-        for (catcher, (verdict, drawn, seconds)) in mutant.catchers.iter().zip(verdicts) {
+        for (catcher, Trial { verdict, seed: drawn, seconds }) in
+            mutant.catchers.iter().zip(verdicts)
+        {
             let seed = if DRAWN.contains(&catcher.kind.as_str()) {
                 drawn.to_string()
             } else {
@@ -393,7 +409,7 @@ impl Sandbox {
     }
 
     /// Runs each test of a mutant with the mutant applied, and returns their results.
-    fn judge(&mut self, mutant: &Mutant) -> Vec<(Verdict, u64, f64)> {
+    fn judge(&mut self, mutant: &Mutant) -> Vec<Trial> {
         let baseline_error: Vec<Option<String>> =
             mutant.catchers.iter().map(|catcher| self.baseline_error(catcher).err()).collect();
         let mut verdicts = Vec::new();
@@ -406,12 +422,13 @@ impl Sandbox {
                     }
                     None => sandbox.try_draws(catcher),
                 };
-                verdicts.push((verdict, seed, begun.elapsed().as_secs_f64()));
+                verdicts.push(Trial { verdict, seed, seconds: begun.elapsed().as_secs_f64() });
             }
         });
         if let Err(error) = applied {
+            let verdict = Verdict::Wrong(format!("{error:#}"));
             verdicts =
-                vec![(Verdict::Wrong(format!("{error:#}")), self.seed, 0.0); mutant.catchers.len()];
+                vec![Trial { verdict, seed: self.seed, seconds: 0.0 }; mutant.catchers.len()];
         }
         verdicts
     }
@@ -420,19 +437,19 @@ impl Sandbox {
     /// the last seed too.
     fn try_draws(&self, catcher: &Catcher) -> (Verdict, u64) {
         let draws = if DRAWN.contains(&catcher.kind.as_str()) { DRAWS_MAX } else { 1 };
-        let mut last = (Verdict::Wrong("it was not tried".to_owned()), self.seed);
-        for seed in (0..draws).map(|draw| self.seed + draw * SEEDS_BETWEEN_DRAWS) {
+        let mut verdict = Verdict::Wrong("it was not tried".to_owned());
+        let mut seed = self.seed;
+        for draw in 0..draws {
+            seed = self.seed + draw * SEEDS_BETWEEN_DRAWS;
             let ran = self.test(&catcher.program, [&catcher.filter], seed, TEST_S_MAX);
             let survives = ran.as_ref().is_ok_and(|ran| ran.code == Some(0));
-            last = (
-                ran.map_or_else(|error| Verdict::Wrong(format!("{error:#}")), |ran| judge(&ran)),
-                seed,
-            );
-            if !survives || matches!(last.0, Verdict::NotHere(_)) {
+            verdict =
+                ran.map_or_else(|error| Verdict::Wrong(format!("{error:#}")), |ran| judge(&ran));
+            if !survives || matches!(verdict, Verdict::NotHere(_)) {
                 break;
             }
         }
-        last
+        (verdict, seed)
     }
 
     /// Checks that the tests pass without a mutant. All needed tests of a program run at once.
@@ -460,7 +477,10 @@ impl Sandbox {
         for path in mutant.edited_files(&self.tree())?.into_keys() {
             originals.push((std::fs::read(&path)?, path));
         }
-        let done = mutant.apply(&self.tree()).map(|()| act(self));
+        let done = mutant.apply(&self.tree());
+        if done.is_ok() {
+            act(self);
+        }
         // Writing gives the files a new modification time, so cargo does not reuse the mutant's
         // build.
         for (original, path) in originals {
@@ -570,7 +590,7 @@ fn results(stdout: &str) -> (Vec<String>, Vec<String>) {
 /// Returns the reason if the tests timed out or were killed.
 fn unfinished(ran: &CommandOutput) -> Option<String> {
     match ran.code {
-        Some(124 | 137) => {
+        Some(EXIT_TIMED_OUT | EXIT_KILLED) => {
             Some("not finished within the time limit: no test has failed".to_owned())
         }
         None => Some("a signal ended the tests".to_owned()),
@@ -593,8 +613,8 @@ fn judge(ran: &CommandOutput) -> Verdict {
         return Verdict::NotHere(what);
     }
     match (ran.code, failed.as_slice()) {
-        (Some(101), [first]) => Verdict::CaughtBy(first.clone()),
-        (Some(101), [first, rest @ ..]) => {
+        (Some(EXIT_TEST_FAILED), [first]) => Verdict::CaughtBy(first.clone()),
+        (Some(EXIT_TEST_FAILED), [first, rest @ ..]) => {
             Verdict::CaughtBy(format!("{first} (and {} more)", rest.len()))
         }
         (Some(0), []) if passed.is_empty() => Verdict::Wrong("its command runs no test".to_owned()),

@@ -9,21 +9,29 @@ use crate::{shell, workspace};
 /// The default duration of `cargo xtask simulate`, in seconds.
 pub(crate) const SECONDS: u64 = 600;
 /// The cluster configurations that are simulated, one after the other.
-const PARTS: [(u32, &str, u32); 11] = [
-    (3, "default", 2),
-    (5, "default", 1),
-    (5, "storm", 1),
-    (3, "snapshots", 1),
-    (7, "default", 1),
-    (3, "damage", 1),
-    (3, "slow-disks", 1),
-    (3, "far-nodes", 1),
-    (3, "cloud", 1),
-    (3, "outages", 1),
-    (3, "bursts", 1),
+const PARTS: [Part; 11] = [
+    Part { nodes: 3, profile: "default", twelfths: 2 },
+    Part { nodes: 5, profile: "default", twelfths: 1 },
+    Part { nodes: 5, profile: "storm", twelfths: 1 },
+    Part { nodes: 3, profile: "snapshots", twelfths: 1 },
+    Part { nodes: 7, profile: "default", twelfths: 1 },
+    Part { nodes: 3, profile: "damage", twelfths: 1 },
+    Part { nodes: 3, profile: "slow-disks", twelfths: 1 },
+    Part { nodes: 3, profile: "far-nodes", twelfths: 1 },
+    Part { nodes: 3, profile: "cloud", twelfths: 1 },
+    Part { nodes: 3, profile: "outages", twelfths: 1 },
+    Part { nodes: 3, profile: "bursts", twelfths: 1 },
 ];
 /// The distance between the first seeds of two parts.
 const SEEDS_APART: u64 = 1_000_000_000;
+
+/// One run of the simulator: a cluster size and a profile of faults.
+struct Part {
+    nodes: u32,
+    profile: &'static str,
+    /// This run's share of the total time, in twelfths.
+    twelfths: u32,
+}
 
 pub(crate) fn run(profile: &str, seed: u64, seconds: u64) -> Result<()> {
     ensure!(seconds >= 12, "less than 12 s show nothing");
@@ -41,7 +49,7 @@ pub(crate) fn run(profile: &str, seed: u64, seconds: u64) -> Result<()> {
 
 /// Returns the arguments of `chaos` for each part.
 fn commands(seed: u64, seconds: u64) -> Vec<Vec<String>> {
-    let part = |(number, (nodes, profile, twelfths)): (u64, (u32, &str, u32))| {
+    let part = |(number, Part { nodes, profile, twelfths }): (u64, Part)| {
         // Multiply by a large prime, so that neighbouring seeds give distant ranges.
         let first = seed.wrapping_mul(1_000_003) % SEEDS_APART + number * SEEDS_APART;
         let seconds = seconds * u64::from(twelfths) / 12;
@@ -59,7 +67,7 @@ mod tests {
 
     #[test]
     fn the_parts_divide_the_time_and_use_different_seeds() {
-        assert_eq!(PARTS.iter().map(|(_, _, twelfths)| twelfths).sum::<u32>(), 12);
+        assert_eq!(PARTS.iter().map(|part| part.twelfths).sum::<u32>(), 12);
         let commands = commands(7, 600);
         assert_eq!(
             commands[0].join(" "),

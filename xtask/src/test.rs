@@ -67,7 +67,8 @@ pub(crate) fn run(
     let left = leftovers().new_since(&before);
     ensure!(left.is_empty(), "the tests have left behind:\n{}", left.join("\n"));
     std::fs::remove_dir_all(&temp)?;
-    println!("{}", verdict(&notes, install)?);
+    let skips = if install { Skips::Fail } else { Skips::Allowed };
+    println!("{}", verdict(&notes, skips)?);
     Ok(())
 }
 
@@ -92,11 +93,20 @@ fn cargo_test(full: bool, args: &[String]) -> Command {
     command
 }
 
-/// Returns the summary line of a run in which no test has failed. With `install`, a skipped test is
-/// an error.
-fn verdict(notes: &str, install: bool) -> Result<String> {
+/// Whether a skipped test fails the run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Skips {
+    Allowed,
+    Fail,
+}
+
+/// Returns the summary line of a run in which no test has failed, or an error for forbidden skips.
+fn verdict(notes: &str, skips: Skips) -> Result<String> {
     let skipped = notes.lines().filter(|line| line.starts_with(host::SKIPPED)).count();
-    ensure!(!install || skipped == 0, "{skipped} skipped, and with --install a skip is a failure");
+    ensure!(
+        skips == Skips::Allowed || skipped == 0,
+        "{skipped} skipped, and with --install a skip is a failure"
+    );
     let hint = if skipped > 0 { " (to run them, as root: cargo xtask test --install)" } else { "" };
     Ok(format!(
         "no test failed, nothing left behind, {} runs repeated, {skipped} tests skipped{hint}",
@@ -121,8 +131,10 @@ mod tests {
     #[test]
     fn a_skip_fails_only_with_install_and_a_repeated_run_never() {
         let both = "skipped: a: needs curl\nrepeated: b: inconclusive\nrepeated: b: inconclusive\n";
-        assert!(verdict(both, false).unwrap().contains("2 runs repeated, 1 tests skipped"));
-        assert!(verdict(both, true).is_err());
-        assert!(verdict("repeated: b: inconclusive\n", true).is_ok());
+        assert!(
+            verdict(both, Skips::Allowed).unwrap().contains("2 runs repeated, 1 tests skipped")
+        );
+        assert!(verdict(both, Skips::Fail).is_err());
+        assert!(verdict("repeated: b: inconclusive\n", Skips::Fail).is_ok());
     }
 }

@@ -74,7 +74,8 @@ fn lines_of_long_literals(text: &str) -> Vec<usize> {
         if first != '/' && token.len() > SHORT_LITERAL_LEN_MAX {
             lines.extend(number..=last);
         }
-        (rest, number) = (after, last);
+        rest = after;
+        number = last;
     }
     lines
 }
