@@ -35,6 +35,7 @@ pub(crate) fn sources() -> Result<Vec<(String, String)>> {
 fn check_file(path: &str, text: &str, findings: &mut Vec<String>) {
     let lines: Vec<&str> = text.lines().collect();
     let literals = lines_of_long_literals(text);
+    let tuple_lets = lines_of_tuple_lets(text);
     let is_test = path.starts_with("tests/") || path.contains("/tests/");
     for (number, line) in lines.iter().enumerate() {
         let mut found =
@@ -46,6 +47,9 @@ fn check_file(path: &str, text: &str, findings: &mut Vec<String>) {
         }
         if code.contains("#[ignore") && code.trim() != FULL_TIER_ONLY {
             found(&format!("the only way to leave a test out is {FULL_TIER_ONLY}"));
+        }
+        if tuple_lets.contains(&number) {
+            found("bind each value with its own `let`");
         }
         if is_test && code.contains("thread::sleep(") {
             let reason = "// sleeps because";
@@ -59,25 +63,82 @@ fn check_file(path: &str, text: &str, findings: &mut Vec<String>) {
 
 /// Returns the numbers, from 0, of the lines with a part of a long string literal.
 fn lines_of_long_literals(text: &str) -> Vec<usize> {
-    // Without escaped quotes, the next quote ends a literal.
-    let text = text.replace(r"\\", "__").replace("\\\"", "__").replace("'\"'", "'_'");
-    let mut rest = text.as_str();
     let mut number = 0;
     let mut lines = Vec::new();
-    while let Some(first) = rest.chars().next() {
+    for token in tokens(&mask_delimiters(text)) {
+        let last = number + token.matches('\n').count();
+        if !token.starts_with('/') && token.len() > SHORT_LITERAL_LEN_MAX {
+            lines.extend(number..=last);
+        }
+        number = last;
+    }
+    lines
+}
+
+/// Returns the numbers, from 0, of the lines on which a statement like `let (a, b) = (x, y);`
+/// begins. Its reader has to pair names and values by counting.
+fn lines_of_tuple_lets(text: &str) -> Vec<usize> {
+    // Of comments and strings, keep only the line feeds.
+    let mut code = String::new();
+    for token in tokens(&mask_delimiters(text)) {
+        if token.len() == 1 {
+            code.push_str(token);
+        } else {
+            code.extend(token.matches('\n'));
+        }
+    }
+    code.match_indices("let ")
+        .filter(|(at, keyword)| binds_tuple_literal(&code[at + keyword.len()..]))
+        .map(|(at, _)| code[..at].matches('\n').count())
+        .collect()
+}
+
+/// Returns whether the code after a `let` is `(...) = (...);`, with or without a type.
+fn binds_tuple_literal(code: &str) -> bool {
+    let Some(rest) = after_parentheses(code) else { return false };
+    let rest = rest.strip_prefix(':').and_then(after_parentheses).unwrap_or(rest);
+    // The semicolon rules out `if let` and `let ... else`, which test several values at once.
+    rest.strip_prefix('=').and_then(after_parentheses).is_some_and(|rest| rest.starts_with(';'))
+}
+
+/// If `code` begins with a parenthesis, returns what follows the matching one. White space around
+/// them is skipped.
+fn after_parentheses(code: &str) -> Option<&str> {
+    let inside = code.trim_start().strip_prefix('(')?;
+    let mut depth = 0;
+    for (at, character) in inside.char_indices() {
+        match character {
+            '(' => depth += 1,
+            ')' if depth == 0 => return Some(inside[at + 1..].trim_start()),
+            ')' => depth -= 1,
+            _ => {}
+        }
+    }
+    None
+}
+
+/// Overwrites the quotes and parentheses that delimit nothing, because they are escaped or in a
+/// character literal. The length of the text stays the same.
+fn mask_delimiters(text: &str) -> String {
+    let mut text = text.replace(r"\\", "__").replace("\\\"", "__");
+    for literal in ["'\"'", "'('", "')'"] {
+        text = text.replace(literal, "'_'");
+    }
+    text
+}
+
+/// Splits the result of [`mask_delimiters`] into comments, string literals and single characters.
+fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let first = rest.chars().next()?;
         let pairs = [("//", "\n"), ("r#\"", "\"#"), ("\"", "\"")];
         let len = pairs.iter().find_map(|(open, close)| {
             Some(open.len() + rest.strip_prefix(open)?.find(close)? + close.len())
         });
         let (token, after) = rest.split_at(len.unwrap_or(first.len_utf8()));
-        let last = number + token.matches('\n').count();
-        if first != '/' && token.len() > SHORT_LITERAL_LEN_MAX {
-            lines.extend(number..=last);
-        }
         rest = after;
-        number = last;
-    }
-    lines
+        Some(token)
+    })
 }
 
 #[cfg(test)]
@@ -116,5 +177,34 @@ mod tests {
             ),
             0
         );
+    }
+
+    #[test]
+    fn a_tuple_pattern_bound_to_a_tuple_literal_is_reported() {
+        for text in [
+            "let (a, b) = (x, y);",
+            "let (mut a, [b, c]) =\n    (f(x), y?);",
+            "let (a, b): (u8, [u8; 2]) = (\n    x, // :)\n    y,\n);",
+            "let (a, b) = (')', \"(\");",
+        ] {
+            assert_eq!(findings("x.rs", text), 1, "{text}");
+        }
+        assert_eq!(lines_of_tuple_lets("// one\nf(\"two\nthree\");\nlet (a, b) = (x, y);"), [3]);
+    }
+
+    #[test]
+    fn tuples_in_other_bindings_and_in_comments_and_strings_are_allowed() {
+        for text in [
+            "let (a, b) = f(x, y);",
+            "let pair = (x, y);",
+            "let (a, b) = (0..9).partition(f);",
+            "let (a, b) = if c { (x, y) } else { (y, x) };",
+            "if let (Some(a), None) = (x, y) {}",
+            "let (Some(a), None) = (x, y) else { return };",
+            "// let (a, b) = (x, y);\n",
+            "f(\"let (a, b) = (x, y);\");",
+        ] {
+            assert_eq!(findings("x.rs", text), 0, "{text}");
+        }
     }
 }
