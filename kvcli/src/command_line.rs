@@ -904,7 +904,7 @@ mod tests {
     }
 
     #[test]
-    fn every_write_has_a_command() {
+    fn every_write_operation_has_a_subcommand() {
         for write in wire::Write::kinds() {
             let name = write.traits().name;
             assert!(Cli::command().find_subcommand(name).is_some(), "`Command` lacks {name}");

@@ -797,7 +797,7 @@ pub(crate) mod tests {
     const SCREEN: Terminal = Terminal { width: 80, height: None, has_colours: false };
 
     #[test]
-    fn members_that_could_not_replace_a_failed_one_lower_the_number_that_may_fail() {
+    fn an_unhealthy_voter_lowers_the_reported_fault_tolerance() {
         let third = |change: fn(&mut NodeStatus)| {
             let mut third = status(3, RoleName::Follower, Some(2));
             change(&mut third);
@@ -849,7 +849,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_node_that_is_nearly_full_shows_its_limit() {
+    fn status_shows_the_memory_limit_of_a_nearly_full_node() {
         let mut status = *status(1, RoleName::Leader, Some(1));
         assert_eq!(data(&status), "99B");
         status.max_data_bytes = Some(110);

@@ -223,7 +223,7 @@ fn a_closed_stdout_ends_the_demo_silently_with_141() {
 }
 
 #[test]
-fn a_kept_cluster_starts_again_as_printed_with_its_data() {
+fn the_printed_commands_restart_a_kept_demo_cluster_with_its_data() {
     let place = Place::new();
     let kept = place.dir.path().join("it's kept"); // a name that the printed commands must quote
     let output = place.demo().arg("--keep").arg(&kept).output().unwrap();
@@ -270,7 +270,7 @@ fn a_kept_cluster_starts_again_as_printed_with_its_data() {
 }
 
 #[test]
-fn a_directory_to_keep_must_be_empty() {
+fn demo_keep_refuses_a_directory_that_is_not_empty() {
     let place = Place::new();
     std::fs::write(place.dir.path().join("mine"), "precious").unwrap();
     let output = place.demo().arg("--keep").arg(place.dir.path()).output().unwrap();
@@ -384,7 +384,7 @@ fn get_page(address: &str) -> String {
 }
 
 #[test]
-fn on_a_terminal_the_shell_kills_restarts_and_runs_commands() {
+fn the_demo_shell_runs_commands_and_kills_restarts_and_pauses_nodes() {
     let place = Place::new();
     let mut typist = TerminalSession::sit_down(&place);
     typist.sees("0 lost, 0 doubled");

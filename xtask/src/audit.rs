@@ -44,7 +44,7 @@ fn check(deny: impl Fn(&str) -> Result<()>) -> Result<&'static str> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_finding_fails_and_an_unreachable_database_is_reported_as_not_run() {
+    fn the_audit_fails_on_a_finding_but_not_on_an_unreachable_advisory_database() {
         let failing = |step| {
             super::check(|args| if args.contains(step) { anyhow::bail!("no") } else { Ok(()) })
         };

@@ -30,7 +30,7 @@ fn xtask_the_demo_and_the_tests_need_each_crate_with_the_same_features() {
 }
 
 #[test]
-fn cargo_offers_only_the_programs_for_users() {
+fn the_only_binary_targets_are_the_installed_programs() {
     // Without a name, the error message lists all of them, indented.
     let output = cargo().args(["build", "--color=never", "--bin"]).output().unwrap();
     let message = String::from_utf8(output.stderr).unwrap();
@@ -39,7 +39,7 @@ fn cargo_offers_only_the_programs_for_users() {
 }
 
 #[test]
-fn a_build_for_another_system_stops_with_one_sentence() {
+fn a_build_for_a_system_other_than_linux_fails_with_one_clear_error() {
     let dir = tempfile::tempdir().unwrap();
     let script = dir.path().join("build");
     let source = root().join("support/cli/build.rs");

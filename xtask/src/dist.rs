@@ -208,8 +208,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn static_programs_load_no_modules_to_look_up_names() {
-        if host::lacks("static", "static_programs_load_no_modules_to_look_up_names") {
+    fn statically_linked_programs_load_no_nss_modules() {
+        if host::lacks("static", "statically_linked_programs_load_no_nss_modules") {
             return;
         }
         // This program has no crates, and `std` cannot look up a user's groups as `kvnode` does.

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn only_functions_marked_as_tests_are_tests() {
+    fn only_functions_with_the_test_attribute_are_collected() {
         let mut names = BTreeSet::new();
         let text = "#[test]\n#[expect(x)]\n// why\nfn one() {}\nfn helper() {}\n#[test]\n\nfn \
                     two() {}\n#[test]\nuse x;\nfn three() {}";
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn every_case_is_listed_once_and_every_required_case_is_listed() {
+    fn lab_case_ids_are_unique_and_include_the_simulated_and_real_ones() {
         let all: Vec<String> = all_ids().collect();
         let distinct: BTreeSet<&String> = all.iter().collect();
         assert_eq!((all.len(), distinct.len()), (28 + 25 + 34 + 79 + 17 + 32, all.len()));

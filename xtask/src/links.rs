@@ -130,7 +130,7 @@ fn all_links_and_paths_exist_and_the_index_reaches_every_page() {
 }
 
 #[test]
-fn each_kind_of_mistake_is_reported() {
+fn broken_links_missing_paths_and_orphaned_pages_are_reported() {
     let files = [
         (INDEX, "[a](a.md#the-x-flag) [b](a.md#gone) ![c](c.svg) [d](https://example.org)"),
         ("docs/a.md", "# The `x` flag!\n[a](#the-x-flag) [b](../src/) `src/a.rs` `src/b.rs` `k/1`"),

@@ -676,7 +676,7 @@ replace = 'wrong'
     }
 
     #[test]
-    fn a_test_is_split_into_kind_program_and_filter() {
+    fn the_test_command_of_a_mutant_is_parsed_into_kind_program_and_filter() {
         let Catcher { kind, program, filter } = &parse(MUTANT).unwrap()[0].catchers[0];
         assert_eq!(
             (kind.as_str(), program.join(" ").as_str(), filter.as_str()),
@@ -685,7 +685,7 @@ replace = 'wrong'
     }
 
     #[test]
-    fn an_edit_needs_exactly_one_match() {
+    fn a_mutant_edit_applies_only_if_its_text_occurs_exactly_once() {
         let edit = &parse(MUTANT).unwrap()[0].edits[0];
         assert_eq!(edit.apply("all right here").unwrap(), "all wrong here");
         assert!(edit.apply("left").is_err());
@@ -711,7 +711,7 @@ replace = 'wrong'
     }
 
     #[test]
-    fn only_a_test_that_fails_by_name_catches_a_mutant() {
+    fn a_mutant_is_caught_only_if_the_output_names_a_failed_test() {
         let failed = "running 2 tests\ntest a::b ... ok\ntest a::c ... FAILED\n\ntest result: \
                       FAILED. 1 passed; 1 failed; 0 ignored\n";
         assert_eq!(judge(&ran(Some(101), failed)), Verdict::CaughtBy("a::c".to_owned()));
@@ -754,7 +754,7 @@ replace = 'wrong'
     }
 
     #[test]
-    fn the_mutants_of_this_tree_apply_and_are_numbered_once() {
+    fn all_mutants_apply_and_have_unique_numbers() {
         check().unwrap();
         let mutants = all().expect("every mutant is well-formed");
         let numbers: std::collections::BTreeSet<&str> =

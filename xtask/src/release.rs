@@ -46,8 +46,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clone_without_the_release_is_told_how_to_get_it() {
-        if test_support::host::lacks("git", "a_clone_without_the_release_is_told_how_to_get_it") {
+    fn a_missing_release_commit_is_reported_with_advice_to_fetch_it() {
+        if test_support::host::lacks(
+            "git",
+            "a_missing_release_commit_is_reported_with_advice_to_fetch_it",
+        ) {
             return;
         }
         let dir = tempfile::tempdir().unwrap();

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parts_divide_the_time_and_use_different_seeds() {
+    fn simulator_runs_share_the_total_time_and_use_different_seeds() {
         assert_eq!(PARTS.iter().map(|part| part.twelfths).sum::<u32>(), 12);
         let commands = commands(7, 600);
         assert_eq!(

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_known_parts_are_chosen_and_only_loads_have_a_length() {
+    fn soak_refuses_unknown_parts_and_accepts_a_length_only_for_load_tests() {
         assert_eq!(chosen(vec!["kills=3", "labs"]).unwrap(), ["kills=3", "labs"]);
         assert!(chosen(vec![]).unwrap().contains(&"mutants"));
         assert!(chosen(vec!["labs", "kill"]).is_err() && chosen(vec!["labs=3"]).is_err());

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_skip_fails_only_with_install_and_a_repeated_run_never() {
+    fn skipped_tests_fail_the_job_only_with_install_and_retried_tests_never_do() {
         let both = "skipped: a: needs curl\nrepeated: b: inconclusive\nrepeated: b: inconclusive\n";
         assert!(
             verdict(both, Skips::Allowed).unwrap().contains("2 runs repeated, 1 tests skipped")

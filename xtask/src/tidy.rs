@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn every_rule_reports_its_violation_and_nothing_else() {
+    fn long_lines_ignored_tests_and_unexplained_sleeps_are_reported() {
         assert_eq!(findings("data/src/lib.rs", "#[ignore = \"slow\"]"), 1);
         assert_eq!(findings("data/src/lib.rs", FULL_TIER_ONLY), 0);
         for (text, count) in [

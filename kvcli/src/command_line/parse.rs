@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn slips_and_commands_of_other_tools_get_the_right_command() {
+    fn common_mistakes_and_etcdctl_commands_get_a_suggestion() {
         for (line, hint) in [
             ("put k", "kvcli put ... KEY -"),
             ("append k", "VALUE is missing"),
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn help_is_an_option_only_in_a_command_without_operands() {
+    fn the_help_option_is_refused_together_with_an_operand() {
         for line in [
             "put -h",
             "put --timeout 1s --help",

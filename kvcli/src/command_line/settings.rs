@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn the_resume_command_names_the_same_key_in_any_environment() {
+    fn the_resume_command_repeats_the_namespace_from_option_or_environment() {
         let env = [("KVCLI_NAMESPACE", "team")];
         for (args, env, flag) in [
             (&["put", "k", "v"][..], &[][..], ""),
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_setting_is_reported_with_its_origin() {
+    fn the_error_for_an_invalid_setting_names_its_option_or_variable() {
         for (origin, text) in [
             ("--endpoints", "a:x"),
             ("KVCLI_ENDPOINTS", "a:0"),

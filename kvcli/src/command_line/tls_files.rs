@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_names_the_option_of_the_file() {
+    fn the_error_for_a_bad_tls_file_names_its_option() {
         let dir = tempfile::tempdir().unwrap();
         let broken = dir.path().join("broken.pem").display().to_string();
         std::fs::write(&broken, "no certificate").unwrap();

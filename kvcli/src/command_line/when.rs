@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_local_and_near_unless_it_says_otherwise() {
+    fn a_time_defaults_to_the_local_zone_and_to_today_or_yesterday() {
         let now = "2027-01-31T10:00:00+02:00[+02:00]".parse().unwrap();
         for (text, expected) in [
             ("9:05", "2027-01-31T07:05:00Z"),

@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn every_warning_names_the_member_or_the_difference() {
+    fn doctor_warnings_name_the_member_or_the_setting_that_differs() {
         assert_eq!(found(|_| {}), []);
         let cases: [(Change, &str); 12] = [
             (let_certificate_expire_soon, "n3: its certificate expires in 5 days"),
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn the_advice_for_a_packaged_cluster_uses_its_services() {
+    fn advice_uses_systemctl_for_members_that_run_as_services() {
         let mut third = status(3, RoleName::Follower, Some(2));
         let setup = &mut third.setup;
         setup.service = Some("db".into());
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_is_wrong_only_if_no_delay_explains_it() {
+    fn clock_drift_is_reported_only_if_request_latency_cannot_explain_it() {
         let began = Instant::now();
         let at = |ms| began + Duration::from_millis(ms);
         let reading =

@@ -315,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_member_gets_its_own_files_and_ports() {
+    fn file_paths_and_ports_are_adapted_for_a_new_member() {
         assert_eq!(
             renamed("/run1/n1/n10/node-n1.pem", "n1", "east"),
             "/run1/east/n10/node-east.pem"

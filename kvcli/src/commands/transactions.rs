@@ -349,7 +349,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_and_a_document_are_the_same_transaction() {
+    fn the_line_format_and_json_parse_to_the_same_transaction() {
         let lines =
             b"# a comment\n\ncheck a absent\ncheck b exists\ncheck c version 3\ncheck 'd e' value \"x y\"\ncheck f unchanged-since 9\n\
             put a ''\nappend b more\ndelete c\nincr d\nincr e -2\nput f x ttl 3s\nput g y lease 7\n";
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn the_example_in_the_documentation_is_a_transaction() {
+    fn the_example_transaction_in_the_documentation_parses() {
         let (_, behind) = include_str!("../../../docs/reference/commands.md")
             .split_once("## Several keys at once")
             .expect("the section");
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_transaction_is_refused_with_its_place() {
+    fn the_error_for_an_invalid_transaction_names_the_line_or_json_element() {
         for (input, why) in [
             ("put a 1\nswap a b", "line 2: expected check KEY"),
             ("put a", "line 1: expected"),

@@ -90,7 +90,7 @@ mod tests {
     const SCREEN: Terminal = Terminal { width: 80, height: Some(3), has_colours: false };
 
     #[test]
-    fn a_new_screen_overwrites_the_previous_one() {
+    fn the_status_is_redrawn_in_place_and_the_screen_is_cleared_after_a_resize() {
         let same = over_the_last(b"healthy\n\nn1\n", SCREEN, Some(SCREEN));
         assert_eq!(
             same, b"\x1b[H\x1b[?7l\x1b[Khealthy\n\x1b[K\n\x1b[J\x1b[?7h",

@@ -301,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_is_not_running_has_no_role() {
+    fn a_node_without_a_status_is_shown_as_down_paused_or_not_answering() {
         assert_eq!(role(ProcessState::Down, None), "down");
         assert_eq!(role(ProcessState::Paused, None), "paused");
         assert_eq!(role(ProcessState::Running, None), "no answer");

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silent_connections_are_closed_and_make_room_for_a_request() {
+    fn idle_connections_time_out_so_that_a_waiting_request_is_served() {
         let address = serve(Vec::new()).unwrap();
         let connect = || {
             let stream = TcpStream::connect(address).unwrap();

@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_control_command_names_one_node() {
+    fn backslash_commands_are_parsed_with_their_node_name() {
         assert_eq!(parse(r"\status"), Control::Status);
         assert_eq!(parse(r"\kill leader"), Control::Node(Verb::Kill, "leader".to_owned()));
         assert_eq!(parse(r"  \restart  n1 "), Control::Node(Verb::Restart, "n1".to_owned()));

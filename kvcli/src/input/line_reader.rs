@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reader_signals_every_batch_and_sends_the_end_last() {
+    fn the_reader_thread_wakes_the_poller_for_each_batch_and_for_the_end_of_input() {
         let reader = LineReader::new(|| Ok((&b"a\t1\n"[..], Vec::new())), 1).unwrap();
         let mut came = Vec::new();
         while came.len() < 3 {

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_pair_fits_into_a_line() {
+    fn the_longest_key_and_value_fit_within_the_line_length_limit() {
         let line = written(&[b'\t'; KEY_LEN_MAX], &[0; VALUE_LEN_MAX]);
         assert!((5 * VALUE_LEN_MAX..LINE_LEN_MAX).contains(&line.len()), "{}", line.len());
         assert_eq!(

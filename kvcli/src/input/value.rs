@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_resume_command_stores_the_same_value() {
+    fn the_resume_command_quotes_the_value_or_names_its_source() {
         let literal =
             |value: &str| Source::Literal(value.into()).repeat(OsStr::new("k"), value.as_bytes());
         assert_eq!(literal("v"), "k v");

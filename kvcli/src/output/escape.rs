@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn escapes_use_the_common_notation() {
+    fn control_characters_and_invalid_utf_8_get_backslash_escapes() {
         assert_eq!(escape(b"a\\b\n\t\r\x1b[0m\xff\xc3\xa9"), "a\\\\b\\n\\t\\r\\x1b[0m\\xff\u{e9}");
         assert_eq!(
             escape("\u{85}".as_bytes()),

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_demo_adds_its_control_commands() {
+    fn backslash_commands_and_node_names_are_completed_in_the_demo() {
         assert_eq!(complete("\\k"), ["\\kill "]);
         assert_eq!(complete(" \\kill l"), [" \\kill leader "]);
         assert_eq!(complete("\\kill n"), ["\\kill n1", "\\kill n2"]);

@@ -30,7 +30,7 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
-fn a_backup_is_verified_and_says_what_it_has() {
+fn verifying_a_backup_prints_the_same_summary_as_saving_it() {
     let node = node();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("all");
@@ -51,7 +51,7 @@ fn a_backup_is_verified_and_says_what_it_has() {
 }
 
 #[test]
-fn a_damaged_file_and_other_files_are_named_with_the_reason() {
+fn verifying_a_damaged_or_foreign_file_fails_with_its_name_and_the_reason() {
     let node = node();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("all");
@@ -76,7 +76,7 @@ fn a_damaged_file_and_other_files_are_named_with_the_reason() {
 }
 
 #[test]
-fn an_existing_file_is_replaced_only_on_request() {
+fn a_backup_overwrites_an_existing_file_only_with_force() {
     let node = node();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("all");

@@ -29,7 +29,7 @@ fn sessions(node: &Fake) -> std::collections::BTreeSet<String> {
 }
 
 #[test]
-fn the_figures_are_one_json_document_with_fixed_fields() {
+fn bench_results_are_one_json_document_with_fixed_fields() {
     let node = Fake::new(Behaviour::Serves);
     let fields = [
         "errors",
@@ -55,7 +55,7 @@ fn the_figures_are_one_json_document_with_fixed_fields() {
 }
 
 #[test]
-fn in_a_pipe_there_is_one_line_per_figure() {
+fn bench_prints_one_line_per_statistic_to_a_pipe() {
     let node = Fake::new(Behaviour::Serves);
     let text = run_at(&[&node], SHORT).expect(0).text();
     let names: Vec<&str> = text.lines().map(|line| line.split_once('\t').unwrap().0).collect();
@@ -86,7 +86,7 @@ fn every_client_has_its_own_session_and_uses_only_keys_of_the_bench() {
 }
 
 #[test]
-fn reads_use_keys_that_were_written_before() {
+fn bench_writes_all_keys_before_it_reads_any() {
     let node = Fake::new(Behaviour::Serves);
     for op in ["get", "mixed", "txn"] {
         let found = figures(
@@ -129,7 +129,7 @@ fn a_missing_key_counts_as_an_error_and_errors_exit_1() {
 }
 
 #[test]
-fn refused_requests_are_counted_as_errors_and_not_in_the_figures() {
+fn bench_counts_refused_requests_as_errors() {
     let node = Fake::new(Behaviour::Serves);
     let running = command_at(&[&node])
         .args(SHORT)
@@ -160,7 +160,7 @@ fn a_failover_is_reported_as_a_gap_and_not_as_an_error() {
 }
 
 #[test]
-fn without_a_reachable_node_a_bench_is_not_done() {
+fn bench_exits_3_if_no_node_is_reachable() {
     let ran =
         run(["--endpoints", "127.0.0.1:1", "--timeout", "300ms", "bench", "--json"]).expect(3);
     assert_eq!(ran.error()["endpoints"][0]["reason"], "connection refused");
@@ -203,7 +203,7 @@ fn ctrl_c_ends_a_bench_with_130() {
 }
 
 #[test]
-fn only_an_unoptimised_build_warns_about_its_figures() {
+fn bench_warns_about_its_results_only_in_an_unoptimised_build() {
     let node = Fake::new(Behaviour::Serves);
     let ran = run_at(&[&node], [&SHORT[..], &["--json"]].concat()).expect(0);
     let warns = ran.stderr.starts_with(r#"{"warning":"this build is not optimised"#);

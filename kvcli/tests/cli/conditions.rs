@@ -73,7 +73,7 @@ fn a_cas_needs_exactly_one_condition() {
 }
 
 #[test]
-fn after_a_lost_reply_the_printed_command_settles_a_cas() {
+fn resuming_a_cas_after_a_lost_reply_returns_its_original_success() {
     for condition in [&["--expect", "it's"][..], &["--version", "1"], &["--expect=it's"]] {
         let node = Fake::new(Behaviour::Serves);
         run_at(&[&node], ["put", "k", "it's"]).expect(0);
@@ -128,7 +128,7 @@ fn an_increment_prints_the_sum_and_refuses_values_that_are_not_numbers() {
 }
 
 #[test]
-fn after_a_lost_reply_the_printed_command_prints_the_original_sum() {
+fn resuming_an_increment_after_a_lost_reply_prints_the_original_sum() {
     let node = Fake::new(Behaviour::LosesAnswers(usize::MAX));
     let finish = run_at(&[&node], ["--timeout", "300ms", "incr", "k", "-3"]).expect(4).finish();
     node.behave(Behaviour::Serves);
@@ -144,7 +144,7 @@ fn after_a_lost_reply_the_printed_command_prints_the_original_sum() {
 }
 
 #[test]
-fn a_token_of_another_condition_settles_nothing() {
+fn the_resume_token_of_a_cas_is_refused_with_another_condition() {
     let node = Fake::new(Behaviour::Mute);
     let finish =
         run_at(&[&node], ["--timeout", "300ms", "cas", "k", "--absent", "v"]).expect(4).finish();
@@ -156,7 +156,7 @@ fn a_token_of_another_condition_settles_nothing() {
 }
 
 #[test]
-fn command_aliases_work() {
+fn set_del_and_rm_are_aliases_of_put_and_delete() {
     let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["set", "k", "v"]).expect(0);
     assert_eq!(node.value(b"k"), Some(b"v".to_vec()));

@@ -12,13 +12,13 @@ fn cluster() -> [Fake; 3] {
 }
 
 #[test]
-fn nothing_is_found_in_a_healthy_cluster() {
+fn doctor_finds_no_problem_in_a_healthy_cluster() {
     let [n1, ..] = cluster();
     assert_eq!(run_at(&[&n1], ["doctor"]).expect(0).text(), "nothing found\n");
 }
 
 #[test]
-fn a_lost_member_and_a_fast_clock_are_found_with_what_to_do() {
+fn doctor_reports_an_unreachable_member_and_a_fast_clock_with_advice() {
     let [n1, n2, n3] = cluster();
     n2.run_clock_at(10.0);
     n3.behave(Behaviour::Silent);
@@ -44,13 +44,13 @@ fn a_lost_member_and_a_fast_clock_are_found_with_what_to_do() {
 }
 
 #[test]
-fn without_a_reachable_node_the_endpoints_are_named() {
+fn doctor_exits_3_and_lists_the_endpoints_if_no_node_is_reachable() {
     let ran = run(["--endpoints", "127.0.0.1:1", "doctor"]).expect(3);
     assert!(ran.stderr.contains("127.0.0.1:1: "), "{ran:?}");
 }
 
 #[test]
-fn a_member_that_has_never_been_up_gets_the_command_for_its_machine() {
+fn doctor_prints_the_start_command_for_a_member_that_has_never_run() {
     let [n1, n2, n3] = cluster();
     n3.behave(Behaviour::Silent);
     n1.unform();

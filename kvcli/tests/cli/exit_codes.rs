@@ -79,7 +79,7 @@ fn help_and_version_are_printed_to_standard_output() {
 }
 
 #[test]
-fn not_done_names_every_endpoint_with_a_reason() {
+fn a_write_that_finds_no_leader_exits_3_with_a_reason_for_each_endpoint() {
     let [follower, silent, mute] =
         Fake::cluster([Behaviour::Follows(None), Behaviour::Silent, Behaviour::Silent]);
     let ran = run_at(&[&follower, &silent], ["--timeout", "1s", "put", "k", "v"]).expect(3);
@@ -105,7 +105,7 @@ fn not_done_names_every_endpoint_with_a_reason() {
 }
 
 #[test]
-fn a_temporary_refusal_ends_as_not_done_at_the_timeout() {
+fn a_write_that_is_temporarily_refused_until_its_timeout_exits_3() {
     let answers = [
         (Reply::Busy { reason: BusyReason::Uncommitted }, "busy"),
         (Reply::Busy { reason: BusyReason::Full }, "--max-data-bytes"),
@@ -121,13 +121,13 @@ fn a_temporary_refusal_ends_as_not_done_at_the_timeout() {
 }
 
 #[test]
-fn a_read_without_an_answer_is_not_done() {
+fn a_read_without_a_reply_exits_3() {
     let node = Fake::new(Behaviour::Mute);
     run_at(&[&node], ["--timeout", "300ms", "get", "k"]).expect(3);
 }
 
 #[test]
-fn a_write_without_an_answer_is_unknown() {
+fn a_write_without_a_reply_exits_4_with_a_resume_token() {
     for manner in [Behaviour::Mute, Behaviour::Answers(Reply::LeadershipLost)] {
         let node = Fake::new(manner);
         let ran = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v"]).expect(4);
@@ -139,7 +139,7 @@ fn a_write_without_an_answer_is_unknown() {
 }
 
 #[test]
-fn a_refusal_by_another_cluster_is_final_and_its_text_is_escaped() {
+fn a_refusal_by_another_cluster_exits_5_and_its_text_is_escaped() {
     let node = Fake::new(Behaviour::Refuses(RefusedReason::WrongCluster));
     let ran = run_at(&[&node], ["put", "k", "v"]).expect(5);
     assert!(
@@ -153,7 +153,7 @@ fn a_refusal_by_another_cluster_is_final_and_its_text_is_escaped() {
 }
 
 #[test]
-fn a_rejection_by_a_node_is_final() {
+fn a_write_that_the_node_rejects_exits_6() {
     for (reason, words) in
         [(RejectedReason::ValueTooLong, "1572864"), (RejectedReason::Version, "version")]
     {
@@ -168,7 +168,7 @@ fn a_rejection_by_a_node_is_final() {
 }
 
 #[test]
-fn a_full_disk_behind_standard_output_is_a_local_error() {
+fn standard_output_on_a_full_disk_exits_74() {
     let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["put", "k", "v"]).expect(0);
     for args in [&["get", "k"][..], &["status"], &["--help"], &["put", "--help"], &["-V"]] {
@@ -181,7 +181,7 @@ fn a_full_disk_behind_standard_output_is_a_local_error() {
 }
 
 #[test]
-fn a_closed_pipe_is_silent() {
+fn a_closed_output_pipe_exits_141_without_a_message() {
     let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["put", "k", "v"]).expect(0);
     for args in [&["get", "k"][..], &["status"], &["get", "k", "-o", "json"], &["--help"]] {
@@ -211,7 +211,7 @@ fn interrupted(node: &Fake, args: &[&str], signal: Signal) -> CommandOutput {
 }
 
 #[test]
-fn an_interrupted_write_prints_how_to_settle_it() {
+fn an_interrupted_write_prints_a_working_resume_command() {
     for (signal, code) in [(Signal::SIGINT, 130), (Signal::SIGTERM, 143)] {
         let node = Fake::new(Behaviour::Mute);
         let finish = interrupted(&node, &["put", "k", "v"], signal).expect(code).finish();
@@ -223,7 +223,7 @@ fn an_interrupted_write_prints_how_to_settle_it() {
 }
 
 #[test]
-fn an_interrupted_read_leaves_nothing_to_settle() {
+fn an_interrupted_read_prints_no_resume_command() {
     let node = Fake::new(Behaviour::Mute);
     let ran = interrupted(&node, &["get", "k"], Signal::SIGINT).expect(130);
     assert!(!ran.stderr.contains("finish safely"), "{ran:?}");

@@ -13,7 +13,7 @@ fn free_address() -> std::net::SocketAddr {
 }
 
 #[test]
-fn a_useless_first_endpoint_does_not_matter() {
+fn a_put_succeeds_if_only_the_second_endpoint_serves() {
     let leader = Fake::new(Behaviour::Serves);
     let silent = Fake::new(Behaviour::Silent);
     let follower = Fake::new(Behaviour::Follows(Some(leader.address.clone())));
@@ -57,7 +57,7 @@ fn a_put_started_before_the_node_succeeds() {
 }
 
 #[test]
-fn one_put_is_one_request() {
+fn a_put_sends_exactly_one_request() {
     let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["put", "k", "v"]).expect(0);
     assert_eq!(node.asked().len(), 1, "{:?}", node.asked());

@@ -130,7 +130,7 @@ fn lines_with_the_same_key_keep_their_order() {
 }
 
 #[test]
-fn a_bad_line_is_named_and_everything_before_it_is_done() {
+fn a_load_reports_an_invalid_line_after_writing_all_earlier_ones() {
     let node = Fake::new(Behaviour::Serves);
     let input = [&lines(99)[..], b"no pair at all\n", &lines(3)].concat();
     let ran = run_reading(&[&node], &input, ["load"]).expect(2);
@@ -263,7 +263,7 @@ fn a_wrong_partial_or_damaged_input_is_refused_before_the_first_write() {
 }
 
 #[test]
-fn exports_are_recognised_and_what_they_lose_is_named() {
+fn etcd_and_consul_exports_are_recognised_with_warnings_for_dropped_attributes() {
     let node = Fake::new(Behaviour::Serves);
     let etcd = "{\n \"header\": {}, \"kvs\": [{\"key\": \"YQ==\", \"value\": \"MQ==\", \"lease\": \
                 7}, {\"key\": \"Yg==\"}], \"count\": 2}";

@@ -100,7 +100,7 @@ fn a_shell_and_a_bench_stay_in_their_namespace() {
 }
 
 #[test]
-fn a_write_is_settled_in_the_namespace_that_it_was_made_in() {
+fn a_write_is_resumed_in_its_original_namespace() {
     let node = Fake::new(Behaviour::Mute);
     let mut command = crate::program::command_at(&[&node]);
     command.env("KVCLI_NAMESPACE", "it's mine").args(["--timeout", "300ms", "append", "k", "v"]);

@@ -61,7 +61,7 @@ fn delayed_writes_never_take_effect_after_the_first_line_of_the_resumed_load() {
 }
 
 #[test]
-fn without_the_token_a_delayed_write_takes_effect() {
+fn a_load_repeated_without_its_resume_token_can_be_overwritten_by_delayed_writes() {
     let (node, _) = held_back();
     run_reading(&[&node], INPUT, ["load", "--from-line", "1"]).expect(0);
     node.let_through_after(0);
@@ -179,7 +179,7 @@ fn a_resumed_load_that_is_interrupted_prints_a_new_token() {
 }
 
 #[test]
-fn an_evicted_session_needs_no_fence() {
+fn a_load_can_be_resumed_after_its_session_was_evicted() {
     let (node, ran) = held_back();
     node.forget_sessions();
     let done = settle_reading(&node, &ran.finish(), INPUT).expect(0);
@@ -190,7 +190,7 @@ fn an_evicted_session_needs_no_fence() {
 }
 
 #[test]
-fn the_token_is_valid_only_for_its_line_input_and_cluster() {
+fn the_resume_token_of_a_load_is_valid_only_for_its_line_input_and_cluster() {
     let (node, ran) = held_back();
     let finish = ran.finish();
     for (finish, input) in [
@@ -222,7 +222,7 @@ fn the_token_is_valid_only_for_its_line_input_and_cluster() {
 }
 
 #[test]
-fn the_error_document_has_the_token() {
+fn the_json_error_of_a_timed_out_load_has_a_working_resume_token() {
     let node = Fake::new(Behaviour::Mute);
     let ran = run_reading(&[&node], INPUT, ["--timeout", "300ms", "-o", "json", "load"]).expect(4);
     let error = ran.error();

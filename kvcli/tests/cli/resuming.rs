@@ -7,7 +7,7 @@ use crate::fake::{Behaviour, Fake};
 use crate::program::{run_at, run_reading, settle};
 
 #[test]
-fn after_a_lost_reply_a_write_is_retried_within_the_call() {
+fn a_write_is_retried_automatically_after_a_lost_reply_and_applied_once() {
     let node = Fake::new(Behaviour::LosesAnswers(3));
     run_at(&[&node], ["append", "k", "v"]).expect(0);
     assert_eq!(node.value(b"k"), Some(b"v".to_vec()), "once");
@@ -19,7 +19,7 @@ fn after_a_lost_reply_a_write_is_retried_within_the_call() {
 }
 
 #[test]
-fn a_write_that_took_effect_is_settled_without_a_second_effect() {
+fn resuming_an_applied_write_does_not_apply_it_again() {
     let node = Fake::new(Behaviour::LosesAnswers(usize::MAX));
     let finish = run_at(&[&node], ["--timeout", "300ms", "append", "k", "v"]).expect(4).finish();
     assert_eq!(node.value(b"k"), Some(b"v".to_vec()));
@@ -56,7 +56,7 @@ fn the_resume_command_contains_the_value_from_the_pipe_and_the_endpoints() {
 }
 
 #[test]
-fn a_deletion_is_settled_too() {
+fn resuming_an_applied_delete_keeps_a_later_value() {
     let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["put", "k", "v"]).expect(0);
     node.behave(Behaviour::LosesAnswers(usize::MAX));
@@ -69,7 +69,7 @@ fn a_deletion_is_settled_too() {
 }
 
 #[test]
-fn a_token_settles_no_other_write() {
+fn a_resume_token_is_refused_for_any_other_write() {
     let node = Fake::new(Behaviour::Mute);
     let finish = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v"]).expect(4).finish();
     let token = finish.split(' ').nth(1).unwrap();
@@ -86,7 +86,7 @@ fn a_token_settles_no_other_write() {
 }
 
 #[test]
-fn another_cluster_refuses_a_token_and_it_stays_valid() {
+fn a_resume_token_stays_valid_after_another_cluster_has_refused_it() {
     let node = Fake::new(Behaviour::Mute);
     let finish = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v"]).expect(4).finish();
     node.behave(Behaviour::Refuses(RefusedReason::WrongCluster));
@@ -97,7 +97,7 @@ fn another_cluster_refuses_a_token_and_it_stays_valid() {
 }
 
 #[test]
-fn after_an_eviction_a_write_stays_unknown_and_no_resume_command_is_printed() {
+fn resuming_a_write_of_an_evicted_session_exits_4_without_a_resume_command() {
     let node = Fake::new(Behaviour::Mute);
     let finish = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v"]).expect(4).finish();
     node.behave(Behaviour::Answers(Reply::SessionExpired));

@@ -15,7 +15,7 @@ fn script(node: &Fake, lines: &str) -> CommandOutput {
 }
 
 #[test]
-fn lines_are_commands_with_the_quoting_of_sh() {
+fn the_shell_runs_each_line_as_a_command_with_posix_quoting() {
     let node = Fake::new(Behaviour::Serves);
     let lines = "# a comment\n\n  put 'a key' \"a value\"\nkvcli append 'a key' \\ more\nget 'a \
                  key' -o plain\nget 'a key'";
@@ -96,7 +96,7 @@ fn a_script_on_standard_input_is_not_read_as_a_value() {
 }
 
 #[test]
-fn options_of_the_shell_apply_to_every_line_without_its_own() {
+fn options_of_the_shell_are_defaults_that_a_line_can_override() {
     let node = Fake::new(Behaviour::Serves);
     let ran = run_reading(
         &[&node],
@@ -130,14 +130,14 @@ fn help_is_printed_and_the_script_continues() {
 }
 
 #[test]
-fn a_shell_connects_only_for_its_first_command() {
+fn a_shell_without_commands_sends_no_request() {
     let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["shell"]).expect(0);
     assert!(node.asked().is_empty());
 }
 
 #[test]
-fn on_a_terminal_there_are_completion_exit_codes_and_a_history() {
+fn an_interactive_shell_completes_words_shows_exit_codes_and_saves_typed_lines() {
     let node = Fake::new(Behaviour::Serves);
     let home = tempfile::tempdir().unwrap();
     let OpenptyResult { master, slave } = openpty(None, None).expect("a terminal");

@@ -83,7 +83,7 @@ fn without_a_majority_that_follows_one_leader_there_is_no_quorum() {
 }
 
 #[test]
-fn a_cluster_that_was_never_complete_is_forming() {
+fn status_reports_forming_until_all_first_members_have_started() {
     let [n1, n2, n3] = cluster();
     n3.behave(Behaviour::Silent);
     for node in [&n1, &n2] {
@@ -94,7 +94,7 @@ fn a_cluster_that_was_never_complete_is_forming() {
 }
 
 #[test]
-fn without_a_reachable_node_status_is_not_done() {
+fn status_exits_3_if_no_node_is_reachable() {
     let ran = run(["--endpoints", "127.0.0.1:1,no-such-host.invalid", "status"]).expect(3);
     assert!(ran.stderr.contains("127.0.0.1:1: connection refused"), "{ran:?}");
     assert!(ran.stderr.contains("no-such-host.invalid:7117: "), "{ran:?}");
@@ -144,7 +144,7 @@ fn wait_all_needs_every_member_running_and_caught_up() {
 }
 
 #[test]
-fn a_watch_prints_the_status_every_second_until_ctrl_c() {
+fn status_watch_prints_the_status_repeatedly_until_ctrl_c() {
     let [n1, n2, n3] = cluster();
     let mut watching = command_at(&[&n1])
         .args(["status", "--watch", "-o", "jsonl"])
@@ -174,7 +174,7 @@ fn a_watch_prints_the_status_every_second_until_ctrl_c() {
 }
 
 #[test]
-fn a_watch_continues_without_answers_and_ends_when_its_pipe_is_closed() {
+fn status_watch_continues_without_replies_until_its_pipe_is_closed() {
     let mut watching = command()
         .args(["--endpoints", "127.0.0.1:1", "status", "--watch"])
         .stdout(Stdio::piped())

@@ -112,7 +112,7 @@ fn a_file_can_be_the_value_and_an_unreadable_one_is_a_local_error() {
 }
 
 #[test]
-fn limits_are_exact_to_the_byte() {
+fn the_length_limits_of_keys_and_values_are_exact_to_the_byte() {
     let node = Fake::new(Behaviour::Serves);
     for (len, code) in [(VALUE_LEN_MAX - 1, 0), (VALUE_LEN_MAX, 0), (VALUE_LEN_MAX + 1, 6)] {
         let ran = run_reading(&[&node], &vec![b'x'; len], ["put", "k", "-"]).expect(code);

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_test_that_has_ended_is_not_blamed() {
+    fn a_slow_test_that_has_finished_is_not_reported_as_hung() {
         let mut progress = Progress::default();
         progress.read("running 3 tests\ntest hangs has been running for over 60 seconds\ntest sl");
         progress.read("ow has been running for over 60 seconds\ntest slow ... ok\n");
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tests_that_all_programs_leave_out_are_counted() {
+    fn ignored_tests_are_summed_over_all_test_programs() {
         let mut progress = Progress::default();
         progress.read(&"test result: ok. 5 passed; 0 failed; 2 ignored; 0 measured\n".repeat(2));
         assert_eq!(progress.left_out, 4);

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gaps_include_the_start_and_the_end_of_the_run() {
+    fn the_longest_gap_includes_the_time_before_the_first_and_after_the_last_write() {
         let longest = |times_us: &[u64]| {
             let mut meter = Meter::new();
             meter.begin(1_000_000);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_count_as_calls_but_do_not_end_a_gap_between_writes() {
+    fn reads_count_towards_throughput_but_do_not_end_a_gap_between_writes() {
         let mut meter = Meter::new();
         meter.begin(0);
         meter.done(10);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn json_fields_have_a_fixed_order() {
+    fn the_json_fields_of_a_bench_report_have_a_fixed_order() {
         let mut meter = Meter::new();
         meter.begin(0);
         for us in 1..=1000 {

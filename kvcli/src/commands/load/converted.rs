@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_found_by_name_and_quoted_fields_keep_their_bytes() {
+    fn csv_columns_are_found_by_name_and_quoted_fields_keep_their_bytes() {
         assert_eq!(
             csv("mail,age,id\r\na@b,7,1\r\n\"x,\"\"y\"\"\",,2\r\n"),
             Ok("1\ta@b\n2\tx,\"y\"\n".into())
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_of_redis_keep_their_bytes() {
+    fn redis_cli_strings_are_unescaped_and_malformed_ones_are_refused() {
         let redis = |input: &'static str| text(Ok(Converted::redis(input.as_bytes())));
         assert_eq!(
             redis("\"a\",\"\",\"b\",\"say \\\"\\xc3\\xa9\\\"\"\n"),

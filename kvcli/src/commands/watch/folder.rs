@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_appears_with_its_folders_and_disappears_with_them() {
+    fn parent_folders_are_created_with_a_file_and_removed_when_empty() {
         let dir = tempfile::tempdir().unwrap();
         let mut folder = Folder::open(&dir.path().join("new/dir")).unwrap();
         folder.write(b"a/b/c", b"1").unwrap();
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_process_uses_a_directory() {
+    fn a_locked_directory_cannot_be_opened_again() {
         let dir = tempfile::tempdir().unwrap();
         let _first = Folder::open(dir.path()).unwrap();
         assert_eq!(

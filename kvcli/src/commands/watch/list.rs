@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_read_as_it_was_written() {
+    fn the_file_list_is_read_back_as_it_was_written() {
         let dir = tempfile::tempdir().unwrap();
         let mut folder = Folder::open(dir.path()).unwrap();
         assert_eq!(List::read(&folder).unwrap(), None);
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn other_content_is_no_list() {
+    fn a_malformed_file_list_is_not_decoded() {
         for content in [
             "",
             "\0",

@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn the_directory_follows_every_kind_of_change() {
+    fn puts_appends_deletes_and_expiries_are_mirrored_to_files() {
         let dir = tempfile::tempdir().unwrap();
         let mut mirror = filled(&dir, &[("a", "1"), ("b/c", "2"), ("b/d", "3")]);
         assert_eq!(files(dir.path()), "a=1 b/c=2 b/d=3");
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_start_corrects_everything_and_leaves_what_is_correct() {
+    fn a_restarted_mirror_corrects_stale_files_and_leaves_the_others_untouched() {
         let dir = tempfile::tempdir().unwrap();
         drop(filled(&dir, &[("a", "1"), ("b/c", "2"), ("same", "s")]));
         let before = fs::metadata(dir.path().join("same")).unwrap().modified().unwrap();
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_continues_after_a_crash_at_any_step() {
+    fn a_restarted_mirror_cleans_up_after_a_crash_at_any_step() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(".kvcli-watch.new"), "the first list was not finished").unwrap();
         drop(filled(&dir, &[("a/b", "1")]));
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_with_others_below_it_is_skipped_until_they_are_gone() {
+    fn a_key_that_names_a_folder_is_skipped_until_the_keys_in_it_are_deleted() {
         for pairs in [[("a", "1"), ("a/b", "2")], [("a/b", "2"), ("a", "1")]] {
             let dir = tempfile::tempdir().unwrap();
             let mut mirror = filled(&dir, &[]);
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_the_last_run_becomes_a_file() {
+    fn a_restarted_mirror_replaces_a_stale_folder_with_the_file_of_a_new_key() {
         let dir = tempfile::tempdir().unwrap();
         drop(filled(&dir, &[("a/b", "1")]));
         let mut mirror = filled(&dir, &[("a", "2")]);
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_somebody_has_changed_or_removed_gets_its_whole_value_again() {
+    fn an_append_to_an_externally_changed_file_reloads_the_whole_value() {
         for change_file in [|file| fs::remove_file(file), |file| fs::write(file, "2")] {
             let dir = tempfile::tempdir().unwrap();
             let mut mirror = filled(&dir, &[("a", "1")]);
@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_others_is_refused_and_stays_as_it_is() {
+    fn a_directory_with_foreign_files_a_lock_or_another_prefix_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("mine"), "x").unwrap();
         assert!(matches!(Mirror::open(dir.path(), b"p/".to_vec()), Err(OpenError::OthersFiles)));

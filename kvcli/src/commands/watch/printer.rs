@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_a_line_in_every_mode() {
+    fn a_watch_event_is_printed_as_one_line_in_every_output_mode() {
         assert_eq!(
             lines(Mode::Plain),
             "state\nexists\ta\\tb\t1\\n\ncomplete\nput\tk\t\\xff\ndelete\tk\n"

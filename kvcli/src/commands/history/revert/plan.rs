@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_file_has_only_the_steps_that_are_left_and_one_user() {
+    fn a_plan_file_keeps_only_the_remaining_steps_and_is_locked_while_open() {
         let dir = tempfile::tempdir().unwrap();
         let mut file =
             PlanFile::write(dir.path(), "c", &[step(1, 0), step(2, 5), step(3, 9)]).unwrap();
