@@ -12,12 +12,12 @@ use clerk::{ClerkError, ResumeToken, Tried};
 use interrupts::Interrupts;
 use wire::Written;
 
-use crate::command_line::settings::{Settings, clerk, finish_line};
+use crate::command_line::settings::{Settings, clerk, resume_command};
 use crate::failure::Failure;
 use crate::output::escape::escape;
 
 /// How long a request may take before a user on a terminal is told what it is waiting for.
-const QUIET: Duration = Duration::from_secs(1);
+const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs a request that never needs `--resume`, such as a read. Fails like [`run_write`].
 pub(crate) fn run<T: FromAnswer>(
@@ -50,31 +50,35 @@ pub(crate) fn run_write<T: FromAnswer>(
     };
     clerk.watch_descriptor(&interrupts).map_err(wrap)?;
     let began = Instant::now();
-    let call = match settings.resume {
+    let request_number = match settings.resume {
         Some(token) => clerk.submit_resumed(token, request.into(), settings.request_timeout()),
         None => clerk.submit(request.into(), settings.request_timeout()),
     };
     let mut told = !io::stderr().is_terminal();
     let mut interrupted = false;
     let outcome = loop {
-        let wait =
-            if told { Duration::from_secs(3600) } else { QUIET.saturating_sub(began.elapsed()) };
+        let wait = if told {
+            Duration::from_secs(3600)
+        } else {
+            WAIT_NOTICE_DELAY.saturating_sub(began.elapsed())
+        };
         match clerk.turn(wait) {
             Ok(finished) => {
-                if let Some((_, outcome)) = finished.into_iter().find(|(number, _)| *number == call)
+                if let Some((_, outcome)) =
+                    finished.into_iter().find(|(number, _)| *number == request_number)
                 {
                     break outcome;
                 }
             }
             Err(error) => break Err(error),
         }
-        if interrupts.came() {
+        if interrupts.take_pending() {
             interrupted = true;
-            clerk.cancel(call);
+            clerk.cancel(request_number);
         }
-        if !told && began.elapsed() >= QUIET {
+        if !told && began.elapsed() >= WAIT_NOTICE_DELAY {
             told = true;
-            eprintln!("{}", waiting(clerk, call, settings));
+            eprintln!("{}", waiting_message(clerk, request_number, settings));
         }
     };
     clerk.unwatch_descriptor(&interrupts).map_err(wrap)?;
@@ -108,16 +112,17 @@ pub(crate) fn settle(
             "--resume: the token was made for another command, key or value".into(),
         ));
     }
-    let finish = |token: &ResumeToken| finish_line(settings, token, &format!("{name} {arguments}"));
+    let finish =
+        |token: &ResumeToken| resume_command(settings, token, &format!("{name} {arguments}"));
     let mut clerk = clerk(settings)?;
     run_write(&mut clerk, request, settings, finish)
 }
 
 /// Returns the message for a slow request, with the nodes that were tried so far.
-fn waiting(clerk: &Driver, call: RequestNumber, settings: &Settings) -> String {
+fn waiting_message(clerk: &Driver, request_number: RequestNumber, settings: &Settings) -> String {
     let mut text =
         format!("waiting up to {} (Ctrl-C ends it)", humantime::format_duration(settings.timeout));
-    for tried in clerk.tried(call) {
+    for tried in clerk.tried(request_number) {
         // the text may come from a node
         text += &format!("\n  {}", escape(tried.to_string().as_bytes()));
     }

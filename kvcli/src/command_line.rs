@@ -110,7 +110,7 @@ pub(crate) struct Cli {
 
 /// A placeholder argument, used to ask the parser what an ordinary word would mean at some place.
 /// It cannot be confused with a real argument, because those have no zero bytes.
-pub(crate) const PLAIN: &str = "\0";
+pub(crate) const PLACEHOLDER: &str = "\0";
 
 #[derive(Args, Clone, Default, Debug)]
 pub(crate) struct Global {
@@ -588,7 +588,7 @@ pub(crate) enum ClusterCommand {
 /// The argument of `cluster pin-level`: a level, or `none`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pin {
-    Nowhere,
+    Unpinned,
     At(u16),
 }
 
@@ -607,7 +607,7 @@ fn parse_budget(text: &str) -> Result<u64, String> {
 
 fn parse_pin(text: &str) -> Result<Pin, String> {
     match text {
-        "none" => Ok(Pin::Nowhere),
+        "none" => Ok(Pin::Unpinned),
         number => number
             .parse()
             .map(Pin::At)
@@ -690,7 +690,7 @@ impl LeaseArgs {
     /// Formats these options for a resume command, with a trailing space unless there are none.
     pub(crate) fn repeat(self) -> String {
         match self {
-            LeaseArgs { ttl: Some(ttl), .. } => format!("--ttl={} ", one_word(ttl)),
+            LeaseArgs { ttl: Some(ttl), .. } => format!("--ttl={} ", compact_duration(ttl)),
             LeaseArgs { lease: Some(lease), .. } => format!("--lease={lease} "),
             LeaseArgs { .. } => String::new(),
         }
@@ -698,7 +698,7 @@ impl LeaseArgs {
 }
 
 /// Formats a duration without spaces, such as `1m30s`, so that it is a single argument.
-pub(crate) fn one_word(time: Duration) -> String {
+pub(crate) fn compact_duration(time: Duration) -> String {
     humantime::format_duration(time).to_string().replace(' ', "")
 }
 

@@ -32,14 +32,14 @@ use crate::calls;
 use crate::calls::interrupts::Interrupts;
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{ClusterCommand, Command, DeleteArgs, Expected, LeaseArgs, Mode, Write};
-use crate::failure::{Failure, plainly};
+use crate::failure::{Failure, request_failure};
 use crate::input::value::Source;
 use crate::output::escape::escape;
 use crate::output::terminal::Terminal;
 use crate::output::{self, say};
 
 /// The interval at which `wait --all` polls the status of the cluster.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs a command against the cluster.
 ///
@@ -106,12 +106,12 @@ fn put(
     let write = with_value(value);
     let op = Op::Key { key, only_if: None, write };
     let written = calls::settle(settings, op, write.traits().name, &arguments)?;
-    has_lease(&written, lease)?;
+    ensure_lease_found(&written, lease)?;
     say(|out| output::written(out, settings.mode, &written))
 }
 
 /// Fails if the lease of a write did not exist.
-fn has_lease(written: &Written, args: LeaseArgs) -> Result<(), Failure> {
+fn ensure_lease_found(written: &Written, args: LeaseArgs) -> Result<(), Failure> {
     match args.lease.filter(|_| written.outcome == WriteError::LeaseNotFound.into()) {
         Some(lease) => Err(leases::not_found(lease)),
         None => Ok(()),
@@ -159,7 +159,7 @@ fn cas(
     let write = wire::Write::Put { lease: lease.chosen(), value };
     let op = Op::Key { key, only_if: Some(expect), write };
     let written = calls::settle(settings, op, "cas", &arguments)?;
-    has_lease(&written, lease)?;
+    ensure_lease_found(&written, lease)?;
     say(|out| output::written(out, settings.mode, &written))?;
     match written.outcome {
         WriteOutcome::NotSwapped { version: 0 } => {
@@ -199,7 +199,7 @@ fn get(keys: &[OsString], stale: bool, settings: &Settings) -> Result<(), Failur
         output::age(&mut io::stderr(), settings.mode, position, age_ms)?;
     }
     settings.namespace.strip(&mut records);
-    let outcome = all_found(keys, |key| records.iter().any(|record| record.key == key));
+    let outcome = ensure_all_found(keys, |key| records.iter().any(|record| record.key == key));
     say(|out| match keys {
         [key] => {
             let reading = Reading { record: records.pop(), position };
@@ -211,7 +211,7 @@ fn get(keys: &[OsString], stale: bool, settings: &Settings) -> Result<(), Failur
 }
 
 /// Checks that all `keys` exist, and otherwise fails with the names of the missing ones.
-fn all_found(keys: &[OsString], exists: impl Fn(&[u8]) -> bool) -> Result<(), Failure> {
+fn ensure_all_found(keys: &[OsString], exists: impl Fn(&[u8]) -> bool) -> Result<(), Failure> {
     let is_missing = |key: &&OsString| !exists(key.as_bytes());
     let missing: Vec<String> =
         keys.iter().filter(is_missing).map(|key| escape(key.as_bytes())).collect();
@@ -223,7 +223,7 @@ fn all_found(keys: &[OsString], exists: impl Fn(&[u8]) -> bool) -> Result<(), Fa
 }
 
 fn status(settings: &Settings) -> Result<(), Failure> {
-    let overview = clerk(settings)?.health().map_err(plainly)?;
+    let overview = clerk(settings)?.health().map_err(request_failure)?;
     if overview.refusal().is_none() || matches!(settings.mode, Mode::Json | Mode::Jsonl) {
         say(|out| output::overview(out, settings.mode, Terminal::now(), &overview))?;
     }
@@ -242,8 +242,8 @@ fn wait(all: bool, settings: &Settings) -> Result<(), Failure> {
     calls::run(&mut clerk, requests::position(false), settings)?;
     let interrupts = Interrupts::catch()?;
     loop {
-        let overview = clerk.health().map_err(plainly)?;
-        overview.check_one_cluster().map_err(plainly)?;
+        let overview = clerk.health().map_err(request_failure)?;
+        overview.check_one_cluster().map_err(request_failure)?;
         // Do not require a healthy cluster: members whose memory is full must be restarted one by
         // one, to raise their limit.
         let is_missing = |row: &Row| {
@@ -255,21 +255,21 @@ fn wait(all: bool, settings: &Settings) -> Result<(), Failure> {
             return say(|out| output::ready(out, settings.mode, &overview));
         }
         let endpoints = overview.tried();
-        if interrupts.came() {
+        if interrupts.take_pending() {
             return Err(Failure::Interrupted {
                 signal: interrupts.last(),
                 error: ClerkError::NotDone { endpoints },
                 finish: None,
             });
         }
-        if began.elapsed() + LOOK_AGAIN >= settings.timeout {
+        if began.elapsed() + POLL_INTERVAL >= settings.timeout {
             return Err(Failure::Clerk {
                 error: ClerkError::NotDone { endpoints },
                 finish: None,
                 hint: Some(escape(overview.summary().as_bytes())),
             });
         }
-        clerk.turn(LOOK_AGAIN).map_err(plainly)?;
+        clerk.turn(POLL_INTERVAL).map_err(request_failure)?;
     }
 }
 
@@ -293,7 +293,7 @@ fn bench(args: &BenchArgs, settings: &Settings) -> Result<(), Failure> {
     ) {
         Ok(report) => report,
         Err(BenchError::Interrupted) => {
-            interrupts.came(); // takes the signal, which would end the process otherwise
+            interrupts.take_pending(); // takes the signal, which would end the process otherwise
             return Err(Failure::Stopped(interrupts.last()));
         }
         Err(BenchError::Prepare(error)) => {
@@ -329,5 +329,5 @@ fn stored_key(settings: &Settings, key: &OsStr) -> Result<Vec<u8>, Failure> {
     settings
         .namespace
         .stored_key(key.as_bytes())
-        .map_err(|reason| plainly(ClerkError::Rejected { reason }))
+        .map_err(|reason| request_failure(ClerkError::Rejected { reason }))
 }

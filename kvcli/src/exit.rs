@@ -101,7 +101,7 @@ fn print_error(failure: &Failure, code: u8, mode: Mode) {
 
 /// Prints clap's message for a command line that runs no command, and returns the exit code. Help
 /// and version go to standard output with code 0, other texts to standard error with 2.
-pub(crate) fn not_a_command(error: &clap::Error, words: &[OsString], mode: Mode) -> u8 {
+pub(crate) fn report_parse_error(error: &clap::Error, words: &[OsString], mode: Mode) -> u8 {
     let is_error = error.use_stderr();
     if is_error && requested_error_mode(words).unwrap_or(mode) == Mode::Json {
         let message = error.render().to_string();

@@ -197,8 +197,10 @@ impl Failure {
             Failure::Output(error) => format!("standard output: {error}"),
             Failure::Stopped(_) => "interrupted".into(),
             Failure::Exited(code) => format!("the command has ended with {code}"),
-            Failure::Clerk { error, .. } => what_became(error),
-            Failure::Interrupted { error, .. } => format!("interrupted: {}", what_became(error)),
+            Failure::Clerk { error, .. } => describe_outcome(error),
+            Failure::Interrupted { error, .. } => {
+                format!("interrupted: {}", describe_outcome(error))
+            }
         }
     }
 
@@ -231,7 +233,7 @@ fn lines_done(done: u64) -> String {
     format!("{done} lines done, resume with --from-line {}", done + 1)
 }
 
-fn what_became(error: &ClerkError) -> String {
+fn describe_outcome(error: &ClerkError) -> String {
     match error {
         ClerkError::NotDone { .. } => "not done, safe to retry".into(),
         ClerkError::ScanLost { .. } => {
@@ -261,6 +263,6 @@ fn what_became(error: &ClerkError) -> String {
 }
 
 /// Wraps the error of a request, without advice or a resume command.
-pub(crate) fn plainly(error: ClerkError) -> Failure {
+pub(crate) fn request_failure(error: ClerkError) -> Failure {
     Failure::Clerk { error, finish: None, hint: None }
 }

@@ -32,7 +32,7 @@ pub fn main() -> ExitCode {
                 command => commands::run(command, settings).map(|()| 0),
             })
         }
-        Err(error) => exit::not_a_command(&error, &words, exit::error_mode(None)),
+        Err(error) => exit::report_parse_error(&error, &words, exit::error_mode(None)),
     })
 }
 

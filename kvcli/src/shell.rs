@@ -75,7 +75,7 @@ pub(crate) fn run(global: &Global, settings: &Settings) -> Result<u8, Failure> {
         nodes: Vec::new(),
     };
     shell
-        .converse(completion, None)
+        .run_interactive(completion, None)
         .context("cannot read from the terminal")
         .map_err(Failure::Local)
 }
@@ -94,7 +94,7 @@ pub(crate) fn run_in_demo(controls: &mut Controls<'_>) -> anyhow::Result<()> {
         controls: controls.commands(),
         nodes: controls.nodes(),
     };
-    shell.converse(completion, Some(controls)).map(|_| ())
+    shell.run_interactive(completion, Some(controls)).map(|_| ())
 }
 
 impl Shell<'_> {
@@ -119,7 +119,7 @@ impl Shell<'_> {
                 // ignore errors of stderr
                 let _ = writeln!(io::stderr(), "{}", byte_order_mark::SKIPPED);
             }
-            let code = match self.understand(&line, "") {
+            let code = match self.interpret(&line, "") {
                 Step::End => return Ok(0),
                 Step::Done(code) => code,
                 Step::Run(cli, _) => self.run(*cli),
@@ -130,7 +130,7 @@ impl Shell<'_> {
         }
     }
 
-    fn converse(
+    fn run_interactive(
         &self,
         completion: Completion,
         mut demo: Option<&mut Controls<'_>>,
@@ -147,7 +147,7 @@ impl Shell<'_> {
                 continue;
             }
             let code = match self
-                .understand(line.as_bytes(), demo.as_ref().map_or("", |_| Controls::HELP))
+                .interpret(line.as_bytes(), demo.as_ref().map_or("", |_| Controls::HELP))
             {
                 Step::End => return Ok(0),
                 Step::Done(code) => code,
@@ -167,7 +167,7 @@ impl Shell<'_> {
 
     /// Parses a line, prints help or a usage error if that is all it needs, and returns what to do
     /// next. `more_help` is printed after the help of the shell.
-    fn understand(&self, line: &[u8], more_help: &str) -> Step {
+    fn interpret(&self, line: &[u8], more_help: &str) -> Step {
         let mode = exit::error_mode(self.global.output.as_deref());
         let refuse = |why: String| Step::Done(report(Err(Failure::Usage(why)), mode));
         let words = match parse(line) {
@@ -187,7 +187,7 @@ impl Shell<'_> {
         line.extend(words.iter().cloned());
         let cli = match crate::command_line::parse::parse(&line) {
             Ok(cli) => cli,
-            Err(error) => return Step::Done(exit::not_a_command(&error, &line, mode)),
+            Err(error) => return Step::Done(exit::report_parse_error(&error, &line, mode)),
         };
         match &cli.command {
             // The demo blocks all signals permanently.

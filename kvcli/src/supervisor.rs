@@ -26,7 +26,7 @@ use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::process::main;
-use crate::calls::interrupts::{Interrupts, ending_signals};
+use crate::calls::interrupts::{Interrupts, terminating_signals};
 use crate::failure::Failure;
 
 /// The `argv[0]` that makes this program run as a supervisor.
@@ -34,8 +34,11 @@ pub(crate) const NAME: &str = "kv-supervisor";
 
 /// Returns the signals that are passed on to a command, and SIGCHLD.
 pub(crate) fn caught_signals() -> Vec<Signal> {
-    [ending_signals(), vec![Signal::SIGQUIT, Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGCHLD]]
-        .concat()
+    [
+        terminating_signals(),
+        vec![Signal::SIGQUIT, Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGCHLD],
+    ]
+    .concat()
 }
 
 /// An instruction from `kvcli` to the supervisor, sent as a line of JSON.
@@ -66,7 +69,7 @@ pub(crate) struct Report {
     /// The command's exit code, or 128 plus the number of the signal that killed it.
     pub(crate) code: u8,
     /// Whether the command was still running at the deadline of its lock, and had to be stopped.
-    pub(crate) is_late: bool,
+    pub(crate) missed_deadline: bool,
     /// The reason why the command could not be started.
     pub(crate) error: Option<String>,
 }
@@ -122,7 +125,7 @@ impl Supervised {
     }
 
     /// Forwards the signal that has just arrived to the command.
-    pub(crate) fn pass_on(&self, signals: &Interrupts, after: AfterSignal) {
+    pub(crate) fn forward_signal(&self, signals: &Interrupts, after: AfterSignal) {
         self.order(Order::Signal {
             number: signals.last() as i32,
             is_typed: signals.was_typed(),

@@ -17,15 +17,15 @@ use tests::{programs, unique};
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The directories of one test's demos, to find files and processes that they leave behind.
-struct Place {
+struct DemoDirs {
     dir: TempDir,
     /// The demo's `XDG_STATE_HOME`, where its shell saves the typed lines.
     state: TempDir,
 }
 
-impl Place {
-    fn new() -> Place {
-        Place { dir: unique::directory(), state: unique::directory() }
+impl DemoDirs {
+    fn new() -> DemoDirs {
+        DemoDirs { dir: unique::directory(), state: unique::directory() }
     }
 
     fn demo(&self) -> Command {
@@ -55,11 +55,11 @@ impl Place {
 
     /// Returns the command lines of the `kvnode` processes that use this test's directory.
     fn nodes(&self) -> Vec<String> {
-        let place = self.dir.path().to_str().unwrap();
+        let dirs = self.dir.path().to_str().unwrap();
         let processes = std::fs::read_dir("/proc").unwrap().flatten();
         let commands = processes
             .filter_map(|process| std::fs::read_to_string(process.path().join("cmdline")).ok());
-        commands.filter(|command| command.contains("kvnode") && command.contains(place)).collect()
+        commands.filter(|command| command.contains("kvnode") && command.contains(dirs)).collect()
     }
 
     fn files(&self) -> Vec<PathBuf> {
@@ -112,8 +112,8 @@ fn numbers(line: &str) -> Vec<u64> {
 
 #[test]
 fn without_a_terminal_the_demo_shows_every_step_and_leaves_nothing() {
-    let place = Place::new();
-    let output = place.run();
+    let dirs = DemoDirs::new();
+    let output = dirs.run();
     let stdout = String::from_utf8(output.stdout).unwrap();
     assert!(
         output.status.success(),
@@ -175,62 +175,62 @@ fn without_a_terminal_the_demo_shows_every_step_and_leaves_nothing() {
         lines[11]
     );
     assert_eq!(lines[12..], ["stopped; nothing left"]);
-    place.assert_nothing_left();
+    dirs.assert_nothing_left();
 }
 
 #[test]
 fn sigkill_ends_the_nodes_too_and_the_next_demo_removes_the_directory() {
-    let place = Place::new();
-    let demo = place.start_until("n3 ");
-    assert_eq!(place.nodes().len(), 3);
+    let dirs = DemoDirs::new();
+    let demo = dirs.start_until("n3 ");
+    assert_eq!(dirs.nodes().len(), 3);
     demo.signal(Signal::SIGKILL);
     assert_eq!(demo.wait().0.signal(), Some(Signal::SIGKILL as i32));
-    wait_until("no node is left", || place.nodes().is_empty());
-    assert_eq!(place.files().len(), 1, "nobody was left to remove it");
+    wait_until("no node is left", || dirs.nodes().is_empty());
+    assert_eq!(dirs.files().len(), 1, "nobody was left to remove it");
     // A child that the demo has just forked shares the lock until it calls exec or dies.
     wait_until("the directory is unlocked", || {
-        std::fs::File::open(&place.files()[0]).unwrap().try_lock().is_ok()
+        std::fs::File::open(&dirs.files()[0]).unwrap().try_lock().is_ok()
     });
 
-    assert!(place.run().status.success());
-    place.assert_nothing_left();
+    assert!(dirs.run().status.success());
+    dirs.assert_nothing_left();
 }
 
 #[test]
 fn signals_end_the_demo_cleanly_with_their_own_exit_codes() {
     for (signal, code) in [(Signal::SIGINT, 130), (Signal::SIGTERM, 143)] {
-        let place = Place::new();
-        let demo = place.start_until("node ");
+        let dirs = DemoDirs::new();
+        let demo = dirs.start_until("node ");
         demo.signal(signal);
         let (status, said) = demo.wait();
         assert_eq!(status.code(), Some(code), "{signal}: {said}");
         assert_eq!(said.lines().last(), Some("stopped; nothing left"), "{signal}");
-        place.assert_nothing_left();
+        dirs.assert_nothing_left();
     }
 }
 
 #[test]
 fn a_closed_stdout_ends_the_demo_silently_with_141() {
-    let place = Place::new();
-    let mut child = place.demo().stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let dirs = DemoDirs::new();
+    let mut child = dirs.demo().stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     drop(child.stdout.take());
     let output = child.wait_with_output().unwrap();
     assert_eq!(
         (output.status.code(), String::from_utf8_lossy(&output.stderr).as_ref()),
         (Some(141), "")
     );
-    place.assert_nothing_left();
+    dirs.assert_nothing_left();
 }
 
 #[test]
 fn the_printed_commands_restart_a_kept_demo_cluster_with_its_data() {
-    let place = Place::new();
-    let kept = place.dir.path().join("it's kept"); // a name that the printed commands must quote
-    let output = place.demo().arg("--keep").arg(&kept).output().unwrap();
+    let dirs = DemoDirs::new();
+    let kept = dirs.dir.path().join("it's kept"); // a name that the printed commands must quote
+    let output = dirs.demo().arg("--keep").arg(&kept).output().unwrap();
     let stdout = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
     assert!(!stdout.contains("nothing left"), "{stdout}");
-    assert_eq!(place.nodes(), Vec::<String>::new());
+    assert_eq!(dirs.nodes(), Vec::<String>::new());
 
     let commands: Vec<&str> =
         stdout.lines().filter(|line| line.contains(" run --data-dir ")).collect();
@@ -271,25 +271,25 @@ fn the_printed_commands_restart_a_kept_demo_cluster_with_its_data() {
 
 #[test]
 fn demo_keep_refuses_a_directory_that_is_not_empty() {
-    let place = Place::new();
-    std::fs::write(place.dir.path().join("mine"), "precious").unwrap();
-    let output = place.demo().arg("--keep").arg(place.dir.path()).output().unwrap();
+    let dirs = DemoDirs::new();
+    std::fs::write(dirs.dir.path().join("mine"), "precious").unwrap();
+    let output = dirs.demo().arg("--keep").arg(dirs.dir.path()).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("not empty"));
-    assert_eq!(place.files().len(), 1);
+    assert_eq!(dirs.files().len(), 1);
 }
 
 #[test]
 fn without_kvnode_the_demo_prints_the_searched_places() {
-    let place = Place::new();
+    let dirs = DemoDirs::new();
     // The same program in a directory without kvnode.
-    let alone = place.dir.path().join("kvcli");
+    let alone = dirs.dir.path().join("kvcli");
     copy_kvcli(&alone);
     let output = Command::new(&alone).arg("demo").env("PATH", "").output().unwrap();
     let stderr = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(74), "{stderr}");
     assert!(
-        stderr.contains(place.dir.path().join("kvnode").to_str().unwrap())
+        stderr.contains(dirs.dir.path().join("kvnode").to_str().unwrap())
             && stderr.contains("PATH"),
         "{stderr}"
     );
@@ -297,12 +297,12 @@ fn without_kvnode_the_demo_prints_the_searched_places() {
 
 #[test]
 fn the_demo_takes_other_ports_if_one_is_in_use() {
-    let place = Place::new();
+    let dirs = DemoDirs::new();
     // The demo runs the kvnode beside it. This one lets the first start of n3 fail, once the demo
     // has talked to the others. It sleeps because nothing shows when that has happened. If a second
     // is too short, the test still passes.
-    let kvcli = place.state.path().join("kvcli");
-    let kvnode = place.state.path().join("kvnode");
+    let kvcli = dirs.state.path().join("kvcli");
+    let kvnode = dirs.state.path().join("kvnode");
     copy_kvcli(&kvcli);
     let script = r#"#!/bin/sh
 case "$*" in run*/n3*) mkdir "$0.failed" 2>/dev/null && { sleep 1; echo Address already in use >&2; exit 69; };; esac
@@ -320,11 +320,11 @@ exec "$REAL" "$@"
             .success()
     );
     let mut demo = Command::new(kvcli);
-    demo.arg("demo").env("TMPDIR", place.dir.path()).env("REAL", programs::kvnode());
+    demo.arg("demo").env("TMPDIR", dirs.dir.path()).env("REAL", programs::kvnode());
     let output = demo.stdin(Stdio::null()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert!(kvnode.with_extension("failed").exists());
-    place.assert_nothing_left();
+    dirs.assert_nothing_left();
 }
 
 /// A demo on a pseudo-terminal.
@@ -337,11 +337,11 @@ struct TerminalSession {
 }
 
 impl TerminalSession {
-    fn sit_down(place: &Place) -> TerminalSession {
+    fn start(dirs: &DemoDirs) -> TerminalSession {
         let pty = nix::pty::openpty(None, None).unwrap();
         let terminal = || Stdio::from(pty.slave.try_clone().unwrap());
-        let mut demo = place.demo();
-        demo.env("TERM", "xterm").env("XDG_STATE_HOME", place.state.path());
+        let mut demo = dirs.demo();
+        demo.env("TERM", "xterm").env("XDG_STATE_HOME", dirs.state.path());
         let child = demo.stdin(terminal()).stdout(terminal()).stderr(terminal()).spawn().unwrap();
         let keyboard = std::fs::File::from(pty.master);
         let mut master = keyboard.try_clone().unwrap();
@@ -358,12 +358,12 @@ impl TerminalSession {
         TerminalSession { child, keyboard, screen, unseen: String::new() }
     }
 
-    fn types(&mut self, keys: &str) {
+    fn send_keys(&mut self, keys: &str) {
         self.keyboard.write_all(keys.as_bytes()).unwrap();
     }
 
     /// Waits for this text, and returns all output up to its end.
-    fn sees(&mut self, what: &str) -> String {
+    fn wait_for(&mut self, what: &str) -> String {
         loop {
             if let Some(at) = self.unseen.find(what) {
                 return self.unseen.drain(..at + what.len()).collect();
@@ -385,77 +385,77 @@ fn get_page(address: &str) -> String {
 
 #[test]
 fn the_demo_shell_runs_commands_and_kills_restarts_and_pauses_nodes() {
-    let place = Place::new();
-    let mut typist = TerminalSession::sit_down(&place);
-    typist.sees("0 lost, 0 doubled");
-    typist.sees("http://");
-    let page = typist.sees("/").replace('/', "");
-    typist.sees("In a second terminal:\n  export KVCLI_ENDPOINTS=127.0.0.1:");
-    typist.sees("kvcli> ");
+    let dirs = DemoDirs::new();
+    let mut session = TerminalSession::start(&dirs);
+    session.wait_for("0 lost, 0 doubled");
+    session.wait_for("http://");
+    let page = session.wait_for("/").replace('/', "");
+    session.wait_for("In a second terminal:\n  export KVCLI_ENDPOINTS=127.0.0.1:");
+    session.wait_for("kvcli> ");
 
-    typist.types("\\status\n");
-    let table = typist.sees("kvcli> ");
+    session.send_keys("\\status\n");
+    let table = session.wait_for("kvcli> ");
     assert_eq!(table.matches("follower").count(), 2, "{table}");
     assert_eq!(table.matches("leader").count(), 1, "{table}");
 
-    typist.types("put 'a key' \"its value\"\n");
-    typist.sees("OK\n");
-    typist.types("get 'a key'\n");
-    typist.sees("its value\n"); // not the echo: that has quotes
-    typist.types("get nothing\n");
-    typist.sees("[exit 1]");
+    session.send_keys("put 'a key' \"its value\"\n");
+    session.wait_for("OK\n");
+    session.send_keys("get 'a key'\n");
+    session.wait_for("its value\n"); // not the echo: that has quotes
+    session.send_keys("get nothing\n");
+    session.wait_for("[exit 1]");
 
-    typist.types("\\kill leader\n");
-    typist.sees("killed n");
-    typist.sees(" leads after ");
-    typist.sees("kvcli> ");
-    typist.types("\\status\n");
-    let table = typist.sees("kvcli> ");
+    session.send_keys("\\kill leader\n");
+    session.wait_for("killed n");
+    session.wait_for(" leads after ");
+    session.wait_for("kvcli> ");
+    session.send_keys("\\status\n");
+    let table = session.wait_for("kvcli> ");
     let dead =
         table.lines().find(|line| line.contains("down")).unwrap_or_else(|| panic!("{table}"))[..2]
             .to_owned();
-    typist.types("get 'a key'\n");
-    typist.sees("its value\n");
+    session.send_keys("get 'a key'\n");
+    session.wait_for("its value\n");
 
-    typist.types("\\kill leader\n");
-    typist.sees("without a majority");
+    session.send_keys("\\kill leader\n");
+    session.wait_for("without a majority");
     tests::wait::wait_until("the page's address leads to the last node", WAIT_MAX, || {
         let response = get_page(&page);
         let node = response.split("http://").nth(1).and_then(|url| url.split('/').next());
         node.is_some_and(|node| get_page(node).contains("<title>kvraft"))
     });
-    typist.types(&format!("\\restart {dead}\n"));
-    typist.sees(&format!("restarted {dead}: it has caught up"));
-    typist.types(&format!("\\pause {dead}\n"));
-    typist.sees(&format!("paused {dead}"));
-    typist.types(&format!("\\resume {dead}\n"));
-    typist.sees(&format!("resumed {dead}"));
-    typist.types(&format!("\\resume {dead}\n"));
-    typist.sees("is not paused");
-    typist.types("\\explode\n");
-    typist.sees("not a command here");
-    typist.types("help\n");
-    typist.sees("Ctrl-D");
-    typist.sees("\\kill NAME");
-    typist.sees("kvcli> "); // before it reads keys, Ctrl-D would go to the terminal
+    session.send_keys(&format!("\\restart {dead}\n"));
+    session.wait_for(&format!("restarted {dead}: it has caught up"));
+    session.send_keys(&format!("\\pause {dead}\n"));
+    session.wait_for(&format!("paused {dead}"));
+    session.send_keys(&format!("\\resume {dead}\n"));
+    session.wait_for(&format!("resumed {dead}"));
+    session.send_keys(&format!("\\resume {dead}\n"));
+    session.wait_for("is not paused");
+    session.send_keys("\\explode\n");
+    session.wait_for("not a command here");
+    session.send_keys("help\n");
+    session.wait_for("Ctrl-D");
+    session.wait_for("\\kill NAME");
+    session.wait_for("kvcli> "); // before it reads keys, Ctrl-D would go to the terminal
 
-    typist.types("\x04");
-    typist.sees("stopped; nothing left\n");
-    assert_eq!(typist.child.wait().unwrap().code(), Some(0));
-    place.assert_nothing_left();
+    session.send_keys("\x04");
+    session.wait_for("stopped; nothing left\n");
+    assert_eq!(session.child.wait().unwrap().code(), Some(0));
+    dirs.assert_nothing_left();
 }
 
 #[test]
 fn closing_the_terminal_ends_the_demo_and_restores_the_terminal() {
-    let place = Place::new();
-    let mut typist = TerminalSession::sit_down(&place);
-    typist.sees("kvcli> ");
-    typist.types("half a line");
-    typist.sees("half a line");
-    kill(Pid::from_raw(i32::try_from(typist.child.id()).unwrap()), Signal::SIGHUP).unwrap();
-    typist.sees("stopped; nothing left\n");
-    assert_eq!(typist.child.wait().unwrap().code(), Some(129));
-    let modes = nix::sys::termios::tcgetattr(&typist.keyboard).unwrap();
+    let dirs = DemoDirs::new();
+    let mut session = TerminalSession::start(&dirs);
+    session.wait_for("kvcli> ");
+    session.send_keys("half a line");
+    session.wait_for("half a line");
+    kill(Pid::from_raw(i32::try_from(session.child.id()).unwrap()), Signal::SIGHUP).unwrap();
+    session.wait_for("stopped; nothing left\n");
+    assert_eq!(session.child.wait().unwrap().code(), Some(129));
+    let modes = nix::sys::termios::tcgetattr(&session.keyboard).unwrap();
     assert!(modes.local_flags.contains(nix::sys::termios::LocalFlags::ICANON), "{modes:?}");
-    place.assert_nothing_left();
+    dirs.assert_nothing_left();
 }

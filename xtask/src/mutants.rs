@@ -29,13 +29,13 @@ use crate::workspace::temp_dir;
 const PROFILE: &str = "--profile=full";
 const KINDS: [&str; 6] = ["script", "unit", "property", "exhaustive", "simulation", "real"];
 /// The kinds of tests that use random seeds.
-const DRAWN: [&str; 3] = ["property", "simulation", "real"];
+const SEEDED_KINDS: [&str; 3] = ["property", "simulation", "real"];
 /// The number of runs with new seeds before a mutant counts as a survivor: one seed in 35 detects
 /// the rarest, and a run has 150.
-const DRAWS_MAX: u64 = 3;
+const ATTEMPTS_MAX: u64 = 3;
 /// The distance between the first seeds of two attempts. It is more than any test uses, so their
 /// seeds do not overlap.
-const SEEDS_BETWEEN_DRAWS: u64 = 100_000;
+const SEEDS_BETWEEN_ATTEMPTS: u64 = 100_000;
 /// The time limit of a build, in seconds. The first one builds everything.
 const BUILD_S_MAX: u32 = 900;
 /// The time limit for the tests of one mutant, in seconds. A mutant names the cheapest tests that
@@ -95,9 +95,9 @@ struct Catcher {
 enum Verdict {
     CaughtBy(String),
     /// The test was skipped, because this host lacks the named facility.
-    NotHere(String),
+    Skipped(String),
     /// The mutant was not caught, for this reason.
-    Wrong(String),
+    NotCaught(String),
 }
 
 /// The verdict of one test on a mutant, with the last seed that was tried and the time taken.
@@ -145,13 +145,13 @@ pub(crate) fn run(seed: u64, count: Option<u64>, names: &[String]) -> Result<()>
             });
         }
     });
-    let Tally { mut failed, caught, not_here } = tally.into_inner().expect("no panic");
+    let Tally { mut failed, caught, skipped } = tally.into_inner().expect("no panic");
     failed.sort_unstable();
     for failure in &failed {
         println!("failed: {failure}");
     }
     println!(
-        "{} mutants, {caught} caught, {} not, {not_here} skipped, {} s",
+        "{} mutants, {caught} caught, {} not, {skipped} skipped, {} s",
         mutants.len(),
         failed.len(),
         start.elapsed().as_secs()
@@ -181,7 +181,7 @@ struct Tally {
     failed: Vec<String>,
     caught: usize,
     /// The number of mutants whose tests cannot run on this host.
-    not_here: usize,
+    skipped: usize,
 }
 
 impl Tally {
@@ -190,18 +190,18 @@ impl Tally {
         let mut wrongs = Vec::new();
         let mut caught = 0;
         let mut lines = String::new();
-        for (catcher, Trial { verdict, seed: drawn, seconds }) in
+        for (catcher, Trial { verdict, seed: last_seed, seconds }) in
             mutant.catchers.iter().zip(verdicts)
         {
-            let seed = if DRAWN.contains(&catcher.kind.as_str()) {
-                drawn.to_string()
+            let seed = if SEEDED_KINDS.contains(&catcher.kind.as_str()) {
+                last_seed.to_string()
             } else {
                 "-".to_owned()
             };
             let shown = match &verdict {
                 Verdict::CaughtBy(test) => test.clone(),
-                Verdict::NotHere(why) => format!("skipped: {why}"),
-                Verdict::Wrong(why) => {
+                Verdict::Skipped(why) => format!("skipped: {why}"),
+                Verdict::NotCaught(why) => {
                     format!("NOT CAUGHT: {}", why.lines().next().unwrap_or_default())
                 }
             };
@@ -211,15 +211,15 @@ impl Tally {
             );
             match verdict {
                 Verdict::CaughtBy(_) => caught += 1,
-                Verdict::NotHere(_) => {}
-                Verdict::Wrong(why) => {
+                Verdict::Skipped(_) => {}
+                Verdict::NotCaught(why) => {
                     wrongs.push(format!("{} ({}): {why}", mutant.name, catcher.kind))
                 }
             }
         }
         print!("{lines}"); // in one call, because the other copy prints too
         match (wrongs.is_empty(), caught) {
-            (true, 0) => self.not_here += 1,
+            (true, 0) => self.skipped += 1,
             (true, _) => self.caught += 1,
             (false, _) => {
                 let again =
@@ -417,16 +417,17 @@ impl Sandbox {
             for (catcher, baseline_error) in mutant.catchers.iter().zip(&baseline_error) {
                 let begun = Instant::now();
                 let (verdict, seed) = match baseline_error {
-                    Some(why) => {
-                        (Verdict::Wrong(format!("its test fails without it: {why}")), sandbox.seed)
-                    }
-                    None => sandbox.try_draws(catcher),
+                    Some(why) => (
+                        Verdict::NotCaught(format!("its test fails without it: {why}")),
+                        sandbox.seed,
+                    ),
+                    None => sandbox.try_seeds(catcher),
                 };
                 verdicts.push(Trial { verdict, seed, seconds: begun.elapsed().as_secs_f64() });
             }
         });
         if let Err(error) = applied {
-            let verdict = Verdict::Wrong(format!("{error:#}"));
+            let verdict = Verdict::NotCaught(format!("{error:#}"));
             verdicts =
                 vec![Trial { verdict, seed: self.seed, seconds: 0.0 }; mutant.catchers.len()];
         }
@@ -435,17 +436,17 @@ impl Sandbox {
 
     /// Runs a test on the applied mutant, with new seeds as long as the mutant survives. Returns
     /// the last seed too.
-    fn try_draws(&self, catcher: &Catcher) -> (Verdict, u64) {
-        let draws = if DRAWN.contains(&catcher.kind.as_str()) { DRAWS_MAX } else { 1 };
-        let mut verdict = Verdict::Wrong("it was not tried".to_owned());
+    fn try_seeds(&self, catcher: &Catcher) -> (Verdict, u64) {
+        let attempts = if SEEDED_KINDS.contains(&catcher.kind.as_str()) { ATTEMPTS_MAX } else { 1 };
+        let mut verdict = Verdict::NotCaught("it was not tried".to_owned());
         let mut seed = self.seed;
-        for draw in 0..draws {
-            seed = self.seed + draw * SEEDS_BETWEEN_DRAWS;
+        for attempt in 0..attempts {
+            seed = self.seed + attempt * SEEDS_BETWEEN_ATTEMPTS;
             let ran = self.test(&catcher.program, [&catcher.filter], seed, TEST_S_MAX);
             let survives = ran.as_ref().is_ok_and(|ran| ran.code == Some(0));
-            verdict =
-                ran.map_or_else(|error| Verdict::Wrong(format!("{error:#}")), |ran| judge(&ran));
-            if !survives || matches!(verdict, Verdict::NotHere(_)) {
+            verdict = ran
+                .map_or_else(|error| Verdict::NotCaught(format!("{error:#}")), |ran| judge(&ran));
+            if !survives || matches!(verdict, Verdict::Skipped(_)) {
                 break;
             }
         }
@@ -467,7 +468,7 @@ impl Sandbox {
                 self.baselines.entry(catcher.program.clone()).or_insert(ran)
             }
         };
-        judge_without(ran.as_ref().map_err(Clone::clone)?, &catcher.filter)
+        check_baseline(ran.as_ref().map_err(Clone::clone)?, &catcher.filter)
             .map_err(|error| format!("{error:#}"))
     }
 
@@ -607,27 +608,29 @@ fn missing_facility(stdout: &str) -> Option<String> {
 fn judge(ran: &CommandOutput) -> Verdict {
     let (passed, failed) = results(&ran.stdout);
     if let Some(why) = unfinished(ran) {
-        return Verdict::Wrong(why);
+        return Verdict::NotCaught(why);
     }
     if let (Some(0), Some(what)) = (ran.code, missing_facility(&ran.stdout)) {
-        return Verdict::NotHere(what);
+        return Verdict::Skipped(what);
     }
     match (ran.code, failed.as_slice()) {
         (Some(EXIT_TEST_FAILED), [first]) => Verdict::CaughtBy(first.clone()),
         (Some(EXIT_TEST_FAILED), [first, rest @ ..]) => {
             Verdict::CaughtBy(format!("{first} (and {} more)", rest.len()))
         }
-        (Some(0), []) if passed.is_empty() => Verdict::Wrong("its command runs no test".to_owned()),
-        (Some(0), []) => Verdict::Wrong(format!("it survives: {} tests passed", passed.len())),
+        (Some(0), []) if passed.is_empty() => {
+            Verdict::NotCaught("its command runs no test".to_owned())
+        }
+        (Some(0), []) => Verdict::NotCaught(format!("it survives: {} tests passed", passed.len())),
         (code, _) => {
             let last = ran.stderr.lines().rev().find(|line| !line.is_empty()).unwrap_or_default();
-            Verdict::Wrong(format!("no test says so by name (code {code:?}): {last}"))
+            Verdict::NotCaught(format!("no test says so by name (code {code:?}): {last}"))
         }
     }
 }
 
 /// Checks a run without a mutant: at least one test must match `filter`, and all that do must pass.
-fn judge_without(ran: &CommandOutput, filter: &str) -> Result<()> {
+fn check_baseline(ran: &CommandOutput, filter: &str) -> Result<()> {
     let (mut passed, mut failed) = results(&ran.stdout);
     if let Some(why) = unfinished(ran) {
         bail!(why);
@@ -670,8 +673,8 @@ replace = 'wrong'
 
     fn wrong(verdict: Verdict) -> String {
         match verdict {
-            Verdict::CaughtBy(what) | Verdict::NotHere(what) => panic!("{what}"),
-            Verdict::Wrong(why) => why,
+            Verdict::CaughtBy(what) | Verdict::Skipped(what) => panic!("{what}"),
+            Verdict::NotCaught(why) => why,
         }
     }
 
@@ -720,7 +723,7 @@ replace = 'wrong'
         assert!(wrong(judge(&ran(Some(0), "test a::b ... ok\n"))).contains("survives"));
         assert!(wrong(judge(&ran(Some(0), "running 0 tests\n"))).contains("runs no test"));
         let away = "skipped: a: needs strace\ntest a ... ok\n";
-        assert_eq!(judge(&ran(Some(0), away)), Verdict::NotHere("a: needs strace".to_owned()));
+        assert_eq!(judge(&ran(Some(0), away)), Verdict::Skipped("a: needs strace".to_owned()));
         assert_eq!(
             judge(&ran(Some(101), &format!("{away}test b ... FAILED\n"))),
             Verdict::CaughtBy("b".to_owned())
@@ -738,18 +741,18 @@ replace = 'wrong'
         let good = ran(Some(0), "test a ... ok\n");
         let one_bad = ran(Some(101), "test a ... ok\ntest b ... FAILED\n");
         assert!(
-            judge_without(&good, "a").is_ok() && judge_without(&one_bad, "a").is_ok(),
+            check_baseline(&good, "a").is_ok() && check_baseline(&one_bad, "a").is_ok(),
             "another test's failure is another mutant's"
         );
-        assert!(judge_without(&one_bad, "b").is_err());
-        assert!(judge_without(&good, "b").is_err());
+        assert!(check_baseline(&one_bad, "b").is_err());
+        assert!(check_baseline(&good, "b").is_err());
         for (code, stdout) in [
             (0, "running 0 tests\n"),
             (101, "test a ... ok\n"),
             (0, "test b ... FAILED\ntest a ... ok\n"),
             (124, "test a ... ok\n"),
         ] {
-            assert!(judge_without(&ran(Some(code), stdout), "a").is_err(), "{code} {stdout}");
+            assert!(check_baseline(&ran(Some(code), stdout), "a").is_err(), "{code} {stdout}");
         }
     }
 

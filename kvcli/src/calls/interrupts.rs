@@ -30,7 +30,7 @@ impl Interrupts {
     /// Catches all signals that would end the process, so that it can report the outcome of its
     /// writes.
     pub(crate) fn catch() -> Result<Interrupts, Failure> {
-        Interrupts::of(&ending_signals())
+        Interrupts::of(&terminating_signals())
     }
 
     /// Catches the given signals.
@@ -58,7 +58,7 @@ impl Interrupts {
 
     /// Runs `work` with the signals unblocked, so that Ctrl-C kills the process as usual. This is
     /// for blocking work that cannot be interrupted otherwise.
-    pub(crate) fn let_through<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub(crate) fn with_signals_unblocked<T>(&self, work: impl FnOnce() -> T) -> T {
         let _ = self.signals.thread_unblock(); // cannot fail, since it was blocked
         let done = work();
         let _ = self.signals.thread_block(); // cannot fail either
@@ -66,7 +66,7 @@ impl Interrupts {
     }
 
     /// Takes the next pending signal, and returns whether there was one.
-    pub(crate) fn came(&self) -> bool {
+    pub(crate) fn take_pending(&self) -> bool {
         self.signal().is_some()
     }
 
@@ -130,7 +130,7 @@ impl Drop for Interrupts {
 
 /// Returns the signals that ask this process to terminate. Under `nohup` SIGHUP is ignored, and
 /// must stay so.
-pub(crate) fn ending_signals() -> Vec<Signal> {
+pub(crate) fn terminating_signals() -> Vec<Signal> {
     let hangup = Some(Signal::SIGHUP).filter(|signal| !is_ignored(*signal));
     [Signal::SIGINT, Signal::SIGTERM].into_iter().chain(hangup).collect()
 }

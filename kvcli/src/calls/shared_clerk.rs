@@ -10,7 +10,7 @@ use clerk::internal::Driver;
 
 use crate::command_line::settings::Settings;
 use crate::command_line::tls_files::TlsFiles;
-use crate::failure::{Failure, plainly};
+use crate::failure::{Failure, request_failure};
 
 /// A slot that holds the clerk between commands. All clones refer to the same slot.
 #[derive(Clone, Default, Debug)]
@@ -19,8 +19,8 @@ pub(crate) struct SharedClerk(Rc<RefCell<Option<StoredClerk>>>);
 /// A command's exclusive use of the clerk. Dropping the guard returns an idle clerk to its slot.
 #[derive(Debug)]
 pub(crate) struct ClerkGuard {
-    kept: Option<StoredClerk>,
-    home: SharedClerk,
+    stored: Option<StoredClerk>,
+    slot: SharedClerk,
 }
 
 #[derive(Debug)]
@@ -41,16 +41,17 @@ impl SharedClerk {
     /// Fails if a TLS or token file cannot be read, or if the clerk cannot be created.
     pub(crate) fn acquire(&self, settings: &Settings) -> Result<ClerkGuard, Failure> {
         let &Settings { ref endpoints, timeout, timeout_given, ref tls, .. } = settings;
-        let fits = |kept: &StoredClerk| {
-            kept.endpoints == *endpoints
-                && (kept.timeout, kept.timeout_given) == (timeout, timeout_given)
-                && kept.tls == *tls
+        let fits = |stored: &StoredClerk| {
+            stored.endpoints == *endpoints
+                && (stored.timeout, stored.timeout_given) == (timeout, timeout_given)
+                && stored.tls == *tls
         };
-        let kept = match self.0.take().filter(fits) {
-            Some(kept) => kept,
+        let stored = match self.0.take().filter(fits) {
+            Some(stored) => stored,
             None => {
                 let options = tls.options()?.with_timeout(settings.request_timeout());
-                let clerk = Driver::new(endpoints.iter().cloned(), options).map_err(plainly)?;
+                let clerk =
+                    Driver::new(endpoints.iter().cloned(), options).map_err(request_failure)?;
                 StoredClerk {
                     clerk,
                     endpoints: endpoints.clone(),
@@ -60,7 +61,7 @@ impl SharedClerk {
                 }
             }
         };
-        Ok(ClerkGuard { kept: Some(kept), home: self.clone() })
+        Ok(ClerkGuard { stored: Some(stored), slot: self.clone() })
     }
 }
 
@@ -68,19 +69,19 @@ impl Deref for ClerkGuard {
     type Target = Driver;
 
     fn deref(&self) -> &Driver {
-        &self.kept.as_ref().expect("only drop takes it").clerk
+        &self.stored.as_ref().expect("only drop takes it").clerk
     }
 }
 
 impl DerefMut for ClerkGuard {
     fn deref_mut(&mut self) -> &mut Driver {
-        &mut self.kept.as_mut().expect("only drop takes it").clerk
+        &mut self.stored.as_mut().expect("only drop takes it").clerk
     }
 }
 
 impl Drop for ClerkGuard {
     fn drop(&mut self) {
         // A clerk with unfinished requests would return their results to the next command.
-        *self.home.0.borrow_mut() = self.kept.take().filter(|kept| kept.clerk.is_idle());
+        *self.slot.0.borrow_mut() = self.stored.take().filter(|stored| stored.clerk.is_idle());
     }
 }

@@ -12,7 +12,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use cli::words::quote;
 
-use crate::command_line::{self, Cli, PLAIN, habits};
+use crate::command_line::{self, Cli, PLACEHOLDER, habits};
 
 /// Parses a command line, whose first word is the name of the program.
 ///
@@ -65,9 +65,9 @@ fn read(words: &[OsString]) -> Result<Cli, clap::Error> {
 /// Returns whether the `count` words from index `at` stand where the command expects its VALUE.
 fn could_be_value(words: &[OsString], at: usize, count: usize) -> bool {
     let mut words = words.to_vec();
-    words.splice(at..at + count, [PLAIN.into()]);
+    words.splice(at..at + count, [PLACEHOLDER.into()]);
     let Ok(cli) = read(&words) else { return false };
-    cli.command.write().is_some_and(|write| write.value.as_deref() == Some(OsStr::new(PLAIN)))
+    cli.command.write().is_some_and(|write| write.value.as_deref() == Some(OsStr::new(PLACEHOLDER)))
 }
 
 /// Returns the command's name, if the line has a KEY, a PREFIX or a FILE together with `--help`.

@@ -196,13 +196,17 @@ fn default_mode(command: &Command, on_terminal: bool) -> Mode {
 }
 
 /// Returns the command line that resumes `command` with `token`, quoted for a shell.
-pub(crate) fn finish_line(settings: &Settings, token: &ResumeToken, command: &str) -> String {
-    format!("kvcli --resume {token}{}{} {command}", same_key(settings), settings.tls.flags)
+pub(crate) fn resume_command(settings: &Settings, token: &ResumeToken, command: &str) -> String {
+    format!(
+        "kvcli --resume {token}{}{} {command}",
+        cluster_and_namespace_options(settings),
+        settings.tls.flags
+    )
 }
 
 /// Returns a command line that runs `command` with the same cluster, user and namespace.
 pub(crate) fn command_line(settings: &Settings, command: &str) -> String {
-    format!("kvcli{}{} {command}", same_key(settings), settings.tls.flags)
+    format!("kvcli{}{} {command}", cluster_and_namespace_options(settings), settings.tls.flags)
 }
 
 /// Returns the directory `$XDG_STATE_HOME/kvcli`, and creates it if necessary. Returns `None` if
@@ -217,7 +221,7 @@ pub(crate) fn state_dir() -> Option<PathBuf> {
 
 /// Returns the `--endpoints` and `--namespace` options that a suggested command needs to address
 /// the same keys.
-pub(crate) fn same_key(settings: &Settings) -> String {
+pub(crate) fn cluster_and_namespace_options(settings: &Settings) -> String {
     let endpoints = settings
         .endpoints_flag
         .as_ref()
@@ -291,7 +295,11 @@ mod tests {
             (&["--namespace=", "put", "k", "v"], &env, " --namespace=''"),
             (&["lease", "revoke", "1"], &env, ""), // it has no such option
         ] {
-            assert_eq!(same_key(&settings(args, env).unwrap()), flag, "{args:?}");
+            assert_eq!(
+                cluster_and_namespace_options(&settings(args, env).unwrap()),
+                flag,
+                "{args:?}"
+            );
         }
     }
 

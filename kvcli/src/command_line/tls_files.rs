@@ -118,7 +118,7 @@ impl TlsFiles {
                 own: Some(ClientFiles { cert: one.clone(), key: one }),
                 ..TlsFiles::default()
             },
-            None => TlsFiles::in_three(args, &file)?,
+            None => TlsFiles::from_separate_files(args, &file)?,
         };
         let flags = args
             .given()
@@ -128,7 +128,7 @@ impl TlsFiles {
     }
 
     /// Determines the TLS paths from the separate options for the CA, the certificate and the key.
-    fn in_three(
+    fn from_separate_files(
         args: &TlsArgs,
         file: impl Fn(&Option<String>, &'static str, &'static str) -> Setting,
     ) -> Result<TlsFiles, Failure> {

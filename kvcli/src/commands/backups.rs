@@ -20,7 +20,7 @@ use crate::calls;
 use crate::calls::interrupts::Interrupts;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk};
-use crate::failure::{Failure, plainly};
+use crate::failure::{Failure, request_failure};
 use crate::output::escape::escape;
 use crate::output::{at_once, document, say};
 
@@ -107,7 +107,9 @@ fn pipe(settings: &Settings) -> Result<Summary, Failure> {
         ));
     }
     // The reader may be slow, and the user may press Ctrl-C meanwhile.
-    fetch(settings, |bytes, interrupts| interrupts.let_through(|| say(|out| out.write_all(bytes))))
+    fetch(settings, |bytes, interrupts| {
+        interrupts.with_signals_unblocked(|| say(|out| out.write_all(bytes)))
+    })
 }
 
 /// The number of bytes after which a backup file is synced while it is written. If a node uses the
@@ -123,11 +125,11 @@ fn save(path: &Path, force: bool, settings: &Settings) -> Result<Summary, Failur
                 shown(path)
             )));
         }
-        Ok(_) if !force => return Err(exists(path)),
+        Ok(_) if !force => return Err(already_exists(path)),
         _ => {}
     }
     // Dropping it deletes the file.
-    let mut new = create(path).map_err(|error| cannot_write(path, error))?;
+    let mut new = create_temporary(path).map_err(|error| cannot_write(path, error))?;
     let mut unsynced = 0;
     let summary = fetch(settings, |bytes, _| {
         let file = new.as_file_mut();
@@ -139,9 +141,9 @@ fn save(path: &Path, force: bool, settings: &Settings) -> Result<Summary, Failur
         }
         Ok(())
     })?;
-    match keep(new, path, force) {
+    match sync_and_rename(new, path, force) {
         Ok(()) => Ok(summary),
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(exists(path)),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(already_exists(path)),
         Err(error) => Err(cannot_write(path, error)),
     }
 }
@@ -156,14 +158,14 @@ fn fetch(
     let interrupts = Interrupts::catch()?;
     let mut progress = Progress::begin();
     let mut done = 0;
-    clerk.watch_descriptor(&interrupts).map_err(plainly)?;
+    clerk.watch_descriptor(&interrupts).map_err(request_failure)?;
     let summary = encode(&mut clerk, first, settings, &interrupts, |bytes, total| {
         done += bytes.len() as u64;
         progress.show_bytes("saving", done, Some(total));
         out(bytes, &interrupts)
     });
     progress.clear();
-    clerk.unwatch_descriptor(&interrupts).map_err(plainly)?;
+    clerk.unwatch_descriptor(&interrupts).map_err(request_failure)?;
     summary
 }
 
@@ -192,15 +194,17 @@ fn encode(
         let Some(request) = next else { break };
         out(&bytes, part.total_len)?;
         bytes.clear();
-        let call = clerk.submit(request.into(), settings.request_timeout());
+        let request_number = clerk.submit(request.into(), settings.request_timeout());
         BackupPage { part, next } = loop {
-            let finished = clerk.turn(settings.timeout).map_err(plainly)?;
-            if interrupts.came() {
-                clerk.cancel(call);
+            let finished = clerk.turn(settings.timeout).map_err(request_failure)?;
+            if interrupts.take_pending() {
+                clerk.cancel(request_number);
                 return Err(Failure::Stopped(interrupts.last()));
             }
-            if let Some((_, answer)) = finished.into_iter().find(|(number, _)| *number == call) {
-                break answer.and_then(Answer::decode).map_err(plainly)?;
+            if let Some((_, answer)) =
+                finished.into_iter().find(|(number, _)| *number == request_number)
+            {
+                break answer.and_then(Answer::decode).map_err(request_failure)?;
             }
         };
     }
@@ -210,7 +214,7 @@ fn encode(
 }
 
 /// Creates a temporary file in the directory of `path`, which only this user can read.
-fn create(path: &Path) -> io::Result<NamedTempFile> {
+fn create_temporary(path: &Path) -> io::Result<NamedTempFile> {
     let name = path.file_name().ok_or(io::ErrorKind::InvalidFilename)?;
     let mut prefix = name.to_owned();
     prefix.push(".");
@@ -218,7 +222,7 @@ fn create(path: &Path) -> io::Result<NamedTempFile> {
 }
 
 /// Syncs the temporary file, and renames it durably to `path`.
-fn keep(new: NamedTempFile, path: &Path, force: bool) -> io::Result<()> {
+fn sync_and_rename(new: NamedTempFile, path: &Path, force: bool) -> io::Result<()> {
     new.as_file().sync_all()?;
     if force {
         new.persist(path)?
@@ -232,7 +236,7 @@ fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-fn exists(path: &Path) -> Failure {
+fn already_exists(path: &Path) -> Failure {
     Failure::Usage(format!(
         "{} exists already: choose another name, or replace it with --force",
         shown(path)

@@ -63,8 +63,8 @@ pub(crate) fn run(
             load.tick(&mut transport, now_us);
         }
         let wait = Duration::from_micros(next_tick_us.saturating_sub(now_us));
-        let mut finished = |client: usize, core: &mut Core, now_us: u64, call: Finished| {
-            load.finished(client, core, call, now_us)
+        let mut finished = |client: usize, core: &mut Core, now_us: u64, result: Finished| {
+            load.finished(client, core, result, now_us)
         };
         if transport.turn(wait, &mut finished).map_err(local("waiting for the network"))? {
             return Err(BenchError::Interrupted);

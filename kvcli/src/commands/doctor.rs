@@ -16,7 +16,7 @@ use crate::calls::interrupts::Interrupts;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk};
 use crate::commands::members::{service, start_line};
-use crate::failure::{Failure, plainly};
+use crate::failure::{Failure, request_failure};
 use crate::output::escape::escape;
 use crate::output::{document, election_timeouts, members_that_avoid_leading, say, size};
 
@@ -48,17 +48,17 @@ impl Finding {
 
 pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
-    let look = |clerk: &mut Driver| {
-        let overview = clerk.health().map_err(plainly)?;
+    let read_health = |clerk: &mut Driver| {
+        let overview = clerk.health().map_err(request_failure)?;
         if overview.verdict == Verdict::Unreachable {
             Err(calls::unreachable(settings, &overview))
         } else {
             Ok(overview)
         }
     };
-    let first = look(&mut clerk)?;
+    let first = read_health(&mut clerk)?;
     let clocks = clocks(&mut clerk, &first)?;
-    let overview = look(&mut clerk)?; // the effects of an election are over by now
+    let overview = read_health(&mut clerk)?; // the effects of an election are over by now
     let findings: Vec<Finding> = problems(&overview, settings.tls.is_used())
         .into_iter()
         .chain(clocks)
@@ -69,7 +69,7 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
         let notes = overview
             .rows
             .iter()
-            .filter_map(scrubbed)
+            .filter_map(scrub_summary)
             .chain(election_timeouts(&overview))
             .chain(members_that_avoid_leading(&overview));
         for line in notes {
@@ -111,7 +111,7 @@ fn for_service(overview: &Overview, mut finding: Finding) -> Finding {
 
 /// Returns a line that says when a member last scrubbed its files, and how often it has repaired
 /// them.
-fn scrubbed(row: &Row) -> Option<String> {
+fn scrub_summary(row: &Row) -> Option<String> {
     let NodeSetup { scrub_age_ms, repairs, .. } = &row.status()?.setup;
     let scrub = scrub_age_ms.map_or("no scrub has finished yet".to_owned(), |age_ms| {
         format!("last scrub {} s ago", age_ms / 1000)
@@ -286,7 +286,7 @@ fn differing(
 }
 
 /// A node's reported uptime, with the local times just before the request and after the reply.
-struct Reading {
+struct UptimeSample {
     before: Instant,
     uptime_ms: u64,
     after: Instant,
@@ -296,12 +296,12 @@ struct Reading {
 /// fast.
 fn clocks(clerk: &mut Driver, overview: &Overview) -> Result<Vec<Finding>, Failure> {
     let up: Vec<&Row> = overview.rows.iter().filter(|row| row.answer.is_ok()).collect();
-    let mut read = || -> Vec<Option<Reading>> {
+    let mut read = || -> Vec<Option<UptimeSample>> {
         let mut read = |row: &&Row| {
             let before = Instant::now();
             // a member that has just failed has no clock to compare
             let uptime_ms = clerk.status(&row.address).ok()?.uptime_ms;
-            Some(Reading { before, uptime_ms, after: Instant::now() })
+            Some(UptimeSample { before, uptime_ms, after: Instant::now() })
         };
         up.iter().map(&mut read).collect()
     };
@@ -338,7 +338,7 @@ fn clocks(clerk: &mut Driver, overview: &Overview) -> Result<Vec<Finding>, Failu
 
 /// Returns by how many percent a node's clock is certainly too fast or, if negative, too slow.
 /// Returns `None` if the clock may be right, or if the node has restarted.
-fn deviation(first: &Reading, last: &Reading) -> Option<f64> {
+fn deviation(first: &UptimeSample, last: &UptimeSample) -> Option<f64> {
     let passed = last.uptime_ms.checked_sub(first.uptime_ms)? as f64;
     let ms = |time: Duration| time.as_secs_f64() * 1000.0;
     let least = ms(last.before - first.after);
@@ -468,8 +468,11 @@ mod tests {
     fn clock_drift_is_reported_only_if_request_latency_cannot_explain_it() {
         let began = Instant::now();
         let at = |ms| began + Duration::from_millis(ms);
-        let reading =
-            |before, uptime_ms, after| Reading { before: at(before), uptime_ms, after: at(after) };
+        let reading = |before, uptime_ms, after| UptimeSample {
+            before: at(before),
+            uptime_ms,
+            after: at(after),
+        };
         let first = reading(0, 500, 10);
         for (uptime_ms, after, is_wrong) in [
             (2_500, 2_010, false),

@@ -17,7 +17,7 @@ use self::reads::Records;
 use crate::calls;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk, command_line};
-use crate::failure::{Failure, plainly};
+use crate::failure::{Failure, request_failure};
 use crate::output::{self, document, json, say};
 
 /// Runs `kvcli compact`, which drops the history before `at`. Fails if that position is in the
@@ -35,13 +35,13 @@ pub(crate) fn compact(at: At, settings: &Settings) -> Result<(), Failure> {
     let written = change(op, &format!("compact {oldest}"), settings)?;
     match written.outcome {
         WriteOutcome::Failed { error: WriteError::NoSuchPosition, .. } => {
-            Err(plainly(ClerkError::Rejected { reason: RejectedReason::NoSuchPosition }))
+            Err(request_failure(ClerkError::Rejected { reason: RejectedReason::NoSuchPosition }))
         }
         // Compacting at the same position again is not an error.
         WriteOutcome::Failed { error: WriteError::PositionGone { oldest: kept }, .. }
             if oldest < kept.0 =>
         {
-            Err(plainly(ClerkError::PositionGone { oldest: kept }))
+            Err(request_failure(ClerkError::PositionGone { oldest: kept }))
         }
         _ => say(|out| match settings.mode {
             Mode::Json | Mode::Jsonl => {
@@ -98,7 +98,7 @@ fn change(op: HistoryOp, command: &str, settings: &Settings) -> Result<Written, 
 }
 
 fn status(settings: &Settings) -> Result<HistoryStatus, Failure> {
-    let overview = clerk(settings)?.overview().map_err(plainly)?;
+    let overview = clerk(settings)?.overview().map_err(request_failure)?;
     overview.history().ok_or_else(|| calls::unreachable(settings, &overview))
 }
 

@@ -12,9 +12,9 @@ use wire::{LeaseId, LeaseOp, LeaseStatus, Op, WriteError};
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
 use crate::command_line::settings::{Settings, clerk};
-use crate::command_line::{LeaseCommand, Mode, one_word};
+use crate::command_line::{LeaseCommand, Mode, compact_duration};
 use crate::commands::history::reads::ask;
-use crate::failure::{Failure, plainly};
+use crate::failure::{Failure, request_failure};
 use crate::output::escape::escape;
 use crate::output::holder::Holder;
 use crate::output::{self, document, say};
@@ -25,7 +25,8 @@ pub(crate) fn run(command: LeaseCommand, settings: &Settings) -> Result<(), Fail
     match command {
         LeaseCommand::Grant { ttl } => {
             let op = LeaseOp::Grant { ttl_ms: ms(ttl) };
-            let written = calls::settle(settings, Op::Lease(op), "lease grant", &one_word(ttl))?;
+            let written =
+                calls::settle(settings, Op::Lease(op), "lease grant", &compact_duration(ttl))?;
             let lease = written.position.0;
             say(|out| match settings.mode {
                 Mode::Json | Mode::Jsonl => document(out, &Granted { lease, position: lease }),
@@ -77,28 +78,28 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
         leases.first().filter(|status| status.lease == lease).ok_or_else(|| not_found(lease))?;
     let mut kept = KeepAlive::existing(status, asked, every);
     if every >= kept.ttl() {
-        let ttl = one_word(kept.ttl());
+        let ttl = compact_duration(kept.ttl());
         return Err(Failure::Usage(format!(
             "--every: the lease lasts {ttl}, so it must be renewed more often: a third of that is \
              a good choice"
         )));
     }
     let interrupts = Interrupts::catch()?;
-    clerk.watch_descriptor(&interrupts).map_err(plainly)?;
+    clerk.watch_descriptor(&interrupts).map_err(request_failure)?;
     // The first error since the last renewal.
     let mut failure = None;
     let ended = loop {
         let expires = kept.expires();
         match clerk.keep_alive(&mut kept, Duration::MAX) {
             Err(ClerkError::LeaseNotFound) => break not_found(lease),
-            Err(error) if kept.has_ended() => break plainly(error),
+            Err(error) if kept.has_ended() => break request_failure(error),
             Err(error) if failure.is_none() => {
-                eprintln!("{}\ntrying again", failure.insert(plainly(error)).text())
+                eprintln!("{}\ntrying again", failure.insert(request_failure(error)).text())
             }
             Ok(()) if expires < kept.expires() => failure = None,
             _ => {}
         }
-        if interrupts.came() {
+        if interrupts.take_pending() {
             break Failure::Stopped(interrupts.last());
         }
         if kept.has_ended() {
@@ -109,7 +110,7 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
             });
         }
     };
-    clerk.unwatch_descriptor(&interrupts).map_err(plainly)?;
+    clerk.unwatch_descriptor(&interrupts).map_err(request_failure)?;
     Err(match ended {
         Failure::Clerk { error, finish, .. } => {
             let hint = format!(
@@ -139,9 +140,9 @@ fn keys(lease: LeaseId, settings: &Settings) -> Result<(), Failure> {
 }
 
 fn list(settings: &Settings) -> Result<(), Failure> {
-    let leases = clerk(settings)?.leases().map_err(plainly)?;
+    let leases = clerk(settings)?.leases().map_err(request_failure)?;
     let shown: Vec<Listed> = leases.iter().map(Listed::new).collect();
-    let time = |ms: u64| one_word(Duration::from_millis(ms));
+    let time = |ms: u64| compact_duration(Duration::from_millis(ms));
     let rows = shown.iter().map(|lease| {
         let [user, host, since] = lease.holder.cells();
         [

@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::calls;
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{ClusterCommand, Mode, Pin};
-use crate::failure::{Failure, plainly};
+use crate::failure::{Failure, request_failure};
 use crate::output::{document, say};
 
 #[derive(Serialize)]
@@ -27,7 +27,7 @@ pub(crate) fn run(command: &ClusterCommand, settings: &Settings) -> Result<(), F
         let level = if let Pin::At(level) = level { Some(*level) } else { None };
         calls::run(&mut clerk, requests::pin_level(level), settings)?;
     }
-    let overview = clerk.overview().map_err(plainly)?;
+    let overview = clerk.overview().map_err(request_failure)?;
     let found = level_of(&overview).ok_or_else(|| calls::unreachable(settings, &overview))?;
     say(|out| match settings.mode {
         Mode::Json | Mode::Jsonl => document(out, &found),

@@ -23,9 +23,9 @@ pub(crate) use self::args::LoadArgs;
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
 use crate::command_line::Mode;
-use crate::command_line::settings::{Settings, clerk, command_line, finish_line};
+use crate::command_line::settings::{Settings, clerk, command_line, resume_command};
 use crate::commands::{backups, history, prefixes};
-use crate::failure::{Failure, Unsettled, plainly};
+use crate::failure::{Failure, Unsettled, request_failure};
 use crate::input::byte_order_mark;
 use crate::input::line_reader::{Line, LineReader, ReaderMessage};
 use crate::input::lines::Pair;
@@ -54,8 +54,8 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
         return dry_run::run(&reader, args, settings);
     }
     let mut clerk = clerk(settings)?;
-    clerk.watch_descriptor(&interrupts).map_err(plainly)?;
-    clerk.watch_descriptor(&*reader.bell).map_err(plainly)?;
+    clerk.watch_descriptor(&interrupts).map_err(request_failure)?;
+    clerk.watch_descriptor(&*reader.lines_ready).map_err(request_failure)?;
     clerk.hold_session();
     let fence = settings.resume.map(|token| Fence { token, first: None });
     let outcomes = LineOutcomes::new(args.from_line);
@@ -77,8 +77,8 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
         let keys = output::key_count(load.expiring);
         output::warn(settings.mode, &format!("{keys} had a lease: {warning}"));
     }
-    load.clerk.unwatch_descriptor(&*load.reader.bell).map_err(plainly)?;
-    load.clerk.unwatch_descriptor(&interrupts).map_err(plainly)?;
+    load.clerk.unwatch_descriptor(&*load.reader.lines_ready).map_err(request_failure)?;
+    load.clerk.unwatch_descriptor(&interrupts).map_err(request_failure)?;
     let left = load.clerk.leave_session(load.outcomes.next_digest());
     let unsettled = load.fence.map(|fence| fence.token).or(left);
     let mut outcomes = load.outcomes;
@@ -103,7 +103,7 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
         Some(why @ Failure::OtherInput(_)) => Err(why), // no line of this input was loaded
         Some(why) => {
             let unsettled = unsettled.map(|token| {
-                let line = finish_line(
+                let line = resume_command(
                     settings,
                     &token,
                     &format!("load {}--from-line {}", args.repeat_input(), done + 1),
@@ -206,13 +206,15 @@ impl Load<'_> {
             if self.outcomes.in_flight.is_empty() && no_more {
                 return Ok(interrupted);
             }
-            for (call, outcome) in self.clerk.turn(progress.wait()).map_err(plainly)? {
-                self.settle(call, outcome);
+            for (request_number, outcome) in
+                self.clerk.turn(progress.wait()).map_err(request_failure)?
+            {
+                self.settle(request_number, outcome);
             }
-            if interrupts.came() {
+            if interrupts.take_pending() {
                 interrupted = true;
-                for call in self.outcomes.in_flight.keys() {
-                    self.clerk.cancel(*call);
+                for request_number in self.outcomes.in_flight.keys() {
+                    self.clerk.cancel(*request_number);
                 }
             }
             progress.show(|time| output::rate(self.outcomes.acknowledged, time));
@@ -237,7 +239,7 @@ impl Load<'_> {
                     self.end = Some(Err(Failure::Usage(format!("line {}: {why}", line.number))));
                 }
                 Ok(pair) if !pair.key.starts_with(self.prefix) => self.outcomes.last = line.number,
-                Ok(pair) if self.outcomes.busy.contains(&pair.key) => {
+                Ok(pair) if self.outcomes.keys_in_flight.contains(&pair.key) => {
                     self.queue.push_front(Line { number: line.number, pair: Ok(pair) });
                     return;
                 }
@@ -250,16 +252,16 @@ impl Load<'_> {
         let first = self.fence.is_some().then(|| pair.clone());
         let request = Request::from(pair.put(&self.settings.namespace.key(&pair.key)));
         let digest = ResumeToken::digest_of(&request).unwrap_or_default();
-        let call = match &mut self.fence {
+        let request_number = match &mut self.fence {
             None => self.clerk.submit(request, self.settings.request_timeout()),
             Some(fence) if fence.token.is_of(&request) => {
-                let call = self.clerk.submit_resumed(
+                let request_number = self.clerk.submit_resumed(
                     fence.token,
                     request,
                     self.settings.request_timeout(),
                 );
-                fence.first = first.map(|pair| (call, pair));
-                call
+                fence.first = first.map(|pair| (request_number, pair));
+                request_number
             }
             Some(_) => {
                 self.queue.clear();
@@ -268,17 +270,18 @@ impl Load<'_> {
             }
         };
         self.expiring += u64::from(pair.remaining_ms.is_some());
-        self.outcomes.begin(call, Sent { number, key: pair.key, digest });
+        self.outcomes.begin(request_number, Sent { number, key: pair.key, digest });
     }
 
-    fn settle(&mut self, call: RequestNumber, outcome: Result<Answer, ClerkError>) {
-        let is_first =
-            |fence: &mut Fence| fence.first.as_ref().is_some_and(|(first, _)| *first == call);
+    fn settle(&mut self, request_number: RequestNumber, outcome: Result<Answer, ClerkError>) {
+        let is_first = |fence: &mut Fence| {
+            fence.first.as_ref().is_some_and(|(first, _)| *first == request_number)
+        };
         let Some(fence) = self.fence.take_if(is_first) else {
-            return self.outcomes.settle(call, outcome);
+            return self.outcomes.settle(request_number, outcome);
         };
         match (&outcome, fence.first) {
-            (Ok(_), _) => self.outcomes.settle(call, outcome),
+            (Ok(_), _) => self.outcomes.settle(request_number, outcome),
             // The cluster has evicted the earlier load's session, so none of its writes can take
             // effect any more. That includes this line, so send it again in the new session.
             (Err(ClerkError::Unknown { resume: None, .. }), Some((_, pair))) => {
@@ -287,7 +290,7 @@ impl Load<'_> {
                 self.queue.push_front(Line { number, pair: Ok(pair) });
             }
             (Err(_), _) => {
-                self.outcomes.settle(call, outcome);
+                self.outcomes.settle(request_number, outcome);
                 self.fence = Some(Fence { token: fence.token, first: None });
             }
         }
@@ -338,7 +341,7 @@ struct LineOutcomes {
     last: u64,
     in_flight: BTreeMap<RequestNumber, Sent>,
     /// The keys of lines in flight.
-    busy: BTreeSet<Vec<u8>>,
+    keys_in_flight: BTreeSet<Vec<u8>>,
     acknowledged: u64,
     position: Option<u64>,
     /// The position of the first write and the common prefix of all written keys, which an undo
@@ -359,13 +362,13 @@ struct WrittenKeys {
 impl LineOutcomes {
     fn new(first: u64) -> LineOutcomes {
         let in_flight = BTreeMap::new();
-        let busy = BTreeSet::new();
+        let keys_in_flight = BTreeSet::new();
         let failed = BTreeMap::new();
         LineOutcomes {
             first,
             last: first - 1,
             in_flight,
-            busy,
+            keys_in_flight,
             acknowledged: 0,
             position: None,
             written: None,
@@ -373,15 +376,15 @@ impl LineOutcomes {
         }
     }
 
-    fn begin(&mut self, call: RequestNumber, sent: Sent) {
+    fn begin(&mut self, request_number: RequestNumber, sent: Sent) {
         self.last = sent.number;
-        self.busy.insert(sent.key.clone());
-        self.in_flight.insert(call, sent);
+        self.keys_in_flight.insert(sent.key.clone());
+        self.in_flight.insert(request_number, sent);
     }
 
-    fn settle(&mut self, call: RequestNumber, outcome: Result<Answer, ClerkError>) {
-        let Some(sent) = self.in_flight.remove(&call) else { return };
-        self.busy.remove(&sent.key);
+    fn settle(&mut self, request_number: RequestNumber, outcome: Result<Answer, ClerkError>) {
+        let Some(sent) = self.in_flight.remove(&request_number) else { return };
+        self.keys_in_flight.remove(&sent.key);
         match outcome.and_then(Answer::decode::<Written>) {
             Ok(written) => {
                 self.acknowledged += 1;

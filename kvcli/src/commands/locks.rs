@@ -11,10 +11,10 @@ use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use serde::Serialize;
 
-use crate::calls::interrupts::{Interrupts, ending_signals};
+use crate::calls::interrupts::{Interrupts, terminating_signals};
 use crate::command_line::settings::{Settings, clerk};
-use crate::command_line::{LockArgs, Mode, one_word};
-use crate::failure::{Failure, plainly};
+use crate::command_line::{LockArgs, Mode, compact_duration};
+use crate::failure::{Failure, request_failure};
 use crate::output::escape::escape;
 use crate::output::{self, document, holder, json, say};
 use crate::supervisor::{AfterSignal, Order, Supervised, caught_signals};
@@ -47,18 +47,18 @@ pub(crate) fn run(args: &LockArgs, settings: &Settings) -> Result<(), Failure> {
     let name = settings
         .namespace
         .stored_key(name)
-        .map_err(|reason| plainly(ClerkError::Rejected { reason }))?;
+        .map_err(|reason| request_failure(ClerkError::Rejected { reason }))?;
     // Under `nohup` it is meant to outlive its parent.
     let parent = Some(Pid::parent())
-        .filter(|_| args.command.is_empty() && ending_signals().contains(&Signal::SIGHUP));
+        .filter(|_| args.command.is_empty() && terminating_signals().contains(&Signal::SIGHUP));
     let until = args.wait.and_then(|wait| Instant::now().checked_add(wait));
     let mut lock = KeepAlive::lock(&name, args.shared, args.ttl);
-    clerk.keep_alive(&mut lock, Duration::MAX).map_err(plainly)?;
+    clerk.keep_alive(&mut lock, Duration::MAX).map_err(request_failure)?;
     let signals = Interrupts::of(&caught_signals())?;
-    clerk.watch_descriptor(&signals).map_err(plainly)?;
+    clerk.watch_descriptor(&signals).map_err(request_failure)?;
     let result = Holder { clerk: &mut clerk, lock, args, settings, signals: &signals, parent }
         .run(&name, until);
-    clerk.unwatch_descriptor(&signals).map_err(plainly)?;
+    clerk.unwatch_descriptor(&signals).map_err(request_failure)?;
     result
 }
 
@@ -84,9 +84,9 @@ impl Holder<'_> {
                     Ok(()) | Err(ClerkError::LockLost) => taken(self.clerk, name, self.args),
                     // An unknown outcome does no harm here, because the claim expires anyway.
                     Err(ClerkError::Unknown { endpoints, .. }) => {
-                        plainly(ClerkError::NotDone { endpoints })
+                        request_failure(ClerkError::NotDone { endpoints })
                     }
-                    Err(error) => plainly(error),
+                    Err(error) => request_failure(error),
                 });
             }
             Err(failure) => Err(failure),
@@ -110,7 +110,7 @@ impl Holder<'_> {
             if self.lock.has_ended() {
                 return Err(match kept {
                     Ok(()) | Err(ClerkError::Unknown { .. }) => lost(self.args),
-                    Err(error) => plainly(error),
+                    Err(error) => request_failure(error),
                 });
             }
         }
@@ -185,7 +185,7 @@ impl Holder<'_> {
         let mut warned = None;
         let report = loop {
             while self.next_signal().is_some() {
-                command.pass_on(self.signals, AfterSignal::LetRun);
+                command.forward_signal(self.signals, AfterSignal::LetRun);
             }
             if let Some(report) = command.ended()? {
                 break report;
@@ -213,9 +213,9 @@ impl Holder<'_> {
         while self.next_signal().is_some() {} // they were meant for the command
         match report.code {
             // Despite its exit code, the command may not have finished its work under the lock.
-            0 if is_lost || report.is_late => return Err(lost(self.args)),
+            0 if is_lost || report.missed_deadline => return Err(lost(self.args)),
             0 => return Ok(()),
-            _ if report.is_late => {
+            _ if report.missed_deadline => {
                 warn("the lock could not be renewed in time, so the command was stopped")
             }
             _ if is_lost => warn("the lock was lost while the command ran"),
@@ -260,11 +260,11 @@ fn left(claim: &LockClaim) -> String {
 }
 
 fn shown_time(time: Duration) -> String {
-    one_word(Duration::from_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)))
+    compact_duration(Duration::from_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)))
 }
 
 fn list(clerk: &mut Driver, prefix: &[u8], settings: &Settings) -> Result<(), Failure> {
-    let mut claims = clerk.locks(settings.namespace.key(prefix)).map_err(plainly)?;
+    let mut claims = clerk.locks(settings.namespace.key(prefix)).map_err(request_failure)?;
     for claim in &mut claims {
         claim.item.name.drain(..settings.namespace.prefix().len());
     }

@@ -12,7 +12,7 @@ use wire::{MemberChange, MemberRole, NodeStatus};
 use crate::calls;
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{MemberCommand, Mode};
-use crate::failure::{Failure, plainly};
+use crate::failure::{Failure, request_failure};
 use crate::output::escape::escape;
 use crate::output::{self, document, say};
 
@@ -62,7 +62,7 @@ pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Fai
     let position = calls::run(&mut clerk, requests::change_members(change), settings)?.0;
     let start = match new {
         Some((name, peer_addr)) => Some(start_line(
-            &clerk.overview().map_err(plainly)?,
+            &clerk.overview().map_err(request_failure)?,
             &name,
             &peer_addr,
             settings.tls.is_used(),
@@ -85,7 +85,7 @@ pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Fai
 pub(crate) fn transfer(to: Option<String>, settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
     let leader = calls::run(&mut clerk, requests::transfer_leader(to), settings)?;
-    let overview = clerk.overview().map_err(plainly)?;
+    let overview = clerk.overview().map_err(request_failure)?;
     let leader = overview.name_of(leader);
     if overview.rows.iter().any(|row| row.name() == leader && output::avoids_leading(row)) {
         let warning =
@@ -123,7 +123,7 @@ struct Member {
 }
 
 fn list(settings: &Settings) -> Result<(), Failure> {
-    let overview = clerk(settings)?.health().map_err(plainly)?;
+    let overview = clerk(settings)?.health().map_err(request_failure)?;
     let members: Vec<Member> = overview
         .rows
         .iter()

@@ -14,7 +14,7 @@ use crate::command_line::settings::Settings;
 use crate::command_line::{DeleteArgs, Mode};
 use crate::commands::history;
 use crate::commands::scans::{self, Streamed};
-use crate::failure::{Failure, plainly};
+use crate::failure::{Failure, request_failure};
 use crate::output::escape::escape;
 use crate::output::{document, key_count, say, warn};
 
@@ -46,7 +46,7 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
         let stored = settings.namespace.key(prefix.as_bytes());
         let written =
             calls::settle(settings, OwnedOp::delete_prefix(&stored), "delete", &arguments)?;
-        let deleted = Transacted::try_from(written).map_err(plainly)?.deleted;
+        let deleted = Transacted::try_from(written).map_err(request_failure)?.deleted;
         (deleted.into(), written.position)
     };
     if keys == 0 {

@@ -16,7 +16,7 @@ use crate::calls::interrupts::Interrupts;
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{Mode, RangeArgs, ScanArgs};
 use crate::commands::history::reads;
-use crate::failure::{Failure, plainly};
+use crate::failure::{Failure, request_failure};
 use crate::input::lines;
 use crate::output::escape::escape;
 use crate::output::{self, Items, document, json, say};
@@ -115,11 +115,11 @@ pub(crate) fn stream(
         output::age(&mut io::stderr(), settings.mode, position, page.age_ms)?;
     }
     let interrupts = Interrupts::catch()?;
-    clerk.watch_descriptor(&interrupts).map_err(plainly)?;
+    clerk.watch_descriptor(&interrupts).map_err(request_failure)?;
     let count = Scan::new(&mut clerk, page, next)
-        .map_err(plainly)
+        .map_err(request_failure)
         .and_then(|scan| print(scan, settings, &interrupts, write));
-    clerk.unwatch_descriptor(&interrupts).map_err(plainly)?;
+    clerk.unwatch_descriptor(&interrupts).map_err(request_failure)?;
     Ok(Streamed { position, count: count? })
 }
 
@@ -134,7 +134,7 @@ fn print(
     let mut last_key = Vec::new();
     loop {
         let items = scan
-            .next_items_unless(|| interrupts.came())
+            .next_items_unless(|| interrupts.take_pending())
             .map_err(|error| cut_short(error, count, &last_key))?;
         let Some(mut items) = items else { return Err(Failure::Stopped(interrupts.last())) };
         settings.namespace.strip(&mut items);
@@ -142,7 +142,7 @@ fn print(
         count += items.len();
         last_key.clone_from(&last.key);
         // The reader of the output may be slow, and the user may press Ctrl-C meanwhile.
-        interrupts.let_through(|| say(|out| write(out, &items)))?;
+        interrupts.with_signals_unblocked(|| say(|out| write(out, &items)))?;
     }
 }
 
@@ -150,7 +150,7 @@ fn print(
 /// incomplete.
 fn cut_short(error: ClerkError, count: usize, last_key: &[u8]) -> Failure {
     if count == 0 {
-        return reads::explain(plainly(error));
+        return reads::explain(request_failure(error));
     }
     let hint = format!("the output ends early: {count} keys, the last is {}", escape(last_key));
     Failure::Clerk { error, finish: None, hint: Some(hint) }

@@ -22,7 +22,7 @@ use crate::calls;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk};
 use crate::commands::prefixes;
-use crate::failure::{Failure, plainly};
+use crate::failure::{Failure, request_failure};
 use crate::output::escape::escape;
 use crate::output::{self, document, say, warn};
 
@@ -187,7 +187,7 @@ fn new_token(
         true => UserOp::SetToken { name, token: hash },
         false => UserOp::AddToken { name, token: hash },
     };
-    let made = make(op, "token", settings);
+    let made = apply(op, "token", settings);
     let is_unknown = matches!(
         &made,
         Err(Failure::Clerk { error: ClerkError::Unknown { .. }, .. }
@@ -230,7 +230,7 @@ fn remove_with_leases(name: &str, settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
     let leases: Vec<_> = clerk
         .leases()
-        .map_err(plainly)?
+        .map_err(request_failure)?
         .into_iter()
         .filter(|lease| lease.user.as_deref() == Some(name))
         .collect();
@@ -300,7 +300,7 @@ fn prefix(args: &RoleArgs) -> Result<&[u8], Failure> {
 }
 
 fn change(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<(), Failure> {
-    let position = make(op, command, settings)?;
+    let position = apply(op, command, settings)?;
     say(|out| match settings.mode {
         Mode::Json | Mode::Jsonl => document(out, &Changed { position }),
         _ => Ok(()),
@@ -309,11 +309,11 @@ fn change(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<(), Fail
 
 /// Applies a change to a user, and returns the position of the write. Such a change can safely be
 /// repeated, so an unknown outcome needs no resume token.
-fn make(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failure> {
+fn apply(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failure> {
     let name = op.name();
     let what = match op {
         UserOp::Grant { role, prefix, .. } | UserOp::Revoke { role, prefix, .. } => {
-            described(&Grant { role, prefix: prefix.to_vec() })
+            format_grant(&Grant { role, prefix: prefix.to_vec() })
         }
         _ => String::new(),
     };
@@ -351,7 +351,7 @@ fn users(settings: &Settings) -> Result<Vec<User>, Failure> {
 fn show(users: &[User], settings: &Settings) -> Result<(), Failure> {
     let shown: Vec<Listed<'_>> = users.iter().map(Listed::new).collect();
     let row = |user: &User| {
-        let roles: Vec<String> = user.grants.iter().map(described).collect();
+        let roles: Vec<String> = user.grants.iter().map(format_grant).collect();
         let tokens = match user.tokens.len() {
             0 => "no".to_owned(),
             1 => "yes".to_owned(),
@@ -363,7 +363,7 @@ fn show(users: &[User], settings: &Settings) -> Result<(), Failure> {
 }
 
 /// Formats a grant as it is typed, such as `write app/` or `admin --all`.
-fn described(grant: &Grant) -> String {
+fn format_grant(grant: &Grant) -> String {
     let prefix = if grant.prefix.is_empty() { "--all".to_owned() } else { escape(&grant.prefix) };
     format!("{} {prefix}", grant.role.name())
 }

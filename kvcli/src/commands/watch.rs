@@ -23,7 +23,7 @@ use self::updates::Updates;
 use crate::command_line::WatchArgs;
 use crate::command_line::settings::{Settings, clerk};
 use crate::commands::scans;
-use crate::failure::{Failure, plainly};
+use crate::failure::{Failure, request_failure};
 use crate::{calls, output};
 
 pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
@@ -38,12 +38,12 @@ pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
     let no_keys = requests::position(false);
     let Records { position, .. } = calls::run(&mut clerk, no_keys, settings)?;
     let signals = Signals::catch(args.exec.is_none() && mirror.is_none())?;
-    signals.attach(&mut clerk).map_err(plainly)?;
+    signals.attach(&mut clerk).map_err(request_failure)?;
     let watched = match mirror {
         Some(mirror) => into::keep(&mut clerk, mirror, &args, settings, &signals),
         None => report(&mut clerk, position, &args, settings, &signals),
     };
-    signals.detach(&mut clerk).map_err(plainly)?;
+    signals.detach(&mut clerk).map_err(request_failure)?;
     watched
 }
 

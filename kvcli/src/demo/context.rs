@@ -24,7 +24,7 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The maximum number of attempts to start the cluster, if other processes take the chosen ports.
 const STARTS_MAX: usize = 5;
 /// Interval of status requests. It is short because it limits the accuracy of the measured times.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The error for a check of the demo that has failed.
 #[derive(Debug, thiserror::Error)]
@@ -121,7 +121,7 @@ impl DemoContext {
                     self.described(&statuses)
                 );
             }
-            self.interrupts.sleep(5 * LOOK_EVERY)?;
+            self.interrupts.sleep(5 * POLL_INTERVAL)?;
         }
     }
 
@@ -160,7 +160,7 @@ impl DemoContext {
                     self.described(&statuses)
                 )));
             }
-            self.interrupts.sleep(LOOK_EVERY)?;
+            self.interrupts.sleep(POLL_INTERVAL)?;
         }
     }
 
@@ -189,7 +189,7 @@ impl DemoContext {
                     WAIT_MAX.as_secs()
                 )));
             }
-            self.interrupts.sleep(LOOK_EVERY)?;
+            self.interrupts.sleep(POLL_INTERVAL)?;
         }
     }
 
@@ -251,7 +251,7 @@ impl DemoContext {
                 }
                 return Ok(status);
             }
-            match self.interrupts.sleep(2 * LOOK_EVERY) {
+            match self.interrupts.sleep(2 * POLL_INTERVAL) {
                 Ok(()) | Err(Interrupted(nix::sys::signal::Signal::SIGINT)) => {}
                 Err(interrupted) => {
                     child.kill()?;

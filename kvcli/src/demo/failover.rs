@@ -94,12 +94,12 @@ fn judge(appends: Vec<Op>, read: Op) -> anyhow::Result<String> {
     if unknown > 0 {
         summary += &format!(", {unknown} of unknown outcome");
     }
-    let mut history = Recording::new();
+    let mut recording = Recording::new();
     for op in appends {
-        history.push(op)?;
+        recording.push(op)?;
     }
-    history.push(read)?;
-    let why = match checker::check(&history, &Limits::default()) {
+    recording.push(read)?;
+    let why = match checker::check(&recording, &Limits::default()) {
         Verdict::Linearizable => return Ok(summary),
         Verdict::Violation(why) => format!("a promise was broken: please report this\n{why}"),
         Verdict::Unknown(why) => format!("the check has no verdict: {why}"),

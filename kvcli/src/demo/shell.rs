@@ -77,7 +77,7 @@ impl Controls<'_> {
             Control::Node(verb, name) => act(self.demo, verb, &name),
             Control::Wrong(why) => say(&why).map_err(Into::into),
         };
-        self.go_on(done)
+        self.report_error(done)
     }
 
     /// Runs a kvcli command on the terminal, and returns its exit code.
@@ -93,13 +93,13 @@ impl Controls<'_> {
             code = u8::try_from(number).unwrap_or(u8::MAX);
             Ok(())
         });
-        self.go_on(done)?;
+        self.report_error(done)?;
         Ok(code)
     }
 
     /// Prints the error of a command, so that the shell can continue. Only an interrupt or a
     /// failure of standard output is returned.
-    fn go_on(&mut self, done: anyhow::Result<()>) -> anyhow::Result<()> {
+    fn report_error(&mut self, done: anyhow::Result<()>) -> anyhow::Result<()> {
         // Also report a node that has ended by itself.
         match done.and_then(|()| Ok(self.demo.cluster.check_running()?)) {
             Err(error) if error.is::<Interrupted>() || error.is::<StdoutFailed>() => Err(error),
@@ -143,26 +143,26 @@ fn act(demo: &mut DemoContext, verb: Verb, name: &str) -> anyhow::Result<()> {
         (Verb::Resume, ProcessState::Running) => Ok(say(&format!("{name} is not paused"))?),
         (Verb::Kill, _) => {
             demo.cluster.nodes[at].kill()?;
-            without(demo, "killed", &name, leader == Some(at), started)
+            report_stopped(demo, "killed", &name, leader == Some(at), started)
         }
         (Verb::Pause, _) => {
             demo.cluster.nodes[at].pause()?;
-            without(demo, "paused", &name, leader == Some(at), started)
+            report_stopped(demo, "paused", &name, leader == Some(at), started)
         }
         (Verb::Restart, _) => {
             demo.cluster.restart(at)?;
-            back(demo, "restarted", &name, at, started)
+            report_running_again(demo, "restarted", &name, at, started)
         }
         (Verb::Resume, _) => {
             demo.cluster.nodes[at].resume()?;
-            back(demo, "resumed", &name, at, started)
+            report_running_again(demo, "resumed", &name, at, started)
         }
     }
 }
 
 /// Reports that a node was killed or paused. If it was the leader, also waits for a new one and
 /// prints how long that took.
-fn without(
+fn report_stopped(
     demo: &mut DemoContext,
     what: &str,
     name: &str,
@@ -186,7 +186,7 @@ fn without(
 }
 
 /// Reports that a node was restarted or resumed, and how long it took to catch up.
-fn back(
+fn report_running_again(
     demo: &mut DemoContext,
     what: &str,
     name: &str,

@@ -41,9 +41,9 @@ pub(crate) enum ReaderMessage {
 
 /// A handle to the thread that reads and parses the input of `load`.
 pub(crate) struct LineReader {
-    fed: Receiver<ReaderMessage>,
+    messages: Receiver<ReaderMessage>,
     /// An eventfd that wakes the event loop when the reader thread has queued input.
-    pub(crate) bell: Arc<EventFd>,
+    pub(crate) lines_ready: Arc<EventFd>,
 }
 
 impl LineReader {
@@ -53,39 +53,40 @@ impl LineReader {
         open: impl FnOnce() -> io::Result<(R, Vec<String>)> + Send + 'static,
         from_line: u64,
     ) -> io::Result<LineReader> {
-        let bell = Arc::new(EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)?);
-        let (sender, fed) = sync_channel(BATCHES_MAX);
-        let ring = Arc::clone(&bell);
+        let lines_ready =
+            Arc::new(EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)?);
+        let (sender, messages) = sync_channel(BATCHES_MAX);
+        let wake_up = Arc::clone(&lines_ready);
         std::thread::Builder::new().name("lines".into()).spawn(move || {
-            let give = |batch| {
+            let deliver = |batch| {
                 let wanted = sender.send(batch).is_ok();
-                let _ = ring.write(1); // if its counter is full, it is readable anyway
+                let _ = wake_up.write(1); // if its counter is full, it is readable anyway
                 wanted
             };
             match open() {
                 Ok((input, warnings)) => {
                     for warning in warnings {
-                        give(ReaderMessage::Warning(warning));
+                        deliver(ReaderMessage::Warning(warning));
                     }
-                    read(input, from_line, give);
+                    read(input, from_line, deliver);
                 }
-                Err(error) => _ = give(ReaderMessage::Failed(error)),
+                Err(error) => _ = deliver(ReaderMessage::Failed(error)),
             }
         })?;
-        Ok(LineReader { fed, bell })
+        Ok(LineReader { messages, lines_ready })
     }
 
     /// Waits for the next message.
     pub(crate) fn wait(&self) -> ReaderMessage {
-        self.fed.recv().unwrap_or_else(|_| ReaderMessage::Failed(ErrorKind::BrokenPipe.into()))
+        self.messages.recv().unwrap_or_else(|_| ReaderMessage::Failed(ErrorKind::BrokenPipe.into()))
     }
 
     /// Returns the next message without waiting. This resets the eventfd, so wait for that only
     /// after `None`.
     pub(crate) fn next(&self) -> Option<ReaderMessage> {
-        let _ = self.bell.read(); // resets the eventfd, and fails if it was not set
-        match self.fed.try_recv() {
-            Ok(fed) => Some(fed),
+        let _ = self.lines_ready.read(); // resets the eventfd, and fails if it was not set
+        match self.messages.try_recv() {
+            Ok(message) => Some(message),
             Err(TryRecvError::Empty) => None,
             // the thread has ended without a last message
             Err(TryRecvError::Disconnected) => {
@@ -95,23 +96,23 @@ impl LineReader {
     }
 }
 
-/// Parses the input into lines, and passes them to `give` until that returns false. Lines are
+/// Parses the input into lines, and passes them to `deliver` until that returns false. Lines are
 /// passed on as soon as they are read, because a person may type them one by one.
-fn read(mut input: impl Read, from_line: u64, mut give: impl FnMut(ReaderMessage) -> bool) {
+fn read(mut input: impl Read, from_line: u64, mut deliver: impl FnMut(ReaderMessage) -> bool) {
     // No pair with its line feed is shorter than the mark, so this waits for nothing that a person
     // has yet to type.
     let mut beginning = Vec::new();
     if let Err(error) = input.by_ref().take(MARK_LEN_MAX as u64).read_to_end(&mut beginning) {
-        give(ReaderMessage::Failed(error));
+        deliver(ReaderMessage::Failed(error));
         return;
     }
     match byte_order_mark::skip(&mut beginning) {
         Ok(false) => {}
         Ok(true) => {
-            give(ReaderMessage::SkippedMark);
+            deliver(ReaderMessage::SkippedMark);
         }
         Err(why) => {
-            give(ReaderMessage::Lines(vec![Line { number: 1, pair: Err(why) }]));
+            deliver(ReaderMessage::Lines(vec![Line { number: 1, pair: Err(why) }]));
             return;
         }
     }
@@ -124,7 +125,7 @@ fn read(mut input: impl Read, from_line: u64, mut give: impl FnMut(ReaderMessage
             Ok(count) => count,
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             Err(error) => {
-                give(ReaderMessage::Failed(error));
+                deliver(ReaderMessage::Failed(error));
                 return;
             }
         };
@@ -144,7 +145,7 @@ fn read(mut input: impl Read, from_line: u64, mut give: impl FnMut(ReaderMessage
             line.truncate(1); // one byte is enough to know that the line is not empty
         } else if line.len() > LINE_LEN_MAX {
             lines.push(Line { number, pair: Err("too long to be a pair".into()) });
-            give(ReaderMessage::Lines(lines));
+            deliver(ReaderMessage::Lines(lines));
             return;
         }
         if count == 0 {
@@ -159,12 +160,12 @@ fn read(mut input: impl Read, from_line: u64, mut give: impl FnMut(ReaderMessage
                 }
                 number += 1;
             }
-            if give(ReaderMessage::Lines(lines)) {
-                give(ReaderMessage::End(number - 1));
+            if deliver(ReaderMessage::Lines(lines)) {
+                deliver(ReaderMessage::End(number - 1));
             }
             return;
         }
-        if !lines.is_empty() && !give(ReaderMessage::Lines(lines)) {
+        if !lines.is_empty() && !deliver(ReaderMessage::Lines(lines)) {
             return;
         }
     }
@@ -189,8 +190,8 @@ mod tests {
     /// Reads the whole input, and returns a short text for each line and each other message.
     fn all(input: impl Read, from_line: u64) -> Vec<String> {
         let mut all = Vec::new();
-        read(input, from_line, |fed| {
-            match fed {
+        read(input, from_line, |message| {
+            match message {
                 ReaderMessage::Lines(lines) => {
                     all.extend(lines.into_iter().map(|Line { number, pair }| match pair {
                         Ok(Pair { key, value, .. }) => {
@@ -269,21 +270,23 @@ mod tests {
     #[test]
     fn the_reader_thread_wakes_the_poller_for_each_batch_and_for_the_end_of_input() {
         let reader = LineReader::new(|| Ok((&b"a\t1\n"[..], Vec::new())), 1).unwrap();
-        let mut came = Vec::new();
-        while came.len() < 3 {
+        let mut received = Vec::new();
+        while received.len() < 3 {
             match reader.next() {
-                Some(ReaderMessage::Lines(lines)) => came.push(format!("{} lines", lines.len())),
-                Some(ReaderMessage::End(count)) => came.push(format!("end after {count}")),
+                Some(ReaderMessage::Lines(lines)) => {
+                    received.push(format!("{} lines", lines.len()))
+                }
+                Some(ReaderMessage::End(count)) => received.push(format!("end after {count}")),
                 Some(other) => panic!("{other:?}"),
                 None => {
                     let mut wait = [nix::poll::PollFd::new(
-                        std::os::fd::AsFd::as_fd(&*reader.bell),
+                        std::os::fd::AsFd::as_fd(&*reader.lines_ready),
                         nix::poll::PollFlags::POLLIN,
                     )];
                     nix::poll::poll(&mut wait, nix::poll::PollTimeout::NONE).unwrap();
                 }
             }
         }
-        assert_eq!(came, ["1 lines", "0 lines", "end after 1"]);
+        assert_eq!(received, ["1 lines", "0 lines", "end after 1"]);
     }
 }

@@ -11,16 +11,16 @@ use rustyline::hint::Hinter;
 use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
 
-use crate::command_line::{self, PLAIN};
+use crate::command_line::{self, PLACEHOLDER};
 
 /// The maximum number of keys that are offered as completions.
 const KEYS_MAX: usize = 100;
 /// How long completion waits for the cluster before it offers no keys.
 const KEYS_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The clap ids of the arguments that take keys or prefixes of keys.
-const KEYS: [&str; 5] = ["key", "keys", "prefix", "from", "to"];
+const KEY_ARGUMENTS: [&str; 5] = ["key", "keys", "prefix", "from", "to"];
 /// The commands that cannot run inside a shell, and so are not offered.
-const ELSEWHERE: [&str; 2] = ["shell", "demo"];
+const UNAVAILABLE_COMMANDS: [&str; 2] = ["shell", "demo"];
 
 pub(super) struct Completion {
     pub(super) endpoints: Vec<String>,
@@ -72,7 +72,7 @@ impl Completion {
                 None => (&self.controls, before.len() - controls.len()),
                 Some(blank) => (&self.nodes, before.len() - controls.len() + blank + 1),
             };
-            return (begin, only(known.clone(), &before[begin..]));
+            return (begin, matching(known.clone(), &before[begin..]));
         }
         let words::Unfinished { mut earlier, begin, word } = words::unfinished(before.as_bytes());
         if earlier.first().is_some_and(|word| word == "kvcli") {
@@ -80,7 +80,7 @@ impl Completion {
         }
         let word = String::from_utf8_lossy(&word);
         match expected(&earlier, &word) {
-            Expected::Word(known) => (begin, only(known, &word)),
+            Expected::Word(known) => (begin, matching(known, &word)),
             Expected::Key { namespace, endpoints } => {
                 let namespace = namespace
                     .map_or_else(|| self.namespace.clone(), |given| Namespace::new(&given));
@@ -139,14 +139,14 @@ fn expected(earlier: &[OsString], word: &str) -> Expected {
     let line = [OsStr::new("kvcli")]
         .into_iter()
         .chain(earlier.iter().map(OsString::as_os_str))
-        .chain([OsStr::new(PLAIN)]);
+        .chain([OsStr::new(PLACEHOLDER)]);
     let matches =
         definition.clone().ignore_errors(true).try_get_matches_from(line).unwrap_or_default();
     let Some((name, arguments)) = matches.subcommand() else {
         return Expected::Word(match word.starts_with('-') {
             true => options(&definition),
             false => commands()
-                .filter(|name| !ELSEWHERE.contains(&name.as_str()))
+                .filter(|name| !UNAVAILABLE_COMMANDS.contains(&name.as_str()))
                 .chain(["exit", "quit"].map(str::to_owned))
                 .collect(),
         });
@@ -159,10 +159,10 @@ fn expected(earlier: &[OsString], word: &str) -> Expected {
             .try_get_raw(id)
             .ok()
             .flatten()
-            .is_some_and(|mut values| values.any(|value| value == PLAIN))
+            .is_some_and(|mut values| values.any(|value| value == PLACEHOLDER))
     };
     let given = |id| arguments.try_get_one::<String>(id).ok().flatten().cloned();
-    match KEYS.iter().any(is_plain) {
+    match KEY_ARGUMENTS.iter().any(is_plain) {
         true => Expected::Key { namespace: given("namespace"), endpoints: given("endpoints") },
         false => Expected::Word(Vec::new()), // values are not completed
     }
@@ -173,7 +173,7 @@ fn options(command: &clap::Command) -> Vec<String> {
 }
 
 /// Returns the words of `known` that begin with `typed`, as sorted completions.
-fn only(mut known: Vec<String>, typed: &str) -> Vec<Pair> {
+fn matching(mut known: Vec<String>, typed: &str) -> Vec<Pair> {
     known.retain(|candidate| candidate.starts_with(typed));
     known.sort();
     pairs(known)

@@ -81,7 +81,7 @@ fn run(arguments: &[OsString], signals: &Interrupts) -> anyhow::Result<()> {
         }
         Err(error) => Report {
             code: if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { CANNOT_EXECUTE },
-            is_late: false,
+            missed_deadline: false,
             error: Some(error.to_string()),
         },
     };
@@ -129,13 +129,13 @@ impl Deadlines {
 
 impl Supervisor {
     fn run(&mut self, signals: &Interrupts) -> Report {
-        let mut is_late = false;
+        let mut missed_deadline = false;
         loop {
             self.relay(signals);
             self.take_orders();
             let now = since_boot();
             let Deadlines { stop_at, kill_at } = self.deadlines.unwrap_or(Deadlines::NEVER);
-            is_late |= stop_at <= now && self.code.is_none();
+            missed_deadline |= stop_at <= now && self.code.is_none();
             // Without a lock, a command that ends by itself may leave a daemon.
             if !self.reap()
                 || self.deadlines.is_none()
@@ -165,7 +165,7 @@ impl Supervisor {
                 poll(&mut descriptors, PollTimeout::try_from(wait).unwrap_or(PollTimeout::ZERO));
         }
         self.relay(signals);
-        Report { code: self.code.unwrap_or(u8::MAX), is_late, error: None }
+        Report { code: self.code.unwrap_or(u8::MAX), missed_deadline, error: None }
     }
 
     /// Forwards the signals that the supervisor receives to kvcli, so that `kill $PPID` in the

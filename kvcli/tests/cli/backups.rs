@@ -11,7 +11,7 @@ use crate::program::{CommandOutput, command_at, run, run_at};
 
 fn node() -> Fake {
     let node = Fake::new(Behaviour::Serves);
-    node.hold((0..9_u8).map(|n| (vec![n, b'\n'], vec![n; 1000])));
+    node.store((0..9_u8).map(|n| (vec![n, b'\n'], vec![n; 1000])));
     node
 }
 

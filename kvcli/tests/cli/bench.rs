@@ -140,7 +140,7 @@ fn bench_counts_refused_requests_as_errors() {
     while sessions(&node).len() < 3 || node.asked().len() < 10 {
         std::thread::yield_now();
     }
-    node.behave(Behaviour::Answers(Reply::Busy { reason: BusyReason::Full }));
+    node.set_behaviour(Behaviour::Answers(Reply::Busy { reason: BusyReason::Full }));
     let ran = CommandOutput::from(running.wait_with_output().unwrap()).expect(1);
     assert!(number(&figures(&ran), "errors") > 0, "{ran:?}");
 }
@@ -154,7 +154,7 @@ fn a_failover_is_reported_as_a_gap_and_not_as_an_error() {
     while sessions(&node).len() < 3 || node.asked().len() < 10 {
         std::thread::yield_now();
     }
-    node.behave(Behaviour::LosesAnswers(5));
+    node.set_behaviour(Behaviour::LosesAnswers(5));
     let found = figures(&CommandOutput::from(running.wait_with_output().unwrap()).expect(0));
     assert!(number(&found, "errors") == 0 && number(&found, "longest_gap_ms") > 0, "{found}");
 }

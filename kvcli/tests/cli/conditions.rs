@@ -77,12 +77,12 @@ fn resuming_a_cas_after_a_lost_reply_returns_its_original_success() {
     for condition in [&["--expect", "it's"][..], &["--version", "1"], &["--expect=it's"]] {
         let node = Fake::new(Behaviour::Serves);
         run_at(&[&node], ["put", "k", "it's"]).expect(0);
-        node.behave(Behaviour::LosesAnswers(usize::MAX));
+        node.set_behaviour(Behaviour::LosesAnswers(usize::MAX));
         let finish =
             run_at(&[&node], [&["--timeout", "300ms", "cas", "k", "-new"], condition].concat())
                 .expect(4)
                 .finish();
-        node.behave(Behaviour::Serves);
+        node.set_behaviour(Behaviour::Serves);
         for _ in 0..2 {
             let line = format!("{} {finish}", env!("CARGO_BIN_EXE_kvcli"));
             let ran = std::process::Command::new("bash")
@@ -131,7 +131,7 @@ fn an_increment_prints_the_sum_and_refuses_values_that_are_not_numbers() {
 fn resuming_an_increment_after_a_lost_reply_prints_the_original_sum() {
     let node = Fake::new(Behaviour::LosesAnswers(usize::MAX));
     let finish = run_at(&[&node], ["--timeout", "300ms", "incr", "k", "-3"]).expect(4).finish();
-    node.behave(Behaviour::Serves);
+    node.set_behaviour(Behaviour::Serves);
     run_at(&[&node], ["incr", "k", "10"]).expect(0);
     let token = finish.split(' ').nth(1).unwrap();
     for _ in 0..2 {
@@ -149,7 +149,7 @@ fn the_resume_token_of_a_cas_is_refused_with_another_condition() {
     let finish =
         run_at(&[&node], ["--timeout", "300ms", "cas", "k", "--absent", "v"]).expect(4).finish();
     let token = finish.split(' ').nth(1).unwrap();
-    node.behave(Behaviour::Serves);
+    node.set_behaviour(Behaviour::Serves);
     run_at(&[&node], ["--resume", token, "cas", "k", "--version", "1", "v"]).expect(2);
     run_at(&[&node], ["--resume", token, "put", "k", "v"]).expect(2);
     run_at(&[&node], ["--resume", token, "cas", "k", "--absent", "v"]).expect(0);

@@ -6,8 +6,8 @@ use crate::program::{run, run_at};
 fn cluster() -> [Fake; 3] {
     let [n1, n2, n3] = Fake::cluster([Behaviour::Serves, Behaviour::Silent, Behaviour::Silent]);
     let follows = Behaviour::Follows(Some(n1.address.clone()));
-    n2.behave(follows.clone());
-    n3.behave(follows);
+    n2.set_behaviour(follows.clone());
+    n3.set_behaviour(follows);
     [n1, n2, n3]
 }
 
@@ -21,7 +21,7 @@ fn doctor_finds_no_problem_in_a_healthy_cluster() {
 fn doctor_reports_an_unreachable_member_and_a_fast_clock_with_advice() {
     let [n1, n2, n3] = cluster();
     n2.run_clock_at(10.0);
-    n3.behave(Behaviour::Silent);
+    n3.set_behaviour(Behaviour::Silent);
     let ran = run_at(&[&n1], ["doctor", "-o", "json"]).expect(1);
     let found: serde_json::Value = serde_json::from_slice(&ran.stdout).unwrap();
     assert_eq!(
@@ -52,9 +52,9 @@ fn doctor_exits_3_and_lists_the_endpoints_if_no_node_is_reachable() {
 #[test]
 fn doctor_prints_the_start_command_for_a_member_that_has_never_run() {
     let [n1, n2, n3] = cluster();
-    n3.behave(Behaviour::Silent);
-    n1.unform();
-    n2.unform();
+    n3.set_behaviour(Behaviour::Silent);
+    n1.set_forming();
+    n2.set_forming();
     let text = run_at(&[&n1], ["doctor"]).expect(1).text();
     let command = "kvnode init --data-dir n3 --name n3 --cluster n1=n1:7217,n2=n2:7217,n3=n3:7217 \
                    && kvnode run --data-dir n3 --listen-client n3:7117";

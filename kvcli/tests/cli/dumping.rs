@@ -10,7 +10,7 @@ fn node() -> Fake {
     let node = Fake::new(Behaviour::Serves);
     let pairs: [(&[u8], &[u8]); 5] =
         [(b"b", b"2\r"), (b"a", b"1"), (b"\xff", b"\x00"), (b"{", b"3"), (b"c", b"two\nlines")];
-    node.hold(pairs.map(|(key, value)| (key.to_vec(), value.to_vec())));
+    node.store(pairs.map(|(key, value)| (key.to_vec(), value.to_vec())));
     node
 }
 

@@ -128,8 +128,8 @@ fn a_read_without_a_reply_exits_3() {
 
 #[test]
 fn a_write_without_a_reply_exits_4_with_a_resume_token() {
-    for manner in [Behaviour::Mute, Behaviour::Answers(Reply::LeadershipLost)] {
-        let node = Fake::new(manner);
+    for behaviour in [Behaviour::Mute, Behaviour::Answers(Reply::LeadershipLost)] {
+        let node = Fake::new(behaviour);
         let ran = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v"]).expect(4);
         assert!(ran.finish().ends_with(" put k v"), "{ran:?}");
         let ran = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v", "-o", "json"]).expect(4);
@@ -215,7 +215,7 @@ fn an_interrupted_write_prints_a_working_resume_command() {
     for (signal, code) in [(Signal::SIGINT, 130), (Signal::SIGTERM, 143)] {
         let node = Fake::new(Behaviour::Mute);
         let finish = interrupted(&node, &["put", "k", "v"], signal).expect(code).finish();
-        node.behave(Behaviour::Serves);
+        node.set_behaviour(Behaviour::Serves);
         let args: Vec<&str> = finish.split(' ').collect();
         run_at(&[&node], args).expect(0);
         assert_eq!(node.value(b"k"), Some(b"v".to_vec()));

@@ -59,7 +59,7 @@ pub(crate) struct Fake {
 }
 
 struct Shared {
-    manner: Behaviour,
+    behaviour: Behaviour,
     id: u64,
     members: Vec<(u64, String)>,
     unformed: bool,
@@ -78,7 +78,7 @@ struct Shared {
     /// The number of further writes to serve before the node starts to hold writes back.
     served_until: Option<usize>,
     /// The replies to held-back writes that have since been applied.
-    late: Vec<Reply>,
+    delayed_replies: Vec<Reply>,
     asked: Vec<String>,
     /// The time at which the node started, from which its uptime is computed.
     started: Instant,
@@ -90,7 +90,7 @@ struct Shared {
     /// The number of further pages to serve before replying `ScanLost`.
     pages_left: usize,
     /// The number of further writes to accept before replying that memory is full.
-    room: usize,
+    writes_left: usize,
 }
 
 /// The value of a key, with its version and the position of its last write.
@@ -108,16 +108,17 @@ struct OpenScan {
 
 impl Fake {
     /// Starts a fake cluster of one node.
-    pub(crate) fn new(manner: Behaviour) -> Fake {
-        let fake = Fake::listening("127.0.0.1:0".parse().expect("an address"), manner);
+    pub(crate) fn new(behaviour: Behaviour) -> Fake {
+        let fake = Fake::listening("127.0.0.1:0".parse().expect("an address"), behaviour);
         fake.join(1, &[(1, fake.address.clone())]);
         fake
     }
 
     /// Starts a fake cluster of three nodes.
-    pub(crate) fn cluster(manners: [Behaviour; 3]) -> [Fake; 3] {
-        let fakes = manners
-            .map(|manner| Fake::listening("127.0.0.1:0".parse().expect("an address"), manner));
+    pub(crate) fn cluster(behaviours: [Behaviour; 3]) -> [Fake; 3] {
+        let fakes = behaviours.map(|behaviour| {
+            Fake::listening("127.0.0.1:0".parse().expect("an address"), behaviour)
+        });
         let members: Vec<(u64, String)> =
             (1..).zip(&fakes).map(|(id, fake)| (id, fake.address.clone())).collect();
         for (id, fake) in (1..).zip(&fakes) {
@@ -127,19 +128,19 @@ impl Fake {
     }
 
     /// Starts a fake cluster of one node that listens at `address`.
-    pub(crate) fn at(address: SocketAddr, manner: Behaviour) -> Fake {
-        let fake = Fake::listening(address, manner);
+    pub(crate) fn at(address: SocketAddr, behaviour: Behaviour) -> Fake {
+        let fake = Fake::listening(address, behaviour);
         fake.join(1, &[(1, fake.address.clone())]);
         fake
     }
 
     /// Sets how the node treats requests from now on.
-    pub(crate) fn behave(&self, manner: Behaviour) {
-        self.shared().manner = manner;
+    pub(crate) fn set_behaviour(&self, behaviour: Behaviour) {
+        self.shared().behaviour = behaviour;
     }
 
     /// Makes the node report that its cluster is still forming.
-    pub(crate) fn unform(&self) {
+    pub(crate) fn set_forming(&self) {
         self.shared().unformed = true;
     }
 
@@ -156,20 +157,20 @@ impl Fake {
     }
 
     /// Returns the replies to held-back writes that have since been applied.
-    pub(crate) fn late(&self) -> Vec<Reply> {
-        self.shared().late.clone()
+    pub(crate) fn delayed_replies(&self) -> Vec<Reply> {
+        self.shared().delayed_replies.clone()
     }
 
     /// Evicts the sessions of all held-back writes.
     pub(crate) fn forget_sessions(&self) {
         let mut shared = self.shared();
         let sessions: Vec<SessionId> =
-            shared.held.iter().filter_map(|command| Some(call_of(command)?.session)).collect();
+            shared.held.iter().filter_map(|command| Some(write_id_of(command)?.session)).collect();
         shared.forgotten.extend(sessions);
     }
 
     /// Sets the applied index.
-    pub(crate) fn apply_to(&self, index: u64) {
+    pub(crate) fn set_applied_index(&self, index: u64) {
         self.shared().applied_index = index;
     }
 
@@ -189,12 +190,12 @@ impl Fake {
     }
 
     /// Makes the node reply that its memory is full after `writes` further writes.
-    pub(crate) fn room_for(&self, writes: usize) {
-        self.shared().room = writes;
+    pub(crate) fn become_full_after(&self, writes: usize) {
+        self.shared().writes_left = writes;
     }
 
     /// Stores key/value pairs directly, without requests.
-    pub(crate) fn hold(&self, pairs: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) {
+    pub(crate) fn store(&self, pairs: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) {
         let mut shared = self.shared();
         for (key, value) in pairs {
             shared.applied_index += 1;
@@ -224,11 +225,11 @@ impl Fake {
         shared.members = members.to_vec();
     }
 
-    fn listening(address: SocketAddr, manner: Behaviour) -> Fake {
+    fn listening(address: SocketAddr, behaviour: Behaviour) -> Fake {
         let listener = TcpListener::bind(address).expect("a listener");
         let address = listener.local_addr().expect("its address").to_string();
         let shared = Shared {
-            manner,
+            behaviour,
             id: 1,
             members: Vec::new(),
             unformed: false,
@@ -240,21 +241,21 @@ impl Fake {
             held: Vec::new(),
             let_through_at: None,
             served_until: None,
-            late: Vec::new(),
+            delayed_replies: Vec::new(),
             asked: Vec::new(),
             started: Instant::now(),
             clock_rate: 1.0,
             age_ms: None,
             scans: Vec::new(),
             pages_left: usize::MAX,
-            room: usize::MAX,
+            writes_left: usize::MAX,
         };
         let fake = Fake { address, shared: Arc::new(Mutex::new(shared)) };
         let node = fake.clone();
         thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let node = node.clone();
-                thread::spawn(move || node.talk(stream));
+                thread::spawn(move || node.serve_connection(stream));
             }
         });
         fake
@@ -265,15 +266,15 @@ impl Fake {
     }
 
     /// Serves one connection until either side closes it.
-    fn talk(&self, mut stream: TcpStream) -> Option<()> {
+    fn serve_connection(&self, mut stream: TcpStream) -> Option<()> {
         let mut buffer = FrameBuffer::new(FRAME_BODY_LEN_MAX);
         loop {
             let count = stream.read(buffer.space()).ok().filter(|count| *count > 0)?;
             buffer.filled(count);
             while let Some(frame) = buffer.next().ok()? {
-                let manner = self.shared().manner.clone();
+                let behaviour = self.shared().behaviour.clone();
                 let mut out = Vec::new();
-                match (frame.kind, manner) {
+                match (frame.kind, behaviour) {
                     (_, Behaviour::Silent) => {}
                     (_, Behaviour::Garbage) => {
                         out.extend_from_slice(b"HTTP/1.1 400 Bad Request\r\n\r\n")
@@ -293,26 +294,26 @@ impl Fake {
                     (_, Behaviour::Mute) => {
                         self.shared().asked.push("unheard".into());
                     }
-                    (_, manner) => {
+                    (_, behaviour) => {
                         let (id, request) = wire::decode_request(frame).ok()?;
                         if request == Request::Members {
                             continue;
                         }
                         if let (Behaviour::HoldsBack, Request::Write { command }) =
-                            (&manner, &request)
+                            (&behaviour, &request)
                         {
                             let mut shared = self.shared();
                             shared.held.push(command.to_vec());
                             shared.asked.push("held".into());
                             continue;
                         }
-                        if manner == Behaviour::FirstPages
+                        if behaviour == Behaviour::FirstPages
                             && matches!(request, Request::Read(Query::ScanNext { .. }))
                         {
                             self.shared().asked.push("unheard".into());
                             continue;
                         }
-                        let reply = self.answer(&request, &manner)?;
+                        let reply = self.answer(&request, &behaviour)?;
                         wire::encode_reply(id, &reply, &mut out);
                     }
                 }
@@ -342,20 +343,20 @@ impl Fake {
     }
 
     /// Returns the reply to a request, or `None` to close the connection.
-    fn answer(&self, request: &Request<'_>, manner: &Behaviour) -> Option<Reply> {
+    fn answer(&self, request: &Request<'_>, behaviour: &Behaviour) -> Option<Reply> {
         let mut shared = self.shared();
         shared.asked.push(name_of(request));
         if matches!(request, Request::Status) {
             return Some(Reply::Status(Box::new(shared.status())));
         }
-        match manner {
+        match behaviour {
             Behaviour::Answers(reply) => Some(reply.clone()),
             Behaviour::Follows(leader) => {
                 let client_addr = leader.clone().unwrap_or_default();
                 Some(Reply::NotLeader { leader: shared.leader(), client_addr })
             }
             Behaviour::LosesAnswers(left) => {
-                shared.manner =
+                shared.behaviour =
                     if *left > 1 { Behaviour::LosesAnswers(left - 1) } else { Behaviour::Serves };
                 shared.serve(request);
                 None
@@ -372,7 +373,7 @@ impl Fake {
 
 impl Shared {
     fn leader(&self) -> Option<NodeId> {
-        match &self.manner {
+        match &self.behaviour {
             Behaviour::Follows(leader) => {
                 let leader = leader.as_ref()?;
                 self.members
@@ -400,7 +401,7 @@ impl Shared {
                 let reply = self.run(command);
                 self.served_until = self.served_until.map(|left| left - 1);
                 if self.served_until.take_if(|left| *left == 0).is_some() {
-                    self.manner = Behaviour::HoldsBack;
+                    self.behaviour = Behaviour::HoldsBack;
                 }
                 self.let_through_at = self.let_through_at.map(|left| left.saturating_sub(1));
                 self.let_through();
@@ -479,34 +480,34 @@ impl Shared {
         if self.let_through_at == Some(0) {
             for command in std::mem::take(&mut self.held) {
                 let reply = self.run(&command).expect("a write");
-                self.late.push(reply);
+                self.delayed_replies.push(reply);
             }
         }
     }
 
     /// Applies a command like a real node.
     fn run(&mut self, command: &[u8]) -> Option<Reply> {
-        let Command::Write { write_id: call, op } = Command::decode(command).ok()? else {
+        let Command::Write { write_id, op } = Command::decode(command).ok()? else {
             return None;
         };
-        if self.forgotten.contains(&call.session) {
+        if self.forgotten.contains(&write_id.session) {
             return Some(Reply::SessionExpired);
         }
-        let first_unanswered = self.first_unanswered.entry(call.session).or_default();
-        *first_unanswered = call.first_unanswered.max(*first_unanswered);
-        if call.seq < *first_unanswered {
+        let first_unanswered = self.first_unanswered.entry(write_id.session).or_default();
+        *first_unanswered = write_id.first_unanswered.max(*first_unanswered);
+        if write_id.seq < *first_unanswered {
             return Some(Reply::Rejected { reason: RejectedReason::Sequence });
         }
-        if let Some(reply) = self.replies.get(&(call.session, call.seq)) {
+        if let Some(reply) = self.replies.get(&(write_id.session, write_id.seq)) {
             return Some(reply.clone());
         }
-        if self.room == 0 {
+        if self.writes_left == 0 {
             return Some(Reply::Busy { reason: BusyReason::Full });
         }
-        self.room -= 1;
+        self.writes_left -= 1;
         self.applied_index += 1;
         let reply = Reply::Written(self.write(&op));
-        self.replies.insert((call.session, call.seq), reply.clone());
+        self.replies.insert((write_id.session, write_id.seq), reply.clone());
         Some(reply)
     }
 
@@ -672,9 +673,9 @@ impl Shared {
     }
 }
 
-fn call_of(command: &[u8]) -> Option<WriteId> {
+fn write_id_of(command: &[u8]) -> Option<WriteId> {
     match Command::decode(command) {
-        Ok(Command::Write { write_id: call, .. }) => Some(call),
+        Ok(Command::Write { write_id, .. }) => Some(write_id),
         _ => None,
     }
 }
@@ -682,8 +683,8 @@ fn call_of(command: &[u8]) -> Option<WriteId> {
 fn name_of(request: &Request<'_>) -> String {
     match request {
         Request::Write { command } => match Command::decode(command) {
-            Ok(Command::Write { write_id: call, .. }) => {
-                format!("write {} {}", call.session.0, call.seq)
+            Ok(Command::Write { write_id, .. }) => {
+                format!("write {} {}", write_id.session.0, write_id.seq)
             }
             _ => "write of something else".into(),
         },

@@ -37,7 +37,7 @@ fn a_put_succeeds_if_only_the_second_endpoint_serves() {
 fn one_endpoint_is_enough_to_find_the_leader() {
     let [leader, follower, _] =
         Fake::cluster([Behaviour::Serves, Behaviour::Follows(None), Behaviour::Silent]);
-    follower.behave(Behaviour::Follows(Some(leader.address.clone())));
+    follower.set_behaviour(Behaviour::Follows(Some(leader.address.clone())));
     run_at(&[&follower], ["put", "k", "v"]).expect(0);
     assert_eq!(leader.value(b"k"), Some(b"v".to_vec()));
     assert!(follower.asked().is_empty(), "its greeting named the leader");

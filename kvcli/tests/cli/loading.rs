@@ -9,7 +9,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::fake::{Behaviour, Fake};
-use crate::program::{CommandOutput, command_at, run_at, run_reading, settle};
+use crate::program::{CommandOutput, command_at, run_at, run_reading, run_resume};
 
 fn lines(count: usize) -> Vec<u8> {
     (0..count)
@@ -28,8 +28,8 @@ fn a_dump_can_be_loaded_and_gives_the_same_dump_again() {
     let from = Fake::new(Behaviour::Serves);
     let odd: [(&[u8], &[u8]); 4] =
         [(b"{", b"}"), (b"a\tb", b"c"), (b"\xff\n", b"\n\xfe"), (b"crlf", b"line\r")];
-    from.hold(odd.map(|(key, value)| (key.to_vec(), value.to_vec())));
-    from.hold((0..=u8::MAX).map(|number| (vec![number, 0], vec![number; 3])));
+    from.store(odd.map(|(key, value)| (key.to_vec(), value.to_vec())));
+    from.store((0..=u8::MAX).map(|number| (vec![number, 0], vec![number; 3])));
     let dumped = run_at(&[&from], ["dump"]).expect(0).stdout;
     for mode in ["plain", "jsonl"] {
         let to = Fake::new(Behaviour::Serves);
@@ -78,8 +78,8 @@ fn csv_and_the_output_of_etcdctl_and_redis_cli_are_loaded_and_resumed_like_lines
         path.to_str().unwrap(),
     ];
     let ran = run_at(&[&node], args).expect(4);
-    node.behave(Behaviour::Serves);
-    settle(&node, &ran.finish()).expect(0);
+    node.set_behaviour(Behaviour::Serves);
+    run_resume(&node, &ran.finish()).expect(0);
     assert_eq!(run_at(&[&node], ["dump"]).expect(0).text(), "users/1\ta@b\nusers/2\tx,y\n");
     let etcd = br#"{"header":{},"kvs":[{"key":"YQ==","value":"MQ=="}],"count":1}"#;
     run_reading(&[&node], etcd, ["load", "--etcd"]).expect(0);
@@ -161,14 +161,14 @@ fn a_load_reports_an_invalid_line_after_writing_all_earlier_ones() {
 #[test]
 fn a_failed_load_is_resumed_where_it_ended() {
     let node = Fake::new(Behaviour::Serves);
-    node.room_for(70);
+    node.become_full_after(70);
     let ran = run_reading(&[&node], &lines(200), ["load"]).expect(3);
     assert!(ran.stderr.ends_with("\n70 lines done, resume with --from-line 71\n"), "{ran:?}");
     assert!(
         ran.stderr.contains("line 71, key key 0070") && ran.stderr.contains("--max-data-bytes"),
         "{ran:?}"
     );
-    node.room_for(usize::MAX);
+    node.become_full_after(usize::MAX);
     let before = writes(&node);
     let ran = run_reading(&[&node], &lines(200), ["load", "--from-line", "71"]).expect(0);
     assert!(ran.stderr.starts_with("130 lines in "), "{ran:?}");
@@ -212,7 +212,7 @@ fn an_interrupted_load_reports_its_progress_even_from_a_slow_pipe() {
         // sleeps because what another thread has can only be polled
         thread::sleep(Duration::from_millis(1));
     }
-    node.behave(Behaviour::Mute);
+    node.set_behaviour(Behaviour::Mute);
     pipe.write_all(b"another\tline\n").unwrap();
     while !node.asked().contains(&"unheard".to_string()) {
         // sleeps because what another thread was asked can only be polled
@@ -229,7 +229,7 @@ fn an_interrupted_load_reports_its_progress_even_from_a_slow_pipe() {
 #[test]
 fn a_wrong_partial_or_damaged_input_is_refused_before_the_first_write() {
     let node = Fake::new(Behaviour::Serves);
-    node.hold((0..9_u8).map(|key| (vec![key], b"a\tb\n".repeat(20_000))));
+    node.store((0..9_u8).map(|key| (vec![key], b"a\tb\n".repeat(20_000))));
     let backup = run_at(&[&node], ["backup", "-"]).expect(0).stdout;
     let cases: [(&[u8], &str, &str); 19] = [
         (&backup[..700_000], "-", "truncated at offset 700000"),

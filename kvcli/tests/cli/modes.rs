@@ -31,7 +31,7 @@ fn on_terminal(node: &Fake, args: &[&str]) -> (Option<i32>, String) {
 fn every_command_works_in_every_output_mode_or_refuses_it_before_it_starts() {
     let headline = "healthy: 1/1 voters, leader n1, term 3, can lose 0\n";
     // The beginning of standard output; `None`: exit 2, and no request was sent.
-    let walks: [(&[&str], [Option<&str>; 5]); 10] = [
+    let cases: [(&[&str], [Option<&str>; 5]); 10] = [
         (
             &["put", "k", "v\x01"],
             [Some("OK\n"), Some(""), None, Some("{\"version\":"), Some("{\"version\":")],
@@ -94,7 +94,7 @@ fn every_command_works_in_every_output_mode_or_refuses_it_before_it_starts() {
             [Some("OK\n"), Some(""), None, Some("{\"existed\":"), Some("{\"existed\":")],
         ),
     ];
-    for (command, expected) in walks {
+    for (command, expected) in cases {
         for (mode, begins) in ["table", "plain", "raw", "json", "jsonl"].into_iter().zip(expected) {
             let node = Fake::new(Behaviour::Serves);
             run_at(&[&node], ["put", "k", "v\x01"]).expect(0);

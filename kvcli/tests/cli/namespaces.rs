@@ -2,7 +2,7 @@
 //! without its name.
 
 use crate::fake::{Behaviour, Fake};
-use crate::program::{run_at, run_reading, settle};
+use crate::program::{run_at, run_reading, run_resume};
 
 #[test]
 fn t73_a_key_in_two_namespaces_stays_two_keys() {
@@ -105,8 +105,8 @@ fn a_write_is_resumed_in_its_original_namespace() {
     let mut command = crate::program::command_at(&[&node]);
     command.env("KVCLI_NAMESPACE", "it's mine").args(["--timeout", "300ms", "append", "k", "v"]);
     let finish = crate::program::feed(command, b"").expect(4).finish();
-    node.behave(Behaviour::Serves);
-    settle(&node, &finish).expect(0);
+    node.set_behaviour(Behaviour::Serves);
+    run_resume(&node, &finish).expect(0);
     assert_eq!(node.keys(), [b"it's mine/k".to_vec()], "{finish}");
 }
 

@@ -113,12 +113,12 @@ pub(crate) fn feed(mut command: Command, stdin: &[u8]) -> CommandOutput {
 }
 
 /// Runs the printed resume command `finish` in a shell, as a user would.
-pub(crate) fn settle(node: &Fake, finish: &str) -> CommandOutput {
-    settle_reading(node, finish, b"")
+pub(crate) fn run_resume(node: &Fake, finish: &str) -> CommandOutput {
+    run_resume_reading(node, finish, b"")
 }
 
 /// Runs the printed resume command `finish` in a shell, with `stdin` as its standard input.
-pub(crate) fn settle_reading(node: &Fake, finish: &str, stdin: &[u8]) -> CommandOutput {
+pub(crate) fn run_resume_reading(node: &Fake, finish: &str, stdin: &[u8]) -> CommandOutput {
     let mut shell = Command::new("bash");
     shell.args(["-c", &format!("{} {finish}", env!("CARGO_BIN_EXE_kvcli"))]);
     shell

@@ -15,7 +15,7 @@ use crate::program::{CommandOutput, command_at, run_at};
 
 fn node_with(keys: &[&str]) -> Fake {
     let node = Fake::new(Behaviour::Serves);
-    node.hold(keys.iter().map(|key| (key.as_bytes().to_vec(), key.to_uppercase().into_bytes())));
+    node.store(keys.iter().map(|key| (key.as_bytes().to_vec(), key.to_uppercase().into_bytes())));
     node
 }
 
@@ -49,7 +49,7 @@ fn a_scan_prints_the_requested_range_in_order_across_pages() {
 #[test]
 fn a_prefix_may_be_any_bytes() {
     let node = Fake::new(Behaviour::Serves);
-    node.hold(
+    node.store(
         [b"\xfe\xff".to_vec(), b"\xff".to_vec(), b"\xff\xff1".to_vec()]
             .map(|key| (key, b"v".to_vec())),
     );
@@ -91,9 +91,9 @@ fn a_scan_that_is_lost_midway_reports_its_progress() {
 fn a_scan_whose_first_page_is_lost_restarts_on_another_node() {
     let [first, second, _] =
         Fake::cluster([Behaviour::Serves, Behaviour::Serves, Behaviour::Serves]);
-    first.hold([(b"k".to_vec(), b"old".to_vec())]);
+    first.store([(b"k".to_vec(), b"old".to_vec())]);
     first.lose_scans_after(0);
-    second.hold([(b"k".to_vec(), b"v".to_vec())]);
+    second.store([(b"k".to_vec(), b"v".to_vec())]);
     assert_eq!(run_at(&[&first, &second], ["scan"]).expect(0).text(), "k\tv\n");
 }
 
@@ -111,7 +111,7 @@ fn a_closed_pipe_ends_a_scan_with_141_and_no_message() {
 #[test]
 fn a_stale_read_needs_no_leader_and_reports_its_maximum_age() {
     let [follower, _, _] = Fake::cluster([Behaviour::Serves, Behaviour::Silent, Behaviour::Silent]);
-    follower.hold([(b"k".to_vec(), b"v".to_vec())]);
+    follower.store([(b"k".to_vec(), b"v".to_vec())]);
     let ran = run_at(&[&follower], ["get", "--stale", "k"]).expect(0);
     assert_eq!(
         (ran.text().as_str(), ran.stderr.as_str()),
@@ -133,7 +133,7 @@ fn a_stale_read_needs_no_leader_and_reports_its_maximum_age() {
 #[test]
 fn a_scan_without_its_next_page_ends_at_the_timeout_or_on_ctrl_c() {
     let node = node_with(&["a", "b", "c"]);
-    node.behave(Behaviour::FirstPages);
+    node.set_behaviour(Behaviour::FirstPages);
     let ran = run_at(&[&node], ["--timeout", "300ms", "scan"]).expect(3);
     assert!(
         ran.text() == "a\tA\nb\tB\n"

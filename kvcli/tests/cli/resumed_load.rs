@@ -11,7 +11,9 @@ use nix::unistd::Pid;
 use wire::{RefusedReason, RejectedReason, Reply};
 
 use crate::fake::{Behaviour, Fake};
-use crate::program::{CommandOutput, command_at, run_at, run_reading, settle, settle_reading};
+use crate::program::{
+    CommandOutput, command_at, run_at, run_reading, run_resume, run_resume_reading,
+};
 
 /// The input of the loads. Some keys occur twice, so that a delayed write could overwrite a later
 /// value.
@@ -32,12 +34,12 @@ fn held_back() -> (Fake, CommandOutput) {
     let node = Fake::new(Behaviour::HoldsBack);
     let ran = run_reading(&[&node], INPUT, ["--timeout", "300ms", "load"]).expect(4);
     assert_eq!(node.asked().iter().filter(|asked| *asked == "held").count(), 3);
-    node.behave(Behaviour::Serves);
+    node.set_behaviour(Behaviour::Serves);
     (node, ran)
 }
 
-fn refused_late(node: &Fake) -> usize {
-    node.late()
+fn rejected_delayed_writes(node: &Fake) -> usize {
+    node.delayed_replies()
         .iter()
         .filter(|reply| **reply == Reply::Rejected { reason: RejectedReason::Sequence })
         .count()
@@ -48,13 +50,13 @@ fn delayed_writes_never_take_effect_after_the_first_line_of_the_resumed_load() {
     for writes in 0..=6 {
         let (node, ran) = held_back();
         node.let_through_after(writes);
-        settle_reading(&node, &ran.finish(), INPUT).expect(0);
-        assert_eq!(node.late().len(), 3, "it came through, or this test shows nothing");
+        run_resume_reading(&node, &ran.finish(), INPUT).expect(0);
+        assert_eq!(node.delayed_replies().len(), 3, "it came through, or this test shows nothing");
         assert_eq!(
-            refused_late(&node),
+            rejected_delayed_writes(&node),
             if writes == 0 { 0 } else { 3 },
             "behind {writes} writes: {:?}",
-            node.late()
+            node.delayed_replies()
         );
         assert_eq!(dump(&node), loaded(), "it came behind {writes} writes");
     }
@@ -84,13 +86,13 @@ fn the_resume_command_names_the_file_and_the_endpoints_and_can_be_repeated() {
         "{finish}"
     );
     assert!(ran.stderr.contains("\n0 lines done\n"), "{ran:?}");
-    node.behave(Behaviour::Serves);
+    node.set_behaviour(Behaviour::Serves);
     for _ in 0..2 {
-        settle(&Fake::new(Behaviour::Silent), &finish).expect(0);
+        run_resume(&Fake::new(Behaviour::Silent), &finish).expect(0);
         assert_eq!(dump(&node), loaded());
     }
     node.let_through_after(0);
-    assert_eq!((dump(&node), refused_late(&node)), (loaded(), 3));
+    assert_eq!((dump(&node), rejected_delayed_writes(&node)), (loaded(), 3));
 }
 
 #[test]
@@ -112,25 +114,28 @@ fn the_resume_command_accepts_a_file_name_that_looks_like_an_option() {
 fn a_resumed_load_waits_for_the_reply_to_its_first_line() {
     let (node, ran) = held_back();
     let sent = |node: &Fake| node.asked().iter().filter(|asked| *asked == "held").count();
-    node.behave(Behaviour::HoldsBack);
+    node.set_behaviour(Behaviour::HoldsBack);
     let before = sent(&node);
     let again =
-        settle_reading(&node, &format!("--timeout 300ms {}", ran.finish()), INPUT).expect(4);
+        run_resume_reading(&node, &format!("--timeout 300ms {}", ran.finish()), INPUT).expect(4);
     assert_eq!(sent(&node) - before, 1);
     assert_eq!(again.finish(), ran.finish(), "nothing has changed: the same command is still good");
-    node.behave(Behaviour::Serves);
+    node.set_behaviour(Behaviour::Serves);
     node.let_through_after(1);
-    settle_reading(&node, &again.finish(), INPUT).expect(0);
+    run_resume_reading(&node, &again.finish(), INPUT).expect(0);
     // The three late writes of the first load have no effect: the first one is the same write as
     // the resumed line, and gets the same reply.
-    assert_eq!((dump(&node), refused_late(&node), node.late().len()), (loaded(), 3, 4));
+    assert_eq!(
+        (dump(&node), rejected_delayed_writes(&node), node.delayed_replies().len()),
+        (loaded(), 3, 4)
+    );
 }
 
 #[test]
 fn an_interrupt_before_the_first_reply_prints_the_same_resume_command() {
     let (node, ran) = held_back();
     let finish = ran.finish();
-    node.behave(Behaviour::Mute);
+    node.set_behaviour(Behaviour::Mute);
     let mut command = command_at(&[&node]);
     command.args(["load", "--from-line", "1", "--resume", finish.split(' ').nth(1).unwrap()]);
     let mut child =
@@ -143,27 +148,27 @@ fn an_interrupt_before_the_first_reply_prints_the_same_resume_command() {
     kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), Signal::SIGINT).unwrap();
     let again: CommandOutput = CommandOutput::from(child.wait_with_output().unwrap()).expect(130);
     assert_eq!(again.finish(), finish);
-    node.behave(Behaviour::Serves);
-    settle_reading(&node, &finish, INPUT).expect(0);
+    node.set_behaviour(Behaviour::Serves);
+    run_resume_reading(&node, &finish, INPUT).expect(0);
     node.let_through_after(0);
-    assert_eq!((dump(&node), refused_late(&node)), (loaded(), 3));
+    assert_eq!((dump(&node), rejected_delayed_writes(&node)), (loaded(), 3));
 }
 
 #[test]
 fn a_resumed_load_that_is_interrupted_prints_a_new_token() {
     let (node, ran) = held_back();
-    node.room_for(2);
-    let again = settle_reading(&node, &ran.finish(), INPUT).expect(3);
+    node.become_full_after(2);
+    let again = run_resume_reading(&node, &ran.finish(), INPUT).expect(3);
     assert!(
         again.stderr.ends_with("\n2 lines done, resume with --from-line 3\n"),
         "nothing is on its way: {again:?}"
     );
-    node.room_for(usize::MAX);
+    node.become_full_after(usize::MAX);
 
     let (node, ran) = held_back();
     node.hold_back_after(2);
     let again =
-        settle_reading(&node, &format!("--timeout 300ms {}", ran.finish()), INPUT).expect(4);
+        run_resume_reading(&node, &format!("--timeout 300ms {}", ran.finish()), INPUT).expect(4);
     let first = ran.finish();
     let second = again.finish();
     assert!(
@@ -171,21 +176,29 @@ fn a_resumed_load_that_is_interrupted_prints_a_new_token() {
             && second.ends_with(" load --from-line 3"),
         "{second}"
     );
-    node.behave(Behaviour::Serves);
-    settle_reading(&node, &second, INPUT).expect(0);
+    node.set_behaviour(Behaviour::Serves);
+    run_resume_reading(&node, &second, INPUT).expect(0);
     node.let_through_after(0);
     assert_eq!(dump(&node), loaded());
-    assert_eq!(refused_late(&node), node.late().len(), "of both loads: {:?}", node.late());
+    assert_eq!(
+        rejected_delayed_writes(&node),
+        node.delayed_replies().len(),
+        "of both loads: {:?}",
+        node.delayed_replies()
+    );
 }
 
 #[test]
 fn a_load_can_be_resumed_after_its_session_was_evicted() {
     let (node, ran) = held_back();
     node.forget_sessions();
-    let done = settle_reading(&node, &ran.finish(), INPUT).expect(0);
+    let done = run_resume_reading(&node, &ran.finish(), INPUT).expect(0);
     assert!(done.stderr.starts_with("6 lines in "), "{done:?}");
     node.let_through_after(0);
-    assert_eq!(node.late(), [Reply::SessionExpired, Reply::SessionExpired, Reply::SessionExpired]);
+    assert_eq!(
+        node.delayed_replies(),
+        [Reply::SessionExpired, Reply::SessionExpired, Reply::SessionExpired]
+    );
     assert_eq!(dump(&node), loaded());
 }
 
@@ -197,7 +210,7 @@ fn the_resume_token_of_a_load_is_valid_only_for_its_line_input_and_cluster() {
         (finish.as_str(), &b"a\t9\nb\t1\n"[..]),
         (&finish.replace("--from-line 1", "--from-line 2"), INPUT),
     ] {
-        let ran = settle_reading(&node, finish, input).expect(2);
+        let ran = run_resume_reading(&node, finish, input).expect(2);
         assert!(
             ran.stderr.contains("is not the one that the token was made for")
                 && !ran.stderr.contains("lines done"),
@@ -208,16 +221,16 @@ fn the_resume_token_of_a_load_is_valid_only_for_its_line_input_and_cluster() {
     let ran = run_at(&[&node], ["--resume", token, "put", "a", "1"]).expect(2);
     assert!(ran.stderr.contains("continues a load"), "{ran:?}");
     assert_eq!(dump(&node), "", "nothing was done");
-    node.behave(Behaviour::Refuses(RefusedReason::WrongCluster));
-    let refused = settle_reading(&node, &finish, INPUT).expect(5);
+    node.set_behaviour(Behaviour::Refuses(RefusedReason::WrongCluster));
+    let refused = run_resume_reading(&node, &finish, INPUT).expect(5);
     assert_eq!(refused.finish(), finish, "the token is still valid");
-    node.behave(Behaviour::Mute);
+    node.set_behaviour(Behaviour::Mute);
     let of_a_put = run_at(&[&node], ["--timeout", "300ms", "put", "a", "1"]).expect(4).finish();
     let of_a_put = of_a_put.split(' ').nth(1).unwrap().to_string();
     let ran = run_reading(&[&node], INPUT, ["--resume", &of_a_put, "load"]).expect(2);
     assert!(ran.stderr.contains("settles one write"), "{ran:?}");
-    node.behave(Behaviour::Serves);
-    settle_reading(&node, &finish, INPUT).expect(0);
+    node.set_behaviour(Behaviour::Serves);
+    run_resume_reading(&node, &finish, INPUT).expect(0);
     assert_eq!(dump(&node), loaded());
 }
 
@@ -235,7 +248,7 @@ fn the_json_error_of_a_timed_out_load_has_a_working_resume_token() {
         "{message}"
     );
     assert_eq!(error["outcome"], "unknown");
-    node.behave(Behaviour::Serves);
+    node.set_behaviour(Behaviour::Serves);
     run_reading(&[&node], INPUT, ["load", "--resume", token, "--from-line", "1"]).expect(0);
     assert_eq!(dump(&node), loaded());
 }

@@ -4,7 +4,7 @@
 use wire::{RefusedReason, Reply};
 
 use crate::fake::{Behaviour, Fake};
-use crate::program::{run_at, run_reading, settle};
+use crate::program::{run_at, run_reading, run_resume};
 
 #[test]
 fn a_write_is_retried_automatically_after_a_lost_reply_and_applied_once() {
@@ -23,9 +23,9 @@ fn resuming_an_applied_write_does_not_apply_it_again() {
     let node = Fake::new(Behaviour::LosesAnswers(usize::MAX));
     let finish = run_at(&[&node], ["--timeout", "300ms", "append", "k", "v"]).expect(4).finish();
     assert_eq!(node.value(b"k"), Some(b"v".to_vec()));
-    node.behave(Behaviour::Serves);
+    node.set_behaviour(Behaviour::Serves);
     for _ in 0..2 {
-        settle(&node, &finish).expect(0);
+        run_resume(&node, &finish).expect(0);
         assert_eq!(node.value(b"k"), Some(b"v".to_vec()), "once in all");
     }
 }
@@ -36,9 +36,9 @@ fn a_write_that_did_not_take_effect_is_done_once_by_the_resume_command() {
     let finish =
         run_at(&[&node], ["--timeout", "300ms", "append", "k", "it's -odd"]).expect(4).finish();
     assert_eq!(node.value(b"k"), None);
-    node.behave(Behaviour::Serves);
+    node.set_behaviour(Behaviour::Serves);
     for _ in 0..2 {
-        settle(&node, &finish).expect(0);
+        run_resume(&node, &finish).expect(0);
         assert_eq!(node.value(b"k"), Some(b"it's -odd".to_vec()), "{finish}");
     }
 }
@@ -50,8 +50,8 @@ fn the_resume_command_contains_the_value_from_the_pipe_and_the_endpoints() {
     let args = [endpoints.as_str(), "--timeout", "300ms", "append", "k", "-"];
     let finish = run_reading(&[], b"a\tb'\n\xff", args).expect(4).finish();
     assert!(finish.contains(&format!("--endpoints {}", node.address)), "{finish}");
-    node.behave(Behaviour::Serves);
-    settle(&Fake::new(Behaviour::Silent), &finish).expect(0);
+    node.set_behaviour(Behaviour::Serves);
+    run_resume(&Fake::new(Behaviour::Silent), &finish).expect(0);
     assert_eq!(node.value(b"k"), Some(b"a\tb'\n\xff".to_vec()));
 }
 
@@ -59,12 +59,12 @@ fn the_resume_command_contains_the_value_from_the_pipe_and_the_endpoints() {
 fn resuming_an_applied_delete_keeps_a_later_value() {
     let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["put", "k", "v"]).expect(0);
-    node.behave(Behaviour::LosesAnswers(usize::MAX));
+    node.set_behaviour(Behaviour::LosesAnswers(usize::MAX));
     let finish =
         run_at(&[&node], ["--timeout", "300ms", "delete", "--must-exist", "k"]).expect(4).finish();
-    node.behave(Behaviour::Serves);
+    node.set_behaviour(Behaviour::Serves);
     run_at(&[&node], ["put", "k", "another"]).expect(0);
-    settle(&node, &finish).expect(0);
+    run_resume(&node, &finish).expect(0);
     assert_eq!(node.value(b"k"), Some(b"another".to_vec()), "what came later stays");
 }
 
@@ -73,7 +73,7 @@ fn a_resume_token_is_refused_for_any_other_write() {
     let node = Fake::new(Behaviour::Mute);
     let finish = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v"]).expect(4).finish();
     let token = finish.split(' ').nth(1).unwrap();
-    node.behave(Behaviour::Serves);
+    node.set_behaviour(Behaviour::Serves);
     for other in
         [&["put", "k", "w"][..], &["put", "j", "v"], &["append", "k", "v"], &["delete", "k"]]
     {
@@ -89,19 +89,19 @@ fn a_resume_token_is_refused_for_any_other_write() {
 fn a_resume_token_stays_valid_after_another_cluster_has_refused_it() {
     let node = Fake::new(Behaviour::Mute);
     let finish = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v"]).expect(4).finish();
-    node.behave(Behaviour::Refuses(RefusedReason::WrongCluster));
-    let refused = settle(&node, &finish).expect(5);
+    node.set_behaviour(Behaviour::Refuses(RefusedReason::WrongCluster));
+    let refused = run_resume(&node, &finish).expect(5);
     assert_eq!(refused.finish(), finish);
-    node.behave(Behaviour::Serves);
-    settle(&node, &finish).expect(0);
+    node.set_behaviour(Behaviour::Serves);
+    run_resume(&node, &finish).expect(0);
 }
 
 #[test]
 fn resuming_a_write_of_an_evicted_session_exits_4_without_a_resume_command() {
     let node = Fake::new(Behaviour::Mute);
     let finish = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v"]).expect(4).finish();
-    node.behave(Behaviour::Answers(Reply::SessionExpired));
-    let ran = settle(&node, &finish).expect(4);
+    node.set_behaviour(Behaviour::Answers(Reply::SessionExpired));
+    let ran = run_resume(&node, &finish).expect(4);
     assert!(
         !ran.stderr.contains("finish safely") && ran.stderr.contains("look at the key"),
         "{ran:?}"

@@ -76,7 +76,7 @@ fn a_script_ends_with_the_first_code_above_1() {
         let ran = script(&node, &format!("get nothing\n{bad}\nput after {code}\n")).expect(code);
         assert!(!ran.stderr.is_empty() && node.value(b"after").is_none(), "{bad}: {ran:?}");
     }
-    node.behave(Behaviour::Answers(Reply::LeadershipLost));
+    node.set_behaviour(Behaviour::Answers(Reply::LeadershipLost));
     let ran = script(&node, "--timeout 300ms put k v\nput after v\n").expect(4);
     assert!(ran.finish().contains(" put k v"), "{ran:?}");
 }

@@ -17,8 +17,8 @@ fn follows(leader: &Fake) -> Behaviour {
 /// Starts three fake nodes with n1 as their leader.
 fn cluster() -> [Fake; 3] {
     let [n1, n2, n3] = Fake::cluster([Behaviour::Serves, Behaviour::Silent, Behaviour::Silent]);
-    n2.behave(follows(&n1));
-    n3.behave(follows(&n1));
+    n2.set_behaviour(follows(&n1));
+    n3.set_behaviour(follows(&n1));
     [n1, n2, n3]
 }
 
@@ -45,7 +45,7 @@ fn every_member_is_found_from_one_endpoint() {
 #[test]
 fn a_member_that_does_not_answer_has_a_row_with_the_reason() {
     let [n1, _, n3] = cluster();
-    n3.behave(Behaviour::Silent);
+    n3.set_behaviour(Behaviour::Silent);
     let ran = run_at(&[&n1], ["status"]).expect(1);
     assert!(
         ran.text().starts_with("degraded: 2/3 voters, leader n1, term 3, can lose 0;"),
@@ -68,16 +68,16 @@ fn a_member_that_does_not_answer_has_a_row_with_the_reason() {
 #[test]
 fn without_a_majority_that_follows_one_leader_there_is_no_quorum() {
     let [n1, n2, n3] = cluster();
-    n2.behave(Behaviour::Silent);
-    n3.behave(Behaviour::Silent);
+    n2.set_behaviour(Behaviour::Silent);
+    n3.set_behaviour(Behaviour::Silent);
     // Without followers, n1 cannot confirm a read.
-    n1.behave(Behaviour::Answers(wire::Reply::NotLeader {
+    n1.set_behaviour(Behaviour::Answers(wire::Reply::NotLeader {
         leader: None,
         client_addr: String::new(),
     }));
     assert_eq!(verdict(&run_at(&[&n1], ["status", "-o", "json"]).expect(1)), "no-quorum");
     for node in [&n1, &n2, &n3] {
-        node.behave(Behaviour::Follows(None));
+        node.set_behaviour(Behaviour::Follows(None));
     }
     assert_eq!(verdict(&run_at(&[&n1], ["status", "-o", "jsonl"]).expect(1)), "no-quorum");
 }
@@ -85,9 +85,9 @@ fn without_a_majority_that_follows_one_leader_there_is_no_quorum() {
 #[test]
 fn status_reports_forming_until_all_first_members_have_started() {
     let [n1, n2, n3] = cluster();
-    n3.behave(Behaviour::Silent);
+    n3.set_behaviour(Behaviour::Silent);
     for node in [&n1, &n2] {
-        node.unform();
+        node.set_forming();
     }
     let ran = run_at(&[&n1], ["status"]).expect(1);
     assert!(ran.text().starts_with("forming: 2/3 voters"), "{ran:?}");
@@ -105,15 +105,18 @@ fn status_exits_3_if_no_node_is_reachable() {
 #[test]
 fn wait_ends_when_a_leader_serves() {
     let [n1, _, n3] = cluster();
-    n3.behave(Behaviour::Silent);
+    n3.set_behaviour(Behaviour::Silent);
     run_at(&[&n1], ["wait"]).expect(0);
-    n1.behave(Behaviour::Answers(Reply::NotLeader { leader: None, client_addr: String::new() }));
+    n1.set_behaviour(Behaviour::Answers(Reply::NotLeader {
+        leader: None,
+        client_addr: String::new(),
+    }));
     let waiting =
         command_at(&[&n1]).args(["wait", "-o", "json"]).stdout(Stdio::piped()).spawn().unwrap();
     while !n1.asked().iter().any(|asked| asked == "get") {
         std::thread::yield_now();
     }
-    n1.behave(Behaviour::Serves);
+    n1.set_behaviour(Behaviour::Serves);
     let ran: CommandOutput = CommandOutput::from(waiting.wait_with_output().unwrap()).expect(0);
     assert!(ran.text().contains("\"leader\":\"n1\""), "{ran:?}");
 }
@@ -128,17 +131,17 @@ fn wait_without_a_reachable_node_ends_at_the_timeout() {
 #[test]
 fn wait_all_needs_every_member_running_and_caught_up() {
     let [n1, n2, n3] = cluster();
-    n1.apply_to(10);
-    n2.apply_to(10);
+    n1.set_applied_index(10);
+    n2.set_applied_index(10);
     let ran = run_at(&[&n1], ["wait", "--all", "--timeout", "500ms"]).expect(3); // n3 is at 5
     assert!(
         ran.stderr.contains("degraded: 2/3 voters") && ran.stderr.contains("n3: 5 entries behind"),
         "{ran:?}"
     );
     run_at(&[&n1], ["status"]).expect(1);
-    n3.apply_to(10);
+    n3.set_applied_index(10);
     run_at(&[&n1], ["wait", "--all", "--timeout", "10s"]).expect(0);
-    n3.behave(Behaviour::Silent);
+    n3.set_behaviour(Behaviour::Silent);
     let ran = run_at(&[&n1], ["wait", "--all", "--timeout", "1s"]).expect(3);
     assert!(ran.stderr.contains(&n3.address), "{ran:?}");
 }
@@ -161,13 +164,13 @@ fn status_watch_prints_the_status_repeatedly_until_ctrl_c() {
     };
     assert_eq!(next_verdict(), "healthy");
     for node in [&n1, &n2, &n3] {
-        node.behave(Behaviour::Follows(None));
+        node.set_behaviour(Behaviour::Follows(None));
     }
     while next_verdict() != "no-quorum" {}
     for node in [&n2, &n3] {
-        node.behave(follows(&n1));
+        node.set_behaviour(follows(&n1));
     }
-    n1.behave(Behaviour::Serves);
+    n1.set_behaviour(Behaviour::Serves);
     while next_verdict() != "healthy" {}
     kill(Pid::from_raw(i32::try_from(watching.id()).unwrap()), Signal::SIGINT).unwrap();
     assert_eq!(watching.wait().unwrap().code(), Some(130));

@@ -11,7 +11,7 @@ use super::meter::{Meter, Report};
 use super::{BenchArgs, BenchOp};
 
 /// The prefix of all keys that a benchmark uses.
-const KEYS: &str = "bench/";
+const KEY_PREFIX: &str = "bench/";
 /// The total number of requests in flight while the keys are prepared. It is enough for full
 /// batches, without a high load.
 const PREPARING_IN_FLIGHT_MAX: usize = 1024;
@@ -45,7 +45,7 @@ pub(super) struct Load {
 #[derive(Default)]
 struct BenchClient {
     /// The requests that this client has in flight.
-    pending: Vec<(RequestNumber, Call)>,
+    pending: Vec<(RequestNumber, BenchRequest)>,
     /// The number of the next key that this client writes before the measurement.
     next_key: u64,
     /// The number of new requests to start in the next tick. A failed request is only replaced
@@ -53,7 +53,7 @@ struct BenchClient {
     replacements_due: usize,
     /// The requests to retry in the next tick, each with its resume token if its outcome is
     /// unknown.
-    again: Vec<(Call, Option<Box<ResumeToken>>)>,
+    retries: Vec<(BenchRequest, Option<Box<ResumeToken>>)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,7 +67,7 @@ enum Phase {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Call {
+struct BenchRequest {
     kind: Kind,
     key: u64,
     /// The offset of the request's value in `Load::random_bytes`.
@@ -135,7 +135,7 @@ impl Load {
     }
 
     /// Moves on to the next phase if the current one is over.
-    fn time_passed(&mut self, now_us: u64) {
+    fn advance_phase(&mut self, now_us: u64) {
         match self.phase {
             Phase::Preparing { .. } if self.pending_count == 0 => {
                 let from_us = now_us + self.warmup_us;
@@ -160,17 +160,17 @@ impl Load {
     /// Starts the retries and new requests that are due, and advances the phase.
     pub(super) fn tick(&mut self, transport: &mut Transport, now_us: u64) {
         for at in 0..self.clients.len() {
-            let BenchClient { again, replacements_due, .. } = &mut self.clients[at];
-            let again = std::mem::take(again);
+            let BenchClient { retries, replacements_due, .. } = &mut self.clients[at];
+            let retries = std::mem::take(retries);
             let replacements_due = std::mem::take(replacements_due);
-            for (call, token) in again {
-                self.submit(at, transport.core_mut(at), call, token, now_us);
+            for (planned, token) in retries {
+                self.submit(at, transport.core_mut(at), planned, token, now_us);
             }
             for _ in 0..replacements_due {
                 self.next(at, transport.core_mut(at), now_us);
             }
         }
-        self.time_passed(now_us);
+        self.advance_phase(now_us);
     }
 
     /// Records the result of a request of client `at`, and starts or schedules its next one.
@@ -183,18 +183,18 @@ impl Load {
     ) {
         let pending = &mut self.clients[at].pending;
         let Some(found) = pending.iter().position(|(known, _)| *known == number) else { return };
-        let (_, call) = pending.swap_remove(found);
+        let (_, planned) = pending.swap_remove(found);
         self.pending_count -= 1;
-        let is_write = call.kind != Kind::Get;
+        let is_write = planned.kind != Kind::Get;
         // Retry only while the benchmark runs: before that the cluster may be down, and afterwards
         // it may stay down.
         let may_try_again = self.failover && matches!(self.phase, Phase::Running { .. });
         match outcome.map(|answer| answer.reply) {
             Ok(Reply::Records { records, .. }) if records.is_empty() => {
-                self.meter.missed(&format!("no value at {}", name(call.key)))
+                self.meter.record_error(&format!("no value at {}", name(planned.key)))
             }
             Ok(Reply::Written(Written { outcome: WriteOutcome::CheckFailed { .. }, .. })) => {
-                self.meter.missed(&format!("no value at {}", name(call.key)))
+                self.meter.record_error(&format!("no value at {}", name(planned.key)))
             }
             Ok(_) => {
                 if let Phase::Running { from_us, until_us } = self.phase
@@ -203,22 +203,24 @@ impl Load {
                     // Phases change with ticks, so a request may be the first to notice that the
                     // measurement has begun.
                     self.meter.begin(from_us);
-                    self.meter.done(now_us - call.began_us);
+                    self.meter.record_latency(now_us - planned.began_us);
                     if is_write || self.op == BenchOp::Get {
-                        self.meter.gap_until(now_us);
+                        self.meter.end_gap(now_us);
                     }
                 }
             }
             Err(ClerkError::Unknown { resume: Some(token), .. }) if may_try_again => {
-                return self.again(at, call, Some(token));
+                return self.retry_later(at, planned, Some(token));
             }
-            Err(ClerkError::NotDone { .. }) if may_try_again => return self.again(at, call, None),
+            Err(ClerkError::NotDone { .. }) if may_try_again => {
+                return self.retry_later(at, planned, None);
+            }
             Err(failure) if matches!(self.phase, Phase::Preparing { .. }) => {
                 self.failure.get_or_insert(failure);
                 return;
             }
             Err(failure) => {
-                self.meter.missed(&failure.to_string());
+                self.meter.record_error(&failure.to_string());
                 self.clients[at].replacements_due += 1;
                 return;
             }
@@ -226,9 +228,9 @@ impl Load {
         self.next(at, core, now_us);
     }
 
-    fn again(&mut self, at: usize, call: Call, token: Option<Box<ResumeToken>>) {
+    fn retry_later(&mut self, at: usize, planned: BenchRequest, token: Option<Box<ResumeToken>>) {
         self.pending_count += 1; // it still counts as in flight, though not in the core
-        self.clients[at].again.push((call, token));
+        self.clients[at].retries.push((planned, token));
     }
 
     /// Starts the next request of a client, unless the bench is ending.
@@ -257,38 +259,42 @@ impl Load {
             }
             Phase::Running { .. } | Phase::Draining => return,
         };
-        let call =
-            Call { kind, key, value_at: self.random.usize(..RANDOM_BYTES_EXTRA), began_us: now_us };
+        let planned = BenchRequest {
+            kind,
+            key,
+            value_at: self.random.usize(..RANDOM_BYTES_EXTRA),
+            began_us: now_us,
+        };
         self.pending_count += 1;
-        self.submit(at, core, call, None, now_us);
+        self.submit(at, core, planned, None, now_us);
     }
 
     fn submit(
         &mut self,
         at: usize,
         core: &mut Core,
-        call: Call,
+        planned: BenchRequest,
         token: Option<Box<ResumeToken>>,
         now_us: u64,
     ) {
-        let request = self.ask(&call);
+        let request = self.build_request(&planned);
         let number = match token {
             Some(token) => core.resume(now_us, request, *token, self.timeout),
             None => core.submit(now_us, request, self.timeout),
         };
-        self.clients[at].pending.push((number, call));
+        self.clients[at].pending.push((number, planned));
     }
 
-    fn ask(&self, call: &Call) -> Request {
-        let key = self.namespace.key(name(call.key).as_bytes());
-        let value = || &self.random_bytes[call.value_at..call.value_at + self.value_len];
-        match call.kind {
+    fn build_request(&self, planned: &BenchRequest) -> Request {
+        let key = self.namespace.key(name(planned.key).as_bytes());
+        let value = || &self.random_bytes[planned.value_at..planned.value_at + self.value_len];
+        match planned.kind {
             Kind::Put => Op::put(&key, value()).into(),
             Kind::Empty => Op::put(&key, b"").into(),
             Kind::Append => Op::append(&key, value()).into(),
             Kind::Get => Request::Read(Query::get(key)),
             Kind::Txn => {
-                let next = self.namespace.key(name((call.key + 1) % self.keys).as_bytes());
+                let next = self.namespace.key(name((planned.key + 1) % self.keys).as_bytes());
                 let value = value();
                 let mut transaction = TxnBuilder::default();
                 for key in [&key, &next].into_iter().take(if key == next { 1 } else { 2 }) {
@@ -303,5 +309,5 @@ impl Load {
 
 /// Returns the key with this number, such as `bench/0000000042`.
 fn name(key: u64) -> String {
-    format!("{KEYS}{key:010}")
+    format!("{KEY_PREFIX}{key:010}")
 }

@@ -72,19 +72,19 @@ impl Meter {
     }
 
     /// Records the latency of a successful request.
-    pub(super) fn done(&mut self, latency_us: u64) {
+    pub(super) fn record_latency(&mut self, latency_us: u64) {
         self.latencies_us.saturating_record(latency_us.max(1));
     }
 
     /// Counts a failed request, and keeps the reason of the first one.
-    pub(super) fn missed(&mut self, why: &str) {
+    pub(super) fn record_error(&mut self, why: &str) {
         self.errors += 1;
         self.first_error.get_or_insert_with(|| why.into());
     }
 
     /// Ends the measurement at `until_us`.
     pub(super) fn end(&mut self, until_us: u64) {
-        self.gap_until(until_us);
+        self.end_gap(until_us);
         self.cpu = cpu_used()
             .saturating_sub(self.began.as_ref().map_or(Duration::ZERO, |began| began.cpu));
     }
@@ -109,7 +109,7 @@ impl Meter {
     }
 
     /// Ends the current gap without progress at `now_us`, and starts the next one.
-    pub(super) fn gap_until(&mut self, now_us: u64) {
+    pub(super) fn end_gap(&mut self, now_us: u64) {
         self.longest_gap_us = self.longest_gap_us.max(now_us.saturating_sub(self.last_us));
         self.last_us = now_us;
     }
@@ -135,8 +135,8 @@ mod tests {
             let mut meter = Meter::new();
             meter.begin(1_000_000);
             for now_us in times_us {
-                meter.done(10);
-                meter.gap_until(*now_us);
+                meter.record_latency(10);
+                meter.end_gap(*now_us);
             }
             meter.end(2_000_000);
             meter.report(1_000_000).longest_gap_ms
@@ -151,9 +151,9 @@ mod tests {
     fn reads_count_towards_throughput_but_do_not_end_a_gap_between_writes() {
         let mut meter = Meter::new();
         meter.begin(0);
-        meter.done(10);
-        meter.gap_until(100_000);
-        meter.done(20);
+        meter.record_latency(10);
+        meter.end_gap(100_000);
+        meter.record_latency(20);
         meter.end(1_000_000);
         let report = meter.report(1_000_000);
         assert_eq!((report.ops_per_s, report.longest_gap_ms, report.max_us), (2, 900, 20));
@@ -164,11 +164,11 @@ mod tests {
         let mut meter = Meter::new();
         meter.begin(0);
         for us in 1..=1000 {
-            meter.done(us);
-            meter.gap_until(us * 1000);
+            meter.record_latency(us);
+            meter.end_gap(us * 1000);
         }
-        meter.missed("first");
-        meter.missed("second");
+        meter.record_error("first");
+        meter.record_error("second");
         meter.end(1_000_000);
         let report = meter.report(1_000_000);
         let json = "{\"ops_per_s\":1000,\"p50_us\":500,\"p90_us\":900,\"p99_us\":990,\"p999_us\":\

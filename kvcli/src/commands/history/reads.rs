@@ -10,7 +10,7 @@ use clerk::{At, ClerkError, Index, KeyRecord, RangePage, RangeRead, Reading};
 use crate::calls;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk};
-use crate::commands::{all_found, stored_key};
+use crate::commands::{ensure_all_found, stored_key};
 use crate::failure::Failure;
 use crate::output::{self, Items, document, json, say};
 
@@ -110,7 +110,7 @@ pub(crate) fn get(
     for read in reads {
         records.extend(page(read.at(position), stale, settings)?.records);
     }
-    let outcome = all_found(keys, |key| records.iter().any(|record| record.key == key));
+    let outcome = ensure_all_found(keys, |key| records.iter().any(|record| record.key == key));
     say(|out| match (keys, records.first(), settings.mode) {
         ([_], None, _) => Ok(()),
         ([_], Some(record), Mode::Json | Mode::Jsonl) => {

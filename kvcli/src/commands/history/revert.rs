@@ -29,7 +29,7 @@ use crate::calls::interrupts::Interrupts;
 use crate::command_line::settings::{Settings, clerk, command_line};
 use crate::command_line::{Mode, parse_at, parse_ttl};
 use crate::commands::{operand, prefixes, stored_key};
-use crate::failure::{Failure, plainly};
+use crate::failure::{Failure, request_failure};
 use crate::output::escape::escape;
 use crate::output::{self, document, key_count, say};
 
@@ -115,12 +115,13 @@ pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure>
         output::warn(settings.mode, &warning);
         apply::in_batches(&steps, file, &mut outcome, settings)?;
     } else {
-        let look = command_line(settings, &format!("revert --to {target} --dry-run {named}"));
+        let dry_run_command =
+            command_line(settings, &format!("revert --to {target} --dry-run {named}"));
         apply::at_once(&steps, &mut outcome, settings).map_err(|why| match why {
             Failure::Clerk { error: ClerkError::Unknown { .. }, .. }
             | Failure::Interrupted { .. } => Failure::Unfinished {
                 why: why.into(),
-                next: format!("all keys are reverted, or none. To see which: {look}"),
+                next: format!("all keys are reverted, or none. To see which: {dry_run_command}"),
             },
             why => why,
         })?;
@@ -162,14 +163,14 @@ fn make_plan(
     let mut expired = Vec::new();
     let mut leases = None;
     while let Some(mut difference) = differences.next()? {
-        let has_ended = drop_ended_lease(&mut difference, &mut leases, settings)?;
+        let lacks_lease = drop_missing_lease(&mut difference, &mut leases, settings)?;
         let Sides { before: present, after: earlier } = difference.values();
         let is_leased = difference.before.as_ref().is_some_and(|record| record.lease.is_some());
         // The key already has the old value under a newer lease, so there is nothing to restore.
-        if has_ended && present == earlier && is_leased {
+        if lacks_lease && present == earlier && is_leased {
             continue;
         }
-        if has_ended && args.ttl.is_none() {
+        if lacks_lease && args.ttl.is_none() {
             expired.push(difference.key().to_vec());
             continue;
         }
@@ -181,7 +182,7 @@ fn make_plan(
         steps.push(Step::new(
             difference,
             seen_at,
-            args.ttl.filter(|_| has_ended),
+            args.ttl.filter(|_| lacks_lease),
             &settings.namespace,
         ));
     }
@@ -209,7 +210,7 @@ fn make_plan(
 
 /// Removes the lease from the record to be written if that lease no longer exists, and returns
 /// whether it did so. The list of `leases` is read when it is first needed.
-fn drop_ended_lease(
+fn drop_missing_lease(
     difference: &mut Difference,
     leases: &mut Option<BTreeSet<LeaseId>>,
     settings: &Settings,
@@ -220,7 +221,7 @@ fn drop_ended_lease(
     let leases = match leases {
         Some(leases) => leases,
         None => {
-            let listed = clerk(settings)?.leases().map_err(plainly)?;
+            let listed = clerk(settings)?.leases().map_err(request_failure)?;
             leases.insert(listed.iter().map(|listed| listed.lease).collect())
         }
     };
@@ -236,7 +237,7 @@ fn confirm(count: usize) -> Result<(), Failure> {
     let mut inputs =
         [interrupts.as_fd(), stdin.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
     while poll(&mut inputs, PollTimeout::NONE) == Err(Errno::EINTR) {}
-    if interrupts.came() {
+    if interrupts.take_pending() {
         return Err(Failure::Stopped(interrupts.last()));
     }
     let mut answer = String::new();
@@ -254,7 +255,11 @@ fn resume(path: &Path, settings: &Settings) -> Result<(), Failure> {
             "{} is for another cluster, {cluster}: check --endpoints",
             quote(path.as_os_str().as_bytes())
         );
-        return Err(plainly(ClerkError::Refused { message, resume: None, endpoints: Vec::new() }));
+        return Err(request_failure(ClerkError::Refused {
+            message,
+            resume: None,
+            endpoints: Vec::new(),
+        }));
     }
     let mut outcome = Outcome::default();
     apply::in_batches(&steps, file, &mut outcome, settings)?;

@@ -28,7 +28,7 @@ impl Converted {
     /// Converts CSV with a header, in which the columns named `key` and `value` have the keys and
     /// values. Fails if the header cannot be read or lacks one of them.
     pub(super) fn csv(input: impl Read + 'static, key: &str, value: &str) -> io::Result<Converted> {
-        let mut reader = csv::Reader::from_reader(Checked {
+        let mut reader = csv::Reader::from_reader(CheckedCsv {
             input,
             has_ended: false,
             offset: 0,
@@ -103,12 +103,12 @@ impl Converted {
                     Record::Lease(lease) => {
                         _ = remaining.insert(lease.id, lease.end_ms.saturating_sub(time_ms))
                     }
-                    Record::Key(lease, image) if image.key.starts_with(&prefix) => {
+                    Record::Key(lease, saved) if saved.key.starts_with(&prefix) => {
                         let remaining_ms =
                             lease.map(|lease| remaining.get(&lease).copied().unwrap_or(0));
                         pairs.push(Ok(Pair {
-                            key: image.key.to_vec(),
-                            value: image.value.to_vec(),
+                            key: saved.key.to_vec(),
+                            value: saved.value.to_vec(),
                             remaining_ms,
                         }));
                     }
@@ -127,7 +127,7 @@ impl Converted {
 
 /// A reader that detects truncated input and text after a closing quote. The CSV parser accepts
 /// both, and would silently lose data.
-struct Checked<R> {
+struct CheckedCsv<R> {
     input: R,
     has_ended: bool,
     offset: u64,
@@ -144,7 +144,7 @@ enum Field {
     Closed,
 }
 
-impl<R: Read> Read for Checked<R> {
+impl<R: Read> Read for CheckedCsv<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.input.read(buffer)?;
         self.has_ended = count == 0;

@@ -34,9 +34,9 @@ impl<'a> Scan<'a> {
         mut stop: impl FnMut() -> bool,
     ) -> Result<Option<Vec<KeyRecord>>, ClerkError> {
         while self.items.is_empty()
-            && let Some(call) = self.next.take()
+            && let Some(request_number) = self.next.take()
         {
-            match self.clerk.wait_within_timeout(call, &mut stop)? {
+            match self.clerk.wait_within_timeout(request_number, &mut stop)? {
                 Some(answer) => {
                     let Page { page, next } = answer.decode()?;
                     self.count += page.count;
@@ -62,8 +62,8 @@ impl<'a> Scan<'a> {
 
 impl Drop for Scan<'_> {
     fn drop(&mut self) {
-        if let Some(call) = self.next.take() {
-            self.clerk.forget(call);
+        if let Some(request_number) = self.next.take() {
+            self.clerk.forget(request_number);
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::output::escape::escape;
 use crate::supervisor::{Order, Supervised};
 
 /// The time that the command has to finish after a signal.
-const END_MAX: Duration = Duration::from_secs(5);
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Runs the command for an event, and waits for its end. Returns whether it has succeeded; if not,
 /// that is reported, and the watch goes on.
@@ -31,8 +31,8 @@ pub(super) fn run(
 ) -> Result<bool, Failure> {
     let words = ["sh".as_ref(), "-c".as_ref(), command];
     let report =
-        signals.wait_for(Supervised::start(&words, &[Order::Grace(END_MAX)], |shell| {
-            describe(event, shell)
+        signals.wait_for(Supervised::start(&words, &[Order::Grace(GRACE_PERIOD)], |shell| {
+            pass_event(event, shell)
         })?)?;
     if let Some(error) = report.error {
         return Err(Failure::Local(anyhow::anyhow!("cannot run sh: {error}")));
@@ -55,7 +55,7 @@ pub(super) fn run(
 
 /// Passes an event to the shell: its details in `KV_` environment variables, and its value on
 /// standard input.
-fn describe(event: &Event<'_>, shell: &mut Command) -> io::Result<()> {
+fn pass_event(event: &Event<'_>, shell: &mut Command) -> io::Result<()> {
     for name in ["KV_KEY", "KV_KEY_B64", "KV_VERSION"] {
         shell.env_remove(name);
     }

@@ -8,7 +8,7 @@ const NAME_LEN_MAX: usize = 255;
 const PATH_LEN_MAX: usize = 4000;
 
 /// Returns the reason why `path` cannot name a file in the directory, or `None` if it can.
-pub(super) fn unfit(path: &[u8]) -> Option<&'static str> {
+pub(super) fn invalid_path_reason(path: &[u8]) -> Option<&'static str> {
     let parts = || path.split(|byte| *byte == b'/');
     if path.is_empty() {
         Some("it is only the prefix, so no name is left")
@@ -40,7 +40,7 @@ mod tests {
         let long = "x".repeat(255);
         let too_long = "x".repeat(256);
         for path in ["a", "a/b", ".a", "a..b", "...", "a b\n", "a/.kvcli-watch", &long] {
-            assert_eq!(unfit(path.as_bytes()), None, "{path}");
+            assert_eq!(invalid_path_reason(path.as_bytes()), None, "{path}");
         }
         let deep = "a/".repeat(2000) + "a";
         for path in [
@@ -58,8 +58,8 @@ mod tests {
             &too_long,
             &deep,
         ] {
-            assert!(unfit(path.as_bytes()).is_some(), "{path}");
+            assert!(invalid_path_reason(path.as_bytes()).is_some(), "{path}");
         }
-        assert!(unfit(b"a/\xff").is_none(), "any other bytes");
+        assert!(invalid_path_reason(b"a/\xff").is_none(), "any other bytes");
     }
 }

@@ -30,7 +30,7 @@ const NAMED_MAX: usize = 100;
 pub(super) fn open(dir: &Path, args: &WatchArgs, settings: &Settings) -> Result<Mirror, Failure> {
     let name = escape(dir.as_os_str().as_bytes());
     Mirror::open(dir, stored_prefix(args, settings)).map_err(|error| match error {
-        OpenError::OthersFiles | OpenError::OtherPrefix(_) => {
+        OpenError::ForeignFiles | OpenError::OtherPrefix(_) => {
             Failure::Usage(format!("{name}: {error}"))
         }
         OpenError::InUse | OpenError::Io(_) => {

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use super::file_name::unfit;
+use super::file_name::invalid_path_reason;
 use super::folder::Folder;
 
 pub(super) const LIST: &[u8] = b".kvcli-watch";
@@ -40,7 +40,7 @@ impl List {
             return None;
         }
         let list = List { prefix: texts.next()?, files: texts.collect() };
-        list.files.iter().all(|path| unfit(path).is_none()).then_some(list)
+        list.files.iter().all(|path| invalid_path_reason(path).is_none()).then_some(list)
     }
 }
 

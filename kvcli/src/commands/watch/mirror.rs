@@ -11,7 +11,7 @@ use std::path::Path;
 use clerk::{Change, ChangeKind, KeyRecord};
 use wire::checksum;
 
-use super::file_name::unfit;
+use super::file_name::invalid_path_reason;
 use super::folder::{Folder, TEMPORARY};
 use super::list::List;
 use crate::output::escape::escape;
@@ -54,7 +54,7 @@ pub(super) struct PagePlace {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OpenError {
     #[error("it contains other files: name an empty directory, or one that does not exist yet")]
-    OthersFiles,
+    ForeignFiles,
     #[error("it has the keys of another prefix: {}", escape(.0))]
     OtherPrefix(Vec<u8>),
     #[error("another process keeps it up to date")]
@@ -82,7 +82,7 @@ impl Mirror {
                 list.write(&mut folder)?;
                 list
             }
-            None => return Err(OpenError::OthersFiles),
+            None => return Err(OpenError::ForeignFiles),
         };
         folder.remove_temporary()?;
         Ok(Mirror {
@@ -219,7 +219,7 @@ impl Mirror {
             .range(below.clone()..)
             .next()
             .is_some_and(|other| other.starts_with(&below));
-        if let Some(why) = unfit(path).or(is_folder.then_some(IS_FOLDER)) {
+        if let Some(why) = invalid_path_reason(path).or(is_folder.then_some(IS_FOLDER)) {
             self.skip(path, why);
         } else if self.folder.holds(path)? {
             self.skip(path, IN_THE_WAY);
@@ -481,7 +481,7 @@ mod tests {
     fn a_directory_with_foreign_files_a_lock_or_another_prefix_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("mine"), "x").unwrap();
-        assert!(matches!(Mirror::open(dir.path(), b"p/".to_vec()), Err(OpenError::OthersFiles)));
+        assert!(matches!(Mirror::open(dir.path(), b"p/".to_vec()), Err(OpenError::ForeignFiles)));
         assert_eq!(files(dir.path()), "mine=x");
         let dir = tempfile::tempdir().unwrap();
         let mirror = filled(&dir, &[("a", "1")]);

@@ -80,10 +80,10 @@ impl Signals {
                     command.order(Order::Grace(Duration::ZERO))
                 }
                 Some(signal) if ends_watch(signal) => {
-                    command.pass_on(&self.interrupts, AfterSignal::Stop);
+                    command.forward_signal(&self.interrupts, AfterSignal::Stop);
                     stopped.get_or_insert(signal);
                 }
-                Some(_) => command.pass_on(&self.interrupts, AfterSignal::LetRun),
+                Some(_) => command.forward_signal(&self.interrupts, AfterSignal::LetRun),
             }
         }
     }

@@ -8,7 +8,7 @@ use raft::Index;
 
 use super::signals::Signals;
 use crate::command_line::settings::Settings;
-use crate::failure::{Failure, plainly};
+use crate::failure::{Failure, request_failure};
 use crate::output;
 use crate::output::escape::escape;
 
@@ -24,7 +24,7 @@ pub(super) struct Updates<'a> {
     prefix_len: usize,
     settings: &'a Settings,
     signals: &'a Signals,
-    is_lost: bool,
+    is_disconnected: bool,
     denials_left: u32,
 }
 
@@ -42,7 +42,7 @@ impl<'a> Updates<'a> {
             prefix_len,
             settings,
             signals,
-            is_lost: false,
+            is_disconnected: false,
             denials_left: 0,
         }
     }
@@ -50,12 +50,13 @@ impl<'a> Updates<'a> {
     /// Waits for the next update, even if no node answers.
     pub(super) fn next(&mut self) -> Result<Update, Failure> {
         loop {
-            let call = self
+            let request_number = self
                 .clerk
                 .submit(self.follow.ask(), WatchState::timeout(self.settings.request_timeout()));
             let answer = loop {
                 self.signals.check()?;
-                if let Some(answer) = self.clerk.wait_for(call, Duration::MAX).transpose() {
+                if let Some(answer) = self.clerk.wait_for(request_number, Duration::MAX).transpose()
+                {
                     break answer;
                 }
             };
@@ -64,7 +65,7 @@ impl<'a> Updates<'a> {
             }
             match self.follow.take(answer) {
                 Ok(Some(mut update)) => {
-                    self.is_lost = false;
+                    self.is_disconnected = false;
                     let keys: &mut dyn Iterator<Item = &mut Vec<u8>> = match &mut update {
                         Update::State { items, .. } => {
                             &mut items.iter_mut().map(|item| &mut item.key)
@@ -78,9 +79,9 @@ impl<'a> Updates<'a> {
                     }
                     return Ok(update);
                 }
-                Ok(None) => self.is_lost = false,
+                Ok(None) => self.is_disconnected = false,
                 Err(error @ ClerkError::NotDone { .. }) => {
-                    if !std::mem::replace(&mut self.is_lost, true) {
+                    if !std::mem::replace(&mut self.is_disconnected, true) {
                         let reasons: Vec<String> = error
                             .endpoints()
                             .iter()
@@ -99,7 +100,7 @@ impl<'a> Updates<'a> {
                     self.denials_left -= 1;
                     std::thread::sleep(DENIED_PAUSE);
                 }
-                Err(error) => return Err(plainly(error)),
+                Err(error) => return Err(request_failure(error)),
             }
         }
     }

@@ -31,7 +31,7 @@ pub(super) struct Outcome {
 /// The reason why a transaction of a revert was not committed, with the step that failed.
 enum Obstacle<'a> {
     Changed(&'a Step),
-    LeaseEnded(&'a Step),
+    LeaseNotFound(&'a Step),
 }
 
 impl Obstacle<'_> {
@@ -41,7 +41,7 @@ impl Obstacle<'_> {
         };
         match self {
             Obstacle::Changed(step) => format!("{} has changed meanwhile", name(step)),
-            Obstacle::LeaseEnded(step) => format!("the lease of {} has ended", name(step)),
+            Obstacle::LeaseNotFound(step) => format!("the lease of {} has ended", name(step)),
         }
     }
 }
@@ -126,7 +126,7 @@ fn write<'a>(
         WriteOutcome::CheckFailed { check, .. } => Some(Obstacle::Changed(step(check))),
         // Nothing else can make a valid put or delete impossible.
         WriteOutcome::Failed { step: number, .. } => {
-            Some(Obstacle::LeaseEnded(number.map_or(first, step)))
+            Some(Obstacle::LeaseNotFound(number.map_or(first, step)))
         }
         _ => {
             outcome.reverted += steps.len();
@@ -157,8 +157,8 @@ fn keep_possible(
         match obstacle {
             _ if step.is_done(item) => outcome.reverted += 1, // perhaps by an earlier run
             _ if has_changed => skip(Obstacle::Changed(step), &mut outcome.conflicts),
-            Obstacle::LeaseEnded(failed) if failed.lease() == step.lease() => {
-                skip(Obstacle::LeaseEnded(step), &mut outcome.expired)
+            Obstacle::LeaseNotFound(failed) if failed.lease() == step.lease() => {
+                skip(Obstacle::LeaseNotFound(step), &mut outcome.expired)
             }
             _ => return true,
         }
