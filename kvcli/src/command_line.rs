@@ -1,8 +1,8 @@
 //! The command line as defined with clap. docs/reference/commands.md has what scripts may rely on.
 
-pub(crate) mod habits; // hints for commands of other tools
 pub(crate) mod parse; // refuses options in place of values
 pub(crate) mod settings; // options and environment variables
+pub(crate) mod suggestions; // hints for commands of other tools
 pub(crate) mod tls_files; // `--tls-ca`, `--token-file` and the like
 mod when; // positions, ages and times
 

@@ -28,8 +28,8 @@ use clerk::{ClerkError, Condition, Reading};
 use cli::words::quote;
 use wire::{MemberRole, Op, WriteError, WriteOutcome, Written};
 
-use crate::calls;
-use crate::calls::interrupts::Interrupts;
+use crate::client;
+use crate::client::interrupts::Interrupts;
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{ClusterCommand, Command, DeleteArgs, Expected, LeaseArgs, Mode, Write};
 use crate::failure::{Failure, request_failure};
@@ -105,7 +105,7 @@ fn put(
     let arguments = format!("{}{}", lease.repeat(), source.repeat(&write.key, value));
     let write = with_value(value);
     let op = Op::Key { key, only_if: None, write };
-    let written = calls::settle(settings, op, write.traits().name, &arguments)?;
+    let written = client::settle(settings, op, write.traits().name, &arguments)?;
     ensure_lease_found(&written, lease)?;
     say(|out| output::written(out, settings.mode, &written))
 }
@@ -126,7 +126,7 @@ fn delete(key: OsString, must_exist: bool, settings: &Settings) -> Result<(), Fa
     }
     arguments += &operand(&key);
     let name = escape(key.as_bytes());
-    let written = calls::settle(settings, Op::delete(&stored), "delete", &arguments)?;
+    let written = client::settle(settings, Op::delete(&stored), "delete", &arguments)?;
     if written.outcome == WriteOutcome::NotFound {
         prefixes::suggest_prefix(key.as_bytes(), settings);
     }
@@ -158,7 +158,7 @@ fn cas(
     let name = escape(write.key.as_bytes());
     let write = wire::Write::Put { lease: lease.chosen(), value };
     let op = Op::Key { key, only_if: Some(expect), write };
-    let written = calls::settle(settings, op, "cas", &arguments)?;
+    let written = client::settle(settings, op, "cas", &arguments)?;
     ensure_lease_found(&written, lease)?;
     say(|out| output::written(out, settings.mode, &written))?;
     match written.outcome {
@@ -175,7 +175,7 @@ fn cas(
 fn incr(key: &OsStr, amount: i64, settings: &Settings) -> Result<(), Failure> {
     let stored = stored_key(settings, key)?;
     let arguments = format!("{} {amount}", operand(key));
-    let written = calls::settle(settings, Op::incr(&stored, amount), "incr", &arguments)?;
+    let written = client::settle(settings, Op::incr(&stored, amount), "incr", &arguments)?;
     let name = escape(key.as_bytes());
     match written.outcome {
         WriteOutcome::Incremented { .. } => {
@@ -229,7 +229,7 @@ fn status(settings: &Settings) -> Result<(), Failure> {
     }
     match overview.verdict {
         Verdict::Healthy => Ok(()),
-        Verdict::Unreachable => Err(calls::unreachable(settings, &overview)),
+        Verdict::Unreachable => Err(client::unreachable(settings, &overview)),
         _ => Err(Failure::NotHealthy(overview.summary())),
     }
 }
@@ -239,7 +239,7 @@ fn status(settings: &Settings) -> Result<(), Failure> {
 fn wait(all: bool, settings: &Settings) -> Result<(), Failure> {
     let began = Instant::now();
     let mut clerk = clerk(settings)?;
-    calls::run(&mut clerk, requests::position(false), settings)?;
+    client::run(&mut clerk, requests::position(false), settings)?;
     let interrupts = Interrupts::catch()?;
     loop {
         let overview = clerk.health().map_err(request_failure)?;
@@ -297,7 +297,7 @@ fn bench(args: &BenchArgs, settings: &Settings) -> Result<(), Failure> {
             return Err(Failure::Stopped(interrupts.last()));
         }
         Err(BenchError::Prepare(error)) => {
-            let hint = calls::hint(&error, settings);
+            let hint = client::hint(&error, settings);
             return Err(Failure::Clerk { error, finish: None, hint });
         }
     };

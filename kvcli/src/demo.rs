@@ -27,7 +27,7 @@ use self::context::{CheckFailed, DemoContext, StdoutFailed, say};
 use self::demo_dir::{DemoDir, NotEmpty};
 use self::gateway::Gateway;
 pub(crate) use self::shell::Controls;
-use crate::calls::interrupts::{Interrupted, Interrupts};
+use crate::client::interrupts::{Interrupted, Interrupts};
 use crate::command_line::{DemoArgs, Mode};
 use crate::{exit, output};
 

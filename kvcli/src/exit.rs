@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Write};
 use clerk::ClerkError;
 use wire::RejectedReason;
 
-use crate::calls::shared_clerk::SharedClerk;
+use crate::client::shared_clerk::SharedClerk;
 use crate::command_line::settings::Settings;
 use crate::command_line::{Cli, Command, Mode};
 use crate::failure::Failure;

@@ -1,7 +1,7 @@
 //! The command-line client of kvraft, whose commands are implemented in `commands`. Its client is
 //! the crate `clerk`.
 
-mod calls; // progress messages and Ctrl-C during a request
+mod client; // progress messages and Ctrl-C during a request
 mod command_line; // commands and options
 mod commands; // implements the commands
 mod demo; // three nodes to try, with a killed leader

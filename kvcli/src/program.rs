@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use crate::calls::shared_clerk::SharedClerk;
+use crate::client::shared_clerk::SharedClerk;
 use crate::command_line::settings::VARIABLES;
 use crate::command_line::{self, Cli, Command, Mode, parse};
 use crate::{commands, demo, exit, output, shell, supervisor};

@@ -18,7 +18,7 @@ use cli::words;
 
 use self::completion::Completion;
 use self::prompt::Prompt;
-use crate::calls::shared_clerk::SharedClerk;
+use crate::client::shared_clerk::SharedClerk;
 use crate::command_line::settings::Settings;
 use crate::command_line::{self, Cli, Command, Global, Mode};
 use crate::commands;

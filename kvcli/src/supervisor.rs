@@ -26,7 +26,7 @@ use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::process::main;
-use crate::calls::interrupts::{Interrupts, terminating_signals};
+use crate::client::interrupts::{Interrupts, terminating_signals};
 use crate::failure::Failure;
 
 /// The `argv[0]` that makes this program run as a supervisor.

@@ -12,7 +12,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use cli::words::quote;
 
-use crate::command_line::{self, Cli, PLACEHOLDER, habits};
+use crate::command_line::{self, Cli, PLACEHOLDER, suggestions};
 
 /// Parses a command line, whose first word is the name of the program.
 ///
@@ -50,7 +50,7 @@ pub(crate) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
             Some(name) => Err(help_beside_operand(&name)),
             None => parsed,
         },
-        Err(error) if let Some(hint) = habits::hint(error, words) => Err(refuse(&hint)),
+        Err(error) if let Some(hint) = suggestions::hint(error, words) => Err(refuse(&hint)),
         _ => parsed,
     }
 }

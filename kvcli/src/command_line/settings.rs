@@ -10,7 +10,7 @@ use clerk::internal::{Purpose, adaptive_if_default};
 use clerk::{Namespace, ResumeToken, Timeout, parse_endpoints};
 use cli::words::quote;
 
-use crate::calls::shared_clerk::{ClerkGuard, SharedClerk};
+use crate::client::shared_clerk::{ClerkGuard, SharedClerk};
 use crate::command_line::tls_files::TlsFiles;
 use crate::command_line::{Command, Global, Mode, parse_timeout, uses};
 use crate::failure::Failure;

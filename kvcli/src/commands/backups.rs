@@ -16,8 +16,8 @@ use cli::Progress;
 use serde::Serialize;
 use tempfile::NamedTempFile;
 
-use crate::calls;
-use crate::calls::interrupts::Interrupts;
+use crate::client;
+use crate::client::interrupts::Interrupts;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk};
 use crate::failure::{Failure, request_failure};
@@ -154,7 +154,7 @@ fn fetch(
     mut out: impl FnMut(&[u8], &Interrupts) -> Result<(), Failure>,
 ) -> Result<Summary, Failure> {
     let mut clerk = clerk(settings)?;
-    let first = calls::run(&mut clerk, requests::backup(), settings)?;
+    let first = client::run(&mut clerk, requests::backup(), settings)?;
     let interrupts = Interrupts::catch()?;
     let mut progress = Progress::begin();
     let mut done = 0;

@@ -11,8 +11,8 @@ use wire::client::health::{NO_LEADER, OTHER_CLUSTER, Rule, SHARED_SETTINGS};
 use wire::client::status::NodeSetup;
 use wire::{NodeStatus, RefusedReason};
 
-use crate::calls;
-use crate::calls::interrupts::Interrupts;
+use crate::client;
+use crate::client::interrupts::Interrupts;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk};
 use crate::commands::members::{service, start_line};
@@ -51,7 +51,7 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
     let read_health = |clerk: &mut Driver| {
         let overview = clerk.health().map_err(request_failure)?;
         if overview.verdict == Verdict::Unreachable {
-            Err(calls::unreachable(settings, &overview))
+            Err(client::unreachable(settings, &overview))
         } else {
             Ok(overview)
         }

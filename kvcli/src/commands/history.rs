@@ -14,7 +14,7 @@ use clerk::{At, ClerkError, Index, RangeRead};
 use wire::{HistoryOp, HistoryStatus, Op, RejectedReason, WriteError, WriteOutcome, Written};
 
 use self::reads::Records;
-use crate::calls;
+use crate::client;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk, command_line};
 use crate::failure::{Failure, request_failure};
@@ -94,12 +94,12 @@ pub(crate) fn limits(
 /// unknown outcome the user is told to run `command` again.
 fn change(op: HistoryOp, command: &str, settings: &Settings) -> Result<Written, Failure> {
     let again = |_: &_| command_line(settings, command);
-    calls::run_write(&mut *clerk(settings)?, Op::History(op).into(), settings, again)
+    client::run_write(&mut *clerk(settings)?, Op::History(op).into(), settings, again)
 }
 
 fn status(settings: &Settings) -> Result<HistoryStatus, Failure> {
     let overview = clerk(settings)?.overview().map_err(request_failure)?;
-    overview.history().ok_or_else(|| calls::unreachable(settings, &overview))
+    overview.history().ok_or_else(|| client::unreachable(settings, &overview))
 }
 
 /// Warns if a delete of this prefix would be too large for the history. Says nothing if the cluster

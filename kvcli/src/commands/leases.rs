@@ -9,8 +9,8 @@ use clerk::internal::{KeepAlive, ListPage, requests, since_boot};
 use serde::Serialize;
 use wire::{LeaseId, LeaseOp, LeaseStatus, Op, WriteError};
 
-use crate::calls;
-use crate::calls::interrupts::Interrupts;
+use crate::client;
+use crate::client::interrupts::Interrupts;
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{LeaseCommand, Mode, compact_duration};
 use crate::commands::history::reads::ask;
@@ -26,7 +26,7 @@ pub(crate) fn run(command: LeaseCommand, settings: &Settings) -> Result<(), Fail
         LeaseCommand::Grant { ttl } => {
             let op = LeaseOp::Grant { ttl_ms: ms(ttl) };
             let written =
-                calls::settle(settings, Op::Lease(op), "lease grant", &compact_duration(ttl))?;
+                client::settle(settings, Op::Lease(op), "lease grant", &compact_duration(ttl))?;
             let lease = written.position.0;
             say(|out| match settings.mode {
                 Mode::Json | Mode::Jsonl => document(out, &Granted { lease, position: lease }),
@@ -51,7 +51,7 @@ pub(crate) fn run(command: LeaseCommand, settings: &Settings) -> Result<(), Fail
 }
 
 fn change(lease: LeaseId, op: LeaseOp, name: &str, settings: &Settings) -> Result<(), Failure> {
-    let written = calls::settle(settings, Op::Lease(op), name, &lease.to_string())?;
+    let written = client::settle(settings, Op::Lease(op), name, &lease.to_string())?;
     if written.outcome == WriteError::LeaseNotFound.into() {
         return Err(not_found(lease));
     }
@@ -73,7 +73,7 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
     let mut clerk = clerk(settings)?;
     let asked = since_boot();
     let ListPage { items: leases, .. } =
-        calls::run(&mut clerk, requests::leases(lease.0.get() - 1), settings)?;
+        client::run(&mut clerk, requests::leases(lease.0.get() - 1), settings)?;
     let status =
         leases.first().filter(|status| status.lease == lease).ok_or_else(|| not_found(lease))?;
     let mut kept = KeepAlive::existing(status, asked, every);

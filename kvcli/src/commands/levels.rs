@@ -5,7 +5,7 @@ use std::io::Write;
 use clerk::internal::{Overview, requests};
 use serde::Serialize;
 
-use crate::calls;
+use crate::client;
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{ClusterCommand, Mode, Pin};
 use crate::failure::{Failure, request_failure};
@@ -25,10 +25,10 @@ pub(crate) fn run(command: &ClusterCommand, settings: &Settings) -> Result<(), F
     let mut clerk = clerk(settings)?;
     if let ClusterCommand::PinLevel { level } = command {
         let level = if let Pin::At(level) = level { Some(*level) } else { None };
-        calls::run(&mut clerk, requests::pin_level(level), settings)?;
+        client::run(&mut clerk, requests::pin_level(level), settings)?;
     }
     let overview = clerk.overview().map_err(request_failure)?;
-    let found = level_of(&overview).ok_or_else(|| calls::unreachable(settings, &overview))?;
+    let found = level_of(&overview).ok_or_else(|| client::unreachable(settings, &overview))?;
     say(|out| match settings.mode {
         Mode::Json | Mode::Jsonl => document(out, &found),
         _ => {

@@ -20,8 +20,8 @@ use wire::Written;
 use wire::limits::SESSION_WINDOW;
 
 pub(crate) use self::args::LoadArgs;
-use crate::calls;
-use crate::calls::interrupts::Interrupts;
+use crate::client;
+use crate::client::interrupts::Interrupts;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk, command_line, resume_command};
 use crate::commands::{backups, history, prefixes};
@@ -437,7 +437,7 @@ impl LineOutcomes {
             ),
         };
         let hint =
-            calls::hint(&error, settings).map_or(line.clone(), |hint| format!("{line}\n{hint}"));
+            client::hint(&error, settings).map_or(line.clone(), |hint| format!("{line}\n{hint}"));
         Some(Failure::Clerk { error, finish: None, hint: Some(hint) })
     }
 }

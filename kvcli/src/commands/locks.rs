@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use serde::Serialize;
 
-use crate::calls::interrupts::{Interrupts, terminating_signals};
+use crate::client::interrupts::{Interrupts, terminating_signals};
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{LockArgs, Mode, compact_duration};
 use crate::failure::{Failure, request_failure};

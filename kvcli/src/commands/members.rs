@@ -9,7 +9,7 @@ use serde::Serialize;
 use wire::address::Address;
 use wire::{MemberChange, MemberRole, NodeStatus};
 
-use crate::calls;
+use crate::client;
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{MemberCommand, Mode};
 use crate::failure::{Failure, request_failure};
@@ -59,7 +59,7 @@ pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Fai
         MemberChange::Promote { .. } | MemberChange::Remove { .. } => None,
     };
     let mut clerk = clerk(settings)?;
-    let position = calls::run(&mut clerk, requests::change_members(change), settings)?.0;
+    let position = client::run(&mut clerk, requests::change_members(change), settings)?.0;
     let start = match new {
         Some((name, peer_addr)) => Some(start_line(
             &clerk.overview().map_err(request_failure)?,
@@ -84,7 +84,7 @@ pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Fai
 
 pub(crate) fn transfer(to: Option<String>, settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
-    let leader = calls::run(&mut clerk, requests::transfer_leader(to), settings)?;
+    let leader = client::run(&mut clerk, requests::transfer_leader(to), settings)?;
     let overview = clerk.overview().map_err(request_failure)?;
     let leader = overview.name_of(leader);
     if overview.rows.iter().any(|row| row.name() == leader && output::avoids_leading(row)) {
@@ -149,7 +149,7 @@ fn list(settings: &Settings) -> Result<(), Failure> {
         })
         .collect();
     if members.is_empty() {
-        return Err(calls::unreachable(settings, &overview));
+        return Err(client::unreachable(settings, &overview));
     }
     let rows = members.iter().map(|member| {
         let condition = member.problem.clone().unwrap_or_else(|| "ready".to_owned());

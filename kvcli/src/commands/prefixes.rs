@@ -9,7 +9,7 @@ use cli::words::quote;
 use serde::Serialize;
 use wire::OwnedOp;
 
-use crate::calls;
+use crate::client;
 use crate::command_line::settings::Settings;
 use crate::command_line::{DeleteArgs, Mode};
 use crate::commands::history;
@@ -45,7 +45,7 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
         }
         let stored = settings.namespace.key(prefix.as_bytes());
         let written =
-            calls::settle(settings, OwnedOp::delete_prefix(&stored), "delete", &arguments)?;
+            client::settle(settings, OwnedOp::delete_prefix(&stored), "delete", &arguments)?;
         let deleted = Transacted::try_from(written).map_err(request_failure)?.deleted;
         (deleted.into(), written.position)
     };

@@ -11,8 +11,8 @@ use clerk::{At, ClerkError, KeyRecord, Range, RangeRead};
 use wire::Query;
 
 use self::pages::Scan;
-use crate::calls;
-use crate::calls::interrupts::Interrupts;
+use crate::client;
+use crate::client::interrupts::Interrupts;
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{Mode, RangeArgs, ScanArgs};
 use crate::commands::history::reads;
@@ -108,7 +108,7 @@ pub(crate) fn stream(
     let tells_age =
         matches!(request.untyped().query(), Some(Query::Range { stale: true, view: true, .. }));
     let mut clerk = clerk(settings)?;
-    let first = calls::run(&mut clerk, request, settings);
+    let first = client::run(&mut clerk, request, settings);
     let Page { page, next } = first.map_err(reads::explain)?;
     let position = page.position;
     if tells_age {

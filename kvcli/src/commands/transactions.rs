@@ -14,7 +14,7 @@ use raft::Index;
 use serde::Deserialize;
 use wire::{Condition, LeaseId, NewLease, TxnBuilder, Write, WriteError, WriteOutcome};
 
-use crate::calls::settle;
+use crate::client::settle;
 use crate::command_line::settings::Settings;
 use crate::command_line::{parse_lease, parse_ttl};
 use crate::failure::Failure;

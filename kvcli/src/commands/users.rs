@@ -18,7 +18,7 @@ use tempfile::NamedTempFile;
 use wire::limits::NAME_LEN_MAX;
 use wire::{Grant, Op, Role, User, UserError, UserOp, WriteOutcome};
 
-use crate::calls;
+use crate::client;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk};
 use crate::commands::prefixes;
@@ -244,7 +244,7 @@ fn remove_with_leases(name: &str, settings: &Settings) -> Result<(), Failure> {
         format!("kvcli user remove {} --revoke-leases", quote(name.as_bytes()))
     };
     leases.iter().try_for_each(|held| {
-        calls::run_write(
+        client::run_write(
             &mut clerk,
             Op::Lease(wire::LeaseOp::Revoke { lease: held.lease }).into(),
             settings,
@@ -256,7 +256,7 @@ fn remove_with_leases(name: &str, settings: &Settings) -> Result<(), Failure> {
 
 fn whoami(settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
-    match calls::run(&mut clerk, requests::who_am_i(), settings)? {
+    match client::run(&mut clerk, requests::who_am_i(), settings)? {
         Identity { user: Some(user), .. } if settings.mode == Mode::Json => {
             say(|out| document(out, &Listed::new(&user)))
         }
@@ -321,7 +321,7 @@ fn apply(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Fail
     let again = |_: &clerk::ResumeToken| {
         format!("kvcli user {command} {} ... (the same again)", quote(name.as_bytes()))
     };
-    let written = calls::run_write(&mut clerk, Op::User(op).into(), settings, again)?;
+    let written = client::run_write(&mut clerk, Op::User(op).into(), settings, again)?;
     let shown = escape(name.as_bytes());
     let why = match written.outcome {
         WriteOutcome::UserUnchanged(error) => error,
@@ -345,7 +345,7 @@ fn apply(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Fail
 
 fn users(settings: &Settings) -> Result<Vec<User>, Failure> {
     let mut clerk = clerk(settings)?;
-    calls::run(&mut clerk, requests::users(), settings)
+    client::run(&mut clerk, requests::users(), settings)
 }
 
 fn show(users: &[User], settings: &Settings) -> Result<(), Failure> {

@@ -24,7 +24,7 @@ use crate::command_line::WatchArgs;
 use crate::command_line::settings::{Settings, clerk};
 use crate::commands::scans;
 use crate::failure::{Failure, request_failure};
-use crate::{calls, output};
+use crate::{client, output};
 
 pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
     if args.limit == Some(0) && args.into.is_none() {
@@ -36,7 +36,7 @@ pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
     // The timeout is for this request. After that a watch goes on even if no node answers.
     let no_keys = requests::position(false);
-    let Records { position, .. } = calls::run(&mut clerk, no_keys, settings)?;
+    let Records { position, .. } = client::run(&mut clerk, no_keys, settings)?;
     let signals = Signals::catch(args.exec.is_none() && mirror.is_none())?;
     signals.attach(&mut clerk).map_err(request_failure)?;
     let watched = match mirror {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clerk::internal::{Overview, Verdict};
 
-use crate::calls::interrupts::Interrupts;
-use crate::calls::shared_clerk::ClerkGuard;
+use crate::client::interrupts::Interrupts;
+use crate::client::shared_clerk::ClerkGuard;
 use crate::command_line::Mode;
 use crate::command_line::settings::Settings;
 use crate::failure::{Failure, request_failure};

@@ -14,7 +14,7 @@ use launcher::{Cluster, ProcessState};
 use wire::{NodeStatus, RoleName};
 
 use super::{NODES, RUN_ARGS};
-use crate::calls::interrupts::{Interrupted, Interrupts};
+use crate::client::interrupts::{Interrupted, Interrupts};
 
 /// Timeout for steps that usually take much less than a second. The machine may be busy and its
 /// disk slow.

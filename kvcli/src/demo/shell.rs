@@ -9,7 +9,7 @@ use std::time::Instant;
 use launcher::{ProcessState, spawn};
 
 use super::context::{DemoContext, StdoutFailed, say, show};
-use crate::calls::interrupts::Interrupted;
+use crate::client::interrupts::Interrupted;
 use crate::exit::SIGNAL_BASE;
 
 /// The handle through which the demo's shell kills, restarts and pauses nodes.

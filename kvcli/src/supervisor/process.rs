@@ -20,7 +20,7 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, close, getpgrp, setsid};
 
 use super::{NAME, Order, Report, caught_signals, descendants};
-use crate::calls::interrupts::Interrupts;
+use crate::client::interrupts::Interrupts;
 use crate::exit::SIGNAL_BASE;
 use crate::failure::Failure;
 

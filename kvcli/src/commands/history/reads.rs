@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use clerk::internal::{FromAnswer, Page, TypedRequest, requests};
 use clerk::{At, ClerkError, Index, KeyRecord, RangePage, RangeRead, Reading};
 
-use crate::calls;
+use crate::client;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk};
 use crate::commands::{ensure_all_found, stored_key};
@@ -19,7 +19,7 @@ pub(crate) fn ask<T: FromAnswer>(
     request: TypedRequest<T>,
     settings: &Settings,
 ) -> Result<T, Failure> {
-    calls::run(&mut *clerk(settings)?, request, settings).map_err(explain)
+    client::run(&mut *clerk(settings)?, request, settings).map_err(explain)
 }
 
 /// Adjusts an error for a read of the history: removes the resume command, and adds advice if the

@@ -25,7 +25,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use self::apply::Outcome;
 use self::plan::{PlanFile, SavedPlan, Step};
 use super::diff::{Counts, Difference, Differences, Printer, Sides};
-use crate::calls::interrupts::Interrupts;
+use crate::client::interrupts::Interrupts;
 use crate::command_line::settings::{Settings, clerk, command_line};
 use crate::command_line::{Mode, parse_at, parse_ttl};
 use crate::commands::{operand, prefixes, stored_key};
@@ -269,7 +269,7 @@ fn resume(path: &Path, settings: &Settings) -> Result<(), Failure> {
 fn cluster_id(settings: &Settings) -> Result<String, Failure> {
     let mut clerk = clerk(settings)?;
     let no_keys = requests::position(false);
-    crate::calls::run(&mut clerk, no_keys, settings)?;
+    crate::client::run(&mut clerk, no_keys, settings)?;
     Ok(clerk.cluster_id().expect("a node has answered").to_string())
 }
 

@@ -12,7 +12,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use nix::sys::stat::{SFlag, fstat};
 
-use crate::calls::interrupts::Interrupts;
+use crate::client::interrupts::Interrupts;
 use crate::failure::Failure;
 use crate::supervisor::{AfterSignal, Order, Report, Supervised, caught_signals};
 
