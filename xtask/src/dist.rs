@@ -166,8 +166,8 @@ fn collect_licences(doc: &Path) -> Result<()> {
 /// Returns a list of the crates in the programs, with licence and repository. Then each text of a
 /// licence once, with the names of the crates that it is for.
 ///
-/// Not cargo-about: every machine and image that packs would first have to build that program, and
-/// its configuration and template would replace this one function.
+/// With cargo-about, every machine that packs would first have to build that program, and its
+/// configuration and template would replace only this one function.
 fn licences_of_crates() -> Result<String> {
     let mut tree = cargo();
     tree.args(["tree", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}: {l} {r}"]);

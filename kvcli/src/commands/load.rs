@@ -122,7 +122,7 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
             say(|out| output::loaded(out, settings.mode, lines, position))?;
             let rate = output::rate(lines, progress.elapsed());
             output::summary(&mut io::stderr(), settings.mode, &rate)?;
-            drop(clerk); // the next call uses its connection
+            drop(clerk); // the next request uses its connection
             // A continued load does not know where the first part began.
             let is_whole = args.from_line == 1 && settings.resume.is_none();
             match written.filter(|_| is_whole) {

@@ -63,11 +63,11 @@ fn frame(overview: &Overview, mode: Mode, terminal: Terminal) -> io::Result<Vec<
 }
 
 /// Returns the bytes that draw `frame` over the previous one on a terminal. To avoid flicker, it
-/// clears each line just before writing it, and the rest of a longer picture afterwards. If the
+/// clears each line just before writing it, and the rest of a longer frame afterwards. If the
 /// terminal's size has changed, its lines have moved, so it is cleared first.
 fn redraw(frame: &[u8], terminal: Terminal, last: Option<Terminal>) -> Vec<u8> {
     let mut bytes = if last == Some(terminal) { Vec::new() } else { CLEAR_SCREEN.to_vec() };
-    // A wrapped or surplus line would scroll the picture: the terminal cuts long lines, and the
+    // A wrapped or surplus line would scroll the frame: the terminal cuts long lines, and the
     // last row stays empty.
     bytes.extend_from_slice(CURSOR_HOME);
     bytes.extend_from_slice(WRAP_OFF);

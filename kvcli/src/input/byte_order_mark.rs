@@ -7,7 +7,7 @@ const UTF_16: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
 /// The length of the longest byte order mark, and so the number of bytes that `skip` needs.
 pub(crate) const MARK_LEN_MAX: usize = UTF_8.len();
 
-/// The message when a mark was skipped.
+/// The notice that is printed when a byte order mark was skipped.
 pub(crate) const SKIPPED: &str = "skipped a byte order mark at the beginning";
 
 /// Removes a UTF-8 mark from the beginning of a text, and returns whether there was one. UTF-16 is

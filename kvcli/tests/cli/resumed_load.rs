@@ -123,7 +123,7 @@ fn a_resumed_load_waits_for_the_reply_to_its_first_line() {
     node.set_behaviour(Behaviour::Serves);
     node.let_through_after(1);
     run_resume_reading(&node, &again.finish(), INPUT).expect(0);
-    // The three late writes of the first load have no effect: the first one is the same write as
+    // The three held writes of the first load have no effect: the first one is the same write as
     // the resumed line, and gets the same reply.
     assert_eq!(
         (dump(&node), rejected_delayed_writes(&node), node.delayed_replies().len()),
