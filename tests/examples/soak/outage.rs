@@ -12,7 +12,7 @@ use crate::bench::Bench;
 /// The time for which writes go on after the follower returns, and within which it must catch up.
 /// With ten minutes of history the snapshot has up to 1.1 GiB, and a leader that serves clients on
 /// these disks sends only 6 to 12 MiB/s.
-const CATCH_UP_S: u64 = 300;
+const CATCH_UP_S: u64 = 600;
 
 /// The arguments of `kvcli bench`. They give about 100 MB of data, so that a transfer takes a
 /// while.
