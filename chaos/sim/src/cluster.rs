@@ -15,7 +15,7 @@
 
 mod agree; // offers a command until enough nodes have applied it
 mod applied; // the order of the applied commands
-mod clerks; // clients and their calls
+mod clerks; // clients and their requests
 mod conditions; // the network of the teaching labs
 mod disks; // slow, full and wiped disks
 mod requests; // requests to a chosen node

@@ -146,8 +146,8 @@ pub enum Fault {
     /// machine.
     FoundAgain { for_us: u64 },
     /// The first machines of `order`, a majority, are lost for good. After `down_us` the operator
-    /// makes a new cluster of the best disk that is left. `come_back`: then the lost machines come
-    /// back with their disks. Skipped like the loss of one machine.
+    /// makes a new cluster of the best disk that is left. With `come_back`, the lost machines then
+    /// return with their disks. Skipped like the loss of one machine.
     LoseMajority { order: Vec<usize>, down_us: u64, come_back: bool },
     /// An operator installs a server version that supports levels up to `level`, node by node.
     Install {

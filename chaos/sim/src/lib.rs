@@ -10,10 +10,10 @@
 //! run is simply repeated to record its last events ([`Failure::last_events`]).
 
 mod checks; // invariants, checked at every step
-mod clients; // all who send requests: clerks, a hostile user and an operator
+mod clients; // the senders of requests: clerks, a hostile user and an operator
 mod cluster; // a cluster that a script controls, without random faults
 mod faults; // faults as data
-mod machine; // a machine
+mod machine; // the clock, disk and process of a node
 mod network; // links, cuts and delays
 mod plan; // all settings of a run, drawn from its seed
 mod report; // the results of a run

@@ -65,7 +65,7 @@ pub struct Plan {
     pub max_data_bytes: Vec<Option<u64>>,
     /// The memory size of each machine, which limits only the key history.
     pub memory_bytes: Vec<Option<u64>>,
-    /// The size of each node's disk until the faults end; `None`: unlimited.
+    /// The size of each node's disk until the faults end, or `None` if it is unlimited.
     pub disk_bytes: Vec<Option<u64>>,
     /// The order in which nodes are chosen for the majority whose faults end first.
     pub core_order: Vec<usize>,

@@ -580,7 +580,7 @@ fn write_asked(key: &[u8], write: Write<'_>) -> RecordedCall {
 
 /// Converts a transaction to a call of the checker, which only compares values, and does not see
 /// keys with leases. The ledger knows the value of a version; other conditions are left out.
-/// `failed`: the check that did not hold; it becomes the last one.
+/// `failed` is the check that did not hold; it becomes the last one.
 fn transaction_asked(
     txn: &Txn<'_>,
     failed: Option<usize>,

@@ -68,8 +68,8 @@ pub(crate) fn is_kept(id: NodeId, to: NodeId, message: &Message, disk: &WatchedD
 const TOLD_IS_ON_A_MAJORITY: &str = "an acknowledged write must be on a majority of disks";
 
 impl Checker {
-    /// Checks that an acknowledged entry would be on enough disks after a power cut now. `holds`:
-    /// whether the disk of this member would have it.
+    /// Checks that an acknowledged entry would be on enough disks after a power cut now. `holds`
+    /// says whether the disk of this member would have it.
     pub(crate) fn is_on_a_majority(
         &self,
         id: NodeId,
@@ -110,7 +110,7 @@ impl Checker {
     }
 
     /// Checks that a write that is being acknowledged at `position` is durable on a majority.
-    /// `holds`: whether the disk of a member would have an entry after a power cut.
+    /// `holds` says whether the disk of a member would have an entry after a power cut.
     pub(crate) fn acknowledged(
         &mut self,
         id: NodeId,

@@ -154,8 +154,8 @@ pub(crate) fn dial(world: &mut World, clerk: u64, id: ConnectionId, address: &st
     number
 }
 
-/// Draws the delay of a request or a reply. `None`: the network conditions of a script have lost
-/// it. The connection ends too, so that the caller notices at once, as in the labs.
+/// Draws the delay of a request or a reply. Returns `None` if the network conditions of a script
+/// have lost it. The connection ends too, so that the caller notices at once, as in the labs.
 fn call_delay_us(world: &mut World, number: u64, is_answer: bool) -> Option<u64> {
     let Some(conditions) = &world.conditions else { return Some(wire_delay_us(world)) };
     let delay_us = conditions.call_delay_us(is_answer, &mut world.clerks.rng);

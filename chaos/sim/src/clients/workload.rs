@@ -56,7 +56,7 @@ pub struct Workload {
     /// The probability that a connection is refused although the node is up.
     pub refusal: f64,
     /// The mean time between two client faults: a clerk is cut off, interrupted or lost, or its
-    /// connections are reset. `None`: no such faults.
+    /// connections are reset. With `None` there are none.
     pub fault_every_us: Option<u64>,
     /// The time within which every write must succeed, or `None` if faults may prevent that.
     pub write_us_max: Option<u64>,

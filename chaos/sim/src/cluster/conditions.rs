@@ -76,7 +76,7 @@ impl Conditions {
         [Some(self.delay_us(is_answer, rng)), is_twice.then(|| self.delay_us(is_answer, rng))]
     }
 
-    /// Draws the delay of a client's request or of its reply; `None`: it is lost.
+    /// Draws the delay of a client's request or of its reply, or returns `None` if it is lost.
     pub(crate) fn call_delay_us(&self, is_answer: bool, rng: &mut Rng) -> Option<u64> {
         let loss = if is_answer { self.answer_loss } else { self.request_loss };
         (self.spares_clients || rng.f64() >= loss).then(|| self.delay_us(is_answer, rng))

@@ -30,7 +30,7 @@ pub enum FaultKind {
     SlowSyncs,
     /// Syncs fail.
     SyncErrors,
-    /// Writes fail.
+    /// Disk writes fail.
     WriteErrors,
     /// Disks are full for a while.
     FullDisks,
@@ -97,7 +97,7 @@ impl FaultKind {
         FaultKind::Damage,
     ];
 
-    /// Returns the name in reports and options: `kill`, `power-cut`.
+    /// Returns the kind's name in reports and options, such as `kill` or `power-cut`.
     pub fn name(self) -> &'static str {
         match self {
             FaultKind::Kills => names::KILL,

@@ -113,7 +113,7 @@ pub(crate) fn greet_bootstrap_address(world: &mut World, node: usize, incarnatio
         && !process::is_paused(world, machine)
     {
         if machine == node {
-            return; // the answer says so
+            return; // the node has greeted itself, and stops trying
         }
         if links::exchange_hellos(world, node, machine, None) {
             record!(

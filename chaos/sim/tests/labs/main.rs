@@ -2,7 +2,7 @@
 //! the test of each case. A crash is a power cut here, and every check of a random run is made at
 //! every step.
 
-mod clients; // clients that do one call after the other
+mod clients; // clients that send one request after the other
 mod counter; // M-R
 mod driver; // the steps that K and M-K share
 mod elections; // R-A

@@ -1,13 +1,13 @@
 //! Situations that once caused failures, in a simulated cluster. All its checks are made at every
 //! step.
 
-mod caches; // keys that clients read from memory
+mod caches; // keys that clients cache
 mod catch_up; // members that need a snapshot while clients write
-mod clocks; // questions by time while wall clocks are wrong
+mod clocks; // reads by time while wall clocks are wrong
 mod damage; // files that have lost bytes
-mod disks; // slow and full ones
+mod disks; // slow and full disks
 mod formation; // first elections, and wiped disks
-mod history; // its limit and its times
+mod history; // the limit and timestamps of the key history
 mod leases; // outages and elections
 mod overload; // more writes than a cluster can take at once
 mod requests; // writes and reads that wait
