@@ -571,18 +571,13 @@ impl Cluster {
     pub fn nodes_applied(&self, ordinal: usize) -> usize {
         let Some((key, value)) = self.applied.left_by(ordinal) else { return 0 };
         let has_applied = |node: &usize| self.applied_count(*node) >= ordinal;
-        let nodes = (0..self.size()).filter(has_applied);
-        // Their state must show the command.
-        nodes
-            .inspect(|node| {
-                assert_eq!(
-                    self.peek(*node, &key).map(|held| held.value).as_deref(),
-                    Some(value),
-                    "n{}",
-                    node + 1
-                )
-            })
-            .count()
+        let mut count = 0;
+        for node in (0..self.size()).filter(has_applied) {
+            let held = self.peek(node, &key).map(|held| held.value);
+            assert_eq!(held.as_deref(), Some(value), "n{}", node + 1);
+            count += 1;
+        }
+        count
     }
 
     /// Returns the number of running nodes that have applied the entry at this index, by itself or

@@ -289,7 +289,7 @@ impl Cut {
             }
             Cut::Halves { order, first, leader_first } => {
                 let mut order = order.clone();
-                if let (true, Some(leader)) = (*leader_first, leader) {
+                if *leader_first && let Some(leader) = leader {
                     order.sort_by_key(|node| *node != leader);
                 }
                 let side = &order[..*first];

@@ -173,9 +173,14 @@ impl Host {
     pub(crate) fn set_disk(&mut self, identity: Identity, disk: WatchedDisk) {
         let node = std::mem::replace(&mut self.identity, identity).node;
         self.former_disks.push((node, std::mem::replace(&mut self.disk, disk)));
-        (self.newest_snapshot, self.backup, self.damage) = (None, None, None);
-        (self.wiped, self.is_lost, self.is_former, self.refused, self.is_full) =
-            (false, false, false, false, false);
+        self.newest_snapshot = None;
+        self.backup = None;
+        self.damage = None;
+        self.wiped = false;
+        self.is_lost = false;
+        self.is_former = false;
+        self.refused = false;
+        self.is_full = false;
         self.first_incarnation_on_disk = self.incarnation + 1;
     }
 

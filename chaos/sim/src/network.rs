@@ -255,7 +255,9 @@ impl Network {
     /// Cuts these links and no others.
     pub(crate) fn cut_exactly(&mut self, links: &BTreeSet<(usize, usize)>) {
         self.cuts.fill(0);
-        links.iter().for_each(|link| self.cut(&[*link]));
+        for link in links {
+            self.cut(&[*link]);
+        }
     }
 
     /// Ends all cuts and all temporary link qualities.
@@ -307,7 +309,8 @@ impl Network {
             for connection in &mut self.connections[3 * link..3 * link + 3] {
                 connection.last_arrival_us = connection.last_arrival_us.min(at_us);
                 if let Some(ping) = &mut connection.ping {
-                    (ping.read_us, ping.back_us) = (ping.read_us.min(at_us), 0);
+                    ping.read_us = ping.read_us.min(at_us);
+                    ping.back_us = 0;
                 }
             }
         }
@@ -363,9 +366,10 @@ impl Network {
         let has_left = purpose == Purpose::Snapshot
             && connection.free_at_us <= now_us
             && connection.stalled.is_empty();
-        let [queued_len, frame_len, len_max] =
-            [if has_left { 0 } else { connection.queued_bytes }, len, plan.queue_bytes_max]
-                .map(|len| usize::try_from(len).expect("it fits into memory"));
+        let as_usize = |len: u64| usize::try_from(len).expect("it fits into memory");
+        let queued_len = if has_left { 0 } else { as_usize(connection.queued_bytes) };
+        let frame_len = as_usize(len);
+        let len_max = as_usize(plan.queue_bytes_max);
         if !PeerLinks::has_room(purpose, queued_len, frame_len, len_max) {
             return Posted::QueueFull;
         }
@@ -418,16 +422,14 @@ impl Network {
             connection.queued_bytes =
                 connection.queued_bytes.saturating_sub(packet.frame.len() as u64);
         }
-        match () {
-            () if !is_open => Arrived::Cut,
-            // A process reads only from peers that have completed a handshake with it.
-            () if connection.accepted.is_none()
-                || to_incarnation != incarnation && !past_incarnations =>
-            {
-                Arrived::TooLate
-            }
-            () => Arrived::Read,
+        if !is_open {
+            return Arrived::Cut;
         }
+        // A process reads only from peers that have completed a handshake with it.
+        if connection.accepted.is_none() || to_incarnation != incarnation && !past_incarnations {
+            return Arrived::TooLate;
+        }
+        Arrived::Read
     }
 
     /// Returns the delay until the messages that waited for the end of a cut arrive, if there are

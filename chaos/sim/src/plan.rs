@@ -358,7 +358,8 @@ impl Plan {
     /// Uses the default snapshot policy, with its log limits and snapshot slices scaled down to the
     /// size of a run.
     fn scale_defaults(&mut self, rng: &mut Rng) {
-        (self.max_log_bytes, self.max_log_entries) = (MaxLogBytes::Default, None);
+        self.max_log_bytes = MaxLogBytes::Default;
+        self.max_log_entries = None;
         self.workload.bounds = Bounds {
             log_bytes_default: rng.u64(300..3_000),
             log_entries_default: rng.u64(10..400),
@@ -377,8 +378,8 @@ impl Plan {
                 bounds.history_bytes_max.max(crate::clients::past::QUIET_HISTORY_BYTES);
         }
         if rng.bool() {
-            (bounds.history_age_ms, bounds.old_history_bytes) =
-                (rng.u64(..3_000), rng.u64(10_000..30_000));
+            bounds.history_age_ms = rng.u64(..3_000);
+            bounds.old_history_bytes = rng.u64(10_000..30_000);
         }
         self.memory_bytes.fill_with(|| (rng.u32(..8) == 0).then(|| rng.u64(100_000..600_000)));
     }
@@ -411,13 +412,19 @@ impl Plan {
         plan.faults.retain(|planned| planned.fault.kind() != kind);
         match kind {
             FaultKind::Clocks => {
-                plan.clocks.iter_mut().for_each(|clock| *clock = ClockPlan::default())
+                for clock in &mut plan.clocks {
+                    *clock = ClockPlan::default();
+                }
             }
             FaultKind::LateStarts => {
-                plan.starts_us.iter_mut().for_each(|start_us| *start_us %= EARLY_US)
+                for start_us in &mut plan.starts_us {
+                    *start_us %= EARLY_US;
+                }
             }
             FaultKind::SlowSyncs => {
-                plan.disks.iter_mut().for_each(|disk| *disk = DiskPlan::good(disk.background_sync))
+                for disk in &mut plan.disks {
+                    *disk = DiskPlan::good(disk.background_sync);
+                }
             }
             FaultKind::Reordering => plan.network.in_order = true,
             FaultKind::Queues => plan.network.queue_bytes_max = LINK_OUTPUT_BYTES_MAX as u64,
@@ -428,8 +435,8 @@ impl Plan {
                 FaultKind::Loss => link.loss_permille = 0,
                 FaultKind::Reordering => link.twice_permille = 0,
                 FaultKind::Delays => {
-                    (link.base_us, link.jitter_us) =
-                        (LinkQuality::GOOD.base_us, LinkQuality::GOOD.jitter_us)
+                    link.base_us = LinkQuality::GOOD.base_us;
+                    link.jitter_us = LinkQuality::GOOD.jitter_us;
                 }
                 FaultKind::Queues => link.bytes_per_ms = None,
                 _ => {}

@@ -199,7 +199,8 @@ impl World {
             }
             Event::ClosePeer { node, peer } => links::close_peer(self, node, peer),
             Event::GreetAgain { node, peer } => {
-                let _ = (links::reset(self, node, peer), links::reset(self, peer, node));
+                links::reset(self, node, peer);
+                links::reset(self, peer, node);
             }
             Event::SyncDone { node, incarnation, number, took_us } => {
                 process::sync_done(self, node, incarnation, number, took_us)

@@ -111,8 +111,12 @@ fn run_range(node_count: usize, seeds: u64) {
         counts.iter().map(|(name, count)| format!("{name}={}", sum(&reports, count))).collect();
     println!("{}", line.join(" "));
     let mut reached = sim::Reached::default();
-    reports.iter().for_each(|report| reached.add(&report.reached));
-    reached.counts().for_each(|(path, count)| println!("{count:>6} x {path}"));
+    for report in &reports {
+        reached.add(&report.reached);
+    }
+    for (path, count) in reached.counts() {
+        println!("{count:>6} x {path}");
+    }
     if effort::is_quick() {
         return assert!(
             sum(&reports, |r| r.acknowledged) > 0 && sum(&reports, |r| r.kills) > 0,
@@ -252,7 +256,8 @@ fn old_reads_and_full_transactions_agree_with_the_model_under_random_faults() {
 fn a_rarely_written_prefix_keeps_its_history_while_that_of_busy_keys_is_trimmed() {
     let report = |seed| {
         let mut plan = Plan::draw(seed, 3, Profile::Calm);
-        (plan.workload.weights.past, plan.workload.padding_len) = (50, 4_000);
+        plan.workload.weights.past = 50;
+        plan.workload.padding_len = 4_000;
         plan.workload.bounds.history_bytes_max = 40_000;
         plan.workload.write_us_max = Some(10_000_000); // then no admin compacts
         run(&plan)
@@ -427,7 +432,8 @@ fn disks_that_were_full_until_the_end_of_the_faults_accept_writes_again() {
             )
         };
         let mut plan = story(seed, [full(1), full(2)]);
-        (plan.workload.calls_per_s, plan.workload.padding_len) = (50, 60);
+        plan.workload.calls_per_s = 50;
+        plan.workload.padding_len = 60;
         refused += run(&plan).not_done;
     }
     assert!(refused > share(50), "{refused} calls met a full disk");
@@ -440,7 +446,8 @@ fn long_values_in_transit_on_slow_links_block_nothing_after_the_end_of_the_fault
     for seed in 1..=share(5) {
         let mut plan = story(seed, []);
         plan.network.links.fill(LinkQuality { bytes_per_ms: Some(20), ..LinkQuality::GOOD });
-        (plan.workload.calls_per_s, plan.workload.padding_len) = (5, 900_000);
+        plan.workload.calls_per_s = 5;
+        plan.workload.padding_len = 900_000;
         run(&plan);
     }
 }
@@ -591,7 +598,8 @@ fn keys_and_leases_expire_at_the_same_entry_everywhere_and_never_early() {
 fn the_final_write_of_a_run_is_retried_if_it_is_lost_with_a_removed_node() {
     let loses_last_write = |seed| {
         let mut plan = Plan::calm(seed, 3);
-        (plan.faulty_us, plan.workload.bounds.sessions_max) = (1_500_000, 1);
+        plan.faulty_us = 1_500_000;
+        plan.workload.bounds.sessions_max = 1;
         plan.faults = vec![Planned {
             at_us: plan.faulty_us - 6_000,
             fault: Fault::RemoveMember { node: 1, away_us: 400_000 },
@@ -611,7 +619,8 @@ fn the_final_scan_of_a_run_is_retried_if_a_lease_expiry_aborts_it() {
     for seed in 1..=share(200) {
         let mut plan = Plan::calm(seed, 3);
         plan.workload.weights.lease = 80;
-        (plan.workload.bounds.view_bytes_max, plan.workload.bounds.page_bytes_max) = (1, 1);
+        plan.workload.bounds.view_bytes_max = 1;
+        plan.workload.bounds.page_bytes_max = 1;
         run(&plan);
     }
 }

@@ -98,8 +98,11 @@ fn slow_links_depose_no_leader() {
     for seed in 1..=effort::share(10) {
         let mut plan = Plan::draw(seed, 3, Profile::Calm);
         plan.network.shared_line = true;
-        plan.network.links.iter_mut().for_each(|link| link.bytes_per_ms = Some(256));
-        (plan.workload.padding_len, plan.workload.calls_per_s) = (500_000, 1);
+        for link in &mut plan.network.links {
+            link.bytes_per_ms = Some(256);
+        }
+        plan.workload.padding_len = 500_000;
+        plan.workload.calls_per_s = 1;
         let report = run(&plan).unwrap_or_else(|failure| panic!("{failure}"));
         assert!(
             report.acknowledged > 0 && report.leader_changes <= 1,

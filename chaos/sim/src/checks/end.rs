@@ -279,11 +279,11 @@ pub(crate) fn judge_history(world: &mut World) {
             }
             let verdict = checker::check(&of_key, &ANSWERS_ALONE);
             hold(&verdict);
-            *(if verdict == Verdict::Linearizable {
-                &mut world.report.keys_alone
+            if verdict == Verdict::Linearizable {
+                world.report.keys_alone += 1;
             } else {
-                &mut world.report.keys_given_up
-            }) += 1;
+                world.report.keys_given_up += 1;
+            }
         }
         // Transactions and scans connect keys: together they may contradict each other although
         // each key is correct.

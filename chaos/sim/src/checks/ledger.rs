@@ -99,11 +99,15 @@ impl Ledger {
         );
         let mut ended = leases.pass(time_ms);
         self.timed_out.extend(before.timed_out(&leases, time_ms));
-        ended.iter().for_each(|key| self.set(key, index, None));
+        for key in &ended {
+            self.set(key, index, None);
+        }
         if let Some((identity, op)) = write_in(entry) {
             self.write(identity, &op, index, state, &mut leases, &mut ended);
         }
-        ended_caches(entry).into_iter().for_each(|token| leases.end_cache(token));
+        for token in ended_caches(entry) {
+            leases.end_cache(token);
+        }
         self.note_history(entry);
         let lost = ended
             .iter()
@@ -206,7 +210,9 @@ impl Ledger {
                 self.unseen.entry(identity).or_insert(index);
             } else if changed != *leases && shows(state, &changed) {
                 takes_effect(self);
-                gone.iter().for_each(|key| self.set(key, index, None));
+                for key in &gone {
+                    self.set(key, index, None);
+                }
                 ended.extend(gone);
                 *leases = changed;
             }

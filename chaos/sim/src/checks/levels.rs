@@ -76,7 +76,8 @@ impl Levels {
                 "it rose to {raised} at {index}, but the members announced {announced:?}"
             );
         }
-        (self.level, self.pinned) = (raised, now.pinned);
+        self.level = raised;
+        self.pinned = now.pinned;
     }
 
     fn is_supported(&self, level: u16) -> bool {

@@ -149,7 +149,9 @@ impl Logs {
         let later = |(_, known_in): &(Term, Term)| term < *known_in;
         let first =
             end - self.committed[..end].iter().rev().take_while(|known| later(known)).count();
-        self.committed[first..end].iter_mut().for_each(|(_, known_in)| *known_in = term);
+        for (_, known_in) in &mut self.committed[first..end] {
+            *known_in = term;
+        }
         for (later, (leader, last)) in self.elected.range(term.next()..).filter(|_| first < end) {
             self.must_hold(*leader, *later, *last, Index(end as u64 - 1));
         }

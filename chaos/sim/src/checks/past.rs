@@ -22,7 +22,11 @@ pub(crate) fn select(all: &Records, read: &RangeRead) -> (Vec<KeyRecord>, u64) {
         found.reverse();
     }
     found.truncate(read.limit.and_then(|limit| limit.try_into().ok()).unwrap_or(count));
-    found.iter_mut().filter(|_| read.keys_only).for_each(|record| record.value.clear());
+    if read.keys_only {
+        for record in &mut found {
+            record.value.clear();
+        }
+    }
     let count = if read.count { count } else { found.len() };
     (found, count as u64)
 }

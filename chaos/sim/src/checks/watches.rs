@@ -62,7 +62,8 @@ fn shows(event: &KeyEvent, (at, mut before, mut after): Known, read: &EventsRead
     };
     if let Some(after) = after.as_mut().filter(|_| read.brief) {
         after.value.drain(..kept_len);
-        (before, kept_len) = (None, 0);
+        before = None;
+        kept_len = 0;
     }
     if let Some(before) = before.as_mut().filter(|_| read.keys_only || !read.previous_values) {
         before.value.clear();

@@ -225,7 +225,9 @@ impl Run<'_> {
             Step::Write { key, write } => self.last_write = self.write(key, write)?,
             Step::DeleteRange { .. } => {
                 let doomed = self.keys.extract_if(.., |key, _| changes(step, key));
-                Vec::from_iter(doomed).into_iter().for_each(|(_, record)| self.delete(record));
+                for (_, record) in Vec::from_iter(doomed) {
+                    self.delete(record);
+                }
             }
             Step::Read(ref read) => self.reads.push(match read.at {
                 At::Position(position) => select(&ledger.records_at(Index(position)), read),

@@ -177,7 +177,9 @@ impl Cache {
         }
         let Buffer { token, written } = std::mem::take(&mut self.buffer);
         let mut transaction = TxnBuilder::default();
-        written.iter().for_each(|(key, (_, value))| transaction.write(key, Write::put(value)));
+        for (key, (_, value)) in &written {
+            transaction.write(key, Write::put(value));
+        }
         transaction.check(self.prefix, Condition::Locked(token));
         let keys: Vec<Vec<u8>> = written.keys().cloned().collect();
         self.upkeep.writes(&keys);
@@ -409,6 +411,8 @@ pub(crate) fn check_caches(world: &mut World) {
     for (clerk, prefix) in caches {
         let keys: Vec<Vec<u8>> =
             world.clerks.ledger.keys().filter(|key| key.starts_with(prefix)).cloned().collect();
-        keys.iter().for_each(|key| drop(read_memory(world, clerk, key)));
+        for key in &keys {
+            read_memory(world, clerk, key);
+        }
     }
 }

@@ -218,7 +218,8 @@ fn hire(world: &mut World, place: usize, follower: Option<Follower>) -> u64 {
     let number = add_clerk(world, None);
     let cache = caches::new_cache(world, place);
     let clerk = world.clerks.living.get_mut(&number).expect("it was just added");
-    (clerk.follower, clerk.cache) = (follower, cache);
+    clerk.follower = follower;
+    clerk.cache = cache;
     follow(world, number);
     pump(world, number);
     number
@@ -273,7 +274,8 @@ pub(crate) fn submit(world: &mut World, number: u64, request: Request, timeout_u
     if let Some(answer) = caches::read_cached(world, number, &request) {
         let place = note_call(world, number, request, timeout_us);
         let record = &mut world.clerks.calls[place];
-        (record.returned_us, record.outcome) = (Some(world.now_us), Some(Ok(answer)));
+        record.returned_us = Some(world.now_us);
+        record.outcome = Some(Ok(answer));
         history::note_outcome(world, place);
         return place;
     }
@@ -492,7 +494,9 @@ fn finished(
     }
     record.outcome = Some(outcome);
     // A script itself decides which calls are resumed.
-    if let (Some(token), None) = (token, &world.conditions) {
+    if let Some(token) = token
+        && world.conditions.is_none()
+    {
         maybe_resume_later(world, place, token);
     }
     history::note_outcome(world, place);
@@ -547,7 +551,8 @@ fn resume(world: &mut World, place: usize, token: ResumeToken) {
     let number = add_clerk(world, None);
     let timeout_us = world.clerks.rng.u64(500_000..3_000_000);
     let record = &mut world.clerks.calls[place];
-    (record.outcome, record.returned_us) = (None, None);
+    record.outcome = None;
+    record.returned_us = None;
     record.deadline_us = world.now_us + timeout_us;
     let request = record.request.clone();
     let clerk = world.clerks.living.get_mut(&number).expect("it was just added");
@@ -680,7 +685,9 @@ fn clerk_fault(world: &mut World) {
 
 /// Restarts the clerks of the workload with the current addresses of the nodes.
 pub(crate) fn restart_clerks(world: &mut World) {
-    (0..world.clerks.hired.len()).for_each(|place| replace(world, place, false));
+    for place in 0..world.clerks.hired.len() {
+        replace(world, place, false);
+    }
 }
 
 fn replace(world: &mut World, place: usize, is_lost: bool) {
@@ -703,7 +710,9 @@ fn replace(world: &mut World, place: usize, is_lost: bool) {
 /// Removes all clerks, and replaces those of the workload.
 pub(crate) fn remove_clerks(world: &mut World) {
     let living: Vec<u64> = world.clerks.living.keys().copied().collect();
-    living.into_iter().for_each(|number| remove_clerk(world, number, true));
+    for number in living {
+        remove_clerk(world, number, true);
+    }
     for place in 0..world.clerks.hired.len() {
         let follower = new_follower(world, place);
         world.clerks.hired[place] = hire(world, place, follower);

@@ -72,7 +72,9 @@ impl Follower {
             }
             Ok(Some(Update::Changes { position, changes })) => {
                 for of_entry in changes.chunk_by(|one, next| one.position == next.position) {
-                    of_entry.iter().for_each(|change| self.change(change));
+                    for change in of_entry {
+                        self.change(change);
+                    }
                     self.check(of_entry[0].position, ledger);
                 }
                 self.check(position, ledger);

@@ -67,7 +67,9 @@ pub(crate) fn found_again(world: &mut World, for_us: u64) {
         .expect("init succeeds on an empty disk");
     let host = &mut world.hosts[node];
     host.set_disk(identity, disk);
-    (host.is_former, host.wiped, world.former) = (true, true, Some(Box::default()));
+    host.is_former = true;
+    host.wiped = true;
+    world.former = Some(Box::default());
     world.member_change =
         Some(PendingChange { node, effect: Effect::MemberReplaced, step: Step::Away });
     process::start(world, node);

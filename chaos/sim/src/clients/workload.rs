@@ -527,7 +527,9 @@ impl RequestGenerator {
             (Some((value, _)), 4) => Some(Condition::Value(value)),
             (Some((_, version)), _) => Some(Condition::Version(*version)),
         };
-        condition.into_iter().for_each(|condition| transaction.check(key, condition));
+        if let Some(condition) = condition {
+            transaction.check(key, condition);
+        }
         transaction.write(COUNTER.as_ref(), Write::Incr { amount: 1 });
         let value = self.value(workload, rng);
         transaction.write(key, Write::put(&value));

@@ -79,7 +79,8 @@ impl<'a> Writes<'a> {
     }
 
     fn compare(&self, rng: &mut Rng) -> Compare<'a> {
-        let ((from, to), position) = (self.range(rng), recent(self.last, rng));
+        let (from, to) = self.range(rng);
+        let position = recent(self.last, rng);
         if rng.bool() {
             let condition = self.condition(from, rng);
             let key = if let Condition::Locked(_) = condition { self.claim.0 } else { from };

@@ -72,8 +72,9 @@ impl Cluster {
                 .content(&path)
                 .and_then(|content| content.windows(text.len()).position(|bytes| bytes == text))
             {
-                (0..blocks)
-                    .for_each(|block| host.disk.rot(&path, offset + block * BLOCK_LEN, rot, 1));
+                for block in 0..blocks {
+                    host.disk.rot(&path, offset + block * BLOCK_LEN, rot, 1);
+                }
                 host.damage.get_or_insert_default();
             }
         }

@@ -153,7 +153,9 @@ impl IndexMut<Effect> for Effects {
 
 impl AddAssign<&Effects> for Effects {
     fn add_assign(&mut self, other: &Effects) {
-        self.0.iter_mut().zip(other.0).for_each(|(sum, more)| *sum += more);
+        for (sum, more) in self.0.iter_mut().zip(other.0) {
+            *sum += more;
+        }
     }
 }
 

@@ -22,15 +22,8 @@ const TRIGGER_WAIT_US_MAX: u64 = 1_000_000;
 
 /// Schedules every fault of the plan.
 pub(crate) fn plan_faults(world: &mut World) {
-    for (index, planned) in world
-        .plan
-        .faults
-        .iter()
-        .enumerate()
-        .map(|(index, planned)| (index, planned.at_us))
-        .collect::<Vec<_>>()
-    {
-        world.after(planned, Event::Fault { index });
+    for index in 0..world.plan.faults.len() {
+        world.after(world.plan.faults[index].at_us, Event::Fault { index });
     }
 }
 
@@ -50,6 +43,12 @@ pub(crate) fn leader(world: &World) -> Option<usize> {
 
 fn targets(world: &World, target: Target) -> Vec<usize> {
     target.positions(world.hosts.len(), leader(world))
+}
+
+fn running_targets(world: &World, target: Target) -> Vec<usize> {
+    let mut nodes = targets(world, target);
+    nodes.retain(|node| world.hosts[*node].process.is_some());
+    nodes
 }
 
 fn reset_all(world: &mut World, pairs: Vec<(usize, usize)>) {
@@ -87,9 +86,11 @@ pub(crate) fn fault(world: &mut World, index: usize) {
                 targets(world, *target).into_iter().map(|node| (node, down_us[node])).collect();
             match *moment {
                 Moment::InSync(permille) => cut_power_in_sync(world, victims, permille),
-                _ => victims.into_iter().for_each(|(node, down_us)| {
-                    kill_at(world, node, Death::Power, *moment, down_us)
-                }),
+                _ => {
+                    for (node, down_us) in victims {
+                        kill_at(world, node, Death::Power, *moment, down_us);
+                    }
+                }
             }
         }
         Fault::KillAfterReadRequest { delay_us, down_us } => {
@@ -106,11 +107,7 @@ pub(crate) fn fault(world: &mut World, index: usize) {
             }
         }
         Fault::Pause { target, for_us } => {
-            for node in targets(world, *target)
-                .into_iter()
-                .filter(|node| world.hosts[*node].process.is_some())
-                .collect::<Vec<_>>()
-            {
+            for node in running_targets(world, *target) {
                 world.report.effects[Effect::Paused] += 1;
                 process::pause(world, node, world.now_us + for_us);
             }
@@ -162,11 +159,7 @@ pub(crate) fn fault(world: &mut World, index: usize) {
             }
         }
         Fault::SyncError { target, after_syncs, down_us, power_cut_us } => {
-            for node in targets(world, *target)
-                .into_iter()
-                .filter(|node| world.hosts[*node].process.is_some())
-                .collect::<Vec<_>>()
-            {
+            for node in running_targets(world, *target) {
                 world.hosts[node].error_down_us = *down_us;
                 world.hosts[node].disk.fail_sync_after(*after_syncs);
                 if let Some(power_cut_us) = power_cut_us {
@@ -175,11 +168,7 @@ pub(crate) fn fault(world: &mut World, index: usize) {
             }
         }
         Fault::WriteError { target, after_writes, down_us } => {
-            for node in targets(world, *target)
-                .into_iter()
-                .filter(|node| world.hosts[*node].process.is_some())
-                .collect::<Vec<_>>()
-            {
+            for node in running_targets(world, *target) {
                 world.hosts[node].error_down_us = *down_us;
                 world.hosts[node].disk.fail_write_after(*after_writes);
             }
@@ -298,7 +287,11 @@ pub(crate) fn wipe(world: &mut World, node: usize, down_us: Option<u64>, number:
     if world.hosts[node].wiped || !may_lose_disk(world, node) {
         return;
     }
-    *(if world.formed { &mut world.report.late_wipes } else { &mut world.report.early_wipes }) += 1;
+    if world.formed {
+        world.report.late_wipes += 1;
+    } else {
+        world.report.early_wipes += 1;
+    }
     world.report.effects[Effect::Wiped] += 1;
     record!(world, "the directory of n{} is deleted and created again", node + 1);
     process::kill(world, node, Death::Process, down_us);

@@ -48,7 +48,9 @@ pub(crate) fn lose_majority(world: &mut World, order: &[usize], down_us: u64, co
         return;
     }
     let (lost, left) = order.split_at(world.plan.quorum());
-    lost.iter().for_each(|node| operator::lose(world, *node));
+    for node in lost {
+        operator::lose(world, *node);
+    }
     world.member_change = Some(PendingChange {
         node: left[0],
         effect: Effect::ClusterRecovered,
@@ -62,7 +64,9 @@ pub(crate) fn recover_cluster(world: &mut World, come_back: bool) {
     world.member_change = None;
     let left: Vec<usize> =
         (0..world.hosts.len()).filter(|node| !world.hosts[*node].is_lost).collect();
-    left.iter().for_each(|node| process::kill(world, *node, Death::Process, None));
+    for node in &left {
+        process::kill(world, *node, Death::Process, None);
+    }
     // As in an election: the later term counts first (Raft 5.4.1).
     let copies = left.iter().map(|node| (last_entry(world, *node), *node));
     let (_, best) = copies
@@ -72,7 +76,9 @@ pub(crate) fn recover_cluster(world: &mut World, come_back: bool) {
         begin_new_cluster(world, best, come_back);
     } else {
         // The operator has to repair lost machines.
-        world.hosts.iter_mut().for_each(|host| host.is_lost = false);
+        for host in &mut world.hosts {
+            host.is_lost = false;
+        }
         start_all(world);
     }
 }
@@ -229,9 +235,11 @@ fn forget_calls(world: &mut World, common: Index) {
         if is_not_done || position(call).is_some_and(|position| common < position) {
             world.report.effects[Effect::WriteLost] +=
                 u64::from(matches!(call.outcome, Some(Ok(Reply::Written(_)))));
-            (call.outcome, call.returned_us) = (None, None);
+            call.outcome = None;
+            call.returned_us = None;
             clerks.last_clerk += 1;
-            (call.clerk, call.unknown_count) = (clerks.last_clerk, 0);
+            call.clerk = clerks.last_clerk;
+            call.unknown_count = 0;
         }
         call.fenced_at = call.fenced_at.filter(|position| *position <= common);
     }

@@ -37,7 +37,9 @@ pub(crate) fn move_machines(world: &mut World, nodes: &[usize], exchange: bool, 
     }
     if nodes.len() == world.hosts.len() {
         let first = world.hosts[nodes[0]].address;
-        nodes[1..].iter().for_each(|node| world.hosts[*node].bootstrap_address = Some(first));
+        for node in &nodes[1..] {
+            world.hosts[*node].bootstrap_address = Some(first);
+        }
         clerks::restart_clerks(world);
     }
 }

@@ -52,7 +52,9 @@ fn check_gaps(world: &World) {
             call.called_us + gap_us_max < at_us && call.returned_us.is_none_or(|us| since_us < us)
         };
         if since_us + gap_us_max < at_us && writes.clone().any(has_waited) {
-            let [since_ms, at_ms, max_ms] = [since_us, at_us, gap_us_max].map(|us| us / 1_000);
+            let since_ms = since_us / 1_000;
+            let at_ms = at_us / 1_000;
+            let max_ms = gap_us_max / 1_000;
             let detail = format!(
                 "no write succeeded from {since_ms} to {at_ms} ms; the limit is {max_ms} ms\n{}",
                 end::describe(world)
@@ -142,7 +144,10 @@ fn calm_node(world: &mut World, node: usize) {
     // A sync in progress may already have met the fault that ends its process: the process then
     // still ends when the sync returns.
     host.disk.disarm();
-    (host.is_full, host.late, host.refuses_until_us, host.slow_syncs) = (false, (0, 0), 0, (0, 0));
+    host.is_full = false;
+    host.late = (0, 0);
+    host.refuses_until_us = 0;
+    host.slow_syncs = (0, 0);
     host.crash_loop.0.clear();
     host.disk_plan = DiskPlan::good(host.disk_plan.background_sync);
     host.paused_until_us = host.paused_until_us.min(world.now_us);

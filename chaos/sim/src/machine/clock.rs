@@ -29,8 +29,8 @@ impl Clock {
 
     /// Resets the clock at the start of a process.
     pub(crate) fn start(&mut self, now_us: u64, tick_us: u64) {
-        (self.started_us, self.ticks) =
-            (now_us, Ticks::new(Duration::from_micros(tick_us), self.origin));
+        self.started_us = now_us;
+        self.ticks = Ticks::new(Duration::from_micros(tick_us), self.origin);
     }
 
     /// Returns the microseconds that this clock has counted since the process started, at true time

@@ -256,10 +256,9 @@ impl WatchedDisk {
                 .map(|path| segment_number(path))
                 .find(|number| *number > 0)
                 .unwrap_or(0);
-            recovered.entries[..=end]
-                .iter()
-                .rev()
-                .for_each(|meta| watch.log.entries.push_front((meta.term, oldest)));
+            for meta in recovered.entries[..=end].iter().rev() {
+                watch.log.entries.push_front((meta.term, oldest));
+            }
             watch.log.base = recovered.base;
         }
         if recovered.entries.is_empty()
@@ -267,7 +266,8 @@ impl WatchedDisk {
         {
             watch.pending.clear();
             watch.log = Log { base: recovered.base, entries: VecDeque::new() };
-            (watch.durable_to, watch.hard_state) = (recovered.base.index, recovered.hard_state);
+            watch.durable_to = recovered.base.index;
+            watch.hard_state = recovered.hard_state;
         }
     }
 
@@ -446,7 +446,8 @@ impl Watch {
             "{node} restarted with a snapshot at {snapshot_index}, but had synced one at {durable}"
         );
         self.snapshots.retain(|snapshot| snapshot.index <= snapshot_index);
-        (self.crashed, self.holds_less) = (false, true);
+        self.crashed = false;
+        self.holds_less = true;
     }
 }
 
@@ -716,7 +717,9 @@ mod tests {
             kind: EntryKind::Command,
         };
         let entries: Vec<EntryMeta> = (first..first + 2).map(meta).collect();
-        entries.iter().for_each(|entry| store.stage(entry.index, &[&header.encode(), b"x"]));
+        for entry in &entries {
+            store.stage(entry.index, &[&header.encode(), b"x"]);
+        }
         let hard_state = HardState { term: Term(term), voted_for: None };
         store
             .save(&Save { id: SaveId(0), hard_state, commit_index: Index(1), entries })

@@ -45,13 +45,20 @@ pub(crate) fn start(world: &mut World, node: usize) {
     host.has_no_power = false;
     if world.plan.sabotage && node == 0 {
         let now = host.disk.fork();
-        host.backup.replace(now).into_iter().for_each(|backup| host.disk.restore(backup));
+        if let Some(backup) = host.backup.replace(now) {
+            host.disk.restore(backup);
+        }
     }
     host.names = Names::default();
     host.clock.start(now_us, ticks.tick_us);
-    (host.paused_until_us, host.planned_death, host.tick_postponed) = (0, None, false);
-    (host.syncing, host.overtaken, host.inputs) = (false, false, 0);
-    (host.after_sync, host.turn_at_us) = (None, None);
+    host.paused_until_us = 0;
+    host.planned_death = None;
+    host.tick_postponed = false;
+    host.syncing = false;
+    host.overtaken = false;
+    host.inputs = 0;
+    host.after_sync = None;
+    host.turn_at_us = None;
     host.disk.hold_syncs(host.disk_plan.takes_time());
     if let Some(steps) = host.crash_loop.0.pop_front() {
         host.disk.stop_after(steps);
@@ -285,7 +292,9 @@ fn read_inbox(world: &mut World, node: usize, source: Source) {
     if !of_clients {
         links::read_pings(world, node, world.now_us);
     }
-    events.into_iter().for_each(|event| world.handle(event));
+    for event in events {
+        world.handle(event);
+    }
     world.waking = None;
     turn(world, node, if of_clients { TurnKind::AfterSync } else { TurnKind::Timer });
 }
@@ -359,7 +368,9 @@ pub(crate) fn with_node(
         world,
         node,
         TurnKind::Input(source, &mut |process| {
-            input.take().into_iter().for_each(|input| input(process))
+            if let Some(input) = input.take() {
+                input(process);
+            }
         }),
     );
 }

@@ -473,9 +473,9 @@ pub(crate) fn reset(world: &mut World, node: usize, peer: usize) -> bool {
         .into_iter()
         .any(|purpose| world.network.connection(node, peer, purpose).up.is_some());
     if is_connected {
-        Purpose::ALL
-            .into_iter()
-            .for_each(|purpose| world.network.connection(node, peer, purpose).stop_reading());
+        for purpose in Purpose::ALL {
+            world.network.connection(node, peer, purpose).stop_reading();
+        }
         tell_end(world, node, peer, 0);
     }
     is_connected

@@ -75,7 +75,8 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
         if delays == [None, None] && world.conditions.is_some() {
             connection.never_arrives(sent.frame.len() as u64);
         }
-        let (Some(to_incarnation), number) = (connection.up, connection.number) else { continue };
+        let Some(to_incarnation) = connection.up else { continue };
+        let number = connection.number;
         let packet = Packet {
             from: node,
             from_incarnation,

@@ -78,7 +78,10 @@ impl fmt::Display for Omissions {
         if self.calm_clerks {
             f.write_str(" --calm-clerks")?;
         }
-        self.end_ms.map_or(Ok(()), |end_ms| write!(f, " --end {end_ms}ms"))
+        if let Some(end_ms) = self.end_ms {
+            write!(f, " --end {end_ms}ms")?;
+        }
+        Ok(())
     }
 }
 
@@ -132,7 +135,8 @@ impl Search<'_> {
         self.best.tried += 1;
         match Run::new(&omissions.of(self.plan)).finish() {
             Err(failure) if failure.rule == self.best.failure.rule => {
-                (self.best.omissions, self.best.failure) = (omissions, failure);
+                self.best.omissions = omissions;
+                self.best.failure = failure;
                 true
             }
             _ => false,
@@ -158,7 +162,11 @@ impl Search<'_> {
         while fails_at - passes_at > 100 {
             let middle = (fails_at + passes_at) / 2;
             let omissions = self.with(|omissions| omissions.end_ms = Some(middle));
-            *(if self.fails(omissions) { &mut fails_at } else { &mut passes_at }) = middle;
+            if self.fails(omissions) {
+                fails_at = middle;
+            } else {
+                passes_at = middle;
+            }
         }
     }
 
@@ -210,7 +218,8 @@ fn minimal<T: Copy>(mut items: Vec<T>, mut fails: impl FnMut(&[T]) -> bool) -> V
             let to = (from + chunk).min(items.len());
             let rest = [&items[..from], &items[to..]].concat();
             if fails(&rest) {
-                (items, dropped) = (rest, true);
+                items = rest;
+                dropped = true;
             } else {
                 from = to;
             }

@@ -182,7 +182,9 @@ impl Plan {
     /// Resets timers, disks and clients to healthy defaults, and requires a successful write in
     /// every period of `gap_us_max`.
     fn expect_writes(&mut self, gap_us_max: u64) {
-        (self.ticks, self.segments_for, self.max_log_entries) = (Ticks::default(), 1 << 20, None);
+        self.ticks = Ticks::default();
+        self.segments_for = 1 << 20;
+        self.max_log_entries = None;
         self.disks.fill(DiskPlan::good(false));
         self.workload = Workload {
             cache_count: 0,

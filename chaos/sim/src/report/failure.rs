@@ -44,7 +44,9 @@ impl fmt::Display for Failure {
             FailureKind::Liveness => "liveness",
             FailureKind::Undecided => "undecided",
         };
-        self.last_events.iter().try_for_each(|event| writeln!(f, "{event}"))?;
+        for event in &self.last_events {
+            writeln!(f, "{event}")?;
+        }
         write!(
             f,
             "seed {} at {} s, {kind}: {}: {}",

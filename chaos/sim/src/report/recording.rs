@@ -244,7 +244,9 @@ pub(crate) fn finish(world: &mut World) -> Playback {
     }
     let from_us = *from_us;
     flights.retain(|flight| from_us <= flight.us[0]);
-    nodes.iter_mut().for_each(|states| begin_at(states, from_us));
+    for states in nodes.iter_mut() {
+        begin_at(states, from_us);
+    }
     begin_at(cuts, from_us);
     let calls = world.clerks.calls.iter().filter(|call| from_us <= call.called_us);
     let calls = calls.map(|call| Call {

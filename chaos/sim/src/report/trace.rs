@@ -115,7 +115,9 @@ impl Trace {
         let mut head = [[0; 8]; 2];
         let head_len = bytes.len().min(16);
         head.as_flattened_mut()[..head_len].copy_from_slice(&bytes[..head_len]);
-        head.into_iter().for_each(|word| self.fact(u64::from_le_bytes(word)));
+        for word in head {
+            self.fact(u64::from_le_bytes(word));
+        }
     }
 }
 

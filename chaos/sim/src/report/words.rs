@@ -135,7 +135,10 @@ impl fmt::Display for ShowReply<'_> {
                     }
                     all => write!(f, "{} keys at {position}", all.len())?,
                 }
-                age_ms.map_or(Ok(()), |ms| write!(f, ", {ms} ms old"))
+                if let Some(ms) = age_ms {
+                    write!(f, ", {ms} ms old")?;
+                }
+                Ok(())
             }
             Reply::Range(page) => {
                 let end =
@@ -168,9 +171,15 @@ impl fmt::Display for ShowOp<'_> {
             Op::Key { key, only_if, write } => {
                 let traits = write.traits();
                 write!(f, "{} {}", write.name(*only_if), shown(key))?;
-                traits.value.iter().try_for_each(|value| write!(f, " {}", shown(value)))?;
-                traits.number.iter().try_for_each(|(_, number)| write!(f, " {number}"))?;
-                traits.lease.iter().try_for_each(|lease| write!(f, " with {lease:?}"))?;
+                if let Some(value) = &traits.value {
+                    write!(f, " {}", shown(value))?;
+                }
+                if let Some((_, number)) = &traits.number {
+                    write!(f, " {number}")?;
+                }
+                if let Some(lease) = &traits.lease {
+                    write!(f, " with {lease:?}")?;
+                }
                 match only_if {
                     None => Ok(()),
                     Some(Condition::Absent) => f.write_str(" --absent"),
@@ -193,17 +202,24 @@ fn show_txn(txn: &Txn<'_>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         return write!(f, "delete --prefix {}", shown(prefix));
     }
     f.write_str("txn")?;
-    txn.compares.iter().try_for_each(|compare| match compare {
-        Compare::Key { key, condition } => write!(f, "; check {} {condition:?}", shown(key)),
-        Compare::Range { .. } => write!(f, "; check {compare:?}"),
-    })?;
-    txn.then.iter().try_for_each(|step| match *step {
-        Step::Write { key, write } => {
-            write!(f, "; {}", ShowOp(&Op::Key { key, only_if: None, write }))
-        }
-        _ => write!(f, "; {step:?}"),
-    })?;
-    txn.otherwise.iter().try_for_each(|step| write!(f, "; else {step:?}"))
+    for compare in &txn.compares {
+        match compare {
+            Compare::Key { key, condition } => write!(f, "; check {} {condition:?}", shown(key)),
+            Compare::Range { .. } => write!(f, "; check {compare:?}"),
+        }?;
+    }
+    for step in &txn.then {
+        match *step {
+            Step::Write { key, write } => {
+                write!(f, "; {}", ShowOp(&Op::Key { key, only_if: None, write }))
+            }
+            _ => write!(f, "; {step:?}"),
+        }?;
+    }
+    for step in &txn.otherwise {
+        write!(f, "; else {step:?}")?;
+    }
+    Ok(())
 }
 
 /// Displays a read as a command line.
@@ -220,8 +236,12 @@ impl fmt::Display for ShowQuery<'_> {
                 if !read.from.is_empty() {
                     write!(f, " --from {}", shown(&read.from))?;
                 }
-                read.to.as_ref().map_or(Ok(()), |to| write!(f, " --to {}", shown(to)))?;
-                read.limit.map_or(Ok(()), |limit| write!(f, " --limit {limit}"))?;
+                if let Some(to) = read.to.as_ref() {
+                    write!(f, " --to {}", shown(to))?;
+                }
+                if let Some(limit) = read.limit {
+                    write!(f, " --limit {limit}")?;
+                }
                 f.write_str(if read.keys_only { " --keys-only" } else { "" })?;
                 f.write_str(if read.descending { " --reverse" } else { "" })?;
                 f.write_str(if read.count { " --count" } else { "" })?;
@@ -236,7 +256,10 @@ impl fmt::Display for ShowQuery<'_> {
             Query::Events(read) => {
                 let to = read.to.as_deref().map_or(Cow::Borrowed("the end"), shown);
                 write!(f, "watch {} to {to}", shown(&read.from))?;
-                read.since.map_or(Ok(()), |since| write!(f, " after {since}"))
+                if let Some(since) = read.since {
+                    write!(f, " after {since}")?;
+                }
+                Ok(())
             }
             Query::Leases { after } => write!(f, "leases after {after}"),
             Query::WaitLock { name, token, .. } => {
@@ -302,7 +325,8 @@ pub(crate) fn held(value: Option<&Value>) -> String {
 /// with a little text before it.
 pub(crate) fn instead(found: Option<&Value>, known: Option<&Value>) -> String {
     if let (Some(found), Some(known)) = (found, known)
-        && let (a, b) = (shorten(&found.value), shorten(&known.value))
+        && let a = shorten(&found.value)
+        && let b = shorten(&known.value)
         && a != b
         && a.len().max(b.len()) > SHOWN_MAX
     {

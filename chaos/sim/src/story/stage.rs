@@ -68,7 +68,9 @@ impl Stage {
     /// Forms the cluster under this leader, and adds two clients.
     pub(super) fn form(&mut self, leader: usize) -> Result<(), Unmet> {
         let nodes = Vec::from_iter(0..self.size());
-        nodes.iter().for_each(|node| self.start(*node));
+        for node in &nodes {
+            self.start(*node);
+        }
         self.elect(leader)?;
         self.run_for_ms(1_500);
         for _ in [C1, C2] {

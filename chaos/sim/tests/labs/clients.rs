@@ -150,12 +150,15 @@ impl<B: Behaviour> Clients<B> {
         cluster.run_for_us(us);
         self.faults += 1;
         self.extend_fault_period(cluster);
-        let nodes =
-            Vec::from_iter((0..cluster.size()).filter(|node| cluster.is_up(*node))).into_iter();
-        nodes.clone().for_each(|node| cluster.crash(node));
+        let nodes = Vec::from_iter((0..cluster.size()).filter(|node| cluster.is_up(*node)));
+        for &node in &nodes {
+            cluster.crash(node);
+        }
         self.rest_for_ms(cluster, down_ms);
         assert!(self.are_calling(), "nobody waits while all nodes are down");
-        nodes.for_each(|node| cluster.start(node));
+        for node in nodes {
+            cluster.start(node);
+        }
         self.extend_fault_period(cluster);
     }
 

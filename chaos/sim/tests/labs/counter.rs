@@ -53,9 +53,13 @@ fn count_to_a_hundred(cluster: &mut Cluster) {
 }
 
 fn power_cut_of_all(cluster: &mut Cluster, down_ms: u64) {
-    (0..3).for_each(|node| cluster.crash(node));
+    for node in 0..3 {
+        cluster.crash(node);
+    }
     cluster.run_for_ms(down_ms);
-    (0..3).for_each(|node| cluster.start(node));
+    for node in 0..3 {
+        cluster.start(node);
+    }
 }
 
 #[test]
@@ -187,7 +191,9 @@ fn burst_and_power_cut(cluster: &mut Cluster) {
         })
         .collect();
     cluster.run_for_ms(20);
-    (0..3).for_each(|node| cluster.crash(node));
+    for node in 0..3 {
+        cluster.crash(node);
+    }
     let left_ms = 11_000 - (cluster.now_ms() - began_ms);
     assert!(
         cluster.run_until(left_ms, |cluster| calls
@@ -195,7 +201,9 @@ fn burst_and_power_cut(cluster: &mut Cluster) {
             .all(|call| cluster.outcome(*call).is_some())),
         "somebody still waits"
     );
-    (0..3).for_each(|node| cluster.start(node));
+    for node in 0..3 {
+        cluster.start(node);
+    }
     let value = get(cluster, "burst").map_or(Vec::new(), |value| value.value);
     for (number, call) in calls.iter().enumerate() {
         let count = String::from_utf8_lossy(&value).matches(&token(number, 0)).count();

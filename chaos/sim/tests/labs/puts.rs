@@ -22,7 +22,8 @@ fn one_key(rounds: Rounds, seeds: u64) {
 fn contend(keys: u64, rounds: Rounds, seeds: u64) {
     let client = |client, round| Contender { round, client, keys, ..Contender::default() };
     under_seeds(seeds, |seed| {
-        let (mut puts, mut refused) = (BTreeMap::<Vec<u8>, u64>::new(), 0);
+        let mut puts = BTreeMap::<Vec<u8>, u64>::new();
+        let mut refused = 0;
         rounds.run(seed, &LOAD, client, |cluster, clients| {
             refused += clients.iter().map(|client| client.refused).sum::<u64>();
             for (key, count) in clients.into_iter().flat_map(|client| client.puts) {

@@ -36,7 +36,7 @@ fn thirty_rounds(seed: u64, fault: Fault, conditions: Conditions) {
         let mut victim = (leader + 1) % 3;
         let mut sender = leader;
         if round % 3 == 1 {
-            (victim, sender) = (sender, victim);
+            std::mem::swap(&mut victim, &mut sender);
         }
         match fault {
             Fault::None => {}

@@ -56,8 +56,8 @@ fn a_write_waits_until_no_client_cache_serves_the_old_value() {
     let waits = tokens.map(|token| wait(&mut cluster, leader, token, false));
     cluster.run_for_ms(100);
     assert_eq!(waits.map(|wait| state(&cluster, wait)), [None; 2], "nobody writes");
-    let (put, other) =
-        (cluster.write(leader, &PUT), cluster.write(leader, &Op::put(b"other", b"v")));
+    let put = cluster.write(leader, &PUT);
+    let other = cluster.write(leader, &Op::put(b"other", b"v"));
     cluster.run_for_ms(100);
     assert_eq!(waits.map(|wait| state(&cluster, wait)), [Some(ClaimState::Unwanted); 2]);
     assert!(written(&cluster, put).is_none() && written(&cluster, other).is_some());

@@ -30,7 +30,9 @@ impl Loaded {
         let leader = cluster.one_leader();
         let clerk = cluster.clerk();
         let behind = Vec::from_iter((1..=node_count / 2).map(|n| (leader + n) % node_count));
-        behind.iter().for_each(|node| cluster.crash(*node));
+        for node in &behind {
+            cluster.crash(*node);
+        }
         for n in 0..10 {
             cluster.done(clerk, Op::put(&[n], &vec![n; 200_000]).into());
         }
@@ -193,7 +195,9 @@ fn the_leader_keeps_entries_while_a_lagging_member_makes_progress() {
 #[test]
 fn a_member_catches_up_although_the_leader_crashes_during_its_snapshot_transfer() {
     let mut loaded = Loaded::new(5);
-    loaded.behind.iter().for_each(|node| loaded.cluster.start(*node));
+    for node in &loaded.behind {
+        loaded.cluster.start(*node);
+    }
     loaded.run_for_ms(700);
     assert_eq!(loaded.installs(), 0);
     loaded.cluster.crash(loaded.leader);

@@ -66,10 +66,14 @@ fn reads_by_time_are_refused_for_a_period_with_only_two_disagreeing_clocks() {
     // The last clock is behind by the length of the outage, so the log cannot expose it.
     for wrong_ms in [RIGHT_MS + DAY_MS, RIGHT_MS - 600_000] {
         let mut cluster = cluster();
-        (0..3).for_each(|node| cluster.crash(node));
+        for node in 0..3 {
+            cluster.crash(node);
+        }
         cluster.run_for_ms(600_000);
         cluster.set_wall_offset_ms(0, wrong_ms);
-        (0..2).for_each(|node| cluster.start(node));
+        for node in 0..2 {
+            cluster.start(node);
+        }
         let during = put_and_wait(&mut cluster, "good");
         put_and_wait(&mut cluster, "oops");
         assert_eq!(value_at(&mut cluster, At::AgeMs(6_000)), "refused");

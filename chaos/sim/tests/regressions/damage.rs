@@ -88,7 +88,9 @@ fn a_node_under_repair_still_refuses_a_peer_restored_from_an_old_disk_copy() {
     cluster.start(copied);
     cluster.agree(VALUE, 3);
     cluster.run_for_ms(1_000);
-    (0..3).for_each(|node| cluster.crash(node));
+    for node in 0..3 {
+        cluster.crash(node);
+    }
     cluster.damage(damaged, VALUE, Rot::FlippedBit, 1);
     cluster.restore_disk(copied, older);
     cluster.start(damaged);
@@ -104,7 +106,9 @@ fn a_leader_repairs_an_unreadable_entry_without_losing_leadership() {
     let term = cluster.term(leader);
     let clerk = cluster.clerk();
     // Write more than the leader keeps in memory, so that it must read the entry from its disk.
-    (0..24).for_each(|_| _ = cluster.done(clerk, Op::put(b"large", &vec![1; 1 << 20]).into()));
+    for _ in 0..24 {
+        cluster.done(clerk, Op::put(b"large", &vec![1; 1 << 20]).into());
+    }
     cluster.damage(leader, VALUE, Rot::UnreadableBlock, 1);
     cluster.start(behind);
     assert!(
@@ -121,13 +125,19 @@ fn running_nodes_heal_from_memory_even_if_all_copies_of_a_write_are_damaged() {
     let (mut cluster, [leader, holder, _]) = held_by_two();
     for repairs in 1..=3 {
         assert!(!found(&cluster, leader).contains("keeps damaging"));
-        [leader, holder]
-            .into_iter()
-            .for_each(|node| cluster.damage(node, VALUE, Rot::FlippedBit, 1));
-        [leader, holder].into_iter().for_each(|node| wait_repaired(&mut cluster, node, repairs));
+        for node in [leader, holder] {
+            cluster.damage(node, VALUE, Rot::FlippedBit, 1);
+        }
+        for node in [leader, holder] {
+            wait_repaired(&mut cluster, node, repairs);
+        }
     }
     assert!(found(&cluster, leader).contains("its disk keeps damaging files: 3 repairs"));
-    [leader, holder].into_iter().for_each(|node| cluster.crash(node));
-    (0..3).for_each(|node| cluster.start(node));
+    for node in [leader, holder] {
+        cluster.crash(node);
+    }
+    for node in 0..3 {
+        cluster.start(node);
+    }
     cluster.agree(b"x", 3);
 }

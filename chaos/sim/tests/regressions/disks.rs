@@ -77,7 +77,9 @@ fn a_leader_that_cannot_save_a_write_steps_down_and_its_reads_are_answered() {
 #[ignore = "full tier"]
 fn while_all_disks_are_full_reads_are_answered_and_leaders_rarely_change() {
     let mut cluster = cluster();
-    (0..3).for_each(|node| cluster.fill_disk(node));
+    for node in 0..3 {
+        cluster.fill_disk(node);
+    }
     let is_refused = |cluster: &mut Cluster| {
         let write =
             cluster.leader().map(|leader| cluster.write(leader, &Op::put(b"k", &[1; 1_000])));
@@ -92,7 +94,9 @@ fn while_all_disks_are_full_reads_are_answered_and_leaders_rarely_change() {
         answered >= 160 && changes <= 9,
         "in three minutes {answered} of 180 reads were answered, with {changes} changes of leader"
     );
-    (0..3).for_each(|node| cluster.free_disk(node));
+    for node in 0..3 {
+        cluster.free_disk(node);
+    }
     cluster.agree(b"x", 3);
 }
 
@@ -103,13 +107,17 @@ fn while_all_disks_are_full_reads_are_answered_and_leaders_rarely_change() {
 fn a_leader_stays_while_no_disk_can_save_its_last_write() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
-    (0..3).for_each(|node| cluster.fill_disk(node));
+    for node in 0..3 {
+        cluster.fill_disk(node);
+    }
     let large = write_large(&mut cluster, leader);
     assert_eq!((reads_answered(&mut cluster, 60), cluster.leader()), (60, Some(leader)));
     let small = write_small(&mut cluster, leader);
     assert_eq!(reply_within(&mut cluster, 100, small), Some(DISK_FULL));
     // Nothing was lost: when there is space, the large value is written.
-    (0..3).for_each(|node| cluster.free_disk(node));
+    for node in 0..3 {
+        cluster.free_disk(node);
+    }
     assert!(matches!(reply_within(&mut cluster, 1_000, large), Some(Reply::Written(_))));
 }
 
@@ -119,7 +127,9 @@ fn a_leader_whose_followers_have_full_disks_refuses_writes_and_answers_reads() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     let followers = [1, 2].map(|step| (leader + step) % 3);
-    followers.iter().for_each(|node| cluster.fill_disk(*node));
+    for node in &followers {
+        cluster.fill_disk(*node);
+    }
     let large = write_large(&mut cluster, leader);
     assert_eq!(reply_within(&mut cluster, 100, large), None, "it may still be done");
     let small = write_small(&mut cluster, leader);
@@ -136,7 +146,9 @@ fn a_leader_whose_followers_have_full_disks_refuses_writes_and_answers_reads() {
 fn with_disks(mib: u64) -> Cluster {
     let limits = sim::Limits { max_log_bytes: Some(1 << 30), max_log_entries: None };
     let mut cluster = Cluster::new(crate::SEED, 3, sim::Conditions::reliable(), limits);
-    (0..3).for_each(|node| cluster.set_disk_bytes(node, mib << 20));
+    for node in 0..3 {
+        cluster.set_disk_bytes(node, mib << 20);
+    }
     cluster
 }
 

@@ -59,7 +59,9 @@ fn a_node_wiped_before_the_cluster_is_formed_joins_with_its_new_disk() {
     let mut cluster = stopped();
     cluster.start(1);
     cluster.crash(1);
-    (0..3).for_each(|node| cluster.start(node));
+    for node in 0..3 {
+        cluster.start(node);
+    }
     assert!(
         cluster.run_until(1_000, |cluster| cluster.has_connection(0, 1)
             && cluster.has_connection(2, 1))
@@ -99,7 +101,9 @@ fn a_disk_wiped_before_the_cluster_is_formed_does_not_vote_twice_in_a_term() {
 fn a_wiped_node_cannot_elect_a_leader_even_if_only_the_crashed_leader_knew_its_disk() {
     let mut cluster = stopped();
     cluster.lose(|_, _, frame| is_append(frame));
-    (0..3).for_each(|node| cluster.start(node));
+    for node in 0..3 {
+        cluster.start(node);
+    }
     assert!(cluster.run_until(10_000, |cluster| cluster.leader().is_some()));
     let leader = cluster.leader().expect("it was just there");
     assert_eq!(
@@ -144,7 +148,9 @@ fn a_wiped_node_cannot_elect_a_leader_even_if_only_the_crashed_leader_knew_its_d
 fn a_wiped_node_is_disconnected_by_a_node_that_learns_of_its_old_disk() {
     let mut cluster = stopped();
     cluster.lose(|_, _, frame| is_append(frame));
-    (0..3).for_each(|node| cluster.start(node));
+    for node in 0..3 {
+        cluster.start(node);
+    }
     assert!(cluster.run_until(10_000, |cluster| cluster.leader().is_some()));
     let leader = cluster.leader().expect("it was just there");
     let wiped = (leader + 1) % 3;

@@ -50,10 +50,14 @@ fn reads_by_time_and_by_age_account_for_a_cluster_outage() {
     let mut cluster = cluster();
     let clerk = cluster.clerk();
     cluster.done(clerk, Op::put(b"k", b"before").into());
-    (0..3).for_each(|node| cluster.crash(node));
+    for node in 0..3 {
+        cluster.crash(node);
+    }
     cluster.run_for_ms(3_600_000);
     let end_ms = cluster.now_ms();
-    (0..3).for_each(|node| cluster.start(node));
+    for node in 0..3 {
+        cluster.start(node);
+    }
     cluster.done(clerk, Op::put(b"k", b"after").into());
     for (at, expected) in [
         (At::AgeMs(7_200_000), None),

@@ -35,7 +35,9 @@ fn assert_lease_continues(node_count: usize, disturb: impl FnOnce(&mut Cluster, 
 #[test]
 fn a_lease_does_not_count_down_while_a_majority_is_down() {
     assert_lease_continues(3, |cluster, leader| {
-        (1..3).for_each(|other| cluster.crash((leader + other) % 3));
+        for other in 1..3 {
+            cluster.crash((leader + other) % 3);
+        }
         cluster.propose_no_wait(leader, b"so that it is elected again");
         cluster.run_for_ms(OUTAGE_MS);
         cluster.start((leader + 1) % 3);
@@ -45,9 +47,13 @@ fn a_lease_does_not_count_down_while_a_majority_is_down() {
 #[test]
 fn a_lease_does_not_count_down_while_no_side_of_a_partition_has_a_majority() {
     assert_lease_continues(5, |cluster, leader| {
-        (2..5).for_each(|other| cluster.disconnect((leader + other) % 5));
+        for other in 2..5 {
+            cluster.disconnect((leader + other) % 5);
+        }
         cluster.run_for_ms(OUTAGE_MS);
-        (0..5).for_each(|node| cluster.connect(node));
+        for node in 0..5 {
+            cluster.connect(node);
+        }
     });
 }
 
@@ -55,7 +61,9 @@ fn a_lease_does_not_count_down_while_no_side_of_a_partition_has_a_majority() {
 fn a_lease_does_not_count_down_while_all_nodes_are_paused() {
     for node_count in [1, 3] {
         assert_lease_continues(node_count, |cluster, _| {
-            (0..node_count).for_each(|node| cluster.pause(node, OUTAGE_MS));
+            for node in 0..node_count {
+                cluster.pause(node, OUTAGE_MS);
+            }
             cluster.run_for_ms(OUTAGE_MS);
         });
     }
@@ -64,10 +72,14 @@ fn a_lease_does_not_count_down_while_all_nodes_are_paused() {
 #[test]
 fn a_lease_does_not_count_down_while_the_disks_are_full() {
     assert_lease_continues(3, |cluster, leader| {
-        (0..3).for_each(|node| cluster.fill_disk(node));
+        for node in 0..3 {
+            cluster.fill_disk(node);
+        }
         cluster.propose_no_wait(leader, &vec![0; 1 << 20]);
         cluster.run_for_ms(OUTAGE_MS);
-        (0..3).for_each(|node| cluster.free_disk(node));
+        for node in 0..3 {
+            cluster.free_disk(node);
+        }
     });
 }
 

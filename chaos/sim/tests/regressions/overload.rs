@@ -16,7 +16,9 @@ fn slow_cluster() -> (Cluster, usize, LeaseId) {
     let leader = cluster.one_leader();
     let grant = cluster.write(leader, &Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 }));
     let Reply::Written(granted) = *wait(&mut cluster, grant) else { panic!("no lease") };
-    (0..3).for_each(|node| cluster.set_sync_ms(node, 40));
+    for node in 0..3 {
+        cluster.set_sync_ms(node, 40);
+    }
     (cluster, leader, LeaseId::granted_at(granted.position))
 }
 
@@ -51,7 +53,9 @@ fn a_lease_renewal_overtakes_queued_writes_even_when_the_queue_is_full() {
 fn a_burst_of_writes_at_a_follower_is_queued_and_succeeds() {
     let (mut cluster, leader, _) = slow_cluster();
     let puts = upload(&mut cluster, (leader + 1) % 3, 24);
-    puts.iter().for_each(|put| assert!(matches!(wait(&mut cluster, *put), Reply::Written(_))));
+    for put in &puts {
+        assert!(matches!(wait(&mut cluster, *put), Reply::Written(_)));
+    }
 }
 
 #[test]

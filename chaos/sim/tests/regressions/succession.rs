@@ -65,7 +65,11 @@ fn a_member_that_avoids_leading_is_elected_if_only_it_has_a_write_and_then_hands
 
 #[test]
 fn members_that_all_avoid_leading_have_a_lasting_leader_and_a_quick_failover() {
-    let mut cluster = cluster_with(|cluster| (0..3).for_each(|node| cluster.avoid_leading(node)));
+    let mut cluster = cluster_with(|cluster| {
+        for node in 0..3 {
+            cluster.avoid_leading(node);
+        }
+    });
     let leader = assert_lasting_leader(&mut cluster);
     cluster.kill(leader);
     assert!(cluster.run_until(100, |cluster| cluster.leader().is_some()));

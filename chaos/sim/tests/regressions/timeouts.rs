@@ -42,7 +42,9 @@ fn election_timeouts_rise_while_all_nodes_are_slow_and_fall_afterwards() {
     {
         for (writing_ms, idle_ms) in [(6_000, 0), (0, 17_000)] {
             let mut cluster = cluster();
-            (0..3).for_each(|node| slow(&mut cluster, node, 400));
+            for node in 0..3 {
+                slow(&mut cluster, node, 400);
+            }
             write_for_ms(&mut cluster, 15_000);
             assert!(cluster.report().leader_changes <= 2, "one election when the trouble begins");
             assert!(
@@ -51,7 +53,9 @@ fn election_timeouts_rise_while_all_nodes_are_slow_and_fall_afterwards() {
                 timeout_ms(&cluster, 0)
             );
             assert!(found(&cluster, 0).contains(finding), "{}", found(&cluster, 0));
-            (0..3).for_each(|node| slow(&mut cluster, node, 1));
+            for node in 0..3 {
+                slow(&mut cluster, node, 1);
+            }
             write_for_ms(&mut cluster, writing_ms);
             cluster.run_for_ms(idle_ms);
             assert_eq!(found(&cluster, 0), "");
@@ -87,7 +91,9 @@ fn one_slow_follower_raises_only_its_own_timeout_until_the_leader_needs_it() {
 fn rare_writes_to_two_slow_followers_cause_no_further_elections() {
     let mut cluster = cluster();
     let fast = cluster.one_leader();
-    (1..3).for_each(|step| cluster.set_sync_ms((fast + step) % 3, 800));
+    for step in 1..3 {
+        cluster.set_sync_ms((fast + step) % 3, 800);
+    }
     write_for_ms(&mut cluster, 20_000);
     let term = cluster.term(fast);
     for _ in 0..4 {
@@ -119,7 +125,9 @@ fn failover_takes_one_term_although_it_needs_the_vote_of_a_slow_follower() {
 #[test]
 fn a_partition_does_not_raise_election_timeouts() {
     let mut cluster = cluster();
-    (0..3).for_each(|node| cluster.disconnect(node));
+    for node in 0..3 {
+        cluster.disconnect(node);
+    }
     cluster.run_for_ms(30_000);
     assert_eq!([0, 1, 2].map(|node| timeout_ms(&cluster, node)), [300; 3]);
     cluster.heal();
@@ -141,7 +149,9 @@ fn a_stall_of_all_nodes_at_once_causes_no_election() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     let term = cluster.term(leader);
-    (0..3).for_each(|node| cluster.pause(node, 1_000));
+    for node in 0..3 {
+        cluster.pause(node, 1_000);
+    }
     write_for_ms(&mut cluster, 3_000);
     assert_eq!(cluster.term(leader), term);
 }
@@ -178,7 +188,9 @@ fn a_leader_with_a_slow_disk_or_slow_links_hands_over_once() {
 fn a_slow_leader_stays_if_every_majority_is_slow() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
-    (0..2).for_each(|step| cluster.set_sync_ms((leader + step) % 3, 100));
+    for step in 0..2 {
+        cluster.set_sync_ms((leader + step) % 3, 100);
+    }
     write_for_ms(&mut cluster, 20_000);
     assert_eq!(cluster.report().leader_changes, 1);
 }
@@ -189,9 +201,9 @@ fn leadership_moves_ever_more_rarely_if_every_leader_becomes_slow() {
     let mut cluster = cluster();
     let changes = [0, 1].map(|_| {
         for _ in 0..100 {
-            (0..3).for_each(|node| {
-                cluster.set_sync_ms(node, if cluster.leads(node) { 100 } else { 1 })
-            });
+            for node in 0..3 {
+                cluster.set_sync_ms(node, if cluster.leads(node) { 100 } else { 1 });
+            }
             write_for_ms(&mut cluster, 1_000);
         }
         cluster.report().leader_changes
@@ -210,7 +222,9 @@ fn staggered_disk_slowdown_causes_only_one_election() {
         cluster.set_sync_ms(leader, 1_000);
         cluster.write(leader, &PUT);
         cluster.run_for_ms(later_ms);
-        (0..3).for_each(|node| cluster.set_sync_ms(node, 1_000));
+        for node in 0..3 {
+            cluster.set_sync_ms(node, 1_000);
+        }
         write_for_ms(&mut cluster, 30_000);
         assert_eq!(cluster.term(leader), term.map(raft::Term::next));
     }
@@ -221,7 +235,9 @@ fn staggered_disk_slowdown_causes_only_one_election() {
 #[test]
 fn a_lost_vote_does_not_cost_a_slow_cluster_another_term() {
     let mut cluster = cluster();
-    (0..3).for_each(|node| cluster.set_sync_ms(node, 1_000));
+    for node in 0..3 {
+        cluster.set_sync_ms(node, 1_000);
+    }
     write_for_ms(&mut cluster, 20_000);
     let old = cluster.leader().expect("a leader");
     let has_lost = std::cell::Cell::new(false);
