@@ -38,8 +38,10 @@ pub(crate) struct Checker {
     states: Vec<Option<(Term, u64)>>,
     /// The state of each running node at its last check, by node id.
     seen: Vec<Option<Seen>>,
-    /// The newest committed membership, and its index.
-    members: (Index, Membership),
+    /// The newest committed membership.
+    members: Membership,
+    /// The log index of `members`.
+    members_index: Index,
     /// The highest position in any reply to a client.
     acknowledged: Index,
     /// Pending reads, each with the highest acknowledged position at the time of the request.
@@ -114,14 +116,15 @@ impl Checker {
 
     fn members_of(&mut self, raft: &Raft) {
         let index = raft.membership_index();
-        if self.members.0 < index && index <= raft.commit_index() {
-            self.members = (index, raft.membership().clone());
+        if self.members_index < index && index <= raft.commit_index() {
+            self.members = raft.membership().clone();
+            self.members_index = index;
         }
     }
 
     /// Returns the newest committed membership.
     pub(crate) fn members(&self) -> &Membership {
-        &self.members.1
+        &self.members
     }
 
     /// Counts the rare path in which a node restarts with a vote that it had saved but never sent.

@@ -49,8 +49,6 @@ use crate::world::event::{Death, Event};
 
 /// The client id of requests by a script, which has no connection.
 pub(crate) const NOBODY: ClientId = ClientId(u64::MAX >> 1);
-/// A virtual time that no run reaches.
-const NEVER_US: u64 = u64::MAX >> 1;
 
 /// The log sizes above which a node takes a snapshot. `None` means no limit.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -149,7 +147,11 @@ impl Cluster {
             // In half of the seeds syncs take time, so that a power cut can happen during one; in
             // the others they take none.
             disks: vec![
-                if seed % 2 == 1 { DiskPlan::good(true) } else { DiskPlan::instant() };
+                if seed % 2 == 1 {
+                    DiskPlan { background_sync: true, ..DiskPlan::good() }
+                } else {
+                    DiskPlan::instant()
+                };
                 node_count
             ],
             segments_for: limits
@@ -169,7 +171,7 @@ impl Cluster {
     /// Returns a plan without faults or clients, whose nodes never start by themselves.
     fn scripted_plan(seed: u64, node_count: usize) -> Plan {
         let mut plan = Plan::calm(seed, node_count);
-        plan.starts_us.fill(NEVER_US);
+        plan.starts_us.fill(process::NEVER_US);
         plan.workload.clerk_count = 0;
         // Scripts check how long requests take, so their clerks have the real timeouts.
         plan.workload.timeouts = Timeouts::default();
@@ -265,10 +267,10 @@ impl Cluster {
     /// Sets the round-trip time between this node and all others. Its messages, unlike its pings,
     /// have the delays of the conditions on top of that.
     pub fn set_round_trip_ms(&mut self, node: usize, ms: u64) {
-        let quality = Some((0, LinkQuality { base_us: 500 * ms, ..LinkQuality::GOOD }));
+        let quality = LinkQuality { base_us: 500 * ms, ..LinkQuality::GOOD };
         for peer in 0..self.size() {
-            self.world.network.set_temporary_quality(node, peer, quality);
-            self.world.network.set_temporary_quality(peer, node, quality);
+            self.world.network.set_temporary_quality(node, peer, None, quality);
+            self.world.network.set_temporary_quality(peer, node, None, quality);
         }
     }
 
@@ -276,7 +278,7 @@ impl Cluster {
     pub fn set_bytes_per_ms(&mut self, node: usize, bytes_per_ms: u64) {
         let quality = LinkQuality { bytes_per_ms: Some(bytes_per_ms), ..LinkQuality::GOOD };
         for peer in 0..self.size() {
-            self.world.network.set_temporary_quality(peer, node, Some((0, quality)));
+            self.world.network.set_temporary_quality(peer, node, None, quality);
         }
     }
 

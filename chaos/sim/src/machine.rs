@@ -61,19 +61,19 @@ pub(crate) struct Host {
     /// The time of the next `Event::TurnDue`.
     pub(crate) turn_at_us: Option<u64>,
     /// The current fault that delays the node's ticks.
-    pub(crate) late: (u64, u64),
+    pub(crate) late: LateTicks,
     /// The time until which the node refuses new connections from peers.
     pub(crate) refuses_until_us: u64,
     /// How the process ends when its disk stops, and the downtime after that.
-    pub(crate) planned_death: Option<(Death, u64)>,
+    pub(crate) planned_death: Option<PlannedDeath>,
     /// The downtime after a disk error.
     pub(crate) error_down_us: u64,
     /// The remaining power cuts of a crash loop.
-    pub(crate) crash_loop: (VecDeque<u64>, u64),
+    pub(crate) crash_loop: CrashLoop,
     /// Whether another program has filled the disk, so recovery may fail for that reason.
     pub(crate) is_full: bool,
     /// The number of slow syncs that are left, and the duration of each.
-    pub(crate) slow_syncs: (u32, u64),
+    pub(crate) slow_syncs: SlowSyncs,
     /// The sequence number of the latest timed sync, by which an outdated `Event::SyncDone` is
     /// ignored.
     pub(crate) sync_number: u64,
@@ -102,6 +102,35 @@ pub(crate) struct Host {
     pub(crate) backup: Option<FakeDisk>,
     /// The newest snapshot of this node that was counted in the report.
     pub(crate) newest_snapshot: Option<EntryId>,
+}
+
+/// A period in which a node's ticks are delayed at random.
+#[derive(Default)]
+pub(crate) struct LateTicks {
+    pub(crate) until_us: u64,
+    pub(crate) delay_us_max: u64,
+}
+
+/// The way in which a process will end, and its downtime after that.
+#[derive(Clone, Copy)]
+pub(crate) struct PlannedDeath {
+    pub(crate) death: Death,
+    pub(crate) down_us: u64,
+}
+
+/// A series of power cuts, each of which interrupts a restart.
+#[derive(Default)]
+pub(crate) struct CrashLoop {
+    /// For each remaining power cut, the number of disk operations between the start and the cut.
+    pub(crate) steps: VecDeque<u64>,
+    pub(crate) down_us: u64,
+}
+
+/// The next syncs of a disk that a fault has slowed down.
+#[derive(Default)]
+pub(crate) struct SlowSyncs {
+    pub(crate) remaining: u32,
+    pub(crate) sync_us: u64,
 }
 
 impl Host {
@@ -146,13 +175,13 @@ impl Host {
             clients_are_next: false,
             tick_postponed: false,
             turn_at_us: None,
-            late: (0, 0),
+            late: LateTicks::default(),
             refuses_until_us: 0,
             planned_death: None,
             error_down_us: 0,
-            crash_loop: (VecDeque::new(), 0),
+            crash_loop: CrashLoop::default(),
             is_full: false,
-            slow_syncs: (0, 0),
+            slow_syncs: SlowSyncs::default(),
             sync_number: 0,
             syncing: false,
             after_sync: None,

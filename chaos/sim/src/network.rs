@@ -131,7 +131,10 @@ pub(crate) type Delays = [Option<u64>; 2];
 pub(crate) enum Posted {
     /// The message was sent. If the network has lost it, it arrives only on an in-order connection,
     /// after a retransmission.
-    InTransit(Delays, bool),
+    InTransit {
+        delays: Delays,
+        is_lost: bool,
+    },
     NotConnected,
     /// The message was dropped because the connection's queue is full.
     QueueFull,
@@ -139,6 +142,8 @@ pub(crate) enum Posted {
 
 /// The maximum number of old messages that are kept for replays, per directed link.
 const OLD_MAX: usize = 48;
+/// The number of connections from one node to another: one for each [`Purpose`].
+const CONNECTIONS_PER_LINK: usize = 3;
 /// The delay of a retransmission.
 const REPEAT_US: u64 = 200_000;
 
@@ -148,7 +153,7 @@ pub(crate) struct Network {
     node_count: usize,
     /// The number of current cuts of each link.
     cuts: Vec<u32>,
-    temporary_quality: Vec<Option<(u64, LinkQuality)>>,
+    temporary_quality: Vec<Option<TemporaryQuality>>,
     /// The connections of all links, three for each.
     connections: Vec<Connection>,
     /// For each link, the server's own logic that decides when to dial, to ping, or to disconnect.
@@ -163,6 +168,14 @@ pub(crate) struct Network {
     pub(crate) is_calm: Vec<bool>,
 }
 
+/// The quality that a link has instead of the planned one.
+#[derive(Clone, Copy)]
+struct TemporaryQuality {
+    /// The index of the planned fault that has set the quality, and will end it.
+    fault: Option<u64>,
+    quality: LinkQuality,
+}
+
 impl Network {
     pub(crate) fn new(plan: &Plan) -> Network {
         let links = plan.node_count * plan.node_count;
@@ -171,7 +184,7 @@ impl Network {
             node_count: plan.node_count,
             cuts: vec![0; links],
             temporary_quality: vec![None; links],
-            connections: vec![Connection::default(); 3 * links],
+            connections: vec![Connection::default(); CONNECTIONS_PER_LINK * links],
             peer_links: vec![PeerLinks::new(plan.ticks.pace(), Instant::now()); links],
             jitter: stream(plan.seed, "dials"),
             old: vec![VecDeque::new(); links],
@@ -192,7 +205,7 @@ impl Network {
         purpose: Purpose,
     ) -> &mut Connection {
         let link = self.link(from, to);
-        &mut self.connections[3 * link + purpose.number()]
+        &mut self.connections[CONNECTIONS_PER_LINK * link + purpose.number()]
     }
 
     pub(crate) fn peer_links(&mut self, from: usize, to: usize) -> &mut PeerLinks {
@@ -272,23 +285,24 @@ impl Network {
         &mut self,
         from: usize,
         to: usize,
-        temporary_quality: Option<(u64, LinkQuality)>,
+        fault: Option<u64>,
+        quality: LinkQuality,
     ) {
         let link = self.link(from, to);
-        self.temporary_quality[link] = temporary_quality;
+        self.temporary_quality[link] = Some(TemporaryQuality { fault, quality });
     }
 
     /// Ends the temporary quality that the fault of this number has set, unless a later fault has
     /// replaced it.
     pub(crate) fn clear_temporary_quality(&mut self, from: usize, to: usize, number: u64) {
         let link = self.link(from, to);
-        self.temporary_quality[link].take_if(|(current, _)| *current == number);
+        self.temporary_quality[link].take_if(|current| current.fault == Some(number));
     }
 
     pub(crate) fn quality(&self, from: usize, to: usize) -> LinkQuality {
         let link = self.link(from, to);
         match self.temporary_quality[link] {
-            Some((_, quality)) => quality,
+            Some(temporary) => temporary.quality,
             None if self.is_calm_between(from, to) => LinkQuality::GOOD,
             None => self.plan.links[link],
         }
@@ -306,7 +320,9 @@ impl Network {
             if !self.is_calm_between(link / self.node_count, link % self.node_count) {
                 continue;
             }
-            for connection in &mut self.connections[3 * link..3 * link + 3] {
+            for connection in
+                &mut self.connections[CONNECTIONS_PER_LINK * link..][..CONNECTIONS_PER_LINK]
+            {
                 connection.last_arrival_us = connection.last_arrival_us.min(at_us);
                 if let Some(ping) = &mut connection.ping {
                     ping.read_us = ping.read_us.min(at_us);
@@ -350,14 +366,14 @@ impl Network {
         let Network { plan, connections, rngs, .. } = self;
         let is_shared = plan.shared_line;
         let shared_at_us = match quality.bytes_per_ms {
-            Some(_) => connections[3 * link..3 * link + 3]
+            Some(_) => connections[CONNECTIONS_PER_LINK * link..][..CONNECTIONS_PER_LINK]
                 .iter()
                 .map(|connection| connection.free_at_us)
                 .max()
                 .unwrap_or(0),
             None => 0,
         };
-        let connection = &mut connections[3 * link + purpose.number()];
+        let connection = &mut connections[CONNECTIONS_PER_LINK * link + purpose.number()];
         let rng = &mut rngs[link];
         if connection.up.is_none() {
             return Posted::NotConnected;
@@ -386,10 +402,10 @@ impl Network {
                 (arrival_us + if is_lost { REPEAT_US } else { 0 }).max(connection.last_arrival_us);
             connection.last_arrival_us = arrival_us;
             connection.queued_bytes += len;
-            return Posted::InTransit([Some(arrival_us - now_us), None], is_lost);
+            return Posted::InTransit { delays: [Some(arrival_us - now_us), None], is_lost };
         }
         if is_lost {
-            return Posted::InTransit([None, None], true);
+            return Posted::InTransit { delays: [None, None], is_lost: true };
         }
         connection.queued_bytes += len;
         let mut delays = [Some(arrival_us - now_us), None];
@@ -398,7 +414,7 @@ impl Network {
             delays[1] =
                 Some(sent_at_us - now_us + quality.base_us + rng.u64(0..=2 * quality.jitter_us));
         }
-        Posted::InTransit(delays, false)
+        Posted::InTransit { delays, is_lost: false }
     }
 
     /// Decides whether the receiver reads an arriving message. If the link is cut, an in-order
@@ -508,4 +524,11 @@ pub struct Traffic {
     pub requests: u64,
     /// The bytes of all messages.
     pub bytes: u64,
+}
+
+/// Whether a message asks for something or answers another.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Direction {
+    Request,
+    Reply,
 }

@@ -423,7 +423,7 @@ impl Plan {
             }
             FaultKind::SlowSyncs => {
                 for disk in &mut plan.disks {
-                    *disk = DiskPlan::good(disk.background_sync);
+                    *disk = DiskPlan { background_sync: disk.background_sync, ..DiskPlan::good() };
                 }
             }
             FaultKind::Reordering => plan.network.in_order = true,
@@ -500,9 +500,9 @@ impl Ticks {
 
 impl DiskPlan {
     /// Returns a fast disk, whose syncs take at most a millisecond.
-    pub fn good(background_sync: bool) -> DiskPlan {
+    pub fn good() -> DiskPlan {
         DiskPlan {
-            background_sync,
+            background_sync: false,
             sync_us_min: 100,
             sync_us_max: 1_000,
             spike_in: 0,
@@ -513,17 +513,17 @@ impl DiskPlan {
 
     /// Returns a disk with the speed of a common cloud volume.
     pub fn cloud() -> DiskPlan {
-        DiskPlan { sync_us_min: 500, speed: DiskSpeed::CLOUD, ..DiskPlan::good(false) }
+        DiskPlan { sync_us_min: 500, speed: DiskSpeed::CLOUD, ..DiskPlan::good() }
     }
 
     /// Returns a disk whose syncs take no time.
     pub fn instant() -> DiskPlan {
-        DiskPlan { sync_us_min: 0, sync_us_max: 0, ..DiskPlan::good(false) }
+        DiskPlan { sync_us_min: 0, sync_us_max: 0, ..DiskPlan::good() }
     }
 
     fn draw(rng: &mut Rng, background_sync: bool, slow: bool) -> DiskPlan {
         if !slow {
-            return DiskPlan::good(background_sync);
+            return DiskPlan { background_sync, ..DiskPlan::good() };
         }
         let sync_us_max =
             if rng.u32(0..4) == 0 { rng.u64(5_000..40_000) } else { rng.u64(1_000..5_000) };
@@ -553,6 +553,7 @@ impl DiskPlan {
 /// Returns the random number generator of this seed for one purpose, independent of those for other
 /// purposes.
 pub(crate) fn stream(seed: u64, purpose: &str) -> Rng {
+    // FNV-1a, with the seed mixed into its offset basis.
     let spread = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
     Rng::with_seed(purpose.bytes().fold(seed ^ 0xcbf2_9ce4_8422_2325, spread))
 }

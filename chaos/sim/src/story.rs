@@ -54,6 +54,7 @@ impl Story {
     /// Fails if no seed suits the script, if a node panics, or if a rule is violated without the
     /// flaw.
     pub fn play(&self, is_broken: bool) -> Result<Played, String> {
+        // If no seed suits the script, the one that got through the most steps explains why.
         let mut furthest = (0, String::new());
         // With even seeds syncs take no time, so a log in the picture is also on its disk.
         for seed in (1..=SEEDS_MAX).map(|number| 2 * number) {
@@ -69,6 +70,7 @@ impl Story {
                 Err(Unmet(why)) => furthest = furthest.max((recording.steps.len(), why)),
             }
         }
-        Err(furthest.1)
+        let (_, why) = furthest;
+        Err(why)
     }
 }

@@ -42,9 +42,16 @@ fn every_fault_has_its_effect() {
     );
 }
 
+/// The kills and power cuts that a run keeps.
+#[derive(Clone, Copy, PartialEq)]
+enum Crashes {
+    None,
+    Triggered,
+}
+
 /// Returns the rare paths in a run of the profile `storm`, either without kills and power cuts, or
 /// only with those that a certain event triggers.
-fn reached_by_waiting(seed: u64, waiting: bool) -> Reached {
+fn reached_by_waiting(seed: u64, crashes: Crashes) -> Reached {
     let mut plan = Plan::draw(seed, 5, Profile::Storm);
     for planned in &mut plan.faults {
         match planned.fault {
@@ -61,7 +68,7 @@ fn reached_by_waiting(seed: u64, waiting: bool) -> Reached {
     plan.faults.retain(|planned| match planned.fault {
         Fault::KillAfterReadRequest { .. }
         | Fault::PowerCutInInstall { .. }
-        | Fault::PowerCutInTruncation { .. } => waiting,
+        | Fault::PowerCutInTruncation { .. } => crashes == Crashes::Triggered,
         _ => !matches!(planned.fault.kind(), FaultKind::Kills | FaultKind::PowerCuts),
     });
     run(&plan).unwrap_or_else(|failure| panic!("{failure}")).reached
@@ -76,14 +83,15 @@ fn triggered_crashes_reach_rare_paths_that_are_missed_without_them() {
         "a follower gets a read reply for an earlier incarnation",
         "an interrupted installation is finished at start",
     ] {
-        let is_reached = |seed, waiting| {
-            reached_by_waiting(seed, waiting)
+        let is_reached = |seed, crashes| {
+            reached_by_waiting(seed, crashes)
                 .counts()
                 .any(|(name, count)| name == path && count > 0)
         };
         let wanted = effort::share(3);
-        let only_with =
-            (420..600).filter(|seed| is_reached(*seed, true) && !is_reached(*seed, false));
+        let only_with = (420..600).filter(|seed| {
+            is_reached(*seed, Crashes::Triggered) && !is_reached(*seed, Crashes::None)
+        });
         assert_eq!(
             only_with.take(wanted).count(),
             wanted,

@@ -323,8 +323,7 @@ fn check_forgotten(world: &World, place: usize) {
         return; // a request of an operator has no session
     }
     let is_forgotten = endpoints.iter().any(|tried| tried.reason == Reason::SessionExpired);
-    let is_of =
-        |(session, _): Identity| call.identities.iter().any(|identity| identity.0 == session);
+    let is_of = |(session, _): Identity| call.identities.iter().any(|(own, _)| *own == session);
     let is_fenced = || world.clerks.calls.iter().filter_map(|other| other.fence).any(is_of);
     must!(
         is_forgotten || is_fenced(),

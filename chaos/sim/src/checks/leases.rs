@@ -31,9 +31,16 @@ struct Claim {
 struct Lease {
     ttl_ms: u64,
     end_ms: u64,
-    /// Whether the lease was granted implicitly with keys or a claim, and so is removed with the
-    /// last of them.
-    with_keys: bool,
+    grant: Grant,
+}
+
+/// How a lease came to exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Grant {
+    /// A request granted the lease alone, so it lasts until it expires or is revoked.
+    Explicit,
+    /// A write granted the lease for its own keys or claim, so it is removed with the last of them.
+    Implicit,
 }
 
 impl Leases {
@@ -103,21 +110,23 @@ impl Leases {
     pub(crate) fn end_unused(&mut self) {
         let Leases { known, keys, claims, .. } = self;
         known.retain(|id, lease| {
-            !lease.with_keys
+            lease.grant == Grant::Explicit
                 || keys.values().chain(claims.values().map(|claim| &claim.lease)).any(|of| of == id)
         });
     }
 
-    pub(crate) fn grant(&mut self, id: LeaseId, ttl_ms: u64, time_ms: u64, with_keys: bool) {
-        self.known.insert(id, Lease { ttl_ms, end_ms: time_ms + ttl_ms, with_keys });
+    pub(crate) fn grant(&mut self, id: LeaseId, ttl_ms: u64, time_ms: u64, grant: Grant) {
+        self.known.insert(id, Lease { ttl_ms, end_ms: time_ms + ttl_ms, grant });
     }
 
     /// Grants, renews or revokes a lease. Returns the keys that are deleted at once.
     pub(crate) fn change(&mut self, op: LeaseOp, granted: LeaseId, time_ms: u64) -> Vec<Vec<u8>> {
         match op {
-            LeaseOp::Grant { ttl_ms } => self.grant(granted, ttl_ms, time_ms, false),
+            LeaseOp::Grant { ttl_ms } => self.grant(granted, ttl_ms, time_ms, Grant::Explicit),
             LeaseOp::GrantAs { lease, .. } if self.known.contains_key(&lease) => {}
-            LeaseOp::GrantAs { lease, ttl_ms } => self.grant(lease, ttl_ms, time_ms, false),
+            LeaseOp::GrantAs { lease, ttl_ms } => {
+                self.grant(lease, ttl_ms, time_ms, Grant::Explicit)
+            }
             LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }
                 if !self.is_alive(lease, time_ms) => {}
             LeaseOp::Keep { lease } => {
@@ -141,7 +150,7 @@ impl Leases {
                 let lease = match lease {
                     NewLease::Existing { lease } => lease,
                     NewLease::Ttl { ttl_ms } => {
-                        self.grant(LeaseId::granted_at(index), ttl_ms, time_ms, true);
+                        self.grant(LeaseId::granted_at(index), ttl_ms, time_ms, Grant::Implicit);
                         LeaseId::granted_at(index)
                     }
                 };
@@ -149,7 +158,7 @@ impl Leases {
             }
             LockOp::Cache { prefix, shared, ttl_ms } => {
                 let lease = LeaseId::granted_at(index);
-                self.grant(lease, ttl_ms, time_ms, true);
+                self.grant(lease, ttl_ms, time_ms, Grant::Implicit);
                 self.claims.insert((prefix.to_vec(), index), Claim { lease, shared, cache: true });
             }
             LockOp::Release { name, token } => {
@@ -245,7 +254,7 @@ mod tests {
     fn a_lease_can_be_revoked_in_the_first_millisecond_of_a_cluster() {
         let mut leases = Leases::default();
         let lease = LeaseId::granted_at(Index(6));
-        leases.grant(lease, 300, 0, false);
+        leases.grant(lease, 300, 0, Grant::Explicit);
         leases.change(LeaseOp::Revoke { lease }, lease, 0);
         assert_eq!(leases.list(0), []);
     }

@@ -11,7 +11,7 @@ use wire::command::{ClusterLevel, Command, Op, SessionId, decode_membership};
 use wire::snapshot::Generation;
 use wire::{HistoryOp, KeyLease, KeyRecord, LeaseId, LeaseOp, LockClaim, LockOp, NewLease};
 
-use crate::checks::leases::Leases;
+use crate::checks::leases::{Grant, Leases};
 use crate::checks::levels::Levels;
 use crate::checks::past;
 use crate::checks::writes::{Changes, Expected, Model, as_txn};
@@ -24,7 +24,7 @@ use crate::report::words::{Named, ShowOp, held, shown};
 #[derive(Clone, Default)]
 pub(crate) struct Ledger {
     /// The applied entries from index 1 on, each with the digest of the state after it.
-    entries: Vec<(Vec<u8>, u64)>,
+    entries: Vec<AppliedEntry>,
     /// The history of each key: its value after each change, with the index of that change.
     keys: BTreeMap<Vec<u8>, Vec<(Index, Option<Value>)>>,
     /// The highest version of any deleted key: the next new key starts above it.
@@ -56,6 +56,13 @@ pub(crate) struct Ledger {
     pub(crate) refused_count: u64,
 }
 
+/// An encoded entry, and the digest of the state after it.
+#[derive(Clone, PartialEq)]
+struct AppliedEntry {
+    bytes: Vec<u8>,
+    digest: u64,
+}
+
 impl Ledger {
     /// Checks an entry that a node has just applied, and adds it to the ledger if it is new.
     pub(crate) fn applied(&mut self, id: NodeId, state: &State, entry: &[u8]) {
@@ -69,14 +76,14 @@ impl Ledger {
     fn add(&mut self, id: NodeId, state: &State, entry: &[u8]) {
         let (EntryId { index, .. }, digest) = state.digest();
         let place = place(index);
-        if let Some((known, known_digest)) = self.entries.get(place) {
+        if let Some(known) = self.entries.get(place) {
             must!(
-                known == entry,
+                known.bytes == entry,
                 "nodes must apply the same entries (state machine safety, Raft 5.4.3)",
                 "{id} applied a different entry at {index} than other nodes"
             );
             must!(
-                *known_digest == digest,
+                known.digest == digest,
                 "the same entries must lead to the same state",
                 "{id} has a different state at {index} than other nodes"
             );
@@ -87,7 +94,7 @@ impl Ledger {
             "entries must be applied in order",
             "{index} was applied before an earlier entry"
         );
-        self.entries.push((entry.to_vec(), digest));
+        self.entries.push(AppliedEntry { bytes: entry.to_vec(), digest });
         let before = self.leases().cloned().unwrap_or_default();
         let mut leases = before.clone();
         let time_ms = state.time_ms();
@@ -149,7 +156,7 @@ impl Ledger {
     pub(crate) fn wall_ms(&self, index: Index) -> u64 {
         let entry = (Index(0) < index).then(|| self.entries.get(place(index))).flatten();
         entry
-            .and_then(|(entry, _)| EntryHeader::decode(entry).ok())
+            .and_then(|entry| EntryHeader::decode(&entry.bytes).ok())
             .map_or(0, |header| header.wall_ms)
     }
 
@@ -233,7 +240,7 @@ impl Ledger {
         }
         takes_effect(self);
         if let Some(ttl_ms) = own_ttl_ms(op) {
-            leases.grant(LeaseId::granted_at(index), ttl_ms, time_ms, true);
+            leases.grant(LeaseId::granted_at(index), ttl_ms, time_ms, Grant::Implicit);
         }
         for (key, after) in changes {
             leases.written(&key, after.as_ref().and_then(|record| record.lease));
@@ -288,7 +295,7 @@ impl Ledger {
     /// another one in its place, that one and all later ones are lost.
     pub(crate) fn recovers(&mut self, id: NodeId, state: &State, entry: &[u8]) {
         let before = state.last_applied().index.prev();
-        if self.entries.get(place(before.next())).is_some_and(|(known, _)| known != entry) {
+        if self.entries.get(place(before.next())).is_some_and(|known| known.bytes != entry) {
             self.truncate(before);
         }
         self.add(id, state, entry);
@@ -314,7 +321,10 @@ impl Ledger {
         let time_ms = self.time_ms;
         let skipped =
             EntryHeader { term, time_ms, wall_ms: 0, payload_len: 0, kind: EntryKind::NoOp };
-        self.entries.resize(place(position.next()), (skipped.encode().to_vec(), 0));
+        self.entries.resize(
+            place(position.next()),
+            AppliedEntry { bytes: skipped.encode().to_vec(), digest: 0 },
+        );
         for history in self.keys.values_mut() {
             if let Some((_, Some(last))) = history.last().cloned() {
                 let value = Value { version: position.0, modified: position, ..last };
@@ -344,16 +354,16 @@ impl Ledger {
         self.effects.retain(|_, at| *at <= last);
         self.unseen.retain(|_, at| *at <= last);
         self.leases.retain(|(at, _)| *at <= last);
-        self.time_ms = self.entries.last().map_or(0, |(entry, _)| {
-            EntryHeader::decode(entry).expect("what was applied is an entry").time_ms
+        self.time_ms = self.entries.last().map_or(0, |entry| {
+            EntryHeader::decode(&entry.bytes).expect("what was applied is an entry").time_ms
         });
         self.deleted_version = self.renumbered_at.last().map_or(0, |position| position.0);
         for history in self.keys.values_mut() {
             history.retain(|(since, _)| *since <= last);
-            let deleted = history
-                .windows(2)
-                .filter(|pair| pair[1].1.is_none())
-                .filter_map(|pair| pair[0].1.as_ref());
+            let deleted = history.windows(2).filter_map(|pair| match pair {
+                [(_, before), (_, None)] => before.as_ref(),
+                _ => None,
+            });
             self.deleted_version =
                 deleted.map(|value| value.version).fold(self.deleted_version, u64::max);
         }
@@ -430,7 +440,7 @@ impl Ledger {
     /// Returns the index at which the lease with this id was last granted before `position`.
     pub(crate) fn granted_at(&self, lease: LeaseId, position: Index) -> Option<Index> {
         let grants = |at: &Index| {
-            let op = write_in(&self.entries[place(*at)].0).map(|(_, op)| op);
+            let op = write_in(&self.entries[place(*at)].bytes).map(|(_, op)| op);
             *at < position
                 && matches!(op, Some(Op::Lease(LeaseOp::GrantAs { lease: id, .. })) if id == lease)
         };
@@ -453,19 +463,10 @@ impl Ledger {
         keys.filter_map(move |(key, history)| Some((&key[..], at(history, position)?)))
     }
 
-    /// Returns all changes of the keys from `first` on, key by key.
-    pub(crate) fn changes_from(
-        &self,
-        first: &[u8],
-    ) -> impl Iterator<Item = (Index, &[u8], Option<&Value>, Option<&Value>)> {
+    /// Returns the position and key of every change of the keys from `first` on, key by key.
+    pub(crate) fn changes_from(&self, first: &[u8]) -> impl Iterator<Item = (Index, &[u8])> {
         let keys = self.keys.range::<[u8], _>((Bound::Included(first), Bound::Unbounded));
-        keys.flat_map(|(key, history)| {
-            let before = [None].into_iter().chain(history.iter().map(|(_, value)| value.as_ref()));
-            history
-                .iter()
-                .zip(before)
-                .map(|((at, after), before)| (*at, &key[..], before, after.as_ref()))
-        })
+        keys.flat_map(|(key, history)| history.iter().map(|(at, _)| (*at, &key[..])))
     }
 
     /// Returns the length of the longest value that a key has had, bytes.
@@ -510,7 +511,7 @@ impl Ledger {
 
     /// Returns the user that has sent the write at `position`.
     pub(crate) fn author_at(&self, position: Index) -> Option<&str> {
-        let (entry, _) = self.entries.get(place(position))?;
+        let entry = &self.entries.get(place(position))?.bytes;
         Command::decode(&entry[ENTRY_HEADER_LEN..])
             .ok()?
             .into_write()
@@ -520,7 +521,7 @@ impl Ledger {
     /// Returns the id of the write at `position`, if that entry is a client's write.
     pub(crate) fn identity_at(&self, position: Index) -> Option<Identity> {
         let place = usize::try_from(position.0.checked_sub(1)?).expect("a short log");
-        write_in(&self.entries.get(place)?.0).map(|(identity, _)| identity)
+        write_in(&self.entries.get(place)?.bytes).map(|(identity, _)| identity)
     }
 }
 

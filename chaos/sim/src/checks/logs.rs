@@ -16,10 +16,18 @@ pub(super) struct Logs {
     /// The entries of other terms that were written at an index of `entries`.
     rivals: BTreeMap<EntryId, Entry>,
     /// The committed entries, by index.
-    committed: Vec<(Term, Term)>,
+    committed: Vec<Commit>,
     /// The last entry in the log of every leader at its election.
     elected: BTreeMap<Term, (NodeId, EntryId)>,
     written: Vec<Written>,
+}
+
+/// A committed entry at a known index.
+#[derive(Clone, Copy, Default)]
+struct Commit {
+    term: Term,
+    /// The earliest term in which a node is known to have regarded the entry as committed.
+    known_in: Term,
 }
 
 /// The fingerprint of a log entry, by which the logs of nodes are compared.
@@ -35,10 +43,10 @@ impl Logs {
     /// committed.
     pub(super) fn up_to(&self, last: EntryId) -> Logs {
         let mut entries = vec![None; position(last.index) + 1];
-        let mut committed = vec![(Term(0), Term(0)); position(last.index) + 1];
+        let mut committed = vec![Commit::default(); position(last.index) + 1];
         let mut at = last;
         while Index(0) < at.index {
-            committed[position(at.index)] = (at.term, last.term);
+            committed[position(at.index)] = Commit { term: at.term, known_in: last.term };
             let known = self.known(at);
             entries[position(at.index)] = known.map(|entry| (at.term, entry));
             at = EntryId {
@@ -98,7 +106,7 @@ impl Logs {
             return;
         }
         if self.committed.is_empty() {
-            self.committed.push((Term(0), Term(0))); // stands before the first
+            self.committed.push(Commit::default()); // stands before the first
         }
         let first_new = self.committed.len();
         // The node may have compacted its log in the same turn: then the base of the log stands for
@@ -118,10 +126,12 @@ impl Logs {
                 term: before.map_or(Term(0), |entry| entry.prev_term),
             };
         }
-        self.committed.extend(compacted.iter().rev().map(|at| (at.term, raft.term())));
+        self.committed.extend(
+            compacted.iter().rev().map(|at| Commit { term: at.term, known_in: raft.term() }),
+        );
         for index in (from.max(log.base().index.prev()).0 + 1..=to.0).map(Index) {
             let Some(term) = log.term_at(index) else { continue };
-            let known = self.committed.get(position(index)).map_or(term, |(known, _)| *known);
+            let known = self.committed.get(position(index)).map_or(term, |known| known.term);
             let rule = "a committed entry must not be replaced (leader completeness, Raft 5.4)";
             must!(
                 known == term,
@@ -129,7 +139,7 @@ impl Logs {
                 "{id} committed {index} with {term}, but another node with {known}"
             );
             if position(index) == self.committed.len() {
-                self.committed.push((term, raft.term()));
+                self.committed.push(Commit { term, known_in: raft.term() });
             }
         }
         // A deposed leader may learn only now that an entry was on a majority before that majority
@@ -146,11 +156,11 @@ impl Logs {
     /// same turn.
     pub(super) fn committed_in(&mut self, term: Term, commit: Index) {
         let end = self.committed.len().min(position(commit) + 1);
-        let later = |(_, known_in): &(Term, Term)| term < *known_in;
+        let later = |commit: &Commit| term < commit.known_in;
         let first =
             end - self.committed[..end].iter().rev().take_while(|known| later(known)).count();
-        for (_, known_in) in &mut self.committed[first..end] {
-            *known_in = term;
+        for commit in &mut self.committed[first..end] {
+            commit.known_in = term;
         }
         for (later, (leader, last)) in self.elected.range(term.next()..).filter(|_| first < end) {
             self.must_hold(*leader, *later, *last, Index(end as u64 - 1));
@@ -178,7 +188,7 @@ impl Logs {
     fn owed(&self, term: Term) -> Option<Index> {
         self.committed
             .iter()
-            .rposition(|(_, known_in)| *known_in < term)
+            .rposition(|commit| commit.known_in < term)
             .map(|index| Index(index as u64))
     }
 
@@ -186,7 +196,7 @@ impl Logs {
     /// the entries backwards.
     fn must_hold(&self, leader: NodeId, leads: Term, last: EntryId, index: Index) {
         let rule = "a leader must have all committed entries (leader completeness, Raft 5.4)";
-        let committed = EntryId { index, term: self.committed[position(index)].0 };
+        let committed = EntryId { index, term: self.committed[position(index)].term };
         must!(
             index <= last.index,
             rule,
@@ -213,12 +223,12 @@ impl Logs {
     }
 
     fn is_committed(&self, at: EntryId) -> bool {
-        self.committed.get(position(at.index)).is_some_and(|(term, _)| *term == at.term)
+        self.committed.get(position(at.index)).is_some_and(|commit| commit.term == at.term)
     }
 
     /// Returns the committed entry at this index.
     pub(super) fn committed_at(&self, index: Index) -> Option<EntryId> {
-        let (term, _) = *self.committed.get(position(index))?;
+        let term = self.committed.get(position(index))?.term;
         Some(EntryId { index, term })
     }
 }
@@ -236,7 +246,9 @@ mod tests {
     /// written and lost.
     fn logs() -> Logs {
         let mut logs = Logs {
-            committed: [0, 1, 1, 3].map(|term| (Term(term), Term(term))).to_vec(),
+            committed: [0, 1, 1, 3]
+                .map(|term| Commit { term: Term(term), known_in: Term(term) })
+                .to_vec(),
             ..Logs::default()
         };
         for (index, term, prev_term) in
@@ -259,8 +271,8 @@ mod tests {
 
     #[test]
     fn leader_completeness_is_checked_backwards_from_the_last_entry() {
-        let holds = |last: (u64, u64), index| {
-            let last = EntryId { index: Index(last.0), term: Term(last.1) };
+        let holds = |(last_index, last_term), index| {
+            let last = EntryId { index: Index(last_index), term: Term(last_term) };
             catch(|| logs().must_hold(NodeId(1), Term(9), last, Index(index))).is_ok()
         };
         assert!(holds((4, 3), 3) && holds((3, 3), 3) && holds((4, 2), 2) && holds((2, 1), 2));
@@ -273,7 +285,7 @@ mod tests {
     fn entries_committed_by_a_leader_count_as_committed_before_any_later_term() {
         // The first node that knew of the commit of 3/t3 had seen term 5 in the same turn.
         let mut logs = logs();
-        logs.committed[3].1 = Term(5);
+        logs.committed[3].known_in = Term(5);
         assert_eq!(logs.owed(Term(4)), Some(Index(2)));
         logs.elected.insert(Term(4), (NodeId(2), EntryId { index: Index(4), term: Term(2) }));
         assert!(catch(|| logs.committed_in(Term(3), Index(2))).is_ok(), "nothing new");

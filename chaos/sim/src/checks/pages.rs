@@ -50,8 +50,8 @@ fn check_time(call: &Call, read: &RangeRead, wall_ms: u64, page: &RangePage, led
     let start = ledger.renumbered_at.iter().copied().fold(ledger.quiet_lost_until, Index::max);
     let wrong = ledger
         .changes_from(&read.from)
-        .filter(|(at, key, ..)| start < *at && is_within(key, &read.from, read.to.as_deref()))
-        .map(|(at, ..)| at)
+        .filter(|(at, key)| start < *at && is_within(key, &read.from, read.to.as_deref()))
+        .map(|(at, _)| at)
         .find(|at| if *at <= page.position { is_later(at) } else { *at <= known_until });
     must!(
         wrong.is_none(),

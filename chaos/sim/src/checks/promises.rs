@@ -76,12 +76,13 @@ impl Checker {
         entry: EntryId,
         holds: impl Fn(NodeId) -> bool,
     ) {
-        let (changed_at, members) = &self.members;
+        let members = &self.members;
         let voters = members.voters.len();
         let holders = members.voters.iter().filter(|voter| holds(**voter)).count();
         // A majority of the voters before or after a change of one voter may be only half of the
         // present ones. The other half elects no leader.
-        let is_enough = voters < 2 * holders || Index(1) < *changed_at && voters == 2 * holders;
+        let is_enough =
+            voters < 2 * holders || Index(1) < self.members_index && voters == 2 * holders;
         must!(
             is_enough,
             TOLD_IS_ON_A_MAJORITY,

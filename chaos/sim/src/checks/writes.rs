@@ -92,6 +92,7 @@ impl Model<'_> {
             }
             _ => None,
         });
+        // The history may have dropped any subset of these deletes.
         let mut subsets = vec![Vec::new()];
         for key in BTreeSet::from_iter(in_doubt) {
             subsets.extend(subsets.clone().into_iter().map(|others| [others, vec![key]].concat()));

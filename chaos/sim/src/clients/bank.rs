@@ -45,7 +45,8 @@ pub fn transfer(seen: impl Fn(&[u8]) -> Option<Account>, name: &str, rng: &mut R
             .collect();
     }
     rng.shuffle(&mut known);
-    let amount = rng.u64(..=balance(&known[0].1.value).unwrap_or(0));
+    let (_, payer) = &known[0];
+    let amount = rng.u64(..=balance(&payer.value).unwrap_or(0));
     let change = |(key, account): (Vec<u8>, Account), add: u64, take: u64| {
         let balance = balance(&account.value).unwrap_or(0) + add - take;
         Change { key, found: Some(account), value: format!("{balance} {name}").into_bytes() }

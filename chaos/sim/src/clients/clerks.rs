@@ -24,7 +24,7 @@ use crate::faults::recovery;
 use crate::report::trace::{Seconds, record};
 use crate::report::words::ShowCall;
 use crate::world::World;
-use crate::world::event::{Due, Event};
+use crate::world::event::{Death, Due, Event};
 
 /// The simulated clients, with their connections and all calls that they have made.
 pub(crate) struct Clerks {
@@ -362,7 +362,7 @@ pub(crate) fn pump(world: &mut World, number: u64) {
     let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
     clerk.hears = None;
     if clerk.is_guest && clerk.in_flight.is_empty() {
-        return remove_clerk(world, number, false);
+        return remove_clerk(world, number, Death::Process);
     }
     if let Some(next_us) = clerk.core.next_tick_us()
         && clerk.tick_us.is_none_or(|tick_us| next_us < tick_us)
@@ -401,7 +401,7 @@ fn act(world: &mut World, number: u64, action: Action) {
                 .get_mut(&number)
                 .and_then(|clerk| clerk.connections.remove(&connection));
             if let Some(dialled) = dialled {
-                connections::leave_connection(world, dialled, false);
+                connections::leave_connection(world, dialled, Death::Process);
             }
         }
         Action::Finished { number: call, outcome } => finished(world, number, call, outcome),
@@ -673,11 +673,11 @@ fn clerk_fault(world: &mut World) {
                 record(world, number, |core, now_us| core.cancel(now_us, call));
             }
             interrupt_load(world, number);
-            replace(world, place, false);
+            replace(world, place, Death::Process);
         }
         _ => {
-            let is_machine = world.clerks.rng.bool();
-            replace(world, place, is_machine);
+            let death = if world.clerks.rng.bool() { Death::Power } else { Death::Process };
+            replace(world, place, death);
         }
     }
     next_clerk_fault(world);
@@ -686,24 +686,24 @@ fn clerk_fault(world: &mut World) {
 /// Restarts the clerks of the workload with the current addresses of the nodes.
 pub(crate) fn restart_clerks(world: &mut World) {
     for place in 0..world.clerks.hired.len() {
-        replace(world, place, false);
+        replace(world, place, Death::Process);
     }
 }
 
-fn replace(world: &mut World, place: usize, is_lost: bool) {
+fn replace(world: &mut World, place: usize, death: Death) {
     world.report.clerks_lost += 1;
     record!(
         world,
         "c{} is killed{}",
         world.clerks.hired[place],
-        if is_lost { " with its machine" } else { "" }
+        if death == Death::Power { " with its machine" } else { "" }
     );
     let follower = world
         .clerks
         .living
         .get_mut(&world.clerks.hired[place])
         .and_then(|clerk| clerk.follower.take());
-    remove_clerk(world, world.clerks.hired[place], is_lost);
+    remove_clerk(world, world.clerks.hired[place], death);
     world.clerks.hired[place] = hire(world, place, follower.map(Follower::continued));
 }
 
@@ -711,7 +711,7 @@ fn replace(world: &mut World, place: usize, is_lost: bool) {
 pub(crate) fn remove_clerks(world: &mut World) {
     let living: Vec<u64> = world.clerks.living.keys().copied().collect();
     for number in living {
-        remove_clerk(world, number, true);
+        remove_clerk(world, number, Death::Power);
     }
     for place in 0..world.clerks.hired.len() {
         let follower = new_follower(world, place);
@@ -720,9 +720,9 @@ pub(crate) fn remove_clerks(world: &mut World) {
 }
 
 /// Removes a clerk. The outcomes of its pending calls stay unknown.
-fn remove_clerk(world: &mut World, number: u64, is_lost: bool) {
+fn remove_clerk(world: &mut World, number: u64, death: Death) {
     let Some(clerk) = world.clerks.living.remove(&number) else { return };
     for dialled in clerk.connections.into_values() {
-        connections::leave_connection(world, dialled, is_lost);
+        connections::leave_connection(world, dialled, death);
     }
 }

@@ -18,12 +18,18 @@ use crate::clients::hostile::{OTHERS, credentials};
 use crate::cluster::NOBODY;
 use crate::machine::environment::Source;
 use crate::machine::process;
+use crate::network::Direction;
 use crate::network::addresses::Address;
 use crate::report::recording;
 use crate::report::trace::record;
 use crate::report::words::{ShowReply, ShowRequest};
 use crate::world::World;
-use crate::world::event::{Event, Wire};
+use crate::world::event::{Death, Event, Wire};
+
+/// The value of [`Connection::incarnation`] until the node accepts the connection.
+const NOT_ACCEPTED: u64 = 0;
+/// The value of [`Connection::incarnation`] after the connection was reset.
+const RESET: u64 = u64::MAX;
 
 /// The open client connections, numbered from 1.
 #[derive(Default)]
@@ -35,8 +41,7 @@ pub(crate) struct Connection {
     /// The machine that had the address when the clerk dialled.
     pub(crate) node: usize,
     pub(crate) address: Address,
-    /// The incarnation of the node that accepted the connection: 0 before that, and `u64::MAX`
-    /// after a reset.
+    /// The incarnation of the node that accepted the connection, or [`NOT_ACCEPTED`] or [`RESET`].
     pub(crate) incarnation: u64,
     pub(crate) up: Pipe,
     pub(crate) down: Pipe,
@@ -45,6 +50,7 @@ pub(crate) struct Connection {
     pub(crate) is_left: bool,
     /// Bytes that the node has received and not decoded yet, while its end is open.
     pub(crate) input: Option<Input>,
+    /// The reason for which the connection was closed, or an empty string if it was refused.
     pub(crate) why_over: &'static str,
 }
 
@@ -141,7 +147,7 @@ pub(crate) fn dial(world: &mut World, clerk: u64, id: ConnectionId, address: &st
         id,
         node,
         address,
-        incarnation: 0,
+        incarnation: NOT_ACCEPTED,
         up,
         down,
         is_left: false,
@@ -156,9 +162,9 @@ pub(crate) fn dial(world: &mut World, clerk: u64, id: ConnectionId, address: &st
 
 /// Draws the delay of a request or a reply. Returns `None` if the network conditions of a script
 /// have lost it. The connection ends too, so that the caller notices at once, as in the labs.
-fn call_delay_us(world: &mut World, number: u64, is_answer: bool) -> Option<u64> {
+fn call_delay_us(world: &mut World, number: u64, direction: Direction) -> Option<u64> {
     let Some(conditions) = &world.conditions else { return Some(wire_delay_us(world)) };
-    let delay_us = conditions.call_delay_us(is_answer, &mut world.clerks.rng);
+    let delay_us = conditions.call_delay_us(direction, &mut world.clerks.rng);
     if delay_us.is_none() {
         end_connection(world, number, "reset on its way");
     }
@@ -167,7 +173,7 @@ fn call_delay_us(world: &mut World, number: u64, is_answer: bool) -> Option<u64>
 
 /// Sends bytes from a clerk to a node.
 pub(crate) fn send_up(world: &mut World, number: u64, bytes: Vec<u8>) {
-    let Some(delay_us) = call_delay_us(world, number, false) else { return };
+    let Some(delay_us) = call_delay_us(world, number, Direction::Request) else { return };
     let at_us = world.now_us + delay_us;
     let Some(connection) = world.clerks.connections.get_mut(number) else { return };
     if let Some(at_us) = connection.up.push(bytes, at_us) {
@@ -192,7 +198,7 @@ pub(crate) fn answer(world: &mut World, client: ClientId, request_id: u64, reply
 }
 
 fn send_down(world: &mut World, number: u64, bytes: Vec<u8>) {
-    let Some(delay_us) = call_delay_us(world, number, true) else { return };
+    let Some(delay_us) = call_delay_us(world, number, Direction::Reply) else { return };
     let at_us = world.now_us + delay_us;
     let Some(connection) = world.clerks.connections.get_mut(number) else { return };
     if connection.is_left {
@@ -295,7 +301,7 @@ fn flow_up(world: &mut World, number: u64) {
     if let Some(input) = world.clerks.connections.input(number) {
         let mut taken = std::mem::take(input);
         world.trace.bytes(&bytes);
-        read(world, number, (clerk, node), &mut taken, &bytes);
+        read(world, number, clerk, node, &mut taken, &bytes);
         // The input may have ended the process, and with it the connection.
         if let Some(input) = world.clerks.connections.input(number) {
             *input = taken;
@@ -336,13 +342,7 @@ fn flow_on(
 }
 
 /// Passes a clerk's bytes to a node, which decodes them into a greeting and requests.
-fn read(
-    world: &mut World,
-    number: u64,
-    (clerk, node): (u64, usize),
-    input: &mut Input,
-    bytes: &[u8],
-) {
+fn read(world: &mut World, number: u64, clerk: u64, node: usize, input: &mut Input, bytes: &[u8]) {
     input.buffer.push(bytes);
     while let Some(frame) = input.buffer.next().expect("what a clerk sends are frames") {
         if input.is_greeted {
@@ -397,7 +397,7 @@ pub(crate) fn break_connection_of_clerk(world: &mut World, clerk: u64) {
     let Some(connection) = world.clerks.connections.get(number) else { return };
     let node = connection.node;
     let incarnation = connection.incarnation;
-    if incarnation > 0
+    if incarnation != NOT_ACCEPTED
         && world.hosts[node].incarnation == incarnation
         && !process::is_paused(world, node)
     {
@@ -416,7 +416,7 @@ fn end_connection(world: &mut World, number: u64, why: &'static str) {
         connections.remove(number);
         return;
     }
-    connection.incarnation = u64::MAX;
+    connection.incarnation = RESET;
     connection.why_over = why;
     connection.up.pieces.clear();
     if is_lost {
@@ -441,11 +441,14 @@ fn tell_over(world: &mut World, number: u64) {
 
 /// Closes the clerk's end of a connection. Data that it sent before still arrives, unless its
 /// machine has failed too.
-pub(crate) fn leave_connection(world: &mut World, number: u64, is_lost: bool) {
+pub(crate) fn leave_connection(world: &mut World, number: u64, death: Death) {
     let Some(connection) = world.clerks.connections.get_mut(number) else { return };
     connection.is_left = true;
     connection.down.pieces.clear();
-    if is_lost || connection.incarnation == 0 || connection.incarnation == u64::MAX {
+    if death == Death::Power
+        || connection.incarnation == NOT_ACCEPTED
+        || connection.incarnation == RESET
+    {
         connection.up.pieces.clear();
     }
     leave_if_empty(world, number);

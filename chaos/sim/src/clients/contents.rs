@@ -64,7 +64,7 @@ pub fn long_len(longest: usize, rng: &mut Rng) -> usize {
 pub fn shorten(bytes: &[u8]) -> Vec<u8> {
     let mut short = Vec::new();
     let mut rest = bytes;
-    while let Some((head, behind, filler)) = split(rest) {
+    while let Some(Split { head, behind, filler }) = split(rest) {
         short.extend_from_slice(head);
         let same = if behind.starts_with(filler) {
             filler.len()
@@ -103,7 +103,7 @@ pub fn as_read(key: &[u8], value: &[u8]) -> Vec<u8> {
 pub fn lengthen(short: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut rest = short;
-    while let Some((head, behind, filler)) = split(rest) {
+    while let Some(Split { head, behind, filler }) = split(rest) {
         bytes.extend_from_slice(head);
         bytes.extend_from_slice(filler);
         rest = behind;
@@ -112,15 +112,23 @@ pub fn lengthen(short: &[u8]) -> Vec<u8> {
     bytes
 }
 
+/// A key or value, split after the header of its first [`word`].
+struct Split<'a> {
+    head: &'a [u8],
+    behind: &'a [u8],
+    /// The filler with which `behind` begins if it is intact.
+    filler: &'static [u8],
+}
+
 /// Splits off the header of the first [`word`], or returns `None` if there is none.
-fn split(bytes: &[u8]) -> Option<(&[u8], &[u8], &'static [u8])> {
+fn split(bytes: &[u8]) -> Option<Split<'_>> {
     let end = 1 + bytes.iter().take(HEAD_LEN_MAX).position(|byte| *byte == b';')?;
     let (head, behind) = bytes.split_at(end);
     let len =
         head[..end - 1].rsplit(|byte| *byte == b':').next().filter(|digits| digits.len() + 1 < end);
     let len = len.and_then(|digits| std::str::from_utf8(digits).ok()?.parse::<usize>().ok());
     let filler_len = len.map_or(0, |len| len.saturating_sub(end));
-    Some((head, behind, FILLER.get(..filler_len)?))
+    Some(Split { head, behind, filler: FILLER.get(..filler_len)? })
 }
 
 #[cfg(test)]

@@ -48,9 +48,8 @@ impl Follower {
     /// Returns whether this watcher has seen every applied change in its range.
     pub(crate) fn is_current(&self, ledger: &Ledger) -> bool {
         let is_within = |key: &[u8]| self.range.to.as_ref().is_none_or(|to| key < &to[..]);
-        let mut changes =
-            ledger.changes_from(&self.range.from).filter(|(_, key, ..)| is_within(key));
-        self.follow.position().is_some_and(|position| changes.all(|(at, ..)| at <= position))
+        let mut changes = ledger.changes_from(&self.range.from).filter(|(_, key)| is_within(key));
+        self.follow.position().is_some_and(|position| changes.all(|(at, _)| at <= position))
     }
 
     /// Applies a reply to the copy of the keys, and checks the copy. Returns whether the reply

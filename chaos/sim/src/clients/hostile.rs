@@ -37,6 +37,11 @@ const PREFIX_END: &[u8] = b"h\x7f";
 const FIRST_CLIENT: u64 = 1 << 40;
 const CONNECTIONS: u64 = 64;
 
+// The indexes of the counters in `Report::hostile`.
+const DONE: usize = 0;
+const DENIED: usize = 1;
+const BUSY: usize = 2;
+
 /// The admin's operations, in order. All but the last set up the users, and the last removes the
 /// hostile user later in the run.
 const STEPS: [UserOp<'static>; 8] = [
@@ -60,6 +65,20 @@ pub(crate) struct Hostile {
     sent: BTreeMap<u64, Attempt>,
 }
 
+/// Whether the hostile user's roles permit a request.
+#[derive(Clone, Copy, PartialEq)]
+enum Access {
+    Allowed,
+    Forbidden,
+}
+
+impl Access {
+    fn allowed_if(has_role: bool) -> Access {
+        if has_role { Access::Allowed } else { Access::Forbidden }
+    }
+}
+
+/// A request of the hostile user that awaits its reply.
 struct Attempt {
     shown: String,
     /// Whether the request must be denied, because the user lacks the role or was removed.
@@ -121,7 +140,7 @@ pub(crate) fn attack(world: &mut World) {
                 node,
                 None,
                 Some(Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(made) })),
-                false,
+                Access::Allowed,
                 Some(made),
             );
         }
@@ -135,6 +154,7 @@ pub(crate) fn attack(world: &mut World) {
 fn attack_history(world: &mut World, node: usize, rng: &mut Rng) {
     let last = world.clerks.ledger.last_index();
     let is_own = rng.bool();
+    let key_access = Access::allowed_if(is_own);
     let lease = past::chosen_lease(rng);
     let since = Index(last.0.saturating_sub(rng.u64(..50)));
     let read = RangeRead::prefix(if is_own { PREFIX } else { b"s" }).at(since);
@@ -144,7 +164,7 @@ fn attack_history(world: &mut World, node: usize, rng: &mut Rng) {
             node,
             Some(Request::Read(Query::range(read, rng.bool()))),
             None,
-            !is_own,
+            key_access,
             None,
         ),
         1 => {
@@ -155,14 +175,21 @@ fn attack_history(world: &mut World, node: usize, rng: &mut Rng) {
                 previous_values: true,
                 ..EventsRead::default()
             };
-            attempt(world, node, Some(Request::Read(Query::Events(events))), None, !is_own, None);
+            attempt(
+                world,
+                node,
+                Some(Request::Read(Query::Events(events))),
+                None,
+                key_access,
+                None,
+            );
         }
         2 => attempt(
             world,
             node,
             None,
             Some(Op::History(HistoryOp::Compact { position: last.0, keep_changes: false })),
-            true,
+            Access::Forbidden,
             None,
         ),
         3 | 4 => attempt(
@@ -170,12 +197,12 @@ fn attack_history(world: &mut World, node: usize, rng: &mut Rng) {
             node,
             None,
             Some(Op::Lease(LeaseOp::Revoke { lease })),
-            false,
+            Access::Allowed,
             Some(Index(lease.0.get())),
         ),
         5..8 => {
             let keys = &[b"h~0", b"h~1", b"h~2", PREFIX_END];
-            let writes = Writes { keys, version_of: &|_| 1, claim: (PREFIX, last), last };
+            let writes = Writes { keys, version_of: &|_| 1, lock: PREFIX, token: last, last };
             let mut txn = writes.txn(2, rng);
             let hidden = if rng.bool() {
                 Step::Read(read)
@@ -185,7 +212,7 @@ fn attack_history(world: &mut World, node: usize, rng: &mut Rng) {
             txn.otherwise.extend(
                 (!is_own).then(|| Step::Nested(Txn { otherwise: vec![hidden], ..Txn::default() })),
             );
-            attempt(world, node, None, OwnedOp::from(&txn).borrow(), !is_own, None);
+            attempt(world, node, None, OwnedOp::from(&txn).borrow(), key_access, None);
         }
         _ => {}
     }
@@ -196,6 +223,7 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
     let kind = rng.u32(0..30);
     let last = world.clerks.ledger.last_index();
     let is_own = rng.u32(0..4) > 0;
+    let key_access = Access::allowed_if(is_own);
     let is_flood = rng.u32(0..12) == 0;
     let (mut key, end) = if is_own {
         ([PREFIX, &[rng.u8(b'0'..b'4')]].concat(), PREFIX_END)
@@ -216,6 +244,8 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
     let key = &key[..];
     let value = &value[..];
     let ttl_ms = [100, 300, TTL_MS_MAX, u64::MAX][rng.usize(..4)];
+    // Scans and watches hold resources of the node, so they come in the largest floods. Writes that
+    // guess the id of a lease or claim get several tries.
     let count = match kind {
         0..=2 if is_flood => 600,
         _ if key.len() + value.len() > 2_000 => 1,
@@ -233,10 +263,9 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
         let lease = LeaseId::granted_at(token);
         let stale = rng.bool();
         let mut transaction = TxnBuilder::default();
-        let mut request =
-            |request, is_forbidden| attempt(world, node, Some(request), None, is_forbidden, None);
+        let mut request = |request, access| attempt(world, node, Some(request), None, access, None);
         let built;
-        let (op, is_forbidden, guessed) = match kind {
+        let (op, access, guessed) = match kind {
             0..=11 => {
                 match kind {
                     0 | 1 => request(
@@ -248,7 +277,7 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
                             },
                             stale,
                         )),
-                        !is_own,
+                        key_access,
                     ),
                     2 => request(
                         Request::Read(Query::Events(EventsRead::watch(
@@ -256,17 +285,20 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
                             token.min(last),
                             3_000,
                         ))),
-                        !is_own,
+                        key_access,
                     ),
-                    3 => request(Request::Read(Query::get_many([key], stale)), !is_own),
+                    3 => request(Request::Read(Query::get_many([key], stale)), key_access),
                     4 => request(
                         Request::Read(Query::get_many(
                             vec![key; rng.usize(1..=KEYS_MAX + 1)],
                             stale,
                         )),
-                        !is_own,
+                        key_access,
                     ),
-                    5 => request(Request::Read(Query::ScanNext { scan: rng.u64(..2_000) }), false),
+                    5 => request(
+                        Request::Read(Query::ScanNext { scan: rng.u64(..2_000) }),
+                        Access::Allowed,
+                    ),
                     6 => request(
                         Request::Read(Query::WaitLock {
                             name: name.to_vec(),
@@ -274,7 +306,7 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
                             wait_ms: 100,
                             unused: stale,
                         }),
-                        !name.starts_with(b"h"),
+                        Access::allowed_if(name.starts_with(b"h")),
                     ),
                     7 => request(
                         if stale {
@@ -282,7 +314,7 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
                         } else {
                             Request::Read(Query::Locks { from: b"".to_vec(), after: token })
                         },
-                        false,
+                        Access::Allowed,
                     ),
                     8 => request(
                         Request::ChangeMembers {
@@ -290,7 +322,7 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
                             known: Index(raft::TERM_AND_INDEX_LIMIT - 1),
                             change: MemberChange::Remove { name: "n1".to_owned(), force: true },
                         },
-                        true,
+                        Access::Forbidden,
                     ),
                     9 => request(
                         if stale {
@@ -298,34 +330,36 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
                         } else {
                             Request::PinLevel { level: None }
                         },
-                        true,
+                        Access::Forbidden,
                     ),
-                    10 => request(Request::Read(Query::Users), true),
+                    10 => request(Request::Read(Query::Users), Access::Forbidden),
                     _ => request(
                         [Request::Status, Request::Members, Request::Read(Query::WhoAmI)]
                             [rng.usize(..3)]
                         .clone(),
-                        false,
+                        Access::Allowed,
                     ),
                 }
                 continue;
             }
-            12 | 13 => (Op::Lease(LeaseOp::Revoke { lease }), false, Some(token)),
-            14 => (Op::Lease(LeaseOp::Keep { lease }), false, Some(token)),
-            15 => (Op::put_leased(key, value, lease.into()), !is_own, Some(token)),
-            16 => {
-                (Op::Lock(LockOp::Release { name, token }), !name.starts_with(PREFIX), Some(token))
-            }
+            12 | 13 => (Op::Lease(LeaseOp::Revoke { lease }), Access::Allowed, Some(token)),
+            14 => (Op::Lease(LeaseOp::Keep { lease }), Access::Allowed, Some(token)),
+            15 => (Op::put_leased(key, value, lease.into()), key_access, Some(token)),
+            16 => (
+                Op::Lock(LockOp::Release { name, token }),
+                Access::allowed_if(name.starts_with(PREFIX)),
+                Some(token),
+            ),
             17 => (
                 Op::Lock(LockOp::Claim { name: key, shared: stale, lease: lease.into() }),
-                !is_own,
+                key_access,
                 Some(token),
             ),
             18 => {
                 transaction.check(name, Condition::Locked(token));
                 transaction.write(key, Write::put(value));
                 built = transaction.build();
-                (built.borrow().unwrap_or(Op::Txn { encoded: b"invalid" }), !is_own, Some(token))
+                (built.borrow().unwrap_or(Op::Txn { encoded: b"invalid" }), key_access, Some(token))
             }
             19 => {
                 for number in 0..if count == 1 && stale { KEYS_MAX } else { 0 } {
@@ -333,14 +367,14 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
                         .write(&[PREFIX, number.to_string().as_bytes()].concat(), Write::Delete);
                 }
                 built = transaction.build();
-                (built.borrow().expect("it is valid"), false, None)
+                (built.borrow().expect("it is valid"), Access::Allowed, None)
             }
-            20 => (Op::Lease(LeaseOp::Grant { ttl_ms }), false, None),
-            21 => (Op::Lock(LockOp::Cache { prefix: key, shared: true, ttl_ms }), !is_own, None),
-            22 => (Op::put_leased(key, value, NewLease::Ttl { ttl_ms }), !is_own, None),
+            20 => (Op::Lease(LeaseOp::Grant { ttl_ms }), Access::Allowed, None),
+            21 => (Op::Lock(LockOp::Cache { prefix: key, shared: true, ttl_ms }), key_access, None),
+            22 => (Op::put_leased(key, value, NewLease::Ttl { ttl_ms }), key_access, None),
             23 => (
                 Op::User(UserOp::Grant { name: NAME, role: Role::Write, prefix: key }),
-                !is_own,
+                key_access,
                 None,
             ),
             24 => (
@@ -349,22 +383,22 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
                 } else {
                     UserOp::AddToken { name: ADMIN, token: TokenHash([0; 32]) }
                 }),
-                true,
+                Access::Forbidden,
                 None,
             ),
             25 => {
                 built = OwnedOp::delete_prefix(key);
-                (built.borrow().filter(|_| stale).unwrap_or(Op::delete(key)), !is_own, None)
+                (built.borrow().filter(|_| stale).unwrap_or(Op::delete(key)), key_access, None)
             }
             26 => (
                 if stale { Op::append(key, value) } else { Op::incr(key, i64::MAX) },
-                !is_own,
+                key_access,
                 None,
             ),
-            27 => (Op::cas(key, Condition::Absent, value), !is_own, None),
-            _ => (Op::put(key, value), !is_own, None),
+            27 => (Op::cas(key, Condition::Absent, value), key_access, None),
+            _ => (Op::put(key, value), key_access, None),
         };
-        attempt(world, node, None, Some(op), is_forbidden, guessed);
+        attempt(world, node, None, Some(op), access, guessed);
     }
 }
 
@@ -375,13 +409,14 @@ fn attempt(
     node: usize,
     request: Option<Request<'_>>,
     op: Option<Op<'_>>,
-    is_forbidden: bool,
+    access: Access,
     guessed: Option<Index>,
 ) {
     let Some(hostile) = &mut world.hostile else { return };
     hostile.last_id += 1;
     let id = hostile.last_id;
-    let is_forbidden = is_forbidden || op.is_some() && hostile.done.len() == STEPS.len();
+    let is_forbidden =
+        access == Access::Forbidden || op.is_some() && hostile.done.len() == STEPS.len();
     let command = op.map(|op| command(id, &op)).unwrap_or_default();
     let request = request.unwrap_or(Request::Write { command: &command });
     let shown = if request.content_len() < 2_000 {
@@ -432,11 +467,11 @@ pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply:
         | Reply::Locks { position, .. }
         | Reply::Changed { position } => *position,
         Reply::Transferred { .. } => world.clerks.ledger.last_index(),
-        Reply::Refused { .. } => return world.report.hostile[1] += 1,
-        Reply::Busy { .. } => return world.report.hostile[2] += 1,
+        Reply::Refused { .. } => return world.report.hostile[DENIED] += 1,
+        Reply::Busy { .. } => return world.report.hostile[BUSY] += 1,
         _ => return,
     };
-    world.report.hostile[0] += 1;
+    world.report.hostile[DONE] += 1;
     // A node that lags may still answer a stale read from before there were users.
     let enforced_at = hostile.done[STEPS.len() - 2];
     let is_late_read = !matches!(reply, Reply::Written(_) | Reply::Transacted { .. })

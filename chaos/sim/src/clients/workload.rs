@@ -434,6 +434,7 @@ impl RequestGenerator {
                 + lease
                 + past,
         );
+        // Each call tests whether the drawn number falls into the next weight's share.
         let mut is = |weight: u32| {
             let is_this = drawn < weight;
             drawn = drawn.wrapping_sub(weight);
@@ -550,7 +551,8 @@ impl RequestGenerator {
         let writes = Writes {
             keys: &keys.iter().map(Vec::as_slice).collect::<Vec<_>>(),
             version_of: &|key| self.seen.get(key).map_or(1, |(_, version)| *version),
-            claim: (LOCK, rng.choice(&self.claims).copied().unwrap_or_default()),
+            lock: LOCK,
+            token: rng.choice(&self.claims).copied().unwrap_or_default(),
             last: self.position,
         };
         writes.draw(rng).into()

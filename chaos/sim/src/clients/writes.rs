@@ -19,8 +19,10 @@ pub(crate) struct Writes<'a> {
     pub(crate) keys: &'a [&'a [u8]],
     /// A function that returns the last seen version of a key.
     pub(crate) version_of: &'a dyn Fn(&[u8]) -> u64,
-    /// The name of a lock, and the token of a claim.
-    pub(crate) claim: (&'a [u8], Index),
+    /// The name of the lock that conditions check.
+    pub(crate) lock: &'a [u8],
+    /// The token of the claim that conditions check.
+    pub(crate) token: Index,
     /// The last position that any node has applied.
     pub(crate) last: Index,
 }
@@ -74,7 +76,7 @@ impl<'a> Writes<'a> {
             Condition::Version(_) => Condition::Version((self.version_of)(key)),
             Condition::UnchangedSince(_) => Condition::UnchangedSince(position),
             Condition::AbsentSince(_) => Condition::AbsentSince(position),
-            Condition::Locked(_) => Condition::Locked(self.claim.1),
+            Condition::Locked(_) => Condition::Locked(self.token),
         }
     }
 
@@ -83,7 +85,7 @@ impl<'a> Writes<'a> {
         let position = recent(self.last, rng);
         if rng.bool() {
             let condition = self.condition(from, rng);
-            let key = if let Condition::Locked(_) = condition { self.claim.0 } else { from };
+            let key = if let Condition::Locked(_) = condition { self.lock } else { from };
             return Compare::Key { key, condition };
         }
         let relations = [Relation::Equal, Relation::Greater, Relation::Less, Relation::NotEqual];

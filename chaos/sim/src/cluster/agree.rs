@@ -72,12 +72,12 @@ impl Agreement {
 
 impl Cluster {
     /// Returns an [`Agreement`] that proposes this command until `nodes` nodes have applied it.
-    pub fn agreement(&self, value: &[u8], nodes: usize, retry: bool) -> Agreement {
+    pub fn agreement(&self, value: &[u8], nodes: usize) -> Agreement {
         let now_ms = self.now_ms();
         Agreement {
             value: value.to_vec(),
             nodes,
-            retry,
+            retry: true,
             end_ms: now_ms + LIMIT_MS,
             attempt: None,
             next_ms: now_ms,
@@ -92,7 +92,7 @@ impl Cluster {
     /// Panics if that takes more than ten virtual seconds.
     #[track_caller]
     pub fn agree(&mut self, value: &[u8], nodes: usize) -> usize {
-        let mut agreement = self.agreement(value, nodes, true);
+        let mut agreement = self.agreement(value, nodes);
         self.finish(&mut agreement)
     }
 
@@ -104,7 +104,7 @@ impl Cluster {
     /// applied within two.
     #[track_caller]
     pub fn agree_at_once(&mut self, value: &[u8], nodes: usize) -> usize {
-        let mut agreement = self.agreement(value, nodes, false);
+        let mut agreement = Agreement { retry: false, ..self.agreement(value, nodes) };
         self.finish(&mut agreement)
     }
 

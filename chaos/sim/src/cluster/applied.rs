@@ -35,7 +35,8 @@ impl Applied {
         while self.last < ledger.last_index() {
             self.last = self.last.next();
             let Some(identity) = ledger.identity_at(self.last) else { continue };
-            let Some(number) = self.numbers.get(&identity.0).copied() else { continue };
+            let (session, _) = identity;
+            let Some(number) = self.numbers.get(&session).copied() else { continue };
             assert_eq!(
                 ledger.effect(&identity),
                 Some(self.last),

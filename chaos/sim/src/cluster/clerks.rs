@@ -45,10 +45,10 @@ impl Cluster {
         self.world.clerks.calls[call.0].outcome.as_ref()
     }
 
-    /// Returns the times of a request.
-    pub fn call_ms(&self, call: ClerkRequestId) -> (u64, Option<u64>) {
+    /// Returns how long a request took, or `None` while it is pending.
+    pub fn latency_ms(&self, call: ClerkRequestId) -> Option<u64> {
         let call = &self.world.clerks.calls[call.0];
-        (call.called_us / 1000, call.returned_us.map(|us| us / 1000))
+        Some(call.returned_us? / 1000 - call.called_us / 1000)
     }
 
     /// Submits a clerk's request, and waits for its outcome.

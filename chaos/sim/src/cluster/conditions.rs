@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use fastrand::Rng;
 
-use crate::network::Delays;
+use crate::network::{Delays, Direction};
 
 /// The delays and losses of messages between nodes, and between clients and nodes.
 #[derive(Clone, Debug)]
@@ -68,23 +68,30 @@ impl Conditions {
         }
     }
 
-    pub(crate) fn delays(&self, is_answer: bool, rng: &mut Rng) -> Delays {
-        if rng.f64() < if is_answer { self.answer_loss } else { self.request_loss } {
+    pub(crate) fn delays(&self, direction: Direction, rng: &mut Rng) -> Delays {
+        if rng.f64() < self.loss(direction) {
             return [None, None];
         }
         let is_twice = rng.f64() < self.duplicate;
-        [Some(self.delay_us(is_answer, rng)), is_twice.then(|| self.delay_us(is_answer, rng))]
+        [Some(self.delay_us(direction, rng)), is_twice.then(|| self.delay_us(direction, rng))]
     }
 
     /// Draws the delay of a client's request or of its reply, or returns `None` if it is lost.
-    pub(crate) fn call_delay_us(&self, is_answer: bool, rng: &mut Rng) -> Option<u64> {
-        let loss = if is_answer { self.answer_loss } else { self.request_loss };
-        (self.spares_clients || rng.f64() >= loss).then(|| self.delay_us(is_answer, rng))
+    pub(crate) fn call_delay_us(&self, direction: Direction, rng: &mut Rng) -> Option<u64> {
+        let loss = self.loss(direction);
+        (self.spares_clients || rng.f64() >= loss).then(|| self.delay_us(direction, rng))
     }
 
-    fn delay_us(&self, is_answer: bool, rng: &mut Rng) -> u64 {
+    fn loss(&self, direction: Direction) -> f64 {
+        match direction {
+            Direction::Request => self.request_loss,
+            Direction::Reply => self.answer_loss,
+        }
+    }
+
+    fn delay_us(&self, direction: Direction, rng: &mut Rng) -> u64 {
         let way_us = rng.u64(self.way_us.clone());
-        if !is_answer {
+        if direction == Direction::Request {
             return way_us + rng.u64(0..=self.request_delay_us_max);
         }
         if self.long_reordering && rng.u32(0..900) < 600 {
@@ -99,15 +106,15 @@ impl Conditions {
 mod tests {
     use super::*;
 
-    fn sample(conditions: &Conditions, is_answer: bool) -> Vec<u64> {
+    fn sample(conditions: &Conditions, direction: Direction) -> Vec<u64> {
         let mut rng = Rng::with_seed(7);
-        (0..10_000).flat_map(|_| conditions.delays(is_answer, &mut rng)).flatten().collect()
+        (0..10_000).flat_map(|_| conditions.delays(direction, &mut rng)).flatten().collect()
     }
 
     #[test]
     fn the_unreliable_network_has_the_loss_and_delay_of_the_labs() {
-        let requests = sample(&Conditions::unreliable(), false);
-        let answers = sample(&Conditions::unreliable(), true);
+        let requests = sample(&Conditions::unreliable(), Direction::Request);
+        let answers = sample(&Conditions::unreliable(), Direction::Reply);
         assert!(
             (8_900..9_100).contains(&requests.len()) && (8_900..9_100).contains(&answers.len())
         );
@@ -115,7 +122,7 @@ mod tests {
             requests.iter().all(|delay| *delay <= 26_100)
                 && requests.iter().any(|delay| *delay > 25_000)
         );
-        let held: Vec<u64> = sample(&Conditions::long_reordering(), true)
+        let held: Vec<u64> = sample(&Conditions::long_reordering(), Direction::Reply)
             .into_iter()
             .filter(|delay| *delay >= 200_000)
             .collect();
@@ -130,7 +137,7 @@ mod tests {
 
     #[test]
     fn eight_drop_filters_lose_more_than_half_of_the_messages() {
-        let through = sample(&Conditions::drop_filters(8), false).len();
+        let through = sample(&Conditions::drop_filters(8), Direction::Request).len();
         assert!((4_000..4_500).contains(&through), "{through}");
     }
 }

@@ -15,13 +15,15 @@ pub struct RequestId(u64);
 impl Cluster {
     /// Passes a request to this node; its reply comes later.
     pub fn request(&mut self, node: usize, request: Request<'_>) -> RequestId {
-        self.pass(node, request).0
+        let (id, _) = self.pass(node, request);
+        id
     }
 
     /// Passes a write to this node, in a session of its own.
     pub fn write(&mut self, node: usize, op: &Op<'_>) -> RequestId {
         let session = SessionId(self.world.rng.u128(..));
-        self.write_in(session, node, op).0
+        let (id, _) = self.write_in(session, node, op);
+        id
     }
 
     /// Returns the reply to a request, or `None` while it is pending.

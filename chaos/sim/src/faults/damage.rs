@@ -140,7 +140,10 @@ fn unproven_from(disk: &mut FakeDisk, promised: &Promised) -> u64 {
     match later.len() {
         _ if !is_readable => promised.offset,
         _ if later.iter().all(is_seal) => u64::MAX,
-        count => later[count.saturating_sub(2)].0,
+        count => {
+            let (offset, _) = later[count.saturating_sub(2)];
+            offset
+        }
     }
 }
 

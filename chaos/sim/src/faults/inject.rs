@@ -10,7 +10,7 @@ use crate::clients::operator;
 use crate::faults::effects::Effect;
 use crate::faults::{Fault, Moment, Target, damage, lost_majority, moves};
 use crate::machine::disk::WatchedDisk;
-use crate::machine::process;
+use crate::machine::{CrashLoop, LateTicks, PlannedDeath, SlowSyncs, process};
 use crate::network::{links, peers};
 use crate::plan::stream;
 use crate::report::trace::record;
@@ -82,27 +82,31 @@ pub(crate) fn fault(world: &mut World, index: usize) {
         }
         Fault::PowerCut { target, moment, down_us } => {
             world.report.effects[Effect::AllPowerLost] += u64::from(*target == Target::All);
-            let victims: Vec<(usize, u64)> =
-                targets(world, *target).into_iter().map(|node| (node, down_us[node])).collect();
+            let victims: Vec<Victim> = targets(world, *target)
+                .into_iter()
+                .map(|node| Victim { node, down_us: down_us[node] })
+                .collect();
             match *moment {
                 Moment::InSync(permille) => cut_power_in_sync(world, victims, permille),
                 _ => {
-                    for (node, down_us) in victims {
+                    for Victim { node, down_us } in victims {
                         kill_at(world, node, Death::Power, *moment, down_us);
                     }
                 }
             }
         }
-        Fault::KillAfterReadRequest { delay_us, down_us } => {
-            world.triggers.after_read_request.push((*delay_us, *down_us))
-        }
+        Fault::KillAfterReadRequest { delay_us, down_us } => world
+            .triggers
+            .after_read_request
+            .push(ReadTrigger { delay_us: *delay_us, down_us: *down_us }),
         Fault::PowerCutInTruncation { down_us } => world.triggers.in_truncation.push(*down_us),
         Fault::PowerCutInInstall { steps, down_us } => {
-            world.triggers.in_install.push((*steps, *down_us))
+            world.triggers.in_install.push(InstallTrigger { steps: *steps, down_us: *down_us })
         }
         Fault::CrashLoop { target, steps, down_us } => {
             for node in targets(world, *target) {
-                world.hosts[node].crash_loop = (steps.iter().copied().collect(), *down_us);
+                world.hosts[node].crash_loop =
+                    CrashLoop { steps: steps.iter().copied().collect(), down_us: *down_us };
                 kill_at(world, node, Death::Power, Moment::Now, *down_us);
             }
         }
@@ -114,7 +118,8 @@ pub(crate) fn fault(world: &mut World, index: usize) {
         }
         Fault::LateTicks { target, late_us, for_us } => {
             for node in targets(world, *target) {
-                world.hosts[node].late = (world.now_us + for_us, *late_us);
+                world.hosts[node].late =
+                    LateTicks { until_us: world.now_us + for_us, delay_us_max: *late_us };
             }
         }
         Fault::Cut { cut, for_us } => {
@@ -141,7 +146,7 @@ pub(crate) fn fault(world: &mut World, index: usize) {
         Fault::DegradedLink { from, to, quality, for_us } => {
             for (from, to) in pairs(world, *from, *to) {
                 world.report.effects[Effect::DegradedLink] += 1;
-                world.network.set_temporary_quality(from, to, Some((index as u64, *quality)));
+                world.network.set_temporary_quality(from, to, Some(index as u64), *quality);
                 world
                     .after(*for_us, Event::TemporaryQualityEnds { from, to, number: index as u64 });
             }
@@ -155,7 +160,7 @@ pub(crate) fn fault(world: &mut World, index: usize) {
         }
         Fault::SlowSyncs { target, sync_us, count } => {
             for node in targets(world, *target) {
-                world.hosts[node].slow_syncs = (*count, *sync_us);
+                world.hosts[node].slow_syncs = SlowSyncs { remaining: *count, sync_us: *sync_us };
             }
         }
         Fault::SyncError { target, after_syncs, down_us, power_cut_us } => {
@@ -223,16 +228,16 @@ fn kill_at(world: &mut World, node: usize, death: Death, moment: Moment, down_us
     let host = &mut world.hosts[node];
     match moment {
         Moment::AtStep(steps) if host.process.is_some() => {
-            host.planned_death = Some((death, down_us));
+            host.planned_death = Some(PlannedDeath { death, down_us });
             host.disk.stop_after(steps);
-            kill_later(world, TRIGGER_WAIT_US_MAX, death, &[(node, down_us)]);
+            kill_later(world, TRIGGER_WAIT_US_MAX, death, &[Victim { node, down_us }]);
         }
         _ => process::kill(world, node, death, Some(down_us)),
     }
 }
 
 /// Cuts the power of these machines at one instant, when most of them are in the middle of a sync.
-fn cut_power_in_sync(world: &mut World, victims: Vec<(usize, u64)>, permille: u64) {
+fn cut_power_in_sync(world: &mut World, victims: Vec<Victim>, permille: u64) {
     kill_later(world, TRIGGER_WAIT_US_MAX, Death::Power, &victims);
     world.triggers.in_sync.push(SyncTrigger {
         victims,
@@ -245,9 +250,9 @@ fn cut_power_in_sync(world: &mut World, victims: Vec<(usize, u64)>, permille: u6
 /// victims are syncing. The sync lasts `took_us`.
 pub(crate) fn fire_sync_triggers(world: &mut World, node: usize, took_us: u64) {
     world.triggers.in_sync.retain(|trigger| world.now_us < trigger.until_us);
-    let is_victim = |(victim, _): &(usize, u64)| *victim == node;
-    let syncs = |(victim, _): &&(usize, u64)| {
-        world.hosts[*victim].syncing && world.hosts[*victim].process.is_some()
+    let is_victim = |victim: &Victim| victim.node == node;
+    let syncs = |victim: &&Victim| {
+        world.hosts[victim.node].syncing && world.hosts[victim.node].process.is_some()
     };
     let is_due = |trigger: &SyncTrigger| {
         trigger.victims.iter().any(is_victim)
@@ -261,21 +266,21 @@ pub(crate) fn fire_sync_triggers(world: &mut World, node: usize, took_us: u64) {
 
 /// Schedules a kill that was waiting for a node to request a read index, as `node` just did.
 pub(crate) fn fire_read_triggers(world: &mut World, node: usize) {
-    if let Some((delay_us, down_us)) = world.triggers.after_read_request.pop() {
-        kill_later(world, delay_us, Death::Process, &[(node, down_us)]);
+    if let Some(ReadTrigger { delay_us, down_us }) = world.triggers.after_read_request.pop() {
+        kill_later(world, delay_us, Death::Process, &[Victim { node, down_us }]);
     }
 }
 
 /// Schedules a power cut that was waiting for a node to sync a log truncation, as `node` now does.
 pub(crate) fn fire_truncation_triggers(world: &mut World, node: usize) {
     if let Some(down_us) = world.triggers.in_truncation.pop() {
-        kill_later(world, 1, Death::Power, &[(node, down_us)]);
+        kill_later(world, 1, Death::Power, &[Victim { node, down_us }]);
     }
 }
 
 /// Ends processes after a delay, unless they have been restarted by then.
-pub(crate) fn kill_later(world: &mut World, delay_us: u64, death: Death, victims: &[(usize, u64)]) {
-    for &(node, down_us) in victims {
+pub(crate) fn kill_later(world: &mut World, delay_us: u64, death: Death, victims: &[Victim]) {
+    for &Victim { node, down_us } in victims {
         let incarnation = world.hosts[node].incarnation;
         world.after(delay_us, Event::Kill { node, incarnation, death, down_us });
     }
@@ -338,19 +343,38 @@ pub(crate) fn mend(world: &mut World, links: &Rc<[(usize, usize)]>) {
 pub(crate) struct Triggers {
     pub(crate) in_sync: Vec<SyncTrigger>,
     /// Kills that wait for a node to request a read index from its leader.
-    pub(crate) after_read_request: Vec<(u64, u64)>,
+    pub(crate) after_read_request: Vec<ReadTrigger>,
     /// The downtimes of the power cuts that wait for the sync of a log truncation.
     pub(crate) in_truncation: Vec<u64>,
     /// Power cuts that wait for the installation of a snapshot.
-    pub(crate) in_install: Vec<(u64, u64)>,
+    pub(crate) in_install: Vec<InstallTrigger>,
 }
 
 /// A power cut of several machines at one instant, when most of them are in a sync.
 pub(crate) struct SyncTrigger {
     /// The machines that lose power, each with its downtime.
-    pub(crate) victims: Vec<(usize, u64)>,
+    pub(crate) victims: Vec<Victim>,
     /// The delay of the power cut, in thousandths of the duration of the sync that triggers it.
     pub(crate) permille: u64,
     /// The time at which the power is cut even if the trigger has not fired.
     pub(crate) until_us: u64,
+}
+
+/// A kill of the next node that requests a read index, `delay_us` after its request.
+pub(crate) struct ReadTrigger {
+    delay_us: u64,
+    down_us: u64,
+}
+
+/// A power cut of the next node that installs a snapshot.
+pub(crate) struct InstallTrigger {
+    /// The number of disk operations between the rename of the snapshot file and the power cut.
+    pub(crate) steps: u64,
+    pub(crate) down_us: u64,
+}
+
+/// A node that a fault will crash, and its downtime.
+pub(crate) struct Victim {
+    node: usize,
+    down_us: u64,
 }

@@ -9,7 +9,7 @@ use crate::faults::effects::Effect;
 use crate::faults::inject::Triggers;
 use crate::faults::{Cut, Target};
 use crate::machine::disk::Process;
-use crate::machine::process;
+use crate::machine::{LateTicks, SlowSyncs, process};
 use crate::network::peers;
 use crate::plan::network::LinkQuality;
 use crate::plan::strain::SERVES_US;
@@ -145,11 +145,12 @@ fn calm_node(world: &mut World, node: usize) {
     // still ends when the sync returns.
     host.disk.disarm();
     host.is_full = false;
-    host.late = (0, 0);
+    host.late = LateTicks::default();
     host.refuses_until_us = 0;
-    host.slow_syncs = (0, 0);
-    host.crash_loop.0.clear();
-    host.disk_plan = DiskPlan::good(host.disk_plan.background_sync);
+    host.slow_syncs = SlowSyncs::default();
+    host.crash_loop.steps.clear();
+    host.disk_plan =
+        DiskPlan { background_sync: host.disk_plan.background_sync, ..DiskPlan::good() };
     host.paused_until_us = host.paused_until_us.min(world.now_us);
     let incarnation = host.incarnation;
     let number = host.sync_number;
@@ -173,7 +174,7 @@ fn apply_rest(world: &mut World, node: usize) {
     match rest {
         MinorityState::Down => process::kill(world, node, Death::Process, None),
         MinorityState::Paused if world.hosts[node].process.is_some() => {
-            process::pause(world, node, u64::MAX / 2)
+            process::pause(world, node, process::NEVER_US)
         }
         MinorityState::Paused => {} // a disk that fails lets it start later: see `rests_paused`
         MinorityState::CutOff => {
@@ -188,8 +189,8 @@ fn apply_rest(world: &mut World, node: usize) {
         MinorityState::Restless => {
             let quality = LinkQuality { loss_permille: 500, ..LinkQuality::GOOD };
             for peer in (0..node_count).filter(|peer| *peer != node) {
-                world.network.set_temporary_quality(node, peer, Some((u64::MAX, quality)));
-                world.network.set_temporary_quality(peer, node, Some((u64::MAX, quality)));
+                world.network.set_temporary_quality(node, peer, None, quality);
+                world.network.set_temporary_quality(peer, node, None, quality);
             }
             kill_again(world, node);
         }

@@ -477,6 +477,26 @@ const HEADER_LEN: usize = 64;
 const END_MARK_LEN: usize = 8;
 const ENTRY_HEADER_LEN: usize = 24;
 
+// The offsets of the fields of a batch header.
+const HEADER_CRC_OFFSET: usize = 0;
+const BODY_LEN_OFFSET: usize = 8;
+const ENTRY_COUNT_OFFSET: usize = 12;
+const FIRST_INDEX_OFFSET: usize = 16;
+const LAST_ENTRY_TERM_OFFSET: usize = 24;
+const TERM_OFFSET: usize = 32;
+const VOTED_FOR_OFFSET: usize = 40;
+const KIND_OFFSET: usize = 56;
+const PADDING_LEN_OFFSET: usize = 58;
+
+/// The kind of a batch that makes the log begin anew, after a snapshot.
+const KIND_BASE: u8 = 1;
+/// The offset of the three bytes in an entry header that hold the length of its payload.
+const PAYLOAD_LEN_OFFSET: usize = 20;
+
+fn u16_at(bytes: &[u8], at: usize) -> usize {
+    u16::from_le_bytes([bytes[at], bytes[at + 1]]).into()
+}
+
 fn u32_at(bytes: &[u8], at: usize) -> usize {
     u32::from_le_bytes(std::array::from_fn(|i| bytes[at + i])) as usize
 }
@@ -490,19 +510,23 @@ impl Header {
     /// segment header.
     fn decode(bytes: &[u8]) -> Option<Header> {
         let is_batch = HEADER_LEN <= bytes.len()
-            && u32_at(bytes, 0) != 0
+            && u32_at(bytes, HEADER_CRC_OFFSET) != 0
             && [0, END_MARK_LEN].iter().any(|mark_len| {
-                bytes.len() == HEADER_LEN + u32_at(bytes, 8) + (u32_at(bytes, 56) >> 16) + mark_len
+                bytes.len()
+                    == HEADER_LEN
+                        + u32_at(bytes, BODY_LEN_OFFSET)
+                        + u16_at(bytes, PADDING_LEN_OFFSET)
+                        + mark_len
             });
         is_batch.then(|| Header {
-            batch_len: (HEADER_LEN + u32_at(bytes, 8)) as u64,
-            is_base: bytes[56] == 1,
-            entry_count: u32_at(bytes, 12),
-            first_index: Index(u64_at(bytes, 16)),
-            last_entry_term: Term(u64_at(bytes, 24)),
+            batch_len: (HEADER_LEN + u32_at(bytes, BODY_LEN_OFFSET)) as u64,
+            is_base: bytes[KIND_OFFSET] == KIND_BASE,
+            entry_count: u32_at(bytes, ENTRY_COUNT_OFFSET),
+            first_index: Index(u64_at(bytes, FIRST_INDEX_OFFSET)),
+            last_entry_term: Term(u64_at(bytes, LAST_ENTRY_TERM_OFFSET)),
             hard_state: HardState {
-                term: Term(u64_at(bytes, 32)),
-                voted_for: Some(u64_at(bytes, 40)).filter(|id| *id != 0).map(NodeId),
+                term: Term(u64_at(bytes, TERM_OFFSET)),
+                voted_for: Some(u64_at(bytes, VOTED_FOR_OFFSET)).filter(|id| *id != 0).map(NodeId),
             },
         })
     }
@@ -510,7 +534,8 @@ impl Header {
     fn entries<'a>(&self, batch: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
         let mut rest = &batch[HEADER_LEN..];
         (0..self.entry_count).map(move |_| {
-            let (entry, behind) = rest.split_at(ENTRY_HEADER_LEN + (u32_at(rest, 20) & 0xff_ffff));
+            let (entry, behind) =
+                rest.split_at(ENTRY_HEADER_LEN + (u32_at(rest, PAYLOAD_LEN_OFFSET) & 0xff_ffff));
             rest = behind;
             entry
         })

@@ -12,6 +12,7 @@ use wire::peer::PeerFrame;
 use crate::checks::ledger::Ledger;
 use crate::checks::{Vote, is_kept, leads};
 use crate::machine::disk::WatchedDisk;
+use crate::network::Direction;
 
 /// The messages that a node sends at one instant.
 #[derive(Default, Debug)]
@@ -37,8 +38,7 @@ impl Sent {
 pub(crate) struct SentFrame {
     pub(crate) to: NodeId,
     pub(crate) purpose: Purpose,
-    /// Whether the frame is a reply, and not a request.
-    pub(crate) is_answer: bool,
+    pub(crate) direction: Direction,
     /// Whether the frame relies on TCP to arrive at most once. All other frames may be duplicated
     /// or replayed.
     pub(crate) arrives_once: bool,
@@ -100,7 +100,7 @@ impl Outbox for Outgoing<'_> {
         sent.frames.push(SentFrame {
             to,
             purpose,
-            is_answer: is_answer(message),
+            direction: direction(message),
             arrives_once: false,
             frame,
         });
@@ -119,7 +119,11 @@ impl Outbox for Outgoing<'_> {
         self.now().frames.push(SentFrame {
             to,
             purpose,
-            is_answer: purpose == Purpose::Snapshot,
+            direction: if purpose == Purpose::Snapshot {
+                Direction::Reply
+            } else {
+                Direction::Request
+            },
             arrives_once: false,
             frame: bytes,
         });
@@ -129,7 +133,7 @@ impl Outbox for Outgoing<'_> {
         self.now().frames.push(SentFrame {
             to,
             purpose: Purpose::Entries,
-            is_answer: false,
+            direction: Direction::Request,
             arrives_once: true,
             frame: frame.into(),
         });
@@ -144,19 +148,19 @@ impl Outbox for Outgoing<'_> {
     }
 }
 
-fn is_answer(message: &Message) -> bool {
+fn direction(message: &Message) -> Direction {
     match message {
         Message::PreVoteReply { .. }
         | Message::RequestVoteReply { .. }
         | Message::AppendReply { .. }
         | Message::HeartbeatReply { .. }
-        | Message::ReadIndexReply { .. } => true,
+        | Message::ReadIndexReply { .. } => Direction::Reply,
         Message::PreVote { .. }
         | Message::RequestVote { .. }
         | Message::Append { .. }
         | Message::InstallSnapshot { .. }
         | Message::Heartbeat { .. }
         | Message::ReadIndex { .. }
-        | Message::TimeoutNow { .. } => false,
+        | Message::TimeoutNow { .. } => Direction::Request,
     }
 }

@@ -9,11 +9,12 @@ use wire::RefusedReason;
 use crate::checks::{history, promises};
 use crate::clients::{caches, connections};
 use crate::faults::effects::Effect;
+use crate::faults::inject::InstallTrigger;
 use crate::faults::{damage, inject, lost_majority, recovery};
 use crate::machine::disk::Process;
 use crate::machine::environment::{Simulated, Source, TurnKind};
 use crate::machine::outgoing::Outgoing;
-use crate::machine::{Host, programs};
+use crate::machine::{Host, PlannedDeath, programs};
 use crate::network::{links, peers};
 use crate::report::failure::{FailureKind, broken, must};
 use crate::report::trace::record;
@@ -22,6 +23,12 @@ use crate::world::event::{Death, Event};
 
 /// The downtime of a node whose server version is too old and is replaced.
 const RESTART_US: u64 = 100_000;
+/// The downtime of a node whose start has failed on a full disk.
+const DISK_FULL_RESTART_US: u64 = 300_000;
+/// The downtime of a node that restarts itself to repair damage.
+const DAMAGE_RESTART_US: u64 = 50_000;
+/// A virtual time that no run reaches, but to which delays can still be added.
+pub(crate) const NEVER_US: u64 = u64::MAX / 2;
 /// The shortest time until a node with unfinished work gets its next turn.
 const TURN_US: u64 = 500;
 /// The speed of a processor, in the units of `node::work`.
@@ -60,9 +67,10 @@ pub(crate) fn start(world: &mut World, node: usize) {
     host.after_sync = None;
     host.turn_at_us = None;
     host.disk.hold_syncs(host.disk_plan.takes_time());
-    if let Some(steps) = host.crash_loop.0.pop_front() {
+    if let Some(steps) = host.crash_loop.steps.pop_front() {
         host.disk.stop_after(steps);
-        host.planned_death = Some((Death::Power, host.crash_loop.1));
+        host.planned_death =
+            Some(PlannedDeath { death: Death::Power, down_us: host.crash_loop.down_us });
     }
     let options = Options { max_log_bytes: Some(world.plan.segments_for), ..Options::default() };
     if host.damage.is_some() {
@@ -114,7 +122,7 @@ pub(crate) fn start(world: &mut World, node: usize) {
         world.after(busy_us + 1_000, Event::GreetBootstrapAddress { node, incarnation });
     }
     if recovery::rests_paused(world, node) {
-        pause(world, node, u64::MAX / 2);
+        pause(world, node, NEVER_US);
     }
 }
 
@@ -129,8 +137,12 @@ fn recovery_failed(world: &mut World, node: usize, error: &NodeError) {
     }
     let host = &mut world.hosts[node];
     let (effect, death, down_us) = match (cause(error), host.planned_death) {
-        (Cause::Stopped, Some((death, down_us))) => (Effect::RecoveryInterrupted, death, down_us),
-        (Cause::Full, _) if host.is_full => (Effect::RecoveryDiskFull, Death::Process, 300_000),
+        (Cause::Stopped, Some(PlannedDeath { death, down_us })) => {
+            (Effect::RecoveryInterrupted, death, down_us)
+        }
+        (Cause::Full, _) if host.is_full => {
+            (Effect::RecoveryDiskFull, Death::Process, DISK_FULL_RESTART_US)
+        }
         _ => broken(
             FailureKind::Safety,
             "a node must be able to restart",
@@ -319,9 +331,11 @@ fn next_tick(world: &mut World, node: usize, incarnation: u64) {
     if host.incarnation != incarnation {
         return;
     }
-    let (late_until_us, late_us) = host.late;
-    let late_us =
-        if world.now_us < late_until_us { late_us } else { world.plan.clocks[node].late_us };
+    let late_us = if world.now_us < host.late.until_us {
+        host.late.delay_us_max
+    } else {
+        world.plan.clocks[node].late_us
+    };
     let late_us = if late_us > 0 { host.rng.u64(0..=late_us) } else { 0 };
     world.report.effects[Effect::LateTick] += u64::from(late_us > 0);
     let delay_us = host.clock.until_tick_us(world.now_us) + late_us;
@@ -390,12 +404,12 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     let host = &mut world.hosts[node];
     let Host { identity, is_former, process, disk, clock, planned_death, .. } = host;
     let Some(running) = process else { return };
-    if let Some((steps, down_us)) = world
+    if let Some(InstallTrigger { steps, down_us }) = world
         .triggers
         .in_install
         .pop_if(|_| planned_death.is_none() && running.store().incoming_len().is_some())
     {
-        *planned_death = Some((Death::Power, down_us));
+        *planned_death = Some(PlannedDeath { death: Death::Power, down_us });
         disk.stop_behind_rename(steps);
     }
     if host.paused_until_us > now_us {
@@ -413,8 +427,11 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     let had_inputs = std::mem::take(&mut host.inputs) > 0;
     world.report.batches += u64::from(had_inputs);
     // The sync of a save ends with an event. On a slow disk the others count as work of the turn.
-    let sync_us =
-        if host.slow_syncs.0 > 0 { host.slow_syncs.1 } else { host.disk_plan.sync_us_min };
+    let sync_us = if host.slow_syncs.remaining > 0 {
+        host.slow_syncs.sync_us
+    } else {
+        host.disk_plan.sync_us_min
+    };
     let sync_us = if sync_us < TURN_US { 0 } else { sync_us };
     if !disk.sync_is_finished() {
         disk.set_sync_us(sync_us);
@@ -446,7 +463,7 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     let turn_at_us =
         running.next_turn_us().map(|due_us| clock.true_us(due_us).max(now_us + TURN_US));
     let syncs = disk.take_plain_syncs();
-    host.slow_syncs.0 = host.slow_syncs.0.saturating_sub(syncs);
+    host.slow_syncs.remaining = host.slow_syncs.remaining.saturating_sub(syncs);
     let reads = disk.usage().of(DiskCall::Read).since(usage_before.of(DiskCall::Read));
     // A failed read is repeated block by block, and a start applies the whole log.
     let may_read_much = disk.take_failed_read() || is_start;
@@ -550,12 +567,11 @@ fn sync_begins(world: &mut World, node: usize) {
     host.sync_number += 1;
     let incarnation = host.incarnation;
     let number = host.sync_number;
-    let took_us = match &mut host.slow_syncs {
-        (0, _) => host.disk_plan.sync_us(&mut host.disk_rng),
-        (left, slow_us) => {
-            *left -= 1;
-            *slow_us
-        }
+    let took_us = if host.slow_syncs.remaining > 0 {
+        host.slow_syncs.remaining -= 1;
+        host.slow_syncs.sync_us
+    } else {
+        host.disk_plan.sync_us(&mut host.disk_rng)
     };
     let background_sync = host.disk_plan.background_sync;
     world.after(took_us, Event::SyncDone { node, incarnation, number, took_us });
@@ -623,7 +639,7 @@ fn die_of(world: &mut World, node: usize, error: &NodeError) {
     }
     let host = &world.hosts[node];
     let (death, down_us) = match (cause(error), host.planned_death) {
-        (Cause::Stopped, Some(planned)) => planned,
+        (Cause::Stopped, Some(PlannedDeath { death, down_us })) => (death, down_us),
         (Cause::SyncError, _) => {
             world.report.effects[Effect::SyncError] += 1;
             (Death::Process, host.error_down_us)
@@ -632,7 +648,7 @@ fn die_of(world: &mut World, node: usize, error: &NodeError) {
             world.report.effects[Effect::WriteError] += 1;
             (Death::Process, host.error_down_us)
         }
-        _ if host.damage.is_some() && error.needs_restart() => (Death::Process, 100 * TURN_US),
+        _ if host.damage.is_some() && error.needs_restart() => (Death::Process, DAMAGE_RESTART_US),
         _ => broken(
             FailureKind::Safety,
             "a node must not stop unless its disk fails",

@@ -277,19 +277,30 @@ pub(crate) fn exchange_hellos(
         return false;
     };
     if world.hosts[from].is_former != world.hosts[to].is_former {
-        greet_other_cluster(world, (from, &hello_from), (to, &hello_to));
+        greet_other_cluster(
+            world,
+            Greeting { node: from, hello: &hello_from },
+            Greeting { node: to, hello: &hello_to },
+        );
         return false;
     }
     accepts_hello(world, to, from, &hello_from) && accepts_hello(world, from, to, &hello_to)
 }
 
+/// A node and the greeting that it sends.
+#[derive(Clone, Copy)]
+struct Greeting<'a> {
+    node: usize,
+    hello: &'a PeerHello,
+}
+
 /// Exchanges greetings between nodes of different clusters, and checks that one refuses the other,
 /// which ignores the refusal.
-fn greet_other_cluster(world: &mut World, from: (usize, &PeerHello), to: (usize, &PeerHello)) {
+fn greet_other_cluster(world: &mut World, from: Greeting<'_>, to: Greeting<'_>) {
     let complaint = |world: &World, node: usize| {
         world.hosts[node].process.as_ref().map(|node| node.status().refused).unwrap_or_default()
     };
-    for ((peer, hello), (node, _)) in [(from, to), (to, from)] {
+    for (Greeting { node: peer, hello }, Greeting { node, .. }) in [(from, to), (to, from)] {
         let before = complaint(world, peer);
         if let Err(Refused { message, .. }) = pass_hello(world, node, peer, hello) {
             world.report.effects[Effect::OldMemberRefused] += 1;
@@ -305,13 +316,13 @@ fn greet_other_cluster(world: &mut World, from: (usize, &PeerHello), to: (usize,
         }
     }
     must!(
-        [from, to].iter().any(|(node, hello)| {
+        [from, to].iter().any(|Greeting { node, hello }| {
             hello.origin.is_none() || world.hosts[*node].process.is_none()
         }),
         "nodes of different clusters must refuse each other",
         "n{} accepts n{}",
-        to.0 + 1,
-        from.0 + 1
+        to.node + 1,
+        from.node + 1
     );
 }
 

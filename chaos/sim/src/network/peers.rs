@@ -10,9 +10,9 @@ use crate::faults::lost_majority;
 use crate::machine::environment::Source;
 use crate::machine::outgoing::Sent;
 use crate::machine::process;
-use crate::network::{Arrived, Packet, Posted};
+use crate::network::{Arrived, Direction, Packet, Posted};
 use crate::plan::network::LinkQuality;
-use crate::report::recording;
+use crate::report::recording::{self, Delivery};
 use crate::report::trace::record;
 use crate::report::words::{ShowFrame, decoded};
 use crate::world::World;
@@ -40,7 +40,7 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
     }
     for sent in part.frames {
         let Some(to) = place_of(world, node, sent.to) else { continue };
-        world.traffic.requests += u64::from(!sent.is_answer);
+        world.traffic.requests += u64::from(sent.direction == Direction::Request);
         world.traffic.bytes += sent.frame.len() as u64;
         let posted =
             world.network.post(world.now_us, node, to, sent.purpose, sent.frame.len() as u64);
@@ -53,24 +53,25 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
                 }
                 continue;
             }
-            (Posted::InTransit(..), Some(conditions)) => {
+            (Posted::InTransit { .. }, Some(conditions)) => {
                 let base_us = world.network.quality(node, to).base_us;
                 let extra_us = base_us.saturating_sub(LinkQuality::GOOD.base_us);
-                let delays = conditions.delays(sent.is_answer, &mut world.rng);
+                let delays = conditions.delays(sent.direction, &mut world.rng);
                 (delays.map(|delay_us| Some(delay_us? + extra_us)), false)
             }
-            (Posted::InTransit(delays, is_lost), None) => (delays, is_lost),
+            (Posted::InTransit { delays, is_lost }, None) => (delays, is_lost),
         };
-        if sent.arrives_once && delays[1].is_some() {
+        let [original, mut duplicate] = delays;
+        if sent.arrives_once && duplicate.take().is_some() {
             world.network.connection(node, to, sent.purpose).never_arrives(sent.frame.len() as u64);
         }
-        let delays = if sent.arrives_once { [delays[0], None] } else { delays };
+        let delays = [original, duplicate];
         if is_lost {
             world.report.effects[Effect::LostMessage] += 1;
             let text = || decoded(&sent.frame, |frame| ShowFrame(frame).to_string());
             record!(world, "n{} -> n{} lost: {}", node + 1, to + 1, text());
         }
-        world.report.effects[Effect::DuplicatedMessage] += u64::from(delays[1].is_some());
+        world.report.effects[Effect::DuplicatedMessage] += u64::from(duplicate.is_some());
         let connection = world.network.connection(node, to, sent.purpose);
         if delays == [None, None] && world.conditions.is_some() {
             connection.never_arrives(sent.frame.len() as u64);
@@ -89,7 +90,7 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
             frame: sent.frame,
         };
         if is_lost {
-            recording::packet(world, &packet, true);
+            recording::packet(world, &packet, Delivery::Lost);
         }
         if !sent.arrives_once {
             world.network.keep(&packet);
@@ -191,7 +192,7 @@ pub(crate) fn deliver(world: &mut World, packet: Packet) {
             return read_frame(world, &packet);
         }
     }
-    recording::packet(world, &packet, true);
+    recording::packet(world, &packet, Delivery::Lost);
 }
 
 fn read_frame(world: &mut World, packet: &Packet) {
@@ -201,7 +202,7 @@ fn read_frame(world: &mut World, packet: &Packet) {
     let frame = received.next().expect("a good frame").expect("a whole frame");
     let frame = wire::peer::decode_peer(frame).expect("what a node sent");
     let is_lost = (world.loses)(from, to, &frame);
-    recording::packet(world, packet, is_lost);
+    recording::packet(world, packet, if is_lost { Delivery::Lost } else { Delivery::Arrived });
     if !is_lost {
         record!(world, "n{} -> n{} {}", from + 1, to + 1, ShowFrame(&frame));
         let from = world.hosts[from].identity.node;

@@ -31,11 +31,7 @@ impl Plan {
         let sync_us = self.make_slow(rng);
         if rng.bool() {
             let sync_us_min = if rng.bool() { sync_us } else { sync_us / 4 };
-            self.disks.fill(DiskPlan {
-                sync_us_min,
-                sync_us_max: sync_us,
-                ..DiskPlan::good(false)
-            });
+            self.disks.fill(DiskPlan { sync_us_min, sync_us_max: sync_us, ..DiskPlan::good() });
         } else {
             let count = u32::try_from(self.faulty_us / sync_us).expect("a run is short");
             self.add(SERVES_US, Fault::SlowSyncs { target: Target::All, sync_us, count });
@@ -185,7 +181,7 @@ impl Plan {
         self.ticks = Ticks::default();
         self.segments_for = 1 << 20;
         self.max_log_entries = None;
-        self.disks.fill(DiskPlan::good(false));
+        self.disks.fill(DiskPlan::good());
         self.workload = Workload {
             cache_count: 0,
             weights: Weights { put: 30, ..self.workload.weights },

@@ -71,11 +71,18 @@ struct State {
 #[derive(Serialize)]
 struct Flight {
     ends: [String; 2],
+    /// The times at which the message is sent and arrives.
     us: [u64; 2],
     /// The short label of the message, which is empty for routine ones such as heartbeats.
     label: String,
     text: String,
     lost: bool,
+}
+
+impl Flight {
+    fn sent_us(&self) -> u64 {
+        self.us[0]
+    }
 }
 
 #[derive(Serialize)]
@@ -185,8 +192,15 @@ fn role(raft: &Raft) -> &'static str {
     }
 }
 
+/// Whether a message has reached its receiver's machine.
+#[derive(PartialEq)]
+pub(crate) enum Delivery {
+    Arrived,
+    Lost,
+}
+
 /// Adds a message between nodes to the playback, when it arrives or is lost.
-pub(crate) fn packet(world: &mut World, packet: &Packet, is_lost: bool) {
+pub(crate) fn packet(world: &mut World, packet: &Packet, delivery: Delivery) {
     let Some(recording) = &mut world.recording else { return };
     recording.flights.extend(decoded(&packet.frame, |frame| {
         Some(Flight {
@@ -194,7 +208,7 @@ pub(crate) fn packet(world: &mut World, packet: &Packet, is_lost: bool) {
             us: [packet.sent_us, world.now_us],
             label: labels::frame(frame)?,
             text: ShowFrame(frame).to_string(),
-            lost: is_lost || world.hosts[packet.to].process.is_none(),
+            lost: delivery == Delivery::Lost || world.hosts[packet.to].process.is_none(),
         })
     }));
 }
@@ -234,8 +248,8 @@ pub(crate) fn finish(world: &mut World) -> Playback {
     look(world);
     let mut recording = *world.recording.take().unwrap_or_default();
     let Playback { from_us, left_out, nodes, cuts, flights, .. } = &mut recording;
-    flights.sort_by_key(|flight| flight.us[0]);
-    let mut times = Vec::from_iter(flights.iter().map(|flight| flight.us[0]));
+    flights.sort_by_key(|flight| flight.sent_us());
+    let mut times = Vec::from_iter(flights.iter().map(|flight| flight.sent_us()));
     times.extend(nodes.iter().flatten().map(|(at_us, _)| at_us));
     times.sort_unstable();
     if EVENTS_MAX < times.len() {
@@ -243,7 +257,7 @@ pub(crate) fn finish(world: &mut World) -> Playback {
         *from_us = times[*left_out];
     }
     let from_us = *from_us;
-    flights.retain(|flight| from_us <= flight.us[0]);
+    flights.retain(|flight| from_us <= flight.sent_us());
     for states in nodes.iter_mut() {
         begin_at(states, from_us);
     }

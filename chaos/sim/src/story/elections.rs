@@ -93,10 +93,10 @@ fn split_vote(s: &mut Stage) -> Result<(), Unmet> {
     s.form(N1)?;
     s.begin()?;
     s.crash(N1);
-    let slow = Some((0, LinkQuality { base_us: 20_000, ..LinkQuality::GOOD }));
+    let slow = LinkQuality { base_us: 20_000, ..LinkQuality::GOOD };
     for (candidate, rival, far) in [(N2, N5, N4), (N5, N2, N3)] {
         s.cut_one_way(candidate, rival);
-        s.world.network.set_temporary_quality(candidate, far, slow);
+        s.world.network.set_temporary_quality(candidate, far, None, slow);
     }
     s.say(
         "§5.2",

@@ -1,5 +1,7 @@
 //! Clients that make one request after the other until they are stopped, while faults are injected.
 
+use std::ops::Range;
+
 use clerk::ClerkError;
 use clerk::internal::Request;
 use sim::{ClerkId, ClerkRequestId, Cluster, Conditions, Limits};
@@ -27,7 +29,15 @@ pub(crate) struct Clients<B> {
     pub(crate) done: usize,
     /// The number of partitions and power cuts so far.
     faults: usize,
-    faults_ms: Option<(u64, u64)>,
+    /// The period from the beginning of the first fault to the end of the last.
+    faults_ms: Option<Range<u64>>,
+}
+
+/// What a client does when it has no pending request.
+#[derive(Clone, Copy, PartialEq)]
+enum WhenIdle {
+    Send,
+    Stop,
 }
 
 pub(crate) struct Member<B> {
@@ -60,15 +70,14 @@ impl<B: Behaviour> Clients<B> {
     /// Handles finished requests. Then every idle client makes its next request, unless the clients
     /// must stop.
     #[track_caller]
-    fn step(&mut self, cluster: &mut Cluster, stop: bool) {
+    fn step(&mut self, cluster: &mut Cluster, idle: WhenIdle) {
         for (number, member) in self.members.iter_mut().enumerate() {
             if let Some(call) = member.call {
                 let Some(outcome) = cluster.outcome(call) else { continue };
                 match outcome {
                     Ok(answer) => {
                         member.behaviour.answered(answer);
-                        let (began_ms, ended_ms) = cluster.call_ms(call);
-                        self.waits_ms.push(ended_ms.expect("it is over") - began_ms);
+                        self.waits_ms.push(cluster.latency_ms(call).expect("it is over"));
                         self.done += 1;
                         member.call = None;
                     }
@@ -81,7 +90,7 @@ impl<B: Behaviour> Clients<B> {
                     ),
                 }
             }
-            if !stop && member.call.is_none() && !member.behaviour.is_done() {
+            if idle == WhenIdle::Send && member.call.is_none() && !member.behaviour.is_done() {
                 let request = member.behaviour.next(cluster);
                 member.call = Some(cluster.ask(member.clerk, request, self.timeout_ms));
             }
@@ -93,7 +102,7 @@ impl<B: Behaviour> Clients<B> {
     pub(crate) fn run_for_ms(&mut self, cluster: &mut Cluster, ms: u64) {
         let end_ms = cluster.now_ms() + ms;
         while cluster.now_ms() < end_ms {
-            self.step(cluster, false);
+            self.step(cluster, WhenIdle::Send);
             cluster.run_for_ms(1);
         }
     }
@@ -102,7 +111,7 @@ impl<B: Behaviour> Clients<B> {
     #[track_caller]
     pub(crate) fn run_to_the_end(&mut self, cluster: &mut Cluster) {
         while self.are_calling() || !self.members.iter().all(|member| member.behaviour.is_done()) {
-            self.step(cluster, false);
+            self.step(cluster, WhenIdle::Send);
             cluster.run_for_ms(1);
         }
     }
@@ -112,7 +121,7 @@ impl<B: Behaviour> Clients<B> {
     pub(crate) fn rest_for_ms(&mut self, cluster: &mut Cluster, ms: u64) {
         let end_ms = cluster.now_ms() + ms;
         while cluster.now_ms() < end_ms {
-            self.step(cluster, true);
+            self.step(cluster, WhenIdle::Stop);
             cluster.run_for_ms(1);
         }
     }
@@ -121,7 +130,7 @@ impl<B: Behaviour> Clients<B> {
     #[track_caller]
     pub(crate) fn finish(&mut self, cluster: &mut Cluster) {
         while self.are_calling() {
-            self.step(cluster, true);
+            self.step(cluster, WhenIdle::Stop);
             cluster.run_for_ms(1);
         }
     }
@@ -145,7 +154,7 @@ impl<B: Behaviour> Clients<B> {
     #[track_caller]
     pub(crate) fn outlive_a_power_cut(&mut self, cluster: &mut Cluster, down_ms: u64) {
         self.finish(cluster);
-        self.step(cluster, false);
+        self.step(cluster, WhenIdle::Send);
         let us = cluster.draw(2_000);
         cluster.run_for_us(us);
         self.faults += 1;
@@ -164,7 +173,7 @@ impl<B: Behaviour> Clients<B> {
 
     fn extend_fault_period(&mut self, cluster: &Cluster) {
         let now_ms = cluster.now_ms();
-        self.faults_ms = Some((self.faults_ms.map_or(now_ms, |(began_ms, _)| began_ms), now_ms));
+        self.faults_ms.get_or_insert(now_ms..now_ms).end = now_ms;
     }
 
     /// Checks the latencies of the requests, more strictly than the labs, which limit only the
@@ -173,7 +182,7 @@ impl<B: Behaviour> Clients<B> {
     /// retries are added.
     #[track_caller]
     pub(crate) fn check_waits(&mut self, is_lossy: bool) {
-        let faults_ms = self.faults_ms.map_or(0, |(began_ms, ended_ms)| ended_ms - began_ms);
+        let faults_ms = self.faults_ms.as_ref().map_or(0, |period| period.end - period.start);
         let waits_ms = &mut self.waits_ms;
         waits_ms.sort_unstable();
         let percentile_99_ms = waits_ms[(waits_ms.len() - 1) * 99 / 100];
@@ -209,11 +218,14 @@ impl<B: Behaviour> Clients<B> {
 
 /// The one-way delay of the labs' reliable network. With it a client makes some 150 to 200 requests
 /// a second; in the labs' reference run, 265.
-const WAY_US: std::ops::Range<u64> = 900..1_000;
+const WAY_US: Range<u64> = 900..1_000;
 
-pub(crate) fn conditions(unreliable: bool) -> Conditions {
-    let conditions = if unreliable { Conditions::unreliable() } else { Conditions::reliable() };
-    Conditions { way_us: WAY_US, ..conditions }
+pub(crate) fn reliable() -> Conditions {
+    Conditions { way_us: WAY_US, ..Conditions::reliable() }
+}
+
+pub(crate) fn unreliable() -> Conditions {
+    Conditions { way_us: WAY_US, ..Conditions::unreliable() }
 }
 
 /// Returns the limits for the labs' `maxraftstate`, where `None` stands for -1 (no snapshots).

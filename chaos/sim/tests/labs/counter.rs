@@ -7,11 +7,11 @@ use sim::{ClerkRequestId, Cluster};
 use wire::Op;
 use wire::client::Reply;
 
-use crate::clients::{conditions, get, limits, token, written};
+use crate::clients::{get, limits, reliable, token, written};
 use crate::under_seeds;
 
 fn cluster(seed: u64, max_log: Option<u64>) -> Cluster {
-    Cluster::new(seed, 3, conditions(false), limits(max_log))
+    Cluster::new(seed, 3, reliable(), limits(max_log))
 }
 
 fn increment(number: usize) -> Request {

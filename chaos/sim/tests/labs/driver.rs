@@ -8,7 +8,8 @@ use test_support::effort;
 use wire::{Op, Query};
 
 use crate::clients::{
-    Behaviour, Clients, check_quiet, check_sizes, conditions, get, get_by, limits, written,
+    Behaviour, Clients, check_quiet, check_sizes, get, get_by, limits, reliable, unreliable,
+    written,
 };
 use crate::under_seeds;
 
@@ -68,8 +69,8 @@ impl Rounds {
         client_of_round: impl Fn(usize, usize) -> B,
         mut check: impl FnMut(&mut Cluster, Vec<B>),
     ) {
-        let mut cluster =
-            Cluster::new(seed, self.servers, conditions(self.unreliable), limits(self.max_log));
+        let conditions = if self.unreliable { unreliable() } else { reliable() };
+        let mut cluster = Cluster::new(seed, self.servers, conditions, limits(self.max_log));
         let term = cluster.term(0).expect("it is up").0;
         for round in 0..effort::share(3) {
             let behaviours = (0..self.clients).map(|client| client_of_round(client, round));
@@ -147,7 +148,7 @@ fn expect(cluster: &mut Cluster, clerk: ClerkId, key: &str, value: &str, version
 /// Checks the speed of a thousand sequential writes of one client.
 pub(crate) fn a_thousand(writes: Writes, max_log: Option<u64>) {
     under_seeds(2, |seed| {
-        let mut cluster = Cluster::new(seed, 3, conditions(false), limits(max_log));
+        let mut cluster = Cluster::new(seed, 3, reliable(), limits(max_log));
         let clerk = cluster.clerk();
         assert_eq!(get_by(&mut cluster, clerk, "speed"), None);
         let began_ms = cluster.now_ms();
@@ -175,8 +176,8 @@ pub(crate) fn a_thousand(writes: Writes, max_log: Option<u64>) {
 /// Partitions the leader into a minority, and checks that only the majority serves until the
 /// partition heals. Only the lab with conditional puts loses messages meanwhile.
 pub(crate) fn one_partition(writes: Writes, seed: u64) {
-    let mut cluster =
-        Cluster::new(seed, 5, conditions(writes == Writes::Conditional), limits(None));
+    let conditions = if writes == Writes::Conditional { unreliable() } else { reliable() };
+    let mut cluster = Cluster::new(seed, 5, conditions, limits(None));
     let clerk = cluster.clerk();
     writes.set(&mut cluster, clerk, "1", "13", 0);
     let leader = cluster.one_leader();
@@ -227,7 +228,7 @@ pub(crate) fn one_partition(writes: Writes, seed: u64) {
 /// it.
 pub(crate) fn rejoin(writes: Writes) {
     under_seeds(5, |seed| {
-        let mut cluster = Cluster::new(seed, 3, conditions(false), limits(LABS_MAX));
+        let mut cluster = Cluster::new(seed, 3, reliable(), limits(LABS_MAX));
         let clerk = cluster.clerk();
         writes.set(&mut cluster, clerk, "a", "A", 0);
         cluster.partition(&[2]);
@@ -270,7 +271,7 @@ pub(crate) fn rejoin(writes: Writes) {
 /// Checks that many writes of one key leave only small snapshots.
 pub(crate) fn snapshot_size(writes: Writes) {
     under_seeds(3, |seed| {
-        let mut cluster = Cluster::new(seed, 3, conditions(false), limits(LABS_MAX));
+        let mut cluster = Cluster::new(seed, 3, reliable(), limits(LABS_MAX));
         let clerk = cluster.clerk();
         let began_ms = cluster.now_ms();
         cluster.done(clerk, wire::Op::History(wire::HistoryOp::SetBudget { bytes: 0 }).into());

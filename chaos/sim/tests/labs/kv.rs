@@ -4,7 +4,7 @@ use clerk::internal::Request;
 use sim::Cluster;
 use wire::{Op, Query, Reply};
 
-use crate::clients::{Behaviour, Clients, conditions, get, key, limits, put_by, token};
+use crate::clients::{Behaviour, Clients, get, key, limits, put_by, token, unreliable};
 use crate::driver::{self, LABS_MAX, Load, Rounds, Writes, all_faults, clients};
 use crate::under_seeds;
 
@@ -111,24 +111,30 @@ fn k_a4_appends_of_five_clients_apply_once_with_loss() {
 
 #[test]
 fn k_a5_concurrent_appends_to_one_key_apply_once_despite_loss() {
-    struct TenAppends(usize, usize);
+    struct TenAppends {
+        client: usize,
+        count: usize,
+    }
     impl Behaviour for TenAppends {
         fn next(&mut self, _: &mut Cluster) -> Request {
-            Op::append(b"one", token(self.0, self.1).as_bytes()).into()
+            Op::append(b"one", token(self.client, self.count).as_bytes()).into()
         }
         fn answered(&mut self, _: &Reply) {
-            self.1 += 1;
+            self.count += 1;
         }
         fn is_done(&self) -> bool {
-            self.1 == 10
+            self.count == 10
         }
     }
     under_seeds(5, |seed| {
-        let mut cluster = Cluster::new(seed, 3, conditions(true), limits(None));
+        let mut cluster = Cluster::new(seed, 3, unreliable(), limits(None));
         let clerk = cluster.clerk();
         put_by(&mut cluster, clerk, "one", "");
-        let mut clients =
-            Clients::new(&mut cluster, 60_000, (0..5).map(|client| TenAppends(client, 0)));
+        let mut clients = Clients::new(
+            &mut cluster,
+            60_000,
+            (0..5).map(|client| TenAppends { client, count: 0 }),
+        );
         clients.run_to_the_end(&mut cluster);
         let value = get(&mut cluster, "one").expect("the key exists").value;
         assert_eq!(value.iter().filter(|byte| **byte == b'y').count(), 50);

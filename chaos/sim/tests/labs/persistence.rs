@@ -177,8 +177,8 @@ fn r_c5_many_commands_are_committed_while_messages_are_lost() {
         let mut values = Values(0);
         let mut beside: Vec<Agreement> = Vec::new();
         for _ in 1..50 {
-            beside.extend((0..4).map(|_| cluster.agreement(&values.next(), 1, true)));
-            let mut ahead = cluster.agreement(&values.next(), 1, true);
+            beside.extend((0..4).map(|_| cluster.agreement(&values.next(), 1)));
+            let mut ahead = cluster.agreement(&values.next(), 1);
             while ahead.step(&mut cluster).is_none() {
                 beside.retain_mut(|agreement| agreement.step(&mut cluster).is_none());
                 cluster.run_for_ms(1);

@@ -7,7 +7,7 @@ use sim::{ClerkId, Cluster, Conditions, Limits};
 use test_support::effort;
 use wire::{Op, Reply, WriteOutcome};
 
-use crate::clients::{Behaviour, Clients, check_quiet, conditions, get_by, put_by, token, written};
+use crate::clients::{Behaviour, Clients, check_quiet, get_by, put_by, reliable, token, written};
 use crate::under_seeds;
 
 /// An upper bound on the length in bytes of a put in the log.
@@ -44,8 +44,7 @@ impl PutAndScan {
     }
 
     fn run_under(&self, seed: u64) {
-        let mut cluster =
-            Cluster::new(seed, 5, slow(conditions(false)), limits(self.snapshot_every));
+        let mut cluster = Cluster::new(seed, 5, slow(reliable()), limits(self.snapshot_every));
         cluster.run_for_ms(1_000);
         let term = cluster.term(0).expect("it is up").0;
         for round in 0..effort::share(3) {
@@ -116,7 +115,7 @@ impl PutAndScan {
             clients.run_for_ms(cluster, until_ms - cluster.now_ms());
         }
         clients.heal(cluster);
-        cluster.set_conditions(slow(conditions(false)));
+        cluster.set_conditions(slow(reliable()));
         if self.restarts {
             clients.rest_for_ms(cluster, 500);
             clients.outlive_a_power_cut(cluster, 500);
@@ -229,7 +228,7 @@ fn holds(cluster: &Cluster, node: usize, key: &str) -> Option<String> {
 #[test]
 fn t_b4_the_majority_continues_and_the_minority_catches_up_after_healing() {
     under_seeds(10, |seed| {
-        let mut cluster = Cluster::new(seed, 5, conditions(false), Limits::default());
+        let mut cluster = Cluster::new(seed, 5, reliable(), Limits::default());
         let leader = cluster.one_leader();
         let node = |step: usize| (leader + step) % 5;
         let clerk = cluster.clerk();
@@ -316,7 +315,7 @@ fn t_b11_scans_of_five_clients_see_all_puts_with_restarts_partitions_and_loss() 
 fn t_c1_a_disconnected_node_gets_new_keys_and_loses_deleted_ones() {
     const ENTRIES: u64 = 12; // a new cluster logs its members
     under_seeds(10, |seed| {
-        let mut cluster = Cluster::new(seed, 3, conditions(false), limits(Some(ENTRIES)));
+        let mut cluster = Cluster::new(seed, 3, reliable(), limits(Some(ENTRIES)));
         let clerk = cluster.clerk();
         put_by(&mut cluster, clerk, "k1", "v1");
         put_by(&mut cluster, clerk, "k2", "v2");

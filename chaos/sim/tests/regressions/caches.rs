@@ -31,9 +31,16 @@ fn claim(cluster: &mut Cluster, leader: usize) -> Index {
     written(cluster, claim).expect("nobody writes")
 }
 
-/// Sends a cache's request to wait for a change of its claim. With `unused`, it reports that it no
-/// longer serves reads.
-fn wait(cluster: &mut Cluster, node: usize, token: Index, unused: bool) -> RequestId {
+/// Whether a client still serves reads from its cache.
+#[derive(PartialEq)]
+enum Cache {
+    InUse,
+    Unused,
+}
+
+/// Sends a cache's request to wait for a change of its claim.
+fn wait(cluster: &mut Cluster, node: usize, token: Index, cache: Cache) -> RequestId {
+    let unused = cache == Cache::Unused;
     cluster.request(
         node,
         Request::Read(Query::WaitLock { name: PREFIX.to_vec(), token, wait_ms: 60_000, unused }),
@@ -53,7 +60,7 @@ fn a_write_waits_until_no_client_cache_serves_the_old_value() {
     let leader = cluster.one_leader();
     cluster.run_for_ms(1_000); // until the cluster is formed
     let tokens = [(); 2].map(|()| claim(&mut cluster, leader));
-    let waits = tokens.map(|token| wait(&mut cluster, leader, token, false));
+    let waits = tokens.map(|token| wait(&mut cluster, leader, token, Cache::InUse));
     cluster.run_for_ms(100);
     assert_eq!(waits.map(|wait| state(&cluster, wait)), [None; 2], "nobody writes");
     let put = cluster.write(leader, &PUT);
@@ -61,7 +68,7 @@ fn a_write_waits_until_no_client_cache_serves_the_old_value() {
     cluster.run_for_ms(100);
     assert_eq!(waits.map(|wait| state(&cluster, wait)), [Some(ClaimState::Unwanted); 2]);
     assert!(written(&cluster, put).is_none() && written(&cluster, other).is_some());
-    let first = wait(&mut cluster, leader, tokens[0], true);
+    let first = wait(&mut cluster, leader, tokens[0], Cache::Unused);
     cluster.run_for_ms(100);
     assert_eq!(
         (written(&cluster, put), state(&cluster, first)),
@@ -69,7 +76,7 @@ fn a_write_waits_until_no_client_cache_serves_the_old_value() {
         "the other one may still read"
     );
     let again = cluster.write(leader, &CACHE);
-    let second = wait(&mut cluster, leader, tokens[1], true);
+    let second = wait(&mut cluster, leader, tokens[1], Cache::Unused);
     cluster.run_for_ms(100);
     assert_eq!([first, second].map(|wait| state(&cluster, wait)), [Some(ClaimState::Ended); 2]);
     assert!(written(&cluster, put).is_some());
@@ -124,7 +131,7 @@ fn the_lease_of_a_cache_is_not_revoked_while_its_client_reads() {
         cluster.write(leader, &Op::Lease(LeaseOp::Revoke { lease: LeaseId::granted_at(token) }));
     cluster.run_for_ms(100);
     assert!(written(&cluster, lock).is_some() && written(&cluster, revoke).is_none());
-    wait(&mut cluster, leader, token, true);
+    wait(&mut cluster, leader, token, Cache::Unused);
     cluster.run_for_ms(100);
     assert!(written(&cluster, revoke).is_some());
     assert!(
@@ -145,7 +152,7 @@ fn a_write_logged_right_after_a_cache_claim_waits_for_its_release() {
     cluster.run_for_ms(100);
     assert_eq!(written(&cluster, put), None);
     let token = written(&cluster, claim).expect("it came first");
-    wait(&mut cluster, leader, token, true);
+    wait(&mut cluster, leader, token, Cache::Unused);
     cluster.run_for_ms(100);
     assert!(written(&cluster, put).is_some());
 }
@@ -157,8 +164,10 @@ fn a_new_leader_asks_again_whether_a_cache_is_still_read() {
     cluster.run_for_ms(1_000);
     let tokens = [(); 2].map(|()| claim(&mut cluster, leader));
     let put = cluster.write(leader, &PUT);
-    let waits =
-        [wait(&mut cluster, leader, tokens[0], true), wait(&mut cluster, leader, tokens[1], false)];
+    let waits = [
+        wait(&mut cluster, leader, tokens[0], Cache::Unused),
+        wait(&mut cluster, leader, tokens[1], Cache::InUse),
+    ];
     cluster.lose(move |from, to, _| from == leader || to == leader);
     cluster.run_for_ms(2_000);
     assert!(
@@ -172,14 +181,14 @@ fn a_new_leader_asks_again_whether_a_cache_is_still_read() {
         .find(|node| *node != leader && cluster.leads(*node))
         .expect("a majority is connected");
     let put = cluster.write(next, &PUT);
-    wait(&mut cluster, next, tokens[1], true);
+    wait(&mut cluster, next, tokens[1], Cache::Unused);
     cluster.run_for_ms(100);
     assert_eq!(
         written(&cluster, put),
         None,
         "the new leader has not heard that the first cache is unused"
     );
-    wait(&mut cluster, next, tokens[0], true);
+    wait(&mut cluster, next, tokens[0], Cache::Unused);
     cluster.run_for_ms(100);
     assert!(written(&cluster, put).is_some());
     lose_nothing(&mut cluster);
@@ -195,7 +204,7 @@ fn exclusive_and_shared_cache_claims_wait_for_each_other() {
         .write(leader, &Op::Lock(LockOp::Cache { prefix: b"app", shared: false, ttl_ms: 10_000 }));
     cluster.run_for_ms(100);
     assert_eq!(written(&cluster, exclusive), None);
-    wait(&mut cluster, leader, shared, true);
+    wait(&mut cluster, leader, shared, Cache::Unused);
     cluster.run_for_ms(100);
     assert!(written(&cluster, exclusive).is_some());
     let shared = cluster.write(leader, &CACHE);

@@ -9,9 +9,19 @@ use crate::cluster;
 
 const VALUE: &[u8] = b"acknowledged";
 
+/// The roles of the three nodes in a test.
+#[derive(Clone, Copy)]
+struct Nodes {
+    leader: usize,
+    /// The follower that has acknowledged `VALUE`.
+    holder: usize,
+    /// The follower that was down when `VALUE` was written.
+    behind: usize,
+}
+
 /// Returns a cluster in which only the leader and one follower hold `VALUE`, because the third node
 /// is down.
-fn held_by_two() -> (Cluster, [usize; 3]) {
+fn held_by_two() -> (Cluster, Nodes) {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     let clerk = cluster.clerk();
@@ -20,13 +30,13 @@ fn held_by_two() -> (Cluster, [usize; 3]) {
     cluster.crash(behind);
     cluster.done(clerk, Op::put(b"k", VALUE).into());
     cluster.run_for_ms(500);
-    (cluster, [leader, holder, behind])
+    (cluster, Nodes { leader, holder, behind })
 }
 
 /// Returns a cluster in which no running node has an intact copy of `VALUE`: the leader is down,
 /// and the follower that held it has restarted with damage.
-fn without_source(rot: Rot) -> (Cluster, [usize; 3]) {
-    let (mut cluster, nodes @ [leader, holder, _]) = held_by_two();
+fn without_source(rot: Rot) -> (Cluster, Nodes) {
+    let (mut cluster, nodes @ Nodes { leader, holder, .. }) = held_by_two();
     cluster.crash(leader);
     cluster.crash(holder);
     cluster.damage(holder, VALUE, rot, 1);
@@ -51,7 +61,7 @@ fn wait_repaired(cluster: &mut Cluster, node: usize, repairs: u64) {
 #[ignore = "full tier"]
 fn a_damaged_node_waits_for_an_intact_peer_and_reports_the_missing_entries() {
     for &rot in Rot::ALL {
-        let (mut cluster, [leader, holder, behind]) = without_source(rot);
+        let (mut cluster, Nodes { leader, holder, behind }) = without_source(rot);
         cluster.start(behind);
         cluster.run_for_ms(3_000);
         assert_eq!(cluster.leader(), None, "{rot:?}");
@@ -68,7 +78,7 @@ fn a_damaged_node_waits_for_an_intact_peer_and_reports_the_missing_entries() {
 
 #[test]
 fn the_loss_of_the_last_batches_is_not_mistaken_for_a_torn_write() {
-    let (mut cluster, [_, holder, behind]) = held_by_two();
+    let (mut cluster, Nodes { holder, behind, .. }) = held_by_two();
     cluster.crash(holder);
     cluster.damage(holder, VALUE, Rot::ZeroedBlock, 4);
     cluster.start(holder);
@@ -102,7 +112,7 @@ fn a_node_under_repair_still_refuses_a_peer_restored_from_an_old_disk_copy() {
 #[test]
 #[ignore = "full tier"]
 fn a_leader_repairs_an_unreadable_entry_without_losing_leadership() {
-    let (mut cluster, [leader, _, behind]) = held_by_two();
+    let (mut cluster, Nodes { leader, behind, .. }) = held_by_two();
     let term = cluster.term(leader);
     let clerk = cluster.clerk();
     // Write more than the leader keeps in memory, so that it must read the entry from its disk.
@@ -122,7 +132,7 @@ fn a_leader_repairs_an_unreadable_entry_without_losing_leadership() {
 
 #[test]
 fn running_nodes_heal_from_memory_even_if_all_copies_of_a_write_are_damaged() {
-    let (mut cluster, [leader, holder, _]) = held_by_two();
+    let (mut cluster, Nodes { leader, holder, .. }) = held_by_two();
     for repairs in 1..=3 {
         assert!(!found(&cluster, leader).contains("keeps damaging"));
         for node in [leader, holder] {

@@ -10,8 +10,14 @@ fn wait(cluster: &mut Cluster, request: RequestId) -> &Reply {
     cluster.reply(request).expect("a reply within a minute")
 }
 
+struct SlowCluster {
+    cluster: Cluster,
+    leader: usize,
+    lease: LeaseId,
+}
+
 /// Returns a cluster with slow disks, its leader, and a granted lease.
-fn slow_cluster() -> (Cluster, usize, LeaseId) {
+fn slow_cluster() -> SlowCluster {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     let grant = cluster.write(leader, &Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 }));
@@ -19,7 +25,7 @@ fn slow_cluster() -> (Cluster, usize, LeaseId) {
     for node in 0..3 {
         cluster.set_sync_ms(node, 40);
     }
-    (cluster, leader, LeaseId::granted_at(granted.position))
+    SlowCluster { cluster, leader, lease: LeaseId::granted_at(granted.position) }
 }
 
 fn upload(cluster: &mut Cluster, node: usize, mib: usize) -> Vec<RequestId> {
@@ -39,7 +45,7 @@ fn read_in_transaction(cluster: &mut Cluster, node: usize) -> RequestId {
 #[test]
 fn a_lease_renewal_overtakes_queued_writes_even_when_the_queue_is_full() {
     for distance in [0, 1] {
-        let (mut cluster, leader, lease) = slow_cluster();
+        let SlowCluster { mut cluster, leader, lease } = slow_cluster();
         let node = (leader + distance) % 3;
         let puts = upload(&mut cluster, node, 65);
         let renewal = cluster.write(node, &Op::Lease(LeaseOp::Keep { lease }));
@@ -51,7 +57,7 @@ fn a_lease_renewal_overtakes_queued_writes_even_when_the_queue_is_full() {
 
 #[test]
 fn a_burst_of_writes_at_a_follower_is_queued_and_succeeds() {
-    let (mut cluster, leader, _) = slow_cluster();
+    let SlowCluster { mut cluster, leader, .. } = slow_cluster();
     let puts = upload(&mut cluster, (leader + 1) % 3, 24);
     for put in &puts {
         assert!(matches!(wait(&mut cluster, *put), Reply::Written(_)));
@@ -60,7 +66,7 @@ fn a_burst_of_writes_at_a_follower_is_queued_and_succeeds() {
 
 #[test]
 fn a_forwarded_write_does_not_wait_for_all_direct_ones() {
-    let (mut cluster, leader, _) = slow_cluster();
+    let SlowCluster { mut cluster, leader, .. } = slow_cluster();
     let direct = upload(&mut cluster, leader, 16);
     let forwarded = upload(&mut cluster, (leader + 1) % 3, 1)[0];
     assert!(matches!(wait(&mut cluster, forwarded), Reply::Written(_)));
@@ -69,7 +75,7 @@ fn a_forwarded_write_does_not_wait_for_all_direct_ones() {
 
 #[test]
 fn the_reads_of_a_forwarded_transaction_are_served_by_the_follower() {
-    let (mut cluster, leader, _) = slow_cluster();
+    let SlowCluster { mut cluster, leader, .. } = slow_cluster();
     upload(&mut cluster, leader, 1);
     cluster.lose(|_, _, frame| {
         matches!(frame, PeerFrame::ForwardReply { reply: Reply::Transacted { .. }, .. })
@@ -84,7 +90,7 @@ fn the_reads_of_a_forwarded_transaction_are_served_by_the_follower() {
 
 #[test]
 fn a_forwarded_transaction_has_an_unknown_outcome_if_its_follower_gets_no_entries() {
-    let (mut cluster, leader, _) = slow_cluster();
+    let SlowCluster { mut cluster, leader, .. } = slow_cluster();
     let follower = (leader + 1) % 3;
     cluster.lose(move |_, to, frame| to == follower && is_append(frame));
     let read = read_in_transaction(&mut cluster, follower);
@@ -93,7 +99,7 @@ fn a_forwarded_transaction_has_an_unknown_outcome_if_its_follower_gets_no_entrie
 
 #[test]
 fn a_forwarded_transaction_does_not_wait_at_a_follower_that_is_far_behind() {
-    let (mut cluster, leader, _) = slow_cluster();
+    let SlowCluster { mut cluster, leader, .. } = slow_cluster();
     let follower = (leader + 1) % 3;
     cluster.lose(move |_, to, frame| to == follower && is_append(frame));
     upload(&mut cluster, leader, 1);

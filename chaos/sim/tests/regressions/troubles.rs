@@ -288,7 +288,7 @@ fn lagging_members_reduce_their_lag_although_the_leader_reads_its_disk_slowly() 
 #[test]
 #[ignore = "full tier"]
 fn snapshot_reads_are_not_throttled_while_writers_wait_for_the_transfer() {
-    let (mut cluster, leader, behind) = with_absent_member();
+    let Lagging { mut cluster, leader, behind } = with_absent_member();
     cluster.set_read_ms(leader, 50);
     cluster.start(behind);
     // The 16 chunks take 0.85 s without pauses, and twice as long with the shortest ones.
@@ -355,8 +355,15 @@ fn slow_disk_reads_for_catch_up_are_throttled_and_reported() {
     assert!(cluster.run_until(4_000, |cluster| cluster.nodes_past(last) == 3));
 }
 
+/// A cluster in which the follower `behind` needs a snapshot.
+struct Lagging {
+    cluster: Cluster,
+    leader: usize,
+    behind: usize,
+}
+
 /// Returns a cluster with its leader, and a follower that is down and will need a snapshot of 4 MB.
-fn with_absent_member() -> (Cluster, usize, usize) {
+fn with_absent_member() -> Lagging {
     let bounds =
         Bounds { log_bytes_default: 128 << 10, history_bytes_max: 100_000, ..Bounds::default() };
     let mut cluster = Cluster::in_cloud(SEED, 3, bounds);
@@ -367,24 +374,24 @@ fn with_absent_member() -> (Cluster, usize, usize) {
         cluster.write(leader, &Op::put(&[number % 8], &vec![1; UPLOAD_LEN]));
         cluster.run_for_ms(100);
     }
-    (cluster, leader, behind)
+    Lagging { cluster, leader, behind }
 }
 
 /// Returns a cluster with its leader, and a follower that has begun to receive a snapshot over a
 /// thin link.
-fn with_transfer() -> (Cluster, usize, usize) {
-    let (mut cluster, leader, behind) = with_absent_member();
+fn with_transfer() -> Lagging {
+    let Lagging { mut cluster, leader, behind } = with_absent_member();
     cluster.set_bytes_per_ms(behind, 100);
     cluster.start(behind);
     cluster.run_for_ms(4_000);
     assert!(cluster.status(behind).setup.awaited_snapshot.is_some());
-    (cluster, leader, behind)
+    Lagging { cluster, leader, behind }
 }
 
 #[test]
 #[ignore = "full tier"]
 fn only_heavy_writers_are_throttled_while_a_member_catches_up() {
-    let (mut cluster, leader, _) = with_transfer();
+    let Lagging { mut cluster, leader, .. } = with_transfer();
     let mut uploads = Vec::new();
     for _ in 0..30 {
         uploads.push(cluster.write(leader, &Op::put(b"upload", &vec![1; UPLOAD_LEN])));
@@ -401,7 +408,7 @@ fn only_heavy_writers_are_throttled_while_a_member_catches_up() {
 #[test]
 #[ignore = "full tier"]
 fn medium_writes_are_throttled_too_when_a_lagging_member_keeps_falling_behind() {
-    let (mut cluster, leader, behind) = with_transfer();
+    let Lagging { mut cluster, leader, behind } = with_transfer();
     cluster.set_bytes_per_ms(behind, 30);
     // These use up the credit of the follower.
     for _ in 0..12 {
@@ -420,7 +427,7 @@ fn medium_writes_are_throttled_too_when_a_lagging_member_keeps_falling_behind() 
 #[test]
 #[ignore = "full tier"]
 fn the_log_is_not_kept_for_a_member_that_even_light_writers_outrun() {
-    let (mut cluster, leader, behind) = with_transfer();
+    let Lagging { mut cluster, leader, behind } = with_transfer();
     cluster.set_bytes_per_ms(behind, 5);
     // These use up the credit of the follower.
     for _ in 0..12 {
@@ -439,7 +446,7 @@ fn the_log_is_not_kept_for_a_member_that_even_light_writers_outrun() {
 #[test]
 #[ignore = "full tier"]
 fn leases_do_not_expire_while_commits_wait_for_a_snapshot_transfer() {
-    let (mut cluster, leader, _) = with_transfer();
+    let Lagging { mut cluster, leader, .. } = with_transfer();
     cluster.write(leader, &Op::put_leased(b"leased", b"v", NewLease::Ttl { ttl_ms: 3_000 }));
     cluster.run_for_ms(100);
     cluster.kill((leader + 2) % 3);
