@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use sim::{FaultKind, Omissions, Profile};
+use strum::IntoEnumIterator;
 
 use crate::sim::seeds::Seeds;
 
@@ -214,9 +215,8 @@ impl FromStr for Numbers {
 }
 
 fn fault_kind(text: &str) -> Result<FaultKind, String> {
-    let names = || FaultKind::ALL.map(FaultKind::name).join(", ");
-    FaultKind::ALL
-        .into_iter()
+    let names = || Vec::from_iter(FaultKind::iter().map(FaultKind::name)).join(", ");
+    FaultKind::iter()
         .find(|kind| kind.name() == text)
         .ok_or_else(|| format!("choose from {}", names()))
 }

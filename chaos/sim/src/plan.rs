@@ -24,6 +24,7 @@ use node::link::LinkTimeouts;
 use node::{Bounds, LINK_OUTPUT_BYTES_MAX, MaxLogBytes};
 use profile::Profile;
 use schedule::Scope;
+use strum::{IntoEnumIterator, VariantArray};
 
 use crate::clients::workload::{Weights, Workload};
 use crate::faults::kind::FaultKind;
@@ -116,7 +117,7 @@ pub struct DiskPlan {
 }
 
 /// The state of a node outside the majority while the majority must serve.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, VariantArray)]
 pub enum MinorityState {
     Down,
     Paused,
@@ -128,17 +129,6 @@ pub enum MinorityState {
     OutboundCut,
     /// The node is killed and restarted again and again, and its links lose half of the messages.
     Restless,
-}
-
-impl MinorityState {
-    const ALL: [MinorityState; 6] = [
-        MinorityState::Down,
-        MinorityState::Paused,
-        MinorityState::CutOff,
-        MinorityState::InboundCut,
-        MinorityState::OutboundCut,
-        MinorityState::Restless,
-    ];
 }
 
 /// Completes a sentence that begins with `n3 is`.
@@ -167,10 +157,8 @@ impl Plan {
     /// May panic if `node_count` is below 2, because some faults need a second node.
     pub fn draw(seed: u64, node_count: usize, profile: Profile) -> Plan {
         let mut rng = stream(seed, "kinds");
-        let kinds: BTreeSet<FaultKind> = FaultKind::ALL
-            .into_iter()
-            .filter(|kind| rng.u32(0..100) < profile.chance(*kind))
-            .collect();
+        let kinds: BTreeSet<FaultKind> =
+            FaultKind::iter().filter(|kind| rng.u32(0..100) < profile.chance(*kind)).collect();
         let is_calm = matches!(profile, Profile::Calm | Profile::Large | Profile::Hostile);
         let has = |kind: FaultKind| kinds.contains(&kind);
 
@@ -293,7 +281,7 @@ impl Plan {
         let mut core_order: Vec<usize> = (0..node_count).collect();
         rng.shuffle(&mut core_order);
         let rest = (0..node_count)
-            .map(|_| MinorityState::ALL[rng.usize(0..MinorityState::ALL.len())])
+            .map(|_| MinorityState::VARIANTS[rng.usize(0..MinorityState::VARIANTS.len())])
             .collect();
         let mut plan = Plan {
             seed,

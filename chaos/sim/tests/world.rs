@@ -2,6 +2,7 @@
 //! faults there is none.
 
 use sim::{Effect, Effects, Fault, FaultKind, Plan, Profile, Reached, run};
+use strum::IntoEnumIterator;
 use test_support::effort;
 
 /// The allocator that `chaos` uses too, because a simulated second makes thousands of allocations.
@@ -28,7 +29,7 @@ fn every_fault_has_its_effect() {
     // A recovery needs disk space only for a new segment; the others are rare, and tested in
     // `tests/seeds.rs`.
     let missing: Vec<&str> =
-        Effect::ALL.into_iter().filter(|effect| sum[*effect] == 0).map(Effect::name).collect();
+        Effect::iter().filter(|effect| sum[*effect] == 0).map(Effect::name).collect();
     assert!(
         missing.iter().all(|name| [
             "recovery-disk-full",
@@ -131,7 +132,7 @@ fn the_calm_profile_injects_no_faults() {
 #[test]
 fn excluding_one_kind_of_fault_does_not_change_the_others() {
     let plan = Plan::draw(9, 5, Profile::Storm);
-    for kind in FaultKind::ALL {
+    for kind in FaultKind::iter() {
         let less = plan.without(kind);
         assert!(less.faults.iter().all(|planned| planned.fault.kind() != kind));
         let others = plan.faults.iter().filter(|planned| planned.fault.kind() != kind);

@@ -2,10 +2,14 @@
 
 use std::fmt;
 
+use strum::EnumIter;
+
 use super::names;
 
 /// A kind of fault. A seed draws which kinds it has; a reduced plan leaves some out.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+///
+/// Seeds draw the kinds in the order of the variants, so a new kind goes last.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, EnumIter)]
 pub enum FaultKind {
     /// Processes are killed.
     Kills,
@@ -66,37 +70,6 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    pub const ALL: [FaultKind; 28] = [
-        FaultKind::Kills,
-        FaultKind::PowerCuts,
-        FaultKind::CrashLoops,
-        FaultKind::Pauses,
-        FaultKind::LateTicks,
-        FaultKind::Cuts,
-        FaultKind::Resets,
-        FaultKind::RefusedDials,
-        FaultKind::DegradedLinks,
-        FaultKind::Replays,
-        FaultKind::SlowSyncs,
-        FaultKind::SyncErrors,
-        FaultKind::WriteErrors,
-        FaultKind::FullDisks,
-        FaultKind::Wipes,
-        FaultKind::Loss,
-        FaultKind::Reordering,
-        FaultKind::Delays,
-        FaultKind::Clocks,
-        FaultKind::Queues,
-        FaultKind::LateStarts,
-        FaultKind::Transfers,
-        FaultKind::Replacements,
-        FaultKind::Removals,
-        FaultKind::Moves,
-        FaultKind::Upgrades,
-        FaultKind::Recoveries,
-        FaultKind::Damage,
-    ];
-
     /// Returns the kind's name in reports and options, such as `kill` or `power-cut`.
     pub fn name(self) -> &'static str {
         match self {

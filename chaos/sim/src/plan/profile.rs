@@ -3,10 +3,13 @@
 use std::fmt;
 use std::str::FromStr;
 
+use strum::{EnumIter, IntoEnumIterator, IntoStaticStr};
+
 use crate::faults::kind::FaultKind;
 
 /// A kind of run. Within it every seed still draws its own mix.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, EnumIter, IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Profile {
     /// Each seed draws a mix from all kinds of faults.
     #[default]
@@ -57,53 +60,9 @@ pub enum Profile {
 }
 
 impl Profile {
-    pub const ALL: [Profile; 20] = [
-        Profile::Default,
-        Profile::Calm,
-        Profile::Network,
-        Profile::Disk,
-        Profile::Crash,
-        Profile::Snapshots,
-        Profile::Clients,
-        Profile::Sizes,
-        Profile::Bank,
-        Profile::Registry,
-        Profile::Caches,
-        Profile::Storm,
-        Profile::Damage,
-        Profile::Large,
-        Profile::Hostile,
-        Profile::SlowDisks,
-        Profile::FarNodes,
-        Profile::Bursts,
-        Profile::Cloud,
-        Profile::Outages,
-    ];
-
     /// Returns the name on the command line.
     pub fn name(self) -> &'static str {
-        match self {
-            Profile::Default => "default",
-            Profile::Calm => "calm",
-            Profile::Network => "network",
-            Profile::Disk => "disk",
-            Profile::Crash => "crash",
-            Profile::Snapshots => "snapshots",
-            Profile::Clients => "clients",
-            Profile::Sizes => "sizes",
-            Profile::Bank => "bank",
-            Profile::Registry => "registry",
-            Profile::Caches => "caches",
-            Profile::Storm => "storm",
-            Profile::Damage => "damage",
-            Profile::Large => "large",
-            Profile::Hostile => "hostile",
-            Profile::SlowDisks => "slow-disks",
-            Profile::FarNodes => "far-nodes",
-            Profile::Bursts => "bursts",
-            Profile::Cloud => "cloud",
-            Profile::Outages => "outages",
-        }
+        self.into()
     }
 
     /// Returns whether any seed may have faults of this kind.
@@ -223,7 +182,7 @@ pub struct UnknownProfile(pub String);
 
 impl fmt::Display for UnknownProfile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<&str> = Profile::ALL.iter().map(|profile| profile.name()).collect();
+        let names: Vec<&str> = Profile::iter().map(Profile::name).collect();
         write!(f, "unknown profile {}: choose from {}", self.0, names.join(", "))
     }
 }
@@ -234,8 +193,7 @@ impl FromStr for Profile {
     type Err = UnknownProfile;
 
     fn from_str(text: &str) -> Result<Profile, UnknownProfile> {
-        Profile::ALL
-            .into_iter()
+        Profile::iter()
             .find(|profile| profile.name() == text)
             .ok_or_else(|| UnknownProfile(text.to_owned()))
     }

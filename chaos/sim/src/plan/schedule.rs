@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use data::fake::Rot;
 use fastrand::Rng;
+use strum::IntoEnumIterator;
 
 use crate::faults::kind::FaultKind;
 use crate::faults::{Cut, Fault, Moment, Planned, Target};
@@ -54,7 +55,8 @@ fn weight(kind: FaultKind) -> u64 {
 pub(crate) fn draw(seed: u64, kinds: &BTreeSet<FaultKind>, scope: &Scope) -> Vec<Planned> {
     // Each seed favours different kinds.
     let mut rng = stream(seed, "favourites");
-    let favours = FaultKind::ALL.map(|kind| (kind, weight(kind) * rng.u64(1..=4)));
+    let favours: Vec<_> =
+        FaultKind::iter().map(|kind| (kind, weight(kind) * rng.u64(1..=4))).collect();
     let weight_sum: u64 =
         favours.iter().filter(|(kind, _)| kinds.contains(kind)).map(|(_, weight)| weight).sum();
     let mut faults = Vec::new();

@@ -27,7 +27,8 @@ pub struct Failure {
 }
 
 /// The kinds of failures, the worst first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum FailureKind {
     /// Something happened that must never happen.
     Safety,
@@ -39,11 +40,7 @@ pub enum FailureKind {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = match self.kind {
-            FailureKind::Safety => "safety",
-            FailureKind::Liveness => "liveness",
-            FailureKind::Undecided => "undecided",
-        };
+        let kind = self.kind;
         for event in &self.last_events {
             writeln!(f, "{event}")?;
         }

@@ -3,12 +3,13 @@
 
 use node::Bounds;
 use sim::{Cluster, RequestId};
+use strum::VariantArray;
 use wire::{BusyReason, MemberChange, NewLease, Op, Reply, Request};
 
 use crate::{SEED, found};
 
 /// The way in which one follower is impaired.
-#[derive(Clone, Copy, PartialEq, Debug)]
+#[derive(Clone, Copy, PartialEq, Debug, VariantArray)]
 enum Trouble {
     Down,
     Paused,
@@ -214,15 +215,6 @@ fn check_rows(node_count: usize, troubles: &[Trouble], events: &[(Event, u64)]) 
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
 }
 
-const TROUBLES: [Trouble; 6] = [
-    Trouble::Down,
-    Trouble::Paused,
-    Trouble::SlowDisk,
-    Trouble::ThinLink,
-    Trouble::CatchingUp,
-    Trouble::NoName,
-];
-
 #[test]
 fn a_member_that_is_down_causes_no_write_stalls_or_idle_load() {
     check_rows(3, &[Trouble::Down], &EVENTS[..1]);
@@ -231,13 +223,13 @@ fn a_member_that_is_down_causes_no_write_stalls_or_idle_load() {
 #[test]
 #[ignore = "full tier"]
 fn three_members_write_at_the_speed_of_the_remaining_majority() {
-    check_rows(3, &TROUBLES, &EVENTS);
+    check_rows(3, Trouble::VARIANTS, &EVENTS);
 }
 
 #[test]
 #[ignore = "full tier"]
 fn five_members_write_at_the_speed_of_the_remaining_majority() {
-    check_rows(5, &TROUBLES, &EVENTS);
+    check_rows(5, Trouble::VARIANTS, &EVENTS);
 }
 
 #[test]
