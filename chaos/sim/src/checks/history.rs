@@ -25,8 +25,9 @@ use crate::clients::clerks::Call;
 use crate::clients::contents::{STROKE, as_read, shorten};
 use crate::clients::operator::is_impossible;
 use crate::clients::past::{QUIET_HISTORY_BYTES, QUIET_PREFIX};
-use crate::clients::workload::LEASED;
+use crate::clients::workload::{LEASED, RequestGenerator, Workload};
 use crate::faults::effects::Effect;
+use crate::report::Report;
 use crate::report::failure::must;
 use crate::report::words::{Named, ShowWritten, tried};
 use crate::world::World;
@@ -52,6 +53,35 @@ pub(crate) fn note_request(world: &mut World, request: &wire::Request<'_>) {
 /// Counts the outcome of a finished call, and checks it against the ledger. The call may still be
 /// resumed.
 pub(crate) fn note_outcome(world: &mut World, place: usize) {
+    note_resumed(world, place);
+    check_forgotten(world, place);
+    world.report.calls += 1;
+    let call = &world.clerks.calls[place];
+    let mut judge = Judge {
+        call,
+        ledger: &world.clerks.ledger,
+        workload: &world.plan.workload,
+        asks: &mut world.clerks.asks,
+        report: &mut world.report,
+    };
+    match call.outcome.as_ref().expect("it is over") {
+        Ok(reply) => judge.check_reply(reply),
+        // A read by time may be refused only if some wall clock is wrong.
+        Err(ClerkError::Rejected { reason: RejectedReason::UnreliableTime })
+            if world.hosts.iter().any(|host| host.clock.wall_us(world.now_us) != world.now_us) => {}
+        Err(ClerkError::Unknown { .. }) => note_unknown(world, place),
+        Err(
+            ClerkError::NotDone { .. }
+            | ClerkError::ScanLost { .. }
+            | ClerkError::Conflict { .. }
+            | ClerkError::BufferLost { .. },
+        ) => note_not_done(world, place),
+        Err(error) => judge.check_refusal(error),
+    }
+}
+
+/// Records from where on a finished call's fence holds, and counts the call if it was resumed.
+fn note_resumed(world: &mut World, place: usize) {
     let call = &mut world.clerks.calls[place];
     call.fenced_at = match &call.outcome {
         Some(Ok(Reply::Written(written))) => Some(written.position),
@@ -68,208 +98,258 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
         world.report.expired +=
             u64::from(matches!(call.outcome, Some(Err(ClerkError::Unknown { resume: None, .. }))));
     }
-    check_forgotten(world, place);
-    let call = &world.clerks.calls[place];
-    let ledger = &world.clerks.ledger;
-    let report = &mut world.report;
-    let workload = &world.plan.workload;
-    let may_be_cut = ledger.is_history_cut
-        || workload.bounds.history_bytes_max < node::limits::HISTORY_BYTES_DEFAULT
-        || workload.long_value_len_max.is_some();
-    let is_quiet = QUIET_HISTORY_BYTES <= workload.bounds.history_bytes_max
-        && match call.request.query() {
-            Some(Query::Range { read, .. }) => read.from == QUIET_PREFIX,
-            Some(Query::Events(read)) => read.from == QUIET_PREFIX,
-            _ => false,
+}
+
+/// Counts a call of unknown outcome, and retries the final write during a membership change.
+fn note_unknown(world: &mut World, place: usize) {
+    world.report.unknown += 1;
+    // The operator may switch off a removed node that has just taken the write. A session
+    // that began at its old state may have expired.
+    if world.last_write == Some(place) && world.member_change.is_some() {
+        world.report.last_writes_lost += 1;
+        world.after(LAST_WRITE_AGAIN_US, Event::Clerks(Due::LastWrite));
+    }
+}
+
+/// Counts a call that had no effect, and retries it if it is the final write.
+fn note_not_done(world: &mut World, place: usize) {
+    world.report.not_done += 1;
+    if world.last_write == Some(place) {
+        world.after(LAST_WRITE_AGAIN_US, Event::Clerks(Due::LastWrite));
+    }
+}
+
+/// A finished call, with the parts of the world that are needed to check and count its outcome.
+struct Judge<'a> {
+    call: &'a Call,
+    ledger: &'a Ledger,
+    workload: &'a Workload,
+    asks: &'a mut RequestGenerator,
+    report: &'a mut Report,
+}
+
+impl Judge<'_> {
+    fn check_reply(&mut self, reply: &Reply) {
+        let Judge { call, ledger, .. } = *self;
+        match reply {
+            Reply::Written(written) => {
+                self.check_written(written);
+                self.remember_written(written);
+            }
+            Reply::Transacted { written, reads } => {
+                self.check_transacted(written, reads.as_deref())
+            }
+            Reply::Records { position, records, .. } => self.check_get(*position, records),
+            Reply::Range(page) => {
+                self.report.scans += 1;
+                self.report.old_reads += u64::from(matches!(
+                    call.request.query(),
+                    Some(Query::Range { view: false, .. })
+                ));
+                pages::check_range(call, page, ledger);
+            }
+            Reply::Events(page) => {
+                self.report.changes += page.events.len() as u64;
+                watches::check(call, page, ledger);
+            }
+            Reply::LeaseKeys(page) => self.check_lease_keys(page),
+            Reply::Claim { state, .. } => self.check_claim(*state),
+            Reply::Leases { .. } | Reply::Locks { .. } | Reply::Backup(_) => {
+                self.report.lists += 1;
+                lists::check(call, reply, ledger);
+            }
+            Reply::Transferred { .. } => self.report.effects[Effect::LeaderTransferred] += 1,
+            Reply::Changed { .. } if matches!(call.request, Request::PinLevel { .. }) => {
+                self.report.effects[Effect::LevelPinned] += 1
+            }
+            Reply::Changed { .. } => must!(
+                !is_impossible(&call.request),
+                "an impossible membership change must be refused",
+                "{call}"
+            ),
+            Reply::Status(_) | Reply::Users { .. } | Reply::Caller { .. } => {}
+            other => panic!("{call} has finished with {other:?}, which is no result"),
+        }
+    }
+
+    /// Checks that the cluster had a reason to refuse the request. Panics on any other error.
+    fn check_refusal(&mut self, error: &ClerkError) {
+        let call = self.call;
+        match error {
+            // These requests need an admin, which the clerks are not in runs with users.
+            ClerkError::Denied { .. }
+                if matches!(call.request.op(), Some(wire::Op::History(_)))
+                    || matches!(call.request.query(), Some(Query::Backup { .. })) => {}
+            ClerkError::Declined { .. } => {
+                self.report.effects[Effect::ChangeRefused] +=
+                    u64::from(is_impossible(&call.request))
+            }
+            ClerkError::PositionGone { oldest } => self.check_position_gone(*oldest),
+            // Another leader's clock is far behind.
+            ClerkError::Rejected { reason: RejectedReason::NoSuchPosition }
+                if let Some(Query::Range { read, .. }) = call.request.query()
+                    && let At::WallMs(_) = read.at => {}
+            ClerkError::Rejected { reason: RejectedReason::ValueTooLong } => {
+                self.check_value_too_long()
+            }
+            ClerkError::Rejected { reason: RejectedReason::TooLarge } => self.check_get_too_large(),
+            _ => panic!("a request failed with an unexpected error: {error}"),
+        }
+    }
+
+    fn check_written(&mut self, written: &Written) {
+        let Judge { call, ledger, .. } = *self;
+        self.report.acknowledged += 1;
+        check_write(call, written, None, self.history_may_be_cut(), ledger);
+        self.report.committed += u64::from(matches!(written.outcome, WriteOutcome::Decided { .. }));
+        self.report.checks_failed +=
+            u64::from(matches!(written.outcome, WriteOutcome::CheckFailed { .. }));
+    }
+
+    /// Passes the lease, claim and values of a write to the workload, and counts their lengths.
+    fn remember_written(&mut self, written: &Written) {
+        let Judge { call, ledger, .. } = *self;
+        if granted_ttl_ms(&call.request).is_some() && clerk::internal::effective(*written).is_ok() {
+            self.asks.granted(LeaseId::granted_at(written.position));
+        }
+        if let Some(wire::Op::Lease(LeaseOp::GrantAs { lease, .. })) = call.request.op() {
+            self.asks.granted(lease);
+        }
+        if matches!(call.request.op(), Some(wire::Op::Lock(LockOp::Claim { .. }))) {
+            self.asks.claimed(written.position);
+        }
+        for key in call.request.op().map(|op| op.keys()).unwrap_or_default() {
+            self.report.longest_key = self.report.longest_key.max(key.len());
+            let value = ledger
+                .value_at(key, written.position)
+                .map(|value| (&value.value[..], value.version));
+            self.report.longest_value =
+                self.report.longest_value.max(value.map_or(0, |(value, _)| value.len()));
+            self.asks.saw(key, value);
+        }
+    }
+
+    fn check_transacted(&mut self, written: &Written, reads: Option<&[wire::RangePage]>) {
+        let Judge { call, ledger, .. } = *self;
+        self.report.acknowledged += 1;
+        self.report.full_transactions += 1;
+        check_write(call, written, reads, self.history_may_be_cut(), ledger);
+        must!(
+            reads.is_some() || self.history_may_be_cut(),
+            "key history must keep what fits its budget",
+            "{call}: its reads are gone"
+        );
+    }
+
+    /// Checks the records of a get, and the total balance if it has read all accounts.
+    fn check_get(&mut self, position: Index, records: &[KeyRecord]) {
+        let Judge { call, ledger, .. } = *self;
+        self.report.reads += 1;
+        pages::check_get(call, position, records, ledger);
+        let Some(Query::Get { keys, .. }) = call.request.query() else { panic!("{call}") };
+        for key in keys.iter() {
+            let found = records.iter().find(|record| record.key == key);
+            self.asks.saw(key, found.map(|found| (&found.value[..], found.version)));
+        }
+        let values = || records.iter().map(|record| &record.value[..]);
+        self.report.longest_value =
+            values().map(<[u8]>::len).fold(self.report.longest_value, usize::max);
+        let wrong = bank::accounts().eq(keys.iter()).then(|| bank::wrong_total(values())).flatten();
+        must!(
+            wrong.is_none(),
+            "transfers must keep the total",
+            "{call}, at {position}: {}",
+            wrong.unwrap_or_default()
+        );
+    }
+
+    fn check_lease_keys(&self, page: &wire::LeaseKeys) {
+        let Judge { call, ledger, .. } = *self;
+        let lease = page.status.as_ref().map(|status| status.lease);
+        let records = ledger
+            .records_at(page.revision)
+            .into_values()
+            .filter(|record| lease.is_some() && record.lease == lease);
+        let keys = records
+            .map(|record| record.key)
+            .filter(|key| past::is_within(key, b"", page.rest.as_deref()));
+        must!(keys.eq(page.keys.iter().cloned()), "a lease must list its keys", "{call}: {page:?}");
+    }
+
+    fn check_claim(&self, state: ClaimState) {
+        let Judge { call, ledger, .. } = *self;
+        let Request::Read(Query::WaitLock { name, token, .. }) = &call.request else {
+            panic!("the state of a lock is no answer to {:?}", call.request)
         };
-    report.calls += 1;
-    match call.outcome.as_ref().expect("it is over") {
-        Ok(Reply::Written(written)) => {
-            report.acknowledged += 1;
-            check_write(call, written, None, may_be_cut, ledger);
-            report.committed += u64::from(matches!(written.outcome, WriteOutcome::Decided { .. }));
-            report.checks_failed +=
-                u64::from(matches!(written.outcome, WriteOutcome::CheckFailed { .. }));
-            if granted_ttl_ms(&call.request).is_some()
-                && clerk::internal::effective(*written).is_ok()
-            {
-                world.clerks.asks.granted(LeaseId::granted_at(written.position));
-            }
-            if let Some(wire::Op::Lease(LeaseOp::GrantAs { lease, .. })) = call.request.op() {
-                world.clerks.asks.granted(lease);
-            }
-            if matches!(call.request.op(), Some(wire::Op::Lock(LockOp::Claim { .. }))) {
-                world.clerks.asks.claimed(written.position);
-            }
-            for key in call.request.op().map(|op| op.keys()).unwrap_or_default() {
-                report.longest_key = report.longest_key.max(key.len());
-                let value = ledger
-                    .value_at(key, written.position)
-                    .map(|value| (&value.value[..], value.version));
-                report.longest_value =
-                    report.longest_value.max(value.map_or(0, |(value, _)| value.len()));
-                world.clerks.asks.saw(key, value);
-            }
-        }
-        Ok(Reply::Records { position, records, .. }) => {
-            report.reads += 1;
-            pages::check_get(call, *position, records, ledger);
-            let Some(Query::Get { keys, .. }) = call.request.query() else { panic!("{call}") };
-            for key in keys.iter() {
-                let found = records.iter().find(|record| record.key == key);
-                world.clerks.asks.saw(key, found.map(|found| (&found.value[..], found.version)));
-            }
-            let values = || records.iter().map(|record| &record.value[..]);
-            report.longest_value = values().map(<[u8]>::len).fold(report.longest_value, usize::max);
-            let wrong =
-                bank::accounts().eq(keys.iter()).then(|| bank::wrong_total(values())).flatten();
-            must!(
-                wrong.is_none(),
-                "transfers must keep the total",
-                "{call}, at {position}: {}",
-                wrong.unwrap_or_default()
-            );
-        }
-        Ok(Reply::Transacted { written, reads }) => {
-            report.acknowledged += 1;
-            report.full_transactions += 1;
-            check_write(call, written, reads.as_deref(), may_be_cut, ledger);
-            must!(
-                reads.is_some() || may_be_cut,
-                "key history must keep what fits its budget",
-                "{call}: its reads are gone"
-            );
-        }
-        Ok(Reply::Range(page)) => {
-            report.scans += 1;
-            report.old_reads +=
-                u64::from(matches!(call.request.query(), Some(Query::Range { view: false, .. })));
-            pages::check_range(call, page, ledger);
-        }
-        Ok(Reply::LeaseKeys(page)) => {
-            let lease = page.status.as_ref().map(|status| status.lease);
-            let records = ledger
-                .records_at(page.revision)
-                .into_values()
-                .filter(|record| lease.is_some() && record.lease == lease);
-            let keys = records
-                .map(|record| record.key)
-                .filter(|key| past::is_within(key, b"", page.rest.as_deref()));
-            must!(
-                keys.eq(page.keys.iter().cloned()),
-                "a lease must list its keys",
-                "{call}: {page:?}"
-            );
-        }
-        Err(ClerkError::Denied { .. })
-            if matches!(call.request.op(), Some(wire::Op::History(_))) => {}
-        Ok(Reply::Transferred { .. }) => report.effects[Effect::LeaderTransferred] += 1,
-        Ok(Reply::Changed { .. }) if matches!(call.request, Request::PinLevel { .. }) => {
-            report.effects[Effect::LevelPinned] += 1
-        }
-        Ok(Reply::Changed { .. }) => must!(
-            !is_impossible(&call.request),
-            "an impossible membership change must be refused",
-            "{call}"
-        ),
-        Err(ClerkError::Declined { .. }) => {
-            report.effects[Effect::ChangeRefused] += u64::from(is_impossible(&call.request))
-        }
-        Ok(Reply::Events(page)) => {
-            report.changes += page.events.len() as u64;
-            watches::check(call, page, ledger);
-        }
-        Err(ClerkError::PositionGone { oldest }) => {
-            report.positions_gone += 1;
-            let is_early = *oldest == Index(0) || ledger.renumbered_at.contains(oldest);
-            must!(
-                is_early || may_be_cut,
-                "key history must keep what fits its budget",
-                "{call}: the history only begins at {oldest}"
-            );
-            must!(
-                is_early || !is_quiet || *oldest <= ledger.quiet_lost_until,
-                "a quiet prefix must keep its history",
-                "{call}: the history only begins at {oldest}"
-            );
-        }
-        Err(ClerkError::Rejected { reason: RejectedReason::UnreliableTime })
-            if world.hosts.iter().any(|host| host.clock.wall_us(world.now_us) != world.now_us) => {}
-        // Another leader's clock is far behind.
-        Err(ClerkError::Rejected { reason: RejectedReason::NoSuchPosition })
-            if let Some(Query::Range { read, .. }) = call.request.query()
-                && let At::WallMs(_) = read.at => {}
-        Ok(Reply::Claim { state, .. }) => {
-            let Request::Read(Query::WaitLock { name, token, .. }) = &call.request else {
-                panic!("the state of a lock is no answer to {:?}", call.request)
+        let holds = ledger.leases().and_then(|leases| leases.holds(name, *token));
+        // Once a claim holds the lock, it does so until the claim ends.
+        let is_true = match state {
+            ClaimState::Held => holds != Some(false),
+            ClaimState::Ended => holds.is_none(),
+            ClaimState::Waiting | ClaimState::Unwanted => true,
+        };
+        must!(
+            is_true,
+            "a reply must name the true holder of a lock",
+            "{call} was told {state:?}, but in the model, holding the lock is {holds:?}"
+        );
+    }
+
+    /// Checks that the key history was allowed to drop the changes before `oldest`.
+    fn check_position_gone(&mut self, oldest: Index) {
+        let Judge { call, ledger, workload, .. } = *self;
+        let is_quiet = QUIET_HISTORY_BYTES <= workload.bounds.history_bytes_max
+            && match call.request.query() {
+                Some(Query::Range { read, .. }) => read.from == QUIET_PREFIX,
+                Some(Query::Events(read)) => read.from == QUIET_PREFIX,
+                _ => false,
             };
-            let holds = ledger.leases().and_then(|leases| leases.holds(name, *token));
-            // Once a claim holds the lock, it does so until the claim ends.
-            let is_true = match state {
-                ClaimState::Held => holds != Some(false),
-                ClaimState::Ended => holds.is_none(),
-                ClaimState::Waiting | ClaimState::Unwanted => true,
-            };
-            must!(
-                is_true,
-                "a reply must name the true holder of a lock",
-                "{call} was told {state:?}, but in the model, holding the lock is {holds:?}"
-            );
-        }
-        Ok(answer @ (Reply::Leases { .. } | Reply::Locks { .. } | Reply::Backup(_))) => {
-            report.lists += 1;
-            lists::check(call, answer, ledger);
-        }
-        Err(ClerkError::Denied { .. })
-            if matches!(call.request.query(), Some(Query::Backup { .. })) => {}
-        Ok(Reply::Status(_) | Reply::Users { .. } | Reply::Caller { .. }) => {}
-        Ok(other) => panic!("{call} has finished with {other:?}, which is no result"),
-        Err(ClerkError::Unknown { .. }) => {
-            report.unknown += 1;
-            // The operator may switch off a removed node that has just taken the write. A session
-            // that began at its old state may have expired.
-            if world.last_write == Some(place) && world.member_change.is_some() {
-                report.last_writes_lost += 1;
-                world.after(LAST_WRITE_AGAIN_US, Event::Clerks(Due::LastWrite));
-            }
-        }
-        Err(
-            ClerkError::NotDone { .. }
-            | ClerkError::ScanLost { .. }
-            | ClerkError::Conflict { .. }
-            | ClerkError::BufferLost { .. },
-        ) => {
-            report.not_done += 1;
-            if world.last_write == Some(place) {
-                world.after(LAST_WRITE_AGAIN_US, Event::Clerks(Due::LastWrite));
-            }
-        }
-        Err(ClerkError::Rejected { reason: RejectedReason::ValueTooLong }) => {
-            report.too_long += 1;
-            let Some(wire::Op::Key { key, write, .. }) = call.request.op() else {
-                panic!("refused as too long, but it does not write one key: {call}")
-            };
-            let longest = ledger.longest(key);
-            must!(
-                VALUE_LEN_MAX < longest + write.traits().value.map_or(0, <[u8]>::len),
-                "a value within the limit must not be refused as too long",
-                "{call}: the key never held more than {longest} bytes"
-            );
-        }
-        Err(ClerkError::Rejected { reason: RejectedReason::TooLarge }) => {
-            let Request::Read(Query::Get { keys, .. }) = &call.request else {
-                panic!("refused as too large, but it is not a get: {call}")
-            };
-            let longest: usize = keys.iter().map(|key| ledger.longest(key)).sum();
-            must!(
-                VALUES_LEN_MAX < longest,
-                "a read within the limit must not be refused as too large",
-                "{call}: at most {longest} bytes"
-            );
-        }
-        Err(error) => {
-            panic!("a request failed with an unexpected error: {error}")
-        }
+        self.report.positions_gone += 1;
+        let is_early = oldest == Index(0) || ledger.renumbered_at.contains(&oldest);
+        must!(
+            is_early || self.history_may_be_cut(),
+            "key history must keep what fits its budget",
+            "{call}: the history only begins at {oldest}"
+        );
+        must!(
+            is_early || !is_quiet || oldest <= ledger.quiet_lost_until,
+            "a quiet prefix must keep its history",
+            "{call}: the history only begins at {oldest}"
+        );
+    }
+
+    fn check_value_too_long(&mut self) {
+        let Judge { call, ledger, .. } = *self;
+        self.report.too_long += 1;
+        let Some(wire::Op::Key { key, write, .. }) = call.request.op() else {
+            panic!("refused as too long, but it does not write one key: {call}")
+        };
+        let longest = ledger.longest(key);
+        must!(
+            VALUE_LEN_MAX < longest + write.traits().value.map_or(0, <[u8]>::len),
+            "a value within the limit must not be refused as too long",
+            "{call}: the key never held more than {longest} bytes"
+        );
+    }
+
+    fn check_get_too_large(&self) {
+        let Judge { call, ledger, .. } = *self;
+        let Request::Read(Query::Get { keys, .. }) = &call.request else {
+            panic!("refused as too large, but it is not a get: {call}")
+        };
+        let longest: usize = keys.iter().map(|key| ledger.longest(key)).sum();
+        must!(
+            VALUES_LEN_MAX < longest,
+            "a read within the limit must not be refused as too large",
+            "{call}: at most {longest} bytes"
+        );
+    }
+
+    /// Returns whether the nodes may have dropped any key history in this run.
+    fn history_may_be_cut(&self) -> bool {
+        self.ledger.is_history_cut
+            || self.workload.bounds.history_bytes_max < node::limits::HISTORY_BYTES_DEFAULT
+            || self.workload.long_value_len_max.is_some()
     }
 }
 
