@@ -34,12 +34,12 @@ pub(crate) fn story(StoryArgs { name, broken, out }: StoryArgs) -> Result<Exit, 
         let others = Vec::from_iter(others).join(", ");
         return Err(Exit::Usage.with_message(format!("{name} has no --broken. Try {others}")));
     }
-    let Played { recording, violated } = story.play(broken).map_err(|why| {
+    let Played { playback, violated } = story.play(broken).map_err(|why| {
         Exit::Internal.with_message(format!("{name} did not happen as it is told: {why}"))
     })?;
     let values = json!({
         "name": name, "title": story.title, "section": story.section, "flaw": story.flaw,
-        "broken": broken, "violated": violated, "player": html::player(&json!(recording)),
+        "broken": broken, "violated": violated, "player": html::player(&json!(playback)),
     });
     let page = html::render(include_str!("report/story.html"), &values)?;
     let suffix = if broken { "-broken" } else { "" };

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 use logs::Logs;
 use node::ClientId;
-pub(crate) use promises::{Vote, is_kept, leads};
+pub(crate) use promises::{Vote, check_durable, leads};
 use raft::{EntryId, Facts, HardState, Index, Membership, NodeId, Raft, Term};
 
 use crate::machine::disk::{Process, WatchedDisk};
@@ -62,14 +62,14 @@ struct Seen {
 impl Checker {
     /// Returns whether a node's Raft state is unchanged since its last check, except for its
     /// timers.
-    pub(crate) fn is_as_it_was(&self, node: &Process) -> bool {
+    pub(crate) fn is_unchanged(&self, node: &Process) -> bool {
         let seen = self.seen.get(place(node.raft().id())).and_then(Option::as_ref);
         seen.is_some_and(|seen| seen.facts == node.raft().facts())
     }
 
     /// Checks a node after a call of `drive`. Returns whether conflicting entries were removed from
     /// its log.
-    pub(crate) fn look(&mut self, node: &mut Process, disk: &WatchedDisk) -> bool {
+    pub(crate) fn check_node(&mut self, node: &mut Process, disk: &WatchedDisk) -> bool {
         node.take_coverage(&mut self.paths);
         disk.take_coverage(&mut self.paths);
         let raft = node.raft();
@@ -82,10 +82,10 @@ impl Checker {
         let before = self.seen[place].take();
         match &before {
             Some(before) => raft.check(&before.facts),
-            None => self.begins(id, raft.hard_state()),
+            None => self.note_start(id, raft.hard_state()),
         }
         self.reached.count(&mut self.paths);
-        self.members_of(raft);
+        self.update_members(raft);
         self.logs.take_written(id, disk);
         self.logs.committed(raft, before.as_ref().map_or(Index(0), |before| before.commit_index));
         if raft.is_leader() && self.leads(id, raft.term()) {
@@ -100,7 +100,7 @@ impl Checker {
         );
         if applied_before < at.index && !node.state().is_partial() {
             let (_, digest) = node.state().digest();
-            self.reaches(id, at, digest);
+            self.check_state(id, at, digest);
         }
         let is_cut = before
             .is_some_and(|before| log.base().index <= before.last.index && !log.holds(before.last));
@@ -114,7 +114,7 @@ impl Checker {
         is_cut
     }
 
-    fn members_of(&mut self, raft: &Raft) {
+    fn update_members(&mut self, raft: &Raft) {
         let index = raft.membership_index();
         if self.members_index < index && index <= raft.commit_index() {
             self.members = raft.membership().clone();
@@ -128,7 +128,7 @@ impl Checker {
     }
 
     /// Counts the rare path in which a node restarts with a vote that it had saved but never sent.
-    fn begins(&mut self, id: NodeId, HardState { term, voted_for }: HardState) {
+    fn note_start(&mut self, id: NodeId, HardState { term, voted_for }: HardState) {
         if voted_for.is_some_and(|candidate| candidate != id)
             && !self.votes.contains_key(&(id, term))
         {
@@ -154,7 +154,7 @@ impl Checker {
     }
 
     /// Checks that a node's state at an entry has the same digest as on all other nodes.
-    fn reaches(&mut self, id: NodeId, at: EntryId, digest: u64) {
+    fn check_state(&mut self, id: NodeId, at: EntryId, digest: u64) {
         let position = place_of(at.index);
         if self.states.len() <= position {
             self.states.resize(position + 1, None);
@@ -215,10 +215,10 @@ mod tests {
     #[test]
     fn two_leaders_of_one_term_are_detected() {
         let mut checker = Checker::default();
-        checker.hear_leader(NodeId(1), Term(2), Index(0));
-        checker.hear_leader(NodeId(1), Term(2), Index(0));
-        checker.hear_leader(NodeId(2), Term(3), Index(0));
+        checker.check_leader(NodeId(1), Term(2), Index(0));
+        checker.check_leader(NodeId(1), Term(2), Index(0));
+        checker.check_leader(NodeId(2), Term(3), Index(0));
         assert_eq!(checker.leader_changes, 2);
-        assert!(catch(|| checker.hear_leader(NodeId(2), Term(2), Index(0))).is_err());
+        assert!(catch(|| checker.check_leader(NodeId(2), Term(2), Index(0))).is_err());
     }
 }

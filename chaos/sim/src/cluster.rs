@@ -43,12 +43,12 @@ use crate::network::{Traffic, peers};
 use crate::plan::network::{LinkQuality, NetworkPlan};
 use crate::plan::{DiskPlan, Plan};
 use crate::report::Report;
-use crate::report::failure::{self, Broken};
+use crate::report::failure::{self, Violation};
 use crate::world::World;
 use crate::world::event::{Death, Event};
 
 /// The client id of requests by a script, which has no connection.
-pub(crate) const NOBODY: ClientId = ClientId(u64::MAX >> 1);
+pub(crate) const SCRIPT_CLIENT: ClientId = ClientId(u64::MAX >> 1);
 
 /// The log sizes above which a node takes a snapshot. `None` means no limit.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -233,7 +233,7 @@ impl Cluster {
             }
             false
         };
-        said(failure::catch(|| world.until(world.now_us + us, look)));
+        or_panic(failure::catch(|| world.until(world.now_us + us, look)));
         applied.read(&world.clerks.ledger);
     }
 
@@ -617,6 +617,6 @@ impl Cluster {
 
 /// Unwraps `result`, and turns a violated rule into an ordinary panic.
 #[track_caller]
-fn said<T>(result: Result<T, Broken>) -> T {
-    result.unwrap_or_else(|Broken { rule, detail, .. }| panic!("{rule}: {detail}"))
+fn or_panic<T>(result: Result<T, Violation>) -> T {
+    result.unwrap_or_else(|Violation { rule, detail, .. }| panic!("{rule}: {detail}"))
 }

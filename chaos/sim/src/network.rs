@@ -41,7 +41,7 @@ pub(crate) struct Packet {
     /// The number of the connection on which the message was sent.
     pub(crate) number: u64,
     /// Whether this is a replayed copy of an earlier message.
-    pub(crate) is_old: bool,
+    pub(crate) is_replay: bool,
     pub(crate) sent_us: u64,
     pub(crate) frame: Rc<[u8]>,
 }
@@ -145,7 +145,7 @@ const OLD_MAX: usize = 48;
 /// The number of connections from one node to another: one for each [`Purpose`].
 const CONNECTIONS_PER_LINK: usize = 3;
 /// The delay of a retransmission.
-const REPEAT_US: u64 = 200_000;
+const RETRANSMIT_US: u64 = 200_000;
 
 /// The simulated network: all directed links between nodes, and their connections.
 pub(crate) struct Network {
@@ -185,7 +185,7 @@ impl Network {
             cuts: vec![0; links],
             temporary_quality: vec![None; links],
             connections: vec![Connection::default(); CONNECTIONS_PER_LINK * links],
-            peer_links: vec![PeerLinks::new(plan.ticks.pace(), Instant::now()); links],
+            peer_links: vec![PeerLinks::new(plan.ticks.link_timeouts(), Instant::now()); links],
             jitter: stream(plan.seed, "dials"),
             old: vec![VecDeque::new(); links],
             keeps_old: plan.kinds.contains(&FaultKind::Replays),
@@ -258,7 +258,7 @@ impl Network {
     }
 
     /// Ends one cut of each of these links.
-    pub(crate) fn mend(&mut self, links: &[(usize, usize)]) {
+    pub(crate) fn heal_links(&mut self, links: &[(usize, usize)]) {
         for (from, to) in links {
             let link = self.link(*from, *to);
             self.cuts[link] = self.cuts[link].saturating_sub(1);
@@ -398,8 +398,8 @@ impl Network {
         let is_lost = quality.loss_permille > 0 && rng.u32(0..1_000) < quality.loss_permille;
         let mut arrival_us = sent_at_us + quality.base_us + rng.u64(0..=quality.jitter_us);
         if plan.in_order {
-            arrival_us =
-                (arrival_us + if is_lost { REPEAT_US } else { 0 }).max(connection.last_arrival_us);
+            arrival_us = (arrival_us + if is_lost { RETRANSMIT_US } else { 0 })
+                .max(connection.last_arrival_us);
             connection.last_arrival_us = arrival_us;
             connection.queued_bytes += len;
             return Posted::InTransit { delays: [Some(arrival_us - now_us), None], is_lost };
@@ -409,7 +409,7 @@ impl Network {
         }
         connection.queued_bytes += len;
         let mut delays = [Some(arrival_us - now_us), None];
-        if quality.twice_permille > 0 && rng.u32(0..1_000) < quality.twice_permille {
+        if quality.duplicate_permille > 0 && rng.u32(0..1_000) < quality.duplicate_permille {
             connection.queued_bytes += len;
             delays[1] =
                 Some(sent_at_us - now_us + quality.base_us + rng.u64(0..=2 * quality.jitter_us));
@@ -420,12 +420,12 @@ impl Network {
     /// Decides whether the receiver reads an arriving message. If the link is cut, an in-order
     /// connection keeps the message until the cut heals.
     pub(crate) fn arrived(&mut self, packet: &Packet, incarnation: u64) -> Arrived {
-        let Packet { from, to, to_incarnation, purpose, number, is_old, .. } = *packet;
+        let Packet { from, to, to_incarnation, purpose, number, is_replay, .. } = *packet;
         let is_open = self.is_open(from, to);
         let in_order = self.plan.in_order;
         let past_incarnations = self.plan.past_incarnations;
         let connection = self.connection(from, to, purpose);
-        if in_order && !is_old {
+        if in_order && !is_replay {
             if connection.accepted != Some(number) || to_incarnation != incarnation {
                 return Arrived::TooLate;
             }
@@ -434,7 +434,7 @@ impl Network {
                 return Arrived::Cut;
             }
         }
-        if connection.number == number && !is_old {
+        if connection.number == number && !is_replay {
             connection.queued_bytes =
                 connection.queued_bytes.saturating_sub(packet.frame.len() as u64);
         }
@@ -456,7 +456,7 @@ impl Network {
             .any(|purpose| !self.connection(from, to, purpose).stalled.is_empty());
         let link = self.link(from, to);
         (waits && self.is_open(from, to))
-            .then(|| self.quality(from, to).base_us + self.rngs[link].u64(0..REPEAT_US))
+            .then(|| self.quality(from, to).base_us + self.rngs[link].u64(0..RETRANSMIT_US))
     }
 
     /// Removes and returns the messages that waited for the end of a cut, in order.
@@ -492,7 +492,7 @@ impl Network {
         let old = &self.old[self.link(from, to)];
         let mut rng = Rng::with_seed(pick);
         let pick = |_| old.get(rng.usize(0..old.len().max(1))).cloned();
-        (0..count).filter_map(pick).map(|packet| Packet { is_old: true, ..packet }).collect()
+        (0..count).filter_map(pick).map(|packet| Packet { is_replay: true, ..packet }).collect()
     }
 }
 

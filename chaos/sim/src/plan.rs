@@ -72,7 +72,7 @@ pub struct Plan {
     pub core_order: Vec<usize>,
     /// For each node, the state that it is put in if it is outside the majority whose faults end
     /// first.
-    pub rest: Vec<MinorityState>,
+    pub minority_states: Vec<MinorityState>,
     /// Whether each start rolls the first node's disk back to its previous start. This loses synced
     /// data on purpose, to demonstrate a failure.
     pub sabotage: bool,
@@ -128,7 +128,7 @@ pub enum MinorityState {
     /// Messages from the node are lost, but it still receives.
     OutboundCut,
     /// The node is killed and restarted again and again, and its links lose half of the messages.
-    Restless,
+    CrashLooping,
 }
 
 /// Completes a sentence that begins with `n3 is`.
@@ -140,14 +140,14 @@ impl fmt::Display for MinorityState {
             MinorityState::CutOff => "cut off",
             MinorityState::InboundCut => "cut off from incoming messages",
             MinorityState::OutboundCut => "cut off from outgoing messages",
-            MinorityState::Restless => "in a crash loop",
+            MinorityState::CrashLooping => "in a crash loop",
         })
     }
 }
 
 /// The time within which all nodes start, unless the run has late starts. If they all started at
 /// once, their ticks would coincide, which real machines' ticks do not.
-const EARLY_US: u64 = 20_000;
+const START_SPREAD_US: u64 = 20_000;
 
 impl Plan {
     /// Draws the plan of a seed.
@@ -168,31 +168,31 @@ impl Plan {
             Profile::Calm => workload.calm(),
             Profile::Bank => Workload {
                 clerk_count: rng.usize(2..=16),
-                calls_per_s: rng.u64(40..=120),
+                requests_per_s: rng.u64(40..=120),
                 ..workload
             },
             Profile::Registry => Workload {
                 clerk_count: rng.usize(6..=12),
-                follower_count: rng.usize(2..=6),
-                calls_per_s: rng.u64(40..=120),
+                watcher_count: rng.usize(2..=6),
+                requests_per_s: rng.u64(40..=120),
                 weights: Weights { lease: 100, ..workload.weights },
                 ..workload
             },
             Profile::Caches => Workload {
                 clerk_count: rng.usize(3..=10),
-                calls_per_s: rng.u64(40..=200),
+                requests_per_s: rng.u64(40..=200),
                 weights: Weights { get: 100, lease: 10, ..workload.weights },
                 hot_keys: rng.u64(1..=3),
                 ..workload
             },
             Profile::Clients => Workload {
                 clerk_count: rng.usize(6..=16),
-                calls_per_s: rng.u64(40..=120),
+                requests_per_s: rng.u64(40..=120),
                 fault_every_us: Some(rng.u64(50_000..400_000)),
                 ..workload
             },
             Profile::Hostile => Workload {
-                calls_per_s: rng.u64(40..=120),
+                requests_per_s: rng.u64(40..=120),
                 weights: Weights { lease: 40, ..workload.weights },
                 write_us_max: kinds.is_empty().then_some(3_000_000),
                 timeouts: clerk::Timeouts::default(),
@@ -249,7 +249,9 @@ impl Plan {
             (0..node_count).map(|_| ClockPlan::draw(&mut rng, has(FaultKind::Clocks))).collect();
         let mut rng = stream(seed, "starts");
         let starts_us = (0..node_count)
-            .map(|_| rng.u64(0..if has(FaultKind::LateStarts) { 2_000_000 } else { EARLY_US }))
+            .map(|_| {
+                rng.u64(0..if has(FaultKind::LateStarts) { 2_000_000 } else { START_SPREAD_US })
+            })
             .collect();
         let mut rng = stream(seed, "disks");
         let background_sync = rng.bool();
@@ -280,7 +282,7 @@ impl Plan {
         let mut rng = stream(seed, "core");
         let mut core_order: Vec<usize> = (0..node_count).collect();
         rng.shuffle(&mut core_order);
-        let rest = (0..node_count)
+        let minority_states = (0..node_count)
             .map(|_| MinorityState::VARIANTS[rng.usize(0..MinorityState::VARIANTS.len())])
             .collect();
         let mut plan = Plan {
@@ -305,7 +307,7 @@ impl Plan {
             memory_bytes: vec![None; node_count],
             disk_bytes: vec![None; node_count],
             core_order,
-            rest,
+            minority_states,
             sabotage: false,
         };
         let mut rng = stream(seed, "scale");
@@ -406,7 +408,7 @@ impl Plan {
             }
             FaultKind::LateStarts => {
                 for start_us in &mut plan.starts_us {
-                    *start_us %= EARLY_US;
+                    *start_us %= START_SPREAD_US;
                 }
             }
             FaultKind::SlowSyncs => {
@@ -421,7 +423,7 @@ impl Plan {
         for link in &mut plan.network.links {
             match kind {
                 FaultKind::Loss => link.loss_permille = 0,
-                FaultKind::Reordering => link.twice_permille = 0,
+                FaultKind::Reordering => link.duplicate_permille = 0,
                 FaultKind::Delays => {
                     link.base_us = LinkQuality::GOOD.base_us;
                     link.jitter_us = LinkQuality::GOOD.jitter_us;
@@ -473,7 +475,7 @@ impl Ticks {
     }
 
     /// Returns the timeouts of connections between nodes.
-    pub(crate) fn pace(&self) -> LinkTimeouts {
+    pub(crate) fn link_timeouts(&self) -> LinkTimeouts {
         LinkTimeouts {
             heartbeat: Duration::from_micros(self.heartbeat_us()),
             election: Duration::from_micros(self.election_us()),

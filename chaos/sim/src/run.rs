@@ -7,7 +7,7 @@ use crate::faults::recovery::bound_us;
 use crate::machine::view::NodeView;
 use crate::plan::Plan;
 use crate::report::Report;
-use crate::report::failure::{self, Broken, Failure, FailureKind};
+use crate::report::failure::{self, Failure, FailureKind, Violation};
 use crate::report::recording::{self, Playback};
 use crate::report::trace::Keep;
 use crate::world::World;
@@ -127,13 +127,13 @@ impl Run {
         let until_us = self.world.now_us.saturating_add(for_us);
         let advanced = failure::catch(|| {
             loop {
-                let report = self.on(until_us);
+                let report = self.run_phase(until_us);
                 if report.is_some() || self.world.now_us >= until_us {
                     return report;
                 }
             }
         });
-        advanced.map_err(|Broken { kind, rule, detail }| {
+        advanced.map_err(|Violation { kind, rule, detail }| {
             let seed = self.world.plan.seed;
             let at_us = self.world.now_us;
             Failure { seed, kind, rule, detail, at_us, last_events: self.take_events() }
@@ -147,11 +147,11 @@ impl Run {
 
     /// Records the run for the player from now on. This does not affect the run.
     pub fn record(&mut self) {
-        self.world.recording = Some(Box::default());
+        self.world.playback = Some(Box::default());
     }
 
     /// Stops recording for the player, and returns the playback.
-    pub fn take_recording(&mut self) -> Playback {
+    pub fn take_playback(&mut self) -> Playback {
         recording::finish(&mut self.world)
     }
 
@@ -186,9 +186,9 @@ impl Run {
     }
 
     /// Returns the recording of the clients' calls so far, as the linearizability checker gets it.
-    pub fn history(&self) -> checker::Recording {
+    pub fn recording(&self) -> checker::Recording {
         let clerks = &self.world.clerks;
-        crate::checks::history::history(&clerks.calls, Some(&clerks.ledger))
+        crate::checks::history::recording(&clerks.calls, Some(&clerks.ledger))
     }
 
     /// Returns the counters so far.
@@ -202,7 +202,7 @@ impl Run {
 
     /// Runs until `until_us` or the end of the current phase. Returns the report if the run has
     /// ended.
-    fn on(&mut self, until_us: u64) -> Option<Report> {
+    fn run_phase(&mut self, until_us: u64) -> Option<Report> {
         match self.phase {
             Phase::Faults => {
                 let end_us = self.world.plan.faulty_us;
@@ -233,7 +233,7 @@ impl Run {
                         deadline_us: self.world.now_us + bound_us(&self.world.plan.ticks),
                     };
                 } else if self.world.now_us == deadline_us {
-                    failure::broken(
+                    failure::fail_run(
                         FailureKind::Liveness,
                         "a majority without faults must serve requests",
                         recovery::liveness_report(&self.world),
@@ -247,7 +247,7 @@ impl Run {
                     return Some(self.report());
                 }
                 if self.world.now_us == deadline_us {
-                    failure::broken(
+                    failure::fail_run(
                         FailureKind::Liveness,
                         "a cluster without faults must converge",
                         recovery::liveness_report(&self.world),

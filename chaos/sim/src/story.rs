@@ -9,7 +9,7 @@ mod logs; // repair, commitment, snapshots and members
 mod stage; // what a script can do
 
 use self::stage::{Stage, Unmet};
-use crate::report::failure::{self, Broken};
+use crate::report::failure::{self, Violation};
 use crate::report::recording::{self, Playback};
 
 /// The number of seeds that are tried for a story. Timeouts are random, and a script may need some
@@ -41,7 +41,7 @@ pub struct Story {
 
 /// The result of playing a story to its end.
 pub struct Played {
-    pub recording: Playback,
+    pub playback: Playback,
     /// The simulator's rules that the flaw has violated.
     pub violated: Vec<String>,
 }
@@ -64,10 +64,10 @@ impl Story {
                 true => failure::tolerate(script),
                 false => (failure::catch(script), Vec::new()),
             };
-            let recording = recording::finish(&mut stage.world);
-            match ended.map_err(|Broken { detail, .. }| format!("seed {seed}: {detail}"))? {
-                Ok(()) => return Ok(Played { recording, violated }),
-                Err(Unmet(why)) => furthest = furthest.max((recording.steps.len(), why)),
+            let playback = recording::finish(&mut stage.world);
+            match ended.map_err(|Violation { detail, .. }| format!("seed {seed}: {detail}"))? {
+                Ok(()) => return Ok(Played { playback, violated }),
+                Err(Unmet(why)) => furthest = furthest.max((playback.steps.len(), why)),
             }
         }
         let (_, why) = furthest;

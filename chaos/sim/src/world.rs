@@ -61,7 +61,7 @@ pub(crate) struct World {
     pub(crate) checker: Checker,
     pub(crate) trace: Trace,
     /// The data collected for the player, if the run is being recorded.
-    pub(crate) recording: Option<Box<Playback>>,
+    pub(crate) playback: Option<Box<Playback>>,
     pub(crate) report: Report,
     pub(crate) triggers: Triggers,
     /// Whether the fault phase is over, so that no new faults begin.
@@ -112,7 +112,7 @@ impl World {
             hostile: None,
             checker: Checker::default(),
             trace: Trace::new(plan.node_count),
-            recording: None,
+            playback: None,
             report: Report::default(),
             triggers: Triggers::default(),
             calm: false,
@@ -155,15 +155,15 @@ impl World {
 
     /// Handles events until virtual time `end_us`, or until `done` holds. Returns whether it holds.
     pub(crate) fn until(&mut self, end_us: u64, mut done: impl FnMut(&World) -> bool) -> bool {
-        recording::look(self);
+        recording::update(self);
         let gauge = progress::Gauge::new(self.plan.seed, self.now_us);
         while let Some(at_us) = self.events.next_us().filter(|at_us| *at_us < end_us) {
             let Some((sequence, event)) = self.events.pop() else { break };
             self.now_us = at_us;
             gauge.set(at_us);
-            self.trace.fact(at_us ^ sequence.rotate_left(32));
+            self.trace.hash_number(at_us ^ sequence.rotate_left(32));
             self.handle(event);
-            recording::look(self);
+            recording::update(self);
             if done(self) {
                 return true;
             }
@@ -230,12 +230,12 @@ impl World {
                     process::start(self, node);
                 }
             }
-            Event::Room { node } => {
+            Event::FreeDisk { node } => {
                 if !self.calm {
                     self.hosts[node].free_disk();
                 }
             }
-            Event::Mend { links } => inject::mend(self, &links),
+            Event::Heal { links } => inject::heal_links(self, &links),
             Event::TemporaryQualityEnds { from, to, number } => {
                 self.network.clear_temporary_quality(from, to, number)
             }

@@ -377,7 +377,7 @@ fn a_cache_whose_clock_is_too_slow_is_caught_serving_stale_values() {
 }
 
 /// Returns a plan for three nodes with only these faults, at these times.
-fn story(seed: u64, faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
+fn plan_with(seed: u64, faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
     let planned =
         faults.into_iter().map(|(at_us, fault)| Planned { at_us, fault }).collect::<Vec<Planned>>();
     let kinds = planned.iter().map(|planned| planned.fault.kind()).collect();
@@ -395,7 +395,7 @@ fn a_planned_kill_happens_even_if_its_sync_returns_after_the_end_of_the_faults()
         let slow = Fault::SlowSyncs { target, sync_us: 200_000, count: 20 };
         let kill = Fault::Kill { target, moment: Moment::AtStep(seed % 12), down_us: 50_000 };
         let pause = Fault::Pause { target, for_us: 1_000_000 };
-        killed += run(&story(seed, [(7_600_000, slow), (7_700_000, kill), (7_900_000, pause)]))
+        killed += run(&plan_with(seed, [(7_600_000, slow), (7_700_000, kill), (7_900_000, pause)]))
             .effects[Effect::Killed];
     }
     assert!(killed > share(50), "{killed} were killed");
@@ -407,9 +407,9 @@ fn a_planned_kill_happens_even_if_its_sync_returns_after_the_end_of_the_faults()
 fn a_node_outside_the_final_majority_stays_paused_even_if_it_starts_late() {
     for seed in 1..=share(20) {
         let cut = Fault::CrashLoop { target: Target::All, steps: vec![0, 0], down_us: 70_000 };
-        let plan = story(seed, [(7_920_000, cut)]);
-        let rest = vec![MinorityState::Paused; plan.node_count];
-        let report = run(&Plan { rest, ..plan });
+        let plan = plan_with(seed, [(7_920_000, cut)]);
+        let minority_states = vec![MinorityState::Paused; plan.node_count];
+        let report = run(&Plan { minority_states, ..plan });
         assert!(report.effects[Effect::RecoveryInterrupted] > 0, "{report:?}");
     }
 }
@@ -431,8 +431,8 @@ fn disks_that_were_full_until_the_end_of_the_faults_accept_writes_again() {
                 },
             )
         };
-        let mut plan = story(seed, [full(1), full(2)]);
-        plan.workload.calls_per_s = 50;
+        let mut plan = plan_with(seed, [full(1), full(2)]);
+        plan.workload.requests_per_s = 50;
         plan.workload.padding_len = 60;
         refused += run(&plan).not_done;
     }
@@ -444,9 +444,9 @@ fn disks_that_were_full_until_the_end_of_the_faults_accept_writes_again() {
 #[test]
 fn long_values_in_transit_on_slow_links_block_nothing_after_the_end_of_the_faults() {
     for seed in 1..=share(5) {
-        let mut plan = story(seed, []);
+        let mut plan = plan_with(seed, []);
         plan.network.links.fill(LinkQuality { bytes_per_ms: Some(20), ..LinkQuality::GOOD });
-        plan.workload.calls_per_s = 5;
+        plan.workload.requests_per_s = 5;
         plan.workload.padding_len = 900_000;
         run(&plan);
     }
@@ -461,7 +461,7 @@ fn machines_that_have_all_moved_find_each_other_if_one_address_is_known() {
             exchange: seed % 2 == 0,
             down_us: vec![10_000 * seed; 3],
         };
-        let report = run(&story(seed, [(3_000_000, moved)]));
+        let report = run(&plan_with(seed, [(3_000_000, moved)]));
         assert!(
             report.effects[Effect::AddressChanged] == 3
                 && report.effects[Effect::SeedAnswered] >= 2,
@@ -479,7 +479,7 @@ fn a_new_member_gets_another_address_if_a_wiped_member_still_holds_its_address()
         let moved = Fault::Move { nodes: vec![1, 2], exchange: true, down_us: vec![50_000; 5] };
         let removed = Fault::RemoveMember { node: 1, away_us: 100_000 };
         let Plan { kinds, faults, .. } =
-            story(seed, [(3_000_000, wiped), (4_000_000, moved), (6_000_000, removed)]);
+            plan_with(seed, [(3_000_000, wiped), (4_000_000, moved), (6_000_000, removed)]);
         let report = run(&Plan { kinds, faults, ..Plan::calm(seed, 5) });
         assert_eq!(
             (report.effects[Effect::AddressChanged], report.effects[Effect::MemberAdded]),
@@ -494,14 +494,14 @@ fn the_level_rises_after_a_rolling_upgrade_unless_it_is_pinned_to_allow_a_downgr
     let install =
         |level| Fault::Install { order: vec![1, 2, 0], level, every_us: 400_000, down_us: 50_000 };
     for seed in 1..=share(10) {
-        let report = run(&story(
+        let report = run(&plan_with(
             seed,
             [(2_000_000, install(LEVEL_MAX + 1)), (4_000_000, install(LEVEL_MAX))],
         ));
         assert_eq!(report.effects[Effect::LevelRaised], 1, "{report:?}");
         assert!(report.effects[Effect::ProgramTooOld] > 0, "{report:?}");
         let pin = Fault::PinLevel { level: Some(LEVEL_MAX) };
-        let report = run(&story(
+        let report = run(&plan_with(
             seed,
             [
                 (1_500_000, pin),
@@ -521,7 +521,7 @@ fn the_level_rises_after_a_rolling_upgrade_unless_it_is_pinned_to_allow_a_downgr
 fn a_cluster_recovered_from_a_surviving_disk_refuses_the_old_members() {
     for seed in 1..=share(10) {
         let lost = Fault::LoseMajority { order: vec![1, 2, 0], down_us: 300_000, come_back: true };
-        let report = run(&story(seed, [(4_000_000, lost)]));
+        let report = run(&plan_with(seed, [(4_000_000, lost)]));
         assert_eq!(
             (report.effects[Effect::ClusterRecovered], report.effects[Effect::JoinedNewCluster]),
             (1, 2),
@@ -534,7 +534,7 @@ fn a_cluster_recovered_from_a_surviving_disk_refuses_the_old_members() {
 #[test]
 fn reinitialising_the_first_member_as_a_new_cluster_does_not_disrupt_the_old_one() {
     for seed in 1..=share(10) {
-        let report = run(&story(seed, [(3_000_000, Fault::FoundAgain { for_us: 2_500_000 })]));
+        let report = run(&plan_with(seed, [(3_000_000, Fault::FoundAgain { for_us: 2_500_000 })]));
         assert!(report.effects[Effect::OldMemberRefused] > 0, "{report:?}");
         assert_eq!(report.effects[Effect::MemberReplaced], 1, "{report:?}");
     }
@@ -557,7 +557,7 @@ fn a_cluster_recovered_twice_refuses_the_members_from_the_first_recovery() {
         let faults = (0..starts)
             .map(kill)
             .chain([(3_000_000, lost(vec![1, 2, 0])), (7_000_000, lost(vec![1, 0, 2]))]);
-        let report = run(&story(starts, faults));
+        let report = run(&plan_with(starts, faults));
         assert_eq!(report.effects[Effect::ClusterRecovered], 2, "{report:?}");
     }
 }
@@ -569,7 +569,7 @@ fn recovery_from_a_lost_majority_loses_only_the_writes_that_no_survivor_has() {
         let cut = Fault::Cut { cut: Cut::Isolate(Target::Node(0)), for_us: 3_000_000 };
         let lost = Fault::LoseMajority { order: vec![1, 2, 0], down_us: 300_000, come_back: false };
         lost_writes +=
-            run(&story(seed, [(3_000_000, cut), (4_000_000, lost)])).effects[Effect::WriteLost];
+            run(&plan_with(seed, [(3_000_000, cut), (4_000_000, lost)])).effects[Effect::WriteLost];
     }
     assert!(lost_writes > share(10), "{lost_writes}");
 }

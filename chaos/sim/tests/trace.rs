@@ -16,21 +16,21 @@ fn traced(plan: &Plan, slice_us: u64) -> (Vec<String>, Report) {
 fn a_trace_does_not_change_the_run() {
     let plan = Plan::draw(5, 3, Profile::Default);
     let unseen = sim::run(&plan).unwrap_or_else(|failure| panic!("{failure}"));
-    let (story, seen) = traced(&plan, u64::MAX);
+    let (events, seen) = traced(&plan, u64::MAX);
     assert_eq!(unseen, seen);
     // The number of slices does not matter either.
     let (in_slices, seen) = traced(&plan, 70_001);
-    assert_eq!((unseen, story), (seen, in_slices));
+    assert_eq!((unseen, events), (seen, in_slices));
 }
 
 #[test]
 fn a_trace_uses_the_notation_of_the_logs() {
-    let (story, _) = traced(&Plan::calm(1, 3), u64::MAX);
+    let (events, _) = traced(&Plan::calm(1, 3), u64::MAX);
     let has = |words: &str| {
         assert!(
-            story.iter().any(|line| line.contains(words)),
+            events.iter().any(|line| line.contains(words)),
             "nothing says {words:?} in\n{}",
-            story[..200].join("\n")
+            events[..200].join("\n")
         )
     };
     has("n1 starts, incarnation 1");
@@ -39,7 +39,7 @@ fn a_trace_uses_the_notation_of_the_logs() {
     has("accepted t1 to i5");
     has(" leader i6/t1, t1, commit i5, applied i5");
     has("all faults are over");
-    let times: Vec<f64> = story
+    let times: Vec<f64> = events
         .iter()
         .map(|line| line.split_whitespace().next().unwrap().parse().expect("seconds"))
         .collect();

@@ -52,7 +52,7 @@ enum Crashes {
 
 /// Returns the rare paths in a run of the profile `storm`, either without kills and power cuts, or
 /// only with those that a certain event triggers.
-fn reached_by_waiting(seed: u64, crashes: Crashes) -> Reached {
+fn reached_with(seed: u64, crashes: Crashes) -> Reached {
     let mut plan = Plan::draw(seed, 5, Profile::Storm);
     for planned in &mut plan.faults {
         match planned.fault {
@@ -85,9 +85,7 @@ fn triggered_crashes_reach_rare_paths_that_are_missed_without_them() {
         "an interrupted installation is finished at start",
     ] {
         let is_reached = |seed, crashes| {
-            reached_by_waiting(seed, crashes)
-                .counts()
-                .any(|(name, count)| name == path && count > 0)
+            reached_with(seed, crashes).counts().any(|(name, count)| name == path && count > 0)
         };
         let wanted = effort::share(3);
         let only_with = (420..600).filter(|seed| {
@@ -111,7 +109,7 @@ fn slow_links_depose_no_leader() {
             link.bytes_per_ms = Some(256);
         }
         plan.workload.padding_len = 500_000;
-        plan.workload.calls_per_s = 1;
+        plan.workload.requests_per_s = 1;
         let report = run(&plan).unwrap_or_else(|failure| panic!("{failure}"));
         assert!(
             report.acknowledged > 0 && report.leader_changes <= 1,

@@ -62,7 +62,7 @@ pub(super) fn write(
     }
     let cannot = |error| cannot_write(dir, &error);
     let mut files = Artifacts::create_in(dir.into()).map_err(cannot)?;
-    let recording = run.history();
+    let recording = run.recording();
     files.record(recording.ops())?;
     files.flush()?;
     let about = json!({"title": "kvraft, simulated", "seed": seed, "replay": recipe.command(seed)});
@@ -83,7 +83,7 @@ pub(super) fn write(
     files.json("result.json", &result).map_err(cannot)?;
     files.lines("faults.jsonl", &faults).map_err(cannot)?;
     files.lines("leaders.jsonl", &leaders).map_err(cannot)?;
-    files.lines("recording.json", &[run.take_recording()]).map_err(cannot)?;
+    files.lines("recording.json", &[run.take_playback()]).map_err(cannot)?;
     let verdict = (exit == Exit::Violation).then(|| checker::check(&recording, &Limits::default()));
     let page = dir.join(report::FILE);
     let table = report::write(&Records::read(dir)?, recording.ops(), verdict.as_ref(), &page)?;

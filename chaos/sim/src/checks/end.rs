@@ -9,26 +9,26 @@ use clerk::{ClerkError, Range};
 use node::limits::{CLIENT_SCANS_MAX, SCAN_IDLE_US_MAX};
 use raft::{Index, Term};
 
-use crate::checks::history::history;
+use crate::checks::history::recording;
 use crate::checks::ledger::value_of;
 use crate::clients::clerks;
 use crate::clients::contents::shorten;
 use crate::faults::effects::Effect;
 use crate::faults::recovery;
 use crate::machine::Host;
-use crate::report::failure::{FailureKind, broken, must};
-use crate::report::words::{Named, ended, instead, shown, tried};
+use crate::report::failure::{FailureKind, fail_run, must};
+use crate::report::words::{ShowWriteId, ended, instead, shown, tried};
 use crate::world::World;
 
 /// The time limit for each of the final requests: a write, and a scan of all keys.
-const LAST_CALLS_US: u64 = 10_000_000;
+const FINAL_REQUESTS_US: u64 = 10_000_000;
 
 /// The interval of the seeds whose recording is also checked without the help of log positions.
-const ANSWERS_ALONE_EVERY: u64 = 16;
+const WITHOUT_POSITIONS_EVERY: u64 = 16;
 
 /// The limits of a linearizability search without log positions, which allow some milliseconds per
 /// key.
-const ANSWERS_ALONE: Limits = Limits { steps_max: 20_000, states_max: 20_000 };
+const LIMITS_WITHOUT_POSITIONS: Limits = Limits { steps_max: 20_000, states_max: 20_000 };
 
 /// Returns whether all members have applied the whole log, and no request, repair or change is
 /// pending.
@@ -75,7 +75,7 @@ pub(crate) fn describe(world: &World) -> String {
 
 /// Makes the final requests and runs all checks of the end of a run.
 pub(crate) fn judge(world: &mut World) {
-    last_calls(world);
+    make_final_requests(world);
     world.report.simulated_us = world.now_us;
     world.report.reached = std::mem::take(&mut world.checker.reached);
     world.report.effects[Effect::LevelRaised] = world.clerks.ledger.levels.raised_count;
@@ -110,17 +110,17 @@ pub(crate) fn judge(world: &mut World) {
     );
     compare_states(world);
     judge_outcomes(world);
-    judge_history(world);
+    judge_recording(world);
 }
 
 /// Makes one more write, and a scan of all keys on every running node.
-fn last_calls(world: &mut World) {
+fn make_final_requests(world: &mut World) {
     let up = |(_, host): &(usize, &Host)| host.process.is_some() && !host.refused;
     let nodes: Vec<usize> =
         world.hosts.iter().enumerate().filter(up).map(|(node, _)| node).collect();
     recovery::begin_last_write(world);
-    if !world.until(world.now_us + LAST_CALLS_US, recovery::last_write_is_done) {
-        broken(
+    if !world.until(world.now_us + FINAL_REQUESTS_US, recovery::last_write_is_done) {
+        fail_run(
             FailureKind::Liveness,
             "a cluster without faults must serve requests",
             recovery::liveness_report(world),
@@ -133,9 +133,9 @@ fn last_calls(world: &mut World) {
         .iter()
         .filter_map(|host| host.process.as_ref())
         .any(|node| node.open_scans() >= CLIENT_SCANS_MAX);
-    let wait_us = LAST_CALLS_US + if may_refuse_scans { SCAN_IDLE_US_MAX } else { 0 };
-    if !world.until(world.now_us + wait_us, |world| world.clerks.followers_are_current()) {
-        broken(
+    let wait_us = FINAL_REQUESTS_US + if may_refuse_scans { SCAN_IDLE_US_MAX } else { 0 };
+    if !world.until(world.now_us + wait_us, |world| world.clerks.watchers_are_current()) {
+        fail_run(
             FailureKind::Liveness,
             "clients that follow a range must learn of every change",
             recovery::liveness_report(world),
@@ -147,7 +147,7 @@ fn last_calls(world: &mut World) {
 /// Scans all keys on these nodes. A scan may be lost if its limits are small and a lease expires
 /// meanwhile, and is then made again.
 fn scan_at(world: &mut World, mut nodes: Vec<usize>) {
-    let end_us = world.now_us + LAST_CALLS_US;
+    let end_us = world.now_us + FINAL_REQUESTS_US;
     while !nodes.is_empty() {
         let scan = |world: &mut World, node: usize| {
             let clerk = clerks::add_clerk(world, Some(node));
@@ -168,7 +168,7 @@ fn scan_at(world: &mut World, mut nodes: Vec<usize>) {
             match &call.outcome {
                 Some(Ok(_)) => {}
                 Some(Err(ClerkError::ScanLost { .. })) if world.now_us < end_us => nodes.push(node),
-                outcome => broken(
+                outcome => fail_run(
                     FailureKind::Liveness,
                     "a cluster without faults must serve requests",
                     format!("{call}: {}", ended(outcome.as_ref())),
@@ -246,8 +246,8 @@ pub(crate) fn judge_outcomes(world: &World) {
         if let (Some(fence), Some(fenced_at)) = (call.fence, call.fenced_at) {
             let late = world.clerks.ledger.effects_before(fence).find(|(_, at)| fenced_at < **at);
             if let Some((late, at)) = late {
-                let fence = Named(fence);
-                let late = Named(*late);
+                let fence = ShowWriteId(fence);
+                let late = ShowWriteId(*late);
                 must!(
                     false,
                     "a write of a bulk load must not take effect after its fence",
@@ -261,24 +261,25 @@ pub(crate) fn judge_outcomes(world: &World) {
 /// Checks that the recording is linearizable. With positions the order of the operations is known,
 /// and checking it is fast. For some seeds the checker must also find an order without positions,
 /// within its limits.
-pub(crate) fn judge_history(world: &mut World) {
+pub(crate) fn judge_recording(world: &mut World) {
     let clerks = &world.clerks;
-    let verdict = checker::check(&history(&clerks.calls, Some(&clerks.ledger)), &Limits::default());
+    let verdict =
+        checker::check(&recording(&clerks.calls, Some(&clerks.ledger)), &Limits::default());
     if let Verdict::Unknown(why) = verdict {
-        broken(FailureKind::Undecided, "linearizable", why.to_string());
+        fail_run(FailureKind::Undecided, "linearizable", why.to_string());
     }
-    hold(&verdict);
-    if world.plan.seed.is_multiple_of(ANSWERS_ALONE_EVERY) {
+    check_verdict(&verdict);
+    if world.plan.seed.is_multiple_of(WITHOUT_POSITIONS_EVERY) {
         // Checking each key alone is sufficient (Herlihy and Wing 1990, locality), and one key with
         // too many concurrent calls hides no other.
-        let answers = history(&clerks.calls, None).without_positions();
+        let answers = recording(&clerks.calls, None).without_positions();
         for key in clerks.ledger.keys().map(|key| shorten(key)) {
             let mut of_key = Recording::new();
             for op in answers.ops().iter().filter_map(|op| on_key(op, &key)) {
                 of_key.push(op).expect("it was one already");
             }
-            let verdict = checker::check(&of_key, &ANSWERS_ALONE);
-            hold(&verdict);
+            let verdict = checker::check(&of_key, &LIMITS_WITHOUT_POSITIONS);
+            check_verdict(&verdict);
             if verdict == Verdict::Linearizable {
                 world.report.keys_alone += 1;
             } else {
@@ -287,7 +288,7 @@ pub(crate) fn judge_history(world: &mut World) {
         }
         // Transactions and scans connect keys: together they may contradict each other although
         // each key is correct.
-        hold(&checker::check(&answers, &ANSWERS_ALONE));
+        check_verdict(&checker::check(&answers, &LIMITS_WITHOUT_POSITIONS));
     }
 }
 
@@ -305,7 +306,7 @@ fn list(positions: &[Index]) -> String {
     positions.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and at ")
 }
 
-fn hold(verdict: &Verdict) {
+fn check_verdict(verdict: &Verdict) {
     if let Verdict::Violation(violation) = verdict {
         must!(false, "linearizable", "{violation}");
     }

@@ -15,7 +15,7 @@ use wire::{
     Txn, Write, WriteError,
 };
 
-use crate::checks::ledger::{Identity, Ledger, own_ttl_ms};
+use crate::checks::ledger::{Ledger, SessionSeq, own_ttl_ms};
 use crate::checks::lists;
 use crate::checks::pages;
 use crate::checks::past;
@@ -29,7 +29,7 @@ use crate::clients::workload::{LEASED, RequestGenerator, Workload};
 use crate::faults::effects::Effect;
 use crate::report::Report;
 use crate::report::failure::must;
-use crate::report::words::{Named, ShowWritten, tried};
+use crate::report::words::{ShowWriteId, ShowWritten, tried};
 use crate::world::World;
 use crate::world::event::{Due, Event};
 
@@ -43,25 +43,25 @@ const NEVER_WRITTEN: &[u8] = b"never written";
 /// before.
 pub(crate) fn note_request(world: &mut World, request: &wire::Request<'_>) {
     if let wire::Request::Write { command } = request
-        && let Ok(Command::Write { write_id: call, .. }) = Command::decode(command)
+        && let Ok(Command::Write { write_id, .. }) = Command::decode(command)
     {
-        let is_first = world.clerks.asked.insert((call.session, call.seq));
+        let is_first = world.clerks.received_writes.insert((write_id.session, write_id.seq));
         world.report.retries += u64::from(!is_first);
     }
 }
 
 /// Counts the outcome of a finished call, and checks it against the ledger. The call may still be
 /// resumed.
-pub(crate) fn note_outcome(world: &mut World, place: usize) {
-    note_resumed(world, place);
-    check_forgotten(world, place);
+pub(crate) fn note_outcome(world: &mut World, call_index: usize) {
+    note_resumed(world, call_index);
+    check_forgotten(world, call_index);
     world.report.calls += 1;
-    let call = &world.clerks.calls[place];
+    let call = &world.clerks.calls[call_index];
     let mut judge = Judge {
         call,
         ledger: &world.clerks.ledger,
         workload: &world.plan.workload,
-        asks: &mut world.clerks.asks,
+        generator: &mut world.clerks.generator,
         report: &mut world.report,
     };
     match call.outcome.as_ref().expect("it is over") {
@@ -69,20 +69,20 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
         // A read by time may be refused only if some wall clock is wrong.
         Err(ClerkError::Rejected { reason: RejectedReason::UnreliableTime })
             if world.hosts.iter().any(|host| host.clock.wall_us(world.now_us) != world.now_us) => {}
-        Err(ClerkError::Unknown { .. }) => note_unknown(world, place),
+        Err(ClerkError::Unknown { .. }) => note_unknown(world, call_index),
         Err(
             ClerkError::NotDone { .. }
             | ClerkError::ScanLost { .. }
             | ClerkError::Conflict { .. }
             | ClerkError::BufferLost { .. },
-        ) => note_not_done(world, place),
+        ) => note_not_done(world, call_index),
         Err(error) => judge.check_refusal(error),
     }
 }
 
 /// Records from where on a finished call's fence holds, and counts the call if it was resumed.
-fn note_resumed(world: &mut World, place: usize) {
-    let call = &mut world.clerks.calls[place];
+fn note_resumed(world: &mut World, call_index: usize) {
+    let call = &mut world.clerks.calls[call_index];
     call.fenced_at = match &call.outcome {
         Some(Ok(Reply::Written(written))) => Some(written.position),
         Some(Ok(Reply::Transacted { written, .. })) => Some(written.position),
@@ -101,20 +101,20 @@ fn note_resumed(world: &mut World, place: usize) {
 }
 
 /// Counts a call of unknown outcome, and retries the final write during a membership change.
-fn note_unknown(world: &mut World, place: usize) {
+fn note_unknown(world: &mut World, call_index: usize) {
     world.report.unknown += 1;
     // The operator may switch off a removed node that has just taken the write. A session
     // that began at its old state may have expired.
-    if world.last_write == Some(place) && world.member_change.is_some() {
+    if world.last_write == Some(call_index) && world.member_change.is_some() {
         world.report.last_writes_lost += 1;
         world.after(LAST_WRITE_AGAIN_US, Event::Clerks(Due::LastWrite));
     }
 }
 
 /// Counts a call that had no effect, and retries it if it is the final write.
-fn note_not_done(world: &mut World, place: usize) {
+fn note_not_done(world: &mut World, call_index: usize) {
     world.report.not_done += 1;
-    if world.last_write == Some(place) {
+    if world.last_write == Some(call_index) {
         world.after(LAST_WRITE_AGAIN_US, Event::Clerks(Due::LastWrite));
     }
 }
@@ -124,7 +124,7 @@ struct Judge<'a> {
     call: &'a Call,
     ledger: &'a Ledger,
     workload: &'a Workload,
-    asks: &'a mut RequestGenerator,
+    generator: &'a mut RequestGenerator,
     report: &'a mut Report,
 }
 
@@ -210,13 +210,13 @@ impl Judge<'_> {
     fn remember_written(&mut self, written: &Written) {
         let Judge { call, ledger, .. } = *self;
         if granted_ttl_ms(&call.request).is_some() && clerk::internal::effective(*written).is_ok() {
-            self.asks.granted(LeaseId::granted_at(written.position));
+            self.generator.granted(LeaseId::granted_at(written.position));
         }
         if let Some(wire::Op::Lease(LeaseOp::GrantAs { lease, .. })) = call.request.op() {
-            self.asks.granted(lease);
+            self.generator.granted(lease);
         }
         if matches!(call.request.op(), Some(wire::Op::Lock(LockOp::Claim { .. }))) {
-            self.asks.claimed(written.position);
+            self.generator.claimed(written.position);
         }
         for key in call.request.op().map(|op| op.keys()).unwrap_or_default() {
             self.report.longest_key = self.report.longest_key.max(key.len());
@@ -225,7 +225,7 @@ impl Judge<'_> {
                 .map(|value| (&value.value[..], value.version));
             self.report.longest_value =
                 self.report.longest_value.max(value.map_or(0, |(value, _)| value.len()));
-            self.asks.saw(key, value);
+            self.generator.saw(key, value);
         }
     }
 
@@ -249,7 +249,7 @@ impl Judge<'_> {
         let Some(Query::Get { keys, .. }) = call.request.query() else { panic!("{call}") };
         for key in keys.iter() {
             let found = records.iter().find(|record| record.key == key);
-            self.asks.saw(key, found.map(|found| (&found.value[..], found.version)));
+            self.generator.saw(key, found.map(|found| (&found.value[..], found.version)));
         }
         let values = || records.iter().map(|record| &record.value[..]);
         self.report.longest_value =
@@ -355,7 +355,7 @@ impl Judge<'_> {
 
 /// Checks that a lease has not expired early: its whole TTL must have passed since its last
 /// successful grant or renewal was requested.
-pub(crate) fn check_timed_out(world: &World, lease: LeaseId) {
+pub(crate) fn check_expiry(world: &World, lease: LeaseId) {
     let fastest_permille =
         world.plan.clocks.iter().map(|clock| clock.rate_permille).max().unwrap_or(1_000);
     for call in &world.clerks.calls {
@@ -396,14 +396,14 @@ fn ttl_ms(world: &World, lease: LeaseId) -> Option<u64> {
 
 /// Checks that a write is reported as unknown for good only if its session was evicted, or if a
 /// fence follows it.
-fn check_forgotten(world: &World, place: usize) {
-    let call = &world.clerks.calls[place];
+fn check_forgotten(world: &World, call_index: usize) {
+    let call = &world.clerks.calls[call_index];
     let Some(Err(ClerkError::Unknown { resume: None, endpoints })) = &call.outcome else { return };
     if call.request.op().is_none() {
         return; // a request of an operator has no session
     }
     let is_forgotten = endpoints.iter().any(|tried| tried.reason == Reason::SessionExpired);
-    let is_of = |(session, _): Identity| call.identities.iter().any(|(own, _)| *own == session);
+    let is_of = |(session, _): SessionSeq| call.identities.iter().any(|(own, _)| *own == session);
     let is_fenced = || world.clerks.calls.iter().filter_map(|other| other.fence).any(is_of);
     must!(
         is_forgotten || is_fenced(),
@@ -441,7 +441,8 @@ fn check_write(
         is_own,
         "a reply must belong to its request",
         "{call} was answered with the result of the entry at {at}, {}",
-        identity.map_or("which is not a write".into(), |identity| Named(identity).to_string())
+        identity
+            .map_or("which is not a write".into(), |identity| ShowWriteId(identity).to_string())
     );
     let Some(op) = call.request.op() else {
         panic!("a read was answered as a write: {:?}", call.request)
@@ -494,8 +495,8 @@ fn check_write(
 /// Converts all calls to a recording for the linearizability checker. With a ledger, a write of
 /// unknown outcome gets the position at which it was applied, or counts as failed if it was not.
 /// Without one, the recording holds only what the clients know.
-pub(crate) fn history(calls: &[Call], ledger: Option<&Ledger>) -> Recording {
-    let mut history = Recording::new();
+pub(crate) fn recording(calls: &[Call], ledger: Option<&Ledger>) -> Recording {
+    let mut recording = Recording::new();
     // The expiry of a lease deletes keys, and new keys begin above the versions of deleted ones.
     // The checker cannot know that; the ledger does.
     let has_leases = calls
@@ -504,9 +505,9 @@ pub(crate) fn history(calls: &[Call], ledger: Option<&Ledger>) -> Recording {
     let is_renumbered = ledger.is_some_and(|ledger| !ledger.renumbered_at.is_empty());
     for mut operation in calls.iter().filter_map(|call| operation(call, ledger)) {
         operation.version = operation.version.filter(|_| !has_leases && !is_renumbered);
-        history.push(operation).expect("an operation that can be");
+        recording.push(operation).expect("an operation that can be");
     }
-    history
+    recording
 }
 
 /// Converts a call to an operation of the checker, or returns `None` if only the ledger can judge

@@ -45,7 +45,7 @@ pub(crate) enum Grant {
 
 impl Leases {
     /// Returns the leases whose TTL ran out before `time_ms`, and which no longer exist in `after`.
-    pub(crate) fn timed_out<'a>(
+    pub(crate) fn expired<'a>(
         &'a self,
         after: &'a Leases,
         time_ms: u64,

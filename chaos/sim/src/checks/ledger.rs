@@ -17,7 +17,7 @@ use crate::checks::past;
 use crate::checks::writes::{Changes, Expected, Model, as_txn};
 use crate::clients::past::QUIET_HISTORY_BYTES;
 use crate::report::failure::must;
-use crate::report::words::{Named, ShowOp, held, shown};
+use crate::report::words::{ShowOp, ShowWriteId, held, shown};
 
 /// An independent model of the keys and leases at every position, against which each applied entry
 /// is checked.
@@ -34,12 +34,12 @@ pub(crate) struct Ledger {
     /// The leases and claims after each entry that has changed them.
     leases: Vec<(Index, Leases)>,
     /// The leases that have expired and have yet to be checked for early expiry.
-    pub(crate) timed_out: Vec<LeaseId>,
+    pub(crate) expired: Vec<LeaseId>,
     /// The position of each write that took effect.
-    effects: BTreeMap<Identity, Index>,
+    effects: BTreeMap<SessionSeq, Index>,
     /// Renewals of a lease in the same millisecond as another one. The state does not show whether
     /// they had an effect or were refused.
-    unseen: BTreeMap<Identity, Index>,
+    unseen: BTreeMap<SessionSeq, Index>,
     /// The positions at which recovered clusters have begun.
     pub(crate) renumbered_at: Vec<Index>,
     /// Whether any entry has compacted or trimmed the history.
@@ -105,7 +105,7 @@ impl Ledger {
             "on {id}, it fell from {earlier_ms} to {time_ms} ms at {index}"
         );
         let mut ended = leases.pass(time_ms);
-        self.timed_out.extend(before.timed_out(&leases, time_ms));
+        self.expired.extend(before.expired(&leases, time_ms));
         for key in &ended {
             self.set(key, index, None);
         }
@@ -179,7 +179,7 @@ impl Ledger {
     /// Applies a client's write to the model, if the node's state shows that it took effect.
     fn write(
         &mut self,
-        identity: Identity,
+        identity: SessionSeq,
         op: &Op<'_>,
         index: Index,
         state: &State,
@@ -194,7 +194,7 @@ impl Ledger {
                 "a write must take effect at most once",
                 "{} by {} took effect again at {index}",
                 ShowOp(op),
-                Named(identity)
+                ShowWriteId(identity)
             );
         };
         if leases.forbid(op) {
@@ -204,7 +204,7 @@ impl Ledger {
                 "a key must not be written while a cache has a claim on it",
                 "{} by {}, at {index}",
                 ShowOp(op),
-                Named(identity)
+                ShowWriteId(identity)
             );
             return;
         }
@@ -486,21 +486,21 @@ impl Ledger {
     }
 
     /// Returns the position at which this write took effect.
-    pub(crate) fn effect(&self, identity: &Identity) -> Option<Index> {
+    pub(crate) fn effect(&self, identity: &SessionSeq) -> Option<Index> {
         self.effects.get(identity).copied()
     }
 
     /// Returns the position at which this write may have taken effect, even if the state does not
     /// show it.
-    pub(crate) fn possible_effect(&self, identity: &Identity) -> Option<Index> {
+    pub(crate) fn possible_effect(&self, identity: &SessionSeq) -> Option<Index> {
         self.effect(identity).or_else(|| self.unseen.get(identity).copied())
     }
 
     /// Returns the earlier writes of the same session that took effect, and where.
     pub(crate) fn effects_before(
         &self,
-        (session, seq): Identity,
-    ) -> impl Iterator<Item = (&Identity, &Index)> {
+        (session, seq): SessionSeq,
+    ) -> impl Iterator<Item = (&SessionSeq, &Index)> {
         self.effects.range((session, 0)..(session, seq))
     }
 
@@ -519,7 +519,7 @@ impl Ledger {
     }
 
     /// Returns the id of the write at `position`, if that entry is a client's write.
-    pub(crate) fn identity_at(&self, position: Index) -> Option<Identity> {
+    pub(crate) fn identity_at(&self, position: Index) -> Option<SessionSeq> {
         let place = usize::try_from(position.0.checked_sub(1)?).expect("a short log");
         write_in(&self.entries.get(place)?.bytes).map(|(identity, _)| identity)
     }
@@ -535,14 +535,14 @@ fn at(history: &[(Index, Option<Value>)], position: Index) -> Option<&Value> {
     history[..next].last().and_then(|(_, value)| value.as_ref())
 }
 
-fn write_in(entry: &[u8]) -> Option<(Identity, Op<'_>)> {
+fn write_in(entry: &[u8]) -> Option<(SessionSeq, Op<'_>)> {
     let header = EntryHeader::decode(entry).expect("what was applied is an entry");
     if header.kind != EntryKind::Command {
         return None;
     }
     match Command::decode(&entry[ENTRY_HEADER_LEN..]).expect("what was applied is a command") {
-        Command::Write { write_id: call, op } | Command::WriteBy { write_id: call, op, .. } => {
-            Some(((call.session, call.seq), op))
+        Command::Write { write_id, op } | Command::WriteBy { write_id, op, .. } => {
+            Some(((write_id.session, write_id.seq), op))
         }
         Command::Announce(_)
         | Command::SetLevel(_)
@@ -621,4 +621,4 @@ pub(crate) fn own_ttl_ms(op: &Op<'_>) -> Option<u64> {
 }
 
 /// The id of a write: its session and sequence number.
-pub(crate) type Identity = (SessionId, u64);
+pub(crate) type SessionSeq = (SessionId, u64);

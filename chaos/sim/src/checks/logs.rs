@@ -179,13 +179,13 @@ impl Logs {
             last = EntryId { index, term: log.term_at(index).unwrap_or_default() };
         }
         self.elected.insert(term, (raft.id(), last));
-        if let Some(index) = self.owed(term) {
+        if let Some(index) = self.committed_before(term) {
             self.must_hold(raft.id(), term, last, index);
         }
     }
 
     /// Returns the last entry that is known to have been committed before this term.
-    fn owed(&self, term: Term) -> Option<Index> {
+    fn committed_before(&self, term: Term) -> Option<Index> {
         self.committed
             .iter()
             .rposition(|commit| commit.known_in < term)
@@ -264,7 +264,7 @@ mod tests {
     fn a_leader_must_have_the_entries_that_were_committed_before_its_term() {
         // The votes of term 2 may come late, when term 3 has committed already.
         assert_eq!(
-            [1, 2, 3, 4].map(|term| logs().owed(Term(term))),
+            [1, 2, 3, 4].map(|term| logs().committed_before(Term(term))),
             [0, 2, 2, 3].map(|index| Some(Index(index)))
         );
     }
@@ -286,14 +286,14 @@ mod tests {
         // The first node that knew of the commit of 3/t3 had seen term 5 in the same turn.
         let mut logs = logs();
         logs.committed[3].known_in = Term(5);
-        assert_eq!(logs.owed(Term(4)), Some(Index(2)));
+        assert_eq!(logs.committed_before(Term(4)), Some(Index(2)));
         logs.elected.insert(Term(4), (NodeId(2), EntryId { index: Index(4), term: Term(2) }));
         assert!(catch(|| logs.committed_in(Term(3), Index(2))).is_ok(), "nothing new");
         assert!(
             catch(|| logs.committed_in(Term(3), Index(3))).is_err(),
             "the leader of term 4 does not hold it"
         );
-        assert_eq!(logs.owed(Term(4)), Some(Index(3)));
+        assert_eq!(logs.committed_before(Term(4)), Some(Index(3)));
     }
 
     #[test]

@@ -42,7 +42,7 @@ pub(crate) fn leads(message: &Message) -> Option<(Term, Index)> {
 }
 
 /// Checks that the promise in a message is durable on the sender's disk when the message is sent.
-pub(crate) fn is_kept(id: NodeId, to: NodeId, message: &Message, disk: &WatchedDisk) {
+pub(crate) fn check_durable(id: NodeId, to: NodeId, message: &Message, disk: &WatchedDisk) {
     if let Message::AppendReply { outcome: AppendOutcome::Accepted { match_index }, .. } = message {
         let durable = disk.durable_index();
         let rule = "a node must sync entries before it acknowledges them";
@@ -65,7 +65,7 @@ pub(crate) fn is_kept(id: NodeId, to: NodeId, message: &Message, disk: &WatchedD
     );
 }
 
-const TOLD_IS_ON_A_MAJORITY: &str = "an acknowledged write must be on a majority of disks";
+const MAJORITY_RULE: &str = "an acknowledged write must be on a majority of disks";
 
 impl Checker {
     /// Checks that an acknowledged entry would be on enough disks after a power cut now. `holds`
@@ -85,7 +85,7 @@ impl Checker {
             voters < 2 * holders || Index(1) < self.members_index && voters == 2 * holders;
         must!(
             is_enough,
-            TOLD_IS_ON_A_MAJORITY,
+            MAJORITY_RULE,
             "{id} acknowledged {entry}, but a power cut now would leave it on only {holders} of \
              {voters} disks"
         );
@@ -94,7 +94,7 @@ impl Checker {
     /// Records a vote that a node has sent, and checks that it is the node's only vote in the term.
     /// Only sent votes count: one that was decided but neither saved nor sent may be decided again
     /// after a crash.
-    pub(crate) fn hear(&mut self, from: NodeId, Vote { term, candidate }: Vote) {
+    pub(crate) fn check_vote(&mut self, from: NodeId, Vote { term, candidate }: Vote) {
         let vote = *self.votes.entry((from, term)).or_insert(candidate);
         must!(
             vote == candidate,
@@ -105,7 +105,7 @@ impl Checker {
 
     /// Records and checks a node's claim to lead, as seen in a message. The node may have led only
     /// during a turn, between two checks.
-    pub(crate) fn hear_leader(&mut self, from: NodeId, term: Term, commit: Index) {
+    pub(crate) fn check_leader(&mut self, from: NodeId, term: Term, commit: Index) {
         self.leads(from, term);
         self.logs.committed_in(term, commit);
     }
@@ -121,7 +121,7 @@ impl Checker {
         let Some(entry) = self.logs.committed_at(position) else {
             must!(
                 false,
-                TOLD_IS_ON_A_MAJORITY,
+                MAJORITY_RULE,
                 "{id} has acknowledged {position}, which no node has committed"
             );
             return;
@@ -136,7 +136,7 @@ impl Checker {
 
     /// Notes the highest acknowledged position when a node receives a linearizable read, for
     /// checking its reply.
-    pub(crate) fn asked(
+    pub(crate) fn note_request(
         &mut self,
         id: NodeId,
         client: ClientId,
@@ -155,7 +155,7 @@ impl Checker {
 
     /// Checks that the reply to a linearizable read includes every write that was acknowledged
     /// before the read began.
-    pub(crate) fn answered(
+    pub(crate) fn check_read(
         &mut self,
         id: NodeId,
         client: ClientId,
@@ -187,7 +187,7 @@ pub(crate) fn check_reply(
 ) {
     let id = world.hosts[node].identity.node;
     let Reply::Written(written) = reply else {
-        return world.checker.answered(id, client, request_id, reply);
+        return world.checker.check_read(id, client, request_id, reply);
     };
     let hosts = &world.hosts;
     world.checker.acknowledged(id, written.position, |member, entry| is_held(hosts, member, entry));

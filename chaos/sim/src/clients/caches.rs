@@ -300,7 +300,7 @@ pub(crate) fn new_cache(world: &mut World, place: usize) -> Option<Cache> {
 
 /// Submits the requests that a clerk's cache needs now, and schedules the next check.
 pub(crate) fn keep_up(world: &mut World, number: u64) {
-    let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
+    let Some(clerk) = world.clerks.running.get_mut(&number) else { return };
     if let Some(due_us) =
         clerk.cache.as_mut().and_then(|cache| cache.keep_up(world.now_us, &mut clerk.core))
     {
@@ -313,7 +313,7 @@ pub(crate) fn keep_up(world: &mut World, number: u64) {
 pub(crate) fn write_later(world: &mut World, number: u64) -> bool {
     let is_owner = world
         .clerks
-        .living
+        .running
         .get(&number)
         .and_then(|clerk| clerk.cache.as_ref())
         .is_some_and(|cache| cache.is_exclusive);
@@ -324,7 +324,7 @@ pub(crate) fn write_later(world: &mut World, number: u64) -> bool {
         let key = owned_key(&mut world.clerks.rng);
         let value = format!("b{};", world.report.buffered_writes);
         let Some(cache) =
-            world.clerks.living.get_mut(&number).and_then(|clerk| clerk.cache.as_mut())
+            world.clerks.running.get_mut(&number).and_then(|clerk| clerk.cache.as_mut())
         else {
             break;
         };
@@ -342,7 +342,7 @@ pub(crate) fn write_later(world: &mut World, number: u64) -> bool {
 
 /// Flushes a clerk's write buffer, if a flush is due.
 pub(crate) fn write_buffer(world: &mut World, number: u64) {
-    let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
+    let Some(clerk) = world.clerks.running.get_mut(&number) else { return };
     if let Some((request, write)) = clerk.cache.as_mut().and_then(Cache::take_buffer) {
         clerks::submit_checked(world, number, request, Some(write), BUFFER_TIMEOUT_US);
     }
@@ -371,7 +371,7 @@ pub(crate) fn check_buffered(
 pub(crate) fn read_cached(world: &mut World, number: u64, request: &Request) -> Option<Reply> {
     let Request::Read(Query::Get { keys, stale: false }) = request else { return None };
     let key = keys.single()?;
-    world.clerks.living.get(&number)?.cache.as_ref()?.set_used(key);
+    world.clerks.running.get(&number)?.cache.as_ref()?.set_used(key);
     let value = read_memory(world, number, key)?;
     // The memory may have been filled long before, and shows the state of this moment.
     Some(Reply::Records {
@@ -385,7 +385,7 @@ pub(crate) fn read_cached(world: &mut World, number: u64, request: &Request) -> 
 /// miss.
 fn read_memory(world: &mut World, number: u64, key: &[u8]) -> Option<Option<KeyRecord>> {
     let Reading { record: value, .. } =
-        world.clerks.living.get(&number)?.cache.as_ref()?.read(world.now_us, key)?;
+        world.clerks.running.get(&number)?.cache.as_ref()?.read(world.now_us, key)?;
     let latest = world.clerks.ledger.value(key);
     must!(
         value.clone().map(value_of).as_ref() == latest,
@@ -404,7 +404,7 @@ pub(crate) fn check_caches(world: &mut World) {
     let cached = |clerk: &Clerk| clerk.cache.as_ref().map(|cache| cache.prefix);
     let caches: Vec<(u64, &[u8])> = world
         .clerks
-        .living
+        .running
         .iter()
         .filter_map(|(number, clerk)| Some((*number, cached(clerk)?)))
         .collect();

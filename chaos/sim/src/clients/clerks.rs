@@ -14,15 +14,15 @@ use wire::command::SessionId;
 use wire::{WriteOutcome, Written};
 
 use crate::checks::history;
-use crate::checks::ledger::{Identity, Ledger};
+use crate::checks::ledger::{Ledger, SessionSeq};
 use crate::clients::caches::{Cache, OwnWrite};
 use crate::clients::connections::Connections;
-use crate::clients::follower::Follower;
+use crate::clients::follower::Watcher;
 use crate::clients::workload::{RequestGenerator, range};
 use crate::clients::{caches, connections};
 use crate::faults::recovery;
 use crate::report::trace::{Seconds, record};
-use crate::report::words::ShowCall;
+use crate::report::words::ShowClerkRequest;
 use crate::world::World;
 use crate::world::event::{Death, Due, Event};
 
@@ -30,21 +30,21 @@ use crate::world::event::{Death, Due, Event};
 pub(crate) struct Clerks {
     pub(crate) rng: Rng,
     pub(crate) connections: Connections,
-    pub(crate) living: BTreeMap<u64, Clerk>,
+    pub(crate) running: BTreeMap<u64, Clerk>,
     /// The numbers of the clerks that run the random workload.
-    pub(crate) hired: Vec<u64>,
+    pub(crate) workload_clerks: Vec<u64>,
     /// Nodes that no clerk can reach.
     pub(crate) unreachable: BTreeSet<usize>,
     /// The replies to the requests that a script has sent without a clerk, by request id.
-    pub(crate) told: BTreeMap<u64, Reply>,
+    pub(crate) script_replies: BTreeMap<u64, Reply>,
     pub(crate) last_clerk: u64,
     /// All calls, in the order in which they were made.
     pub(crate) calls: Vec<Call>,
-    pub(crate) asks: RequestGenerator,
+    pub(crate) generator: RequestGenerator,
     /// The number of writes that are scheduled to be resumed by their tokens.
     pub(crate) resumes_due: usize,
     /// The ids of the writes that any node has received, for counting retries.
-    pub(crate) asked: BTreeSet<Identity>,
+    pub(crate) received_writes: BTreeSet<SessionSeq>,
     pub(crate) ledger: Ledger,
 }
 
@@ -61,11 +61,11 @@ pub(crate) struct Clerk {
     /// as a new client.
     pub(crate) unknown_count: u64,
     /// The watch of a range that this clerk runs besides its other requests, if any.
-    pub(crate) follower: Option<Follower>,
+    pub(crate) watcher: Option<Watcher>,
     /// The clerk's cache of keys, if it has one.
     pub(crate) cache: Option<Cache>,
     /// Whether the clerk is removed after its only request.
-    pub(crate) is_guest: bool,
+    pub(crate) is_one_shot: bool,
     /// Whether the clerk uses one session for all its writes, as `kvcli load` does.
     pub(crate) is_loader: bool,
 }
@@ -81,7 +81,7 @@ pub(crate) struct Call {
     pub(crate) returned_us: Option<u64>,
     pub(crate) outcome: Option<Result<Reply, ClerkError>>,
     /// All write ids under which the request was sent.
-    pub(crate) identities: Vec<Identity>,
+    pub(crate) identities: Vec<SessionSeq>,
     /// The node that answered.
     pub(crate) node: Option<usize>,
     /// The pages of a range read that have arrived so far, merged into one.
@@ -89,7 +89,7 @@ pub(crate) struct Call {
     pub(crate) resumes: u32,
     /// The id of this write, if it resumes a bulk load. No earlier write of its session may take
     /// effect after it.
-    pub(crate) fence: Option<Identity>,
+    pub(crate) fence: Option<SessionSeq>,
     /// The position after which `fence` forbids the earlier writes of its session.
     pub(crate) fenced_at: Option<Index>,
 }
@@ -97,7 +97,7 @@ pub(crate) struct Call {
 /// Formats the call with its clerk, its request as a command line, and its start time.
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let call = ShowCall(&self.request);
+        let call = ShowClerkRequest(&self.request);
         let at = Seconds(self.called_us);
         write!(f, "c{} {call}, sent at {at} s", self.clerk)
     }
@@ -115,15 +115,15 @@ impl Clerks {
         Clerks {
             rng: Rng::with_seed(seed ^ 0xc1e2_c500),
             connections: Connections::default(),
-            living: BTreeMap::new(),
-            hired: Vec::new(),
+            running: BTreeMap::new(),
+            workload_clerks: Vec::new(),
             unreachable: BTreeSet::new(),
-            told: BTreeMap::new(),
+            script_replies: BTreeMap::new(),
             last_clerk: 0,
             calls: Vec::new(),
-            asks: RequestGenerator::default(),
+            generator: RequestGenerator::default(),
             resumes_due: 0,
-            asked: BTreeSet::new(),
+            received_writes: BTreeSet::new(),
             ledger: Ledger::default(),
         }
     }
@@ -131,43 +131,43 @@ impl Clerks {
     /// Returns whether no request is pending, and none will be resumed. The endless requests of
     /// watchers do not count.
     pub(crate) fn are_idle(&self) -> bool {
-        self.resumes_due == 0 && self.living.values().all(|clerk| clerk.in_flight.is_empty())
+        self.resumes_due == 0 && self.running.values().all(|clerk| clerk.in_flight.is_empty())
     }
 
     /// Returns whether all watching clerks have seen every change in their ranges.
-    pub(crate) fn followers_are_current(&self) -> bool {
-        self.living
+    pub(crate) fn watchers_are_current(&self) -> bool {
+        self.running
             .values()
-            .filter_map(|clerk| clerk.follower.as_ref())
-            .all(|follower| follower.is_current(&self.ledger))
+            .filter_map(|clerk| clerk.watcher.as_ref())
+            .all(|watcher| watcher.is_current(&self.ledger))
     }
 
     pub(crate) fn describe(&self) -> String {
         let under_way = |clerk: &Clerk| {
-            let calls = clerk.in_flight.iter().map(|(call, place)| {
+            let calls = clerk.in_flight.iter().map(|(call, index)| {
                 let tried: Vec<String> =
                     clerk.core.tried(*call).iter().map(ToString::to_string).collect();
-                format!("{}: {}\n", self.calls[*place], tried.join("; "))
+                format!("{}: {}\n", self.calls[*index], tried.join("; "))
             });
             calls.collect::<String>()
         };
-        self.living.values().map(under_way).collect()
+        self.running.values().map(under_way).collect()
     }
 
     pub(crate) fn is_cut(&self, clerk: u64, node: usize) -> bool {
         self.unreachable.contains(&node)
-            || self.living.get(&clerk).is_some_and(|clerk| clerk.cut_from.contains(&node))
+            || self.running.get(&clerk).is_some_and(|clerk| clerk.cut_from.contains(&node))
     }
 
     /// Cuts a clerk off from these nodes, if it still exists.
     pub(crate) fn cut(&mut self, clerk: u64, nodes: BTreeSet<usize>) {
-        if let Some(clerk) = self.living.get_mut(&clerk) {
+        if let Some(clerk) = self.running.get_mut(&clerk) {
             clerk.cut_from = nodes;
         }
     }
 
     pub(crate) fn connections_of(&self, clerk: u64) -> Vec<u64> {
-        self.living
+        self.running
             .get(&clerk)
             .map(|clerk| clerk.connections.values().copied().collect())
             .unwrap_or_default()
@@ -175,14 +175,14 @@ impl Clerks {
 
     /// Removes a closed connection from its clerk.
     pub(crate) fn forget(&mut self, clerk: u64, connection: ConnectionId) {
-        if let Some(clerk) = self.living.get_mut(&clerk) {
+        if let Some(clerk) = self.running.get_mut(&clerk) {
             clerk.connections.remove(&connection);
         }
     }
 
     /// Notes that the next reply that a clerk reads comes from this node.
     pub(crate) fn hears(&mut self, clerk: u64, node: usize) {
-        if let Some(clerk) = self.living.get_mut(&clerk) {
+        if let Some(clerk) = self.running.get_mut(&clerk) {
             clerk.hears = Some(node);
         }
     }
@@ -192,35 +192,35 @@ impl Clerks {
 const RESUMES_MAX: u32 = 2;
 
 /// The longest timeout of a watcher's request. Its watches wait for half of it.
-const FOLLOWER_TIMEOUT_US_MAX: u64 = 10_000_000;
+const WATCHER_TIMEOUT_US_MAX: u64 = 10_000_000;
 
 /// Creates the clerks of the workload.
 pub(crate) fn start_workload(world: &mut World) {
-    for place in 0..world.plan.workload.clerk_count {
-        let follower = new_follower(world, place);
-        let clerk = hire(world, place, follower);
-        world.clerks.hired.push(clerk);
+    for index in 0..world.plan.workload.clerk_count {
+        let watcher = new_watcher(world, index);
+        let clerk = add_workload_clerk(world, index, watcher);
+        world.clerks.workload_clerks.push(clerk);
     }
     if world.plan.workload.clerk_count > 0 {
-        world.after(0, Event::Clerks(Due::Call));
+        world.after(0, Event::Clerks(Due::Submit));
     }
     next_clerk_fault(world);
 }
 
 /// Creates a watcher for the clerk with this index in the workload, if it should have one.
-fn new_follower(world: &mut World, place: usize) -> Option<Follower> {
+fn new_watcher(world: &mut World, index: usize) -> Option<Watcher> {
     let workload = &world.plan.workload;
-    (place < workload.follower_count).then(|| Follower::new(range(workload, &mut world.clerks.rng)))
+    (index < workload.watcher_count).then(|| Watcher::new(range(workload, &mut world.clerks.rng)))
 }
 
 /// Adds a clerk of the workload.
-fn hire(world: &mut World, place: usize, follower: Option<Follower>) -> u64 {
+fn add_workload_clerk(world: &mut World, index: usize, watcher: Option<Watcher>) -> u64 {
     let number = add_clerk(world, None);
-    let cache = caches::new_cache(world, place);
-    let clerk = world.clerks.living.get_mut(&number).expect("it was just added");
-    clerk.follower = follower;
+    let cache = caches::new_cache(world, index);
+    let clerk = world.clerks.running.get_mut(&number).expect("it was just added");
+    clerk.watcher = watcher;
     clerk.cache = cache;
-    follow(world, number);
+    continue_watch(world, number);
     pump(world, number);
     number
 }
@@ -230,7 +230,7 @@ pub(crate) fn add_clerk(world: &mut World, node: Option<usize>) -> u64 {
     let first = world.clerks.rng.usize(0..world.hosts.len());
     let nodes = match node {
         Some(node) => vec![node],
-        None => (0..world.hosts.len()).map(|place| (first + place) % world.hosts.len()).collect(),
+        None => (0..world.hosts.len()).map(|index| (first + index) % world.hosts.len()).collect(),
     };
     add_clerk_of(world, nodes)
 }
@@ -260,26 +260,26 @@ pub(crate) fn add_clerk_of(world: &mut World, nodes: Vec<usize>) -> u64 {
         cut_from: BTreeSet::new(),
         hears: None,
         unknown_count: 0,
-        follower: None,
+        watcher: None,
         cache: None,
-        is_guest: false,
+        is_one_shot: false,
         is_loader,
     };
-    world.clerks.living.insert(number, clerk);
+    world.clerks.running.insert(number, clerk);
     number
 }
 
 /// Submits a request of a clerk, and returns its index in `clerks.calls`.
 pub(crate) fn submit(world: &mut World, number: u64, request: Request, timeout_us: u64) -> usize {
     if let Some(answer) = caches::read_cached(world, number, &request) {
-        let place = note_call(world, number, request, timeout_us);
-        let record = &mut world.clerks.calls[place];
+        let index = note_call(world, number, request, timeout_us);
+        let record = &mut world.clerks.calls[index];
         record.returned_us = Some(world.now_us);
         record.outcome = Some(Ok(answer));
-        history::note_outcome(world, place);
-        return place;
+        history::note_outcome(world, index);
+        return index;
     }
-    let clerk = world.clerks.living.get_mut(&number).expect("a living clerk");
+    let clerk = world.clerks.running.get_mut(&number).expect("a living clerk");
     let checked = clerk.cache.as_mut().and_then(|cache| cache.check_claim(&request));
     let (request, own_write) =
         checked.map_or((request, None), |(request, write)| (request, Some(write)));
@@ -295,19 +295,19 @@ pub(crate) fn submit_checked(
     own_write: Option<OwnWrite>,
     timeout_us: u64,
 ) -> usize {
-    let place = note_call(world, number, request.clone(), timeout_us);
-    let clerk = world.clerks.living.get_mut(&number).expect("a living clerk");
+    let index = note_call(world, number, request.clone(), timeout_us);
+    let clerk = world.clerks.running.get_mut(&number).expect("a living clerk");
     let call = clerk.core.submit(world.now_us, request, exact(timeout_us));
-    clerk.in_flight.insert(call, place);
+    clerk.in_flight.insert(call, index);
     if let (Some(cache), Some(write)) = (&mut clerk.cache, own_write) {
         cache.submitted(call, write);
     }
     pump(world, number);
-    place
+    index
 }
 
 fn note_call(world: &mut World, number: u64, request: Request, timeout_us: u64) -> usize {
-    let clerk = world.clerks.living.get_mut(&number).expect("a living clerk");
+    let clerk = world.clerks.running.get_mut(&number).expect("a living clerk");
     world.clerks.calls.push(Call {
         clerk: number,
         unknown_count: clerk.unknown_count,
@@ -327,8 +327,8 @@ fn note_call(world: &mut World, number: u64, request: Request, timeout_us: u64) 
 }
 
 /// Passes an event to a clerk, if it still exists.
-pub(crate) fn record(world: &mut World, number: u64, event: impl FnOnce(&mut Core, u64)) {
-    if let Some(clerk) = world.clerks.living.get_mut(&number) {
+pub(crate) fn pass_event(world: &mut World, number: u64, event: impl FnOnce(&mut Core, u64)) {
+    if let Some(clerk) = world.clerks.running.get_mut(&number) {
         event(&mut clerk.core, world.now_us);
         pump(world, number);
     }
@@ -337,7 +337,7 @@ pub(crate) fn record(world: &mut World, number: u64, event: impl FnOnce(&mut Cor
 /// Carries out the actions of a clerk.
 pub(crate) fn pump(world: &mut World, number: u64) {
     caches::keep_up(world, number);
-    while let Some(clerk) = world.clerks.living.get_mut(&number) {
+    while let Some(clerk) = world.clerks.running.get_mut(&number) {
         let actions = clerk.core.take_actions();
         if actions.is_empty() {
             break;
@@ -346,9 +346,9 @@ pub(crate) fn pump(world: &mut World, number: u64) {
         // again.
         for action in &actions {
             if let Action::Send { number: Some(call), .. } = action
-                && let (Some(place), Some(identity)) =
+                && let (Some(index), Some(identity)) =
                     (clerk.in_flight.get(call), clerk.core.identity(*call))
-                && let identities = &mut world.clerks.calls[*place].identities
+                && let identities = &mut world.clerks.calls[*index].identities
                 && !identities.contains(&identity)
             {
                 identities.push(identity);
@@ -359,9 +359,9 @@ pub(crate) fn pump(world: &mut World, number: u64) {
         }
         caches::keep_up(world, number);
     }
-    let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
+    let Some(clerk) = world.clerks.running.get_mut(&number) else { return };
     clerk.hears = None;
-    if clerk.is_guest && clerk.in_flight.is_empty() {
+    if clerk.is_one_shot && clerk.in_flight.is_empty() {
         return remove_clerk(world, number, Death::Process);
     }
     if let Some(next_us) = clerk.core.next_tick_us()
@@ -377,14 +377,14 @@ fn act(world: &mut World, number: u64, action: Action) {
     match action {
         Action::Dial { connection, address } => {
             let dialled = connections::dial(world, number, connection, &address);
-            if let Some(clerk) = world.clerks.living.get_mut(&number) {
+            if let Some(clerk) = world.clerks.running.get_mut(&number) {
                 clerk.connections.insert(connection, dialled);
             }
         }
         Action::Send { connection, bytes, .. } => {
             let dialled = world
                 .clerks
-                .living
+                .running
                 .get(&number)
                 .and_then(|clerk| clerk.connections.get(&connection))
                 .copied();
@@ -397,7 +397,7 @@ fn act(world: &mut World, number: u64, action: Action) {
         Action::Close { connection } => {
             let dialled = world
                 .clerks
-                .living
+                .running
                 .get_mut(&number)
                 .and_then(|clerk| clerk.connections.remove(&connection));
             if let Some(dialled) = dialled {
@@ -409,11 +409,11 @@ fn act(world: &mut World, number: u64, action: Action) {
 }
 
 /// Submits the next request of a clerk's watcher, if it has one.
-fn follow(world: &mut World, number: u64) {
-    let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
-    if let Some(follower) = &mut clerk.follower {
-        let timeout_us = world.clerks.rng.u64(1_000_000..FOLLOWER_TIMEOUT_US_MAX);
-        follower.call = Some(clerk.core.submit(world.now_us, follower.ask(), exact(timeout_us)));
+fn continue_watch(world: &mut World, number: u64) {
+    let Some(clerk) = world.clerks.running.get_mut(&number) else { return };
+    if let Some(watcher) = &mut clerk.watcher {
+        let timeout_us = world.clerks.rng.u64(1_000_000..WATCHER_TIMEOUT_US_MAX);
+        watcher.call = Some(clerk.core.submit(world.now_us, watcher.ask(), exact(timeout_us)));
     }
 }
 
@@ -434,7 +434,7 @@ fn finished(
         Ok(Answer { reply, next }) => (Ok(reply), next),
         Err(error) => (Err(error), None),
     };
-    let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
+    let Some(clerk) = world.clerks.running.get_mut(&number) else { return };
     if let Some(cache) = &mut clerk.cache {
         let found = cache.found_by(call).to_vec();
         if cache.finished(world.now_us, call, &outcome) {
@@ -447,8 +447,8 @@ fn finished(
             caches::check_buffered(world, number, &found, *position);
         }
     }
-    let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
-    if let Some(follower) = clerk.follower.as_mut().filter(|follower| follower.call == Some(call)) {
+    let Some(clerk) = world.clerks.running.get_mut(&number) else { return };
+    if let Some(watcher) = clerk.watcher.as_mut().filter(|watcher| watcher.call == Some(call)) {
         match outcome {
             Err(ClerkError::PositionGone { .. }) => world
                 .checker
@@ -461,11 +461,11 @@ fn finished(
             _ => {}
         }
         let answer = outcome.map(|reply| Answer { reply, next });
-        world.report.followed += u64::from(follower.take(answer, &world.clerks.ledger));
-        return follow(world, number);
+        world.report.followed += u64::from(watcher.take(answer, &world.clerks.ledger));
+        return continue_watch(world, number);
     }
-    let place = clerk.in_flight.remove(&call).expect("a call finishes once");
-    let record = &mut world.clerks.calls[place];
+    let index = clerk.in_flight.remove(&call).expect("a call finishes once");
+    let record = &mut world.clerks.calls[index];
     let outcome = match outcome {
         // A range is one call, even if it takes several pages.
         Ok(Reply::Range(mut page)) => {
@@ -477,7 +477,7 @@ fn finished(
             if let Some(request) = next {
                 let timeout_us = record.deadline_us.saturating_sub(world.now_us);
                 let next = clerk.core.submit(world.now_us, request, exact(timeout_us));
-                clerk.in_flight.insert(next, place);
+                clerk.in_flight.insert(next, index);
                 return;
             }
             let RangePage { records, count, revision, .. } = std::mem::take(&mut record.pages);
@@ -497,22 +497,22 @@ fn finished(
     if let Some(token) = token
         && world.conditions.is_none()
     {
-        maybe_resume_later(world, place, token);
+        maybe_resume_later(world, index, token);
     }
-    history::note_outcome(world, place);
+    history::note_outcome(world, index);
 }
 
 // Tokens.
 
-fn maybe_resume_later(world: &mut World, place: usize, token: ResumeToken) {
-    let record = &mut world.clerks.calls[place];
+fn maybe_resume_later(world: &mut World, index: usize, token: ResumeToken) {
+    let record = &mut world.clerks.calls[index];
     record.resumes += 1;
     if record.resumes <= RESUMES_MAX && world.clerks.rng.bool() {
-        resume_later(world, place, token);
+        resume_later(world, index, token);
     }
 }
 
-fn resume_later(world: &mut World, place: usize, token: ResumeToken) {
+fn resume_later(world: &mut World, index: usize, token: ResumeToken) {
     let rng = &mut world.clerks.rng;
     let longest_us = if rng.bool() { 200_000 } else { 4_000_000 };
     // A call that is resumed after the end of the faults is resumed soon, so that the run need not
@@ -522,26 +522,26 @@ fn resume_later(world: &mut World, place: usize, token: ResumeToken) {
     world.clerks.resumes_due += 1;
     // The token is printed and parsed, as if a user had copied it.
     let token = Box::new(token.to_string().parse().expect("a token survives its text"));
-    world.after(delay_us, Event::Clerks(Due::Resume { call: place, token }));
+    world.after(delay_us, Event::Clerks(Due::Resume { call: index, token }));
 }
 
 /// Interrupts a clerk's bulk load. It is resumed with another write; after that one, no earlier
 /// write of unknown outcome may take effect.
 fn interrupt_load(world: &mut World, number: u64) {
-    let request = world.clerks.asks.next_write(&world.plan.workload, &mut world.clerks.rng);
+    let request = world.clerks.generator.next_write(&world.plan.workload, &mut world.clerks.rng);
     let digest = ResumeToken::digest_of(&request).expect("a write");
-    let Some(clerk) = world.clerks.living.get_mut(&number).filter(|clerk| clerk.is_loader) else {
+    let Some(clerk) = world.clerks.running.get_mut(&number).filter(|clerk| clerk.is_loader) else {
         return;
     };
     let Some(token) = clerk.core.leave_session(digest) else { return };
-    let place = note_call(world, number, request, 0);
-    let call = &mut world.clerks.calls[place];
+    let index = note_call(world, number, request, 0);
+    let call = &mut world.clerks.calls[index];
     call.fence = Some((token.session, token.seq));
     world.report.fences += 1;
-    resume_later(world, place, token);
+    resume_later(world, index, token);
 }
 
-fn resume(world: &mut World, place: usize, token: ResumeToken) {
+fn resume(world: &mut World, index: usize, token: ResumeToken) {
     world.clerks.resumes_due -= 1;
     if world.hosts.iter().all(|host| host.is_former || host.identity.cluster_id != token.cluster_id)
     {
@@ -550,15 +550,15 @@ fn resume(world: &mut World, place: usize, token: ResumeToken) {
     world.report.resumes += 1;
     let number = add_clerk(world, None);
     let timeout_us = world.clerks.rng.u64(500_000..3_000_000);
-    let record = &mut world.clerks.calls[place];
+    let record = &mut world.clerks.calls[index];
     record.outcome = None;
     record.returned_us = None;
     record.deadline_us = world.now_us + timeout_us;
     let request = record.request.clone();
-    let clerk = world.clerks.living.get_mut(&number).expect("it was just added");
-    clerk.is_guest = true;
+    let clerk = world.clerks.running.get_mut(&number).expect("it was just added");
+    clerk.is_one_shot = true;
     let call = clerk.core.resume(world.now_us, request, token, exact(timeout_us));
-    clerk.in_flight.insert(call, place);
+    clerk.in_flight.insert(call, index);
     pump(world, number);
 }
 
@@ -568,20 +568,20 @@ pub(crate) fn handle_due(world: &mut World, due: Due) {
     match due {
         Due::Tick { clerk, at_us } => {
             let Some(due) =
-                world.clerks.living.get_mut(&clerk).filter(|due| due.tick_us == Some(at_us))
+                world.clerks.running.get_mut(&clerk).filter(|due| due.tick_us == Some(at_us))
             else {
                 return;
             };
             due.tick_us = None;
-            record(world, clerk, |core, now_us| core.tick(now_us));
+            pass_event(world, clerk, |core, now_us| core.tick(now_us));
         }
         Due::Cache { clerk } => pump(world, clerk),
-        Due::Call => call(world),
+        Due::Submit => submit_random(world),
         Due::Resume { call, token } => resume(world, call, *token),
         Due::LastWrite => recovery::begin_last_write(world),
         Due::Fault => clerk_fault(world),
-        Due::Mend { clerk } => {
-            if let Some(clerk) = world.clerks.living.get_mut(&clerk) {
+        Due::Heal { clerk } => {
+            if let Some(clerk) = world.clerks.running.get_mut(&clerk) {
                 clerk.cut_from.clear();
             }
         }
@@ -589,30 +589,30 @@ pub(crate) fn handle_due(world: &mut World, due: Due) {
 }
 
 /// Lets a random clerk submit a request or a burst of them, and schedules the next.
-fn call(world: &mut World) {
+fn submit_random(world: &mut World) {
     if world.now_us >= world.plan.faulty_us {
         return;
     }
     let workload = world.plan.workload.clone();
-    world.clerks.asks.position = world.clerks.ledger.last_index();
-    world.clerks.asks.wall_ms = world.clerks.ledger.wall_ms(world.clerks.asks.position);
+    world.clerks.generator.position = world.clerks.ledger.last_index();
+    world.clerks.generator.wall_ms = world.clerks.ledger.wall_ms(world.clerks.generator.position);
     let rng = &mut world.clerks.rng;
     let is_burst = rng.f64() < workload.bursts / 8.0;
     let count = if is_burst { 1 << rng.u32(1..=6) } else { 1 };
-    let number = world.clerks.hired[rng.usize(0..world.clerks.hired.len())];
+    let number = world.clerks.workload_clerks[rng.usize(0..world.clerks.workload_clerks.len())];
     for _ in 0..count {
         let rng = &mut world.clerks.rng;
         let timeout_us =
             if rng.u32(0..4) == 0 { rng.u64(20_000..500_000) } else { rng.u64(500_000..4_000_000) };
         let timeout_us = timeout_us.max(workload.write_us_max.or(workload.gap_us_max).unwrap_or(0));
-        let request = world.clerks.asks.next(&workload, rng);
+        let request = world.clerks.generator.next(&workload, rng);
         if !caches::write_later(world, number) {
             submit(world, number, request, timeout_us);
         }
     }
-    let mean_us = count * 1_000_000 / workload.calls_per_s;
+    let mean_us = count * 1_000_000 / workload.requests_per_s;
     let delay_us = world.clerks.rng.u64(0..2 * mean_us);
-    world.after(delay_us, Event::Clerks(Due::Call));
+    world.after(delay_us, Event::Clerks(Due::Submit));
 }
 
 fn next_clerk_fault(world: &mut World) {
@@ -623,13 +623,14 @@ fn next_clerk_fault(world: &mut World) {
 }
 
 fn clerk_fault(world: &mut World) {
-    if world.calm || world.clerks.hired.is_empty() {
+    if world.calm || world.clerks.workload_clerks.is_empty() {
         return;
     }
     let rng = &mut world.clerks.rng;
-    let place = rng.usize(0..world.clerks.hired.len());
-    let number = world.clerks.hired[place];
-    if let Some(cache) = world.clerks.living.get_mut(&number).and_then(|clerk| clerk.cache.as_mut())
+    let index = rng.usize(0..world.clerks.workload_clerks.len());
+    let number = world.clerks.workload_clerks[index];
+    if let Some(cache) =
+        world.clerks.running.get_mut(&number).and_then(|clerk| clerk.cache.as_mut())
         && rng.u32(0..4) == 0
     {
         let us = rng.u64(0..4_000_000);
@@ -658,26 +659,26 @@ fn clerk_fault(world: &mut World) {
             record!(world, "c{number} is cut off from {}", names.join(", "));
             let rng = &mut world.clerks.rng;
             let delay_us = rng.u64(50_000..3_000_000);
-            if let Some(clerk) = world.clerks.living.get_mut(&number) {
+            if let Some(clerk) = world.clerks.running.get_mut(&number) {
                 clerk.cut_from = cut_from;
             }
             world.report.clerk_cuts += 1;
-            world.after(delay_us, Event::Clerks(Due::Mend { clerk: number }));
+            world.after(delay_us, Event::Clerks(Due::Heal { clerk: number }));
         }
         2 | 3 => connections::break_connection_of_clerk(world, number),
         4 | 5 => {
             // The user interrupts the calls: each ends with what is known, and a token.
             let calls: Vec<RequestNumber> =
-                world.clerks.living[&number].in_flight.keys().copied().collect();
+                world.clerks.running[&number].in_flight.keys().copied().collect();
             for call in calls {
-                record(world, number, |core, now_us| core.cancel(now_us, call));
+                pass_event(world, number, |core, now_us| core.cancel(now_us, call));
             }
             interrupt_load(world, number);
-            replace(world, place, Death::Process);
+            replace(world, index, Death::Process);
         }
         _ => {
             let death = if world.clerks.rng.bool() { Death::Power } else { Death::Process };
-            replace(world, place, death);
+            replace(world, index, death);
         }
     }
     next_clerk_fault(world);
@@ -685,43 +686,44 @@ fn clerk_fault(world: &mut World) {
 
 /// Restarts the clerks of the workload with the current addresses of the nodes.
 pub(crate) fn restart_clerks(world: &mut World) {
-    for place in 0..world.clerks.hired.len() {
-        replace(world, place, Death::Process);
+    for index in 0..world.clerks.workload_clerks.len() {
+        replace(world, index, Death::Process);
     }
 }
 
-fn replace(world: &mut World, place: usize, death: Death) {
+fn replace(world: &mut World, index: usize, death: Death) {
     world.report.clerks_lost += 1;
     record!(
         world,
         "c{} is killed{}",
-        world.clerks.hired[place],
+        world.clerks.workload_clerks[index],
         if death == Death::Power { " with its machine" } else { "" }
     );
-    let follower = world
+    let watcher = world
         .clerks
-        .living
-        .get_mut(&world.clerks.hired[place])
-        .and_then(|clerk| clerk.follower.take());
-    remove_clerk(world, world.clerks.hired[place], death);
-    world.clerks.hired[place] = hire(world, place, follower.map(Follower::continued));
+        .running
+        .get_mut(&world.clerks.workload_clerks[index])
+        .and_then(|clerk| clerk.watcher.take());
+    remove_clerk(world, world.clerks.workload_clerks[index], death);
+    world.clerks.workload_clerks[index] =
+        add_workload_clerk(world, index, watcher.map(Watcher::continued));
 }
 
 /// Removes all clerks, and replaces those of the workload.
 pub(crate) fn remove_clerks(world: &mut World) {
-    let living: Vec<u64> = world.clerks.living.keys().copied().collect();
-    for number in living {
+    let running: Vec<u64> = world.clerks.running.keys().copied().collect();
+    for number in running {
         remove_clerk(world, number, Death::Power);
     }
-    for place in 0..world.clerks.hired.len() {
-        let follower = new_follower(world, place);
-        world.clerks.hired[place] = hire(world, place, follower);
+    for index in 0..world.clerks.workload_clerks.len() {
+        let watcher = new_watcher(world, index);
+        world.clerks.workload_clerks[index] = add_workload_clerk(world, index, watcher);
     }
 }
 
 /// Removes a clerk. The outcomes of its pending calls stay unknown.
 fn remove_clerk(world: &mut World, number: u64, death: Death) {
-    let Some(clerk) = world.clerks.living.remove(&number) else { return };
+    let Some(clerk) = world.clerks.running.remove(&number) else { return };
     for dialled in clerk.connections.into_values() {
         connections::leave_connection(world, dialled, death);
     }

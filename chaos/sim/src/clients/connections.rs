@@ -15,7 +15,7 @@ use wire::limits::{FRAME_BODY_LEN_MAX, WELCOME_BODY_LEN_MAX};
 use crate::checks::history;
 use crate::clients::clerks;
 use crate::clients::hostile::{OTHERS, credentials};
-use crate::cluster::NOBODY;
+use crate::cluster::SCRIPT_CLIENT;
 use crate::machine::environment::Source;
 use crate::machine::process;
 use crate::network::Direction;
@@ -47,11 +47,11 @@ pub(crate) struct Connection {
     pub(crate) down: Pipe,
     /// Whether the clerk has closed the connection or was lost. Data that it sent before may still
     /// arrive.
-    pub(crate) is_left: bool,
+    pub(crate) is_closed_by_clerk: bool,
     /// Bytes that the node has received and not decoded yet, while its end is open.
     pub(crate) input: Option<Input>,
     /// The reason for which the connection was closed, or an empty string if it was refused.
-    pub(crate) why_over: &'static str,
+    pub(crate) close_reason: &'static str,
 }
 
 impl Connections {
@@ -125,7 +125,7 @@ fn wire_delay_us(world: &mut World) -> u64 {
     let workload = &world.plan.workload;
     let rng = &mut world.clerks.rng;
     if let Some(conditions) = &world.conditions {
-        return rng.u64(conditions.way_us.clone());
+        return rng.u64(conditions.one_way_us.clone());
     }
     if world.calm {
         return rng.u64(50..1_000);
@@ -150,9 +150,9 @@ pub(crate) fn dial(world: &mut World, clerk: u64, id: ConnectionId, address: &st
         incarnation: NOT_ACCEPTED,
         up,
         down,
-        is_left: false,
+        is_closed_by_clerk: false,
         input: None,
-        why_over: "",
+        close_reason: "",
     };
     let number = world.clerks.connections.add(connection);
     let delay_us = wire_delay_us(world);
@@ -162,9 +162,9 @@ pub(crate) fn dial(world: &mut World, clerk: u64, id: ConnectionId, address: &st
 
 /// Draws the delay of a request or a reply. Returns `None` if the network conditions of a script
 /// have lost it. The connection ends too, so that the caller notices at once, as in the labs.
-fn call_delay_us(world: &mut World, number: u64, direction: Direction) -> Option<u64> {
+fn client_delay_us(world: &mut World, number: u64, direction: Direction) -> Option<u64> {
     let Some(conditions) = &world.conditions else { return Some(wire_delay_us(world)) };
-    let delay_us = conditions.call_delay_us(direction, &mut world.clerks.rng);
+    let delay_us = conditions.client_delay_us(direction, &mut world.clerks.rng);
     if delay_us.is_none() {
         end_connection(world, number, "reset on its way");
     }
@@ -173,7 +173,7 @@ fn call_delay_us(world: &mut World, number: u64, direction: Direction) -> Option
 
 /// Sends bytes from a clerk to a node.
 pub(crate) fn send_up(world: &mut World, number: u64, bytes: Vec<u8>) {
-    let Some(delay_us) = call_delay_us(world, number, Direction::Request) else { return };
+    let Some(delay_us) = client_delay_us(world, number, Direction::Request) else { return };
     let at_us = world.now_us + delay_us;
     let Some(connection) = world.clerks.connections.get_mut(number) else { return };
     if let Some(at_us) = connection.up.push(bytes, at_us) {
@@ -183,8 +183,8 @@ pub(crate) fn send_up(world: &mut World, number: u64, bytes: Vec<u8>) {
 
 /// Sends a reply of a node, if the connection still exists.
 pub(crate) fn answer(world: &mut World, client: ClientId, request_id: u64, reply: &Reply) {
-    if client == NOBODY {
-        world.clerks.told.insert(request_id, reply.clone());
+    if client == SCRIPT_CLIENT {
+        world.clerks.script_replies.insert(request_id, reply.clone());
         return;
     }
     let Some(connection) = world.clerks.connections.get(client.0) else { return };
@@ -198,10 +198,10 @@ pub(crate) fn answer(world: &mut World, client: ClientId, request_id: u64, reply
 }
 
 fn send_down(world: &mut World, number: u64, bytes: Vec<u8>) {
-    let Some(delay_us) = call_delay_us(world, number, Direction::Reply) else { return };
+    let Some(delay_us) = client_delay_us(world, number, Direction::Reply) else { return };
     let at_us = world.now_us + delay_us;
     let Some(connection) = world.clerks.connections.get_mut(number) else { return };
-    if connection.is_left {
+    if connection.is_closed_by_clerk {
         return;
     }
     if let Some(at_us) = connection.down.push(bytes, at_us) {
@@ -214,7 +214,7 @@ pub(crate) fn handle_wire(world: &mut World, event: Wire) {
     | Wire::Connected(number)
     | Wire::Up(number)
     | Wire::Down(number)
-    | Wire::Over(number)) = event;
+    | Wire::Closed(number)) = event;
     let Some(connection) = world.clerks.connections.get(number) else { return };
     let clerk = connection.clerk;
     let node = connection.node;
@@ -231,7 +231,7 @@ pub(crate) fn handle_wire(world: &mut World, event: Wire) {
         Wire::Connected(_) => tell_connected(world, number),
         Wire::Up(_) => flow_up(world, number),
         Wire::Down(_) => flow_down(world, number),
-        Wire::Over(_) => tell_over(world, number),
+        Wire::Closed(_) => tell_closed(world, number),
     }
 }
 
@@ -243,7 +243,7 @@ fn is_hidden_leader(world: &World, clerk: u64, node: usize) -> bool {
     leads
         && (workload.reaches_only_followers
             || clerk.is_multiple_of(4) && workload.fault_every_us.is_some())
-        && world.clerks.hired.contains(&clerk)
+        && world.clerks.workload_clerks.contains(&clerk)
 }
 
 fn connect_requested(world: &mut World, number: u64) {
@@ -259,8 +259,8 @@ fn connect_requested(world: &mut World, number: u64) {
     // The kernel accepts for a process that is paused.
     if host.process.is_none() || host.is_former || host.address != connection.address || is_refused
     {
-        connection.why_over = "";
-        return world.after(delay_us, Event::Wire(Wire::Over(number)));
+        connection.close_reason = "";
+        return world.after(delay_us, Event::Wire(Wire::Closed(number)));
     }
     connection.incarnation = host.incarnation;
     connection.input = Some(Input::default());
@@ -271,7 +271,7 @@ fn tell_connected(world: &mut World, number: u64) {
     let Some(connection) = world.clerks.connections.get(number) else { return };
     let clerk = connection.clerk;
     let id = connection.id;
-    clerks::record(world, clerk, |core, now_us| core.connected(now_us, id));
+    clerks::pass_event(world, clerk, |core, now_us| core.connected(now_us, id));
 }
 
 fn flow_up(world: &mut World, number: u64) {
@@ -300,7 +300,7 @@ fn flow_up(world: &mut World, number: u64) {
     flow_on(world, number, |connection| &mut connection.up, Wire::Up(number));
     if let Some(input) = world.clerks.connections.input(number) {
         let mut taken = std::mem::take(input);
-        world.trace.bytes(&bytes);
+        world.trace.hash_frame(&bytes);
         read(world, number, clerk, node, &mut taken, &bytes);
         // The input may have ended the process, and with it the connection.
         if let Some(input) = world.clerks.connections.input(number) {
@@ -321,9 +321,9 @@ fn flow_down(world: &mut World, number: u64) {
     }
     let bytes = take_piece(&mut connection.down, &mut world.clerks.rng, world.calm);
     flow_on(world, number, |connection| &mut connection.down, Wire::Down(number));
-    world.trace.bytes(&bytes);
+    world.trace.hash_frame(&bytes);
     world.clerks.hears(clerk, node);
-    clerks::record(world, clerk, |core, now_us| core.received(now_us, id, &bytes));
+    clerks::pass_event(world, clerk, |core, now_us| core.received(now_us, id, &bytes));
 }
 
 /// Schedules the arrival of the remaining data.
@@ -352,7 +352,7 @@ fn read(world: &mut World, number: u64, clerk: u64, node: usize, input: &mut Inp
             recording::request(world, clerk, node, &request);
             history::note_request(world, &request);
             let id = world.hosts[node].identity.node;
-            world.checker.asked(id, ClientId(number), request_id, &request);
+            world.checker.note_request(id, ClientId(number), request_id, &request);
             let now_us = world.hosts[node].clock.micros(world.now_us);
             process::pass_input(world, node, Source::Client, |node| {
                 node.request(ClientId(number), request_id, request, now_us)
@@ -412,29 +412,29 @@ fn end_connection(world: &mut World, number: u64, why: &'static str) {
     let connections = &mut world.clerks.connections;
     let Some(connection) = connections.get_mut(number) else { return };
     connection.input = None;
-    if connection.is_left {
+    if connection.is_closed_by_clerk {
         connections.remove(number);
         return;
     }
     connection.incarnation = RESET;
-    connection.why_over = why;
+    connection.close_reason = why;
     connection.up.pieces.clear();
     if is_lost {
         connection.down.pieces.clear();
     }
     let last_us = connection.down.pieces.back().map_or(0, |(at_us, _)| *at_us);
     let delay_us = last_us.saturating_sub(world.now_us) + delay_us;
-    world.after(delay_us, Event::Wire(Wire::Over(number)));
+    world.after(delay_us, Event::Wire(Wire::Closed(number)));
 }
 
-fn tell_over(world: &mut World, number: u64) {
+fn tell_closed(world: &mut World, number: u64) {
     let Some(connection) = world.clerks.connections.remove(number) else { return };
-    let reason = match connection.why_over {
+    let reason = match connection.close_reason {
         "" => Reason::Connect("refused".into()),
         why => Reason::Closed(why.into()),
     };
     world.clerks.forget(connection.clerk, connection.id);
-    clerks::record(world, connection.clerk, |core, now_us| {
+    clerks::pass_event(world, connection.clerk, |core, now_us| {
         core.closed(now_us, connection.id, reason)
     });
 }
@@ -443,7 +443,7 @@ fn tell_over(world: &mut World, number: u64) {
 /// machine has failed too.
 pub(crate) fn leave_connection(world: &mut World, number: u64, death: Death) {
     let Some(connection) = world.clerks.connections.get_mut(number) else { return };
-    connection.is_left = true;
+    connection.is_closed_by_clerk = true;
     connection.down.pieces.clear();
     if death == Death::Power
         || connection.incarnation == NOT_ACCEPTED
@@ -457,7 +457,7 @@ pub(crate) fn leave_connection(world: &mut World, number: u64, death: Death) {
 /// Tells the node about the end of the connection when all data has arrived.
 fn leave_if_empty(world: &mut World, number: u64) {
     let Some(connection) = world.clerks.connections.get(number) else { return };
-    if !connection.is_left || !connection.up.pieces.is_empty() {
+    if !connection.is_closed_by_clerk || !connection.up.pieces.is_empty() {
         return;
     }
     let node = connection.node;

@@ -14,7 +14,7 @@ use crate::report::failure::must;
 use crate::report::words::ShowQuery;
 
 /// A client that watches a range, and checks its own copy of those keys against the ledger.
-pub(crate) struct Follower {
+pub(crate) struct Watcher {
     range: Range,
     follow: WatchState,
     pub(crate) call: Option<RequestNumber>,
@@ -24,21 +24,21 @@ pub(crate) struct Follower {
     reached: Index,
 }
 
-impl Follower {
-    pub(crate) fn new(range: Range) -> Follower {
+impl Watcher {
+    pub(crate) fn new(range: Range) -> Watcher {
         let range = range.with_limit(None);
         let follow =
             WatchState::new(WatchOptions::new(range.clone()).with_since(None).with_state(true));
-        Follower { range, follow, call: None, view: BTreeMap::new(), reached: Index(0) }
+        Watcher { range, follow, call: None, view: BTreeMap::new(), reached: Index(0) }
     }
 
     /// Returns a watcher for a new clerk, which continues from the position that this one has
     /// reached.
-    pub(crate) fn continued(self) -> Follower {
+    pub(crate) fn continued(self) -> Watcher {
         let options = WatchOptions::new(self.range.clone())
             .with_since(self.follow.position())
             .with_state(true);
-        Follower { follow: WatchState::new(options), call: None, ..self }
+        Watcher { follow: WatchState::new(options), call: None, ..self }
     }
 
     pub(crate) fn ask(&self) -> Request {

@@ -505,13 +505,13 @@ pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply:
 }
 
 fn command(session: u64, op: &Op<'_>) -> Vec<u8> {
-    let call = WriteId {
+    let write_id = WriteId {
         session: SessionId(session.into()),
         birth_index: Index(1 << 50),
         seq: 1,
         first_unanswered: 1,
     };
     let mut command = Vec::new();
-    wire::encode_write(&call, op, &mut command);
+    wire::encode_write(&write_id, op, &mut command);
     command
 }

@@ -34,7 +34,7 @@ pub(crate) fn is_impossible(request: &Request) -> bool {
 /// index in `clerks.calls`.
 pub(crate) fn ask_as_operator(world: &mut World, request: Request) -> usize {
     let number = clerks::add_clerk(world, None);
-    world.clerks.living.get_mut(&number).expect("it was just added").is_guest = true;
+    world.clerks.running.get_mut(&number).expect("it was just added").is_one_shot = true;
     clerks::submit(world, number, request, TIMEOUT_US)
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn remove_member(world: &mut World, node: usize, away_us: u64) {
     world.member_change = Some(PendingChange {
         node,
         effect: Effect::MemberAdded,
-        step: Step::Remove { call: None, away_us },
+        step: Step::Remove { pending: None, away_us },
     });
     world.after(STEP_US, Event::Operator);
 }
@@ -114,15 +114,15 @@ pub(crate) fn operate(world: &mut World) {
     let mut delay_us = STEP_US;
     let step = match step {
         Step::Recover { come_back } => return lost_majority::recover_cluster(world, come_back),
-        Step::Remove { call: None, away_us } if !is_member => {
+        Step::Remove { pending: None, away_us } if !is_member => {
             world.report.effects[Effect::MemberRemoved] += 1;
             delay_us += away_us;
             Step::Away
         }
-        Step::Remove { call: None, away_us } => {
+        Step::Remove { pending: None, away_us } => {
             let remove = MemberChange::Remove { name, force: false };
             Step::Remove {
-                call: Some(ask_as_operator(world, Request::ChangeMembers(remove))),
+                pending: Some(ask_as_operator(world, Request::ChangeMembers(remove))),
                 away_us,
             }
         }
@@ -143,14 +143,16 @@ pub(crate) fn operate(world: &mut World) {
             };
             Step::Request(Some(ask_as_operator(world, Request::ChangeMembers(change))))
         }
-        Step::Remove { call: Some(call), away_us } => match &world.clerks.calls[call].outcome {
-            None => step,
-            Some(_) => {
-                delay_us = 0;
-                Step::Remove { call: None, away_us }
+        Step::Remove { pending: Some(pending), away_us } => {
+            match &world.clerks.calls[pending].outcome {
+                None => step,
+                Some(_) => {
+                    delay_us = 0;
+                    Step::Remove { pending: None, away_us }
+                }
             }
-        },
-        Step::Request(Some(call)) => match world.clerks.calls[call].outcome {
+        }
+        Step::Request(Some(pending)) => match world.clerks.calls[pending].outcome {
             None => step,
             // The log still gives this address to a wiped member, which is refused and so cannot
             // announce that it has moved.
@@ -233,9 +235,9 @@ pub(crate) struct PendingChange {
 /// What the operator does next.
 #[derive(Clone, Copy)]
 pub(crate) enum Step {
-    /// The operator removes the member, whose node then runs on for `away_us`. `call` is the
+    /// The operator removes the member, whose node then runs on for `away_us`. `pending` is the
     /// pending request, if one was sent.
-    Remove { call: Option<usize>, away_us: u64 },
+    Remove { pending: Option<usize>, away_us: u64 },
     /// The operator switches off a node that still runs, although it was removed or forms a cluster
     /// of its own.
     Away,

@@ -22,14 +22,14 @@ pub struct Workload {
     /// The number of clerks at any time.
     pub clerk_count: usize,
     /// The number of clerks that also watch a range of keys.
-    pub follower_count: usize,
+    pub watcher_count: usize,
     /// The number of clerks that cache keys.
     pub cache_count: usize,
     /// The lowest clock rate of a caching clerk, in thousandths of the fastest node's rate. Below
     /// 950 a cache may be out of date.
     pub slowest_cache_permille: u64,
     /// Requests per second of all clerks together, on average, regardless of faults.
-    pub calls_per_s: u64,
+    pub requests_per_s: u64,
     pub weights: Weights,
     /// The number of keys that all clerks use.
     pub hot_keys: u64,
@@ -175,10 +175,10 @@ impl Workload {
         };
         let workload = Workload {
             clerk_count: rng.usize(1..=8),
-            follower_count: rng.usize(0..=2),
+            watcher_count: rng.usize(0..=2),
             cache_count: 0,
             slowest_cache_permille: 950,
-            calls_per_s: rng.u64(19..=25),
+            requests_per_s: rng.u64(19..=25),
             weights,
             hot_keys: rng.u64(1..=6),
             short_lived,
@@ -231,8 +231,8 @@ impl Workload {
     /// limit of a node.
     pub(crate) fn large(self, rng: &mut Rng) -> Workload {
         Workload {
-            follower_count: 0,
-            calls_per_s: rng.u64(150..400),
+            watcher_count: 0,
+            requests_per_s: rng.u64(150..400),
             weights: Weights { get: 2, put: 60, delete: 1, ..Weights::default() },
             hot_keys: 200,
             write_us_max: Some(1_000_000),

@@ -8,9 +8,9 @@ const LIMIT_MS: u64 = 10_000;
 /// The time that one proposal of a command gets to be applied.
 const ATTEMPT_MS: u64 = 2_000;
 /// The interval between two checks whether the command was applied.
-const LOOK_MS: u64 = 20;
+const POLL_MS: u64 = 20;
 /// The pause before the next attempt if no node has accepted the command.
-const NOBODY_MS: u64 = 50;
+const RETRY_PAUSE_MS: u64 = 50;
 
 /// An ongoing effort to get one command applied by enough nodes. Several can run at once. Call
 /// `step` whenever time has passed.
@@ -46,7 +46,7 @@ impl Agreement {
                 return ordinal;
             }
             if now_ms < until_ms && !is_replaced {
-                self.next_ms = now_ms + LOOK_MS;
+                self.next_ms = now_ms + POLL_MS;
                 return None;
             }
             assert!(
@@ -65,7 +65,7 @@ impl Agreement {
         );
         self.attempt =
             cluster.propose_anywhere(&self.value).map(|proposal| (proposal, now_ms + ATTEMPT_MS));
-        self.next_ms = now_ms + if self.attempt.is_some() { LOOK_MS } else { NOBODY_MS };
+        self.next_ms = now_ms + if self.attempt.is_some() { POLL_MS } else { RETRY_PAUSE_MS };
         None
     }
 }

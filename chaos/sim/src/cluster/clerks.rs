@@ -5,8 +5,8 @@ use clerk::ClerkError;
 use clerk::internal::Request;
 use wire::Reply;
 
-use super::{Cluster, said};
-use crate::checks::history::history;
+use super::{Cluster, or_panic};
+use crate::checks::history::recording;
 use crate::clients::clerks;
 use crate::report::failure;
 
@@ -34,20 +34,20 @@ impl Cluster {
     }
 
     /// Submits a clerk's request without waiting for its outcome.
-    pub fn ask(&mut self, clerk: ClerkId, request: Request, timeout_ms: u64) -> ClerkRequestId {
-        ClerkRequestId(said(failure::catch(|| {
+    pub fn submit(&mut self, clerk: ClerkId, request: Request, timeout_ms: u64) -> ClerkRequestId {
+        ClerkRequestId(or_panic(failure::catch(|| {
             clerks::submit(&mut self.world, clerk.0, request, 1000 * timeout_ms)
         })))
     }
 
     /// Returns the outcome of a request, or `None` while it is pending.
-    pub fn outcome(&self, call: ClerkRequestId) -> Option<&Outcome> {
-        self.world.clerks.calls[call.0].outcome.as_ref()
+    pub fn outcome(&self, id: ClerkRequestId) -> Option<&Outcome> {
+        self.world.clerks.calls[id.0].outcome.as_ref()
     }
 
     /// Returns how long a request took, or `None` while it is pending.
-    pub fn latency_ms(&self, call: ClerkRequestId) -> Option<u64> {
-        let call = &self.world.clerks.calls[call.0];
+    pub fn latency_ms(&self, id: ClerkRequestId) -> Option<u64> {
+        let call = &self.world.clerks.calls[id.0];
         Some(call.returned_us? / 1000 - call.called_us / 1000)
     }
 
@@ -56,10 +56,15 @@ impl Cluster {
     /// # Panics
     ///
     /// Panics if the clerk has no outcome after the timeout.
-    pub fn call(&mut self, clerk: ClerkId, request: Request, timeout_ms: u64) -> &Outcome {
-        let call = self.ask(clerk, request, timeout_ms);
-        self.run_until(timeout_ms + 1, |cluster| cluster.outcome(call).is_some());
-        self.outcome(call).expect("a call is over after its timeout")
+    pub fn submit_and_wait(
+        &mut self,
+        clerk: ClerkId,
+        request: Request,
+        timeout_ms: u64,
+    ) -> &Outcome {
+        let id = self.submit(clerk, request, timeout_ms);
+        self.run_until(timeout_ms + 1, |cluster| cluster.outcome(id).is_some());
+        self.outcome(id).expect("a call is over after its timeout")
     }
 
     /// Submits a clerk's request, waits for it to succeed, and returns the reply.
@@ -71,7 +76,7 @@ impl Cluster {
     pub fn done(&mut self, clerk: ClerkId, request: Request) -> Reply {
         const TIMEOUT_MS: u64 = 10_000;
         let asked = format!("{request:?}");
-        match self.call(clerk, request, TIMEOUT_MS) {
+        match self.submit_and_wait(clerk, request, TIMEOUT_MS) {
             Ok(answer) => answer.clone(),
             Err(error) => panic!("{asked}: {error}"),
         }
@@ -84,8 +89,8 @@ impl Cluster {
     /// Panics if they are not, or if the checker reaches its limits.
     #[track_caller]
     pub fn judge(&self) {
-        let history = history(&self.world.clerks.calls, Some(&self.world.clerks.ledger));
-        match checker::check(&history, &checker::Limits::default()) {
+        let recording = recording(&self.world.clerks.calls, Some(&self.world.clerks.ledger));
+        match checker::check(&recording, &checker::Limits::default()) {
             Verdict::Linearizable => {}
             Verdict::Violation(violation) => panic!("not linearizable: {violation}"),
             Verdict::Unknown(why) => panic!("undecided: {why}"),

@@ -10,13 +10,13 @@ use crate::network::{Delays, Direction};
 #[derive(Clone, Debug)]
 pub struct Conditions {
     /// The range from which the one-way delay of every message is drawn.
-    pub way_us: Range<u64>,
+    pub one_way_us: Range<u64>,
     /// The longest additional delay of a request.
     pub request_delay_us_max: u64,
     /// The probability that a request is lost.
     pub request_loss: f64,
     /// The probability that a reply is lost, after the request has had its effect.
-    pub answer_loss: f64,
+    pub reply_loss: f64,
     /// Whether two thirds of the replies are delayed by 200 ms to 2.2 s, most of them by less than
     /// half of that.
     pub long_reordering: bool,
@@ -30,10 +30,10 @@ impl Conditions {
     /// Returns a network with a small constant delay, and without losses or reordering.
     pub fn reliable() -> Conditions {
         Conditions {
-            way_us: 100..101,
+            one_way_us: 100..101,
             request_delay_us_max: 0,
             request_loss: 0.0,
-            answer_loss: 0.0,
+            reply_loss: 0.0,
             long_reordering: false,
             duplicate: 0.0,
             spares_clients: false,
@@ -46,7 +46,7 @@ impl Conditions {
         Conditions {
             request_delay_us_max: 26_000,
             request_loss: 0.1,
-            answer_loss: 0.1,
+            reply_loss: 0.1,
             ..Conditions::reliable()
         }
     }
@@ -62,7 +62,7 @@ impl Conditions {
         let loss = 1.0 - 0.899_f64.powi(filters);
         Conditions {
             request_loss: loss,
-            answer_loss: loss,
+            reply_loss: loss,
             spares_clients: true,
             ..Conditions::reliable()
         }
@@ -77,7 +77,7 @@ impl Conditions {
     }
 
     /// Draws the delay of a client's request or of its reply, or returns `None` if it is lost.
-    pub(crate) fn call_delay_us(&self, direction: Direction, rng: &mut Rng) -> Option<u64> {
+    pub(crate) fn client_delay_us(&self, direction: Direction, rng: &mut Rng) -> Option<u64> {
         let loss = self.loss(direction);
         (self.spares_clients || rng.f64() >= loss).then(|| self.delay_us(direction, rng))
     }
@@ -85,20 +85,20 @@ impl Conditions {
     fn loss(&self, direction: Direction) -> f64 {
         match direction {
             Direction::Request => self.request_loss,
-            Direction::Reply => self.answer_loss,
+            Direction::Reply => self.reply_loss,
         }
     }
 
     fn delay_us(&self, direction: Direction, rng: &mut Rng) -> u64 {
-        let way_us = rng.u64(self.way_us.clone());
+        let one_way_us = rng.u64(self.one_way_us.clone());
         if direction == Direction::Request {
-            return way_us + rng.u64(0..=self.request_delay_us_max);
+            return one_way_us + rng.u64(0..=self.request_delay_us_max);
         }
         if self.long_reordering && rng.u32(0..900) < 600 {
             let most_ms = rng.u64(1..=2000);
-            return way_us + 1000 * (200 + rng.u64(0..most_ms));
+            return one_way_us + 1000 * (200 + rng.u64(0..most_ms));
         }
-        way_us
+        one_way_us
     }
 }
 

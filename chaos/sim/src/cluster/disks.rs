@@ -4,7 +4,7 @@ use data::fake::Rot;
 use data::limits::BLOCK_LEN;
 use data::{Disk, DiskCall};
 
-use super::{Cluster, said};
+use super::{Cluster, or_panic};
 use crate::faults::inject;
 use crate::machine::disk::WatchedDisk;
 use crate::plan::DiskPlan;
@@ -108,7 +108,7 @@ impl Cluster {
     /// be no majority.
     pub fn wipe(&mut self, node: usize) {
         assert!(!self.is_up(node), "n{} is up", node + 1);
-        said(failure::catch(|| inject::wipe(&mut self.world, node, None, 0)));
+        or_panic(failure::catch(|| inject::wipe(&mut self.world, node, None, 0)));
         assert!(self.world.hosts[node].wiped, "a majority would be wiped");
     }
 }

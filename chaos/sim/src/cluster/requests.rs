@@ -3,7 +3,7 @@
 use raft::{EntryId, Index};
 use wire::{Op, Reply, Request, SessionId, WriteId};
 
-use super::{Cluster, NOBODY, said};
+use super::{Cluster, SCRIPT_CLIENT, or_panic};
 use crate::machine::disk::Process;
 use crate::machine::environment::Source;
 use crate::machine::process;
@@ -28,7 +28,7 @@ impl Cluster {
 
     /// Returns the reply to a request, or `None` while it is pending.
     pub fn reply(&self, request: RequestId) -> Option<&Reply> {
-        self.world.clerks.told.get(&request.0)
+        self.world.clerks.script_replies.get(&request.0)
     }
 
     pub(super) fn write_in(
@@ -37,9 +37,9 @@ impl Cluster {
         node: usize,
         op: &Op<'_>,
     ) -> (RequestId, Option<EntryId>) {
-        let call = WriteId { session, birth_index: Index(1), seq: 1, first_unanswered: 1 };
+        let write_id = WriteId { session, birth_index: Index(1), seq: 1, first_unanswered: 1 };
         let mut command = Vec::new();
-        wire::encode_write(&call, op, &mut command);
+        wire::encode_write(&write_id, op, &mut command);
         self.pass(node, Request::Write { command: &command })
     }
 
@@ -50,14 +50,16 @@ impl Cluster {
         let id = self.request_count;
         let host = &self.world.hosts[node];
         let now_us = host.clock.micros(self.world.now_us);
-        self.world.checker.asked(host.identity.node, NOBODY, id, &request);
+        self.world.checker.note_request(host.identity.node, SCRIPT_CLIENT, id, &request);
         let mut appended = None;
         let input = |node: &mut Process| {
             let before = node.raft().log().last_index();
-            node.request(NOBODY, id, request, now_us);
+            node.request(SCRIPT_CLIENT, id, request, now_us);
             appended = Some(node.raft().log().last()).filter(|last| before < last.index);
         };
-        said(failure::catch(|| process::with_node(&mut self.world, node, Source::Client, input)));
+        or_panic(failure::catch(|| {
+            process::with_node(&mut self.world, node, Source::Client, input)
+        }));
         (RequestId(id), appended)
     }
 }

@@ -44,7 +44,9 @@ pub(crate) fn damage(world: &mut World, node: usize, rot: Rot, pick: u64, down_u
     }
     let host = &mut world.hosts[node];
     let mut rng = Rng::with_seed(pick);
-    let Some((path, offset)) = (0..8).find_map(|_| place(host, rot, &mut rng)) else { return };
+    let Some((path, offset)) = (0..8).find_map(|_| draw_location(host, rot, &mut rng)) else {
+        return;
+    };
     host.disk.rot(&path, offset, rot, rng.u64(..));
     host.damage.get_or_insert_default().has_bad_copy |= !path.contains('/');
     world.report.effects[Effect::Damaged] += 1;
@@ -83,7 +85,7 @@ pub(crate) fn check_repaired(world: &mut World, node: usize) {
 
 /// Draws a file and an offset to damage: mostly within written data, and often near the end of the
 /// log. Returns `None` if the fault model spares the drawn location.
-fn place(host: &Host, rot: Rot, rng: &mut Rng) -> Option<(String, usize)> {
+fn draw_location(host: &Host, rot: Rot, rng: &mut Rng) -> Option<(String, usize)> {
     let disk = &mut stopped(&host.disk);
     let promised = Promised::read(disk, &host.identity).ok()?;
     let last = promised.segment.name.to_string();

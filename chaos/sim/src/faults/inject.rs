@@ -127,7 +127,7 @@ pub(crate) fn fault(world: &mut World, index: usize) {
             world.report.effects[Effect::LinkCut] += u64::from(!links.is_empty());
             world.network.cut(&links);
             record!(world, "links cut: {}", world.network);
-            world.after(*for_us, Event::Mend { links: links.into() });
+            world.after(*for_us, Event::Heal { links: links.into() });
         }
         Fault::Reset { from, to } => reset_all(world, pairs(world, *from, *to)),
         Fault::RefuseDials { target, for_us } => {
@@ -184,7 +184,7 @@ pub(crate) fn fault(world: &mut World, index: usize) {
                 host.fill_disk(*free);
                 world.report.full_disks += 1;
                 world.report.effects[Effect::FullDisk] += u64::from(host.process.is_some());
-                world.after(*for_us, Event::Room { node });
+                world.after(*for_us, Event::FreeDisk { node });
             }
         }
         Fault::Damage { target, rot, pick, down_us } => {
@@ -330,9 +330,9 @@ pub(crate) fn may_lose_disk(world: &World, node: usize) -> bool {
     world.member_change.is_none() && 2 * (lost + 1) < world.hosts.len()
 }
 
-pub(crate) fn mend(world: &mut World, links: &Rc<[(usize, usize)]>) {
+pub(crate) fn heal_links(world: &mut World, links: &Rc<[(usize, usize)]>) {
     if !world.calm {
-        world.network.mend(links);
+        world.network.heal_links(links);
         record!(world, "a partition heals; links still cut: {}", world.network);
         peers::cuts_healed(world);
     }

@@ -113,7 +113,7 @@ fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
     let program = world.hosts[best].program;
     let bounds = world.plan.workload.bounds;
     end::judge_outcomes(world);
-    end::judge_history(world);
+    end::judge_recording(world);
 
     let mut disk = copy_of_disk(world, best);
     let ledger = &mut world.clerks.ledger;
@@ -143,7 +143,7 @@ fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
     let level = survivor.state.level().clone();
     let last = survivor
         .found_cluster(&mut disk, &new, |_, _| ())
-        .expect("a disk with room takes the new cluster");
+        .expect("a disk with free space takes the new cluster");
     ledger.ends_at(kept, &new, &level, program);
     let common = ledger.common_with(&former_ledger);
     ledger.renumber(last.index);
@@ -228,7 +228,7 @@ fn forget_calls(world: &mut World, common: Index) {
     };
     clerks::remove_clerks(world);
     let clerks = &mut world.clerks;
-    clerks.asks.forget_seen();
+    clerks.generator.forget_seen();
     for call in &mut clerks.calls {
         // An entry that another leader had replaced may take effect after all.
         let is_not_done = matches!(call.outcome, Some(Err(ClerkError::NotDone { .. })));

@@ -14,7 +14,7 @@ use crate::network::peers;
 use crate::plan::network::LinkQuality;
 use crate::plan::strain::SERVES_US;
 use crate::plan::{DiskPlan, MinorityState, Ticks};
-use crate::report::failure::{FailureKind, broken};
+use crate::report::failure::{FailureKind, fail_run};
 use crate::report::trace::record;
 use crate::report::words::ended;
 use crate::world::World;
@@ -59,7 +59,7 @@ fn check_gaps(world: &World) {
                 "no write succeeded from {since_ms} to {at_ms} ms; the limit is {max_ms} ms\n{}",
                 end::describe(world)
             );
-            broken(FailureKind::Liveness, "a healthy majority must keep writing", detail);
+            fail_run(FailureKind::Liveness, "a healthy majority must keep writing", detail);
         }
         since_us = at_us.max(SERVES_US);
     }
@@ -78,7 +78,7 @@ fn check_each_write(world: &World) {
         if !is_done && due_us <= world.now_us {
             let detail =
                 format!("{call}: {}\n{}", ended(call.outcome.as_ref()), end::describe(world));
-            broken(
+            fail_run(
                 FailureKind::Liveness,
                 "a healthy majority must finish every write in time",
                 detail,
@@ -113,13 +113,13 @@ pub(crate) fn calm_core(world: &mut World) {
         if world.core.contains(&node) {
             calm_node(world, node);
         } else {
-            apply_rest(world, node);
+            apply_minority_state(world, node);
         }
     }
     world.after(0, Event::FindUnreached);
     world.hasten_messages(world.now_us + LinkQuality::GOOD.jitter_us);
     peers::cuts_healed(world);
-    call_after_faults(world);
+    write_after_faults(world);
 }
 
 /// Ends the faults for all nodes.
@@ -135,7 +135,7 @@ pub(crate) fn calm_all(world: &mut World) {
     if world.report.effects[Effect::AddressChanged] > 0 {
         clerks::restart_clerks(world); // some may know only addresses that no machine has any more
     }
-    call_after_faults(world);
+    write_after_faults(world);
 }
 
 fn calm_node(world: &mut World, node: usize) {
@@ -165,18 +165,18 @@ fn calm_node(world: &mut World, node: usize) {
 }
 
 /// Puts a node outside the majority into the state that the plan says. Its disk faults stay.
-fn apply_rest(world: &mut World, node: usize) {
+fn apply_minority_state(world: &mut World, node: usize) {
     let node_count = world.hosts.len();
-    let rest = world.plan.rest[node];
-    if world.hosts[node].process.is_none() && rest != MinorityState::Down {
+    let minority = world.plan.minority_states[node];
+    if world.hosts[node].process.is_none() && minority != MinorityState::Down {
         process::start(world, node);
     }
-    match rest {
+    match minority {
         MinorityState::Down => process::kill(world, node, Death::Process, None),
         MinorityState::Paused if world.hosts[node].process.is_some() => {
             process::pause(world, node, process::NEVER_US)
         }
-        MinorityState::Paused => {} // a disk that fails lets it start later: see `rests_paused`
+        MinorityState::Paused => {} // a disk that fails lets it start later: see `starts_paused`
         MinorityState::CutOff => {
             world.network.cut(&Cut::Isolate(Target::Node(node)).links(node_count, None))
         }
@@ -186,7 +186,7 @@ fn apply_rest(world: &mut World, node: usize) {
         MinorityState::OutboundCut => {
             world.network.cut(&Cut::Outbound(Target::Node(node)).links(node_count, None))
         }
-        MinorityState::Restless => {
+        MinorityState::CrashLooping => {
             let quality = LinkQuality { loss_permille: 500, ..LinkQuality::GOOD };
             for peer in (0..node_count).filter(|peer| *peer != node) {
                 world.network.set_temporary_quality(node, peer, None, quality);
@@ -200,13 +200,15 @@ fn apply_rest(world: &mut World, node: usize) {
 /// Returns whether a node must be paused as soon as it starts. It is outside the majority, and a
 /// fault of its disk may have delayed its start until now. Without the pause it could lead for
 /// ever, and no client would reach it.
-pub(crate) fn rests_paused(world: &World, node: usize) -> bool {
-    world.calm && !world.core.contains(&node) && world.plan.rest[node] == MinorityState::Paused
+pub(crate) fn starts_paused(world: &World, node: usize) -> bool {
+    world.calm
+        && !world.core.contains(&node)
+        && world.plan.minority_states[node] == MinorityState::Paused
 }
 
 /// Returns whether this node may be restarted.
 pub(crate) fn may_start(world: &World, node: usize) -> bool {
-    world.core.contains(&node) || world.plan.rest[node] != MinorityState::Down
+    world.core.contains(&node) || world.plan.minority_states[node] != MinorityState::Down
 }
 
 pub(crate) fn kill_again(world: &mut World, node: usize) {
@@ -218,7 +220,7 @@ pub(crate) fn kill_again(world: &mut World, node: usize) {
 
 /// Starts as many new clerks as the workload has, and lets each write once. The timeout is long,
 /// because a write of a bulk load may wait for the load's earlier writes.
-fn call_after_faults(world: &mut World) {
+fn write_after_faults(world: &mut World) {
     for _ in 0..world.plan.workload.clerk_count {
         let clerk = clerks::add_clerk(world, None);
         write_late(world, clerk);
@@ -269,17 +271,19 @@ pub(crate) fn core_agrees(world: &World) -> bool {
 pub(crate) fn liveness_report(world: &World) -> String {
     let name = |node: &usize| format!("n{}", node + 1);
     let core: Vec<String> = world.core.iter().map(name).collect();
-    let rest = (0..world.hosts.len()).filter(|node| !world.core.contains(node));
-    let rest: Vec<String> =
-        rest.map(|node| format!("{} is {}", name(&node), world.plan.rest[node])).collect();
-    let rest = if rest.is_empty() { "no node has a fault".to_owned() } else { rest.join(", ") };
+    let minority = (0..world.hosts.len()).filter(|node| !world.core.contains(node));
+    let minority: Vec<String> = minority
+        .map(|node| format!("{} is {}", name(&node), world.plan.minority_states[node]))
+        .collect();
+    let minority =
+        if minority.is_empty() { "no node has a fault".to_owned() } else { minority.join(", ") };
     let last_write = world
         .last_write
         .map_or("none yet".into(), |call| ended(world.clerks.calls[call].outcome.as_ref()));
     let faults = world.report.effects[Effect::PowerLost] + world.report.effects[Effect::Killed];
     format!(
         "{} of {} nodes ({}) are up, connected and reachable by clients, with intact disks; \
-         {rest}. The earlier crashes ({faults}) are over, so no fault explains the delay (last \
+         {minority}. The earlier crashes ({faults}) are over, so no fault explains the delay (last \
          write: {last_write}):\n{}",
         core.len(),
         world.hosts.len(),

@@ -22,7 +22,7 @@ pub(crate) type Process = node::Node;
 #[derive(Clone, Debug)]
 pub(crate) struct WatchedDisk {
     disk: FakeDisk,
-    watch: Rc<RefCell<Watch>>,
+    durability: Rc<RefCell<Durability>>,
 }
 
 /// A log batch that was written to a disk, summarised for the check of log matching.
@@ -36,7 +36,7 @@ pub(crate) struct Written {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Watch {
+struct Durability {
     /// The log as it was written, whether or not it is synced.
     log: Log,
     /// The index up to which entries would survive a power cut.
@@ -52,7 +52,7 @@ struct Watch {
     /// The encoded entries that the player has not taken yet, or `None` if it never asked for any.
     entries: Option<Vec<(Index, Vec<u8>)>>,
     /// Whether entries that were durable may have been lost since the last check.
-    holds_less: bool,
+    may_have_lost: bool,
     /// Whether the process has ended. The next start then shows which pending batches have
     /// survived.
     crashed: bool,
@@ -128,15 +128,15 @@ impl Log {
 
 impl WatchedDisk {
     pub(crate) fn new() -> WatchedDisk {
-        WatchedDisk { disk: FakeDisk::new(), watch: Rc::default() }
+        WatchedDisk { disk: FakeDisk::new(), durability: Rc::default() }
     }
 
     /// Returns an independent disk with the same content. Only what survives a power cut now is
     /// sure to be there.
     pub(crate) fn copy(&self) -> WatchedDisk {
-        let mut watch = self.watch.borrow().clone();
-        watch.process_ends(&self.disk);
-        WatchedDisk { disk: self.disk.fork(), watch: Rc::new(RefCell::new(watch)) }
+        let mut durability = self.durability.borrow().clone();
+        durability.process_ends(&self.disk);
+        WatchedDisk { disk: self.disk.fork(), durability: Rc::new(RefCell::new(durability)) }
     }
 
     /// Wraps a disk that was just written by `kvnode recover`, with all entries up to `last` in a
@@ -144,14 +144,14 @@ impl WatchedDisk {
     pub(crate) fn of_new_cluster(disk: FakeDisk, last: EntryId, term: Term) -> WatchedDisk {
         let path = data::snapshot_path(last);
         let len = disk.content(&path).map_or(0, |content| content.len() as u64);
-        let watch = Watch {
+        let durability = Durability {
             log: Log { base: last, entries: VecDeque::new() },
             durable_to: last.index,
             hard_state: HardState { term, voted_for: None },
             snapshots: vec![Snapshot { index: last.index, path, len, is_durable: true }],
-            ..Watch::default()
+            ..Durability::default()
         };
-        WatchedDisk { disk, watch: Rc::new(RefCell::new(watch)) }
+        WatchedDisk { disk, durability: Rc::new(RefCell::new(durability)) }
     }
 
     /// Replaces the content of the disk without telling the durability model, so that the checks
@@ -163,20 +163,21 @@ impl WatchedDisk {
     /// Returns whether this entry would survive a power cut now, in the log or as part of a
     /// snapshot.
     pub(crate) fn holds(&self, entry: EntryId) -> bool {
-        let watch = &mut *self.watch.borrow_mut();
-        watch.settle(&self.disk);
-        let in_log = entry.index <= watch.durable_to && watch.log.base.index < entry.index;
-        entry.index <= watch.snapshot_index()
-            || in_log && watch.log.term_at(entry.index) == Some(entry.term)
+        let durability = &mut *self.durability.borrow_mut();
+        durability.settle(&self.disk);
+        let in_log =
+            entry.index <= durability.durable_to && durability.log.base.index < entry.index;
+        entry.index <= durability.snapshot_index()
+            || in_log && durability.log.term_at(entry.index) == Some(entry.term)
     }
 
     /// Returns the last index up to which all entries would survive a power cut now.
     pub(crate) fn durable_index(&self) -> Index {
-        let watch = &mut *self.watch.borrow_mut();
-        watch.settle(&self.disk);
-        let snapshot_index = watch.snapshot_index();
-        if watch.log.base.index <= snapshot_index {
-            watch.durable_to.max(snapshot_index)
+        let durability = &mut *self.durability.borrow_mut();
+        durability.settle(&self.disk);
+        let snapshot_index = durability.snapshot_index();
+        if durability.log.base.index <= snapshot_index {
+            durability.durable_to.max(snapshot_index)
         } else {
             snapshot_index
         }
@@ -184,51 +185,51 @@ impl WatchedDisk {
 
     /// Returns the term and vote that would survive a power cut now.
     pub(crate) fn hard_state(&self) -> HardState {
-        let watch = &mut *self.watch.borrow_mut();
-        watch.settle(&self.disk);
-        watch.hard_state
+        let durability = &mut *self.durability.borrow_mut();
+        durability.settle(&self.disk);
+        durability.hard_state
     }
 
     /// Moves the batches that were written since the last call to `out`.
     pub(crate) fn take_written(&self, out: &mut Vec<Written>) {
-        out.append(&mut self.watch.borrow_mut().written);
+        out.append(&mut self.durability.borrow_mut().written);
     }
 
     /// Returns the entries written since the last call.
     pub(crate) fn take_entries(&self) -> Vec<(Index, Vec<u8>)> {
-        self.watch.borrow_mut().entries.replace(Vec::new()).unwrap_or_default()
+        self.durability.borrow_mut().entries.replace(Vec::new()).unwrap_or_default()
     }
 
     /// Returns whether, since the last call, an entry may have been lost that would have survived a
     /// power cut before.
-    pub(crate) fn take_holds_less(&self) -> bool {
-        std::mem::take(&mut self.watch.borrow_mut().holds_less)
+    pub(crate) fn take_may_have_lost(&self) -> bool {
+        std::mem::take(&mut self.durability.borrow_mut().may_have_lost)
     }
 
     /// Returns whether a direct read has failed since the last call.
     pub(crate) fn take_failed_read(&self) -> bool {
-        std::mem::take(&mut self.watch.borrow_mut().has_failed_read)
+        std::mem::take(&mut self.durability.borrow_mut().has_failed_read)
     }
 
     /// Sets how long reads and writes take from now on.
     pub(crate) fn set_speed(&self, speed: DiskSpeed) {
-        self.watch.borrow_mut().speed = speed;
+        self.durability.borrow_mut().speed = speed;
     }
 
     /// Returns the number of syncs since the last call, apart from those of saves.
     pub(crate) fn take_plain_syncs(&self) -> u32 {
-        std::mem::take(&mut self.watch.borrow_mut().plain_syncs)
+        std::mem::take(&mut self.durability.borrow_mut().plain_syncs)
     }
 
     /// Moves the rare paths that were taken since the last call to `out`.
     pub(crate) fn take_coverage(&self, out: &mut Vec<&'static str>) {
-        self.watch.borrow_mut().coverage.take(out);
+        self.durability.borrow_mut().coverage.take(out);
     }
 
     /// Records that the process has ended, and calls `how` to apply the kill or power cut to the
     /// disk.
     pub(crate) fn crash(&self, how: impl FnOnce(&FakeDisk)) {
-        self.watch.borrow_mut().process_ends(&self.disk);
+        self.durability.borrow_mut().process_ends(&self.disk);
         how(&self.disk);
     }
 
@@ -236,18 +237,18 @@ impl WatchedDisk {
     /// snapshots may be gone and the log may have begun anew. Call it before `recovered`. The
     /// checks of votes and leaders show whether the loss was safe.
     pub(crate) fn recovered_from_damage(&self, recovered: &Recovered) {
-        let watch = &mut *self.watch.borrow_mut();
-        watch.snapshots.retain(|snapshot| self.disk.files().contains(&snapshot.path));
+        let durability = &mut *self.durability.borrow_mut();
+        durability.snapshots.retain(|snapshot| self.disk.files().contains(&snapshot.path));
         // The node may now need a snapshot or a segment whose removal a power cut has undone.
         if let Some(data::SnapshotInfo { meta, len }) = recovered.snapshot {
-            watch.snapshots.push(Snapshot {
+            durability.snapshots.push(Snapshot {
                 index: meta.last.index,
                 path: data::snapshot_path(meta.last),
                 len,
                 is_durable: false,
             });
         }
-        let known = watch.log.base;
+        let known = durability.log.base;
         if let Some(end) = recovered.entries.iter().position(|meta| meta.id() == known) {
             let oldest = self
                 .disk
@@ -257,26 +258,26 @@ impl WatchedDisk {
                 .find(|number| *number > 0)
                 .unwrap_or(0);
             for meta in recovered.entries[..=end].iter().rev() {
-                watch.log.entries.push_front((meta.term, oldest));
+                durability.log.entries.push_front((meta.term, oldest));
             }
-            watch.log.base = recovered.base;
+            durability.log.base = recovered.base;
         }
         if recovered.entries.is_empty()
             && recovered.base == recovered.snapshot.unwrap_or_default().meta.last
         {
-            watch.pending.clear();
-            watch.log = Log { base: recovered.base, entries: VecDeque::new() };
-            watch.durable_to = recovered.base.index;
-            watch.hard_state = recovered.hard_state;
+            durability.pending.clear();
+            durability.log = Log { base: recovered.base, entries: VecDeque::new() };
+            durability.durable_to = recovered.base.index;
+            durability.hard_state = recovered.hard_state;
         }
     }
 
     /// Checks the state that a new process has recovered from the disk. It must be what was
     /// durable, with or without the batches whose syncs had not returned.
     pub(crate) fn recovered(&self, node: NodeId, recovered: &Recovered) {
-        let watch = &mut *self.watch.borrow_mut();
-        watch.recovered(node, recovered);
-        watch.settle(&self.disk);
+        let durability = &mut *self.durability.borrow_mut();
+        durability.recovered(node, recovered);
+        durability.settle(&self.disk);
     }
 }
 
@@ -288,7 +289,7 @@ impl Deref for WatchedDisk {
     }
 }
 
-impl Watch {
+impl Durability {
     fn snapshot_index(&self) -> Index {
         self.snapshots
             .iter()
@@ -347,7 +348,7 @@ impl Watch {
             }
             false => self.log.cut(first_index),
         };
-        self.holds_less |= is_base || first_index <= self.durable_to;
+        self.may_have_lost |= is_base || first_index <= self.durable_to;
         self.durable_to = self.durable_to.min(first_index.prev());
         self.log.entries.extend(entries.iter().map(|(term, _)| (*term, segment)));
         self.pending.push_back(Batch {
@@ -368,16 +369,17 @@ impl Watch {
     /// Drops the entries of a removed segment from the model. The spare segment holds none.
     fn segment_removed(&mut self, path: &str) {
         let segment = segment_number(path);
-        let up_to = self.log.entries.partition_point(|(_, stands_in)| *stands_in <= segment);
+        let up_to =
+            self.log.entries.partition_point(|(_, entry_segment)| *entry_segment <= segment);
         if self
             .log
             .entries
             .get(up_to.wrapping_sub(1))
-            .is_none_or(|(_, stands_in)| *stands_in < segment)
+            .is_none_or(|(_, entry_segment)| *entry_segment < segment)
         {
             return;
         }
-        self.holds_less = true;
+        self.may_have_lost = true;
         for (term, _) in self.log.entries.drain(..up_to) {
             self.log.base = EntryId { index: self.log.base.index.next(), term };
         }
@@ -392,10 +394,10 @@ impl Watch {
         );
         self.has_started = true;
         let last = recovered.entries.last().map_or(recovered.base, |meta| meta.id());
-        let found = |watch: &Watch| {
+        let found = |durability: &Durability| {
             let hard_state =
-                watch.pending.back().map_or(watch.hard_state, |batch| batch.hard_state);
-            (watch.log.last(), hard_state) == (last, recovered.hard_state)
+                durability.pending.back().map_or(durability.hard_state, |batch| batch.hard_state);
+            (durability.log.last(), hard_state) == (last, recovered.hard_state)
         };
         let newest = self.log.last();
         while !found(self) {
@@ -447,7 +449,7 @@ impl Watch {
         );
         self.snapshots.retain(|snapshot| snapshot.index <= snapshot_index);
         self.crashed = false;
-        self.holds_less = true;
+        self.may_have_lost = true;
     }
 }
 
@@ -559,19 +561,19 @@ fn digest(bytes: &[u8]) -> u64 {
 struct WatchedFile {
     file: Box<dyn File>,
     path: Rc<str>,
-    watch: Rc<RefCell<Watch>>,
+    durability: Rc<RefCell<Durability>>,
 }
 
 impl WatchedFile {
     fn count(&self, call: DiskCall, len: usize) {
-        let watch = &mut *self.watch.borrow_mut();
-        watch.usage.add(call, len as u64, watch.speed.time_us(call, len as u64));
+        let durability = &mut *self.durability.borrow_mut();
+        durability.usage.add(call, len as u64, durability.speed.time_us(call, len as u64));
     }
 
     fn written(&self, offset: u64, bytes: &[u8]) {
         // Only batches follow the header of a segment.
         if HEADER_LEN as u64 <= offset && self.path.starts_with("log/") {
-            self.watch.borrow_mut().batch(&self.path, offset, bytes);
+            self.durability.borrow_mut().batch(&self.path, offset, bytes);
         }
     }
 }
@@ -589,7 +591,7 @@ impl Disk for WatchedDisk {
         Ok(Box::new(WatchedFile {
             file: self.disk.create(path)?,
             path: path.into(),
-            watch: self.watch.clone(),
+            durability: self.durability.clone(),
         }))
     }
 
@@ -597,7 +599,7 @@ impl Disk for WatchedDisk {
         Ok(Box::new(WatchedFile {
             file: self.disk.open(path)?,
             path: path.into(),
-            watch: self.watch.clone(),
+            durability: self.durability.clone(),
         }))
     }
 
@@ -613,7 +615,7 @@ impl Disk for WatchedDisk {
         self.removed(from);
         if let Some(index) = snapshot_index(to) {
             let snapshot = Snapshot { index, path: to.to_owned(), len, is_durable: false };
-            self.watch.borrow_mut().snapshots.push(snapshot);
+            self.durability.borrow_mut().snapshots.push(snapshot);
         }
         Ok(())
     }
@@ -626,7 +628,7 @@ impl Disk for WatchedDisk {
     }
 
     fn sync_dir(&mut self, dir: &str) -> io::Result<()> {
-        self.watch.borrow_mut().plain_syncs += 1;
+        self.durability.borrow_mut().plain_syncs += 1;
         self.disk.sync_dir(dir)
     }
 
@@ -635,7 +637,7 @@ impl Disk for WatchedDisk {
     }
 
     fn usage(&self) -> DiskUsage {
-        self.watch.borrow().usage
+        self.durability.borrow().usage
     }
 
     fn free_bytes(&self) -> Option<u64> {
@@ -652,7 +654,7 @@ impl File for WatchedFile {
     fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
         self.count(DiskCall::Read, buf.len());
         let read = self.file.read_direct(offset, buf);
-        self.watch.borrow_mut().has_failed_read |= read.is_err();
+        self.durability.borrow_mut().has_failed_read |= read.is_err();
         read
     }
 
@@ -694,7 +696,7 @@ impl File for WatchedFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.watch.borrow_mut().plain_syncs += 1;
+        self.durability.borrow_mut().plain_syncs += 1;
         self.file.sync()
     }
 
@@ -705,17 +707,17 @@ impl File for WatchedFile {
 
 impl WatchedDisk {
     fn settle(&self) {
-        self.watch.borrow_mut().settle(&self.disk);
+        self.durability.borrow_mut().settle(&self.disk);
     }
 
     /// Drops a removed or renamed file from the model, although a power cut may bring it back.
     fn removed(&self, path: &str) {
-        let watch = &mut *self.watch.borrow_mut();
-        let snapshots = watch.snapshots.len();
-        watch.snapshots.retain(|snapshot| snapshot.path != path);
-        watch.holds_less |= watch.snapshots.len() < snapshots;
+        let durability = &mut *self.durability.borrow_mut();
+        let snapshots = durability.snapshots.len();
+        durability.snapshots.retain(|snapshot| snapshot.path != path);
+        durability.may_have_lost |= durability.snapshots.len() < snapshots;
         if segment_number(path) > 0 {
-            watch.segment_removed(path);
+            durability.segment_removed(path);
         }
     }
 }
@@ -769,12 +771,12 @@ mod tests {
         let (mut store, recovered) =
             Store::open(disk.clone(), &identity, Options::default()).expect("undamaged data");
         disk.recovered(identity.node, &recovered);
-        assert!(disk.take_holds_less(), "a crash may have taken anything");
+        assert!(disk.take_may_have_lost(), "a crash may have taken anything");
         save(&mut store, 2, 1);
         assert_eq!(disk.durable_index(), Index(3));
-        assert!(!disk.take_holds_less(), "it holds more");
+        assert!(!disk.take_may_have_lost(), "it holds more");
         save(&mut store, 3, 2);
-        assert!(disk.take_holds_less(), "3/t1 is gone");
+        assert!(disk.take_may_have_lost(), "3/t1 is gone");
         assert!(!disk.holds(EntryId { index: Index(3), term: Term(1) }));
     }
 }

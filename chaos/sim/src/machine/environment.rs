@@ -59,7 +59,7 @@ impl Simulated<'_, '_> {
             finish_work(self)?;
         }
         let result = turn(self);
-        if result.is_ok() && (self.is_unchecked || !self.checker.is_as_it_was(self.process)) {
+        if result.is_ok() && (self.is_unchecked || !self.checker.is_unchanged(self.process)) {
             self.check();
         }
         result
@@ -76,7 +76,7 @@ impl Simulated<'_, '_> {
 
     fn check(&mut self) {
         self.is_unchecked = false;
-        self.truncations += u64::from(self.checker.look(self.process, self.disk));
+        self.truncations += u64::from(self.checker.check_node(self.process, self.disk));
     }
 }
 
@@ -131,7 +131,7 @@ impl Environment for Simulated<'_, '_> {
         if self.passes > PASSES_MAX {
             let node = self.process.raft().id();
             let detail = format!("{node} still has work after {PASSES_MAX} passes of one turn");
-            failure::broken(FailureKind::Liveness, "every turn must end", detail);
+            failure::fail_run(FailureKind::Liveness, "every turn must end", detail);
         }
         let driven = self.process.drive(&mut self.outgoing);
         self.check(); // also if the process ends now: its messages have left already

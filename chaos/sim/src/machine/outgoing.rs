@@ -10,7 +10,7 @@ use wire::client::Reply;
 use wire::peer::PeerFrame;
 
 use crate::checks::ledger::Ledger;
-use crate::checks::{Vote, is_kept, leads};
+use crate::checks::{Vote, check_durable, leads};
 use crate::machine::disk::WatchedDisk;
 use crate::network::Direction;
 
@@ -21,14 +21,14 @@ pub(crate) struct Sent {
     /// Terms that the node claims to lead, each with its commit index.
     pub(crate) leads: Vec<(Term, Index)>,
     /// Whether the node requests a read index from its leader.
-    pub(crate) asks: bool,
+    pub(crate) requests_read_index: bool,
     pub(crate) frames: Vec<SentFrame>,
     pub(crate) replies: Vec<(ClientId, u64, Reply)>,
 }
 
 impl Sent {
     pub(crate) fn is_empty(&self) -> bool {
-        let Sent { votes, leads, asks: _, frames, replies } = self;
+        let Sent { votes, leads, requests_read_index: _, frames, replies } = self;
         frames.is_empty() && replies.is_empty() && votes.is_empty() && leads.is_empty()
     }
 }
@@ -60,9 +60,9 @@ pub(crate) struct Outgoing<'a> {
 #[derive(Default)]
 pub(crate) struct Done {
     /// The messages sent before the turn's save began.
-    pub(crate) before: Sent,
+    pub(crate) before_save: Sent,
     /// The messages sent after the save began, or `None` if the turn had no save.
-    pub(crate) behind: Option<Sent>,
+    pub(crate) after_save: Option<Sent>,
 }
 
 impl<'a> Outgoing<'a> {
@@ -80,7 +80,7 @@ impl<'a> Outgoing<'a> {
     }
 
     fn now(&mut self) -> &mut Sent {
-        self.done.behind.as_mut().unwrap_or(&mut self.done.before)
+        self.done.after_save.as_mut().unwrap_or(&mut self.done.before_save)
     }
 }
 
@@ -90,7 +90,7 @@ impl Outbox for Outgoing<'_> {
     }
 
     fn send(&mut self, to: NodeId, message: &Message, entries: &[u8]) {
-        is_kept(self.node, to, message, self.disk);
+        check_durable(self.node, to, message, self.disk);
         self.bytes.clear();
         wire::peer::encode_raft(message, entries, self.bytes);
         let frame = self.bytes.as_slice().into();
@@ -105,7 +105,7 @@ impl Outbox for Outgoing<'_> {
             frame,
         });
         sent.votes.extend(vote);
-        sent.asks |= matches!(message, Message::ReadIndex { .. });
+        sent.requests_read_index |= matches!(message, Message::ReadIndex { .. });
         if let Some(leads) = leads(message).filter(|leads| sent.leads.last() != Some(leads)) {
             sent.leads.push(leads);
         }
@@ -140,7 +140,7 @@ impl Outbox for Outgoing<'_> {
     }
 
     fn flush(&mut self) {
-        self.done.behind.get_or_insert_default();
+        self.done.after_save.get_or_insert_default();
     }
 
     fn reply(&mut self, client: ClientId, request_id: u64, reply: &Reply) {

@@ -16,7 +16,7 @@ use crate::machine::environment::{Simulated, Source, TurnKind};
 use crate::machine::outgoing::Outgoing;
 use crate::machine::{Host, PlannedDeath, programs};
 use crate::network::{links, peers};
-use crate::report::failure::{FailureKind, broken, must};
+use crate::report::failure::{FailureKind, fail_run, must};
 use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::{Death, Event};
@@ -121,7 +121,7 @@ pub(crate) fn start(world: &mut World, node: usize) {
         let busy_us = world.hosts[node].paused_until_us.saturating_sub(now_us);
         world.after(busy_us + 1_000, Event::GreetBootstrapAddress { node, incarnation });
     }
-    if recovery::rests_paused(world, node) {
+    if recovery::starts_paused(world, node) {
         pause(world, node, NEVER_US);
     }
 }
@@ -143,7 +143,7 @@ fn recovery_failed(world: &mut World, node: usize, error: &NodeError) {
         (Cause::Full, _) if host.is_full => {
             (Effect::RecoveryDiskFull, Death::Process, DISK_FULL_RESTART_US)
         }
-        _ => broken(
+        _ => fail_run(
             FailureKind::Safety,
             "a node must be able to restart",
             format!("n{}: {error}", node + 1),
@@ -193,7 +193,7 @@ pub(crate) fn kill(world: &mut World, node: usize, death: Death, down_us: Option
     host.inbox.clear();
     host.after_sync = None;
     let incarnation = host.incarnation;
-    world.trace.is(
+    world.trace.record_state(
         world.now_us,
         node,
         format!(
@@ -231,7 +231,7 @@ pub(crate) fn stop(world: &mut World, node: usize, incarnation: u64, down_us: u6
     world.report.effects[Effect::Stopped] += 1;
     match running.seal() {
         Ok(()) => kill(world, node, Death::Process, Some(down_us)),
-        Err(error) => die_of(world, node, &error),
+        Err(error) => exit_with_error(world, node, &error),
     }
 }
 
@@ -477,17 +477,17 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     );
     let disk_us = u64::from(syncs) * sync_us + disk.usage().took_us() - usage_before.took_us();
     let work_us = disk_us + ((running.work_done() - work_before) / WORK_PER_US) as u64;
-    let holds_less = disk.take_holds_less();
+    let may_have_lost = disk.take_may_have_lost();
     world.report.truncations += truncations;
     world.report.leader_changes = world.checker.leader_changes;
     host.overtaken |= truncations > 0 && host.syncing;
     let events = running.take_events();
     let newest = running.store().snapshot().map(|newest| newest.meta.last);
-    if holds_less {
+    if may_have_lost {
         promises::check_acknowledged(world, node);
     }
-    for lease in std::mem::take(&mut world.clerks.ledger.timed_out) {
-        history::check_timed_out(world, lease);
+    for lease in std::mem::take(&mut world.clerks.ledger.expired) {
+        history::check_expiry(world, lease);
     }
     if world.clerks.ledger.last_index() != applied_before {
         caches::check_caches(world);
@@ -523,12 +523,14 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
         }
     }
     if let Some(running) = &world.hosts[node].process {
-        world.trace.look(now_us, node, running);
+        world.trace.record_node(now_us, node, running);
     }
-    if sent.before.asks || sent.behind.as_ref().is_some_and(|behind| behind.asks) {
+    if sent.before_save.requests_read_index
+        || sent.after_save.as_ref().is_some_and(|after_save| after_save.requests_read_index)
+    {
         inject::fire_read_triggers(world, node);
     }
-    peers::carry(world, node, sent.before);
+    peers::send_all(world, node, sent.before_save);
     let host = &mut world.hosts[node];
     if driven.is_ok() && host.disk.sync_is_held() && !host.syncing {
         sync_begins(world, node);
@@ -536,15 +538,15 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
             inject::fire_truncation_triggers(world, node);
         }
     }
-    let behind = sent.behind.unwrap_or_default();
+    let after_save = sent.after_save.unwrap_or_default();
     let host = &mut world.hosts[node];
     if host.syncing && !host.disk_plan.background_sync {
-        host.after_sync.get_or_insert(behind);
+        host.after_sync.get_or_insert(after_save);
     } else {
-        peers::carry(world, node, behind);
+        peers::send_all(world, node, after_save);
     }
     if let Err(error) = driven {
-        die_of(world, node, &error);
+        exit_with_error(world, node, &error);
     } else if work_us >= TURN_US || disk_us > 0 {
         worked(world, node, work_us);
     }
@@ -620,9 +622,9 @@ pub(crate) fn sync_done(
 /// the ticks that have passed.
 fn sync_returned(world: &mut World, node: usize) {
     let host = &mut world.hosts[node];
-    let Some(behind) = host.after_sync.take_if(|_| !host.syncing) else { return };
+    let Some(after_save) = host.after_sync.take_if(|_| !host.syncing) else { return };
     let paused_until_us = std::mem::take(&mut host.paused_until_us);
-    peers::carry(world, node, behind);
+    peers::send_all(world, node, after_save);
     turn(world, node, TurnKind::AfterSync);
     let host = &mut world.hosts[node];
     host.paused_until_us = host.paused_until_us.max(paused_until_us);
@@ -632,7 +634,7 @@ fn sync_returned(world: &mut World, node: usize) {
 /// disk that was told to stop or to fail ends its process in the middle of its work; messages that
 /// were sent before are still delivered. A node also stops if its program is too old. It must not
 /// stop for any other reason, and least of all because its disk is full.
-fn die_of(world: &mut World, node: usize, error: &NodeError) {
+fn exit_with_error(world: &mut World, node: usize, error: &NodeError) {
     if let Some(error) = too_old(error) {
         programs::is_too_old(world, node, error);
         return kill(world, node, Death::Process, Some(RESTART_US));
@@ -649,7 +651,7 @@ fn die_of(world: &mut World, node: usize, error: &NodeError) {
             (Death::Process, host.error_down_us)
         }
         _ if host.damage.is_some() && error.needs_restart() => (Death::Process, DAMAGE_RESTART_US),
-        _ => broken(
+        _ => fail_run(
             FailureKind::Safety,
             "a node must not stop unless its disk fails",
             format!("n{}: {error}", node + 1),

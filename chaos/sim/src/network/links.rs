@@ -31,7 +31,8 @@ fn peers_of(world: &World, node: usize) -> impl Iterator<Item = usize> + use<> {
 pub(crate) fn start_links(world: &mut World, node: usize) {
     let now = world.hosts[node].clock.instant(world.now_us);
     for peer in peers_of(world, node) {
-        *world.network.peer_links(node, peer) = PeerLinks::new(world.plan.ticks.pace(), now);
+        *world.network.peer_links(node, peer) =
+            PeerLinks::new(world.plan.ticks.link_timeouts(), now);
         for purpose in Purpose::ALL {
             world.network.connection(node, peer, purpose).close();
         }

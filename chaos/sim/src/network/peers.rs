@@ -26,17 +26,17 @@ pub(crate) fn place_of(world: &World, node: usize, member: NodeId) -> Option<usi
 }
 
 /// Sends the messages of a turn.
-pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
+pub(crate) fn send_all(world: &mut World, node: usize, part: Sent) {
     if part.is_empty() {
         return;
     }
     let id = world.hosts[node].identity.node;
     let from_incarnation = world.hosts[node].incarnation;
     for (term, commit) in part.leads {
-        lost_majority::checker_of(world, node).hear_leader(id, term, commit);
+        lost_majority::checker_of(world, node).check_leader(id, term, commit);
     }
     for vote in part.votes {
-        lost_majority::checker_of(world, node).hear(id, vote);
+        lost_majority::checker_of(world, node).check_vote(id, vote);
     }
     for sent in part.frames {
         let Some(to) = place_of(world, node, sent.to) else { continue };
@@ -85,7 +85,7 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
             to_incarnation,
             purpose: sent.purpose,
             number,
-            is_old: false,
+            is_replay: false,
             sent_us: world.now_us,
             frame: sent.frame,
         };
@@ -187,8 +187,8 @@ pub(crate) fn deliver(world: &mut World, packet: Packet) {
         Arrived::Cut => world.report.effects[Effect::BlockedMessage] += 1,
         Arrived::TooLate => world.report.effects[Effect::LateMessage] += 1,
         Arrived::Read => {
-            world.report.effects[Effect::ReplayedMessage] += u64::from(packet.is_old);
-            world.trace.bytes(&packet.frame);
+            world.report.effects[Effect::ReplayedMessage] += u64::from(packet.is_replay);
+            world.trace.hash_frame(&packet.frame);
             return read_frame(world, &packet);
         }
     }

@@ -21,7 +21,7 @@ pub struct LinkQuality {
     /// Lost messages per thousand.
     pub loss_permille: u32,
     /// Duplicated messages per thousand.
-    pub twice_permille: u32,
+    pub duplicate_permille: u32,
     /// The bandwidth of the link, or `None` if it is unlimited.
     pub bytes_per_ms: Option<u64>,
 }
@@ -51,7 +51,7 @@ impl LinkQuality {
         base_us: 50,
         jitter_us: 950,
         loss_permille: 0,
-        twice_permille: 0,
+        duplicate_permille: 0,
         bytes_per_ms: None,
     };
 
@@ -73,7 +73,7 @@ impl LinkQuality {
             } else {
                 0
             },
-            twice_permille: if has(FaultKind::Reordering) && rng.bool() {
+            duplicate_permille: if has(FaultKind::Reordering) && rng.bool() {
                 rng.u32(0..100)
             } else {
                 0

@@ -162,7 +162,7 @@ fn draw_one(kind: FaultKind, scope: &Scope, rng: &mut Rng) -> Fault {
                 base_us: rng.u64(0..200_000),
                 jitter_us: rng.u64(1_000..200_000),
                 loss_permille: rng.u32(0..500),
-                twice_permille: rng.u32(0..300),
+                duplicate_permille: rng.u32(0..300),
                 bytes_per_ms: rng.bool().then(|| rng.u64(5..200)),
             };
             Fault::DegradedLink {

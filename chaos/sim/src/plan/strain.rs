@@ -61,7 +61,7 @@ impl Plan {
         let gap_us = GAP_US + GAP_DELAYS * delay_us;
         self.expect_writes(gap_us);
         self.faulty_us = 3 * gap_us;
-        self.workload.calls_per_s = (2_000_000 / delay_us).clamp(3, 20);
+        self.workload.requests_per_s = (2_000_000 / delay_us).clamp(3, 20);
         self.max_log_bytes = MaxLogBytes::Default;
         self.workload.bounds.log_entries_default = rng.u64(30..100);
         if rng.bool() {
@@ -79,9 +79,9 @@ impl Plan {
         let value_len = if rng.u32(0..256) == 0 { VALUE_LEN_MAX / 2 } else { 4 << 10 };
         self.workload = Workload {
             clerk_count: rng.usize(4..=8),
-            follower_count: 0,
+            watcher_count: 0,
             reaches_only_followers: true,
-            calls_per_s: rng.u64(50..100),
+            requests_per_s: rng.u64(50..100),
             bursts: 1.0,
             weights: Weights { get: 1, put: 15, ..Weights::default() },
             padding_len: value_len,
@@ -107,7 +107,7 @@ impl Plan {
         self.expect_writes(gap_us);
         self.use_cloud_volumes(rng);
         self.faulty_us = 3 * gap_us;
-        self.workload.calls_per_s = (2_000_000 / delay_us).clamp(5, 20);
+        self.workload.requests_per_s = (2_000_000 / delay_us).clamp(5, 20);
         let slow = rng.usize(0..self.node_count);
         match rng.u32(0..3) {
             0 => {
@@ -142,8 +142,8 @@ impl Plan {
         };
         self.workload = Workload {
             clerk_count: 4,
-            follower_count: 0,
-            calls_per_s: 200,
+            watcher_count: 0,
+            requests_per_s: 200,
             weights: Weights { get: 1, put: 15, ..Weights::default() },
             hot_keys: 100,
             bursts: 0.0,
@@ -154,7 +154,7 @@ impl Plan {
         };
         // With this limit, the follower needs a snapshot in about half of the runs.
         self.workload.bounds.log_entries_default = rng.u64(write_count / 4..2 * write_count);
-        let down_us = write_count * 1_000_000 / self.workload.calls_per_s;
+        let down_us = write_count * 1_000_000 / self.workload.requests_per_s;
         let target = Target::BehindLeader(1);
         self.add(SERVES_US, Fault::Kill { target, moment: Moment::Now, down_us });
         self.faulty_us = SERVES_US + down_us + down_us / 4 + 1_000_000;

@@ -59,23 +59,23 @@ impl std::error::Error for Failure {}
 
 /// A violated rule, without the time and the seed.
 #[derive(Debug)]
-pub(crate) struct Broken {
+pub(crate) struct Violation {
     pub(crate) kind: FailureKind,
     pub(crate) rule: String,
     pub(crate) detail: String,
 }
 
 /// Ends the run because of a violated rule.
-pub(crate) fn broken(kind: FailureKind, rule: &str, detail: String) -> ! {
+pub(crate) fn fail_run(kind: FailureKind, rule: &str, detail: String) -> ! {
     // Unlike `panic_any` this does not call the panic hook.
-    panic::resume_unwind(Box::new(Broken { kind, rule: rule.into(), detail }))
+    panic::resume_unwind(Box::new(Violation { kind, rule: rule.into(), detail }))
 }
 
 /// Checks a safety rule: `must!(leader == id, "election safety", "{term} has two leaders")`.
 macro_rules! must {
     ($holds:expr, $rule:expr, $($detail:tt)+) => {
         if !$holds && !$crate::report::failure::is_tolerated($rule) {
-            $crate::report::failure::broken(
+            $crate::report::failure::fail_run(
                 $crate::report::failure::FailureKind::Safety, $rule, format!($($detail)+)
             );
         }
@@ -86,14 +86,14 @@ pub(crate) use must;
 thread_local! {
     static CATCHING: Cell<bool> = const { Cell::new(false) };
     /// The source location of the last panic of this thread.
-    static PLACE: RefCell<String> = const { RefCell::new(String::new()) };
+    static PANIC_LOCATION: RefCell<String> = const { RefCell::new(String::new()) };
     /// The rules that were violated so far inside [`tolerate`], or `None` outside it.
     static TOLERATED: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
 /// Runs `work`, and lets it continue after violations of safety rules, to show their consequences.
 /// Returns its result and the violated rules.
-pub(crate) fn tolerate<T>(work: impl FnOnce() -> T) -> (Result<T, Broken>, Vec<String>) {
+pub(crate) fn tolerate<T>(work: impl FnOnce() -> T) -> (Result<T, Violation>, Vec<String>) {
     TOLERATED.set(Some(Vec::new()));
     (catch(work), TOLERATED.take().unwrap_or_default())
 }
@@ -111,7 +111,7 @@ pub(crate) fn is_tolerated(rule: &str) -> bool {
 
 /// Runs `work` and catches panics, without a message on the terminal. Other threads keep the
 /// program's panic hook.
-pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Broken> {
+pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Violation> {
     static HOOKED: Once = Once::new();
     HOOKED.call_once(|| {
         let others = panic::take_hook();
@@ -122,27 +122,31 @@ pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Broken> {
             let place = info
                 .location()
                 .map_or_else(|| "nowhere".into(), |at| format!("{}:{}", at.file(), at.line()));
-            PLACE.set(place);
+            PANIC_LOCATION.set(place);
         }));
     });
     let outer = CATCHING.replace(true);
     // After a failure the state is only read, for the report.
     let done = panic::catch_unwind(AssertUnwindSafe(work));
     CATCHING.set(outer);
-    done.map_err(why)
+    done.map_err(violation_of)
 }
 
-fn why(panic: Box<dyn Any + Send>) -> Broken {
-    let panic = match panic.downcast::<Broken>() {
-        Ok(broken) => return *broken,
+fn violation_of(panic: Box<dyn Any + Send>) -> Violation {
+    let panic = match panic.downcast::<Violation>() {
+        Ok(fail_run) => return *fail_run,
         Err(panic) => panic,
     };
-    let said = panic
+    let message = panic
         .downcast_ref::<String>()
         .cloned()
-        .or_else(|| panic.downcast_ref::<&str>().map(|said| (*said).into()));
-    let rule = format!("assertion at {}", PLACE.take());
-    Broken { kind: FailureKind::Safety, rule, detail: said.unwrap_or_else(|| "no message".into()) }
+        .or_else(|| panic.downcast_ref::<&str>().map(|message| (*message).into()));
+    let rule = format!("assertion at {}", PANIC_LOCATION.take());
+    Violation {
+        kind: FailureKind::Safety,
+        rule,
+        detail: message.unwrap_or_else(|| "no message".into()),
+    }
 }
 
 #[cfg(test)]
@@ -160,7 +164,7 @@ mod tests {
             (caught.kind, caught.rule.as_str(), caught.detail.as_str()),
             (FailureKind::Safety, "terms rise", "3 after 3")
         );
-        let late = catch(|| broken(FailureKind::Liveness, "converges", "it did not".into()))
+        let late = catch(|| fail_run(FailureKind::Liveness, "converges", "it did not".into()))
             .expect_err("it says so");
         assert_eq!((late.kind, late.rule.as_str()), (FailureKind::Liveness, "converges"));
     }

@@ -12,7 +12,7 @@ use wire::{Reply, Request};
 
 use crate::machine::process;
 use crate::network::{Packet, peers};
-use crate::report::words::{ShowCall, ShowFrame, ShowReply, ShowRequest, decoded, shown};
+use crate::report::words::{ShowClerkRequest, ShowFrame, ShowReply, ShowRequest, decoded, shown};
 use crate::world::World;
 
 /// The maximum number of states and messages in a playback. Each takes some 150 bytes of the page.
@@ -110,23 +110,23 @@ pub(crate) struct Step {
 
 /// Adds the changes of nodes and links since the last call to the playback, if the run is being
 /// recorded.
-pub(crate) fn look(world: &mut World) {
-    let Some(mut recording) = world.recording.take() else { return };
-    recording.nodes.resize(world.hosts.len(), Vec::new());
+pub(crate) fn update(world: &mut World) {
+    let Some(mut playback) = world.playback.take() else { return };
+    playback.nodes.resize(world.hosts.len(), Vec::new());
     for (node, host) in world.hosts.iter().enumerate() {
         for (index, bytes) in host.disk.take_entries() {
             let (id, words) = labels::entry(index, &bytes);
-            if *recording.entries.entry(id.clone()).or_insert(words.clone()) != words {
-                recording.entries.insert(format!("{id} at {node}"), words);
+            if *playback.entries.entry(id.clone()).or_insert(words.clone()) != words {
+                playback.entries.insert(format!("{id} at {node}"), words);
             }
         }
-        let before = recording.nodes[node].last().map(|(_, state)| state.clone());
-        let counted = recording.counted.entry(node).or_default();
+        let before = playback.nodes[node].last().map(|(_, state)| state.clone());
+        let counted = playback.counted.entry(node).or_default();
         let now = state(world, node, before.unwrap_or_default(), counted);
-        note(&mut recording.nodes[node], world.now_us, now);
+        note(&mut playback.nodes[node], world.now_us, now);
     }
-    note(&mut recording.cuts, world.now_us, world.network.cut_links().collect());
-    world.recording = Some(recording);
+    note(&mut playback.cuts, world.now_us, world.network.cut_links().collect());
+    world.playback = Some(playback);
 }
 
 fn note<T: PartialEq>(series: &mut Vec<(u64, T)>, now_us: u64, now: T) {
@@ -201,8 +201,8 @@ pub(crate) enum Delivery {
 
 /// Adds a message between nodes to the playback, when it arrives or is lost.
 pub(crate) fn packet(world: &mut World, packet: &Packet, delivery: Delivery) {
-    let Some(recording) = &mut world.recording else { return };
-    recording.flights.extend(decoded(&packet.frame, |frame| {
+    let Some(playback) = &mut world.playback else { return };
+    playback.flights.extend(decoded(&packet.frame, |frame| {
         Some(Flight {
             ends: [packet.from, packet.to].map(|node| format!("n{}", node + 1)),
             us: [packet.sent_us, world.now_us],
@@ -216,24 +216,24 @@ pub(crate) fn packet(world: &mut World, packet: &Packet, delivery: Delivery) {
 /// Returns the delay with which a client's message is drawn: the shortest possible one. Clients
 /// send streams of bytes, so only the time at the node is known.
 fn client_delay_us(world: &World) -> u64 {
-    world.conditions.as_ref().map_or(50, |conditions| conditions.way_us.start)
+    world.conditions.as_ref().map_or(50, |conditions| conditions.one_way_us.start)
 }
 
 /// Adds a request that a node reads to the playback.
 pub(crate) fn request(world: &mut World, clerk: u64, node: usize, request: &Request<'_>) {
     let us = [world.now_us.saturating_sub(client_delay_us(world)), world.now_us];
-    let Some(recording) = &mut world.recording else { return };
+    let Some(playback) = &mut world.playback else { return };
     let ends = [format!("c{clerk}"), format!("n{}", node + 1)];
     let text = ShowRequest(request);
     let text = labels::short(text.to_string());
-    recording.flights.push(Flight { ends, us, label: labels::verb(&text), text, lost: false });
+    playback.flights.push(Flight { ends, us, label: labels::verb(&text), text, lost: false });
 }
 
 /// Adds a reply that a node sends to the playback.
 pub(crate) fn reply(world: &mut World, node: usize, clerk: u64, reply: &Reply) {
     let us = [world.now_us, world.now_us + client_delay_us(world)];
-    let Some(recording) = &mut world.recording else { return };
-    recording.flights.push(Flight {
+    let Some(playback) = &mut world.playback else { return };
+    playback.flights.push(Flight {
         ends: [format!("n{}", node + 1), format!("c{clerk}")],
         us,
         label: if matches!(reply, Reply::NotLeader { .. }) { "not leader" } else { "reply" }.into(),
@@ -245,9 +245,9 @@ pub(crate) fn reply(world: &mut World, node: usize, clerk: u64, reply: &Reply) {
 /// Stops recording, and returns the playback. Of a long one only the end is kept, because that is
 /// where a run fails.
 pub(crate) fn finish(world: &mut World) -> Playback {
-    look(world);
-    let mut recording = *world.recording.take().unwrap_or_default();
-    let Playback { from_us, left_out, nodes, cuts, flights, .. } = &mut recording;
+    update(world);
+    let mut playback = *world.playback.take().unwrap_or_default();
+    let Playback { from_us, left_out, nodes, cuts, flights, .. } = &mut playback;
     flights.sort_by_key(|flight| flight.sent_us());
     let mut times = Vec::from_iter(flights.iter().map(|flight| flight.sent_us()));
     times.extend(nodes.iter().flatten().map(|(at_us, _)| at_us));
@@ -265,12 +265,12 @@ pub(crate) fn finish(world: &mut World) -> Playback {
     let calls = world.clerks.calls.iter().filter(|call| from_us <= call.called_us);
     let calls = calls.map(|call| Call {
         client: call.clerk,
-        text: labels::short(ShowCall(&call.request).to_string()),
+        text: labels::short(ShowClerkRequest(&call.request).to_string()),
         called_us: call.called_us,
         returned_us: call.returned_us,
         outcome: call.outcome.as_ref().map(labels::outcome),
     });
-    Playback { to_us: world.now_us, calls: calls.collect(), ..recording }
+    Playback { to_us: world.now_us, calls: calls.collect(), ..playback }
 }
 
 /// Drops the values of a time series that were already superseded at `from_us`.

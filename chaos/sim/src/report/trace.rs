@@ -69,7 +69,7 @@ impl Trace {
     }
 
     /// Records the state of a node after its turn, if it has changed.
-    pub(crate) fn look(&mut self, now_us: u64, node: usize, now: &Process) {
+    pub(crate) fn record_node(&mut self, now_us: u64, node: usize, now: &Process) {
         if !self.is_on() {
             return;
         }
@@ -79,7 +79,7 @@ impl Trace {
             .filter(|leader| *leader != raft.id())
             .map_or_else(String::new, |leader| format!(" of {leader}"));
         let applied = now.state().last_applied().index;
-        self.is(
+        self.record_state(
             now_us,
             node,
             format!(
@@ -91,7 +91,7 @@ impl Trace {
     }
 
     /// Records a new state of a node.
-    pub(crate) fn is(&mut self, now_us: u64, node: usize, now: String) {
+    pub(crate) fn record_state(&mut self, now_us: u64, node: usize, now: String) {
         if self.nodes[node] != now {
             self.record(now_us, &now);
             self.nodes[node] = now;
@@ -103,20 +103,20 @@ impl Trace {
     }
 
     /// Adds a number to the digest.
-    pub(crate) fn fact(&mut self, fact: u64) {
-        let digest = (self.digest ^ fact).wrapping_mul(0x0000_0100_0000_01b3);
+    pub(crate) fn hash_number(&mut self, number: u64) {
+        let digest = (self.digest ^ number).wrapping_mul(0x0000_0100_0000_01b3);
         self.digest = digest ^ (digest >> 29);
     }
 
     /// Adds a frame, or a part of one, to the digest: its length and its first bytes, which hold
     /// the checksum of the frame.
-    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
-        self.fact(bytes.len() as u64);
+    pub(crate) fn hash_frame(&mut self, bytes: &[u8]) {
+        self.hash_number(bytes.len() as u64);
         let mut head = [[0; 8]; 2];
         let head_len = bytes.len().min(16);
         head.as_flattened_mut()[..head_len].copy_from_slice(&bytes[..head_len]);
         for word in head {
-            self.fact(u64::from_le_bytes(word));
+            self.hash_number(u64::from_le_bytes(word));
         }
     }
 }

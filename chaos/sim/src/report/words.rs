@@ -12,7 +12,7 @@ use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::peer::PeerFrame;
 use wire::{At, Compare, Condition, MemberChange, Query, Step, Txn};
 
-use crate::checks::ledger::{Identity, Value};
+use crate::checks::ledger::{SessionSeq, Value};
 use crate::clients::contents::shorten;
 
 /// The maximum number of bytes of a key or value that are shown.
@@ -66,8 +66,8 @@ impl fmt::Display for ShowRequest<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Request::Write { command } => match Command::decode(command) {
-                Ok(Command::Write { write_id: call, op }) => {
-                    write!(f, "{}, {}", ShowOp(&op), Named((call.session, call.seq)))
+                Ok(Command::Write { write_id, op }) => {
+                    write!(f, "{}, {}", ShowOp(&op), ShowWriteId((write_id.session, write_id.seq)))
                 }
                 Ok(
                     Command::Announce(_)
@@ -93,9 +93,9 @@ impl fmt::Display for ShowRequest<'_> {
 }
 
 /// Displays a clerk's request as a command line.
-pub(crate) struct ShowCall<'a>(pub(crate) &'a clerk::internal::Request);
+pub(crate) struct ShowClerkRequest<'a>(pub(crate) &'a clerk::internal::Request);
 
-impl fmt::Display for ShowCall<'_> {
+impl fmt::Display for ShowClerkRequest<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use clerk::internal::Request;
         match self.0 {
@@ -279,9 +279,9 @@ impl fmt::Display for ShowQuery<'_> {
 }
 
 /// Displays the session and number of a write.
-pub(crate) struct Named(pub(crate) Identity);
+pub(crate) struct ShowWriteId(pub(crate) SessionSeq);
 
-impl fmt::Display for Named {
+impl fmt::Display for ShowWriteId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (wire::SessionId(session), seq) = self.0;
         // The sessions of one clerk share their upper bits.

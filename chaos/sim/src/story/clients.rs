@@ -23,7 +23,7 @@ fn retry(s: &mut Stage) -> Result<(), Unmet> {
     let append = Request::from(Op::append(KEY, b"B"));
     let index = s.last(N1).next();
     let timeout_ms = if s.is_broken { 300 } else { LONG_MS };
-    let mut call = s.ask(C1, append.clone(), timeout_ms);
+    let mut pending = s.submit(C1, append.clone(), timeout_ms);
     s.focus = Some(index);
     s.say(
         "§8",
@@ -50,9 +50,9 @@ fn retry(s: &mut Stage) -> Result<(), Unmet> {
     );
     s.reach_only(C1, &[N2, N3]);
     if s.is_broken {
-        call = s.ask(C1, append, LONG_MS);
+        pending = s.submit(C1, append, LONG_MS);
     }
-    s.until_done(call)?;
+    s.until_done(pending)?;
     s.until_current(&[N2, N3])?;
     if s.is_broken {
         s.say(
@@ -111,14 +111,14 @@ fn stale_leader(s: &mut Stage) -> Result<(), Unmet> {
     );
     s.wake(N1);
     let request = if s.is_broken { Request::Read(Query::get_stale(KEY)) } else { get() };
-    let call = s.ask(C2, request, LONG_MS);
+    let pending = s.submit(C2, request, LONG_MS);
     s.say(
         "§8",
         "n1 wakes up. As far as it knows, it still leads and x is still A. Client c2 can reach it, \
          and asks for x.",
     );
     if s.is_broken {
-        s.until_read(call, "A")?;
+        s.until_read(pending, "A")?;
         s.expect(s.is(N1, Leader, 1))?;
         s.say(
             "§8",
@@ -137,14 +137,14 @@ fn stale_leader(s: &mut Stage) -> Result<(), Unmet> {
          still answers in term 1, no newer leader can have committed anything.",
     );
     s.until(|s| s.is(N1, Follower, 1))?;
-    s.expect(s.outcome(call).is_none())?;
+    s.expect(s.outcome(pending).is_none())?;
     s.say(
         "dissertation §6.2",
         "No answer comes, so n1 gives out no value. After an election timeout without a majority \
          it steps down, and tells the client that it does not lead.",
     );
     s.reach_only(C2, &[N1, N2, N3]);
-    s.until_read(call, "B")?;
+    s.until_read(pending, "B")?;
     s.say(
         "§8",
         "The client tries the other nodes. n3 confirms that n2 leads, and the client gets B. It \

@@ -34,7 +34,7 @@ fn log_repair(s: &mut Stage) -> Result<(), Unmet> {
     );
     let index = s.last(N1).next();
     s.focus = Some(index);
-    let calls = ["B", "C", "D"].map(|value| s.ask(C1, put(value), IMPATIENT_MS));
+    let requests = ["B", "C", "D"].map(|value| s.submit(C1, put(value), IMPATIENT_MS));
     s.until(|s| s.last(N1).0 == index.0 + 2)?;
     s.say(
         "§5.3",
@@ -44,7 +44,7 @@ fn log_repair(s: &mut Stage) -> Result<(), Unmet> {
     s.elect(N2)?;
     let writer = s.client_of(N2);
     s.write(writer, "E")?;
-    s.expect(calls.iter().all(|call| matches!(s.outcome(*call), Some(Err(_)))))?;
+    s.expect(requests.iter().all(|pending| matches!(s.outcome(*pending), Some(Err(_)))))?;
     s.say(
         "§5.3",
         "n1 steps down for lack of a majority. The other two elect n2, and commit entries of term \
@@ -103,7 +103,7 @@ fn figure_8(s: &mut Stage) -> Result<(), Unmet> {
             if entries.iter().any(|entry| matches!((entry.term.0, to), (3 | 4, _) | (2, N4))))
     });
     s.partition(&[N1, N2]);
-    let call = s.ask(C1, put(word("B", APPEND_BYTES_MAX)), IMPATIENT_MS);
+    let pending = s.submit(C1, put(word("B", APPEND_BYTES_MAX)), IMPATIENT_MS);
     s.until(|s| has(s, N2, 2))?;
     s.say(
         "Figure 8 (a)",
@@ -154,7 +154,7 @@ fn figure_8(s: &mut Stage) -> Result<(), Unmet> {
     );
     s.lose(|_, _, _| false);
     s.until_current(&[N2, N3, N4, N5])?;
-    s.expect(has(s, N2, 3) && matches!(s.outcome(call), Some(Err(_))))?;
+    s.expect(has(s, N2, 3) && matches!(s.outcome(pending), Some(Err(_))))?;
     s.say(
         "Figure 8 (d)",
         "n5 overwrites index {i} with its own entry. x=B was on a majority, and is gone from every \
@@ -280,8 +280,8 @@ fn members(s: &mut Stage) -> Result<(), Unmet> {
     );
     s.until_current(&[N1, N2, N3, N4])?;
     let remove = MemberChange::Remove { name: "n3".into(), force: false };
-    let call = s.ask(C2, Request::ChangeMembers(remove), LONG_MS);
-    s.until_done(call)?;
+    let pending = s.submit(C2, Request::ChangeMembers(remove), LONG_MS);
+    s.until_done(pending)?;
     s.focus = Some(s.raft(N1).membership_index());
     s.say(
         "dissertation §4.1",

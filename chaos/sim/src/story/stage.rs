@@ -21,7 +21,7 @@ pub(super) const C1: ClerkId = ClerkId(1);
 pub(super) const C2: ClerkId = ClerkId(2);
 
 /// The delay of every message.
-const WAY_US: u64 = 15_000;
+const ONE_WAY_US: u64 = 15_000;
 /// A timeout that is longer than anything in a story takes.
 pub(super) const LONG_MS: u64 = 4_000;
 
@@ -59,9 +59,10 @@ pub(super) fn get() -> Request {
 
 impl Stage {
     pub(super) fn new(seed: u64, node_count: usize, is_broken: bool) -> Stage {
-        let conditions = Conditions { way_us: WAY_US..WAY_US + 1, ..Conditions::reliable() };
+        let conditions =
+            Conditions { one_way_us: ONE_WAY_US..ONE_WAY_US + 1, ..Conditions::reliable() };
         let mut cluster = Cluster::stopped(seed, node_count, conditions, Limits::default());
-        cluster.world.recording = Some(Box::default());
+        cluster.world.playback = Some(Box::default());
         Stage { cluster, is_broken, focus: None }
     }
 
@@ -85,7 +86,7 @@ impl Stage {
         self.read(C2, "A")?;
         self.run_for_ms(200);
         let now_us = self.world.now_us;
-        self.world.recording.as_mut().expect("it is recorded").from_us = now_us;
+        self.world.playback.as_mut().expect("it is recorded").from_us = now_us;
         Ok(())
     }
 
@@ -93,11 +94,11 @@ impl Stage {
     /// dissertation.
     pub(super) fn say(&mut self, source: &'static str, text: &str) -> &mut Step {
         // Messages that were just sent get out of their node.
-        self.run_for_us(WAY_US / 2);
+        self.run_for_us(ONE_WAY_US / 2);
         let at_us = self.world.now_us - 1;
         let focus = self.focus.map(|index| index.0);
         let text = text.replace("{i}", &focus.unwrap_or(0).to_string());
-        let steps = &mut self.world.recording.as_mut().expect("it is recorded").steps;
+        let steps = &mut self.world.playback.as_mut().expect("it is recorded").steps;
         steps.push_mut(Step { at_us, source, text, focus, is_wrong: false })
     }
 
@@ -166,8 +167,8 @@ impl Stage {
     #[track_caller]
     pub(super) fn hand_over(&mut self, node: usize) -> Result<(), Unmet> {
         let to = Some(format!("n{}", node + 1));
-        let call = self.ask(C2, Request::TransferLeader { to }, LONG_MS);
-        self.until_done(call)
+        let pending = self.submit(C2, Request::TransferLeader { to }, LONG_MS);
+        self.until_done(pending)
     }
 
     /// Ends the pause of a node that was cut off, so what was sent to it meanwhile is lost.
@@ -180,27 +181,27 @@ impl Stage {
     }
 
     #[track_caller]
-    pub(super) fn until_done(&mut self, call: ClerkRequestId) -> Result<(), Unmet> {
-        self.until(|s| matches!(s.outcome(call), Some(Ok(_))))
+    pub(super) fn until_done(&mut self, pending: ClerkRequestId) -> Result<(), Unmet> {
+        self.until(|s| matches!(s.outcome(pending), Some(Ok(_))))
     }
 
     #[track_caller]
-    pub(super) fn until_read(&mut self, call: ClerkRequestId, value: &str) -> Result<(), Unmet> {
-        self.until_done(call)?;
-        self.expect(matches!(self.outcome(call),
+    pub(super) fn until_read(&mut self, pending: ClerkRequestId, value: &str) -> Result<(), Unmet> {
+        self.until_done(pending)?;
+        self.expect(matches!(self.outcome(pending),
             Some(Ok(Reply::Records { records, .. })) if records[0].value == value.as_bytes()))
     }
 
     #[track_caller]
     pub(super) fn write(&mut self, clerk: ClerkId, value: &str) -> Result<(), Unmet> {
-        let call = self.ask(clerk, put(value), LONG_MS);
-        self.until_done(call)
+        let pending = self.submit(clerk, put(value), LONG_MS);
+        self.until_done(pending)
     }
 
     #[track_caller]
     pub(super) fn read(&mut self, clerk: ClerkId, value: &str) -> Result<(), Unmet> {
-        let call = self.ask(clerk, get(), LONG_MS);
-        self.until_read(call, value)
+        let pending = self.submit(clerk, get(), LONG_MS);
+        self.until_read(pending, value)
     }
 
     /// Adds a client that knows only this node. `C1` and `C2` would spend a step on finding it.

@@ -117,11 +117,11 @@ pub(crate) enum Event {
         incarnation: u64,
     },
     /// The disk has free space again.
-    Room {
+    FreeDisk {
         node: usize,
     },
     /// A cut of these links heals.
-    Mend {
+    Heal {
         links: Rc<[(usize, usize)]>,
     },
     TemporaryQualityEnds {
@@ -145,7 +145,7 @@ pub(crate) enum Due {
     /// A clerk's timer fires. The event is ignored if the clerk's next deadline has changed since.
     Tick { clerk: u64, at_us: u64 },
     /// A random clerk of the workload sends a request, or a burst of them.
-    Call,
+    Submit,
     /// A write with an unknown outcome is resumed by its token.
     Resume { call: usize, token: Box<ResumeToken> },
     /// The final write, which proves that the cluster serves, has failed and is retried.
@@ -153,7 +153,7 @@ pub(crate) enum Due {
     /// A random clerk suffers a fault.
     Fault,
     /// A clerk can reach all nodes again.
-    Mend { clerk: u64 },
+    Heal { clerk: u64 },
     /// A clerk's cache may need to send a request, for example to renew its claim.
     Cache { clerk: u64 },
 }
@@ -170,7 +170,7 @@ pub(crate) enum Wire {
     /// Bytes reach the clerk.
     Down(u64),
     /// The clerk learns that the connection has ended.
-    Over(u64),
+    Closed(u64),
 }
 
 /// How a process ends.

@@ -17,16 +17,16 @@ pub(crate) struct Queue<T> {
 struct Due(u128);
 
 const NUMBER_BITS: u32 = 40;
-const PLACE_BITS: u32 = 24;
+const SLOT_BITS: u32 = 24;
 
 impl Due {
-    fn new(at_us: u64, number: u64, place: usize) -> Due {
-        let place = place as u64;
+    fn new(at_us: u64, number: u64, slot: usize) -> Due {
+        let slot = slot as u64;
         assert!(
-            number >> NUMBER_BITS == 0 && place >> PLACE_BITS == 0,
+            number >> NUMBER_BITS == 0 && slot >> SLOT_BITS == 0,
             "more events than can be numbered"
         );
-        Due(u128::from(at_us) << 64 | u128::from(number << PLACE_BITS | place))
+        Due(u128::from(at_us) << 64 | u128::from(number << SLOT_BITS | slot))
     }
 
     fn at_us(self) -> u64 {
@@ -34,11 +34,11 @@ impl Due {
     }
 
     fn number(self) -> u64 {
-        self.low() >> PLACE_BITS
+        self.low() >> SLOT_BITS
     }
 
-    fn place(self) -> usize {
-        usize::try_from(self.low() & ((1 << PLACE_BITS) - 1)).expect("it was one")
+    fn slot(self) -> usize {
+        usize::try_from(self.low() & ((1 << SLOT_BITS) - 1)).expect("it was one")
     }
 
     fn low(self) -> u64 {
@@ -53,12 +53,12 @@ impl<T> Queue<T> {
 
     pub(crate) fn push(&mut self, at_us: u64, event: T) {
         self.count += 1;
-        let place = self.free.pop().unwrap_or_else(|| {
+        let slot = self.free.pop().unwrap_or_else(|| {
             self.events.push(None);
             self.events.len() - 1
         });
-        self.events[place] = Some(event);
-        let due = Due::new(at_us, self.count, place);
+        self.events[slot] = Some(event);
+        let due = Due::new(at_us, self.count, slot);
         let behind = self.due.partition_point(|other| due < *other);
         self.due.insert(behind, due);
     }
@@ -67,8 +67,8 @@ impl<T> Queue<T> {
     /// of insertion.
     pub(crate) fn hasten(&mut self, at_us: u64, chosen: impl Fn(&T) -> bool) {
         for due in &mut self.due {
-            if at_us < due.at_us() && self.events[due.place()].as_ref().is_some_and(&chosen) {
-                *due = Due::new(at_us, due.number(), due.place());
+            if at_us < due.at_us() && self.events[due.slot()].as_ref().is_some_and(&chosen) {
+                *due = Due::new(at_us, due.number(), due.slot());
             }
         }
         self.due.sort_unstable_by(|a, b| b.cmp(a));
@@ -82,8 +82,8 @@ impl<T> Queue<T> {
     /// Removes the next event, and returns its sequence number and the event.
     pub(crate) fn pop(&mut self) -> Option<(u64, T)> {
         let due = self.due.pop()?;
-        self.free.push(due.place());
-        self.events[due.place()].take().map(|event| (due.number(), event))
+        self.free.push(due.slot());
+        self.events[due.slot()].take().map(|event| (due.number(), event))
     }
 }
 

@@ -42,7 +42,7 @@ enum WhenIdle {
 
 pub(crate) struct Member<B> {
     clerk: ClerkId,
-    call: Option<ClerkRequestId>,
+    pending: Option<ClerkRequestId>,
     pub(crate) behaviour: B,
 }
 
@@ -54,7 +54,7 @@ impl<B: Behaviour> Clients<B> {
     ) -> Clients<B> {
         let members = behaviours.into_iter().map(|behaviour| Member {
             clerk: cluster.clerk(),
-            call: None,
+            pending: None,
             behaviour,
         });
         Clients {
@@ -72,17 +72,17 @@ impl<B: Behaviour> Clients<B> {
     #[track_caller]
     fn step(&mut self, cluster: &mut Cluster, idle: WhenIdle) {
         for (number, member) in self.members.iter_mut().enumerate() {
-            if let Some(call) = member.call {
-                let Some(outcome) = cluster.outcome(call) else { continue };
+            if let Some(pending) = member.pending {
+                let Some(outcome) = cluster.outcome(pending) else { continue };
                 match outcome {
                     Ok(answer) => {
                         member.behaviour.answered(answer);
-                        self.waits_ms.push(cluster.latency_ms(call).expect("it is over"));
+                        self.waits_ms.push(cluster.latency_ms(pending).expect("it is over"));
                         self.done += 1;
-                        member.call = None;
+                        member.pending = None;
                     }
                     // The node that held the view of the scan has failed: the scan is repeated.
-                    Err(ClerkError::ScanLost { .. }) => member.call = None,
+                    Err(ClerkError::ScanLost { .. }) => member.pending = None,
                     Err(error) => panic!(
                         "client {number} at {} ms: {error}\n{}",
                         cluster.now_ms(),
@@ -90,9 +90,9 @@ impl<B: Behaviour> Clients<B> {
                     ),
                 }
             }
-            if idle == WhenIdle::Send && member.call.is_none() && !member.behaviour.is_done() {
+            if idle == WhenIdle::Send && member.pending.is_none() && !member.behaviour.is_done() {
                 let request = member.behaviour.next(cluster);
-                member.call = Some(cluster.ask(member.clerk, request, self.timeout_ms));
+                member.pending = Some(cluster.submit(member.clerk, request, self.timeout_ms));
             }
         }
     }
@@ -110,7 +110,7 @@ impl<B: Behaviour> Clients<B> {
     /// Runs until every client has made all its requests and has the answers.
     #[track_caller]
     pub(crate) fn run_to_the_end(&mut self, cluster: &mut Cluster) {
-        while self.are_calling() || !self.members.iter().all(|member| member.behaviour.is_done()) {
+        while self.have_pending() || !self.members.iter().all(|member| member.behaviour.is_done()) {
             self.step(cluster, WhenIdle::Send);
             cluster.run_for_ms(1);
         }
@@ -129,7 +129,7 @@ impl<B: Behaviour> Clients<B> {
     /// Runs until no request is pending.
     #[track_caller]
     pub(crate) fn finish(&mut self, cluster: &mut Cluster) {
-        while self.are_calling() {
+        while self.have_pending() {
             self.step(cluster, WhenIdle::Stop);
             cluster.run_for_ms(1);
         }
@@ -164,7 +164,7 @@ impl<B: Behaviour> Clients<B> {
             cluster.crash(node);
         }
         self.rest_for_ms(cluster, down_ms);
-        assert!(self.are_calling(), "nobody waits while all nodes are down");
+        assert!(self.have_pending(), "nobody waits while all nodes are down");
         for node in nodes {
             cluster.start(node);
         }
@@ -211,21 +211,21 @@ impl<B: Behaviour> Clients<B> {
         }
     }
 
-    pub(crate) fn are_calling(&self) -> bool {
-        self.members.iter().any(|member| member.call.is_some())
+    pub(crate) fn have_pending(&self) -> bool {
+        self.members.iter().any(|member| member.pending.is_some())
     }
 }
 
 /// The one-way delay of the labs' reliable network. With it a client makes some 150 to 200 requests
 /// a second; in the labs' reference run, 265.
-const WAY_US: Range<u64> = 900..1_000;
+const ONE_WAY_US: Range<u64> = 900..1_000;
 
 pub(crate) fn reliable() -> Conditions {
-    Conditions { way_us: WAY_US, ..Conditions::reliable() }
+    Conditions { one_way_us: ONE_WAY_US, ..Conditions::reliable() }
 }
 
 pub(crate) fn unreliable() -> Conditions {
-    Conditions { way_us: WAY_US, ..Conditions::unreliable() }
+    Conditions { one_way_us: ONE_WAY_US, ..Conditions::unreliable() }
 }
 
 /// Returns the limits for the labs' `maxraftstate`, where `None` stands for -1 (no snapshots).
@@ -237,7 +237,7 @@ pub(crate) fn limits(max_log_bytes: Option<u64>) -> Limits {
 /// every start.
 const ANNOUNCEMENT_LEN_MAX: u64 = 150;
 /// The maximum length in bytes of one write of these clients in the log.
-const CALL_LEN_MAX: u64 = 100;
+const WRITE_LEN_MAX: u64 = 100;
 
 /// Checks that no log ever exceeded its size limit, and that nodes have snapshots exactly if there
 /// is a limit. The labs allow eight times the configured size. Here the limit is twice the size,
@@ -257,7 +257,7 @@ pub(crate) fn check_sizes(cluster: &Cluster, max_log_bytes: Option<u64>, clients
         assert!(
             bytes
                 <= 2 * max
-                    + clients as u64 * CALL_LEN_MAX
+                    + clients as u64 * WRITE_LEN_MAX
                     + cluster.size() as u64 * ANNOUNCEMENT_LEN_MAX,
             "a log of {bytes} bytes"
         );

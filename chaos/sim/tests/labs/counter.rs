@@ -78,21 +78,23 @@ fn m_r1_ten_increments_return_one_to_ten_and_reach_every_node() {
 fn m_r2_fifty_increments_at_once_count_to_fifty() {
     under_seeds(10, |seed| {
         let mut cluster = cluster(seed, None);
-        let calls: Vec<ClerkRequestId> = (0..50)
+        let requests: Vec<ClerkRequestId> = (0..50)
             .map(|number| {
                 let clerk = cluster.clerk();
-                cluster.ask(clerk, increment(number), 10_000)
+                cluster.submit(clerk, increment(number), 10_000)
             })
             .collect();
         assert!(cluster.run_until(10_001, |cluster| {
-            calls.iter().all(|call| cluster.outcome(*call).is_some())
+            requests.iter().all(|request| cluster.outcome(*request).is_some())
         }));
-        let mut told: Vec<u64> = calls
+        let mut told: Vec<u64> = requests
             .iter()
-            .map(|call| {
-                written(cluster.outcome(*call).expect("it is over").as_ref().expect("it is done"))
-                    .version()
-                    .expect("a key was written")
+            .map(|request| {
+                written(
+                    cluster.outcome(*request).expect("it is over").as_ref().expect("it is done"),
+                )
+                .version()
+                .expect("a key was written")
             })
             .collect();
         told.sort_unstable();
@@ -184,10 +186,10 @@ fn m_r5_after_a_power_cut_of_all_nodes_every_increment_is_replayed_once() {
 fn burst_and_power_cut(cluster: &mut Cluster) {
     let burst = |number: usize| Op::append(b"burst", token(number, 0).as_bytes()).into();
     let began_ms = cluster.now_ms();
-    let calls: Vec<ClerkRequestId> = (0..100)
+    let requests: Vec<ClerkRequestId> = (0..100)
         .map(|number| {
             let clerk = cluster.clerk();
-            cluster.ask(clerk, burst(number), 10_000)
+            cluster.submit(clerk, burst(number), 10_000)
         })
         .collect();
     cluster.run_for_ms(20);
@@ -196,18 +198,18 @@ fn burst_and_power_cut(cluster: &mut Cluster) {
     }
     let left_ms = 11_000 - (cluster.now_ms() - began_ms);
     assert!(
-        cluster.run_until(left_ms, |cluster| calls
+        cluster.run_until(left_ms, |cluster| requests
             .iter()
-            .all(|call| cluster.outcome(*call).is_some())),
+            .all(|request| cluster.outcome(*request).is_some())),
         "somebody still waits"
     );
     for node in 0..3 {
         cluster.start(node);
     }
     let value = get(cluster, "burst").map_or(Vec::new(), |value| value.value);
-    for (number, call) in calls.iter().enumerate() {
+    for (number, request) in requests.iter().enumerate() {
         let count = String::from_utf8_lossy(&value).matches(&token(number, 0)).count();
-        match cluster.outcome(*call).expect("it is over") {
+        match cluster.outcome(*request).expect("it is over") {
             Ok(Reply::Written(_)) => {
                 assert_eq!(count, 1, "client {number} was told that it is done")
             }

@@ -29,8 +29,8 @@ pub(crate) struct Rounds {
 /// The length of a round, and the fewest requests per client that make it conclusive.
 pub(crate) struct Load {
     pub(crate) ms: u64,
-    pub(crate) calls_min: usize,
-    pub(crate) unreliable_calls_min: usize,
+    pub(crate) requests_min: usize,
+    pub(crate) unreliable_requests_min: usize,
 }
 
 /// Returns a case with this many clients and five servers, without faults or snapshots.
@@ -105,7 +105,7 @@ impl Rounds {
         }
         clients.finish(cluster);
         clients.check_waits(self.unreliable);
-        let each = if self.unreliable { load.unreliable_calls_min } else { load.calls_min };
+        let each = if self.unreliable { load.unreliable_requests_min } else { load.requests_min };
         assert!(clients.done >= each * self.clients, "only {} calls in a round", clients.done);
     }
 }
@@ -155,13 +155,13 @@ pub(crate) fn a_thousand(writes: Writes, max_log: Option<u64>) {
         let mut last = None;
         let mut longest_ms = 0;
         for count in 0..1000 {
-            let call_ms = cluster.now_ms();
+            let sent_ms = cluster.now_ms();
             let request = writes.request(b"speed", format!("x 0 {count} y").as_bytes(), count);
             let written = written(&cluster.done(clerk, request));
             // Otherwise a clerk that answers before the write is in the log would pass.
             assert!(last < Some(written.position), "each write has its own place in the log");
             last = Some(written.position);
-            longest_ms = longest_ms.max(cluster.now_ms() - call_ms);
+            longest_ms = longest_ms.max(cluster.now_ms() - sent_ms);
         }
         let took_ms = cluster.now_ms() - began_ms;
         // The limit is three writes per heartbeat interval of 100 ms.
@@ -195,8 +195,8 @@ pub(crate) fn one_partition(writes: Writes, seed: u64) {
     }
     // It expects the version that the majority will create next.
     let request = writes.request(b"1", b"15", 3);
-    let late = cluster.ask(inside[0], request, 60_000);
-    let read = cluster.ask(inside[1], Request::Read(Query::get(b"1")), 60_000);
+    let late = cluster.submit(inside[0], request, 60_000);
+    let read = cluster.submit(inside[1], Request::Read(Query::get(b"1")), 60_000);
     cluster.run_for_ms(1_000);
     assert!(
         cluster.outcome(late).is_none() && cluster.outcome(read).is_none(),

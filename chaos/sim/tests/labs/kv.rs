@@ -8,7 +8,7 @@ use crate::clients::{Behaviour, Clients, get, key, limits, put_by, token, unreli
 use crate::driver::{self, LABS_MAX, Load, Rounds, Writes, all_faults, clients};
 use crate::under_seeds;
 
-const LOAD: Load = Load { ms: 5_000, calls_min: 200, unreliable_calls_min: 5 };
+const LOAD: Load = Load { ms: 5_000, requests_min: 200, unreliable_requests_min: 5 };
 
 fn own_keys(rounds: Rounds, seeds: u64) {
     let client = |client, _| FixedKey { client, expected: None, count: 0 };

@@ -236,7 +236,7 @@ fn r_c6_logs_agree_despite_stale_replies_and_stale_appends() {
 #[ignore = "full tier"]
 fn logs_agree_despite_duplicated_messages_on_slow_links() {
     let duplicating = Conditions { duplicate: 0.2, ..Conditions::unreliable() };
-    let slow = Conditions { way_us: 75_000..100_000, ..duplicating.clone() };
+    let slow = Conditions { one_way_us: 75_000..100_000, ..duplicating.clone() };
     under_seeds(3, |seed| figure_8_without_crashes(seed, duplicating.clone(), slow.clone()));
 }
 
@@ -252,7 +252,7 @@ struct Churner {
 
 impl Churner {
     fn step(&mut self, number: u64, cluster: &mut Cluster, values: &mut Values) {
-        const LOOKS_MS: [u64; 5] = [10, 20, 50, 100, 200];
+        const POLLS_MS: [u64; 5] = [10, 20, 50, 100, 200];
         if cluster.now_ms() < self.next_ms {
             return;
         }
@@ -260,8 +260,8 @@ impl Churner {
             if cluster.nodes_past(proposal.at.index) > 0 {
                 self.applied.extend(cluster.ordinal(proposal).map(|_| proposal));
                 self.looking = None;
-            } else if looks < LOOKS_MS.len() {
-                self.next_ms = cluster.now_ms() + LOOKS_MS[looks];
+            } else if looks < POLLS_MS.len() {
+                self.next_ms = cluster.now_ms() + POLLS_MS[looks];
                 self.looking = Some((proposal, looks + 1));
                 return;
             } else {

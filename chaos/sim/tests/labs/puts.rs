@@ -13,7 +13,7 @@ use crate::clients::{Behaviour, get};
 use crate::driver::{self, LABS_MAX, Load, Rounds, Writes, all_faults, clients};
 use crate::under_seeds;
 
-const LOAD: Load = Load { ms: 1_000, calls_min: 50, unreliable_calls_min: 4 };
+const LOAD: Load = Load { ms: 1_000, requests_min: 50, unreliable_requests_min: 4 };
 
 fn one_key(rounds: Rounds, seeds: u64) {
     contend(1, rounds, seeds);

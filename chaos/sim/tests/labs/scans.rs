@@ -141,7 +141,7 @@ const REQUEST_MS: u64 = 12_000;
 
 /// Returns these conditions with a delay that allows each client some fifty requests a second.
 fn slow(conditions: Conditions) -> Conditions {
-    Conditions { way_us: 4_000..4_500, ..conditions }
+    Conditions { one_way_us: 4_000..4_500, ..conditions }
 }
 
 fn key(client: usize, number: usize) -> Vec<u8> {

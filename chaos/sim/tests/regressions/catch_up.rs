@@ -59,8 +59,8 @@ impl Loaded {
     }
 
     fn set_round_trip_ms(&mut self, ms: u64) {
-        let way_us = 500 * ms..500 * ms + 1;
-        self.cluster.set_conditions(Conditions { way_us, ..Conditions::reliable() });
+        let one_way_us = 500 * ms..500 * ms + 1;
+        self.cluster.set_conditions(Conditions { one_way_us, ..Conditions::reliable() });
     }
 
     fn run_for_ms(&mut self, ms: u64) {
@@ -293,14 +293,14 @@ fn a_new_member_with_a_slow_disk_becomes_a_voter_under_load() {
 #[test]
 fn a_stalled_snapshot_transfer_is_reported_as_a_health_finding() {
     let (mut loaded, node) = Loaded::receiving();
-    let found = |loaded: &Loaded| crate::found(&loaded.cluster, node);
+    let health_findings = |loaded: &Loaded| crate::health_findings(&loaded.cluster, node);
     loaded.lose_chunks();
     loaded.run_for_ms(3_500);
     assert_eq!(
-        found(&loaded),
+        health_findings(&loaded),
         "it is behind, and waits for a snapshot: 26% of 2MiB received, nothing for 3 s"
     );
     lose_nothing(&mut loaded.cluster);
     loaded.catch_up(10_000);
-    assert_eq!(found(&loaded), "");
+    assert_eq!(health_findings(&loaded), "");
 }

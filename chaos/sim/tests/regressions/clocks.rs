@@ -4,7 +4,7 @@ use clerk::ClerkError;
 use sim::Cluster;
 use wire::{At, HistoryOp, Op, Query, RangeRead, RejectedReason, Reply};
 
-use crate::found;
+use crate::health_findings;
 
 const DAY_MS: u64 = 86_400_000;
 /// The wall-clock offset that counts as the correct time in these tests.
@@ -38,7 +38,7 @@ fn put_and_wait(cluster: &mut Cluster, value: &str) -> At {
 fn value_at(cluster: &mut Cluster, at: At) -> String {
     let clerk = cluster.clerk();
     let read = clerk::internal::Request::Read(Query::range(RangeRead::key("k").at(at), false));
-    match cluster.call(clerk, read, 5_000) {
+    match cluster.submit_and_wait(clerk, read, 5_000) {
         Ok(Reply::Range(page)) => String::from_utf8_lossy(&page.records[0].value).into(),
         Err(ClerkError::Rejected { reason: RejectedReason::UnreliableTime }) => "refused".into(),
         other => panic!("{other:?}"),
@@ -56,8 +56,8 @@ fn one_wrong_wall_clock_is_reported_and_does_not_affect_reads_by_time() {
         assert_eq!(value_at(&mut cluster, then), "good");
         assert_eq!(value_at(&mut cluster, At::AgeMs(6_000)), "good");
         let finding = format!("its clock is 86400.0 s {side} other members' clocks");
-        assert_eq!(found(&cluster, leader), finding);
-        assert_eq!(found(&cluster, (leader + 1) % 3), "");
+        assert_eq!(health_findings(&cluster, leader), finding);
+        assert_eq!(health_findings(&cluster, (leader + 1) % 3), "");
     }
 }
 
@@ -77,7 +77,7 @@ fn reads_by_time_are_refused_for_a_period_with_only_two_disagreeing_clocks() {
         let during = put_and_wait(&mut cluster, "good");
         put_and_wait(&mut cluster, "oops");
         assert_eq!(value_at(&mut cluster, At::AgeMs(6_000)), "refused");
-        assert!(found(&cluster, 1).ends_with("so questions by time are refused"));
+        assert!(health_findings(&cluster, 1).ends_with("so questions by time are refused"));
         cluster.start(2);
         cluster.run_for_ms(500);
         let after = put_and_wait(&mut cluster, "after");
@@ -110,7 +110,7 @@ fn a_node_keeps_reporting_its_wrong_clock_after_its_peers_are_killed() {
     cluster.kill(1);
     cluster.kill(2);
     cluster.run_for_ms(15_000);
-    assert!(found(&cluster, 0).ends_with("so questions by time are refused"));
+    assert!(health_findings(&cluster, 0).ends_with("so questions by time are refused"));
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn future_timestamps_are_reported_until_the_clock_reaches_them() {
     set_all_clocks(&mut cluster, RIGHT_MS + 10_000);
     put_and_wait(&mut cluster, "early");
     set_all_clocks(&mut cluster, RIGHT_MS);
-    assert!(found(&cluster, leader).ends_with("clocks were ahead: 5 s remain"));
+    assert!(health_findings(&cluster, leader).ends_with("clocks were ahead: 5 s remain"));
     cluster.run_for_ms(5_000);
-    assert_eq!(found(&cluster, leader), "");
+    assert_eq!(health_findings(&cluster, leader), "");
 }

@@ -44,7 +44,7 @@ fn without_source(rot: Rot) -> (Cluster, Nodes) {
     (cluster, nodes)
 }
 
-fn found(cluster: &Cluster, node: usize) -> String {
+fn health_findings(cluster: &Cluster, node: usize) -> String {
     findings(&cluster.status(node), Context { entries_behind: 0, absent: &[], now_s: 0 })
         .iter()
         .map(ToString::to_string)
@@ -66,9 +66,10 @@ fn a_damaged_node_waits_for_an_intact_peer_and_reports_the_missing_entries() {
         cluster.run_for_ms(3_000);
         assert_eq!(cluster.leader(), None, "{rot:?}");
         assert!(
-            found(&cluster, holder).contains("waits for a leader that has them. Positions 1 to "),
+            health_findings(&cluster, holder)
+                .contains("waits for a leader that has them. Positions 1 to "),
             "{}",
-            found(&cluster, holder)
+            health_findings(&cluster, holder)
         );
         cluster.start(leader);
         wait_repaired(&mut cluster, holder, 1);
@@ -82,7 +83,7 @@ fn the_loss_of_the_last_batches_is_not_mistaken_for_a_torn_write() {
     cluster.crash(holder);
     cluster.damage(holder, VALUE, Rot::ZeroedBlock, 4);
     cluster.start(holder);
-    assert!(found(&cluster, holder).contains("it has lost entries"));
+    assert!(health_findings(&cluster, holder).contains("it has lost entries"));
     cluster.start(behind);
     wait_repaired(&mut cluster, holder, 1);
 }
@@ -134,7 +135,7 @@ fn a_leader_repairs_an_unreadable_entry_without_losing_leadership() {
 fn running_nodes_heal_from_memory_even_if_all_copies_of_a_write_are_damaged() {
     let (mut cluster, Nodes { leader, holder, .. }) = held_by_two();
     for repairs in 1..=3 {
-        assert!(!found(&cluster, leader).contains("keeps damaging"));
+        assert!(!health_findings(&cluster, leader).contains("keeps damaging"));
         for node in [leader, holder] {
             cluster.damage(node, VALUE, Rot::FlippedBit, 1);
         }
@@ -142,7 +143,7 @@ fn running_nodes_heal_from_memory_even_if_all_copies_of_a_write_are_damaged() {
             wait_repaired(&mut cluster, node, repairs);
         }
     }
-    assert!(found(&cluster, leader).contains("its disk keeps damaging files: 3 repairs"));
+    assert!(health_findings(&cluster, leader).contains("its disk keeps damaging files: 3 repairs"));
     for node in [leader, holder] {
         cluster.crash(node);
     }

@@ -171,8 +171,9 @@ fn deletes_free_disk_space_when_the_data_has_filled_all_disks() {
     let mut cluster = with_disks(12);
     let clerk = cluster.clerk();
     for _ in 0..6 {
-        let count =
-            (0..=255).take_while(|key| cluster.call(clerk, put_long(*key), 10_000).is_ok()).count();
+        let count = (0..=255)
+            .take_while(|key| cluster.submit_and_wait(clerk, put_long(*key), 10_000).is_ok())
+            .count();
         assert!((20..60).contains(&count), "{count} values");
         let leader = cluster.one_leader();
         assert!((0..3).all(|node| cluster.status(node).disk_full));

@@ -111,7 +111,7 @@ fn a_refused_renewal_stays_refused_if_its_lease_is_granted_before_the_retry() {
     cluster.lose(|_, _, frame| {
         matches!(frame, PeerFrame::Raft { message: raft::Message::AppendReply { .. }, .. })
     });
-    let renewal = cluster.ask(clerk, keep.into(), OUTAGE_MS);
+    let renewal = cluster.submit(clerk, keep.into(), OUTAGE_MS);
     cluster.run_for_ms(20);
     cluster.write(leader, &Op::Lease(LeaseOp::GrantAs { lease, ttl_ms: TTL_MS }));
     cluster.run_for_ms(20);

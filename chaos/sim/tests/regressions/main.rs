@@ -44,6 +44,6 @@ fn lose_nothing(cluster: &mut Cluster) {
 }
 
 /// Returns the health findings that `doctor` would report for a node.
-fn found(cluster: &Cluster, node: usize) -> String {
+fn health_findings(cluster: &Cluster, node: usize) -> String {
     findings(&cluster.status(node), Context::default()).iter().map(ToString::to_string).collect()
 }

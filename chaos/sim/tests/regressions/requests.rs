@@ -31,10 +31,10 @@ fn a_pending_write_that_is_repeated_is_appended_once() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.lose(|_, _, frame| is_append(frame));
-    let call =
+    let write_id =
         WriteId { session: SessionId(9), birth_index: Index(1), seq: 1, first_unanswered: 1 };
     let mut command = Vec::new();
-    wire::encode_write(&call, &Op::put(b"k", &[1; 100_000]), &mut command);
+    wire::encode_write(&write_id, &Op::put(b"k", &[1; 100_000]), &mut command);
     let before = cluster.status(leader).last_log_index;
     let writes = [(); 3].map(|()| cluster.request(leader, Request::Write { command: &command }));
     assert_eq!(cluster.status(leader).last_log_index, before.next());

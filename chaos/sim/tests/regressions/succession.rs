@@ -5,7 +5,7 @@ use sim::Cluster;
 use wire::{BusyReason, Op, Reply, Request};
 
 use crate::troubles::longest_gap_ms;
-use crate::{found, stopped};
+use crate::{health_findings, stopped};
 
 /// The member that avoids leading.
 const SMALL: usize = 2;
@@ -93,7 +93,7 @@ fn a_member_that_avoids_leading_stays_leader_while_the_preferred_voter_lacks_mem
     let clerk = cluster.clerk();
     cluster.done(clerk, Op::put(b"long", &[1; 20_000]).into());
     assert_ne!(assert_lasting_leader(&mut cluster), 0);
-    assert!(found(&cluster, 0).ends_with("so it may run out of memory and stop"));
+    assert!(health_findings(&cluster, 0).ends_with("so it may run out of memory and stop"));
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn a_member_warns_if_its_data_limit_is_too_high_for_its_memory() {
     let clerk = cluster.clerk();
     cluster.done(clerk, Op::put(b"long", &vec![1; 400_000]).into());
     cluster.run_for_ms(200);
-    assert!(found(&cluster, SMALL).ends_with("so it may run out and stop"));
+    assert!(health_findings(&cluster, SMALL).ends_with("so it may run out and stop"));
 }
 
 #[test]

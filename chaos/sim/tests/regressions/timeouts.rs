@@ -5,7 +5,7 @@ use raft::Message;
 use sim::Cluster;
 use wire::{Op, PeerFrame, Query, Reply, Request};
 
-use crate::{cluster, found, get};
+use crate::{cluster, get, health_findings};
 
 const PUT: Op<'_> = Op::put(b"k", b"v");
 
@@ -18,7 +18,7 @@ fn write_for_ms(cluster: &mut Cluster, ms: u64) {
     let clerk = cluster.clerk();
     let end_ms = cluster.now_ms() + ms;
     while cluster.now_ms() < end_ms {
-        cluster.call(clerk, PUT.into(), 20_000).as_ref().expect("writes go on");
+        cluster.submit_and_wait(clerk, PUT.into(), 20_000).as_ref().expect("writes go on");
         cluster.run_for_ms(20);
     }
 }
@@ -52,13 +52,17 @@ fn election_timeouts_rise_while_all_nodes_are_slow_and_fall_afterwards() {
                 "{}",
                 timeout_ms(&cluster, 0)
             );
-            assert!(found(&cluster, 0).contains(finding), "{}", found(&cluster, 0));
+            assert!(
+                health_findings(&cluster, 0).contains(finding),
+                "{}",
+                health_findings(&cluster, 0)
+            );
             for node in 0..3 {
                 slow(&mut cluster, node, 1);
             }
             write_for_ms(&mut cluster, writing_ms);
             cluster.run_for_ms(idle_ms);
-            assert_eq!(found(&cluster, 0), "");
+            assert_eq!(health_findings(&cluster, 0), "");
             assert_fast_failover(&mut cluster);
         }
     }

@@ -6,7 +6,7 @@ use sim::{Cluster, RequestId};
 use strum::VariantArray;
 use wire::{BusyReason, MemberChange, NewLease, Op, Reply, Request};
 
-use crate::{SEED, found};
+use crate::{SEED, health_findings};
 
 /// The way in which one follower is impaired.
 #[derive(Clone, Copy, PartialEq, Debug, VariantArray)]
@@ -340,8 +340,8 @@ fn slow_disk_reads_for_catch_up_are_throttled_and_reported() {
     }
     let read_count = (cluster.read_bytes(leader) - read_before) >> 18;
     assert!(read_count < 20, "{read_count} reads in 5 s");
-    assert!(found(&cluster, leader).starts_with("its disk is slow: a read takes 10"));
-    assert_eq!(found(&cluster, (leader + 2) % 3), "");
+    assert!(health_findings(&cluster, leader).starts_with("its disk is slow: a read takes 10"));
+    assert_eq!(health_findings(&cluster, (leader + 2) % 3), "");
     // Without clients, the rest is read at full speed.
     let last = cluster.status(leader).commit_index;
     assert!(cluster.run_until(4_000, |cluster| cluster.nodes_past(last) == 3));
@@ -394,7 +394,7 @@ fn only_heavy_writers_are_throttled_while_a_member_catches_up() {
     let modest = cluster.write(leader, &Op::put(b"modest", &vec![1; 40_000]));
     cluster.run_for_ms(60);
     assert!(matches!(cluster.reply(modest), Some(Reply::Written(_))));
-    assert!(found(&cluster, leader).contains("it slows large and frequent writes"));
+    assert!(health_findings(&cluster, leader).contains("it slows large and frequent writes"));
 }
 
 #[test]

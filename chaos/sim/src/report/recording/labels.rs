@@ -7,7 +7,7 @@ use wire::command::{Command, Op, decode_membership};
 use wire::{MemberRole, PeerFrame, Reply, Write};
 
 use crate::cluster::Outcome;
-use crate::report::words::{Named, ShowOp, shown};
+use crate::report::words::{ShowOp, ShowWriteId, shown};
 
 /// The maximum length of a description, in bytes.
 const TEXT_LEN_MAX: usize = 120;
@@ -38,11 +38,9 @@ pub(super) fn entry(index: Index, bytes: &[u8]) -> (String, (String, String)) {
             };
             (label, Vec::from_iter(all).join(", "))
         }
-        (
-            _,
-            Ok(Command::Write { write_id: call, op } | Command::WriteBy { write_id: call, op, .. }),
-        ) => {
-            let text = format!("{}, {}", ShowOp(&op), Named((call.session, call.seq)));
+        (_, Ok(Command::Write { write_id, op } | Command::WriteBy { write_id, op, .. })) => {
+            let text =
+                format!("{}, {}", ShowOp(&op), ShowWriteId((write_id.session, write_id.seq)));
             (assignment(&op).unwrap_or_else(|| verb(&text)), text)
         }
         (_, Ok(Command::Announce(_))) => ("started".into(), "a member has started".into()),
