@@ -3,12 +3,12 @@
 //! the last one, not on the length of the logs.
 
 pub(crate) mod end; // checks at the end of a run
-pub(crate) mod history; // the results of all calls, for the checker
 pub(crate) mod leases; // leases, and which keys go with them
 pub(crate) mod ledger; // all applied writes
 pub(crate) mod levels; // the level of the cluster
 pub(crate) mod lists; // what lists of leases and locks, and backups, must show
 mod logs; // log matching and leader completeness
+pub(crate) mod outcomes; // the results of all calls, for the checker
 pub(crate) mod pages; // what gets and ranges must show
 pub(crate) mod past; // the model of old reads and events
 pub(crate) mod promises; // messages between nodes, and replies to clients

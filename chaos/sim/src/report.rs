@@ -1,8 +1,8 @@
 //! The results of a run.
 
 pub(crate) mod failure; // a violated rule, as a value
+pub(crate) mod playback; // what the player shows
 pub(crate) mod reached; // counts rare paths
-pub(crate) mod recording; // what the player shows
 pub(crate) mod trace; // the events as text, and their digest
 pub(crate) mod words; // frames as short text
 

@@ -8,7 +8,7 @@ use crate::machine::view::NodeView;
 use crate::plan::Plan;
 use crate::report::Report;
 use crate::report::failure::{self, Failure, FailureKind, Violation};
-use crate::report::recording::{self, Playback};
+use crate::report::playback::{self, Playback};
 use crate::report::trace::Keep;
 use crate::world::World;
 
@@ -152,7 +152,7 @@ impl Run {
 
     /// Stops recording for the player, and returns the playback.
     pub fn take_playback(&mut self) -> Playback {
-        recording::finish(&mut self.world)
+        playback::finish(&mut self.world)
     }
 
     /// Removes and returns the recorded events, the newest last.
@@ -188,7 +188,7 @@ impl Run {
     /// Returns the recording of the clients' calls so far, as the linearizability checker gets it.
     pub fn recording(&self) -> checker::Recording {
         let clerks = &self.world.clerks;
-        crate::checks::history::recording(&clerks.calls, Some(&clerks.ledger))
+        crate::checks::outcomes::recording(&clerks.calls, Some(&clerks.ledger))
     }
 
     /// Returns the counters so far.

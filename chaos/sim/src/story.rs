@@ -10,7 +10,7 @@ mod stage; // what a script can do
 
 use self::stage::{Stage, Unmet};
 use crate::report::failure::{self, Violation};
-use crate::report::recording::{self, Playback};
+use crate::report::playback::{self, Playback};
 
 /// The number of seeds that are tried for a story. Timeouts are random, and a script may need some
 /// luck with them, such as who is elected.
@@ -64,7 +64,7 @@ impl Story {
                 true => failure::tolerate(script),
                 false => (failure::catch(script), Vec::new()),
             };
-            let playback = recording::finish(&mut stage.world);
+            let playback = playback::finish(&mut stage.world);
             match ended.map_err(|Violation { detail, .. }| format!("seed {seed}: {detail}"))? {
                 Ok(()) => return Ok(Played { playback, violated }),
                 Err(Unmet(why)) => furthest = furthest.max((playback.steps.len(), why)),

@@ -31,7 +31,7 @@ use crate::network::addresses::{Address, Addresses};
 use crate::network::{Network, Traffic, links, peers};
 use crate::plan::{Plan, stream};
 use crate::report::Report;
-use crate::report::recording::{self, Playback};
+use crate::report::playback::{self, Playback};
 use crate::report::trace::Trace;
 
 /// A script's filter, which is given sender, receiver and frame, and returns whether to drop the
@@ -155,7 +155,7 @@ impl World {
 
     /// Handles events until virtual time `end_us`, or until `done` holds. Returns whether it holds.
     pub(crate) fn until(&mut self, end_us: u64, mut done: impl FnMut(&World) -> bool) -> bool {
-        recording::update(self);
+        playback::update(self);
         let gauge = progress::Gauge::new(self.plan.seed, self.now_us);
         while let Some(at_us) = self.events.next_us().filter(|at_us| *at_us < end_us) {
             let Some((sequence, event)) = self.events.pop() else { break };
@@ -163,7 +163,7 @@ impl World {
             gauge.set(at_us);
             self.trace.hash_number(at_us ^ sequence.rotate_left(32));
             self.handle(event);
-            recording::update(self);
+            playback::update(self);
             if done(self) {
                 return true;
             }

@@ -1,4 +1,4 @@
-// Plays `recording` (see chaos/sim/src/report/recording.rs). The picture is a function of one
+// Plays `recording` (see chaos/sim/src/report/playback.rs). The picture is a function of one
 // number, `position`. Recorded text only ever becomes text nodes, never markup.
 
 const { from_us, to_us, nodes, cuts, entries, flights, calls } = recording;

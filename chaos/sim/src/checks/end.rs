@@ -9,8 +9,8 @@ use clerk::{ClerkError, Range};
 use node::limits::{CLIENT_SCANS_MAX, SCAN_IDLE_US_MAX};
 use raft::{Index, Term};
 
-use crate::checks::history::recording;
 use crate::checks::ledger::value_of;
+use crate::checks::outcomes::recording;
 use crate::clients::clerks;
 use crate::clients::contents::shorten;
 use crate::faults::effects::Effect;

@@ -13,11 +13,11 @@ use wire::client::Reply;
 use wire::command::SessionId;
 use wire::{WriteOutcome, Written};
 
-use crate::checks::history;
 use crate::checks::ledger::{Ledger, SessionSeq};
+use crate::checks::outcomes;
 use crate::clients::caches::{Cache, OwnWrite};
 use crate::clients::connections::Connections;
-use crate::clients::follower::Watcher;
+use crate::clients::watcher::Watcher;
 use crate::clients::workload::{RequestGenerator, range};
 use crate::clients::{caches, connections};
 use crate::faults::recovery;
@@ -276,7 +276,7 @@ pub(crate) fn submit(world: &mut World, number: u64, request: Request, timeout_u
         let record = &mut world.clerks.calls[index];
         record.returned_us = Some(world.now_us);
         record.outcome = Some(Ok(answer));
-        history::note_outcome(world, index);
+        outcomes::note_outcome(world, index);
         return index;
     }
     let clerk = world.clerks.running.get_mut(&number).expect("a living clerk");
@@ -499,7 +499,7 @@ fn finished(
     {
         maybe_resume_later(world, index, token);
     }
-    history::note_outcome(world, index);
+    outcomes::note_outcome(world, index);
 }
 
 // Tokens.

@@ -12,7 +12,7 @@ use wire::frame::FrameBuffer;
 use wire::hello::Hello;
 use wire::limits::{FRAME_BODY_LEN_MAX, WELCOME_BODY_LEN_MAX};
 
-use crate::checks::history;
+use crate::checks::outcomes;
 use crate::clients::clerks;
 use crate::clients::hostile::{OTHERS, credentials};
 use crate::cluster::SCRIPT_CLIENT;
@@ -20,7 +20,7 @@ use crate::machine::environment::Source;
 use crate::machine::process;
 use crate::network::Direction;
 use crate::network::addresses::Address;
-use crate::report::recording;
+use crate::report::playback;
 use crate::report::trace::record;
 use crate::report::words::{ShowReply, ShowRequest};
 use crate::world::World;
@@ -191,7 +191,7 @@ pub(crate) fn answer(world: &mut World, client: ClientId, request_id: u64, reply
     let node = connection.node;
     let clerk = connection.clerk;
     record!(world, "n{} -> c{clerk} {}", node + 1, ShowReply(reply));
-    recording::reply(world, node, clerk, reply);
+    playback::reply(world, node, clerk, reply);
     let mut bytes = Vec::new();
     wire::encode_reply(request_id, reply, &mut bytes);
     send_down(world, client.0, bytes);
@@ -349,8 +349,8 @@ fn read(world: &mut World, number: u64, clerk: u64, node: usize, input: &mut Inp
             let (request_id, request) =
                 wire::decode_request(frame).expect("what a clerk asks is known");
             record!(world, "c{clerk} -> n{} {}", node + 1, ShowRequest(&request));
-            recording::request(world, clerk, node, &request);
-            history::note_request(world, &request);
+            playback::request(world, clerk, node, &request);
+            outcomes::note_request(world, &request);
             let id = world.hosts[node].identity.node;
             world.checker.note_request(id, ClientId(number), request_id, &request);
             let now_us = world.hosts[node].clock.micros(world.now_us);

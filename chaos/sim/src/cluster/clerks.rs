@@ -6,7 +6,7 @@ use clerk::internal::Request;
 use wire::Reply;
 
 use super::{Cluster, or_panic};
-use crate::checks::history::recording;
+use crate::checks::outcomes::recording;
 use crate::clients::clerks;
 use crate::report::failure;
 

@@ -6,7 +6,7 @@ use node::{Event as NodeEvent, Node, NodeConfig, NodeError, SnapshotContentError
 use raft::Incarnation;
 use wire::RefusedReason;
 
-use crate::checks::{history, promises};
+use crate::checks::{outcomes, promises};
 use crate::clients::{caches, connections};
 use crate::faults::effects::Effect;
 use crate::faults::inject::InstallTrigger;
@@ -487,7 +487,7 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
         promises::check_acknowledged(world, node);
     }
     for lease in std::mem::take(&mut world.clerks.ledger.expired) {
-        history::check_expiry(world, lease);
+        outcomes::check_expiry(world, lease);
     }
     if world.clerks.ledger.last_index() != applied_before {
         caches::check_caches(world);

@@ -12,7 +12,7 @@ use crate::machine::outgoing::Sent;
 use crate::machine::process;
 use crate::network::{Arrived, Direction, Packet, Posted};
 use crate::plan::network::LinkQuality;
-use crate::report::recording::{self, Delivery};
+use crate::report::playback::{self, Delivery};
 use crate::report::trace::record;
 use crate::report::words::{ShowFrame, decoded};
 use crate::world::World;
@@ -90,7 +90,7 @@ pub(crate) fn send_all(world: &mut World, node: usize, part: Sent) {
             frame: sent.frame,
         };
         if is_lost {
-            recording::packet(world, &packet, Delivery::Lost);
+            playback::packet(world, &packet, Delivery::Lost);
         }
         if !sent.arrives_once {
             world.network.keep(&packet);
@@ -192,7 +192,7 @@ pub(crate) fn deliver(world: &mut World, packet: Packet) {
             return read_frame(world, &packet);
         }
     }
-    recording::packet(world, &packet, Delivery::Lost);
+    playback::packet(world, &packet, Delivery::Lost);
 }
 
 fn read_frame(world: &mut World, packet: &Packet) {
@@ -202,7 +202,7 @@ fn read_frame(world: &mut World, packet: &Packet) {
     let frame = received.next().expect("a good frame").expect("a whole frame");
     let frame = wire::peer::decode_peer(frame).expect("what a node sent");
     let is_lost = (world.loses)(from, to, &frame);
-    recording::packet(world, packet, if is_lost { Delivery::Lost } else { Delivery::Arrived });
+    playback::packet(world, packet, if is_lost { Delivery::Lost } else { Delivery::Arrived });
     if !is_lost {
         record!(world, "n{} -> n{} {}", from + 1, to + 1, ShowFrame(&frame));
         let from = world.hosts[from].identity.node;

@@ -6,7 +6,7 @@ use wire::{Op, Query};
 
 use super::Story;
 use super::stage::{C1, C2, LONG_MS, N1, N2, N3, Stage, Unmet, get};
-use crate::report::recording::KEY;
+use crate::report::playback::KEY;
 
 pub(super) const RETRY: Story = Story {
     name: "retry",

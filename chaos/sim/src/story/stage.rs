@@ -9,7 +9,7 @@ use wire::{Op, Query, Reply};
 
 use crate::clients::clerks;
 use crate::cluster::{ClerkId, ClerkRequestId, Cluster, Conditions, Limits};
-use crate::report::recording::{KEY, Step};
+use crate::report::playback::{KEY, Step};
 use crate::world::event::Event;
 
 pub(super) const N1: usize = 0;
