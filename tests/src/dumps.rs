@@ -29,10 +29,10 @@ impl Dumps {
         let numbers: Vec<usize> = (0..keys).collect();
         for some in numbers.chunks(1000) {
             let put = |number: &usize| Op::put(&dumps.key(*number), &value(*number)).into();
-            let calls: Vec<_> =
+            let writes: Vec<_> =
                 some.iter().map(|number| clerk.submit(put(number), WAIT_MAX)).collect();
-            for call in calls {
-                call.wait().expect("a put is done");
+            for write in writes {
+                write.wait().expect("a put is done");
             }
         }
         dumps

@@ -103,8 +103,8 @@ fn number(value: Option<Vec<u8>>) -> u64 {
 
 /// Reads the counters `app/a` and `app/b` atomically.
 fn both(clerk: &Clerk) -> [u64; 2] {
-    let call = clerk.submit(Request::Read(Query::get_many(["app/a", "app/b"], false)), WAIT_MAX);
-    let Reply::Records { records, .. } = call.wait().expect("it serves").reply else {
+    let read = clerk.submit(Request::Read(Query::get_many(["app/a", "app/b"], false)), WAIT_MAX);
+    let Reply::Records { records, .. } = read.wait().expect("it serves").reply else {
         panic!("a page answers it")
     };
     ["app/a", "app/b"].map(|key| {

@@ -185,8 +185,8 @@ fn clients_and_tokens_are_refused_by_a_cluster_that_was_created_again() {
         wait_until("it answers", WAIT_MAX, || clerk.status(&cluster.nodes[0].client_addr).is_ok());
         cluster.start_node(1);
         cluster.wait_healthy();
-        let call = clerk.submit(Op::put(b"k", b"old").into(), WAIT_MAX);
-        clerk.wait(call)
+        let write = clerk.submit(Op::put(b"k", b"old").into(), WAIT_MAX);
+        clerk.wait(write)
     };
     connect_and_put(&mut cluster).expect("its own cluster");
     cluster.wait_equal();

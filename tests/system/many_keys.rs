@@ -20,12 +20,12 @@ fn clerk(cluster: &Cluster) -> Clerk {
 /// Writes all items, with as many pending writes as a session may have.
 fn put_all(cluster: &Cluster, pairs: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) {
     let clerk = clerk(cluster);
-    let calls: Vec<_> = pairs
+    let writes: Vec<_> = pairs
         .into_iter()
         .map(|(key, value)| clerk.submit(Op::put(&key, &value).into(), WAIT_MAX))
         .collect();
-    for call in calls {
-        call.wait().expect("a put is done");
+    for write in writes {
+        write.wait().expect("a put is done");
     }
 }
 
