@@ -232,10 +232,13 @@ encoded! {
         /// This node does not speak that version of the protocol.
         WrongVersion = 2,
         /// The member has another data directory than the one it has announced.
+        #[doc(hidden)] // only between nodes
         WrongDisk = 3,
         /// The other side wanted to reach another node.
+        #[doc(hidden)] // only between nodes
         WrongNode = 4,
         /// The node is not a member of this cluster.
+        #[doc(hidden)] // only between nodes
         NotAMember = 5,
         /// The first frame was not a `Hello`, or not one for this port.
         NotHello = 6,
@@ -247,10 +250,12 @@ encoded! {
         Loading = 9,
         /// The member was replaced by one with a new disk. The refused node may be that
         /// replacement, and should ask for an `Invitation`.
+        #[doc(hidden)] // only between nodes
         Invited = 10,
         /// The data directory is an older copy: it does not remember the last start of the member,
         /// or lacks entries that the member has acknowledged. Or it is the original of a copy that
         /// was started.
+        #[doc(hidden)] // only between nodes
         OldCopy = 11,
         /// The token of the client is wrong, or travels without TLS; or the client has neither a
         /// certificate nor a token.

@@ -140,6 +140,7 @@ impl Client {
     ///
     /// # Errors
     /// If `host` is neither a valid DNS name nor an IP address, or no session can be created.
+    #[doc(hidden)]
     pub fn connect<S>(&self, socket: S, host: &str) -> Result<Socket<S>, Refusal> {
         let Dialler { source, loaded } =
             &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);

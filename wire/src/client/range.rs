@@ -98,6 +98,7 @@ encoded! {
 impl At {
     /// Parses a position, `now`, or an age or time that `parse_time` accepts. Returns `None` for
     /// any other text.
+    #[doc(hidden)]
     pub fn parse(text: &str, parse_time: impl FnOnce(&str) -> Option<At>) -> Option<At> {
         match text.parse() {
             Ok(position) => Some(At::Position(position)),
@@ -142,6 +143,7 @@ impl RangeRead {
 
     /// Whether this read can be a scan. A scan's view has only the present keys, is read in
     /// ascending order, and does not count keys.
+    #[doc(hidden)]
     pub fn can_use_view(&self) -> bool {
         self.at == At::Now && !self.descending && !self.count
     }
@@ -164,9 +166,11 @@ impl RangeRead {
 
 impl KeyRecord {
     /// An upper bound of a record's encoded length besides key and value, in bytes.
+    #[doc(hidden)]
     pub const OVERHEAD: usize = 64;
 
     /// Returns an upper bound of the record's encoded length, in bytes.
+    #[doc(hidden)]
     pub fn encoded_len(&self) -> usize {
         KeyRecord::OVERHEAD + self.key.len() + self.value.len()
     }

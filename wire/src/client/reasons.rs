@@ -83,6 +83,7 @@ encoded! {
 impl BusyReason {
     /// Returns the reason that version 0.3.0 gives in the same situation. A follower of that
     /// version repeats an HTTP request only for reasons that it knows.
+    #[doc(hidden)]
     pub fn for_version_0_3(self) -> BusyReason {
         match self {
             BusyReason::Unconfirmed

@@ -149,6 +149,7 @@ impl KeyEvent {
     }
 
     /// Returns an upper bound of the event's encoded length, in bytes.
+    #[doc(hidden)]
     pub fn encoded_len(&self) -> usize {
         KeyRecord::OVERHEAD
             + self.previous.iter().chain(&self.record).map(KeyRecord::encoded_len).sum::<usize>()

@@ -165,6 +165,7 @@ impl LeaseOp {
 
 impl NewLease {
     /// Returns the id of an existing lease, or `None` for a new one.
+    #[doc(hidden)]
     pub fn existing(self) -> Option<LeaseId> {
         if let NewLease::Existing { lease } = self { Some(lease) } else { None }
     }

@@ -116,17 +116,20 @@ impl<'a> Txn<'a> {
     }
 
     /// Returns all compares, including those of nested transactions.
+    #[doc(hidden)]
     pub fn all_compares(&self) -> impl Iterator<Item = &Compare<'a>> {
         self.all().into_iter().flat_map(|txn| &txn.compares)
     }
 
     /// Returns the steps of both branches, including those of nested transactions.
+    #[doc(hidden)]
     pub fn all_steps(&self) -> impl Iterator<Item = &Step<'a>> {
         self.all().into_iter().flat_map(|txn| txn.then.iter().chain(&txn.otherwise))
     }
 
     /// Whether the transaction may compare, read or delete a range. Otherwise it names all keys
     /// that it uses.
+    #[doc(hidden)]
     pub fn has_ranges(&self) -> bool {
         self.all_compares().any(|compare| matches!(compare, Compare::Range { .. }))
             || self.all_steps().any(|step| matches!(step, Step::DeleteRange { .. } | Step::Read(_)))
@@ -134,6 +137,7 @@ impl<'a> Txn<'a> {
 
     /// Returns the prefix, if the transaction does nothing but delete all keys with a prefix. Logs
     /// show it that way.
+    #[doc(hidden)]
     pub fn deleted_prefix(&self) -> Option<&'a [u8]> {
         let [Step::DeleteRange { from, to }] = self.then[..] else { return None };
         (self.compares.is_empty() && to == prefix_end(from).as_deref()).then_some(from)
@@ -141,6 +145,7 @@ impl<'a> Txn<'a> {
 
     /// Returns the steps to execute, in order, with nested transactions flattened. `holds` says for
     /// each transaction that is reached whether its compares hold.
+    #[doc(hidden)]
     pub fn choose(&self, holds: &mut impl FnMut(&Txn<'a>) -> bool) -> Vec<&Step<'a>> {
         let mut taken = Vec::new();
         for step in if holds(self) { &self.then } else { &self.otherwise } {
@@ -197,16 +202,19 @@ impl<'a> Txn<'a> {
 
 impl<'a> Step<'a> {
     /// Returns the key of a `Write` step, or `None` for other steps.
+    #[doc(hidden)]
     pub fn key(&self) -> Option<&'a [u8]> {
         if let Step::Write { key, .. } = self { Some(key) } else { None }
     }
 
     /// Whether the step writes a single key that exists afterwards.
+    #[doc(hidden)]
     pub fn stores(&self) -> bool {
         matches!(self, Step::Write { write, .. } if !write.traits().deletes)
     }
 
     /// Returns the lease that the step attaches to its key, if any.
+    #[doc(hidden)]
     pub fn lease(&self) -> Option<NewLease> {
         if let Step::Write { write, .. } = self { write.traits().lease } else { None }
     }

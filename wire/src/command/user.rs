@@ -20,6 +20,7 @@ pub struct TokenHash(pub [u8; 32]);
 
 impl AccessToken {
     /// Returns the token's SHA-256, which the cluster stores instead of the token.
+    #[doc(hidden)]
     pub fn hash(&self) -> TokenHash {
         TokenHash(Sha256::digest(&self.0).into())
     }

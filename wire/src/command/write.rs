@@ -95,6 +95,7 @@ impl<'a> Write<'a> {
 
     /// Describes the write, so that most code need not know its variants.
     #[inline]
+    #[doc(hidden)]
     pub fn traits(&self) -> Traits<'a> {
         let at_level = |level, name| Traits { name, level, ..Traits::default() };
         match *self {
@@ -121,6 +122,7 @@ impl<'a> Write<'a> {
 
     /// Returns the write's name in logs. A put without a lease is called `cas` if it has a
     /// condition.
+    #[doc(hidden)]
     pub fn name(&self, only_if: Option<Condition<'_>>) -> &'static str {
         match (self, only_if) {
             (Write::Put { lease: None, .. }, Some(_)) => "cas",
@@ -129,6 +131,7 @@ impl<'a> Write<'a> {
     }
 
     /// Returns every variant, with empty arguments, for code that must cover them all.
+    #[doc(hidden)]
     pub fn kinds() -> Vec<Write<'a>> {
         one_of_each()
     }
@@ -144,6 +147,7 @@ impl<'a> Write<'a> {
 
 impl<'a> Condition<'a> {
     /// Returns every variant, with empty arguments, for code that must cover them all.
+    #[doc(hidden)]
     pub fn kinds() -> Vec<Condition<'a>> {
         one_of_each()
     }
