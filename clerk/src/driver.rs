@@ -153,8 +153,8 @@ impl Driver {
         self.execute(requests::change_members(change))
     }
 
-    /// Sets the highest level that the cluster may have; `None`: the highest that all members
-    /// support. Returns the log index of the change.
+    /// Sets the highest level that the cluster may have, or removes that limit with `None`.
+    /// Returns the log index of the change.
     ///
     /// # Errors
     /// [`ClerkError::Declined`] if the cluster cannot be held at this level.

@@ -349,8 +349,8 @@ impl Overview {
         })
     }
 
-    /// Returns the status of the key history, according to the node with the newest state. `None`:
-    /// no node answers.
+    /// Returns the status of the key history at the node with the newest state, or `None` if no
+    /// node answers.
     pub fn history(&self) -> Option<wire::HistoryStatus> {
         let statuses = self.rows.iter().filter_map(Row::status);
         statuses.max_by_key(|status| status.applied_index).map(|status| status.setup.history)

@@ -26,7 +26,7 @@ pub enum Request {
     ChangeMembers(MemberChange),
     /// Hands leadership to another voter.
     TransferLeader {
-        /// The name of the voter that is to lead. `None`: the leader chooses.
+        /// The name of the voter that is to lead, or `None` to let the leader choose.
         to: Option<String>,
     },
     /// Keeps the level of the cluster at or below this one.

@@ -16,7 +16,7 @@ use crate::results::Reading;
 /// The estimated memory overhead of each cached key, in bytes.
 const KEY_BYTES: usize = 300;
 
-/// The claim under which content may be read.
+/// A cache's reservation of its prefix in the cluster, during which reads from memory are current.
 #[derive(Debug)]
 pub(super) struct Claim {
     pub(super) token: Index,
@@ -218,7 +218,7 @@ impl Memory {
         read(content)
     }
 
-    /// Records a read, which makes a claim worth its cost.
+    /// Marks the cache as recently read. Only a cache in use claims its keys and renews the claim.
     #[inline]
     pub(super) fn set_used(&self) {
         if !self.is_used.load(Ordering::Relaxed) {

@@ -366,7 +366,7 @@ impl Upkeep {
         self.memory.replace(is_readable.then(|| self.content.clone()));
     }
 
-    /// Records a read, which makes a claim worth its cost.
+    /// Marks the cache as recently read. Only a cache in use claims its keys and renews the claim.
     pub fn set_used(&self) {
         self.memory.set_used();
     }

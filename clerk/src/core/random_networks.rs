@@ -129,7 +129,7 @@ impl Walk {
         }
         walk.script.pass(4_000 * MS);
         walk.notice();
-        assert_eq!(walk.script.core.requests_in_flight(), 0, "every call ends by its timeout");
+        assert_eq!(walk.script.core.requests_in_flight(), 0, "every request finishes in time");
         assert_eq!(walk.script.finished.len(), walk.requests.len());
         for Submitted { number, key, kind } in &walk.requests {
             let truth = walk.truth.get(key);

@@ -247,7 +247,7 @@ impl Script {
     pub(super) fn pump(&mut self) {
         let by_looking_at_all =
             self.core.requests.values().map(|pending| pending.next_due_us()).min();
-        assert_eq!(self.core.timers.first_us(), by_looking_at_all, "when a call is due");
+        assert_eq!(self.core.timers.first_us(), by_looking_at_all, "when a request is due");
         for action in self.core.take_actions() {
             match action {
                 Action::Dial { connection, address } => self.dialling.push((connection, address)),

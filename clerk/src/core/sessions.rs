@@ -246,7 +246,7 @@ mod tests {
             Some((SessionId(101), 1))
         );
         sessions.settled(second);
-        assert_eq!(sessions.sessions.len(), 1, "the old session is forgotten with its last call");
+        assert_eq!(sessions.sessions.len(), 1, "the old session is forgotten with its last write");
     }
 
     #[test]

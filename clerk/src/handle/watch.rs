@@ -28,7 +28,7 @@ pub struct WatchOptions {
     /// The keys to watch. With `keys_only` there are no values. `limit` has no effect.
     pub range: Range,
     /// The position up to which all changes are known, such as an earlier [`Watch::position`].
-    /// `None`: from now on.
+    /// With `None`, the watch starts at the present.
     pub since: Option<Index>,
     /// Whether the watch first reports the current keys when it has no position to continue from.
     /// That is the case without `since`, and when the changes since then are no longer kept.
@@ -86,8 +86,8 @@ pub enum Update {
     },
 }
 
-/// A watch without I/O: which request comes next, and what its answer means. [`Watch`] and the
-/// simulator carry out the requests.
+/// The state machine of a watch, which builds its requests and turns their answers into updates. It
+/// does no I/O, so the simulator runs it, too.
 #[derive(Clone, Debug)]
 pub struct WatchState {
     options: WatchOptions,
@@ -224,7 +224,7 @@ impl AsyncClerk {
 }
 
 impl Watch {
-    /// Waits for the next update for at most `wait`. `None`: there is none within this time.
+    /// Waits for the next update for at most `wait`, and returns `None` if there is none.
     ///
     /// # Errors
     /// [`ClerkError::PositionGone`] if the next changes are no longer kept and the options do not

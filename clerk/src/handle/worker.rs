@@ -33,7 +33,7 @@ const CLOSE_MAX: Duration = Duration::from_secs(1);
 
 /// A request in flight. Await it, or [`wait`](Pending::wait). Dropping it drops only the result.
 #[derive(Debug)]
-#[must_use = "the call may fail"]
+#[must_use = "the request may fail"]
 pub struct Pending<T = Answer>(Receiver<Result<T, ClerkError>>);
 
 type Reply<T> = Sender<Result<T, ClerkError>>;
@@ -218,7 +218,7 @@ impl std::fmt::Debug for EventLoop {
 
 impl EventLoop {
     /// Sends new requests and handles replies, for which it blocks for at most `wait`. Returns the
-    /// time until the next turn is due. `None`: the clerk was dropped, or its poll has failed.
+    /// time until the next turn is due, or `None` if the clerk was dropped or its poll has failed.
     pub fn turn(&mut self, wait: Duration) -> Option<Duration> {
         // every write of the eventfd is a new event, so it is never read
         self.notifier.is_notified.swap(false, Ordering::SeqCst);

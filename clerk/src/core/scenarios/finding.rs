@@ -49,7 +49,7 @@ fn a_leader_hint_redirects_the_retry_and_later_writes() {
     script.welcome("n2:1", Some(2));
     let retry = script.take();
     assert_eq!(retry.address, "n2:1");
-    assert_eq!(write_id_of(&retry), write_id_of(&seen), "the same call on every server");
+    assert_eq!(write_id_of(&retry), write_id_of(&seen), "the same write on every server");
     script.reply(&retry, &written(12));
     script.outcome(number).unwrap();
     script.submit(put("next"));

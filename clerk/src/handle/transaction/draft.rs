@@ -9,7 +9,7 @@ use wire::{
 use crate::error::{ClerkError, effective};
 use crate::handle::guard::Fence;
 
-/// The new value of each key; `None`: it is to be deleted.
+/// The new value of each key, or `None` if it is to be deleted.
 pub(crate) type Writes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 /// The version of each key that exists.
 pub(crate) type Versions = BTreeMap<Vec<u8>, u64>;
