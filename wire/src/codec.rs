@@ -448,7 +448,7 @@ fn write_text(value: &str, len_max: usize, out: &mut Vec<u8>) {
 }
 
 macro_rules! texts {
-    ($($name:ident, $type_name:literal, $len_max:ident, is_truncated: $is_truncated:literal;)*) => {$(
+    ($($name:ident, $type_name:literal, $len_max:ident, truncate: $truncate:literal;)*) => {$(
         /// The encoding of a text of limited length.
         pub(crate) struct $name;
 
@@ -461,7 +461,7 @@ macro_rules! texts {
             }
 
             fn write(value: &String, out: &mut Vec<u8>) {
-                let value = if $is_truncated {
+                let value = if $truncate {
                     &value[..value.floor_char_boundary($len_max)]
                 } else { value };
                 write_text(value, $len_max, out);
@@ -471,11 +471,11 @@ macro_rules! texts {
 }
 
 texts! {
-    Name, "name", NAME_LEN_MAX, is_truncated: false;
-    Address, "address", ADDRESS_LEN_MAX, is_truncated: false;
-    Version, "version", VERSION_LEN_MAX, is_truncated: false;
-    Secret, "token", TOKEN_LEN_MAX, is_truncated: false;
-    Explanation, "text", MESSAGE_LEN_MAX, is_truncated: true; // it may repeat what a client has sent
+    Name, "name", NAME_LEN_MAX, truncate: false;
+    Address, "address", ADDRESS_LEN_MAX, truncate: false;
+    Version, "version", VERSION_LEN_MAX, truncate: false;
+    Secret, "token", TOKEN_LEN_MAX, truncate: false;
+    Explanation, "text", MESSAGE_LEN_MAX, truncate: true; // it may repeat what a client has sent
 }
 
 /// Decodes a name in a command without copying it.

@@ -479,8 +479,8 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
         let wanted_s = wanted_age_ms / 1000;
         let mib = budget_bytes.div_ceil(1 << 20);
         let text = format!(
-            "the history of the busiest keys lasts {age_s} s instead of {wanted_s} s: it is limited \
-             to {mib}MiB by {limited_by}"
+            "the history of the busiest keys lasts {age_s} s instead of {wanted_s} s: it is \
+             limited to {mib}MiB by {limited_by}"
         );
         add(&SHORT_HISTORY, Some(text));
     }
