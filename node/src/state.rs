@@ -197,9 +197,9 @@ impl State {
                     }
                     Change::Level
                 }
-                Command::TrimHistory { room } => {
+                Command::TrimHistory { budget } => {
                     if let Some(Partial::Begun) = self.keyspace.partial.replace(Partial::Trimming) {
-                        self.keyspace.history.set_room(room);
+                        self.keyspace.history.set_members_budget(budget);
                         self.keyspace.trim_history();
                     }
                     if !self.keyspace.remove_some() {

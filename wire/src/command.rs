@@ -98,7 +98,7 @@ encoded! {
         /// Drops some of the changes that exceed the history's budget or age.
         TrimHistory {
             /// The history size that the members' memory and disks allow from now on.
-            room: history::HistoryBudget,
+            budget: history::HistoryBudget,
         } = 8,
     }
 

@@ -199,7 +199,7 @@ encoded! {
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
     pub struct SavedRetention {
         /// The history size that the members' memory and disks allow.
-        pub room: crate::HistoryBudget,
+        pub budget: crate::HistoryBudget,
         /// The position up to which no key has a history, because of a compaction or a restore.
         pub start: Dated,
         /// The wall time of the first entry that had one.

@@ -399,9 +399,9 @@ fn command(command: &Command<'_>) -> String {
             announce.start.number
         ),
         Command::AddAdmin { .. } => "add the first admin, unless there is one".to_owned(),
-        Command::TrimHistory { room } => format!(
+        Command::TrimHistory { budget } => format!(
             "trim the history; memory allows {} bytes, disks {}, free space {}",
-            room.memory_bytes, room.disk_bytes, room.free_space_bytes
+            budget.memory_bytes, budget.disk_bytes, budget.free_space_bytes
         ),
         Command::Expire => "leases that are due end".to_owned(),
         Command::EndCaches { tokens } => {

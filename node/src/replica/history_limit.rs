@@ -45,11 +45,11 @@ impl Replica {
             return;
         }
         let is_outdated = std::mem::take(&mut self.history.is_new) && history.is_replicated();
-        let room = if is_outdated { self.common_budget(state) } else { history.room() };
-        let is_due = room != history.room() || history.needs_trim(self.clock.now_ms());
+        let budget = if is_outdated { self.common_budget(state) } else { history.members_budget() };
+        let is_due = budget != history.members_budget() || history.needs_trim(self.clock.now_ms());
         if is_due && self.has_space_for_deletes() {
             let mut payload = Vec::new();
-            Command::TrimHistory { room }.encode(&mut payload);
+            Command::TrimHistory { budget }.encode(&mut payload);
             self.history.trimmed = self.append(&payload).unwrap_or_default();
         }
     }
@@ -78,28 +78,31 @@ impl Replica {
     /// only with a margin.
     fn budget_on_disk(&self, state: &State, usable: u64, before: u32) -> u32 {
         let data = state.snapshot_len_max() - state.history_bytes();
-        let room = self.snapshot_len_max(usable).saturating_sub(data) / 2;
+        let available = self.snapshot_len_max(usable).saturating_sub(data) / 2;
         let least = HISTORY_BYTES_ON_FULL_DISK.min(self.config.bounds.old_history_bytes / 2).max(1);
         let rounded = |bytes: u64| HistoryBudget::clamp(1 << bytes.max(least).ilog2());
-        before.clamp(rounded(room - room / 4), rounded(room))
+        before.clamp(rounded(available - available / 4), rounded(available))
     }
 
     /// Combines the budgets of all members into that of the cluster. A member that is down counts
     /// with the budget in the log, which its own has helped to set.
     fn common_budget(&self, state: &State) -> HistoryBudget {
-        let logged = state.keyspace.history.room();
+        let logged = state.keyspace.history.members_budget();
         let budget_of = |id: NodeId| {
             let told =
                 if id == self.id() { self.history.own } else { self.timing.history_budget(id) };
             told.unwrap_or(logged)
         };
         let all = || state.members.iter().map(|(id, ..)| budget_of(id));
-        let of_majority = all().map(|room| room.free_space_bytes).filter(|bytes| {
+        let of_majority = all().map(|budget| budget.free_space_bytes).filter(|bytes| {
             self.raft.membership().is_quorum(|id| *bytes <= budget_of(id).free_space_bytes)
         });
         HistoryBudget {
-            memory_bytes: all().map(|room| room.memory_bytes).min().unwrap_or(logged.memory_bytes),
-            disk_bytes: all().map(|room| room.disk_bytes).min().unwrap_or(logged.disk_bytes),
+            memory_bytes: all()
+                .map(|budget| budget.memory_bytes)
+                .min()
+                .unwrap_or(logged.memory_bytes),
+            disk_bytes: all().map(|budget| budget.disk_bytes).min().unwrap_or(logged.disk_bytes),
             free_space_bytes: of_majority.max().unwrap_or(logged.free_space_bytes),
         }
     }

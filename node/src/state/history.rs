@@ -136,7 +136,7 @@ impl History {
 
     /// Returns a hash of the replicated parts of the history.
     pub(crate) fn digest(&self) -> u64 {
-        let SavedRetention { start, wall_ms, older_offset, room: budget, .. } = self.retention;
+        let SavedRetention { start, wall_ms, older_offset, budget, .. } = self.retention;
         let lost = self.oldest(KeyRange::ALL).position.0;
         let retention = [start.position.0, wall_ms, older_offset, lost, self.bytes()];
         let budget =
@@ -181,7 +181,7 @@ impl History {
             Some(0) => (history_bytes_max as u64).min(old_history_bytes) / 2,
             set => set.unwrap_or(history_bytes_max as u64),
         };
-        let HistoryBudget { memory_bytes, disk_bytes, free_space_bytes } = self.retention.room;
+        let HistoryBudget { memory_bytes, disk_bytes, free_space_bytes } = self.retention.budget;
         (budget, HistoryLimit::Setting)
             .min((memory_bytes.into(), HistoryLimit::Memory))
             .min((disk_bytes.into(), HistoryLimit::Disk))
@@ -214,12 +214,12 @@ impl History {
         self.age_ms() < now_ms.saturating_sub(time_ms)
     }
 
-    pub(crate) fn room(&self) -> HistoryBudget {
-        self.retention.room
+    pub(crate) fn members_budget(&self) -> HistoryBudget {
+        self.retention.budget
     }
 
-    pub(super) fn set_room(&mut self, room: HistoryBudget) {
-        self.retention.room = room;
+    pub(super) fn set_members_budget(&mut self, budget: HistoryBudget) {
+        self.retention.budget = budget;
     }
 
     pub(super) fn set_age(&mut self, age_ms: u64) {
@@ -236,7 +236,7 @@ impl History {
             self.begin_entry(wall_ms);
         }
         if bytes == 0 {
-            self.retention.room = HistoryBudget::default(); // leaders no longer update it
+            self.retention.budget = HistoryBudget::default(); // leaders no longer update it
         }
         self.head.budget = Some(bytes);
     }

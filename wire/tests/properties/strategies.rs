@@ -750,7 +750,7 @@ pub(crate) fn command() -> impl Strategy<Value = Command<'static>> {
         1 => level().prop_map(Command::SetLevel),
         1 => Just(Command::Expire),
         1 => vec(index(), 0..4).prop_map(|tokens| Command::EndCaches { tokens }),
-        1 => budget.prop_map(|room| Command::TrimHistory { room }),
+        1 => budget.prop_map(|budget| Command::TrimHistory { budget }),
     ]
     .boxed()
 }

@@ -142,8 +142,8 @@ impl Ledger {
             }
             (Some((_, Op::History(HistoryOp::SetBudget { bytes: 0 }))), _) => u64::MAX,
             (Some((_, Op::History(_))), _) => 0,
-            (_, Ok(Command::TrimHistory { room })) => {
-                let bytes = room.memory_bytes.min(room.disk_bytes).min(room.free_space_bytes);
+            (_, Ok(Command::TrimHistory { budget })) => {
+                let bytes = budget.memory_bytes.min(budget.disk_bytes).min(budget.free_space_bytes);
                 if (bytes as usize) < QUIET_HISTORY_BYTES { u64::MAX } else { 0 }
             }
             _ => return,

@@ -51,7 +51,7 @@ impl Log {
     fn trim(&mut self) -> u64 {
         let first = self.last();
         while self.history().needs_trim(self.last().0) {
-            self.apply(&Command::TrimHistory { room: self.history().room() });
+            self.apply(&Command::TrimHistory { budget: self.history().members_budget() });
         }
         self.last().0 - first.0
     }
