@@ -246,6 +246,22 @@ fn a_revert_does_not_overwrite_keys_changed_during_its_prompt() {
     assert_eq!(text(&cluster, "get a b k/001099"), "a\tnewer\nb\tnewer\nk/001099\t1099\n");
 }
 
+/// While a revert waits for confirmation, another client creates and deletes a key that the revert
+/// would restore. The key is missing again, as in the plan, but that newer delete must stand.
+#[test]
+fn a_revert_does_not_restore_a_key_that_was_recreated_and_deleted_meanwhile() {
+    let name = "a_revert_does_not_restore_a_key_that_was_recreated_and_deleted_meanwhile";
+    if host::lacks("terminal", name) {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let then = after(&cluster, &["put k old"]);
+    text(&cluster, "delete k");
+    let screen = revert_during(&cluster, then, &["put k new", "delete k"], "y");
+    assert!(screen.contains("nothing was reverted: k has changed"), "{screen}");
+    assert_eq!(text(&cluster, "dump"), "");
+}
+
 #[test]
 fn an_interrupted_revert_can_be_continued_after_compaction() {
     let mut cluster = Cluster::start(1);
