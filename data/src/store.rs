@@ -70,7 +70,7 @@ pub enum SaveStatus {
     /// The save is on disk.
     Synced,
     /// The save is not durable yet, and `poll_saved` will report it. It waits for
-    /// `free_space_step`, or for the sync of a simulated disk.
+    /// `segment_step`, or for the sync of a simulated disk.
     Pending,
 }
 
@@ -380,7 +380,7 @@ impl Store {
     /// [`StoreError::Io`] if the write or sync has failed, and [`StoreError::Poisoned`] after an
     /// earlier failure.
     pub fn poll_saved(&mut self) -> Result<Option<SaveId>, StoreError> {
-        if self.has_space_again() {
+        if self.can_resume_save() {
             let save = self
                 .waiting
                 .as_ref()
@@ -410,7 +410,7 @@ impl Store {
     }
 
     /// Whether a save that waits for the next segment could be written now: call `poll_saved`.
-    pub fn has_space_again(&self) -> bool {
+    pub fn can_resume_save(&self) -> bool {
         !self.poisoned && self.waiting.is_some() && self.can_write_now(self.next_batch_len())
     }
 
@@ -486,7 +486,7 @@ impl Store {
     ///
     /// [`StoreError::Io`] if the segment or `promised` cannot be written, and
     /// [`StoreError::Poisoned`] after an earlier failure.
-    pub fn free_space_step(&mut self) -> Result<bool, StoreError> {
+    pub fn segment_step(&mut self) -> Result<bool, StoreError> {
         let batch_len = self.next_batch_len();
         let must_leave = !self.can_write_now(batch_len)
             || self.repairs.leaving == Some(self.current.header.name);

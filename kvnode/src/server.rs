@@ -759,7 +759,7 @@ pub(crate) fn fatal(error: &NodeError) -> Failure {
         )),
         NodeError::Command { .. } | NodeError::TooOld(_) => Exit::Config.with_message(error),
         NodeError::Entry { .. }
-        | NodeError::Image { .. }
+        | NodeError::SnapshotContent { .. }
         | NodeError::Snapshot(_)
         | NodeError::Diverged { .. } => Exit::Corrupt.with_message(error),
     }

@@ -28,7 +28,7 @@ impl Node {
             || self.has_backlog() && !self.applying.is_spent()
             || requests.reads.has_ready() && !self.answering.is_spent()
             || replica.must_check_disk_space(state)
-            || replica.store.has_space_again()
+            || replica.store.can_resume_save()
             || requests.has_work(replica.clock.now_us)
             || self.is_transfer_over()
             || replica.announcements.has_new_addresses()
@@ -283,7 +283,8 @@ impl Node {
             && let Some(read) = self.requests.reads.pop_ready()
         {
             let work_before = work(self);
-            if let Some((request, reply)) = self.answer(read, |client| outbox.room(client)) {
+            if let Some((request, reply)) = self.answer(read, |client| outbox.free_capacity(client))
+            {
                 self.state.check_memory()?;
                 self.send_reply(&request, reply, self.replica.clock.now_us + sync_us, outbox);
                 self.answering.add(REQUEST_WORK);

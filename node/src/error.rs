@@ -19,7 +19,7 @@ pub enum NodeError {
     TooOld(#[from] TooOld),
     /// The node's own snapshot has an intact file, but its content is wrong.
     #[error("{file}: {error}")]
-    Image {
+    SnapshotContent {
         /// Relative to the data directory.
         file: String,
         error: SnapshotContentError,

@@ -56,13 +56,13 @@ pub enum Event {
     /// The node has fetched its lost entries, and serves clients again.
     Refilled,
     /// The disk has no space for a snapshot. It is tried again.
-    NoRoomForSnapshot,
+    NoSpaceForSnapshot,
     /// A snapshot was written after there had been no space for one.
-    RoomForSnapshot,
+    SpaceForSnapshot,
     /// The disk is full. A leader refuses writes; entries that the log has no space for stay
     /// unsaved.
     DiskFull,
-    DiskHasRoom,
+    DiskHasSpace,
     /// The limit on the size of the history has changed.
     HistoryLimit {
         bytes: u64,

@@ -296,7 +296,7 @@ impl PeerLinks {
 
     /// Whether a frame of `len` bytes may follow `unsent_len` others on a connection. Otherwise it
     /// is dropped, which the protocol tolerates.
-    pub fn has_room(
+    pub fn has_capacity(
         purpose: Purpose,
         unsent_len: usize,
         len: usize,

@@ -579,5 +579,5 @@ pub(crate) fn load(store: &mut Store, level_max: u16) -> Result<State, NodeError
     let Some(meta) = meta else { return Ok(State::default()) };
     loaded
         .and_then(|()| loading.finish(meta))
-        .map_err(|error| NodeError::Image { file: data::snapshot_path(meta.last), error })
+        .map_err(|error| NodeError::SnapshotContent { file: data::snapshot_path(meta.last), error })
 }

@@ -22,7 +22,7 @@ pub trait Outbox {
     fn flush(&mut self);
     /// Returns the free capacity of a client's output buffer, in bytes. If this is less than
     /// `usize::MAX`, call `Node::client_drained` when it has changed.
-    fn room(&mut self, _client: ClientId) -> usize {
+    fn free_capacity(&mut self, _client: ClientId) -> usize {
         usize::MAX
     }
     /// Observes an applied entry, and the state after it. After a restart, entries may be applied

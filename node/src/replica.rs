@@ -208,7 +208,7 @@ impl Replica {
     pub(crate) fn expire_leases(&mut self, state: &State) {
         let leases = &state.keyspace.leases;
         let now_ms = self.clock.now_ms();
-        let is_due = leases.has_ended(now_ms);
+        let is_due = leases.has_expired(now_ms);
         // If all nodes fail, the time of leases goes on from the last entry.
         let idle_ms = now_ms.saturating_sub(self.clock.last_entry_ms);
         let is_old = leases.count() > 0 && idle_ms >= limits::LEASE_CLOCK_MS;

@@ -144,7 +144,7 @@ impl State {
     /// Fails if a read has found a key or value corrupted in memory. Call it before anything that
     /// was read leaves the node.
     pub(crate) fn check_memory(&self) -> Result<(), NodeError> {
-        if self.keyspace.is_rotten() { Err(NodeError::Memory) } else { Ok(()) }
+        if self.keyspace.is_corrupt() { Err(NodeError::Memory) } else { Ok(()) }
     }
 
     /// Whether the next entry is applied in part. Then nothing may be read.
@@ -169,7 +169,7 @@ impl State {
         if !self.is_partial() {
             self.keyspace.work.add(CHANGE_WORK + entry.len());
             self.keyspace.history.begin_entry(header.wall_ms);
-            self.keyspace.end_leases(index, header.time_ms);
+            self.keyspace.expire_leases(index, header.time_ms);
         }
         if matches!(self.keyspace.partial.get_or_insert(Partial::Begun), Partial::Begun)
             && !self.keyspace.remove_some()
@@ -237,7 +237,7 @@ impl State {
 
     /// Returns whether a write that would otherwise run is blocked by the cache of a client.
     fn is_cached(&self, user: &str, write_id: &WriteId, op: &DecodedOp<'_>) -> bool {
-        let claims = self.keyspace.locks.caches.against(op);
+        let claims = self.keyspace.locks.caches.conflicting_claims(op);
         self.keyspace.work.add(STEP_WORK * claims.len());
         !claims.is_empty() && self.sessions.check(user, write_id) == Admission::Run
     }

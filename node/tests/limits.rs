@@ -41,7 +41,7 @@ impl Outbox for Replies {
 
     fn flush(&mut self) {}
 
-    fn room(&mut self, _: ClientId) -> usize {
+    fn free_capacity(&mut self, _: ClientId) -> usize {
         self.capacity
     }
 

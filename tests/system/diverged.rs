@@ -52,7 +52,7 @@ fn change_one_value(dir: &Path) {
         entries: metas,
     };
     store.save(&save).expect("it is taken");
-    while store.free_space_step().expect("the disk is healthy") {}
+    while store.segment_step().expect("the disk is healthy") {}
     store.poll_saved().expect("it is saved");
     store.seal().expect("it is sealed");
 }

@@ -386,7 +386,7 @@ impl Network {
         let queued_len = if has_left { 0 } else { as_usize(connection.queued_bytes) };
         let frame_len = as_usize(len);
         let len_max = as_usize(plan.queue_bytes_max);
-        if !PeerLinks::has_room(purpose, queued_len, frame_len, len_max) {
+        if !PeerLinks::has_capacity(purpose, queued_len, frame_len, len_max) {
             return Posted::QueueFull;
         }
         let mut sent_at_us = now_us;

@@ -203,7 +203,7 @@ impl Store {
     }
 
     /// Returns whether a received snapshot can be installed quickly: `sync_incoming` and
-    /// `free_space_step` have done their part, so `finish_incoming` and `install` take one sync
+    /// `segment_step` have done their part, so `finish_incoming` and `install` take one sync
     /// each.
     pub fn is_ready_to_install(&self) -> bool {
         self.snapshots.incoming_unsynced_len() == 0
@@ -390,7 +390,7 @@ impl Store {
 
     /// Returns whether deleting unneeded files is urgent, because the disk is full or one
     /// `trim_slice` per tick cannot keep up.
-    pub fn trim_is_late(&self) -> bool {
+    pub fn trim_is_urgent(&self) -> bool {
         // A small log may get small snapshots faster than one per tick.
         self.is_disk_full()
             || self.oldest.0 + TRIM_LATE_SEGMENTS < self.oldest_needed().0

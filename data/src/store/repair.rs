@@ -39,7 +39,7 @@ pub(crate) struct Repairs {
     damage: Option<String>,
     /// The last damaged segment. The repair deletes it and all earlier ones.
     pub(super) segment: Option<SegmentName>,
-    /// The damaged segment that `free_space_step` must stop writing to, if it is the current one.
+    /// The damaged segment that `segment_step` must stop writing to, if it is the current one.
     pub(super) leaving: Option<SegmentName>,
     /// The last entry that could not be read.
     pub(super) entry: Index,

@@ -152,7 +152,7 @@ pub(crate) fn save(
     if start_save(store, hard_state, commit_index, first, entries)? == SaveStatus::Synced {
         return Ok(SaveStatus::Synced);
     }
-    while store.free_space_step()? {}
+    while store.segment_step()? {}
     Ok(store.poll_saved()?.map_or(SaveStatus::Pending, |_| SaveStatus::Synced))
 }
 

@@ -364,7 +364,7 @@ fn no_segment_is_deleted_while_a_promised_file_still_refers_to_it() {
     let mut log = log_up_to(15);
     take_snapshot(&mut log.store, id(15, 1));
     log.store.compact(Index(15)).unwrap();
-    while log.store.free_space_step().unwrap() {
+    while log.store.segment_step().unwrap() {
         while log.store.needs_trim() {
             log.store.trim_slice().unwrap();
         }
@@ -437,7 +437,7 @@ fn the_scrub_finds_damage_in_every_file_and_a_snapshot_repairs_it() {
         );
 
         log.store.advance_repairs().unwrap();
-        while log.store.free_space_step().unwrap() {}
+        while log.store.segment_step().unwrap() {}
         take_snapshot(&mut log.store, id(20, 1));
         log.store.compact(log.store.repair_index(Index(20))).unwrap();
         tidy(&mut log.store);

@@ -36,7 +36,7 @@ fn a_save_that_needs_a_new_segment_waits_without_reporting_a_full_disk() {
     let status = start_save(&mut log.store, vote(0, 0), 1, 2, &[entry(0, &vec![1; 70_000])]);
     assert_eq!(status.unwrap(), SaveStatus::Pending);
     while log.store.poll_saved().unwrap().is_none() {
-        assert!(!log.store.no_space() && log.store.free_space_step().unwrap());
+        assert!(!log.store.no_space() && log.store.segment_step().unwrap());
         syncs += 1;
         assert_eq!(log.disk.syncs(), syncs);
     }
@@ -245,7 +245,7 @@ fn full() -> (Log, Vec<u8>) {
 
 /// Takes steps towards the next segment for as long as they make progress, as the event loop does.
 fn prepare(store: &mut Store) {
-    while store.free_space_step().expect("a full disk is no failure") {}
+    while store.segment_step().expect("a full disk is no failure") {}
 }
 
 #[test]
@@ -254,15 +254,15 @@ fn a_save_on_a_full_disk_waits_until_there_is_space() {
     let index = log.content.last_index() + 1;
     prepare(&mut log.store);
     assert_eq!(log.store.poll_saved().expect("it is healthy"), None);
-    assert!(log.store.no_space() && !log.store.has_space_again() && !log.store.needs_seal());
+    assert!(log.store.no_space() && !log.store.can_resume_save() && !log.store.needs_seal());
     assert_eq!(log.store.entry(Index(index)).expect("it is staged"), entry);
     assert_eq!(log.store.entry(Index(index - 1)).expect("it exists"), entry, "reads go on");
 
     log.disk.set_space(None);
     prepare(&mut log.store);
-    assert!(log.store.has_space_again());
+    assert!(log.store.can_resume_save());
     assert_eq!(log.store.poll_saved().expect("it is healthy"), Some(SaveId(1)));
-    assert!(!log.store.no_space() && !log.store.has_space_again());
+    assert!(!log.store.no_space() && !log.store.can_resume_save());
     log.content = log.content.after(vote(1, 1), 1, index, &[entry]);
     log.append(b"and on");
     log.store.seal().expect("the disk is healthy");
@@ -306,7 +306,7 @@ fn a_batch_longer_than_the_next_segment_waits_for_space_like_any_other() {
         .expect("a full disk is no failure");
     assert_eq!(status, SaveStatus::Pending);
     prepare(&mut log.store);
-    assert!(!log.store.has_space_again());
+    assert!(!log.store.can_resume_save());
     log.disk.set_space(None);
     prepare(&mut log.store);
     assert_eq!(log.store.poll_saved().expect("it is healthy"), Some(SaveId(1)));

@@ -380,7 +380,7 @@ fn random_act(
             let syncs = disk.syncs();
             match rng.u8(..6) {
                 0 => node.store.record_step()?,
-                1 | 2 => _ = node.store.free_space_step()?,
+                1 | 2 => _ = node.store.segment_step()?,
                 _ => node.prepare()?,
             }
             assert!(disk.syncs() <= syncs + 1, "a step with several syncs");

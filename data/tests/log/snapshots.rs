@@ -427,15 +427,15 @@ fn space_freed_by_compaction_lets_a_waiting_save_continue() {
         save(&mut log.store, vote(1, 1), last, last + 1, &entries).expect("it is no failure"),
         SaveStatus::Pending
     );
-    assert!(log.store.no_space() && !log.store.has_space_again());
+    assert!(log.store.no_space() && !log.store.can_resume_save());
     log.store.prepare_slice().expect("it is no failure");
-    assert!(!log.store.has_space_again(), "nothing was freed");
+    assert!(!log.store.can_resume_save(), "nothing was freed");
     log.store.compact(Index(last)).expect("the disk is healthy");
     assert!(log.store.needs_trim(), "what waits is not begun, and the last batch is synced");
     while log.store.needs_trim() {
         log.store.trim_slice().expect("the disk is healthy");
     }
-    while log.store.free_space_step().expect("enough space") {}
+    while log.store.segment_step().expect("enough space") {}
     assert!(log.store.poll_saved().expect("enough space").is_some());
     assert!(!log.store.no_space());
     log.disk.crash_losing_all();

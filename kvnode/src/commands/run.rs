@@ -519,13 +519,15 @@ fn listen_failure(
 pub(crate) fn load_failure(dir: &Path, error: &NodeError) -> Failure {
     match error {
         NodeError::Snapshot(error) => open_failure(dir, error),
-        NodeError::Image {
+        NodeError::SnapshotContent {
             error:
                 SnapshotContentError::Record(DecodeError::ContentVersion { .. })
                 | SnapshotContentError::TooOld(_),
             ..
         } => Exit::Config.with_message(format!("{}/{error}", dir.display())),
-        NodeError::Image { .. } => Exit::Corrupt.with_message(format!("{}/{error}", dir.display())),
+        NodeError::SnapshotContent { .. } => {
+            Exit::Corrupt.with_message(format!("{}/{error}", dir.display()))
+        }
         error => fatal(error),
     }
 }

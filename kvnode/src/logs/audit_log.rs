@@ -149,7 +149,7 @@ impl AuditLog {
         self.unwritten.push_back(Unwritten {
             end: self.added_len,
             since: Instant::now(),
-            _quota: record.room,
+            _quota: record.quota,
         });
     }
 
@@ -294,7 +294,7 @@ mod tests {
             user: None,
             from: "10.0.0.7:5000".to_owned(),
             operations: vec![operation],
-            room: std::rc::Rc::<Account>::default().hold(Resource::Requests, 0),
+            quota: std::rc::Rc::<Account>::default().hold(Resource::Requests, 0),
             position: Some(raft::Index(7)),
             outcome: "done",
         }

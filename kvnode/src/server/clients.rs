@@ -42,7 +42,7 @@ impl Server {
             return Ok(ReadStatus::Drained);
         }
         if client.input.amount() > 0
-            && !account.has_room_of(Resource::Input, self.network.clients_input_max)
+            && !account.has_quota_of(Resource::Input, self.network.clients_input_max)
         {
             self.close_incomplete_requests(&account, now);
         }
@@ -170,7 +170,7 @@ impl Server {
             .collect();
         unfinished.sort_unstable();
         for (_, key) in unfinished {
-            if account.has_room_of(Resource::Input, self.network.clients_input_max / 4 * 3) {
+            if account.has_quota_of(Resource::Input, self.network.clients_input_max / 4 * 3) {
                 return;
             }
             self.close(
@@ -212,7 +212,7 @@ fn timeout_reason(
     let output = &connection.stream.output;
     // While the output of its user is at its limit, a client that does not read gets less time.
     let blocks_others = output.len() > CLIENT_SMALL_REPLY_LEN
-        && !client.account().has_room_of(Resource::Output, output_max);
+        && !client.account().has_quota_of(Resource::Output, output_max);
     let max = if blocks_others { CLIENT_STALLED_WHEN_FULL_MAX } else { CLIENT_STALLED_MAX };
     if output.waiting_since().is_some_and(|since| timed_out(since, max)) {
         return bad("it does not read its replies");

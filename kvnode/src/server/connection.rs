@@ -135,7 +135,7 @@ impl Client {
         }
         // Only the connections of limited users are counted: the idle connections of others are
         // closed when there are too many.
-        if account.is_limited() && !account.has_room_of(Resource::Connections, clients_max) {
+        if account.is_limited() && !account.has_quota_of(Resource::Connections, clients_max) {
             let message = format!(
                 "this user has {} connections to this node, which is its share: close some",
                 account.held(Resource::Connections)

@@ -201,7 +201,7 @@ impl Server {
         match identified
             .and_then(|()| client.move_to(&node.account(client_id(key)), self.clients_max))
         {
-            Ok(()) if is_write && !client.account().has_room_of(Resource::Input, input_max) => {
+            Ok(()) if is_write && !client.account().has_quota_of(Resource::Input, input_max) => {
                 Err(refusal::too_many())
             }
             Ok(()) => {

@@ -390,7 +390,7 @@ impl Network {
             let Some(connection) = self.connections.get_mut(key) else { continue };
             let ConnectionState::Client(client) = &mut connection.state else { continue };
             if connection.stream.output.len() < CLIENT_OUTPUT_BYTES_MAX
-                && client.account().has_room_of(Resource::Output, self.clients_output_max)
+                && client.account().has_quota_of(Resource::Output, self.clients_output_max)
             {
                 client.awaits_capacity = false;
                 notify(key);
@@ -503,7 +503,7 @@ impl Outbox for Network {
         let purpose = Purpose::of_message(message);
         // Without a link the message is lost, as on any network. Raft was told when the link broke.
         let Some((key, output)) = self.link_output(to, purpose) else { return };
-        if !PeerLinks::has_room(purpose, output.len(), entries.len(), LINK_OUTPUT_BYTES_MAX) {
+        if !PeerLinks::has_capacity(purpose, output.len(), entries.len(), LINK_OUTPUT_BYTES_MAX) {
             self.overflowed.insert((to, purpose));
             return;
         }
@@ -515,7 +515,7 @@ impl Outbox for Network {
         let purpose = frame.purpose();
         let Some((key, output)) = self.link_output(to, purpose) else { return };
         // The peer asks again for what is dropped here.
-        if PeerLinks::has_room(purpose, output.len(), 0, LINK_OUTPUT_BYTES_MAX) {
+        if PeerLinks::has_capacity(purpose, output.len(), 0, LINK_OUTPUT_BYTES_MAX) {
             wire::peer::encode_peer(frame, output.buffer());
             self.mark_unsent(key);
         }
@@ -524,7 +524,7 @@ impl Outbox for Network {
     fn forward(&mut self, to: NodeId, frame: &[u8]) {
         match self.link_output(to, Purpose::Entries) {
             Some((key, output))
-                if PeerLinks::has_room(
+                if PeerLinks::has_capacity(
                     Purpose::Entries,
                     output.len(),
                     frame.len(),
@@ -580,13 +580,13 @@ impl Outbox for Network {
         self.mark_unsent(key);
     }
 
-    fn room(&mut self, client: ClientId) -> usize {
+    fn free_capacity(&mut self, client: ClientId) -> usize {
         let key = KeyData::from_ffi(client.0).into();
         let Some(connection) = self.connections.get_mut(key) else { return usize::MAX };
         let ConnectionState::Client(client) = &mut connection.state else { return usize::MAX };
         let unsent = connection.stream.output.len();
         if unsent < CLIENT_OUTPUT_BYTES_MAX
-            && client.account().has_room_of(Resource::Output, self.clients_output_max)
+            && client.account().has_quota_of(Resource::Output, self.clients_output_max)
         {
             return usize::MAX;
         }

@@ -99,11 +99,11 @@ impl Server {
                          add data"
                     );
                 }
-                Event::DiskHasRoom => tracing::info!("the disk has free space again"),
-                Event::NoRoomForSnapshot => tracing::warn!(
+                Event::DiskHasSpace => tracing::info!("the disk has free space again"),
+                Event::NoSpaceForSnapshot => tracing::warn!(
                     "disk full, cannot write a snapshot: the log cannot be compacted"
                 ),
-                Event::RoomForSnapshot => {
+                Event::SpaceForSnapshot => {
                     tracing::info!("a snapshot was written: the disk has free space again")
                 }
                 Event::Role { role, term, leader, reason } => {

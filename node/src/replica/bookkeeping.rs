@@ -96,11 +96,11 @@ impl Replica {
             return self.store.record_step().map(|()| true);
         }
         // A repair ends only when the damaged files are gone.
-        let must_trim = self.store.trim_is_late() || self.store.damage().is_some();
+        let must_trim = self.store.trim_is_urgent() || self.store.damage().is_some();
         Ok(must_trim && self.trim_step()?
             || self.snapshot_handler().finish_snapshot_step()?
             || self.snapshots.receiver.is_complete() && self.store.sync_incoming()?
-            || self.store.free_space_step()?)
+            || self.store.segment_step()?)
     }
 
     /// Makes one sync in advance that would become urgent later, and returns whether there was one.
@@ -127,7 +127,7 @@ impl Replica {
     /// Returns whether to free part of an old file now. That delays every sync, so it happens once
     /// per tick unless many files are waiting.
     fn is_trim_due(&self) -> bool {
-        self.store.needs_trim() && (self.ticked || self.store.trim_is_late())
+        self.store.needs_trim() && (self.ticked || self.store.trim_is_urgent())
     }
 
     /// Whether the last save is so long ago that no writer is likely to wait for the next sync.

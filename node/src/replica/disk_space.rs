@@ -98,7 +98,7 @@ impl Replica {
         let disk_full = self.finds_disk_full(state);
         self.raft.set_disk_full(disk_full);
         if std::mem::replace(&mut self.disk_full, disk_full) != disk_full {
-            self.events.push(if disk_full { Event::DiskFull } else { Event::DiskHasRoom });
+            self.events.push(if disk_full { Event::DiskFull } else { Event::DiskHasSpace });
             // The same entries may fill the other disks. The next heartbeats show that.
             self.succession.wait_until(self.clock.now_us + self.election_us() / 2);
         }

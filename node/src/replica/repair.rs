@@ -213,7 +213,7 @@ mod tests {
         // The comparison itself notices it, not only the next snapshot.
         let mut keyspace = rotten(&[3; 200], 0).node.state.keyspace;
         keyspace.apply(raft::Index(99), 0, &cas);
-        assert!(keyspace.is_rotten());
+        assert!(keyspace.is_corrupt());
     }
 
     #[test]

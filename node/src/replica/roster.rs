@@ -37,8 +37,8 @@ impl Roster {
             key_count: 0,
             level,
             formed,
-            members: members.image(),
-            removed: members.removed_image(),
+            members: members.saved_members(),
+            removed: members.saved_removal(),
         }
         .encode(&mut bytes);
         data::Roster { is_sole_voter: members.membership().is_sole_voter(me), bytes }

@@ -47,7 +47,7 @@ pub struct AuditRecord {
     pub position: Option<Index>,
     pub outcome: &'static str,
     /// The record's memory, which counts against its user's quota until the record is dropped.
-    pub room: Hold,
+    pub quota: Hold,
 }
 
 /// The audit records that wait for their outcome, or for the outbox.
@@ -106,11 +106,11 @@ impl Auditor<'_> {
             operation.key.as_ref().map_or(0, Vec::len)
                 + operation.what.as_ref().map_or(0, String::len)
         };
-        let room = request.account().hold(
+        let quota = request.account().hold(
             Resource::Audit,
             operations.iter().map(|operation| LINE_BYTES + ESCAPED_BYTES * len(operation)).sum(),
         );
-        self.shares.charge(request.account(), room.amount());
+        self.shares.charge(request.account(), quota.amount());
         let caller = &request.caller;
         let user = self.access.name_in(&caller.credentials).or_else(|| caller.name.clone());
         AuditRecord {
@@ -119,7 +119,7 @@ impl Auditor<'_> {
             operations,
             position,
             outcome,
-            room,
+            quota,
         }
     }
 
@@ -163,7 +163,7 @@ impl Auditor<'_> {
 impl Audit {
     /// Keeps the record of a denied or repeated request, or only counts it if there are too many.
     fn note(&mut self, record: AuditRecord) {
-        let account = &record.room.account;
+        let account = &record.quota.account;
         let notes = self.notes.entry((account.id, record.outcome)).or_default();
         if notes.recorded < AUDIT_NOTES_PER_S_MAX && account.has_quota(Resource::Audit) {
             notes.recorded += 1;
@@ -184,7 +184,7 @@ impl Audit {
             notes
                 .omitted
                 .as_ref()
-                .is_none_or(|(_, last)| last.room.account.has_quota(Resource::Audit))
+                .is_none_or(|(_, last)| last.quota.account.has_quota(Resource::Audit))
         };
         for (count, last) in self
             .notes
@@ -330,7 +330,7 @@ mod tests {
             operations: operations(&Op::put(b"a", b"").decoded()),
             position: Some(Index(index)),
             outcome: "unknown",
-            room: RequestId::of(1).hold,
+            quota: RequestId::of(1).hold,
         };
         Audit {
             appended: indexes

@@ -73,7 +73,7 @@ impl Node {
             return Stop::busy(BusyReason::Unwanted);
         }
         let NewWrite { ref mut request, command, ref op, since, .. } = *write;
-        let claims = self.state.keyspace.locks.caches.against(op);
+        let claims = self.state.keyspace.locks.caches.conflicting_claims(op);
         write.work += STEP_WORK * claims.len();
         let awaited = self.notify_caches(&claims);
         // Pending claims count like waiting writes, so that a burst of them cannot go far beyond
@@ -119,7 +119,7 @@ impl Node {
     /// The claims of all caches that have keys with this prefix.
     pub(super) fn caches_of(&self, prefix: &[u8]) -> Vec<Index> {
         let exclusive = Op::Lock(LockOp::Cache { prefix, shared: false, ttl_ms: 0 });
-        self.state.keyspace.locks.caches.against(&exclusive.decoded())
+        self.state.keyspace.locks.caches.conflicting_claims(&exclusive.decoded())
     }
 
     /// Tells the clients of these claims of caches that they are unwanted. Returns one that a write

@@ -131,15 +131,15 @@ impl Node {
     pub(crate) fn answer(
         &mut self,
         read: WaitingRead,
-        room: impl FnOnce(ClientId) -> usize,
+        free_capacity: impl FnOnce(ClientId) -> usize,
     ) -> Option<AddressedReply> {
         self.state.keyspace.assert_between_entries();
         if !read.request.account().may_work() {
             self.requests.deferred_of(read.request.account()).reads.push(read);
             return None;
         }
-        let room = room(read.request.client);
-        if room < usize::MAX && self.answer_len_max(&read.wanted) > room {
+        let free_capacity = free_capacity(read.request.client);
+        if free_capacity < usize::MAX && self.answer_len_max(&read.wanted) > free_capacity {
             self.requests.shares.charge(read.request.account(), REQUEST_WORK);
             self.requests.reads.park(read);
             return None;

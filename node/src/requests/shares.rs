@@ -81,7 +81,7 @@ impl Resource {
             Resource::Renewals => Limit { total: RENEWALS_MAX, hold_min: 1 },
             Resource::Scans => Limit { total: SCANS_MAX, hold_min: 1 },
             Resource::Audit => Limit { total: AUDIT_BYTES_MAX, hold_min: 0 },
-            // The server knows these limits, and passes them to `has_room_of`.
+            // The server knows these limits, and passes them to `has_quota_of`.
             Resource::Connections | Resource::Input | Resource::Output => {
                 Limit { total: usize::MAX, hold_min: 0 }
             }
@@ -135,11 +135,11 @@ impl Account {
 
     /// Returns whether the user may take more of a resource.
     pub(crate) fn has_quota(&self, resource: Resource) -> bool {
-        self.has_room_of(resource, resource.limits().total)
+        self.has_quota_of(resource, resource.limits().total)
     }
 
     /// Returns whether the user may take more of a resource of which there is `max` in all.
-    pub fn has_room_of(&self, resource: Resource, max: usize) -> bool {
+    pub fn has_quota_of(&self, resource: Resource, max: usize) -> bool {
         let total = self.totals[resource as usize].get();
         if self.is_limited() {
             is_within_share(self.held(resource) as u64, total as u64, max as u64)

@@ -65,7 +65,7 @@ impl Caches {
     /// A write conflicts with the claims that cover its keys, except the claims that it checks with
     /// `Condition::Locked`. A new cache claim conflicts with overlapping claims unless both are
     /// shared. Revoking the lease of a cache conflicts with that cache's claim.
-    pub(crate) fn against(&self, op: &DecodedOp<'_>) -> Vec<Index> {
+    pub(crate) fn conflicting_claims(&self, op: &DecodedOp<'_>) -> Vec<Index> {
         if self.prefixes.is_empty() {
             return Vec::new();
         }

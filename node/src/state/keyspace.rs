@@ -67,7 +67,7 @@ pub(crate) struct Keyspace {
     /// the digests of its unread slots, which must end at 0.
     checked_views: BTreeMap<ViewId, Option<u64>>,
     /// Whether a read has found a key or value corrupted in memory.
-    pub(super) is_rotten: Cell<bool>,
+    pub(super) is_corrupt: Cell<bool>,
     /// The highest version that any deleted key had. New keys start above it. Otherwise a deleted
     /// and recreated key would repeat its versions, and a `cas` that expects version 1 would
     /// overwrite a value that its client has never seen.
@@ -168,16 +168,16 @@ impl Keyspace {
         self.map.get(key).map(|slot| self.check(slot))
     }
 
-    /// Verifies the checksum of a slot's value. A mismatch sets `is_rotten`, which stops the node.
+    /// Verifies the checksum of a slot's value. A mismatch sets `is_corrupt`, which stops the node.
     fn check<'a>(&self, slot: Slot<&'a [u8]>) -> Slot<&'a [u8]> {
         self.work.add(slot.value.len());
-        self.is_rotten.update(|before| before || crc32c(slot.value) != slot.checksum);
+        self.is_corrupt.update(|before| before || crc32c(slot.value) != slot.checksum);
         slot
     }
 
     /// Whether a read has found that a key or a value differs from what was written.
-    pub(crate) fn is_rotten(&self) -> bool {
-        self.is_rotten.get()
+    pub(crate) fn is_corrupt(&self) -> bool {
+        self.is_corrupt.get()
     }
 
     /// Turns on verification for a view that was just opened. Each value is checked against its
@@ -231,10 +231,10 @@ impl Keyspace {
     ) -> Option<Slice> {
         self.assert_between_entries();
         let mut check = self.checked_views.remove(&id);
-        let is_rotten = self.is_rotten.get_mut();
+        let is_corrupt = self.is_corrupt.get_mut();
         let slice = self.views.read(id, &self.map, any, |key, slot| {
             if let Some(left) = &mut check {
-                *is_rotten |= crc32c(slot.value) != slot.checksum;
+                *is_corrupt |= crc32c(slot.value) != slot.checksum;
                 *left = left
                     .map(|left| left.wrapping_sub(slot.digest(KeySums::of(key), slot.value.len())));
             }
@@ -242,7 +242,7 @@ impl Keyspace {
             take(key, slot, &self.leases)
         })?;
         match check {
-            Some(left) if slice.is_last => *is_rotten |= left.is_some_and(|left| left != 0),
+            Some(left) if slice.is_last => *is_corrupt |= left.is_some_and(|left| left != 0),
             _ => self.checked_views.extend(check.map(|left| (id, left))),
         }
         Some(slice)
@@ -502,7 +502,7 @@ impl Keyspace {
             }
             LeaseOp::Keep { lease } => self.leases.keep(index, time_ms, lease),
             LeaseOp::Revoke { lease } if self.leases.revoke(index, time_ms, lease) => {
-                self.end_leases(index, time_ms);
+                self.expire_leases(index, time_ms);
                 self.finish_lease(lease);
                 true
             }

@@ -161,7 +161,7 @@ impl Leases {
     }
 
     /// Returns whether any lease has expired by this cluster time, and is still to be deleted.
-    pub(crate) fn has_ended(&self, time_ms: u64) -> bool {
+    pub(crate) fn has_expired(&self, time_ms: u64) -> bool {
         self.by_deadline.first().is_some_and(|(end_ms, _)| is_past(*end_ms, time_ms))
     }
 
@@ -367,7 +367,7 @@ mod tests {
     impl Log {
         fn apply(&mut self, time_ms: u64, op: &Op<'_>) -> WriteOutcome {
             self.index += 1;
-            self.keyspace.end_leases(Index(self.index), time_ms);
+            self.keyspace.expire_leases(Index(self.index), time_ms);
             self.keyspace.apply(Index(self.index), time_ms, op).outcome
         }
 
@@ -385,7 +385,7 @@ mod tests {
 
         /// Expires the leases that are due at `time_ms`, and returns the keys that are left.
         fn keys(&mut self, time_ms: u64) -> String {
-            self.keyspace.end_leases(Index(self.index), time_ms);
+            self.keyspace.expire_leases(Index(self.index), time_ms);
             let all = self.keyspace.open_view(Index(self.index), b"", None);
             let mut keys = Vec::new();
             self.keyspace.read_view(all, true, |key, _, _| {
@@ -490,11 +490,11 @@ mod tests {
             WriteError::LeaseNotFound.into()
         );
         assert_eq!(log.keyspace.key_count(), ENDED_PER_ENTRY_MAX as u64);
-        assert!(log.keyspace.leases.has_ended(101), "the next entry is due");
+        assert!(log.keyspace.leases.has_expired(101), "the next entry is due");
         assert_eq!(log.keys(101), "");
         assert_eq!(log.keyspace.leases.count(), 1);
         log.keys(101);
-        assert!(!log.keyspace.leases.has_ended(u64::MAX));
+        assert!(!log.keyspace.leases.has_expired(u64::MAX));
     }
 
     #[test]

@@ -92,12 +92,12 @@ impl Members {
     }
 
     /// Returns the data about removed members that a snapshot stores.
-    pub(crate) fn removed_image(&self) -> SavedRemoval {
+    pub(crate) fn saved_removal(&self) -> SavedRemoval {
         SavedRemoval { names: self.removed.clone(), origin: self.kept_origin }
     }
 
     /// Returns every member with its announcement, as a snapshot stores them.
-    pub(crate) fn image(&self) -> Vec<(Member, Option<Announce>)> {
+    pub(crate) fn saved_members(&self) -> Vec<(Member, Option<Announce>)> {
         self.records
             .iter()
             .map(|(id, record)| (record.member(*id), record.announced.clone()))

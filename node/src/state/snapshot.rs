@@ -67,8 +67,8 @@ impl StateEncoder {
             key_count: keyspace.key_count(),
             level: level.clone(),
             formed: members.formed(),
-            members: members.image(),
-            removed: members.removed_image(),
+            members: members.saved_members(),
+            removed: members.saved_removal(),
         };
         let of_users = encoded(|out| {
             for user in users.list().iter() {
@@ -126,7 +126,7 @@ impl StateEncoder {
             self.keys = None;
         }
         let is_done = self.history.slice(end, out);
-        *state.keyspace.is_rotten.get_mut() |= self.history.is_rotten;
+        *state.keyspace.is_corrupt.get_mut() |= self.history.is_corrupt;
         if is_done { SliceStatus::End } else { SliceStatus::More }
     }
 
@@ -472,8 +472,8 @@ mod tests {
         assert_eq!(loaded.content_digest(), digest);
         assert_ne!(state.content_digest(), digest);
         assert_eq!(
-            (loaded.members.formed(), loaded.members.image()),
-            (true, state.members.image())
+            (loaded.members.formed(), loaded.members.saved_members()),
+            (true, state.members.saved_members())
         );
     }
 

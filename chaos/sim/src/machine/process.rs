@@ -664,7 +664,9 @@ fn exit_with_error(world: &mut World, node: usize, error: &NodeError) {
 pub(crate) fn too_old(error: &NodeError) -> Option<&TooOld> {
     match error {
         NodeError::TooOld(error)
-        | NodeError::Image { error: SnapshotContentError::TooOld(error), .. } => Some(error),
+        | NodeError::SnapshotContent { error: SnapshotContentError::TooOld(error), .. } => {
+            Some(error)
+        }
         _ => None,
     }
 }

@@ -252,14 +252,14 @@ impl SnapshotHandler<'_> {
     /// Notes that a snapshot has found the disk full, and logs that once until one succeeds.
     pub(crate) fn snapshot_lacked_space(&mut self) {
         if !std::mem::replace(&mut self.snapshots.own.disk_full, true) {
-            self.events.push(Event::NoRoomForSnapshot);
+            self.events.push(Event::NoSpaceForSnapshot);
         }
     }
 
     /// Notes that a snapshot was written, and logs that if the last attempt found the disk full.
     pub(crate) fn snapshot_had_space(&mut self) {
         if std::mem::take(&mut self.snapshots.own.disk_full) {
-            self.events.push(Event::RoomForSnapshot);
+            self.events.push(Event::SpaceForSnapshot);
         }
     }
 

@@ -24,7 +24,7 @@ pub(crate) struct HistoryEncoder {
     /// The sum of the digests of the remaining changes, which must end at 0.
     changes_digest: u64,
     /// Whether a change was found corrupted in memory.
-    pub(crate) is_rotten: bool,
+    pub(crate) is_corrupt: bool,
 }
 
 impl HistoryEncoder {
@@ -60,7 +60,7 @@ impl HistoryEncoder {
             if end <= out.len() {
                 return false;
             } else if let Some(change) = self.current.pop() {
-                self.is_rotten |= !change.is_intact();
+                self.is_corrupt |= !change.is_intact();
                 self.changes_digest = self.changes_digest.wrapping_sub(change.digest());
                 to_saved(&change).encode(out);
             } else if let Some((depth, branch)) = self.branches.pop() {
@@ -74,7 +74,7 @@ impl HistoryEncoder {
                 self.current = std::mem::take(&mut self.recent);
             }
         }
-        self.is_rotten |= self.changes_digest != 0;
+        self.is_corrupt |= self.changes_digest != 0;
         true
     }
 }

@@ -31,10 +31,10 @@ pub(super) enum Removal {
 impl Keyspace {
     /// Begins an entry by removing the leases that have expired by `time_ms`, each after its keys
     /// and lock claims. Leases beyond `ENDED_PER_ENTRY_MAX` are left to the next entries.
-    pub(crate) fn end_leases(&mut self, index: Index, time_ms: u64) {
+    pub(crate) fn expire_leases(&mut self, index: Index, time_ms: u64) {
         self.now = Moment { position: index, time_ms };
         self.deleted = 0;
-        if self.leases.has_ended(time_ms) {
+        if self.leases.has_expired(time_ms) {
             self.removals
                 .push_back(Removal::ExpiredLeases { steps_left: ENDED_PER_ENTRY_MAX, begun: None });
             self.remove_some();
