@@ -193,7 +193,7 @@ impl Node {
         // history.
         let history = &self.state.keyspace.history;
         let added_max =
-            history.added_bytes() + history.limit().0.max(HISTORY_BYTES_ON_FULL_DISK) / 4;
+            history.added_bytes() + history.limit_bytes().max(HISTORY_BYTES_ON_FULL_DISK) / 4;
         for index in (first.0..=last.0).map(Index) {
             let must_reply = added_max < self.state.keyspace.history.added_bytes()
                 && !self.requests.callers.is_empty();
@@ -383,8 +383,12 @@ impl Node {
     /// majority.
     fn compare_digests(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         if let Some((index, digest)) = self.replica.digests.take_unsent() {
-            let others =
-                self.state.members.iter().map(|(id, ..)| id).filter(|id| *id != self.replica.id());
+            let others = self
+                .state
+                .members
+                .iter()
+                .map(|member| member.id)
+                .filter(|id| *id != self.replica.id());
             for peer in others {
                 outbox.send_auxiliary(peer, &PeerFrame::StateDigest { index, digest });
             }

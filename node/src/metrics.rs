@@ -323,7 +323,8 @@ impl Node {
             state.sessions.count(),
         );
         metrics.gauge("leases", "Leases", state.keyspace.leases.count());
-        let [locks, caches] = state.keyspace.locks.counts();
+        let locks = state.keyspace.locks.lock_claim_count();
+        let caches = state.keyspace.locks.caches.count() as u64;
         metrics.gauge("lock_claims", "Clients that hold a lock or wait for one", locks);
         metrics.gauge("caches", "Clients that read keys from their own memory", caches);
     }

@@ -414,7 +414,7 @@ impl Node {
         if self.has_applied_own_removal() {
             return Vec::new();
         }
-        let known = members.iter().map(|(id, name, peer_addr, _)| (id, name, peer_addr));
+        let known = members.iter().map(|member| (member.id, member.name, member.peer_addr));
         let newer =
             self.replica.announcements.heard.values().filter(|hello| !members.contains(hello.node));
         let newer = newer.map(|hello| (hello.node, hello.name.as_str(), hello.peer_addr.as_str()));

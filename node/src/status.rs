@@ -2,9 +2,9 @@
 
 use wire::client::health::{Context, Finding, findings};
 use wire::client::status::{MemberStatus, NodeDetails, NodeSetup, NodeStatus, RoleName};
-use wire::command::MemberRole;
 
 use crate::node::Node;
+use crate::state::members::MemberRef;
 
 /// The parts of a node's status that only the surrounding server can know. The node reports them
 /// in `NodeSetup`, and decides nothing by them.
@@ -43,15 +43,14 @@ impl Node {
         let identity = &config.identity;
         let snapshot = store.snapshot();
         let applied_index = state.last_applied().index;
-        let members =
-            |(id, name, peer_addr, role): (raft::NodeId, &str, &str, MemberRole)| MemberStatus {
-                id,
-                name: name.to_owned(),
-                role,
-                client_addr: self.members().client_addr(id).to_owned(),
-                peer_addr: peer_addr.to_owned(),
-                announced: self.members().announced(id).is_some(),
-            };
+        let members = |MemberRef { id, name, peer_addr, role }: MemberRef<'_>| MemberStatus {
+            id,
+            name: name.to_owned(),
+            role,
+            client_addr: self.members().client_addr(id).to_owned(),
+            peer_addr: peer_addr.to_owned(),
+            announced: self.members().announced(id).is_some(),
+        };
         let (digest_index, state_digest) = if state.is_partial() {
             (raft::Index(0), 0)
         } else {

@@ -215,9 +215,9 @@ impl Announcements {
     /// log of a peer may be shorter.
     fn locations(&self, members: &Members) -> BTreeMap<NodeId, Location> {
         let members = self.known(members);
-        let logged = members
-            .iter()
-            .filter_map(|(node, ..)| Some((node, Location::logged(members.announced(node)?))));
+        let logged = members.iter().filter_map(|member| {
+            Some((member.id, Location::logged(members.announced(member.id)?)))
+        });
         let moved = self.moved.iter().map(|(node, location)| (*node, location.clone()));
         logged.chain(moved).filter(|(node, _)| *node != self.own.node).collect()
     }
@@ -258,7 +258,7 @@ impl Announcements {
     pub(crate) fn knows_every_disk(&self, members: &Members) -> bool {
         members.formed()
             || (members.count() > 0
-                && members.iter().all(|(node, ..)| self.disk_id(members, node).is_some()))
+                && members.iter().all(|member| self.disk_id(members, member.id).is_some()))
     }
 
     /// Notes that the log now ends at `index`, and forgets truncated announcements. `announced` is

@@ -93,7 +93,7 @@ impl Replica {
                 if id == self.id() { self.history.own } else { self.timing.history_budget(id) };
             told.unwrap_or(logged)
         };
-        let all = || state.members.iter().map(|(id, ..)| budget_of(id));
+        let all = || state.members.iter().map(|member| budget_of(member.id));
         let of_majority = all().map(|budget| budget.free_space_bytes).filter(|bytes| {
             self.raft.membership().is_quorum(|id| *bytes <= budget_of(id).free_space_bytes)
         });

@@ -12,6 +12,7 @@ use wire::{
 use super::request_id::{Caller, RequestId};
 use crate::replica::Replica;
 use crate::state::State;
+use crate::state::locks::ClaimId;
 use crate::state::sessions::Admission;
 use crate::state::users::{FIRST_ADMIN, is_admin};
 
@@ -242,8 +243,12 @@ impl<'a> Access<'a> {
 
     fn need_claim(&self, user: &User, name: &[u8], token: Index) -> Check {
         need(user, Role::Write, name)?;
-        let owner =
-            self.state.keyspace.locks.holder(&(name.into(), token)).map(|holder| &*holder.user);
+        let owner = self
+            .state
+            .keyspace
+            .locks
+            .holder(&ClaimId::new(name, token))
+            .map(|holder| &*holder.user);
         if is_admin(user) || self.owns(user, token, owner) {
             Ok(())
         } else {

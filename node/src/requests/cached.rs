@@ -158,7 +158,7 @@ impl Node {
         let refused = self.requests.cached.take_refused(self.replica.clock.now_us);
         self.write_again(refused);
         for claim in claims {
-            let writes = self.requests.cached.ended(claim.1);
+            let writes = self.requests.cached.ended(claim.token);
             self.write_again(writes);
         }
     }

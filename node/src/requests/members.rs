@@ -239,9 +239,9 @@ impl MembershipHandler<'_> {
         }
         let members = &self.state.members;
         let is_ready = |id: &NodeId| raft.has_caught_up(*id) && members.announced(*id).is_some();
-        let mut joining = members.iter().filter(|(.., role)| *role == wire::MemberRole::Joining);
-        let Some((_, name, ..)) = joining.find(|(id, ..)| is_ready(id)) else { return };
-        let promote = MemberChange::Promote { name: name.to_owned(), force: true };
+        let mut joining = members.iter().filter(|member| member.role == wire::MemberRole::Joining);
+        let Some(member) = joining.find(|member| is_ready(&member.id)) else { return };
+        let promote = MemberChange::Promote { name: member.name.to_owned(), force: true };
         if let Ok(planned) = members.after(&promote, Index(0)) {
             // if the log is busy, the next tick tries again
             let _ = self.replica.append_membership(&planned);

@@ -38,7 +38,7 @@ impl Node {
         let may_watch = |since| since <= applied && self.access().allows(&request.caller, &query);
         let is_local = match query {
             Query::WaitLock { ref name, token, wait_ms, unused } if may_watch(token) => {
-                return self.wait_lock(request, (name[..].into(), token), wait_ms, unused);
+                return self.wait_lock(request, ClaimId::new(name, token), wait_ms, unused);
             }
             Query::Events(ref read)
                 if let (Some(since), Some(wait_ms), None) =
@@ -91,7 +91,7 @@ impl Node {
             ClaimState::Ended => true,
         };
         if is_cache && unused {
-            let writes = self.requests.cached.unused(claim.1);
+            let writes = self.requests.cached.unused(claim.token);
             self.write_again(writes);
         }
         let pace_us = if unused && !is_decided { limits::UNUSED_CLAIM_PACE_US } else { 0 };
@@ -100,7 +100,7 @@ impl Node {
         self.requests.watches.wait_at_least(
             pace_us,
             request,
-            Query::WaitLock { name: claim.0.to_vec(), token: claim.1, wait_ms, unused },
+            Query::WaitLock { name: claim.name.to_vec(), token: claim.token, wait_ms, unused },
             is_decided,
             wait_us,
             now_us,
@@ -110,7 +110,9 @@ impl Node {
 
     fn claim_state(&self, claim: &ClaimId) -> ClaimState {
         match self.state.keyspace.locks.state(claim) {
-            ClaimState::Held if self.requests.cached.is_unwanted(claim.1) => ClaimState::Unwanted,
+            ClaimState::Held if self.requests.cached.is_unwanted(claim.token) => {
+                ClaimState::Unwanted
+            }
             state => state,
         }
     }
@@ -172,8 +174,8 @@ impl Node {
             Query::Events(read) => self.events(request.account(), read),
             Query::Leases { after } => self.leases(&request.caller, *after),
             Query::LeaseKeys { lease, from } => self.lease_keys(*lease, from.as_deref()),
-            Query::WaitLock { name, token, .. } => self.claim(&(name[..].into(), *token)),
-            Query::Locks { from, after } => self.claims(request, (from[..].into(), *after)),
+            Query::WaitLock { name, token, .. } => self.claim(&ClaimId::new(name, *token)),
+            Query::Locks { from, after } => self.claims(request, ClaimId::new(from, *after)),
             Query::Users => Reply::Users { position, users: self.state.users.list() },
             Query::WhoAmI => Reply::Caller {
                 user: self.state.users.with_credentials(&request.caller.credentials).cloned(),
@@ -240,12 +242,12 @@ impl Node {
             if self.is_restricted() { granted.collect() } else { vec![b""] };
         self.requests
             .shares
-            .charge(request.account(), (REQUEST_WORK + after.0.len()) * prefixes.len());
+            .charge(request.account(), (REQUEST_WORK + after.name.len()) * prefixes.len());
         prefixes.sort_unstable();
         prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
         let later = prefixes.into_iter().flat_map(|prefix| {
             keyspace
-                .claims(after.clone().max((prefix.into(), Index(0))), time_ms)
+                .claims(after.clone().max(ClaimId::new(prefix, Index(0))), time_ms)
                 .take_while(|claim| claim.name.starts_with(prefix))
         });
         let mut later = later.peekable();
@@ -255,7 +257,7 @@ impl Node {
         while let Some(claim) = later.next_if(|_| bytes < self.replica.config.bounds.page_bytes_max)
         {
             bytes += size_of::<LockClaim>() + HOLDER_LEN_MAX + claim.name.len();
-            holders.extend(keyspace.locks.holder(&(claim.name[..].into(), claim.token)).cloned());
+            holders.extend(keyspace.locks.holder(&ClaimId::new(&claim.name, claim.token)).cloned());
             claims.push(claim);
         }
         Reply::Locks {

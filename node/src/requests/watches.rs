@@ -119,7 +119,7 @@ impl Watches {
         match &wanted {
             _ if is_changed => {}
             Query::WaitLock { name, token, .. } => {
-                self.claims.insert(((name[..].into(), *token), id));
+                self.claims.insert((ClaimId::new(name, *token), id));
             }
             wanted => self.unchanged.insert(range(wanted).from, range(wanted).to, id),
         }
@@ -250,7 +250,7 @@ fn remove_unchanged(
 ) {
     match wanted {
         Query::WaitLock { name, token, .. } => {
-            claims.remove(&((name[..].into(), *token), id));
+            claims.remove(&(ClaimId::new(name, *token), id));
         }
         wanted => unchanged.remove(range(wanted).from, id),
     }
@@ -285,14 +285,14 @@ mod tests {
     #[test]
     fn a_watch_of_a_claim_is_not_answered_before_its_minimum_delay() {
         let mut watches = Watches::default();
-        let claim: ClaimId = (b"app/"[..].into(), Index(7));
+        let claim = ClaimId::new(b"app/", Index(7));
         watches.wait_at_least(100, request(1), wait_for(claim.clone()), false, WAIT_US, 0);
         assert!(!watches.is_due(100));
         watches.claim_changed(&claim);
         assert!(!watches.is_due(99) && watches.is_due(100));
     }
 
-    fn wait_for((name, token): ClaimId) -> Query {
+    fn wait_for(ClaimId { name, token }: ClaimId) -> Query {
         Query::WaitLock { name: name.to_vec(), token, wait_ms: 0, unused: false }
     }
 
@@ -371,7 +371,7 @@ mod tests {
     #[test]
     fn a_lock_waiter_is_answered_at_once_when_its_claim_changes() {
         let mut watches = Watches::default();
-        let claim = |token| (b"lock"[..].into(), Index(token));
+        let claim = |token| ClaimId::new(b"lock", Index(token));
         for (client, token) in [(1, 5), (2, 6), (3, 5)] {
             watches.wait(request(client), wait_for(claim(token)), false, WAIT_US, 0);
         }

@@ -188,7 +188,7 @@ impl History {
             .min((free_space_bytes.into(), HistoryLimit::FreeSpace))
     }
 
-    fn limit_bytes(&self) -> u64 {
+    pub(crate) fn limit_bytes(&self) -> u64 {
         let (bytes, _) = self.limit();
         bytes
     }

@@ -125,7 +125,7 @@ impl Keyspace {
         };
         self.leases.set_holder(index, lease, &holder);
         if let Op::Lock(lock) = op {
-            self.locks.set_holder((lock.name().into(), index), &holder);
+            self.locks.set_holder(ClaimId::new(lock.name(), index), &holder);
         }
     }
 
@@ -355,7 +355,7 @@ impl Keyspace {
         for claim in self
             .locks
             .list(ClaimId::default())
-            .map(|claim| (claim.name.into(), claim.token))
+            .map(|claim| ClaimId::new(claim.name, claim.token))
             .collect::<Vec<ClaimId>>()
         {
             self.release(&claim);
@@ -530,7 +530,7 @@ impl Keyspace {
                 self.locks.claim_cache(prefix, index, shared);
                 WriteOutcome::Done
             }
-            LockOp::Release { name, token } if self.release(&(name.into(), token)) => {
+            LockOp::Release { name, token } if self.release(&ClaimId::new(name, token)) => {
                 WriteOutcome::Done
             }
             LockOp::Release { .. } => WriteOutcome::ClaimNotFound,
@@ -546,7 +546,7 @@ impl Keyspace {
 
     /// Releases a lock claim. Returns false if the claim does not exist.
     fn release(&mut self, claim: &ClaimId) -> bool {
-        let (name, _) = claim;
+        let ClaimId { name, .. } = claim;
         self.work.add(CHANGE_WORK + name.len());
         let Some(lease) = self.locks.remove(claim) else { return false };
         self.leases.drop_reference(lease);
@@ -555,7 +555,7 @@ impl Keyspace {
 
     fn holds(&self, key: &[u8], condition: Condition<'_>) -> bool {
         if let Condition::Locked(token) = condition {
-            return self.locks.state(&(key.into(), token)) == ClaimState::Held;
+            return self.locks.state(&ClaimId::new(key, token)) == ClaimState::Held;
         }
         let slot = self.map.get(key);
         match condition {

@@ -22,7 +22,17 @@ use crate::state::snapshot::{Table, encoded};
 const CLAIM_BYTES: u64 = 192;
 
 /// Identifies a claim by the name of its lock and its token, which is its log index.
-pub(crate) type ClaimId = (Box<[u8]>, Index);
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct ClaimId {
+    pub(crate) name: Box<[u8]>,
+    pub(crate) token: Index,
+}
+
+impl ClaimId {
+    pub(crate) fn new(name: &[u8], token: Index) -> ClaimId {
+        ClaimId { name: name.into(), token }
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct Locks {
@@ -70,7 +80,7 @@ impl Locks {
         lease: LeaseId,
         shared: bool,
     ) -> bool {
-        let id: ClaimId = (name.into(), token);
+        let id = ClaimId::new(name, token);
         self.insert(
             id.clone(),
             Claim { token, lease, shared, cache: false, holder: Rc::default() },
@@ -79,7 +89,7 @@ impl Locks {
     }
 
     fn insert(&mut self, id: ClaimId, claim: Claim) {
-        let (name, token) = &id;
+        let ClaimId { name, token } = &id;
         self.digest = self.digest.wrapping_add(claim_digest(name, &claim));
         self.data_bytes += data_bytes(&id);
         self.by_lease.insert((claim.lease, id.clone()));
@@ -96,7 +106,7 @@ impl Locks {
     /// Adds a cache's claim of a prefix, with the lease that was granted at the index `token`.
     pub(crate) fn claim_cache(&mut self, prefix: &[u8], token: Index, shared: bool) {
         self.insert(
-            (prefix.into(), token),
+            ClaimId::new(prefix, token),
             Claim {
                 token,
                 lease: LeaseId::granted_at(token),
@@ -109,7 +119,7 @@ impl Locks {
 
     /// Returns the id of the cache claim that has this token.
     pub(crate) fn cache(&self, token: Index) -> Option<ClaimId> {
-        Some((self.caches.prefix(token)?.into(), token))
+        Some(ClaimId::new(self.caches.prefix(token)?, token))
     }
 
     /// Records the holder of a claim, if the claim exists.
@@ -125,7 +135,7 @@ impl Locks {
 
     /// Removes a claim from the table, all indexes and the digest, and returns it.
     fn take(&mut self, id: &ClaimId) -> Option<Claim> {
-        let (name, token) = id;
+        let ClaimId { name, token } = id;
         let claim = self.claims.remove(id)?;
         self.digest = self.digest.wrapping_sub(claim_digest(name, &claim));
         self.data_bytes -= data_bytes(id);
@@ -143,7 +153,7 @@ impl Locks {
     /// Releases a claim, and returns its lease, or `None` if the claim does not exist. The claims
     /// that acquire the lock as a result are added to `changed`.
     pub(crate) fn remove(&mut self, id: &ClaimId) -> Option<LeaseId> {
-        let (name, _) = id;
+        let ClaimId { name, .. } = id;
         let claim = self.take(id)?;
         self.changed.push(id.clone());
         if claim.cache {
@@ -153,7 +163,7 @@ impl Locks {
         let waited = |other: &Claim| !(claim.shared && other.shared);
         let behind = self
             .claims
-            .range((Excluded(id.clone()), Included((name.clone(), Index(u64::MAX)))))
+            .range((Excluded(id.clone()), Included(ClaimId::new(name, Index(u64::MAX)))))
             .filter(|(_, other)| !other.cache);
         let held =
             behind.take_while(|(id, other)| waited(other) && self.state(id) == ClaimState::Held);
@@ -164,8 +174,8 @@ impl Locks {
 
     pub(crate) fn state(&self, id: &ClaimId) -> ClaimState {
         let Some(claim) = self.claims.get(id) else { return ClaimState::Ended };
-        let (name, _) = id;
-        let before = (name.clone(), Index(0))..id.clone();
+        let ClaimId { name, .. } = id;
+        let before = ClaimId::new(name, Index(0))..id.clone();
         let is_first = |claims: &BTreeSet<ClaimId>| claims.range(before.clone()).next().is_none();
         let is_held =
             claim.cache || is_first(&self.exclusive) && (claim.shared || is_first(&self.shared));
@@ -174,8 +184,8 @@ impl Locks {
 
     /// Returns the first lock name, starting at `from`, on which the lease has a claim.
     pub(crate) fn next_lock(&self, lease: LeaseId, from: &[u8]) -> Option<&[u8]> {
-        let first = self.by_lease.range((lease, (from.into(), Index(0)))..).next();
-        first.filter(|(of, _)| *of == lease).map(|(_, (name, _))| &**name)
+        let first = self.by_lease.range((lease, ClaimId::new(from, Index(0)))..).next();
+        first.filter(|(of, _)| *of == lease).map(|(_, ClaimId { name, .. })| &**name)
     }
 
     /// Returns the first claim that belongs to the lease.
@@ -192,7 +202,7 @@ impl Locks {
     /// Returns the claims that follow `after`, sorted by lock name and then by token.
     pub(crate) fn list(&self, after: ClaimId) -> impl Iterator<Item = Listed<'_>> {
         self.claims.range((Excluded(after), Unbounded)).map(|(id, claim)| {
-            let (name, token) = id;
+            let ClaimId { name, token } = id;
             let held = self.state(id) == ClaimState::Held;
             Listed {
                 name,
@@ -209,7 +219,7 @@ impl Locks {
 
     /// Adds a claim from a snapshot. Returns false if it does not sort after the last one.
     pub(crate) fn restore(&mut self, saved: &SavedClaim<'_>) -> bool {
-        let id: ClaimId = (saved.name.into(), saved.token);
+        let id = ClaimId::new(saved.name, saved.token);
         let is_next = self.claims.get_max().is_none_or(|(last, _)| *last < id);
         if is_next {
             self.insert(
@@ -228,7 +238,7 @@ impl Locks {
 
     /// Returns the encoded records of the claims as they are now. Later changes do not affect them.
     pub(crate) fn records(&self) -> impl Iterator<Item = Vec<u8>> + use<> {
-        self.claims.clone().into_iter().map(|((name, _), claim)| {
+        self.claims.clone().into_iter().map(|(ClaimId { name, .. }, claim)| {
             let Claim { token, lease, shared, cache, .. } = claim;
             let name = &*name;
             let holder = Holder::clone(&claim.holder);
@@ -236,10 +246,9 @@ impl Locks {
         })
     }
 
-    /// Returns the number of lock claims, held or waiting, and the number of cache claims.
-    pub(crate) fn counts(&self) -> [u64; 2] {
-        let caches = self.caches.count();
-        [self.claims.len() - caches, caches].map(|count| count as u64)
+    /// Returns the number of lock claims, held or waiting.
+    pub(crate) fn lock_claim_count(&self) -> u64 {
+        (self.claims.len() - self.caches.count()) as u64
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -257,7 +266,7 @@ impl Locks {
     }
 }
 
-fn data_bytes((name, _): &ClaimId) -> u64 {
+fn data_bytes(ClaimId { name, .. }: &ClaimId) -> u64 {
     CLAIM_BYTES + 2 * name.len() as u64
 }
 
@@ -283,7 +292,7 @@ mod tests {
     const LEASE: Index = Index(1);
 
     fn id(token: u64) -> ClaimId {
-        (b"lock"[..].into(), Index(token))
+        ClaimId::new(b"lock", Index(token))
     }
 
     /// Returns a table with these claims of one lock, each given by its token and whether it is
@@ -309,7 +318,7 @@ mod tests {
         assert_eq!(locks.remove(&id(token)), Some(LeaseId::granted_at(LEASE)));
         let changed = locks.take_changed();
         assert_eq!(changed[0], id(token));
-        changed[1..].iter().map(|(_, token)| token.0).collect()
+        changed[1..].iter().map(|id| id.token.0).collect()
     }
 
     #[test]
@@ -352,7 +361,7 @@ mod tests {
         assert!(locks.claim(b"lock2", Index(3), LeaseId::granted_at(LEASE), false));
         assert_eq!(
             locks
-                .list((b"lock"[..].into(), Index(0)))
+                .list(ClaimId::new(b"lock", Index(0)))
                 .map(|claim| claim.token.0)
                 .collect::<Vec<_>>(),
             [1, 3]

@@ -7,7 +7,7 @@ use wire::client::MemberChange;
 use wire::command::{Member, MemberRole};
 use wire::limits::MEMBERS_MAX;
 
-use crate::state::members::Members;
+use crate::state::members::{MemberRef, Members};
 
 impl Members {
     /// Returns the members after `change`, or a message that says why the change is impossible.
@@ -82,12 +82,12 @@ impl Members {
     }
 
     pub(crate) fn named(&self, name: &str) -> Option<NodeId> {
-        self.iter().find(|(_, other, ..)| *other == name).map(|(id, ..)| id)
+        self.iter().find(|member| member.name == name).map(|member| member.id)
     }
 
     /// Returns the id of the member with this name, or an error message that lists all members.
     pub(crate) fn find(&self, name: &str) -> Result<NodeId, String> {
-        let names = || self.iter().map(|(_, name, ..)| name).collect::<Vec<_>>().join(", ");
+        let names = || self.iter().map(|member| member.name).collect::<Vec<_>>().join(", ");
         self.named(name).ok_or_else(|| format!("no member is called {name}; there are {}", names()))
     }
 
@@ -100,8 +100,8 @@ impl Members {
     ) -> Result<Member, String> {
         parse_name(name)?;
         let address: Address = peer_addr.parse().map_err(|error| format!("{error}"))?;
-        if let Some((_, other, ..)) =
-            self.iter().find(|(_, _, other_addr, _)| other_addr.parse() == Ok(address.clone()))
+        if let Some(MemberRef { name: other, .. }) =
+            self.iter().find(|other| other.peer_addr.parse() == Ok(address.clone()))
         {
             return Err(format!("{other} has the address {peer_addr} already"));
         }
@@ -129,7 +129,8 @@ impl Members {
         let is_elsewhere =
             |text: &str| text.parse().is_ok_and(|address: Address| !address.is_loopback());
         if address.is_loopback()
-            && let Some((_, other, at, _)) = self.iter().find(|(_, _, at, _)| is_elsewhere(at))
+            && let Some(MemberRef { name: other, peer_addr: at, .. }) =
+                self.iter().find(|other| is_elsewhere(other.peer_addr))
         {
             return Some(format!(
                 "{address} can be reached only from its own machine, and {other} is at {at}: name \
@@ -138,10 +139,12 @@ impl Members {
         }
         // On machines of their own, nodes mostly use the same two ports.
         let has_clients_there = |id| port_of(self.client_addr(id)) == Ok(address.port);
-        let mut announced = self.iter().filter(|(id, ..)| self.announced(*id).is_some()).peekable();
-        if let Some((_, other, at, _)) = announced.peek().copied()
-            && announced
-                .all(|(id, _, at, _)| port_of(at) != Ok(address.port) && has_clients_there(id))
+        let mut announced =
+            self.iter().filter(|member| self.announced(member.id).is_some()).peekable();
+        if let Some(MemberRef { name: other, peer_addr: at, .. }) = announced.peek().copied()
+            && announced.all(|member| {
+                port_of(member.peer_addr) != Ok(address.port) && has_clients_there(member.id)
+            })
         {
             return Some(format!(
                 "port {} is for clients. Name the port for nodes, as in {at}, the address of \
@@ -202,7 +205,15 @@ mod tests {
     fn a_new_member_gets_its_log_index_as_id_and_votes_only_after_promotion() {
         let mut members = three();
         changed(&mut members, &add("n4", "h4:7217"), 57);
-        assert_eq!(members.iter().last(), Some((NodeId(57), "n4", "h4:7217", MemberRole::Joining)));
+        assert_eq!(
+            members.iter().last(),
+            Some(MemberRef {
+                id: NodeId(57),
+                name: "n4",
+                peer_addr: "h4:7217",
+                role: MemberRole::Joining
+            })
+        );
         assert_eq!(members.membership().learners.len(), 1);
         changed(&mut members, &MemberChange::Promote { name: "n4".into(), force: false }, 60);
         assert_eq!(members.membership().voters.len(), 4);
@@ -213,7 +224,7 @@ mod tests {
         let mut members = three();
         members.announce(announce(2, 12));
         changed(&mut members, &replace("n2", "n2", "h2:7217"), 57);
-        let ids: Vec<u64> = members.iter().map(|(id, ..)| id.0).collect();
+        let ids: Vec<u64> = members.iter().map(|member| member.id.0).collect();
         assert_eq!((ids, members.announced(NodeId(57))), (vec![1, 3, 57], None));
     }
 

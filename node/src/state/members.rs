@@ -37,6 +37,15 @@ struct Record {
     announced: Option<Announce>,
 }
 
+/// One member as `Members::iter` shows it, with its newest address.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MemberRef<'a> {
+    pub id: NodeId,
+    pub name: &'a str,
+    pub peer_addr: &'a str,
+    pub role: MemberRole,
+}
+
 impl Members {
     /// Replaces the membership. Announcements are kept.
     pub(crate) fn set(&mut self, members: Vec<Member>) {
@@ -203,10 +212,13 @@ impl Members {
     }
 
     /// Iterates over the id, name, peer address and role of each member.
-    pub fn iter(&self) -> impl Iterator<Item = (NodeId, &str, &str, MemberRole)> {
-        self.records
-            .iter()
-            .map(|(id, record)| (*id, record.name.as_str(), record.peer_addr(), record.role))
+    pub fn iter(&self) -> impl Iterator<Item = MemberRef<'_>> {
+        self.records.iter().map(|(id, record)| MemberRef {
+            id: *id,
+            name: &record.name,
+            peer_addr: record.peer_addr(),
+            role: record.role,
+        })
     }
 
     /// Returns the id, name and client address of each member.

@@ -47,7 +47,7 @@ impl Server {
             leads: self.node.leader() == Some(id),
         };
         let members: Vec<Member<'_>> =
-            state.members.iter().map(|(id, name, ..)| (id, name)).map(member).collect();
+            state.members.iter().map(|member| (member.id, member.name)).map(member).collect();
         let body = Cow::Owned(serde_json::to_vec(&members).expect("text can be written as JSON"));
         Response { status: "200 OK", fields: String::new(), body }
             .with("Content-Type: application/json")

@@ -78,7 +78,7 @@ impl SnapshotPolicy<'_> {
     fn has_shrunk(&self, state: &State) -> bool {
         let slack = self.config.bounds.log_bytes_default;
         let history = &state.keyspace.history;
-        let limit = if history.is_replicated() { history.limit().0 } else { 0 };
+        let limit = if history.is_replicated() { history.limit_bytes() } else { 0 };
         let is_large = |len| {
             slack < len && slack + 2 * state.snapshot_len_max() < len
                 || exceeds_history(len, limit, state)
