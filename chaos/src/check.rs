@@ -16,8 +16,8 @@ use crate::report::{
 };
 use crate::run::artifacts::RECORDING;
 
-/// Runs `chaos report`, which regenerates the report in `dir`. The report keeps the run's verdict,
-/// because the run has checked more than the recording.
+/// Runs `chaos report`, which regenerates the HTML report of the run in `dir`. The original verdict
+/// is kept, because it rests on more checks than that of the clients' recorded operations.
 pub(crate) fn report(dir: &Path) -> Result<Exit, Failure> {
     if !dir.join("run.json").is_file() {
         return Err(Exit::Usage.with_message(format!(

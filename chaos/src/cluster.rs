@@ -50,16 +50,17 @@ use crate::system::{DeployedNode, Deployment, System};
 const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
 /// How long a fault aimed at a leader waits for one.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
-/// How long a killed `chaos` may still hold the lock.
+/// How long to wait for the lock on the cluster's directory, which a killed `chaos` may still hold.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
 /// The name of the file that holds the id of the chaos process that owns the cluster.
 pub(crate) const PID: &str = "pid";
-/// The name of a marker file, which exists once the system's `setup` command has succeeded for the
-/// present data.
+/// The name of a marker file, which exists once the `setup` command of the system under test has
+/// succeeded for the present data.
 const SETUP_DONE: &str = "setup-done";
-/// The polling interval for events without a notification.
+/// The pause between two checks while chaos waits for a condition, such as an elected leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The polling interval if each poll starts processes.
+/// The pause between two checks of a condition if each check starts shell commands, as for systems
+/// other than kvraft.
 pub(crate) const COMMAND_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A cluster of real nodes, with its network and its active faults. None of them outlives this
@@ -90,8 +91,9 @@ pub(crate) struct Converged {
     pub(crate) differ: Option<String>,
 }
 
-/// A guard for the journal step that tells `chaos clean` which processes to kill. Dropping it
-/// closes the step, because the processes exit together with this one.
+/// A guard for the entry of the undo journal that tells `chaos clean` to kill the cluster's
+/// processes. Dropping it marks the entry as finished, because those processes exit together with
+/// this one.
 struct ProcessMarkGuard {
     dir: PathBuf,
     step: u64,
@@ -233,7 +235,7 @@ impl Cluster {
         self.nodes.iter().map(|node| node.client_addr.as_str()).collect::<Vec<_>>().join(",")
     }
 
-    /// Returns the status of every node, requested from our own host.
+    /// Returns the status of every node, requested from the virtual host of chaos itself.
     pub(crate) fn overview(&self) -> Result<Overview, Failure> {
         self.clerk()?.overview().map_err(cannot_ask)
     }
@@ -242,13 +244,14 @@ impl Cluster {
         &self.monitor
     }
 
-    /// Returns the runner for the commands of the system file, or `None` if the system is kvraft.
+    /// Returns the runner of the shell commands that control the system under test (`--system`), or
+    /// `None` if kvraft is tested.
     pub(crate) fn runner(&self) -> Option<&Runner> {
         if let Monitor::Other(runner) = &self.monitor { Some(runner) } else { None }
     }
 
-    /// Pins the cluster at its present level, so that nodes of the older of two versions can always
-    /// take part.
+    /// Keeps the cluster from raising its feature level, which says what operations and formats it
+    /// may use. Nodes that run an older `kvnode` can then always take part.
     pub(crate) fn pin_level(&self) -> Result<(), Failure> {
         let pin = || {
             let level = self
@@ -264,8 +267,8 @@ impl Cluster {
         pin().or_else(|_| pin())
     }
 
-    /// Creates a client for status requests. An old client is not reused, because its connections
-    /// may have been closed unnoticed, and its first request would be lost on them.
+    /// Creates a new client for status requests. Clients are not reused, because their connections
+    /// may have been closed unnoticed, which would lose the next request.
     fn clerk(&self) -> Result<Driver, Failure> {
         self.clerk_for(STATUS_TIMEOUT)
     }
@@ -277,7 +280,8 @@ impl Cluster {
         Driver::new(endpoints, options).map_err(cannot_ask)
     }
 
-    /// Waits until all nodes are ready after the start. If they are new, runs the command `setup`.
+    /// Waits until all nodes are ready after the start. Then runs the one-time `setup` command of
+    /// the system under test, if it has one that has not succeeded yet.
     ///
     /// # Errors
     ///
@@ -351,8 +355,8 @@ impl Cluster {
         })
     }
 
-    /// Calls `look` until it succeeds. The inner error is the message if that takes too long; the
-    /// outer one ends the wait at once.
+    /// Polls `look` until it returns `Ok(Ok(value))`. `Ok(Err(_))` means "not yet", and that error
+    /// is returned once the wait times out. `Err(_)` is returned at once.
     fn await_for<T>(
         &mut self,
         limit: Duration,
@@ -456,7 +460,8 @@ impl Cluster {
         hosts.iter().map(|at| self.network.hosts()[*at].name.clone()).collect()
     }
 
-    /// Returns the hosts that a target stands for at this moment.
+    /// Returns the indexes of the hosts that a fault's target, such as `leader`, stands for at this
+    /// moment.
     fn resolve(&mut self, target: &crate::fault::target::Target) -> Result<Vec<usize>, Failure> {
         let leader = if target.needs_leader() { Some(self.leader()?) } else { None };
         let names: Vec<String> =
@@ -509,6 +514,6 @@ pub(crate) struct Options {
     pub(crate) backend: Option<Backend>,
     /// The seed for the random choice of targets and packets.
     pub(crate) seed: u64,
-    /// The origin of the times in records, which are in nanoseconds.
+    /// The instant from which the timestamps in `faults.jsonl` are counted, in nanoseconds.
     pub(crate) epoch: Instant,
 }

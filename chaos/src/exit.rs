@@ -6,7 +6,7 @@ use std::{fmt, io};
 /// The exit code of a chaos command. Not every command uses every code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Exit {
-    /// No violation was found, and the run was sufficient to find one.
+    /// No violation was found, and the run tested enough for that to be meaningful.
     Passed = 0,
     /// A safety rule was violated.
     Violation = 1,
@@ -14,7 +14,8 @@ pub(crate) enum Exit {
     Unknown = 2,
     /// A liveness or recovery goal was missed.
     Late = 3,
-    /// The run was not sufficient to find a violation.
+    /// No violation was found, but the run tested too little to pass, for example because a fault
+    /// had no effect.
     Inconclusive = 4,
     /// This host does not support the request.
     Unsupported = 5,

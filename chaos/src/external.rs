@@ -47,7 +47,8 @@ pub(crate) struct StartedFault {
 pub(crate) struct Injected {
     /// The affected nodes.
     pub(crate) targets: Vec<String>,
-    /// The effect of the fault if it was over at once, as a restart is.
+    /// The measured effect of an instantaneous fault, such as a restart, or `None` if the fault is
+    /// still active.
     pub(crate) over: Option<Effect>,
 }
 
@@ -86,9 +87,9 @@ pub(crate) fn inject(
     })
 }
 
-/// Undoes the journal steps in `only`, or else all pending steps for external nodes, and returns
-/// their effect. An error, for example a unit that does not start, does not prevent the other
-/// steps.
+/// Heals faults of nodes that chaos did not start, by performing the pending steps of the undo
+/// journal in `dir`, and returns the faults' measured effect. If `only` is given, other step ids
+/// are skipped. An error, for example a unit that does not start, does not prevent the other steps.
 pub(crate) fn heal(dir: &Path, only: Option<&[u64]>) -> Result<Effect, Failure> {
     let mut journal = Journal::open(dir).map_err(journal_failure)?;
     let mut effect = Effect::default();
@@ -110,12 +111,13 @@ pub(crate) fn heal(dir: &Path, only: Option<&[u64]>) -> Result<Effect, Failure> 
     Failure::of_all(failures).map_or(Ok(effect), Err)
 }
 
-/// Records the end of a fault.
+/// Appends the end of a fault, with its measured effect, to `faults.jsonl` in `dir`.
 pub(crate) fn note_end(dir: &Path, effect: &Effect) {
     note(dir, &json!({"event": "end", "effect": effect, "here": true}));
 }
 
-/// Undoes one step on this host; returns its effect. Other kinds of steps are ignored.
+/// Performs one step of the undo journal: resumes a process, restarts a node or removes a firewall
+/// rule. Returns the measured effect of the healed fault. Other kinds of steps are ignored.
 pub(crate) fn undo(step: &Undo) -> Result<Effect, Failure> {
     let mut effect = Effect::default();
     match step {
@@ -155,9 +157,9 @@ pub(crate) fn undo(step: &Undo) -> Result<Effect, Failure> {
 struct ExternalCluster {
     nodes: Nodes,
     journal: Journal,
-    /// The journal numbers of the steps that have begun.
+    /// The ids of the steps that this injection has written to the undo journal.
     begun: Vec<u64>,
-    /// The effect of steps that have already ended.
+    /// The measured effect of a fault that was over at once, such as a restart.
     over: Option<Effect>,
 }
 

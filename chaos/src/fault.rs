@@ -128,8 +128,8 @@ const SYNC_DELAY: Duration = Duration::from_millis(200);
 /// The default clock skew, which is one hour ahead.
 const SKEW: Skew = Skew::Offset { ms: 3_600_000 };
 
-/// How often `Fault::check` draws random targets. That is enough to find two different nodes if
-/// there are two.
+/// The number of random choices of targets that `Fault::check` tries for each possible leader
+/// before it rejects a fault. It is enough for `one-way one one` to pick two different nodes.
 const DRAWS: u64 = 16;
 
 impl Fault {
@@ -235,7 +235,8 @@ impl Fault {
         }
     }
 
-    /// Returns an error if the fault has no target in any cluster of this size.
+    /// Checks that the fault is possible with this many nodes and client hosts, for some leader and
+    /// some choice of random targets. The error says why it is not.
     pub(crate) fn check(&self, nodes: usize, clients: usize) -> Result<(), String> {
         let names = |prefix: &str, count: usize| {
             (1..=count).map(|number| format!("{prefix}{number}")).collect::<Vec<String>>()
@@ -343,8 +344,8 @@ impl Fault {
         }
     }
 
-    /// Returns whether the fault certainly affects the leader, so that another one is elected if it
-    /// lasts.
+    /// Returns whether the fault is certain to force a change of leader if it lasts long enough, as
+    /// `kill leader` is.
     pub(crate) fn deposes(&self) -> bool {
         use ProcessFault::{CrashLoop, Kill, Pause, Restart};
         match self {

@@ -21,7 +21,7 @@ pub(crate) const MARK: &str = "CHAOS_RUN";
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Undo {
-    /// Kill all processes with this mark in their environment.
+    /// Kill all processes whose environment variable `CHAOS_RUN` has this value.
     EndMarked(String),
     /// Move a file or directory back. It replaces whatever is there now.
     MoveBack { from: PathBuf, to: PathBuf },
@@ -62,7 +62,7 @@ pub(crate) enum Undo {
 enum Line {
     /// A change is about to be made. The line may be repeated afterwards with more details.
     Begin { id: u64, undo: Undo },
-    /// The change was undone, or need not be.
+    /// The change with this id needs no undoing any more.
     End { id: u64 },
 }
 
@@ -100,8 +100,9 @@ impl Journal {
         Ok(self.last_id)
     }
 
-    /// Updates a step with details that are known only after its change. The line is not synced,
-    /// because such a change does not survive a reboot anyway.
+    /// Replaces the undo action of step `id` after its change was made, to add details such as the
+    /// time of a kill. The line is not synced, because such a change does not survive a reboot
+    /// anyway.
     pub(crate) fn done(&mut self, id: u64, undo: Undo) -> io::Result<()> {
         append(&mut self.file, &serde_json::to_string(&Line::Begin { id, undo })?)
     }
@@ -128,15 +129,16 @@ pub(crate) fn append(file: &mut File, line: &str) -> io::Result<()> {
     written
 }
 
-/// Returns whether a cluster of ours has ever run in this directory. Only then are the runtime
-/// files in it ours.
+/// Returns whether the undo journal in `dir` shows that chaos has ever started a cluster there.
+/// Only then may chaos delete the pid files and the socket in it.
 pub(crate) fn had_cluster(dir: &Path) -> io::Result<bool> {
     Ok(lines(&dir.join(FILE))?
         .iter()
         .any(|line| matches!(line, Line::Begin { undo: Undo::EndMarked(_), .. })))
 }
 
-/// Returns the steps that are still to be undone in this directory, the last first.
+/// Returns the id and the action of each unfinished step of the undo journal in `dir`, the newest
+/// first.
 pub(crate) fn pending_steps(dir: &Path) -> io::Result<Vec<(u64, Undo)>> {
     let mut open: Vec<(u64, Undo)> = Vec::new();
     for line in lines(&dir.join(FILE))? {
@@ -170,7 +172,8 @@ impl Undo {
         matches!(self, Undo::Resume { .. } | Undo::Start { .. } | Undo::DropRule { .. })
     }
 
-    /// Undoes changes of files; ignores other steps.
+    /// Performs this undo action if it restores files (`MoveBack` or `PutBack`), and does nothing
+    /// otherwise.
     pub(crate) fn files(&self) -> io::Result<()> {
         match self {
             Undo::EndMarked(_)

@@ -69,14 +69,15 @@ use crate::system::{System, SystemArgs};
 
 /// How long nodes may take to form a cluster, and to converge after the last fault.
 const CONVERGE_MAX: Duration = Duration::from_secs(30);
-/// The interval between two turns of the main loop.
+/// How long the main loop waits for finished operations before it checks the nodes and the fault
+/// schedule again.
 const TURN: Duration = Duration::from_millis(5);
 /// The interval between two updates of the terminal's status line.
 const STATUS_EVERY: Duration = Duration::from_millis(250);
 /// The scenario file with the faults of a run as they happened.
 const REPLAY: &str = "replay.toml";
 
-/// The content of `run.json`: enough to repeat the same plan.
+/// The content of `run.json`: the seed and the settings with which a run can be repeated.
 #[derive(Serialize)]
 struct RunJson<'a> {
     version: &'static str,
@@ -90,7 +91,8 @@ struct RunJson<'a> {
     began: String,
 }
 
-/// What a replay needs besides the scenario. Paths are absolute.
+/// The seed and the programs of a run, which `chaos replay` needs besides its scenario file. Paths
+/// are absolute.
 #[derive(Serialize, Deserialize)]
 struct Inputs {
     seed: u64,
@@ -203,7 +205,8 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     Ok(result.exit())
 }
 
-/// The settings, the plan and the programs of a run, all checked before anything is created.
+/// The settings, the fault schedule and the programs of a run, all checked before anything is
+/// created.
 struct Setup {
     scenario: Scenario,
     seed: u64,
@@ -211,7 +214,7 @@ struct Setup {
     /// The path of `kvnode`, or `None` if another system is tested.
     kvnode: Option<PathBuf>,
     other_kvnode: Option<PathBuf>,
-    /// Whether the plan skews the clocks of kvraft's nodes.
+    /// Whether a scheduled fault skews the clocks of kvraft's nodes.
     skews_clocks: bool,
 }
 
@@ -320,7 +323,7 @@ fn write_report(dir: &Path, ops: &[Op], verdict: Option<&Verdict>) -> Result<Str
     report::write(&Records::read(dir)?, ops, verdict, &dir.join(report::FILE))
 }
 
-/// Returns the command that repeats the same plan.
+/// Returns the `chaos run` command line that repeats this run with the same fault schedule.
 fn command_line(args: &RunArgs, seed: u64) -> String {
     let mut words = vec!["chaos".to_owned(), "run".to_owned()];
     words.extend(args.scenario.iter().map(|path| path.display().to_string()));
@@ -386,14 +389,16 @@ fn client_options(
 /// The state of a run in progress.
 struct Execution {
     cluster: Cluster,
-    /// The origin of the times in the output and in the records.
+    /// The instant from which all timestamps in the run's output and files are counted.
     start: Instant,
     steps: Vec<Step>,
-    /// The outcome of each step of the plan, in the order of `steps`.
+    /// The outcome of each scheduled fault, in the order of `steps`.
     outcomes: Vec<Outcome>,
-    /// The faults that were injected, with their real times, and names for random targets.
+    /// The faults as they were really injected, with their actual start times, and with random
+    /// targets resolved to host names. They are saved for `chaos replay`.
     happened: Vec<Step>,
-    /// The injected faults that stayed active for a while.
+    /// The injected faults that had a duration, unlike a restart. The run later checks that
+    /// requests were served during them.
     held: Vec<HeldFault>,
     coverage: Coverage,
     active: Vec<ActiveStep>,
@@ -405,20 +410,20 @@ struct Execution {
     out: io::Stdout,
 }
 
-/// Returns whether a fault is still active that ends before this step according to the plan. On a
-/// machine that stalls, a fault begins late and ends as much later. Without this check a fault of
-/// the leader would wait in vain for one while all nodes are still paused.
+/// Returns whether `step` must wait, because a fault that was scheduled to end before it is still
+/// active. That happens when the machine stalls. Without the wait, a fault aimed at the leader
+/// could find none because all nodes are still paused.
 fn comes_too_early(step: &Step, active: &[ActiveStep]) -> bool {
     active.iter().any(|running| running.end <= step.at)
 }
 
-/// A step of the plan whose fault is active.
+/// A scheduled fault that has been injected and not yet healed.
 struct ActiveStep {
     until: Instant,
     id: u64,
-    /// The index of the step in the plan.
+    /// The index of this fault in the run's fault schedule.
     step: usize,
-    /// The end of the fault according to the plan.
+    /// The time at which the fault was scheduled to end, counted from the start of the schedule.
     end: Duration,
 }
 
@@ -448,7 +453,7 @@ impl Execution {
         }
     }
 
-    /// Injects and heals faults by the plan while clients send requests.
+    /// Injects and heals faults at their scheduled times while clients send requests.
     fn inject_plan(
         &mut self,
         scenario: &Scenario,
@@ -590,7 +595,8 @@ impl Execution {
         )
     }
 
-    /// Stops the nodes of an interrupted run, and fails if their traces show a violation.
+    /// Stops the nodes of an interrupted run, and fails if their traces of applied writes show a
+    /// violation.
     fn stop_interrupted(&mut self, artifacts: &mut Artifacts) -> Result<(), Failure> {
         // Without the positions of unknown writes, `chaos check` may give up on this recording.
         self.cluster.stop()?;
@@ -600,7 +606,8 @@ impl Execution {
         Ok(())
     }
 
-    /// Runs the workload's own checker of leases, locks or watches, and saves its evidence.
+    /// Runs the checker of leases, locks or watches if the workload has one, adds its problems to
+    /// `found`, and saves the events that explain them in the run's directory.
     fn judge_workload(
         &mut self,
         options: &ClientOptions,
@@ -689,7 +696,8 @@ impl Execution {
         recording
     }
 
-    /// Removes the traces of a passed run, writes the report, and prints the result.
+    /// Writes the HTML report and prints the result. If the run has passed, it first deletes the
+    /// nodes' traces of applied writes.
     fn conclude(
         &mut self,
         result: &RunResult,
@@ -708,8 +716,9 @@ impl Execution {
         Ok(())
     }
 
-    /// Adds log positions to the recording's cached reads and, from the traces of the stopped
-    /// nodes, to its writes of unknown outcome. Returns the violations that the traces show.
+    /// Adds log positions, as hints for the checker, to the recorded reads from caches and writes
+    /// of unknown outcome. Those of writes come from the stopped nodes' `--apply-trace` files.
+    /// Returns the violations that these files show.
     fn place(&mut self, artifacts: &mut Artifacts) -> Result<Vec<String>, Failure> {
         let mut placed = memory::place(&mut self.ops);
         let wrong = match Applied::read(&self.traces()) {

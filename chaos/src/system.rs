@@ -29,8 +29,8 @@ const ONLY_KVRAFT: [&str; 9] = [
     names::TRANSFER,
 ];
 
-/// A shell script that runs each of its arguments as a command, in parallel. The first one that
-/// ends takes the node down.
+/// A shell script that runs each of its arguments as a command, in parallel. These are the
+/// processes of one node, which is down as soon as any of them exits.
 const START_ALL: &str = r#"exec >&2; trap 'exit 1' USR1
 for command; do
   { sh -ec "$command"; echo "a start command has ended with exit code $?"; kill -USR1 $$; } &
@@ -153,7 +153,8 @@ impl System {
     }
 }
 
-/// A system on the hosts of a cluster. It makes the commands for its nodes, counted from 0.
+/// A system other than kvraft, together with the addresses and the directory of its nodes. It
+/// builds the shell commands for each node, given the node's index.
 #[derive(Debug)]
 pub(crate) struct Deployment {
     pub(crate) system: System,

@@ -279,7 +279,8 @@ fn help_shows_examples_that_are_accepted() {
     }
 }
 
-/// Runs the first seeds with `--sabotage`; returns the output in lines.
+/// Runs `chaos sim` on seeds 1 to 40 with `--sabotage`, which causes a violation on purpose.
+/// Returns the exit code and the lines of output.
 fn sabotaged(more: &[&str]) -> (Option<i32>, Vec<String>) {
     let Finished { code, out, err } =
         run(&[&["--seeds", "1..40", "--jobs", "2", "--sabotage"], more].concat());

@@ -45,7 +45,8 @@ impl SmallDisk {
         disk
     }
 
-    /// Returns the prefix of a command that runs in the namespace.
+    /// Returns the `nsenter` words to put before a command, so that it runs in the mount namespace
+    /// where this disk is visible.
     pub fn wrapper(&self) -> Vec<String> {
         ["nsenter", "--target", &self.holder.id().to_string(), "--mount", "--"]
             .map(String::from)

@@ -38,8 +38,9 @@ impl Dumps {
         dumps
     }
 
-    /// Takes and checks `at_least` dumps beside a writer, and further ones while `more` returns
-    /// true. Returns the number of dumps.
+    /// Runs `kvcli dump` repeatedly while another thread writes, and checks that each dump shows
+    /// one point in time. It takes `at_least` dumps, and continues while `more` returns true.
+    /// Returns the number of dumps.
     ///
     /// # Panics
     ///

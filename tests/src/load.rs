@@ -11,8 +11,8 @@ use test_support::{effort, host};
 
 use crate::client::{Client, Failed};
 
-/// The pause between two appends of a light load in a quick run. Without it a load takes a whole
-/// core, also while its test only waits.
+/// The pause between two appends of a `Load::start_light` client, unless the tests run with
+/// `--full`. Without it the clients take a whole core, even while their test only waits.
 const QUICK_PAUSE: Duration = Duration::from_millis(10);
 
 /// The recorded appends of a [`Load`], with one list for each client.
@@ -87,8 +87,9 @@ impl Load {
         Load::spawn(endpoints, clients, None, Duration::ZERO)
     }
 
-    /// Starts a load that, in the quick tier, pauses between appends to save processor time. It is
-    /// for tests that mostly wait, and need no write in flight at a certain moment.
+    /// Starts appending clients that pause between appends to save processor time, unless the tests
+    /// run with `--full`. It is for tests that mostly wait, and need no write in flight at a
+    /// certain moment.
     pub fn start_light(endpoints: &str, clients: usize, tls: Option<clerk::Tls>) -> Load {
         Load::spawn(
             endpoints,

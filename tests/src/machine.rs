@@ -25,8 +25,9 @@ const JOIN: &str = r#"boot=$1; shift; while [ "$1" != -- ]; do echo 0 >"$1/cgrou
 exec unshare --mount --pid --fork --uts --ipc --net --cgroup --kill-child sh -ec "$boot" sh "$@""#;
 
 impl Machine {
-    /// Starts a machine with the addresses 10.0.0.1 to 10.0.0.4, and a package with the programs
-    /// under test in `/srv`: `/tmp` is emptied when the first service starts.
+    /// Boots a simulated machine with the addresses 10.0.0.1 to 10.0.0.4, and builds a Debian
+    /// package of the programs under test in its `/srv`. `/tmp` would not do, because it is emptied
+    /// when the first service starts.
     fn start() -> Machine {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         sweep();
@@ -184,7 +185,7 @@ impl Drop for Machine {
 }
 
 /// Returns the shell code blocks of the pages for operators in docs/operate, in order. The second
-/// is for each of the three machines.
+/// block is meant to be run once on each of a cluster's three machines.
 pub fn operate_md() -> Vec<&'static str> {
     let pages = [
         include_str!("../../docs/operate/install.md"),

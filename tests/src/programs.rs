@@ -46,8 +46,9 @@ pub fn example(name: &str) -> PathBuf {
     build(&["--example", name]).join("examples").join(name)
 }
 
-/// Returns the path of a `kvnode` that supports one more level, as the next version will. It needs
-/// another build of most of our crates, so only the full tier may ask for it.
+/// Builds a `kvnode` that imitates the next release by supporting one more feature level, and
+/// returns its path. That recompiles most crates, so only tests of `cargo xtask test --full` may
+/// use it.
 ///
 /// # Panics
 ///

@@ -170,8 +170,8 @@ pub fn identity(node: &Node) -> Identity {
     data::read_identity(&mut disk).expect("it can be read").expect("there is one")
 }
 
-/// Encodes a greeting to the node `to` that pretends to come from `member`. Without TLS a node
-/// accepts it if the disk id is right.
+/// Encodes a peer handshake message to the node `to` that pretends to come from `member`. Without
+/// TLS a node accepts it if `identity` has the id of that member's data directory (its disk id).
 pub fn forged_greeting(member: &Node, identity: &Identity, to: NodeId) -> Vec<u8> {
     let peer = PeerHello {
         name: identity.name.clone(),

@@ -47,8 +47,8 @@ pub fn wait_for<T, E: std::fmt::Display>(
     }
 }
 
-/// Repeats a run that a stalled machine can spoil, until it returns a value. Each repetition
-/// appears in the summary of the tests.
+/// Calls `run` until it returns `Ok`, for test scenarios that can fail merely because the machine
+/// stalls. Each repetition appears in the summary of the tests.
 ///
 /// # Panics
 ///

@@ -39,8 +39,8 @@ enum Target {
 /// The distance of a forged term from the real one, which is more than elections add during a test.
 const TERMS_AHEAD: u64 = 1000;
 
-/// Returns all attacks, on the present leader. Those on the port of the nodes are made in the name
-/// of the member with this number.
+/// Builds all attacks against the current leader. Those on its peer port impersonate node number
+/// `member`.
 fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20] {
     let leader = cluster.leader();
     let node = &cluster.nodes[leader];

@@ -14,8 +14,9 @@ fn restore(file: &Path, dir: &Path, member: &str) -> CommandOutput {
     restore_with(file, dir, member, &[])
 }
 
-/// Restores a backup from the repository. It sets the position explicitly, because by this
-/// machine's clock the backup may be from the future.
+/// Restores a backup file that is checked into the repository. It passes the new cluster's first
+/// log position explicitly, because the default depends on the time, and by this machine's clock
+/// the backup may be from the future.
 pub(crate) fn restore_recorded(file: &Path, dir: &Path, member: &str) -> CommandOutput {
     restore_with(file, dir, member, &["--position=1000000000"])
 }

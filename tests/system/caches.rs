@@ -380,8 +380,8 @@ fn a_cache_whose_prefix_has_no_upper_bound_scans_from_memory() {
     });
 }
 
-/// Flushing buffered writes leaves the cache's claim on its prefix intact. That shows that the
-/// flush checks the claim, because any other write would wait until the claim is gone.
+/// Checks that a cache keeps its reservation of a key prefix when it flushes its own buffered
+/// writes. Any other write to the prefix would wait until that reservation is gone.
 #[test]
 fn flushing_buffered_writes_keeps_the_claim_of_the_cache() {
     let cluster = Cluster::start(1);

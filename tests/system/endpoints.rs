@@ -4,8 +4,9 @@ use tests::cli::CommandOutput;
 use tests::firewall::BlackHole;
 use tests::{Cluster, host, unique};
 
-/// Puts and gets with this endpoint first and a good one after it, with the default timeout.
-/// Repeated only if the machine itself stalls for that long.
+/// Checks that a put and a get succeed within the default timeout when the endpoints are `first`
+/// and then the working node `good`. A request that times out is retried, because the machine may
+/// have stalled.
 fn expect_fallback(cluster: &Cluster, first: &str, good: usize) {
     let endpoints = format!("{first},{}", cluster.nodes[good].client_addr);
     for value in ["v", "w"] {

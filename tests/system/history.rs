@@ -29,7 +29,7 @@ fn document(cluster: &Cluster, line: &str) -> Value {
     serde_json::from_str(&text(cluster, &format!("-ojson {line}"))).expect("JSON")
 }
 
-/// Runs these commands, and returns the position after them.
+/// Runs each of `lines` as a `kvcli` command, and returns the cluster's log position afterwards.
 pub(crate) fn after(cluster: &Cluster, lines: &[&str]) -> u64 {
     for line in lines {
         text(cluster, line);
@@ -37,7 +37,8 @@ pub(crate) fn after(cluster: &Cluster, lines: &[&str]) -> u64 {
     document(cluster, "scan --count")["position"].as_u64().expect("a position")
 }
 
-/// Writes the keys `PREFIX000000` and so on.
+/// Writes `count` keys named `PREFIX000000` and so on, and returns the cluster's log position
+/// afterwards.
 pub(crate) fn fill(cluster: &Cluster, prefix: &str, count: usize, value_len: usize) -> u64 {
     let clerk = cluster.clerk();
     let pairs: Vec<_> = (0..count)
@@ -247,7 +248,8 @@ fn a_revert_does_not_overwrite_keys_changed_during_its_prompt() {
 }
 
 /// While a revert waits for confirmation, another client creates and deletes a key that the revert
-/// would restore. The key is missing again, as in the plan, but that newer delete must stand.
+/// would restore. The key is missing again, as it was when the revert was prepared, but that newer
+/// delete must stand.
 #[test]
 fn a_revert_does_not_restore_a_key_that_was_recreated_and_deleted_meanwhile() {
     let name = "a_revert_does_not_restore_a_key_that_was_recreated_and_deleted_meanwhile";
@@ -362,7 +364,8 @@ fn memory_and_disk_stay_bounded_under_overwrites_and_appends() {
     assert!(document(&cluster, "cluster history")["bytes"].as_u64().expect("a size") <= 4 << 20);
 }
 
-/// Starts a watch of the prefix `n` after position `since`, with `node` as its only endpoint.
+/// Starts a watch of the prefix `n` after the log position `since`, with `node` as its only
+/// endpoint.
 fn watch_at(cluster: &Cluster, node: usize, since: Index) -> Watch {
     let options = Options::default().with_timeout(WAIT_MAX);
     let clerk = Clerk::new([cluster.endpoints_of([node])], options).expect("an endpoint");

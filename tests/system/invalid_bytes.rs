@@ -15,8 +15,8 @@ fn listeners(cluster: &Cluster) -> [&str; 2] {
     [&cluster.nodes[0].client_addr, &cluster.nodes[0].peer_addr]
 }
 
-/// Sends bytes to a listener of n1 and expects the end of the connection and at most one line about
-/// it.
+/// Sends `bytes` to n1 at `address`, and checks that the node closes the connection, logs at most
+/// one line about it, and keeps serving.
 #[track_caller]
 fn expect_closed(cluster: &Cluster, address: &str, bytes: &[u8]) {
     let before = cluster.log(0).lines().count();

@@ -94,8 +94,8 @@ fn at_max_data_bytes_deletes_free_memory_and_a_restart_loses_nothing() {
     cluster.wait_equal();
 }
 
-/// Writes small keys and large values until the default of `--max-data-bytes` is reached. Soon
-/// above it the system would refuse memory, which ends a process.
+/// Checks that a node with limited memory refuses writes at the default of `--max-data-bytes`,
+/// before a failed allocation could abort it.
 #[test]
 fn a_node_refuses_writes_before_its_memory_is_exhausted() {
     let mut cluster = Cluster::prepare(1);
@@ -335,7 +335,7 @@ fn a_leader_with_a_full_disk_is_replaced_by_a_node_with_free_space() {
 }
 
 /// Starts a cluster whose leader stays in office for 100 seconds without replies, and also returns
-/// that leader. On a busy machine it may take long to send 160 MiB, and to sync 64 of them.
+/// that leader. Tests need that time to fill the leader's queues while its followers are paused.
 fn cluster_with_long_timeouts() -> (Cluster, usize) {
     let mut cluster = Cluster::prepare(3);
     // A log that is never compacted has no limit of its own.

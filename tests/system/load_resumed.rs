@@ -31,15 +31,16 @@ fn file(cluster: &Cluster) -> (PathBuf, Vec<u8>) {
     (path, last.iter().flat_map(|(key, value)| format!("{key}\t{value}\n").into_bytes()).collect())
 }
 
-/// The step of a fault that a test is asked to carry out.
+/// Tells a test's callback whether to inject its fault or to heal it.
 #[derive(PartialEq)]
 enum Fault {
     Inject,
     Heal,
 }
 
-/// Runs `kvcli load` and disrupts it with `stop`, so that it exits with lines of unknown outcome.
-/// If no line was in flight, the disruption is undone and the load is run again.
+/// Runs `kvcli load` and disrupts it with `stop`, so that it exits without knowing whether some
+/// input lines were written. If no line was in flight, the disruption is undone and the load is run
+/// again.
 fn unfinished(
     cluster: &mut Cluster,
     endpoints: &str,

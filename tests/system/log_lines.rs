@@ -27,8 +27,8 @@ fn started() -> Cluster {
 
 const FORMED: &str = "the cluster is formed";
 
-/// Runs an attempt with a new cluster. A failure counts only if the machine did not stall for
-/// seconds, because nodes have to log that.
+/// Runs `attempt` on a new cluster, and panics if it fails. If the nodes' logs show that the
+/// machine stalled (a slow sync or a lost leader), it is retried instead.
 fn on_a_machine_that_does_not_stall(attempt: impl Fn(&mut Cluster) -> Result<(), String>) {
     let is_of_a_stall = |line: &&str| line.contains("a sync took") || line.contains("no leader");
     repeat("the machine does not stall", || {

@@ -23,8 +23,8 @@ fn put(raw: &mut Raw, id: u64, write_id: &WriteId) {
     raw.request(id, &Request::Write { command: &command });
 }
 
-/// Makes one write in each of `SESSIONS` new sessions, with the newest known index as birth index.
-/// Returns the id and the position of each write.
+/// Makes one write in each of `SESSIONS` new client sessions. Each session begins at the highest
+/// log index seen so far, at first `known`. Returns the id and the log position of each write.
 fn put_all(raw: &mut Raw, known: Index, mut random: fastrand::Rng) -> Vec<(WriteId, Index)> {
     let mut writes = Vec::new();
     let mut answered = 0;

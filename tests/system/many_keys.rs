@@ -135,7 +135,8 @@ fn ten_thousand_random_binary_pairs_survive_scan_dump_and_load() {
     assert!(dump(&to) == dumped, "a copy is no copy");
 }
 
-/// JSON lines in other notations than that of `dump`, each with the line that `dump` writes for it.
+/// Pairs of a JSON input line for `kvcli load` and the line that `kvcli dump` then prints for that
+/// key.
 const JSON_LINES: [(&str, &[u8]); 12] = [
     (r#"{"key": "plain", "value": "text"}"#, b"plain\ttext"),
     (r#"{"value":"the other way round","key":"order"}"#, b"order\tthe other way round"),

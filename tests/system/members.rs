@@ -10,8 +10,8 @@ use tests::load::Load;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, CommandOutput, programs, unique};
 
-/// Runs `kvcli member` with these arguments and a new member of this name, and then the two
-/// commands that it prints. Returns the number of the node.
+/// Adds the node `name` to the cluster: runs `kvcli member` with `args`, and then the `kvnode`
+/// commands that it prints to initialise and start the node. Returns the number of the node.
 pub(crate) fn join(cluster: &mut Cluster, args: &[&str], name: &str) -> usize {
     let address = unique::loopback();
     let [client_addr, peer_addr] =
@@ -54,7 +54,8 @@ pub(crate) fn wait_for_voters(cluster: &Cluster, names: &[&str]) {
     });
 }
 
-/// Starts clients that write until `finish_without_errors`.
+/// Starts clients that keep appending in the background, and waits until their first writes have
+/// succeeded.
 pub(crate) fn start_load(cluster: &Cluster, tls: Option<tls::Client>) -> Load {
     let load = Load::start_light(&cluster.endpoints(), effort::share(16).max(3), tls);
     load.wait_progress(20);

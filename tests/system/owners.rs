@@ -2,8 +2,8 @@
 
 use tests::{Cluster, CommandOutput, host, programs};
 
-/// Runs a script in a directory of root's that everybody can reach. `lib` in it belongs to another
-/// user, and `$1` is `kvnode`.
+/// Runs a shell script as root in a world-readable temporary directory, whose subdirectory `lib`
+/// belongs to another user. `$1` is the path of `kvnode`.
 fn run_as_root(script: &str, stdin: &[u8]) -> CommandOutput {
     let start = r#"dir=$(mktemp -dp /tmp); trap 'rm -r "$dir"' EXIT; cd "$dir"; chmod 755 .
         umask 077; install -d -o 65534 -g 65534 -m 700 lib"#;

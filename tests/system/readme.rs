@@ -167,8 +167,9 @@ fn the_commands_of_the_guide_for_three_nodes_work() {
     assert!(ran.stderr.contains("kvnode dump"), "{ran}");
 }
 
-/// Runs the commands of a page in one shell; they must succeed and leave no process. They get a
-/// free address, because a real node may use that of the page.
+/// Runs example commands from the documentation in one shell, and checks that they succeed and
+/// leave no node running. 127.0.0.1 is replaced by an unused address, because a real node may
+/// listen there.
 fn run_commands(commands: &str) -> CommandOutput {
     let address = unique::loopback();
     let dir = unique::directory();

@@ -19,8 +19,8 @@ use crate::members::{join, wait_for_voters};
 const VERSIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/compat");
 const README: &str = "tests/compat/README.md";
 
-/// The byte range of the size field in a segment's header. A recorded segment ends with the last
-/// byte that is not zero.
+/// The byte range of the size field in a log segment's header. The segments in `tests/compat` are
+/// stored without their trailing zeros, and are padded to this size again.
 const SEGMENT_SIZE_AT: std::ops::Range<usize> = 36..44;
 
 /// Copies a data directory, passing the content of each file through `change`.
@@ -120,7 +120,8 @@ fn increment(cluster: &Cluster) -> ResumeToken {
     }
 }
 
-/// Fills both the snapshot and the log of a node, and copies its files.
+/// Creates this version's compatibility fixtures in `dir`: runs a node until both its snapshot and
+/// its log hold data of every kind, and copies its files.
 fn record(dir: &Path) {
     assert!(!dir.join("n1").exists(), "this version is already recorded: see {README}");
     std::fs::create_dir_all(dir).expect("a directory");
@@ -161,7 +162,8 @@ fn record(dir: &Path) {
     std::fs::remove_file(dir.join("n1/lock")).expect("it can be removed");
 }
 
-/// Prepares a node with a copy of the recorded directory. It does not run yet.
+/// Prepares a one-node cluster, without starting it, from a copy of the data directory that a
+/// release has saved under `version` in `tests/compat`.
 fn recorded_node(version: &Path) -> Cluster {
     let mut cluster = Cluster::prepare(1);
     let node = &mut cluster.nodes[0];
@@ -178,7 +180,8 @@ fn dump_files(cluster: &Cluster) -> String {
     String::from_utf8(printed).expect("a text")
 }
 
-/// Starts the node, and checks that it has the keys, leases and users of this version.
+/// Starts a node on the saved data of the release in `version`, and checks that its keys equal
+/// `dump` and that its leases and users are there.
 fn start_and_compare(cluster: &mut Cluster, version: &Path, dump: &str) {
     act_as_admin(cluster, version);
     cluster.start_node(0);

@@ -48,7 +48,8 @@ fn value(cluster: &Cluster) -> Vec<u8> {
 }
 
 /// Sends an append that the leader accepts but cannot commit, because both other nodes are paused;
-/// they still are when this returns. Returns the line that settles the append, and the leader.
+/// they still are when this returns. Returns the command that `kvcli` printed for resuming the
+/// append, and the leader's number.
 fn append_with_two_of_three_stopped(cluster: &mut Cluster) -> (String, usize) {
     for _ in 0..20 {
         let leader = cluster.leader();

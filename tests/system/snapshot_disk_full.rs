@@ -12,7 +12,7 @@ use tests::{Cluster, host, wait_for, wait_until};
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
-/// The length of a value. With the number of keys it gives a state, and so a snapshot, of 6 MiB.
+/// The length of each value in bytes, chosen so that all keys together make a snapshot of 6 MiB.
 const LEN: usize = 64 * KIB;
 const KEYS: usize = 96;
 /// The nodes' `--max-log-bytes`, above which a snapshot is due.
@@ -64,9 +64,8 @@ impl Acknowledged {
     }
 }
 
-/// Puts value `number`, and returns the message if that is refused. The put is repeated if a
-/// stalled machine has left the last attempt without a reply: replies come in the order of the
-/// requests.
+/// Puts the test value with this number, and returns the error message if the cluster refuses it. A
+/// put of unknown outcome, as on a stalled machine, is repeated until there is a definite reply.
 #[track_caller]
 fn put(client: &mut Client, number: usize) -> Result<(), String> {
     wait_for("a reply", WAIT_MAX, || match client.put(&key(number), value(number, LEN)) {

@@ -51,7 +51,8 @@ impl Secure {
         CommandOutput::run(command, b"").expect_code(0)
     }
 
-    /// Returns the options for a certificate, which are the same for nodes and clients.
+    /// Returns the options `--tls-ca`, `--tls-cert` and `--tls-key` for the certificate `name`.
+    /// Both `kvnode` and `kvcli` accept them.
     pub(crate) fn files(&self, name: &str) -> [String; 3] {
         let certs = self.certs.display();
         [

@@ -22,7 +22,8 @@ fn restart_with(
     }
 }
 
-/// The level that a cluster uses, and the highest one that all its members support.
+/// The feature level (the version of operations and formats) that a cluster uses, and the highest
+/// one that all its members support.
 #[derive(Debug, PartialEq)]
 struct Levels {
     current: Value,
@@ -35,7 +36,8 @@ fn levels(cluster: &Cluster) -> Levels {
     Levels { current: level["level"].take(), supported: level["supported"].take() }
 }
 
-/// Asks the leader for an operation that needs the next level, and that this program does not know.
+/// Sends the leader a write whose operation code exists only at the next feature level, that of
+/// `kvnode-next`, and returns the reply.
 fn touch(cluster: &Cluster, seq: u64) -> Reply {
     let (mut raw, welcome) = Raw::client(&cluster.nodes[cluster.leader()].client_addr);
     let write_id = WriteId {

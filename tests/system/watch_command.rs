@@ -55,7 +55,8 @@ fn text(ran: CommandOutput) -> String {
     String::from_utf8(ran.stdout).expect("text")
 }
 
-/// Returns the position from which to resume, as printed at the end.
+/// Extracts the log position from the hint "resume with --since N", which `kvcli watch` prints on
+/// stderr when it exits.
 fn resume(errors: &str) -> String {
     let (_, position) = errors
         .trim_end()

@@ -8,7 +8,8 @@ use clojure_reader::edn::{self, Edn};
 
 use crate::report::records::FaultSpan;
 
-/// The time between two events without `:time`.
+/// The time that is assumed to have passed since the previous event, if a Jepsen event has no
+/// `:time`.
 const STEP_NS: u64 = 1_000_000;
 
 /// Returns whether a text that begins like this is EDN rather than JSON.

@@ -37,12 +37,13 @@ pub(crate) struct Injected {
     /// A description of which hosts are cut off from which, if the fault cuts links.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cut: Option<String>,
-    /// The fault with names in place of roles and random choices.
+    /// The fault with its targets resolved to host names, such as `pause n2` for `pause leader`.
     #[serde(skip)]
     pub(crate) exact: Fault,
     #[serde(skip)]
     pub(crate) begun: Instant,
-    /// The effect of the fault if it was over at once, as a restart is.
+    /// The measured effect of an instantaneous fault, such as a restart, or `None` if the fault is
+    /// still active.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) over: Option<Effect>,
 }
@@ -215,7 +216,7 @@ impl Cluster {
         HostProcesses::of(&self.network.hosts()[host].network)
     }
 
-    /// Kills or pauses the commands on the hosts of clients.
+    /// Kills or pauses all processes that `chaos exec` has started on the given client hosts.
     fn break_clients(
         &self,
         fault: ProcessFault,
@@ -259,7 +260,8 @@ impl Cluster {
         )))
     }
 
-    /// Sets the clock of a node, and restarts the node if it needs another kind of clock for that.
+    /// Applies `skew` to the clock of node `at`. The node is restarted if that needs other
+    /// libfaketime settings than it was started with, as a change of speed does.
     fn set_clock(&mut self, at: usize, skew: Skew, done: &mut Effect) -> Result<(), Failure> {
         let node = &mut self.nodes[at];
         let before = node.clock.clone();
@@ -601,7 +603,8 @@ impl Cluster {
         Ok(ms(since.elapsed()).max(1))
     }
 
-    /// Adds `policy` to these links, and notes their counters so that the effect can be measured.
+    /// Adds the network faults in `policy` to `links`, and saves their packet counters so that the
+    /// effect can be measured later.
     fn break_links(&mut self, mut links: Vec<Link>, policy: Policy) -> Result<Affected, Failure> {
         links.sort_unstable();
         links.dedup(); // a link that is listed twice would be counted twice
@@ -754,7 +757,8 @@ impl Cluster {
     }
 }
 
-/// Returns the initial state of a process fault.
+/// Returns the `Affected` value with which a process fault on `hosts` starts. It tracks what must
+/// be restored when the fault is healed.
 fn affected_by(fault: ProcessFault, hosts: &[usize]) -> Affected {
     let now = Instant::now();
     match fault {
@@ -817,7 +821,8 @@ pub(super) struct ActiveFault {
     pub(crate) until: Option<Instant>,
     /// The nodes, files and links that are still to be restored.
     pub(crate) affected: Affected,
-    /// The fault's effect on the parts that are already restored.
+    /// The effect that has been counted so far, such as kills and downtime. More is added as nodes
+    /// and links are restored.
     pub(crate) done: Effect,
 }
 
@@ -841,7 +846,7 @@ pub(crate) enum Affected {
     Loop {
         nodes: Vec<(usize, Instant)>,
     },
-    /// The commands on these hosts are paused, or were killed.
+    /// Client hosts whose processes are paused, or were killed.
     Clients {
         hosts: Vec<usize>,
         is_paused: bool,
@@ -855,8 +860,8 @@ pub(crate) enum Affected {
         skew: Skew,
         gauges: RefCell<Vec<Gauge>>,
     },
-    /// Nodes whose files or membership are damaged. The nodes in `down` are stopped, but have no
-    /// damage to undo.
+    /// Nodes whose files were damaged, or that were removed from the cluster. The nodes in `down`
+    /// are stopped, but have no damage to undo.
     Damaged {
         damages: Vec<Damage>,
         down: Vec<usize>,

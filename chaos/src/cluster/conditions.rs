@@ -10,9 +10,11 @@ use super::active::Affected;
 
 /// The highest packet loss at which a link still counts as connected. TCP stalls at higher rates.
 const LOSS_MAX: f64 = 0.2;
-/// The number of syncs or round trips that a request may need, including those of a new connection.
+/// The number of disk syncs or network round trips that one request may need, including those for
+/// connecting. Timeouts grow by this multiple of an injected delay.
 const STEPS_PER_REQUEST: u32 = 10;
-/// The longest added latency for which timeouts are extended. A longer one counts as a hang.
+/// The longest injected delay of a sync or round trip for which timeouts are extended. A longer
+/// delay counts as a hang.
 const STEP_MAX: Duration = Duration::from_secs(3);
 
 /// Which hosts are up and can reach each other, starting at the time `since`.

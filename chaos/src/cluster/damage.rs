@@ -12,7 +12,8 @@ pub(super) struct Damage {
 
 #[derive(Debug)]
 pub(crate) enum DamageKind {
-    /// Damage that this step of the undo journal reverts.
+    /// Damage to files that the `Undo` action reverts. The number is that action's id in the undo
+    /// journal.
     Journalled(u64, Undo),
     /// The node's data was moved to this path, and a small disk may be mounted in its place. The
     /// node has not been started since.

@@ -32,8 +32,8 @@ const FREE_DISK_BYTES: u64 = 24 << 20;
 const FILLER: &str = "somebody-else's";
 
 impl Cluster {
-    /// Damages the files of a node that is down, and starts it. What is to be undone, also after an
-    /// error, is added to `damages`.
+    /// Damages the files of the stopped node `at` as `fault` says, and starts the node. Each change
+    /// that must be undone is added to `damages`, even if this fails.
     pub(super) fn damage(
         &mut self,
         id: u64,
@@ -161,8 +161,8 @@ impl Cluster {
         running.ok_or_else(|| Exit::Inconclusive.with_message("no node is running"))
     }
 
-    /// Deletes the directory of a node that is down, and makes one for a new member of its name.
-    /// `member` is the running node through which it joins.
+    /// Deletes the data directory of the stopped node `at`, and initialises it as a new member with
+    /// the same name. `member` is the running node through which it joins.
     pub(super) fn rejoin(
         &mut self,
         at: usize,
@@ -200,7 +200,8 @@ impl Cluster {
         self.nodes[at].join(&self.processes, &self.network.hosts()[at], member)
     }
 
-    /// Undoes the damage. The node is down afterwards.
+    /// Kills a damaged node and undoes `damage`, by restoring its files or by making it a new
+    /// member. The node is not restarted.
     pub(super) fn put_back(&mut self, damage: &Damage) -> Result<(), Failure> {
         let name = self.nodes[damage.node].name.clone();
         let cannot = |what| failure_of(&name, what);
@@ -296,7 +297,8 @@ fn is_mounted(dir: &Path) -> io::Result<bool> {
     }
 }
 
-/// Checks that a path is free, so that nothing else can be taken for the file that we move there.
+/// Returns `path`, or an error if it exists. An existing file could later be mistaken for the one
+/// that a fault moves there.
 fn ensure_absent(path: PathBuf) -> io::Result<PathBuf> {
     if path.symlink_metadata().is_ok() {
         return Err(io::Error::new(

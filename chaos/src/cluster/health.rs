@@ -18,10 +18,11 @@ use crate::host::namespaces::NetNs;
 use crate::host::processes::Processes;
 use crate::system::{DeployedNode, Deployment, Script};
 
-/// The time limit of the commands `probe` and `leader`.
+/// The time limit of the shell commands that ask a node of another system whether it is ready
+/// (`probe`) and whether it leads (`leader`).
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The extra time for the remaining nodes once the first has said whether it leads. They get as
-/// long again as the first took, plus this. Waiting longer would let a paused node hide a new
+/// The extra wait for slow nodes when all nodes are asked whether they lead. The deadline is twice
+/// the time of the first answer, plus this. Waiting longer would let a paused node hide a new
 /// leader for seconds.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(500);
 /// The maximum number of bytes that are read from a command's output.
@@ -57,7 +58,8 @@ pub(crate) enum Monitor {
     Other(Runner),
 }
 
-/// Starts the commands of a system file.
+/// Runs the shell commands that control a system other than kvraft, as the file of `--system`
+/// defines them.
 #[derive(Clone)]
 pub(crate) struct Runner {
     pub(crate) deployment: Arc<Deployment>,
@@ -98,8 +100,8 @@ impl Monitor {
     }
 }
 
-/// Creates a client for status requests. An old client is not reused, because `recover` may have
-/// made a new cluster, which would refuse it.
+/// Creates a new client for status requests. Clients are not reused, because the fault `recover`
+/// may have created a new cluster, which refuses clients of the old one.
 fn driver(endpoints: &[String], slowdown: &Slowdown) -> Result<Driver, Failure> {
     let timeout = slowdown.extend(super::STATUS_TIMEOUT);
     Driver::new(endpoints, Options::default().with_timeout(timeout)).map_err(cannot_ask)
@@ -160,7 +162,8 @@ impl Health {
 }
 
 impl Runner {
-    /// Runs a script for all nodes at once, on the host of this thread.
+    /// Runs `script` once per node, in parallel and in this thread's network namespace. Returns the
+    /// output or the error for each node.
     fn ask_all(&self, script: &Script, straggler_wait: Duration) -> Vec<Result<String, String>> {
         let start = |node| {
             Job::start(&self.processes, &NetNs::current()?, self.deployment.command(script, node))

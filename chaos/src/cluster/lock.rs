@@ -13,7 +13,7 @@ const LOCK: &str = "lock";
 /// The interval between two attempts to take the lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Holds the lock until it is dropped.
+/// An exclusive file lock on a cluster's directory, which is released when this is dropped.
 pub(crate) struct Lock(#[expect(dead_code, reason = "held, not used")] Flock<File>);
 
 /// Locks a cluster's directory, or returns `None` if another process holds the lock for all of

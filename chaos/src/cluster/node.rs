@@ -24,7 +24,8 @@ use crate::system::Deployment;
 const CLIENT_PORT: u16 = 7117;
 const PEER_PORT: u16 = 7217;
 const HTTP_PORT: u16 = 7317;
-/// The time limit of the commands `prepare` and `setup`.
+/// The time limit of the shell commands that initialise a node (`prepare`) or a cluster (`setup`)
+/// of a system other than kvraft.
 pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node may take to exit after SIGTERM.
 const END_WAIT: Duration = Duration::from_secs(5);
@@ -38,12 +39,13 @@ const RUN_ARGS: [&str; 2] = ["--max-log-bytes", "16MiB"];
 /// The arguments of `kvnode run` for a log so short that a few seconds of writes fill it.
 const SHORT_LOG: [&str; 2] = ["--max-log-bytes", "256KiB"];
 
-/// A member of the cluster: a [`launcher::Node`] with a pid file, which is kept up to date by all
-/// that starts or ends the process.
+/// A member of the cluster: a [`launcher::Node`] with a pid file, which is updated whenever the
+/// process starts or exits.
 #[derive(Debug)]
 pub(crate) struct Node {
     node: launcher::Node,
-    /// The program for the node's next start, if there are two versions.
+    /// The version of `kvnode` that the node switches to at its next start, if the run alternates
+    /// between two versions.
     other_kvnode: Option<PathBuf>,
     /// The file for the node's trace of applied entries, if wanted. It is outside the data
     /// directory, where no fault changes it.
@@ -52,15 +54,17 @@ pub(crate) struct Node {
     pid_file: PathBuf,
     mark: String,
     down_since: Option<Instant>,
-    /// More arguments of `kvnode run`, after a move to another address.
+    /// The extra arguments of `kvnode run` that set the node's new peer address after the fault
+    /// `move`.
     peer_args: Vec<String>,
     /// The node's HTTP address as `HOST:PORT`, or `None` if it is not a kvnode.
     pub(crate) http_addr: Option<String>,
-    /// The other system that the node belongs to, and its index there, or `None` for a kvnode.
+    /// The third-party system, such as etcd, that this node runs, and the node's index in it. It is
+    /// `None` for a kvnode.
     deployment: Option<(Arc<Deployment>, usize)>,
     /// All processes on the node's host, which are killed and paused together.
     pub(super) processes: HostProcesses,
-    /// The clock for the node's next start.
+    /// The real or skewed clock that the node's process gets at its next start.
     pub(super) clock: Clock,
 }
 

@@ -25,7 +25,7 @@ pub(super) fn rule(chain: &str, from: IpAddr, to: IpAddr, fault: LinkFault) -> U
     Undo::DropRule { chain: chain.to_owned(), rule: words, comment }
 }
 
-/// Inserts the rule before all others.
+/// Inserts the firewall rule that `step` describes at the top of its iptables chain.
 pub(super) fn add(step: &Undo) -> Result<(), Failure> {
     let Undo::DropRule { chain, rule, .. } = step else { return Ok(()) };
     iptables("-I", chain, rule)
@@ -33,7 +33,8 @@ pub(super) fn add(step: &Undo) -> Result<(), Failure> {
         .map_err(|error| Exit::Unsupported.with_message(format!("this host's firewall: {error}")))
 }
 
-/// Removes the rule, if it exists; returns its effect.
+/// Removes a firewall rule if it exists, and returns the number of packets that it has matched as
+/// an `Effect`.
 pub(super) fn remove(chain: &str, rule: &[String], comment: &str) -> Result<Effect, Failure> {
     let cannot =
         |error: std::io::Error| Exit::Io.with_message(format!("this host's firewall: {error}"));

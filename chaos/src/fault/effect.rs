@@ -56,7 +56,8 @@ pub(crate) struct Effect {
     /// Syncs that were delayed, according to strace.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) syncs_delayed: u64,
-    /// The sum of the absolute errors of the skewed clocks when the fault ended.
+    /// How far the skewed clocks were from the real time when the fault ended, summed over the
+    /// nodes.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) skewed_ms: u64,
 }

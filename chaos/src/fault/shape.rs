@@ -14,11 +14,11 @@ pub(crate) enum Shape {
     Isolate(Target),
     /// A random majority is separated from the minority.
     Halves,
-    /// Every node reaches a majority, and no two nodes the same one: each reaches only its
-    /// neighbours in a ring. The names give the order; without them it is random.
+    /// Each node reaches only its nearest neighbours in a ring, so that every node sees a different
+    /// majority. The list has the node names in ring order, or is empty for a random order.
     Ring(Vec<String>),
-    /// Two groups, and one node that reaches both. It is the middle one of the names; without them,
-    /// a follower.
+    /// Two groups are cut off from each other, but one bridge node reaches both. The list names all
+    /// nodes with the bridge in the middle. If it is empty, a random follower is the bridge.
     Bridge(Vec<String>),
     /// Clients cannot reach these nodes; the nodes reach each other.
     Clients(Target),
@@ -55,7 +55,8 @@ impl fmt::Display for Shape {
     }
 }
 
-/// Returns the numbers of all nodes in the order of `given`, or in a random one if that is empty.
+/// Returns the indexes of `nodes`, ordered like the names in `given`, or shuffled if `given` is
+/// empty.
 pub(crate) fn order(
     given: &[String],
     nodes: &[String],
@@ -112,8 +113,9 @@ pub(crate) fn bridge(order: &[usize]) -> Vec<(usize, usize)> {
         .collect()
 }
 
-/// Moves the leader, if there is one, away from the middle. A leader in the middle would reach all
-/// nodes, and since followers send little to each other, the partition would have no effect.
+/// Moves the leader out of the middle of `order`, which is the node that reaches both sides of a
+/// bridge partition. Followers send little to each other, so with the leader there the partition
+/// would have no effect.
 pub(crate) fn move_leader_aside(order: &mut [usize], leader: Option<usize>) {
     let middle = order.len() / 2;
     if leader.is_some() && order.get(middle).copied() == leader {

@@ -20,14 +20,15 @@ const BRIDGE: &str = "kvbr";
 /// The iptables backend of the network, with the policies and counters of all links.
 #[derive(Debug)]
 pub(crate) struct Bridge {
-    /// The policy of each link that has a fault, by sending and receiving host.
+    /// The faults of each faulty link, keyed by the indexes of its sending and its receiving host.
     policies: BTreeMap<(usize, usize), Policy>,
-    /// The counters of rules that have been removed.
+    /// The packet counts of each link that were saved from iptables rules before those were
+    /// replaced.
     counted: BTreeMap<(usize, usize), Counters>,
 }
 
 impl Bridge {
-    /// Creates the switch in the namespace of the calling thread, which gets this address.
+    /// Creates a Linux bridge device with `address` in the network namespace of the calling thread.
     pub(crate) fn make(address: Ipv4Addr) -> io::Result<()> {
         programs::ip(&format!(
             "link set lo up\nlink add {BRIDGE} type bridge\naddr add {address}/24 dev \

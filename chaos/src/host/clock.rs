@@ -71,9 +71,11 @@ pub(crate) fn check_process(pid: i32) -> io::Result<()> {
 
 /// Fails if the file of a program shows that libfaketime does not work for it.
 pub(crate) fn check_program(program: &Path) -> io::Result<()> {
-    /// The type and the owner of the ELF note with the id of a Go build.
+    /// The bytes by which a Go program is recognised: the type and owner fields of the ELF note
+    /// with its build id.
     const GO_NOTE: &[u8] = b"\x04\0\0\0Go\0\0";
-    /// The bytes that are searched. ELF notes and the loader's path are near the start of a file.
+    /// The number of bytes that are read from an executable to tell whether libfaketime works for
+    /// it. ELF notes and the loader's path are near the start of a file.
     const HEAD_LEN: u64 = 8192;
     let Ok(file) = File::open(program) else { return Ok(()) }; // its process may have ended
     let mut head = Vec::new();

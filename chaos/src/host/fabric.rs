@@ -41,7 +41,8 @@ impl Fabric {
         Ok(Fabric { links })
     }
 
-    /// Sets the policies of links.
+    /// Replaces the faults (loss, delay and so on) of the links in `changes`, all at the same
+    /// instant.
     pub(crate) fn set(&self, changes: &[LinkChange]) {
         let mut links = self.links.lock();
         let now = Instant::now();

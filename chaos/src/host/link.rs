@@ -40,7 +40,8 @@ pub(crate) const REORDER_HOLD: Duration = Duration::from_millis(20);
 pub(crate) const RATE_QUEUE: Duration = Duration::from_millis(500);
 
 impl Policy {
-    /// Combines two policies.
+    /// Returns the policy of a link that has the faults of both: delays add up, probabilities
+    /// compound, and the lower bandwidth applies.
     pub(crate) fn and(self, other: Policy) -> Policy {
         // The second share applies to the packets that the first has left.
         let either = |a: f64, b: f64| 1.0 - (1.0 - a) * (1.0 - b);

@@ -123,7 +123,8 @@ impl Network {
         self.hosts.iter().position(|host| host.name == name)
     }
 
-    /// Sets the policies of links.
+    /// Replaces the policies of the links in `changes`, which say how packets are dropped or
+    /// delayed.
     ///
     /// # Errors
     ///

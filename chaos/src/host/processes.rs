@@ -48,7 +48,8 @@ pub(crate) struct Processes {
 }
 
 impl Processes {
-    /// Creates the pid namespace and its holder, which has this mark in its environment.
+    /// Creates a pid namespace and starts its first process, which keeps the namespace alive.
+    /// `mark` is put into that process's environment to identify the run.
     pub(crate) fn begin(mark: &str) -> Result<Processes, Failure> {
         let (requests, inbox) = channel::<SpawnRequest>();
         let (tell, told) = channel();

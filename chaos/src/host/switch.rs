@@ -12,7 +12,8 @@ use super::packet;
 use super::transit::{ImmediateAction, Links};
 use super::tun::Tun;
 
-/// The longest wait between two checks whether the thread must end.
+/// The longest time that the forwarding thread waits for packets before it checks whether it must
+/// exit.
 const IDLE: Duration = Duration::from_millis(200);
 /// The maximum number of packets that are read from one host before the others are served.
 const BURST: usize = 32;
@@ -29,7 +30,7 @@ impl Switch {
         Switch { tuns, buffer: vec![0; PACKET_LEN_MAX] }
     }
 
-    /// Forwards packets until the links are dropped.
+    /// Forwards packets between the hosts until the owner of `watched` drops it.
     pub(super) fn work(&mut self, watched: &Weak<Mutex<Links>>) {
         let mut timeout = Duration::ZERO;
         loop {

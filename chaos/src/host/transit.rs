@@ -27,9 +27,10 @@ pub(super) struct Links {
 struct Link {
     policy: Policy,
     counters: Counters,
-    /// The arrival time of the last packet that is not reordered: later packets arrive after it.
+    /// The scheduled arrival of the newest packet that is delivered in order. Later packets are not
+    /// scheduled before it, so that jitter reorders nothing.
     last_due: Instant,
-    /// When a slow link has transmitted all queued packets.
+    /// The time at which a rate-limited link will have transmitted all its queued packets.
     sent_at: Instant,
     /// The number of packets in transit on this link.
     in_transit: usize,
@@ -67,8 +68,8 @@ impl Links {
         from * self.addresses.len() + to
     }
 
-    /// Sets the policy of a link. Packets that wait only because of the old policy are released,
-    /// and so are those behind them.
+    /// Replaces the faults of the link from `from` to `to`. If the link gets faster, packets in
+    /// transit wait no longer than its new delay.
     pub(super) fn set(&mut self, from: usize, to: usize, policy: Policy, now: Instant) {
         let at = self.at(from, to);
         let link = &mut self.all[at];
@@ -102,8 +103,8 @@ impl Links {
         counters
     }
 
-    /// Accepts a packet from a host. Returns the immediate action: nothing, if the packet is
-    /// dropped or has to wait.
+    /// Applies a link's faults to a packet that host `from` has sent, and returns what the caller
+    /// must do with it now. That is `Nothing` if the packet was dropped or queued for later.
     pub(super) fn accept(
         &mut self,
         from: usize,
@@ -293,7 +294,8 @@ mod tests {
         assert_eq!(counters.passed, 200);
     }
 
-    /// Returns the first bytes of the packets that have arrived by then, in order.
+    /// Takes all packets that are due at `now`, and returns the first byte of each, in order of
+    /// arrival.
     fn landed(links: &mut Links, now: Instant) -> Vec<u8> {
         std::iter::from_fn(|| links.land(now)).map(|flight| flight.packet[0]).collect()
     }
@@ -366,8 +368,8 @@ mod tests {
         assert_eq!((counters.cut, counters.delayed_us), (1, 10_000));
     }
 
-    /// Returns the arrival order of packets that are sent a millisecond apart, and the counter of
-    /// overtaken ones.
+    /// Sends `count` packets a millisecond apart over a link that reorders the fraction `part`.
+    /// Returns their numbers in order of arrival, and how many were counted as reordered.
     fn order(part: f64, count: u8) -> (Vec<u8>, u64) {
         let (mut links, start) = links(Policy { reorder: part, ..Policy::default() });
         let mut order = Vec::new();

@@ -80,8 +80,9 @@ struct Schedule {
 }
 
 impl Schedule {
-    /// Adds a call, and returns how long its caller must wait. A write returns at once, as it does
-    /// with a page cache, and the next sync or read waits for it.
+    /// Queues a read, write or sync on the emulated disk, and returns how long its caller must
+    /// wait. A write returns at once, as it does with a page cache, and the next sync or read waits
+    /// for it.
     fn add(&mut self, call: DiskCall, bytes: u64, now: Instant) -> Duration {
         let takes = match call {
             DiskCall::Sync => self.volume.sync,

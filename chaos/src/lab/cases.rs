@@ -8,7 +8,7 @@ const COURSES: [&str; 4] = ["2024", "2025", "6.824", "tinykv"];
 /// The number of similar names that are suggested for an unknown one.
 const SUGGESTIONS: usize = 3;
 
-/// A test case of a teaching lab, which is one row of the table.
+/// A test case of a Raft course such as MIT 6.5840, read from one row of `tests/lab-cases.tsv`.
 pub(super) struct Case {
     pub(super) id: &'static str,
     pub(super) course: &'static str,
@@ -16,7 +16,8 @@ pub(super) struct Case {
     /// The name of the test in its course.
     pub(super) name: &'static str,
     pub(super) about: &'static str,
-    /// The tier and the name of each kvraft test that covers the case.
+    /// The kvraft tests that cover this lab case, each as its kind (such as simulated or on real
+    /// nodes) and its name.
     tests: Vec<(&'static str, &'static str)>,
     /// The settings and faults with which the case runs on real nodes, if it does.
     pub(super) scenario: Option<&'static str>,
@@ -34,8 +35,8 @@ pub(super) fn all() -> Vec<Case> {
     TABLE.lines().skip(1).map(case).collect()
 }
 
-/// Returns the cases that `name` stands for, and the qualified names under which other courses use
-/// it for other cases.
+/// Returns the lab cases that `name` selects. If other courses use the same name for different
+/// cases, their qualified names, such as `tinykv/3A`, are returned too.
 ///
 /// # Errors
 ///

@@ -9,9 +9,9 @@ use super::cases::Case;
 /// The default settings of a lab scenario. The timeout is long because the labs let a request retry
 /// for as long as a whole case may take.
 const DEFAULTS: &str = "nodes=5 rate=1000 timeout='120s' faults=[]";
-/// The settings for cases with snapshots. They match the labs' `maxraftstate` of 1000 bytes, of
-/// which a log may reach eight times. The history of keys is turned off, because it would be most
-/// of each snapshot.
+/// The settings for cases with snapshots. As in the MIT labs, a snapshot is due at 1000 bytes of
+/// log (`maxraftstate`), and the log may grow to eight times that size. The history of keys is
+/// turned off, because it would be most of each snapshot.
 const SNAPSHOTS: &str =
     "node_args=['--max-log-bytes','1000'] max_bytes.log=8000 max_bytes.history=0";
 const NO_SNAPSHOTS: &str = "node_args=['--max-log-bytes','-1'] max_bytes.snapshot=0";
@@ -61,8 +61,8 @@ pub(super) fn file(case: &Case, is_short: bool) -> String {
     text
 }
 
-/// Returns the faults that a word adds to each round, one after the other, and the milliseconds of
-/// each.
+/// Translates a keyword of `tests/lab-cases.tsv`, such as `partitions`, into the sequence of faults
+/// for one round of the test, and the duration of each in milliseconds.
 fn faults(word: &str, nodes: &str) -> (&'static [&'static str], u64) {
     const HALVES: &str = "partition halves";
     match (word, nodes) {

@@ -115,8 +115,8 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
     Ok(Exit::Passed)
 }
 
-/// Returns whether this is the name of a runtime file of a cluster: its socket, its process id,
-/// those of its nodes.
+/// Returns whether `name` is a file that only a running cluster needs: the control socket, or the
+/// pid file of chaos or of a node.
 fn is_runtime_file(name: &str) -> bool {
     let node = name.strip_prefix('n').and_then(|rest| rest.strip_suffix(".pid"));
     name == SOCKET
@@ -126,15 +126,15 @@ fn is_runtime_file(name: &str) -> bool {
         })
 }
 
-/// Returns whether a supervisor is running. A killed one may still exist for a moment, but does not
-/// answer.
+/// Returns whether the supervisor, the background process of `chaos up`, answers on its socket in
+/// `dir`. A killed one may still exist for a moment, but does not answer.
 fn answers(dir: &Path) -> bool {
     Connection::to(dir)
         .and_then(|mut connection| connection.ask(&Request::Host { name: "chaos".into() }))
         .is_ok()
 }
 
-/// Kills the supervisor, if there is one.
+/// Kills the background process of `chaos up` that owns the cluster in `dir`, if there is one.
 fn kill_supervisor(dir: &Path) -> Result<(), Failure> {
     if lock::take(dir, Duration::ZERO).is_ok_and(|lock| lock.is_some()) {
         return Ok(());
@@ -162,7 +162,8 @@ fn kill_supervisor(dir: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Kills all processes with this mark until none is left; returns how many there were.
+/// Kills all processes whose environment variable `CHAOS_RUN` equals `mark`, until none is left;
+/// returns how many there were.
 fn end_marked(mark: &str, deadline: Instant) -> Result<usize, Failure> {
     let wanted = format!("{MARK}={mark}");
     let mut seen = std::collections::BTreeSet::new();

@@ -118,7 +118,8 @@ impl Connection {
     }
 }
 
-/// Decodes a reply.
+/// Parses a JSON line from the cluster's supervisor process into the result or the failure that it
+/// reports.
 pub(super) fn parse(line: &str) -> Result<Value, Failure> {
     let reply: Reply = serde_json::from_str(line)
         .map_err(|_| Exit::Io.with_message("the supervisor has ended; its log is chaos.log"))?;

@@ -19,7 +19,8 @@ use crate::cluster::{Cluster, Options};
 use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
 
-/// The interval between two checks of the nodes.
+/// The interval at which the supervisor looks for nodes that have exited and faults that are due to
+/// be healed.
 const TURN_MS: u8 = 10;
 /// How long a command may take to send its request after it has connected: the machine may be busy.
 const REQUEST_WAIT: Duration = Duration::from_secs(10);

@@ -15,8 +15,8 @@ pub(crate) fn render(template: &str, values: &serde_json::Value) -> Result<Strin
     page.map_err(|error| Exit::Internal.with_message(error))
 }
 
-/// Returns the markup that plays a `sim::Playback`. Only a page with the value `player` may run
-/// scripts.
+/// Returns the HTML and the script of an interactive animation of a simulated run, given as a
+/// `sim::Playback`. Scripts run only on a page that gets this as its template value `player`.
 pub(crate) fn player(playback: &serde_json::Value) -> String {
     // Without a `<`, no text can end the script.
     let json = playback.to_string().replace('<', "\\u003c");

@@ -27,7 +27,8 @@ pub(super) struct Impact {
     write_gap: String,
     write_gap_ns: u64,
     read_gap: String,
-    /// The leader before the fault, and those after it. `-` is a time without one.
+    /// The sequence of leaders from the start of the fault through the recovery from it. `-` is a
+    /// time without one.
     leaders: Vec<String>,
 }
 

@@ -11,7 +11,7 @@ use super::timeline::{End, Timeline, latencies, percentile};
 const SIZE: (u32, u32) = (1000, 170);
 const LEFT: u32 = 70;
 const RIGHT: u32 = 20;
-/// The number of points in a plot. Each gets five pixels.
+/// The number of equal intervals into which a plot's time axis is divided. Each gets five pixels.
 const BUCKETS: u64 = 182;
 
 // Readable on a light and on a dark ground.
@@ -24,7 +24,7 @@ type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<RangedCoordf64
 
 /// The latencies in one time bucket, as decimal logarithms of nanoseconds.
 struct Point {
-    /// The index of the bucket.
+    /// The index of this point's interval on the time axis.
     at: f64,
     median: f64,
     p99: f64,

@@ -10,10 +10,11 @@ use super::html::{Bar, lanes};
 use super::records::Records;
 use super::timeline::Timeline;
 
-/// The number of operations that the picture of a violation shows besides those of the proof.
+/// The number of nearby operations that the diagram of a linearizability violation shows as
+/// context, besides those that prove it.
 const NEIGHBOURS: usize = 8;
-/// The width that is reserved for the label of an operation of the proof, relative to the steps
-/// between other events.
+/// The horizontal space for the label of a violating operation in the diagram, as a multiple of the
+/// usual distance between two events.
 const TEXT_STEPS: f64 = 9.0;
 
 pub(super) fn of(
@@ -51,8 +52,8 @@ pub(super) fn of(
     })
 }
 
-/// Returns the indexes of the operations to draw: those of the proof, and their nearest neighbours
-/// in time, preferably on the same key.
+/// Returns the indexes of the operations to draw: those that prove the violation, and their nearest
+/// neighbours in time, preferably on the same key.
 fn shown(violation: &Violation, ops: &[Op]) -> BTreeSet<usize> {
     let mut shown = BTreeSet::from_iter(violation.ops.iter().copied());
     for centre in violation.ops.iter().map(|id| ops[*id].call_ns) {

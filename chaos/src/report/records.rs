@@ -19,11 +19,12 @@ pub(crate) struct Records {
     /// The run's faults, ordered by start time.
     pub(crate) faults: Vec<FaultSpan>,
     pub(crate) leaders: Vec<Leadership>,
-    /// The data for the player, which only a simulated run has.
+    /// The data for the report's step-by-step animation of the nodes, which only a simulated run
+    /// has.
     pub(crate) playback: Option<serde_json::Value>,
 }
 
-/// The part of `run.json` that the page shows.
+/// A run's title and settings, as read from `run.json` for the HTML report.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Description {
     pub(crate) title: Option<String>,
@@ -33,7 +34,7 @@ pub(crate) struct Description {
     pub(super) scenario: Option<serde_json::Map<String, serde_json::Value>>,
 }
 
-/// The part of `result.json` that the page shows.
+/// A run's verdict and the reasons for it, as read from `result.json` for the HTML report.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Conclusion {
     pub(crate) verdict: String,

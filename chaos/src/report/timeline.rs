@@ -26,7 +26,7 @@ pub(super) enum Access {
     Write,
 }
 
-/// One operation, as plots and tables need it.
+/// The time, latency and outcome of one client operation, for the report's plots and tables.
 pub(super) struct Sample {
     /// When the operation returned, or when it was called if it never returned.
     at_ns: u64,
@@ -42,7 +42,8 @@ pub(super) struct Sample {
 
 pub(super) struct Timeline {
     pub(super) calls: Vec<Sample>,
-    /// The left end of the time axis: 0, unless the clock of the recording began long before.
+    /// The timestamp at the left end of the time axis. It is 0, or that of the first operation if
+    /// more than half of the axis would be empty and there are no faults.
     from_ns: u64,
     /// The length of the time axis, at least 1.
     pub(super) len_ns: u64,

@@ -28,7 +28,7 @@ struct WriteId {
 /// The writes that the nodes have applied, according to their traces.
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
-    /// The position of each write that ran.
+    /// The log index at which each write took effect.
     ran: HashMap<WriteId, u64>,
     /// The violations that the traces show.
     pub(crate) wrong: Vec<String>,
@@ -71,7 +71,7 @@ enum TracedOutcome {
     Else,
 }
 
-/// The parts of an entry that must be equal on all nodes.
+/// The parts of an applied log entry that must be equal on all nodes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Entry {
     term: u64,
@@ -161,7 +161,8 @@ impl Applied {
         }
     }
 
-    /// Adds positions to writes of unknown outcome that ran; returns their number.
+    /// Sets the log position of each write in `ops` whose client got no definite reply but which a
+    /// node has applied. Returns the number of such writes.
     pub(crate) fn place(&self, ops: &mut [Op]) -> usize {
         let mut placed = 0;
         for op in ops.iter_mut().filter(|op| op.outcome == Outcome::Unknown) {

@@ -91,7 +91,8 @@ impl Artifacts {
         written.map_err(|error| cannot_write(&self.dir.join(RECORDING), &error))
     }
 
-    /// Rewrites the whole recording after positions were added.
+    /// Replaces `history.jsonl` by `ops`, for when log positions were added to operations that are
+    /// already in the file.
     pub(crate) fn rewrite(&mut self, ops: &[Op]) -> Result<(), Failure> {
         let fresh = self.dir.join(".history.jsonl");
         let place = self.dir.join(RECORDING);

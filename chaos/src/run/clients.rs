@@ -36,7 +36,8 @@ use super::workload::{NextCall, Rotation, Script, Workload, has_cache, is_stale}
 #[derive(Clone)]
 pub(crate) struct ClientOptions {
     pub(crate) workload: Workload,
-    /// The client programs of a system file, or `None` if the clients are kvraft's clerks.
+    /// The external client programs of the system under test (`--system`), or `None` if kvraft's
+    /// client library is used.
     pub(crate) programs: Option<Programs>,
     /// The checker to which the clients of the workload `kubernetes` report.
     #[cfg(feature = "kubernetes")]
@@ -50,7 +51,7 @@ pub(crate) struct ClientOptions {
     /// The time limit of a request, including retries.
     pub(crate) timeout: Duration,
     pub(crate) seed: u64,
-    /// The origin of the recording's clock.
+    /// The instant from which the timestamps of recorded operations are counted.
     pub(crate) start: Instant,
     /// Moves a client's thread to its host before it opens a socket.
     pub(crate) enter: Arc<dyn Fn(usize) -> io::Result<()> + Send + Sync>,
@@ -72,7 +73,8 @@ const SETTLE_TRIES_MAX: usize = 3;
 pub(crate) struct Clients {
     threads: Vec<JoinHandle<()>>,
     stop: Arc<AtomicBool>,
-    /// The number of writes of unknown outcome that another client has settled.
+    /// The number of writes whose outcome was unknown until a new client resent them and got their
+    /// result.
     settled: Arc<AtomicU64>,
     ops: Receiver<Result<Op, String>>,
     /// The clients' lease, lock and watch events, which are not part of the recording.
@@ -83,7 +85,8 @@ pub(crate) struct Clients {
 pub(crate) struct StoppedClients {
     /// The finished operations that `Clients::take` has not returned.
     pub(crate) last_ops: Vec<Op>,
-    /// The number of writes of unknown outcome that were resumed successfully.
+    /// The number of writes whose outcome was unknown until a new client resent them and got their
+    /// result.
     pub(crate) settled: u64,
     pub(crate) events: Vec<Event>,
 }
@@ -163,7 +166,8 @@ impl Clients {
 struct Client {
     script: Script,
     number: usize,
-    /// Counts the identities of this client: it gets a new one after each unknown outcome.
+    /// The suffix of this client's name in the recording, such as 2 in `c1.2`. It rises after a
+    /// request of unknown outcome, which stays pending under the old name.
     incarnation: u64,
     rng: Rng,
     options: ClientOptions,
@@ -176,7 +180,8 @@ struct Client {
     unsettled: Vec<Unsettled>,
 }
 
-/// A write of unknown outcome that will be settled later.
+/// A write of unknown outcome that will be resent later, with its resume token, to learn its
+/// result.
 struct Unsettled {
     op: Op,
     request: Request,
@@ -243,7 +248,8 @@ impl Client {
         Ok(())
     }
 
-    /// Sends the script's requests through a clerk until the run is over.
+    /// Sends the workload's generated requests with kvraft's client library, and records their
+    /// results, until the run is over.
     fn follow_script(&mut self) -> Result<(), String> {
         let mut clerk = self.clerk()?;
         let mut knows_cluster = false;
@@ -281,7 +287,8 @@ impl Client {
         Ok(())
     }
 
-    /// Sends the requests through the client program of a system file.
+    /// Sends the workload's requests through the external client program of the system under test,
+    /// until the run is over.
     fn drive(&mut self, mut program: Program) -> Result<(), String> {
         while self.wait_until_due() {
             let op = program.perform(&self.name(), self.script.next().call);
@@ -309,8 +316,9 @@ impl Client {
         !self.is_over()
     }
 
-    /// Returns a clerk with a new identity: a new session, and another order of the nodes. Every
-    /// fourth client cannot reach the present leader, and in the workload `large` none can.
+    /// Creates a kvraft client with a new session and shuffled endpoints. Every fourth client, and
+    /// each one in the workload `large`, is made to avoid the current leader, so that its requests
+    /// go through followers.
     fn clerk(&mut self) -> Result<Clerk, String> {
         let mut endpoints = self.options.endpoints.clone();
         self.rng.shuffle(&mut endpoints);
@@ -326,7 +334,8 @@ impl Client {
         Clerk::new(endpoints, options).map_err(|error: ClerkError| error.to_string())
     }
 
-    /// Records a finished request, or keeps a write of unknown outcome in order to settle it later.
+    /// Records a finished request, or keeps a write of unknown outcome in order to resend it later
+    /// and learn its result.
     fn record(&mut self, mut op: Op, request: Request, ended: Ended) -> Result<(), String> {
         if let Some(error) = ended.local {
             return Err(error);

@@ -211,7 +211,8 @@ messages! {
 }
 
 impl Compare {
-    /// The `target` that compares `mod_revision`.
+    /// The value of `Compare::target` that makes etcd compare the revision at which a key was last
+    /// modified.
     pub(super) const MOD: i32 = 2;
 }
 

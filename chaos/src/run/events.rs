@@ -13,11 +13,12 @@ pub(crate) const VIOLATIONS_MAX: usize = 10;
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Event {
     pub(crate) client: usize,
-    /// When the request began. It is `None` if the answer may show an older state.
+    /// When the request was sent, or `None` if its result is allowed to be stale, as that of a
+    /// watch is.
     pub(crate) call_ns: Option<u64>,
     pub(crate) return_ns: u64,
-    /// The position of the answer. It is `None` if it had none, or there was no answer, and a write
-    /// may have happened.
+    /// The log position in the reply. It is `None` if the reply has none, or if no reply came, in
+    /// which case a write may still have taken effect.
     pub(crate) position: Option<u64>,
     #[serde(flatten)]
     pub(crate) what: EventKind,
@@ -26,7 +27,7 @@ pub(crate) struct Event {
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
 pub(crate) enum EventKind {
-    /// A lease was granted. The event's position is the id of the lease.
+    /// A lease was granted. The event's log position is the id of the lease.
     Grant {
         ttl_ms: u64,
     },
@@ -46,7 +47,7 @@ pub(crate) enum EventKind {
         value: String,
         lease: u64,
     },
-    /// A key was put with a lease of its own. The event's position is the id of that lease.
+    /// A key was put with a lease of its own. The event's log position is the id of that lease.
     PutWithTtl {
         key: String,
         value: String,
@@ -62,7 +63,8 @@ pub(crate) enum EventKind {
         since: u64,
         changes: Vec<KeyState>,
     },
-    /// A step in the life of the claim that has this fencing token.
+    /// A client requested, got, renewed, used or released a lock. The fencing token identifies its
+    /// place in the lock's queue.
     Lock {
         lock: String,
         token: u64,
@@ -70,12 +72,12 @@ pub(crate) enum EventKind {
     },
 }
 
-/// What happened to a claim of a lock.
+/// A step in a client's use of a lock, from joining the lock's queue to releasing it.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum LockStep {
-    /// The client has claimed the lock, and `held` says whether it got it at once. The claim must
-    /// not expire before `until_ns`.
+    /// The client has joined the lock's queue, and `held` says whether it got the lock at once. Its
+    /// place must not expire before `until_ns`.
     Claim {
         shared: bool,
         held: bool,
@@ -86,12 +88,13 @@ pub(crate) enum LockStep {
     },
     /// The client has waited, and holds the lock now.
     Hold,
-    /// A write that checks the token, and is refused if the claim does not hold the lock.
+    /// A write that is guarded by the client's fencing token, and is refused unless that token
+    /// holds the lock.
     Write {
         is_refused: bool,
     },
-    /// The client has tried to release its claim. `existed` says whether the claim was still there,
-    /// and is `None` without a definite reply.
+    /// The client has tried to release the lock or to leave its queue. `existed` says whether it
+    /// still had a place there, and is `None` without a definite reply.
     Release {
         existed: Option<bool>,
     },
@@ -159,18 +162,19 @@ impl fmt::Display for Event {
     }
 }
 
-/// A log position, and the event that shows what the state was there.
+/// A log position, with the client event that is the evidence for the store's state at that
+/// position.
 #[derive(Clone, Copy)]
 pub(crate) struct Observation<'e> {
     pub(crate) position: u64,
     pub(crate) event: &'e Event,
 }
 
-/// An index that gives the latest time at which a log entry can have been applied. That is when any
-/// client first received its position or a higher one.
+/// A lookup table from a log position to the first reply in which any client saw that position or a
+/// higher one. The entry must have been applied by the time of that reply.
 pub(crate) struct Known<'e> {
-    /// The reported positions in ascending order, each with the earliest event that has this or a
-    /// higher position.
+    /// The log positions that clients have seen, in ascending order, each with the earliest event
+    /// that has this or a higher position.
     events: Vec<Observation<'e>>,
 }
 
@@ -189,14 +193,14 @@ impl<'e> Known<'e> {
         Known { events }
     }
 
-    /// Returns the first event that shows that the entry at this position was applied.
+    /// Returns the earliest client event that proves that the log entry at `position` was applied.
     pub(crate) fn first(&self, position: u64) -> &'e Event {
         self.events[self.events.partition_point(|seen| seen.position < position)].event
     }
 }
 
-/// Describes the first reply whose position is older than one that any client knew when the request
-/// was sent, if there is such a reply.
+/// Describes the first stale reply, if there is one. A reply is stale if its log position is lower
+/// than one that some client had seen before the request was sent.
 pub(crate) fn real_time_violation(events: &[Event]) -> Option<String> {
     let mut by_return: Vec<&Event> =
         events.iter().filter(|event| event.position.is_some()).collect();

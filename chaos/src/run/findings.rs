@@ -3,7 +3,8 @@
 use crate::cluster::node::Node;
 use crate::exit::{Exit, Failure};
 
-/// The problems that a run has found besides those in its recording.
+/// The problems that a run has found outside the linearizability check, such as diverged nodes or a
+/// missed deadline.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     pub(crate) all: Vec<Finding>,
@@ -32,8 +33,8 @@ impl Findings {
         self.extend(Exit::Violation, why);
     }
 
-    /// Turns a missed deadline in `outcome` into a finding and `None`, so that the run goes on: the
-    /// recording may show something worse. Other errors are not the cluster's and are returned.
+    /// Passes `outcome` through, except that a timeout (`Exit::Late`) is recorded as a finding and
+    /// becomes `Ok(None)`. The run then goes on, because later checks may find something worse.
     pub(crate) fn late<T>(&mut self, outcome: Result<T, Failure>) -> Result<Option<T>, Failure> {
         match outcome {
             Ok(value) => Ok(Some(value)),

@@ -41,7 +41,8 @@ pub(crate) fn wait_for_leases(endpoints: &[String], limit: Duration) -> Result<(
     }
 }
 
-/// Writes the new key `name`, as the client of that name.
+/// Puts the new key `name` to check that the healed cluster accepts writes, and adds a finding if
+/// it does not. Returns the operation, with `name` as its client.
 pub(crate) fn write_one(
     name: &str,
     endpoints: &[String],
@@ -69,7 +70,9 @@ pub(crate) fn restart_all(cluster: &mut Cluster, limit: Duration) -> Result<(), 
     })
 }
 
-/// Adds the final checks to `coverage`. `is_complete` says whether all their steps could be taken.
+/// Adds durability and the equality of the nodes' data to the report's lists of checked and
+/// unchecked properties. `is_complete` says whether the checks at the end of the run could all be
+/// made.
 pub(crate) fn cover(is_complete: bool, is_kvraft: bool, coverage: &mut Coverage) {
     let why = if is_complete { "" } else { ": the final checks could not be completed" };
     let survive = "whether acknowledged writes survive";
@@ -80,8 +83,9 @@ pub(crate) fn cover(is_complete: bool, is_kvraft: bool, coverage: &mut Coverage)
     coverage.add(why.is_empty(), format!("whether all nodes end with the same data{why}"));
 }
 
-/// Waits until the nodes have converged. Then reads every key, for the recording, and the state of
-/// every node, and writes a new key.
+/// Makes the final checks of a run: waits until the nodes have converged, reads every key, compares
+/// the data of all nodes, and writes a new key. Returns the operations that it has made, for the
+/// linearizability check.
 pub(crate) fn finish(
     cluster: &mut Cluster,
     ops: &[Op],

@@ -18,7 +18,8 @@ pub(crate) struct Gap {
 }
 
 impl Gap {
-    /// Returns the longest gap inside one of the `periods`. The recording's clock began at `start`.
+    /// Returns the longest time without a successful write within one of `periods`. The timestamps
+    /// of `ops` count from `start`.
     pub(crate) fn longest(ops: &[Op], start: Instant, periods: &[Range<Instant>]) -> Gap {
         let mut writes: Vec<Instant> = ops
             .iter()
@@ -37,7 +38,8 @@ impl Gap {
             .unwrap_or_default()
     }
 
-    /// Returns the reason to fail the run, if the gap has reached the limit of the scenario.
+    /// Returns a failure message if this time without a successful write is at least the scenario's
+    /// `max_gap`.
     pub(crate) fn too_long(self, scenario: &Scenario) -> Option<String> {
         let at = Duration::from_millis(self.at_ms);
         let length = Duration::from_millis(self.for_ms);

@@ -58,7 +58,7 @@ struct Judge<'e> {
     renewals: BTreeMap<u64, Vec<Renewal<'e>>>,
     /// When the first attempt to revoke a lease began.
     revoked_ns: BTreeMap<u64, u64>,
-    /// The writes of each key, by position.
+    /// All writes that clients have made or seen, by key and log position.
     writes: BTreeMap<(&'e str, u64), Write<'e>>,
     /// The lease under which each value was put, except for keys with a lease of their own.
     lease_of: BTreeMap<&'e str, u64>,
@@ -72,7 +72,8 @@ struct Renewal<'e> {
     event: &'e Event,
 }
 
-/// An observation of each write, by the write's key and position.
+/// A map from a write, given by its key and log position, to a client event that shows its value as
+/// present or as gone.
 type Observations<'e> = BTreeMap<(&'e str, u64), Observation<'e>>;
 
 /// A write of a key, as clients saw it.
@@ -178,7 +179,8 @@ impl<'e> Judge<'e> {
         })
     }
 
-    /// Returns the last write of a key up to this position.
+    /// Returns the last write of `key` at or before the log position `position`, with the write's
+    /// own position.
     fn last_write<'a>(&'a self, key: &'a str, position: u64) -> Option<(u64, &'a Write<'a>)> {
         self.writes
             .range((key, 0)..=(key, position))
@@ -186,8 +188,8 @@ impl<'e> Judge<'e> {
             .map(|((_, at), write)| (*at, write))
     }
 
-    /// Checks that each write is visible in all replies from its position until its key is deleted
-    /// or overwritten. Returns the violations.
+    /// Checks that each write is visible in all replies from its log position until its key is
+    /// deleted or overwritten. Returns the violations.
     fn states(&self) -> Vec<String> {
         let mut wrong = Vec::new();
         // For each write the last position at which the key was found with it, and the first one at

@@ -16,7 +16,7 @@ use crate::exit::Exit;
 /// The numbers of acquisitions, renewals and refused writes that a run has checked.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(crate) struct Tested {
-    /// The number of claims that have held their lock.
+    /// The number of lock requests that were granted.
     held: usize,
     renewals: usize,
     /// The number of writes that were refused because the client had lost or released its lock.
@@ -59,7 +59,7 @@ pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
     tested
 }
 
-/// The name of a lock and the token of a claim.
+/// The identity of a client's place in a lock's queue: the lock's name and the fencing token.
 type ClaimId<'e> = (&'e str, u64);
 
 fn steps(events: &[Event]) -> impl Iterator<Item = (ClaimId<'_>, &LockStep, &Event)> {
@@ -72,11 +72,11 @@ fn steps(events: &[Event]) -> impl Iterator<Item = (ClaimId<'_>, &LockStep, &Eve
 struct Judge<'e> {
     events: &'e [Event],
     claims: BTreeMap<ClaimId<'e>, Claim<'e>>,
-    /// The claim that is known to have held each lock, by lock and log position.
+    /// The known holders of the locks, by lock name and log position.
     holders: BTreeMap<(&'e str, u64), Holder<'e>>,
 }
 
-/// The token of a claim that held a lock, and an event that shows it.
+/// The fencing token of a lock's holder, and a client event that proves that it held the lock.
 struct Holder<'e> {
     token: u64,
     event: &'e Event,
@@ -84,15 +84,16 @@ struct Holder<'e> {
 
 struct Claim<'e> {
     shared: bool,
-    /// The time before which the claim must not expire.
+    /// The time before which the client's place in the lock's queue must not expire.
     until_ns: u64,
-    /// The claim or renewal that promised `until_ns`.
+    /// The lock request or renewal whose TTL determines the earliest allowed expiry, `until_ns`.
     renewal: &'e Event,
-    /// When the client began to release the claim.
+    /// When the client sent its request to release the lock or to leave its queue.
     released_ns: Option<u64>,
-    /// The first event that shows that the claim held the lock.
+    /// The first event that shows that this lock request was granted.
     held: Option<&'e Event>,
-    /// The first event that shows that the claim has expired or was released.
+    /// The first event that shows that the client's place in the lock's queue has expired or was
+    /// released.
     ended: Option<&'e Event>,
 }
 
@@ -101,8 +102,8 @@ fn note<'e>(first: &mut Option<&'e Event>, event: Option<&'e Event>) {
     *first = first.iter().copied().chain(event).min_by_key(|event| event.return_ns);
 }
 
-/// Returns the kinds of claims, shared or not, that cannot hold a lock together with one of this
-/// kind.
+/// Returns the lock modes that conflict with the given one, where `true` is shared and `false` is
+/// exclusive.
 fn excluded_by(shared: bool) -> &'static [bool] {
     if shared { &[false] } else { &[false, true] }
 }
@@ -163,8 +164,9 @@ impl<'e> Judge<'e> {
         judge
     }
 
-    /// Infers when each claim is first known to be gone. A claim is gone once a later one holds the
-    /// lock, unless both are shared.
+    /// Finds for each claim (a client's place in a lock's queue) the first event that proves that
+    /// it has expired or was released. A later claim holding the lock is such a proof, unless both
+    /// are shared.
     fn find_ends(&mut self) {
         let known = Known::new(self.events);
         for ((lock, position), Holder { token, .. }) in &self.holders {
@@ -182,8 +184,8 @@ impl<'e> Judge<'e> {
         }
     }
 
-    /// Returns a violation for each claim that held its lock after a claim with a higher token did,
-    /// unless both are shared. Each claim is reported once.
+    /// Returns a violation for each fencing token that held a lock after a higher token did, unless
+    /// both held it in shared mode. Each token is reported once.
     fn order(&self) -> impl Iterator<Item = String> {
         let mut wrong = BTreeMap::new();
         let mut highest = BTreeMap::<(&str, bool), Holder<'_>>::new();
@@ -212,8 +214,8 @@ impl<'e> Judge<'e> {
         wrong.into_values()
     }
 
-    /// Returns a violation for each renewal or write that succeeded although its claim was known to
-    /// be gone.
+    /// Returns a violation for each lock renewal or guarded write that succeeded although its
+    /// fencing token was already known to have expired or been released.
     fn uses_after_the_end(&self) -> Vec<String> {
         let uses = steps(self.events).filter(|(_, step, _)| {
             matches!(step, LockStep::Renew { .. } | LockStep::Write { is_refused: false })
@@ -226,7 +228,8 @@ impl<'e> Judge<'e> {
         wrong.collect()
     }
 
-    /// Returns a violation for each claim that expired too early without having been released.
+    /// Returns a violation for each client that lost a lock, or its place in the queue, before its
+    /// TTL was over and without releasing it.
     fn early_ends(&self) -> Vec<String> {
         let wrong = self.claims.iter().filter_map(|((lock, token), claim)| {
             let Claim { until_ns, renewal, .. } = *claim;
@@ -245,7 +248,7 @@ impl<'e> Judge<'e> {
     }
 
     /// Returns a message for each client that never got its lock although it kept renewing its
-    /// claim.
+    /// place in the queue.
     fn starved_waiters(&self) -> impl Iterator<Item = String> {
         steps(self.events).filter(|(_, step, _)| matches!(step, LockStep::GiveUp)).filter_map(
             |(id, _, event)| {
@@ -288,7 +291,7 @@ mod tests {
     }
 
     /// Returns the events of a correct run. Client 1 releases the lock, client 2 gets it and pauses
-    /// until its claim expires, and then clients 3 and 4 share the lock.
+    /// until its TTL is over, and then clients 3 and 4 share the lock.
     fn good() -> Vec<Event> {
         vec![
             step(1, 0, 5, 5, claim(false, true, 1_000)),

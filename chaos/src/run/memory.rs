@@ -6,7 +6,8 @@
 
 use checker::Op;
 
-/// The node name in a recording for a read that a cache answered.
+/// The placeholder that is recorded as the answering node of a read that was served from a client's
+/// cache.
 pub(crate) const MEMORY: &str = "memory";
 
 /// Returns whether the operation was served from a client's cache.
@@ -14,8 +15,9 @@ pub(crate) fn is_from_memory(op: &Op) -> bool {
     op.node == Some(MEMORY.into())
 }
 
-/// Moves each cached read to the latest position that any client knew when the read began. Returns
-/// their number.
+/// Raises the log position of each read from a client's cache to the highest one that any client
+/// had seen when the read began, so that the checker notices stale values. Returns the number of
+/// such reads.
 pub(crate) fn place(ops: &mut [Op]) -> usize {
     let mut known: Vec<(u64, u64)> =
         ops.iter().filter_map(|op| Some((op.return_ns?, op.position?))).collect();

@@ -20,7 +20,8 @@ pub(crate) struct Ended {
     pub(crate) versions: Vec<u64>,
     /// The resume token of a write whose outcome is unknown.
     pub(crate) token: Option<ResumeToken>,
-    /// Whether the nodes refused the clerk, because its cluster was recovered under a new id.
+    /// Whether the nodes refused the client because `kvnode recover` has given the cluster a new
+    /// id.
     pub(crate) is_refused: bool,
     /// A local error, which says nothing about the cluster.
     pub(crate) local: Option<String>,

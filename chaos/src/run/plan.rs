@@ -18,13 +18,14 @@ pub(crate) struct Step {
     pub(crate) at: Duration,
     pub(crate) hold: Duration,
     pub(crate) fault: Fault,
-    /// In a replay: the node that led when this fault began in the original run.
+    /// The node that led when this fault began in the original run, if `chaos replay` is repeating
+    /// one.
     pub(crate) leader: Option<String>,
 }
 
 impl Step {
-    /// Returns a warning if, in a replay, the nodes that the fault names have other roles than in
-    /// the original run.
+    /// Returns a warning if `chaos replay` repeats this fault under another leader, so that the
+    /// nodes it names no longer have their original roles as leader or follower.
     pub(crate) fn change_of_roles(&self, leader: Option<&str>) -> Option<String> {
         let then = self.leader.as_deref()?;
         let now = leader.unwrap_or("no node");
@@ -35,8 +36,8 @@ impl Step {
             .then(|| format!("{then} led in the original run, but {now} leads in this one"))
     }
 
-    /// Returns whether the fault is `recover`, which makes a new cluster with other key versions,
-    /// and without locks or caches.
+    /// Returns whether the fault is `recover`, which rebuilds the cluster from one node. That
+    /// changes the versions of keys, and drops all locks and cache reservations.
     pub(crate) fn recovers(&self) -> bool {
         matches!(self.fault, Fault::Process(ProcessFault::Recover, ..))
     }
@@ -53,7 +54,7 @@ impl Serialize for Step {
     }
 }
 
-/// A kind of fault that may be drawn.
+/// A kind of fault, such as `kill`, from which a random fault schedule can choose.
 pub(crate) struct Kind {
     /// The kind's name in `--faults`.
     pub(crate) name: &'static str,
@@ -207,8 +208,8 @@ impl Kind {
 /// The shortest duration of a fault: a shorter one may have no effect.
 const HOLD_MIN: Duration = Duration::from_millis(300);
 
-/// Returns the time for each kind of fault, including the pause after it, if all kinds must occur
-/// in a run.
+/// Returns how long one fault and the pause after it may take, so that `kinds` different faults fit
+/// into a run of length `time`.
 fn share(kinds: usize, time: Duration) -> Duration {
     time.saturating_sub(QUIET + AFTERWARDS) / u32::try_from(kinds.max(1)).unwrap_or(u32::MAX)
 }

@@ -24,7 +24,8 @@ use crate::host::namespaces::NetNs;
 
 /// How much longer than its timeout a program may take before it counts as hung.
 const GRACE: Duration = Duration::from_secs(5);
-/// The grace period for the first request of a client, when all programs start at once.
+/// How much longer than its timeout a client program may take for its first request. It is generous
+/// because all programs start at once.
 const FIRST_GRACE: Duration = Duration::from_secs(30);
 /// The pause before a broken program is started again, or a final request is repeated.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
@@ -39,7 +40,7 @@ const NEWEST_WRITES: usize = 10;
 pub(crate) struct Programs {
     pub(crate) runner: Runner,
     pub(crate) timeout: Duration,
-    /// The origin of the recording's clock.
+    /// The instant from which the timestamps of recorded operations are counted.
     pub(crate) start: Instant,
     /// A message for each time that a program broke the protocol.
     pub(crate) errors: Arc<Mutex<Vec<String>>>,
@@ -63,8 +64,9 @@ impl Programs {
         Program { common: self.clone(), node, last_id: 0, process: None }
     }
 
-    /// Reads every key of the recording once more, at the nodes in turn, and the newest at all of
-    /// them. Gives up on a key after `limit`.
+    /// Reads every key that `ops` has used successfully, to detect lost writes. The reads go round
+    /// the nodes, and the most recently written keys are read at every node. Gives up on a key
+    /// after `limit`.
     pub(crate) fn read_all(&self, ops: &[Op], limit: Duration, found: &mut Findings) -> Vec<Op> {
         let mut clients = self.client_per_node();
         let count = clients.len();
@@ -101,8 +103,9 @@ impl Programs {
         reads
     }
 
-    /// Writes a new key, at the nodes in turn, until that succeeds or `limit` has passed. The
-    /// request is of a kind that has succeeded before, since a client need not know the others.
+    /// Writes a new key, at the nodes in turn, until that succeeds or `limit` has passed. It uses a
+    /// kind of write (put, append or compare-and-swap) that has succeeded in `ops`, because a
+    /// client program need not support all three.
     pub(crate) fn write_one(
         &self,
         name: &str,

@@ -49,7 +49,7 @@ pub(crate) struct Scenario {
     pub(crate) name: String,
     /// A description of the bugs that the scenario would expose.
     pub(crate) about: String,
-    /// Whether the system can name its leader.
+    /// Whether chaos can find out which node of the system under test is the leader.
     #[serde(skip)]
     pub(crate) has_leader: bool,
     pub(crate) nodes: usize,
@@ -72,12 +72,12 @@ pub(crate) struct Scenario {
     /// meanwhile.
     #[serde(serialize_with = "as_optional_words")]
     pub(crate) max_gap: Option<Duration>,
-    /// The kinds of faults from which the plan is drawn at random.
+    /// The kinds of faults from which the run's fault schedule is drawn at random.
     pub(crate) faults: Vec<String>,
     /// The faults that the scenario schedules at fixed times, instead of random ones.
     pub(crate) fault: Vec<Step>,
-    /// Whether the faults were drawn at random, perhaps in the run that this one replays. If so,
-    /// not every single fault needs to have an effect.
+    /// Whether the faults were chosen at random, in this run or in the one that `chaos replay` is
+    /// repeating. If so, the run can pass although some fault had no effect.
     pub(crate) drawn: bool,
     /// The speed of every node's disk, as `--disk` describes it.
     pub(crate) disk: Option<String>,
@@ -210,7 +210,8 @@ impl Scenario {
         Ok(scenario)
     }
 
-    /// Returns the faults of a run with this seed.
+    /// Returns the run's fault schedule, ordered by time: the faults drawn from `seed`, and those
+    /// that the scenario fixes.
     pub(crate) fn plan(&self, seed: u64) -> Vec<Step> {
         let mut steps = plan::draw(&self.faults, self.nodes, self.time, seed);
         if !self.has_leader {
@@ -351,7 +352,8 @@ impl Scenario {
     }
 }
 
-/// Returns the description of a disk if it is valid, and if this system can imitate one.
+/// Returns the value of `--disk` unchanged, after checking its syntax and that this kernel can
+/// emulate a slow disk.
 fn checked_disk(disk: String) -> Result<String, Failure> {
     disk.parse::<volume::Volume>()
         .map_err(|why| Exit::Usage.with_message(format!("disk: {why}")))?;
@@ -361,8 +363,8 @@ fn checked_disk(disk: String) -> Result<String, Failure> {
     Ok(disk)
 }
 
-/// Returns whether `--faults all` includes this kind: its tool must be installed, and be known to
-/// work for the system.
+/// Returns whether `--faults all` includes the fault `kind`. It must work with the system under
+/// test, and any tool that it needs (strace or libfaketime) must be installed.
 fn is_in_all(kind: &str, args: &RunArgs, system: Option<&System>) -> bool {
     match kind {
         names::SLOW_DISK => programs::tool("strace").is_some(),

@@ -15,11 +15,11 @@ use crate::report::records::Coverage;
 
 /// The time that a healthy system may need to elect a new leader.
 const FAILOVER: Duration = Duration::from_secs(3);
-/// The shortest period with a majority that is checked for service. Faults that are planned to
-/// begin or end together leave a majority for a moment in between.
+/// The shortest period with a connected majority in which the run looks for successful requests.
+/// Shorter ones arise by accident, between faults that are scheduled to begin or end together.
 const WINDOW_MIN: Duration = Duration::from_millis(100);
-/// The kinds of faults that take a node away. A system must keep serving under each kind, even if
-/// the faults are random.
+/// The kinds of faults that make a node unavailable. Even with a random fault schedule, a run is
+/// inconclusive if the system never serves requests during the long faults of one of these kinds.
 const LOSSES: [&str; 3] = [names::KILL, names::PAUSE, names::PARTITION];
 
 /// A fault that stayed active for a while, unlike a restart.
@@ -38,8 +38,8 @@ struct Outcomes {
     has_failed: bool,
 }
 
-/// A group of faults that are judged together. If they lasted long enough, the system must have
-/// served during at least one.
+/// The availability of the system during one scheduled fault, or during all random faults of one
+/// kind. If the faults lasted long enough, requests must have succeeded during at least one.
 #[derive(Default)]
 struct Group {
     silent: Vec<String>,

@@ -19,8 +19,8 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(200);
 pub(crate) struct MaxBytes {
     log: Option<u64>,
     snapshot: Option<u64>,
-    /// The budget in bytes that the cluster is given for the history of keys, which is part of each
-    /// snapshot.
+    /// The size limit in bytes that is set for the cluster's history of past key values, which is
+    /// part of each snapshot.
     history: Option<u64>,
 }
 

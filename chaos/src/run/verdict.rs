@@ -17,10 +17,10 @@ use crate::exit::Exit;
 use crate::fault::effect::Effect;
 use crate::report::{count, records::Coverage};
 
-/// The outcome of a step of the plan.
+/// The result of trying to inject one scheduled fault.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Outcome {
-    /// The run ended before the step.
+    /// The run ended before the fault was injected.
     NotBegun,
     /// The fault could not be injected for this reason, such as a missing target.
     NotPossible(String),
@@ -31,7 +31,7 @@ pub(crate) enum Outcome {
 /// The planned faults of a run, and what became of each.
 pub(crate) struct PlanOutcomes<'a> {
     pub(crate) steps: &'a [Step],
-    /// The outcome of each step of the plan, in the order of `steps`.
+    /// The outcome of each scheduled fault, in the order of `steps`.
     pub(crate) outcomes: &'a [Outcome],
     /// The longest time without a successful write while a majority was up and connected.
     pub(crate) gap: Gap,
@@ -42,7 +42,7 @@ impl PlanOutcomes<'_> {
         self.steps.iter().zip(self.outcomes)
     }
 
-    /// Returns the table of faults.
+    /// Returns one summary row for each distinct scheduled fault, such as `kill leader`.
     fn lines(&self) -> Vec<FaultLine> {
         let mut lines: BTreeMap<String, FaultLine> = BTreeMap::new();
         for (step, outcome) in self.each() {
@@ -63,14 +63,16 @@ impl PlanOutcomes<'_> {
     }
 }
 
-/// A line of the table of faults.
+/// A summary of how often one fault, such as `kill leader`, was injected in a run, and of its total
+/// effect.
 #[derive(Default, Serialize)]
 struct FaultLine {
     fault: String,
     injected: usize,
-    /// The number of faults with an effect.
+    /// The number of injections of this fault that had a measurable effect.
     had_effect: usize,
-    /// The number of faults without a target.
+    /// How often this fault could not be injected, for example because there was no leader to aim
+    /// at.
     not_possible: usize,
     /// The number of faults that were not injected before the run ended.
     not_begun: usize,
@@ -88,7 +90,8 @@ pub(crate) struct Result {
     stats: RecordingStats,
     /// The longest time without a write while a majority was up and connected.
     write_gap: Gap,
-    /// Writes of unknown outcome that were settled by another client later.
+    /// The number of writes whose outcome was unknown until a new client resent them and got their
+    /// result.
     settled: u64,
     /// The number of leaders seen before the final restart, or `None` if the system never named
     /// one.
@@ -157,7 +160,9 @@ impl Result {
         }
     }
 
-    /// Completes the lists of what was checked and what was not.
+    /// Adds `coverage`, the lists of properties that the run has and has not checked, to this
+    /// result. The lists first get further lines, such as those on linearizability and leader
+    /// changes.
     pub(crate) fn covering(mut self, scenario: &Scenario, mut coverage: Coverage) -> Result {
         let figures = [
             (self.stats.contended_reads, "read", "concurrent with a write"),
@@ -204,8 +209,8 @@ impl Result {
     }
 }
 
-/// Describes the first read in which the bank's accounts have the wrong total. The checker finds
-/// that, too, but may give up.
+/// Describes the first read of the workload `bank` whose account balances do not add up to the
+/// fixed total. The linearizability checker finds that too, but may give up first.
 fn wrong_total(recording: &Recording) -> Option<String> {
     recording.ops().iter().find_map(|op| {
         let (Call::GetMany { .. }, checker::Outcome::Ok(Answer::List(items))) =

@@ -29,18 +29,22 @@ impl Serialize for Watcher {
     }
 }
 
-/// The watcher of all keys, which never skips a revision.
+/// The reference watcher, which watches all keys and never skips a revision. Other clients' results
+/// are checked once it has passed their revision.
 pub(super) const WITNESS: Watcher = Watcher { client: 1, prefix: "/registry/" };
 
-/// The number of later records that must arrive before a record is checked, so that a delayed event
-/// can be told from a lost one. As many earlier ones are kept as evidence.
+/// The number of further client reports (`Record`) that the watch checker awaits before it checks
+/// one, so that a delayed event can be told from a lost one. As many earlier ones are kept as
+/// evidence.
 const CONTEXT: usize = 5_000;
-/// The maximum number of records that wait for the watcher of all keys to reach their revision.
+/// The maximum number of client reports that stay unchecked because the reference watcher,
+/// `WITNESS`, has not reached their revision yet.
 const PENDING_MAX: usize = 200_000;
-/// The maximum number of revisions in the checker's log. That is minutes of changes, while
-/// compactions keep only seconds.
+/// The maximum number of etcd revisions whose changes the watch checker remembers. That covers
+/// minutes, while the server is compacted every few seconds.
 const REVISIONS_MAX: usize = 50_000;
-/// How often each thing in `NEEDED` must have been checked for a run to be conclusive.
+/// The minimum number of checks of each category in `NEEDED`, such as watch events. With fewer, the
+/// run is inconclusive.
 const COUNT_MIN: usize = 10;
 const NEEDED: [&str; 7] = [WRITES, EVENTS, SHARED, PREVIOUS, RESUMED, PROGRESS, PAGES];
 const WRITES: &str = "writes";
@@ -100,9 +104,11 @@ pub(crate) struct Judge {
     pending: VecDeque<Line>,
     judged: VecDeque<Line>,
     watches: BTreeMap<Watcher, Watch>,
-    /// The revision up to which the watcher of all keys has received every change.
+    /// The revision up to which the reference watcher of all keys, `WITNESS`, has received every
+    /// change.
     witnessed: i64,
-    /// The highest revision that a judged record has tried to compact.
+    /// The highest revision at which a client has requested a compaction, among the reports checked
+    /// so far.
     compacted: i64,
     counts: BTreeMap<&'static str, usize>,
     /// The first violation. Checking stops there, since later violations may only follow from it.
@@ -159,7 +165,8 @@ impl Judge {
         }
     }
 
-    /// Judges the remaining records, and returns a summary.
+    /// Checks the client reports that are still queued, and adds all problems to `found`. Returns a
+    /// line that says how much was checked.
     pub(super) fn finish(&mut self, found: &mut Findings) -> String {
         while self.violation.is_none() && !self.pending.is_empty() {
             self.judge_next();
@@ -181,13 +188,14 @@ impl Judge {
         format!("the guarantees of watches ({})", Vec::from_iter(counts).join(", "))
     }
 
-    /// Returns the records around the violation, or else the last ones.
+    /// Returns the client reports just before and after the violation, or the most recent ones if
+    /// there was no violation.
     pub(super) fn evidence(&self) -> Vec<&Line> {
         self.judged.iter().chain(&self.pending).collect()
     }
 
-    /// Adds the changes in a record to the log, and checks that the watcher of all keys has not
-    /// missed them.
+    /// Adds the key changes in `record` to the checker's log of changes. Fails if the reference
+    /// watcher, `WITNESS`, has passed the revision of one without receiving it.
     fn learn(&mut self, record: &Record) -> Checked {
         if matches!(record, Record::Watched(watcher, _) if *watcher == WITNESS) {
             self.witnessed = self.witnessed.max(record.revision());
@@ -305,7 +313,8 @@ impl Judge {
             .any(|record| record.events().iter().any(|later| later.id() == event.id()))
     }
 
-    /// Compares an event, or a write and its guard, with the log.
+    /// Checks that the new and the previous value in a watch event or an acknowledged write agree
+    /// with the checker's log of changes.
     fn judge_content(&mut self, event: &Event, source: Source) -> Checked {
         let is_watched = source == Source::Watch;
         let (revision, key) = event.id();
@@ -362,7 +371,8 @@ impl Judge {
         Err(("true compaction", why))
     }
 
-    /// Returns whether the log has all keys as they were at this revision, and just before it.
+    /// Returns whether the checker knows the state of all keys at `revision` and just before it. If
+    /// not, it counts a skipped check.
     fn knows(&mut self, revision: i64) -> bool {
         let knows = self.log.floor < revision && revision <= self.witnessed;
         self.count(SKIPPED, usize::from(!knows));
@@ -400,7 +410,8 @@ impl Record {
         }
     }
 
-    /// Returns the last revision that the record covers, or 0.
+    /// Returns the etcd revision of this record's list, progress notification or last event, or 0
+    /// if it has none.
     pub(super) fn revision(&self) -> i64 {
         match self {
             Record::Listed(Range { revision, .. }, Some(_))

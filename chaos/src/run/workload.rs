@@ -58,8 +58,7 @@ pub(crate) enum Workload {
 
 impl Workload {
     /// Returns the timeout of a request, unless the scenario sets one. It is shorter than most
-    /// faults: some outcomes must be unknown, especially in workloads that test how they are
-    /// settled.
+    /// faults, so that some writes time out with an unknown outcome and that case is tested too.
     pub(crate) fn timeout(self) -> Duration {
         match self {
             Workload::Session => Duration::from_millis(400),
@@ -83,12 +82,15 @@ impl Workload {
         format!("{self:?}").to_lowercase()
     }
 
-    /// Returns how many clients there are for each one that runs a system file's client program.
+    /// Returns N such that every Nth client runs the external client program of the system under
+    /// test. It is 1, except in the workload `kubernetes`, whose other clients use etcd's API
+    /// directly.
     pub(crate) fn clients_per_program(self) -> usize {
         if self == Workload::Kubernetes { 4 } else { 1 }
     }
 
-    /// Decides whether a write of unknown outcome will later be resumed by another clerk.
+    /// Decides whether a write of unknown outcome will later be resent by a new client to learn its
+    /// result.
     pub(crate) fn settles(self, rng: &mut Rng) -> bool {
         match self {
             Workload::Session => true,
@@ -124,13 +126,14 @@ pub(crate) fn has_cache(client: usize) -> bool {
     !client.is_multiple_of(4)
 }
 
-/// The shared count of appends in each key slot, which determines the key that all clients
-/// currently append to.
+/// Shared counters of appends, one for each key in use. After `APPENDS_PER_KEY` appends all clients
+/// move on to a fresh key, so that values stay short.
 #[derive(Debug, Default)]
 pub(crate) struct Rotation([AtomicU64; SLOTS]);
 
 impl Rotation {
-    /// Returns the current key of a slot. With `adds`, it also counts an append.
+    /// Returns the current name of key number `slot`, which changes every `APPENDS_PER_KEY`
+    /// appends. With `adds`, it also counts one append.
     fn key(&self, prefix: &str, slot: usize, adds: bool) -> Vec<u8> {
         let counter = &self.0[slot];
         let count = if adds {
@@ -156,8 +159,9 @@ pub(crate) fn is_stale(request: &Request) -> bool {
         .is_some_and(|query| query.is_stale() || matches!(query, Query::Range { view: false, .. }))
 }
 
-/// Rewrites a compare-and-swap as a transaction that reads its key in both branches. The checker
-/// judges the version that it has read, also after a retry.
+/// Rewrites a compare-and-swap as a transaction that reads its key in both branches. That lets the
+/// checker verify the version that a transaction returns, even if it was retried. Returns `None`
+/// for other requests.
 fn as_transaction(request: &Request) -> Option<Request> {
     use wire::{Compare, OwnedOp, RangeRead, Step, Txn};
     let Op::Key { key, only_if: Some(condition), write } = request.op()? else { return None };
@@ -269,8 +273,9 @@ impl Script {
         NextCall { call: Call::Transaction { checks, writes }, request }
     }
 
-    /// Generates a transaction that writes two keys and a counter. A quarter of them check one of
-    /// the keys, which mostly fails if there are many clients.
+    /// Generates a transaction that writes two keys and a counter. One in four requires that the
+    /// first key still has the value that this client last saw, which mostly fails if there are
+    /// many clients.
     fn transaction(&mut self) -> Call {
         let slot = self.rng.usize(..SLOTS);
         let other = format!("m{}", (slot + self.rng.usize(1..SLOTS)) % SLOTS).into_bytes();
@@ -344,10 +349,10 @@ impl Script {
         Call::Cas { key, expect, value: [state.to_vec(), self.value()].concat() }
     }
 
-    /// Generates an operation of the workload `cached`. Few requests write, because each write ends
-    /// the claims of all others. Most writes come from clients without a cache, so that some of
-    /// those with one only read while they are cut off. The first writes come sooner, so that a
-    /// short run has some, too.
+    /// Generates an operation of the workload `cached`. Writes are rare, because each invalidates
+    /// the caches of all other clients. Most come from clients without a cache, so that some
+    /// caching clients only read while they are partitioned. Writes are more frequent at first, so
+    /// that a short run has some too.
     fn cached(&mut self, slot: usize) -> Call {
         let key = |slot: usize| format!("{CACHED}{slot}").into_bytes();
         let requests_per_write = match self.writes {
@@ -380,7 +385,7 @@ impl Script {
     }
 
     /// Generates an operation of any kind, for the workload `mixed`. Few requests use long keys or
-    /// values: a megabyte takes as long as hundreds of them.
+    /// values: a megabyte takes as long as hundreds of short requests.
     fn anything(&mut self, slot: usize) -> Call {
         match self.rng.u32(..32) {
             0 | 1 => return self.transaction(),

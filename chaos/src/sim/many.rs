@@ -15,9 +15,9 @@ use crate::sim::recipe::Recipe;
 use crate::sim::seeds::Seeds;
 use crate::sim::totals::{Stopwatch, Totals};
 
-/// The default duration of a range without a last seed.
+/// How long `chaos sim` keeps starting new seeds if neither a last seed nor `--for` is given.
 const TIME: Duration = Duration::from_secs(30);
-/// The interval between seeds that are run twice, to check that runs are deterministic.
+/// One in this many seeds is simulated twice, to check that runs are deterministic.
 const TWICE_EVERY: u64 = 20;
 /// The number of seeds between two progress lines, unless the output is a terminal.
 const STATUS_EVERY: u64 = 100;

@@ -81,7 +81,8 @@ pub(crate) fn run(
     }
 }
 
-/// Returns the kinds of the faults that the plan has in this time.
+/// Returns the comma-separated kinds of the faults that are scheduled to be active between these
+/// two simulated times.
 fn faults_between(plan: &Plan, from_us: u64, to_us: u64) -> String {
     let active =
         super::records::spans(plan).filter(|(_, span)| span.start <= to_us && from_us < span.end);

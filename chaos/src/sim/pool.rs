@@ -12,9 +12,10 @@ use parking_lot::Mutex;
 /// How long `in_order` waits for a result before it asks its caller whether to go on.
 const LOOK_UP_EVERY: Duration = Duration::from_millis(50);
 
-/// Runs `work` for every item on `threads` threads and passes the results to `take` in order, and
-/// `None` at intervals. When `take` breaks, no further item is begun. An item is taken from `items`
-/// only when a thread is free for it.
+/// Runs `work` for every item on `threads` threads, and passes the results to `take` in the order
+/// of the items. While no result arrives, `take` regularly gets `None`, so that it can cancel the
+/// work. When `take` breaks, no further item is begun. An item is taken from `items` only when a
+/// thread is free for it.
 pub(crate) fn in_order<I: Send, T: Send>(
     threads: usize,
     items: impl Iterator<Item = I> + Send,

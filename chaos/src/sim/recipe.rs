@@ -8,13 +8,14 @@ use sim::{Omissions, Plan, Profile};
 pub(crate) struct Recipe {
     pub(crate) node_count: usize,
     pub(crate) profile: Profile,
-    /// The parts that are left out of every plan.
+    /// The faults and clients that options such as `--without` remove from each simulated run.
     pub(crate) omissions: Omissions,
     pub(crate) sabotage: bool,
 }
 
 impl Recipe {
-    /// Returns the full plan of a seed, before any parts are left out.
+    /// Returns the settings and the fault schedule that `seed` generates, before options such as
+    /// `--without` remove any of it.
     pub(crate) fn drawn(&self, seed: u64) -> Plan {
         Plan { sabotage: self.sabotage, ..Plan::draw(seed, self.node_count, self.profile) }
     }

@@ -19,7 +19,8 @@ use crate::run::artifacts::{Artifacts, cannot_write};
 /// The simulated time between two samples of which node leads.
 const SAMPLE_US: u64 = 5_000;
 
-/// Returns the faults of a plan with their planned times, in microseconds.
+/// Returns each scheduled fault of a simulated run with its start and end, in simulated
+/// microseconds.
 pub(super) fn spans(plan: &Plan) -> impl Iterator<Item = (&Fault, Range<u64>)> {
     plan.faults.iter().filter(|planned| planned.at_us <= plan.faulty_us).map(|planned| {
         let end_us = planned.at_us.saturating_add(planned.fault.duration_us());

@@ -8,10 +8,12 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use sim::{Effect, Effects, FaultKind, Profile, Reached, Report};
 
-/// The number of seeds from which a range of the default profile must reach every rare code path.
+/// The minimum number of seeds at which `chaos sim`, with the default profile, is inconclusive
+/// unless every rare code path was reached.
 const SEEDS_FOR_RARE_PATHS: u64 = 10_000;
 
-/// The effects that count as faults, not as consequences of faults.
+/// The simulator's event counters that count as injected faults in the summary, unlike those for
+/// the consequences of faults.
 const FAULTS: [Effect; 10] = [
     Effect::Killed,
     Effect::PowerLost,
@@ -25,8 +27,8 @@ const FAULTS: [Effect; 10] = [
     Effect::FullDisk,
 ];
 
-/// The effects that must occur in a range of at least `SEEDS_FOR_RARE_PATHS` seeds of the default
-/// profile.
+/// The simulated events that must each occur at least once in a range of at least
+/// `SEEDS_FOR_RARE_PATHS` seeds of the default profile.
 const MUST_HAPPEN: [Effect; 3] =
     [Effect::AddressChanged, Effect::LevelRaised, Effect::ClusterRecovered];
 
@@ -53,7 +55,8 @@ pub(crate) struct Totals {
     buffered_writes: u64,
     longest_key: usize,
     longest_value: usize,
-    /// The number of keys that were checked a second time, without log positions.
+    /// The number of keys whose operations were checked for linearizability a second time, without
+    /// the log positions that nodes reported as hints.
     keys_alone: u64,
     keys_given_up: u64,
     effects: Effects,
@@ -90,7 +93,8 @@ impl Totals {
         self.repeated_us += report.simulated_us;
     }
 
-    /// Returns the required events of this profile that never happened.
+    /// Returns the names of the events, such as crashes or leader changes, that `profile` should
+    /// cause but that occurred in no seed.
     pub(crate) fn missing(&self, profile: Profile) -> Vec<&'static str> {
         let has = |kind: FaultKind| profile.has(kind);
         let has_any = !matches!(
@@ -195,7 +199,8 @@ impl Totals {
         )
     }
 
-    /// Formats the number of keys that were also checked without log positions.
+    /// Formats how many keys were checked for linearizability again without log positions as hints,
+    /// and for how many the checker gave up.
     pub(crate) fn alone(&self) -> String {
         format!(
             "keys checked again without log positions: {}, undecided: {}",

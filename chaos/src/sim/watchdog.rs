@@ -14,7 +14,8 @@ use super::recipe::Recipe;
 use crate::exit::Exit;
 use crate::interrupt::Interrupt;
 
-/// The real seconds for which virtual time may stand still. A turn takes milliseconds.
+/// The real seconds for which simulated time may stand still before the run is reported as hung.
+/// One step of a simulation takes milliseconds at most.
 const STALL_S_MAX: u32 = 30;
 /// The real seconds for which virtual time may stand still after Ctrl-C or SIGTERM. A run that
 /// makes progress stops by itself.

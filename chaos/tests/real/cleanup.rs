@@ -90,8 +90,8 @@ fn up_words() -> [String; 3] {
     [format!("--kvnode={}", programs::kvnode().display()), crate::up::with_us(), "--seed=7".into()]
 }
 
-/// Returns the processes of the runs in a directory: those with a mark from its journal, and those
-/// with the directory on their command line.
+/// Describes the live processes of the chaos runs in `dir`: those whose `CHAOS_RUN` variable
+/// appears in its undo journal, and supervisors with `dir` on their command line.
 fn processes(dir: &Path) -> Vec<String> {
     let journal = std::fs::read_to_string(dir.join("undo.jsonl")).unwrap_or_default();
     let mark = |line: &str| {
@@ -145,7 +145,8 @@ fn still_there(networks: &Networks) -> Vec<String> {
     seen
 }
 
-/// Returns the network namespaces of the supervisor and the nodes of a directory.
+/// Opens the network namespaces of chaos and of the nodes, which it finds through the pid files in
+/// `dir`.
 fn networks_of(dir: &Path) -> Networks {
     let pid_files =
         ["pid", "n1.pid", "n2.pid", "n3.pid"].map(|name| std::fs::read_to_string(dir.join(name)));
@@ -157,7 +158,8 @@ fn networks_of(dir: &Path) -> Networks {
     pid_files.into_iter().flatten().filter_map(network).collect()
 }
 
-/// Returns the process id of the supervisor, or `None` if it has not written it yet.
+/// Returns the id of the chaos process that owns the cluster in `dir`, or `None` if its pid file is
+/// not written yet.
 fn supervisor(dir: &Path) -> Option<Pid> {
     let text = std::fs::read_to_string(dir.join("pid")).ok()?;
     text.strip_suffix('\n')?.parse().ok().map(Pid::from_raw)

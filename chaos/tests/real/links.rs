@@ -65,8 +65,8 @@ impl Datagrams {
         }
     }
 
-    /// Waits for a datagram from this host; returns whether one has arrived from another host
-    /// before.
+    /// Sends datagrams from the host `from` until one arrives. Returns whether a datagram from any
+    /// other host arrived first.
     fn wait(&self, up: &Up, from: &str) -> bool {
         let mut others = false;
         wait_until(&format!("a datagram arrives from {from}"), WAIT_MAX, || {

@@ -22,8 +22,9 @@ fn run(out: &Path, flags: &[&str]) -> CommandOutput {
     CommandOutput::run(chaos(&words), b"")
 }
 
-/// Calls `attempt` up to three times until it succeeds, and panics otherwise. A machine that stalls
-/// can use up the few seconds of a run, so an attempt may fail by saying which evidence it lacks.
+/// Calls `attempt` up to three times until it succeeds, and panics otherwise. On a stalled machine
+/// a short chaos run may miss the situation under test. `attempt` then returns an error that says
+/// what did not happen.
 pub(crate) fn with_evidence<T>(attempt: impl Fn() -> Result<T, String>) -> T {
     let found = (0..2).find_map(|_| attempt().inspect_err(|missing| host::repeated(missing)).ok());
     found.unwrap_or_else(|| {

@@ -9,8 +9,8 @@ use tests::{CommandOutput, host, unique};
 use crate::run::{lines, result, with_evidence};
 use crate::up::{Up, chaos, lacks, with_us};
 
-/// A system file whose nodes do nothing, with two processes each. One has left its session, as
-/// daemons do.
+/// A file for `--system` that describes dummy nodes with two idle processes each. One of the two
+/// detaches from its Unix session, as daemons do.
 const IDLE: &str = r#"name = "idle"
 port = 1
 start = ['exec sleep 1000', 'setsid -w sleep 1000']
@@ -19,9 +19,9 @@ client = 'eval "$CLIENT"'
 env.CLIENT = 'true'
 "#;
 
-/// A system file for a store whose keys are files of n1, which the clients use directly. It needs
-/// its `setup`, and never has a leader. `START` runs at each start of a node, and `GUARD` before
-/// each request.
+/// A file for `--system` that describes a toy store without a leader: each key is a file of n1,
+/// which clients access directly. It works only after its `setup` command. Tests can set the shell
+/// hooks `START`, run at each start of a node, and `GUARD`, run before each request.
 const FILES: &str = r#"name = "files"
 port = 1
 start = 'cd "$CHAOS_DATA"; eval "$START"; echo $$ > pid; exec sleep 1000'
@@ -48,9 +48,9 @@ fn run(out: &Path, system: &Path, flags: &[&str]) -> CommandOutput {
     CommandOutput::run(command, b"")
 }
 
-/// Runs a shipped system file until chaos exits with `code`, and returns the HTML report. A
-/// violation is certain once a second leader has served beside the first. Only a stalled machine
-/// prevents that; then the run is repeated.
+/// Runs chaos against `system`, a file in `chaos/systems`, expects the exit code `code`, and
+/// returns the HTML report. The run is tried up to three times, because on a stalled machine the
+/// expected outcome may not occur.
 fn page_of(system: &str, flags: &[&str], code: i32) -> String {
     let dir = unique::directory();
     let system = Path::new(env!("CARGO_MANIFEST_DIR")).join("systems").join(system);

@@ -13,7 +13,8 @@ pub(crate) struct Up {
     dir: TempDir,
 }
 
-/// Returns whether a test must be skipped on this host.
+/// Returns whether the test `name` must be skipped because network namespaces, mounts or TUN
+/// devices are unavailable.
 pub(crate) fn lacks(name: &str) -> bool {
     ["netns", "mount", "tun"].into_iter().any(|facility| host::lacks(facility, name))
 }
@@ -23,8 +24,8 @@ pub(crate) fn counter(effect: &Value, name: &str) -> u64 {
     effect[name].as_u64().unwrap_or(0)
 }
 
-/// Returns the node that a fault has affected. The leader may have changed since an earlier
-/// request.
+/// Returns the name of the first affected node in the JSON output of `chaos inject`. Asking for the
+/// leader beforehand would not do, because it may change.
 pub(crate) fn target(injected: &Value) -> String {
     injected["targets"][0].as_str().expect("a name").to_owned()
 }

@@ -19,8 +19,8 @@ const COLOURS: [(Store, RGBColor); 4] = [
     (Store::Redis, RGBColor(205, 70, 110)),
 ];
 
-/// Writes the SVG chart of all rows that belong to a curve, with puts on the left and gets on the
-/// right.
+/// Writes an SVG chart of throughput against clients, value size, keys and nodes, with puts on the
+/// left and gets on the right.
 pub(crate) fn draw(rows: &[Row], path: &Path) -> Result<()> {
     let picture = SVGBackend::new(path, (880, 1000)).into_drawing_area();
     let (legend, panels) = picture.split_vertically(40);

@@ -17,7 +17,8 @@ use crate::point::Point;
 use crate::process::{WAIT_MAX, output, proc_mib, wait_for, wait_in_steps};
 use crate::{etcd, kvraft, redis};
 
-/// The interval between probes after a restart or failover, which is the resolution of those times.
+/// The interval between the requests that test whether a store serves again. It is the resolution
+/// of the measured restart and failover times.
 const ATTEMPT_EVERY: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

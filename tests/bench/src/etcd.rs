@@ -46,7 +46,8 @@ pub(crate) async fn leads(address: &str) -> Result<bool> {
     Ok(status.header.member_id == status.leader)
 }
 
-/// Measures any server of etcd's API.
+/// Runs one measurement of throughput and latency against the server at `address`, through etcd's
+/// gRPC API.
 pub(crate) async fn run(address: &str, point: Point, plan: Plan) -> Result<Figures> {
     let mut channels = Vec::new();
     for _ in 0..point.connections {

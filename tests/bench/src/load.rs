@@ -58,7 +58,8 @@ impl Figures {
     }
 }
 
-/// The plan and the counters that all clients of a run share.
+/// The state that all clients of one measurement share: which requests remain to be sent, and the
+/// counts and latencies of the replies.
 pub(crate) struct Load {
     pub(crate) point: Point,
     plan: RefCell<Plan>,
@@ -73,7 +74,8 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Runs `client` for each of `connections`, until all have ended.
+    /// Runs one measurement, with a `client` task for each of `connections`. Returns the measured
+    /// rate and latency when all tasks have finished.
     pub(crate) async fn run<C, F>(
         point: Point,
         plan: Plan,

@@ -20,9 +20,9 @@ use crate::table::{ChartPlace, Curve, Row, Section, Unit, bytes, whole};
 const LARGE_VALUES_BYTES: u32 = 32 << 20;
 /// The maximum number of bytes in flight on each connection while data is loaded.
 const FILL_BYTES_MAX: usize = 64 << 10;
-/// The number of bytes loaded in one step. Data is loaded in steps so that an election costs only
-/// the repetition of one, and so that the replicas of Redis can catch up. Their backlog would count
-/// as memory of the primary.
+/// The number of value bytes in one batch when a store is filled with data. With batches, an
+/// election forces only one batch to be repeated, and Redis replicas can catch up in between. Their
+/// backlog would otherwise count as memory of the primary.
 const FILL_STEP_BYTES: usize = 8 << 20;
 const FILL_RETRIES: usize = 5;
 
@@ -246,7 +246,8 @@ struct Trial<'a, 'b> {
 }
 
 impl Trial<'_, '_> {
-    /// Makes `count` puts, going round the keys in order.
+    /// Fills the store with `count` puts, cycling through the keys in order. A batch that fails is
+    /// repeated.
     async fn fill(&mut self, puts: Point, count: u32) -> Result<()> {
         let depth = (FILL_BYTES_MAX / puts.value_len).clamp(1, 64);
         let puts = Point { connections: 16, depth, ..puts };

@@ -19,8 +19,8 @@ use crate::load::{Figures, Load, Plan, RequestArgs};
 use crate::point::{Operation, Point};
 use crate::process::WAIT_MAX;
 
-/// How often the loop lets other tasks run: they notice an interrupt, or a store that does not
-/// answer.
+/// How often the load generator's event loop yields to the async tasks that detect Ctrl-C and an
+/// unresponsive store.
 const YIELD_EVERY: Duration = Duration::from_millis(100);
 
 /// The encoding of a store's requests and replies. Each connection numbers its requests from 1.

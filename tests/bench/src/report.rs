@@ -32,8 +32,8 @@ pub(crate) struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// Starts an empty report. Fails now if a program or a marker is missing, and not in the middle
-    /// of the run.
+    /// Starts an empty report. It fails now, rather than in the middle of the benchmark, if a
+    /// store's program is missing or a page to be updated lacks its `<!-- begin NAME -->` marker.
     pub(crate) fn begin(options: &Options) -> Result<Report<'_>> {
         let args: String = std::env::args().skip(1).map(|arg| format!(" {arg}")).collect();
         let origin = format!(

@@ -6,8 +6,8 @@ use crate::cluster::Store;
 use crate::load::median;
 use crate::point::Operation;
 
-/// The smallest factor that counts as being worse than another store. Two runs of the same store
-/// often differ by this much.
+/// The smallest ratio between the results of two stores at which the report lists one as worse. Two
+/// runs of the same store often differ by this much.
 const LOSS_FACTOR_MIN: f64 = 1.1;
 
 /// A table of docs/performance.md.
@@ -75,7 +75,8 @@ impl Unit {
     }
 }
 
-/// The place of a row in the chart: its panel, given by curve and operation, and its x coordinate.
+/// Where a benchmark result is plotted: `curve` and `operation` select the chart's panel, and `x`
+/// is the coordinate in it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ChartPlace {
     pub(crate) curve: Curve,
@@ -85,8 +86,8 @@ pub(crate) struct ChartPlace {
 
 pub(crate) struct Row {
     pub(crate) section: Section,
-    /// The label of the row. It must make sense without its section: the README and the list of
-    /// losses mix them.
+    /// The label of the row. It must make sense without its table's heading, because summaries such
+    /// as that in the README mix rows of several tables.
     pub(crate) name: String,
     pub(crate) unit: Unit,
     pub(crate) in_readme: bool,
@@ -127,7 +128,7 @@ impl Row {
     }
 
     /// Returns the factor by which `ours` is worse than `theirs`, as text, or `None` if it is not
-    /// clearly worse. A missing result is a loss with an empty factor.
+    /// clearly worse. The text is empty if `ours` should have a result but has none.
     fn loss(&self, ours: Store, theirs: Store) -> Option<String> {
         let factor = match (self.median(ours), self.median(theirs)?, self.unit) {
             (None, ..) => return self.section.excludes(ours).is_none().then(String::new),

@@ -8,7 +8,8 @@ use crate::bench::Bench;
 
 const KEYS: usize = 100_000;
 
-/// Takes dumps under load for `seconds`, and returns whether the test passed.
+/// Runs `kvcli dump` repeatedly under write load for `seconds`, and panics if a dump is
+/// inconsistent. Returns whether all writes succeeded without an election.
 pub(crate) fn run(seconds: u64) -> bool {
     let cluster = crate::cluster();
     let dumps = Dumps::of(&cluster, KEYS);

@@ -12,8 +12,8 @@ use tests::{Cluster, CommandOutput, process, programs, unique};
 
 const PER_SECOND: u32 = 2_000;
 
-/// Compares the throughput with and without a flood, `rounds` times. Returns whether there was no
-/// election, and panics if a put fails.
+/// Compares the throughput with and without a flood of unfinished TLS handshakes, `rounds` times.
+/// Returns whether there was no election, and panics if a put fails.
 pub(crate) fn run(rounds: u64) -> bool {
     let mut cluster = Cluster::prepare(3);
     let certs = cluster.path().join("certs");

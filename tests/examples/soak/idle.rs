@@ -7,7 +7,8 @@ use tests::wait::let_pass;
 
 const CONNECTIONS: usize = 4_000;
 
-/// Leaves the connections idle for `seconds`, and panics unless each then gets a reply.
+/// Opens many connections to the leader, leaves them idle for `seconds`, and panics unless each
+/// then gets a reply.
 pub(crate) fn run(seconds: u64) -> bool {
     let cluster = crate::cluster();
     let leader = cluster.leader();

@@ -9,18 +9,19 @@ use tests::{Cluster, programs};
 
 use crate::bench::Bench;
 
-/// The time for which writes go on after the follower returns, and within which it must catch up.
+/// The seconds within which a follower must catch up after its outage, while clients keep writing.
 /// With ten minutes of history the snapshot has up to 1.1 GiB, and a leader that serves clients on
 /// these disks sends only 6 to 12 MiB/s.
 const CATCH_UP_S: u64 = 600;
 
-/// The arguments of `kvcli bench`. They give about 100 MB of data, so that a transfer takes a
-/// while.
+/// The arguments of `kvcli bench`. They give about 100 MB of data, so that sending a snapshot takes
+/// a while.
 const LOAD: &str = "--op=mixed --clients=16 --keys=100000 --value-size=1000 --timeout=2s";
 
 const LEASE_COUNT: usize = 5;
 
-/// Keeps the follower down for `seconds`; returns whether the test passed.
+/// Keeps a follower down for `seconds` under load, and panics unless it then catches up. Returns
+/// whether all requests succeeded without an election.
 pub(crate) fn run(seconds: u64) -> bool {
     let mut cluster = cluster_on_cloud_volumes();
     let (leader, absent) = cluster.leader_and_follower();

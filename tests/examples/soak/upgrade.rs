@@ -16,7 +16,8 @@ const NODES: usize = 3;
 /// history is full, both versions must drop the same changes, or their digests differ.
 const HISTORY_BYTES: u64 = 4 << 20;
 
-/// Runs the test with the release whose programs are in `release_dir`; panics on a failure.
+/// Runs the rolling upgrade and rollback between this version and the earlier release whose
+/// programs are in `release_dir`; panics on a failure.
 pub(crate) fn run(release_dir: &Path) -> bool {
     let old = Version::in_dir(release_dir);
     let new = Version::in_dir(programs::kvnode().parent().expect("a directory"));
@@ -159,7 +160,8 @@ impl<'a> Upgrade<'a> {
         self.workload.while_paused(|| self.cluster.wait_equal());
     }
 
-    /// Waits until the history has dropped changes to stay within its limit.
+    /// Waits until the cluster's history of past key values is full, and has dropped old changes to
+    /// stay within `HISTORY_BYTES`.
     fn wait_full_history(&self) {
         let history = |field| self.old_admin.number("cluster history", field);
         assert_eq!(history("budget_bytes"), HISTORY_BYTES);

@@ -117,7 +117,7 @@ fn check(cluster: &Cluster, keys: usize, round: usize) {
     assert_eq!(found, keys);
 }
 
-/// Returns a key, and its value after a round of writes.
+/// Returns key `number`, and the value that it gets in pass `round` over all keys.
 fn record(number: usize, round: usize) -> (String, String) {
     (format!("key/{number:012}"), format!("{number:012}-{round:03}").repeat(VALUE_LEN / 16))
 }

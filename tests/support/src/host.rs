@@ -18,7 +18,7 @@ pub const NOTES: &str = "KVRAFT_NOTES";
 pub const SKIPPED: &str = "skipped: ";
 
 /// Returns whether the test `name` must be skipped because `facility` does not work here. If so, it
-/// prints the name and the need.
+/// prints the test's name and what the machine lacks.
 ///
 /// # Panics
 ///
@@ -30,7 +30,8 @@ pub fn lacks(facility: &str, name: &str) -> bool {
     true
 }
 
-/// Reports that the test of this thread repeats a run, with the first line of the reason.
+/// Notes for the test summary that the current test has to retry its scenario, with the first line
+/// of `reason`.
 ///
 /// # Panics
 ///

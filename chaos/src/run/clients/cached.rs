@@ -62,7 +62,7 @@ impl Client {
         Ok((!needs_other).then_some(()))
     }
 
-    /// Returns the position of the last write of a key, retrying until the run is over.
+    /// Returns the log position of the last write of a key, retrying until the run is over.
     fn last_write_of(&mut self, clerk: &mut Clerk, key: &[u8]) -> Result<Option<u64>, String> {
         loop {
             match clerk.get(key) {

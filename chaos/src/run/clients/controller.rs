@@ -12,10 +12,11 @@ use crate::run::etcd::{
 };
 use crate::run::watches::Record;
 
-/// The number of keys of one kind, and of the keys in each transaction of a burst.
+/// The number of keys that a simulated Kubernetes controller uses under one prefix. During a burst
+/// of writes, each transaction has this many keys.
 const OBJECTS: usize = 16;
-/// The seconds between two bursts, in which each controller makes `BURST_WRITES` transactions
-/// without a pause.
+/// The seconds between two bursts of writes. In a burst, each simulated Kubernetes controller sends
+/// `BURST_WRITES` transactions without a pause.
 const BURST_EVERY_S: u64 = 4;
 const BURST_WRITES: usize = 10;
 /// The TTL of the controllers' leases in seconds, which is the shortest that etcd grants.
@@ -27,7 +28,8 @@ struct Controller {
     seen: BTreeMap<String, KeyValue>,
     /// The number of the last burst of writes that the controller has made.
     burst: u64,
-    /// The revision of the controller's next compaction.
+    /// The etcd revision up to which this client will next compact the history, once it has chosen
+    /// one.
     mark: Option<i64>,
 }
 
@@ -76,7 +78,8 @@ impl Client {
     }
 
     /// Compacts etcd's history as Kubernetes does: writes a key, and compacts at that revision the
-    /// next time. The watcher of all keys must have passed the revision first.
+    /// next time. It is put off until the checker's reference watch of all keys has passed that
+    /// revision.
     fn compact(&mut self, own: &mut Controller, etcd: &mut Connection) -> Result<()> {
         let witnessed = self.options.judge().witnessed();
         if let Some(revision) = own.mark.take_if(|mark| *mark <= witnessed) {

@@ -21,13 +21,14 @@ pub(super) const CONFIG: &str = "/registry/config/";
 
 /// The `watch_id` of the answer to a progress request.
 const ALL_WATCHES: i64 = -1;
-/// How many revisions a watch or a list may go back.
+/// The maximum number of etcd revisions by which a randomly chosen start of a watch or list lies in
+/// the past.
 const REWIND_MAX: i64 = 500;
 
 struct Informer {
     watcher: Watcher,
-    /// The first revision that the informer has not yet received. 0 means the present, and `None`
-    /// that it must list.
+    /// The etcd revision from which this informer's next watch starts. `Some(0)` means the current
+    /// revision, and `None` that it must list the keys first.
     next: Option<i64>,
 }
 
@@ -74,7 +75,8 @@ impl Client {
         }
     }
 
-    /// Sometimes makes an informer begin again: with a list, in the past, or in the present.
+    /// Randomly makes a simulated Kubernetes informer drop its progress, so that it next lists all
+    /// keys again, watches from a past revision, or watches from the current one.
     fn maybe_restart(&mut self, informer: &mut Informer) {
         match self.rng.u32(..8) {
             _ if informer.watcher == WITNESS => {}
@@ -143,7 +145,8 @@ impl Client {
         Ok(())
     }
 
-    /// Reads all pages of the present or of a past revision, and returns that revision.
+    /// Lists the keys with `prefix` page by page, at the current or a random past etcd revision.
+    /// Reports each page to the checker, and returns the revision.
     fn list(&mut self, etcd: &mut Connection, prefix: &str) -> Result<i64> {
         let revision = if self.rng.u32(..4) == 0 { self.past_revision(prefix) } else { 0 };
         let mut range = Range { key: prefix.into(), range_end: end_of(prefix), limit: 4, revision };

@@ -16,15 +16,17 @@ use crate::run::perform::now_ns;
 const PREFIX: &str = "lock/";
 /// The number of locks, which is small so that most clients have to wait.
 const LOCKS: usize = 2;
-/// The longest wait of one request, so that the end of the run is noticed.
+/// How long one request may wait for a lock. It is short, so that the client notices the end of the
+/// run.
 const WAIT: Duration = Duration::from_millis(500);
-/// How long a client waits for its lock after the last fault. No client holds one for long then.
+/// How long a client keeps waiting for a lock once the run is over, before it reports that it never
+/// got it. No client holds a lock for long by then.
 const LAST_WAIT_MAX: Duration = Duration::from_secs(30);
 
 struct Claim {
     name: String,
     shared: bool,
-    /// Whether an event has already reported that this claim holds the lock.
+    /// Whether the checker has already been told that this lock request was granted.
     is_held: bool,
     lock: KeepAlive,
 }
@@ -34,7 +36,8 @@ impl Client {
         self.watch(PREFIX)
     }
 
-    /// Takes one lock after the other. A client that dies is followed by another, with a new clerk.
+    /// Acquires and releases random locks until the run is over. After a simulated crash of the
+    /// client, it continues with a new session.
     pub(super) fn take_locks(&mut self) -> Result<(), String> {
         while !self.is_over() {
             let mut clerk = self.driver()?;
@@ -43,14 +46,14 @@ impl Client {
         Ok(())
     }
 
-    /// Creates a driver, with which locks are renewed by hand. A clerk's guard would renew its lock
-    /// even while the client pauses.
+    /// Creates a low-level client, which renews locks only when told to. The lock guard of a
+    /// `Clerk` would keep renewing during a simulated pause of the client.
     fn driver(&mut self) -> Result<Driver, String> {
         self.clerk()?.driver().map_err(|error| error.to_string())
     }
 
-    /// Waits for a lock, works under it, and releases it. Returns `None` if the client has died, or
-    /// could not claim the lock.
+    /// Waits for a lock, works under it, and releases it. Returns `None` if the client simulates a
+    /// crash while holding the lock, or could not join the lock's queue.
     fn take_lock(&mut self, clerk: &mut Driver) -> Result<Option<()>, String> {
         let name = format!("{PREFIX}{}", self.rng.usize(..LOCKS));
         let shared = self.rng.u32(..3) == 0;
@@ -116,7 +119,8 @@ impl Client {
         Ok(true)
     }
 
-    /// Sends a request that waits for a lock or renews it, and records what has changed.
+    /// Sends a request that waits for a lock or renews it, and reports a resulting grant, renewal
+    /// or new fencing token to the checker.
     fn follow(
         &mut self,
         clerk: &mut Driver,
@@ -143,7 +147,8 @@ impl Client {
         }
     }
 
-    /// Writes a key if the claim holds its lock. The value is the token.
+    /// Writes the client's fencing token to the lock's key, in a transaction that succeeds only
+    /// while that token holds the lock. Reports the outcome to the checker.
     fn write_under(&mut self, clerk: &mut Driver, claim: &Claim) -> Result<(), String> {
         let key = claim.name.as_bytes();
         let token = claim.lock.token();
@@ -179,8 +184,8 @@ impl Client {
         released.map_or_else(|error| self.go_on_after(clerk, &error), |_| Ok(()))
     }
 
-    /// Handles a failed request, and replaces the driver if the nodes refuse it. They do so when
-    /// their cluster was recovered under a new id.
+    /// Handles a failed request, and replaces `clerk` by a new client if the nodes refuse it. They
+    /// do so when their cluster was recovered under a new id.
     fn go_on_after(&mut self, clerk: &mut Driver, error: &ClerkError) -> Result<(), String> {
         self.tolerate(error)?;
         if let ClerkError::Refused { .. } = error {

@@ -13,8 +13,8 @@ use crate::run::events::EventKind;
 use crate::run::perform::now_ns;
 
 const PREFIX: &str = "service/";
-/// The number of keys of a service. Two are attached to its lease, and the last has a lease of its
-/// own.
+/// The number of keys that each simulated service registers in the workload `registry`. Two are
+/// attached to its lease, and the last has a lease of its own.
 const KEYS: usize = 3;
 
 impl Client {

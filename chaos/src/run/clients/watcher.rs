@@ -8,10 +8,11 @@ use clerk::{Change, ChangeKind, KeyRecord, Range, Update, WatchOptions};
 use super::Client;
 use crate::run::events::{EventKind, KeyState};
 
-/// The number of updates between two reports of all keys that a watcher knows.
+/// The number of watch updates after which a watcher again reports its whole copy of the keys to
+/// the checker.
 const VIEW_EVERY: u64 = 16;
 
-/// The keys as a watcher knows them.
+/// A watcher's local copy of the watched keys, built from the updates that it has received.
 type View = BTreeMap<String, KeyState>;
 
 fn text(bytes: &[u8]) -> String {
@@ -80,8 +81,8 @@ impl Client {
         self.tell_view(position.map(|at| at.0), &view)
     }
 
-    /// Records the keys as a watcher knows them: that must be their state at the position of its
-    /// last update.
+    /// Reports a watcher's local copy of the keys to the checker, as if it were a read at the log
+    /// position of the watcher's last update.
     fn tell_view(&self, position: Option<u64>, view: &View) -> Result<(), String> {
         let what = EventKind::Read { key: None, found: view.values().cloned().collect() };
         if position.is_some() { self.tell(None, position, what) } else { Ok(()) }

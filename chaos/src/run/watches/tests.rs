@@ -8,8 +8,8 @@ fn put(key: &str, old: Option<&Event>, revision: i64) -> Event {
     Event::of(&format!("/registry/{key}"), Some(put), old.map(|old| old.kv.clone()), revision)
 }
 
-/// Returns the events of three writes, at revisions 10, 20 and 30. The last shares its revision
-/// with an expiry.
+/// Returns four sample watch events: puts at revisions 10, 20 and 30, and a key's expiry at
+/// revision 30.
 fn changes() -> [Event; 4] {
     let a = put("a", None, 10);
     let b = put("b", None, 20);
@@ -52,7 +52,8 @@ fn got(numbers: &[usize]) -> Record {
     Record::Watched(OTHER, Response::Events(events.collect()))
 }
 
-/// Returns a watch response for the last revision, after applying `alter` to its put.
+/// Returns a watch response with the sample put and expiry of revision 30, after `alter` has
+/// modified the put.
 fn altered(alter: impl Fn(&mut Event)) -> Record {
     let [_, _, mut update, expiry] = changes();
     alter(&mut update);

@@ -17,7 +17,8 @@ use super::version::Kvcli;
 const CLIENTS: usize = 4;
 /// The key that all clients append to.
 const LIST: &str = "app/list";
-/// The longest value that a round writes to fill the history and the log.
+/// The maximum length of the padding values that clients write to fill the Raft log and the history
+/// of past key values.
 const FILLER_LEN_MAX: usize = 100_000;
 /// A shell script that increments a counter. It loses updates unless the lock has one holder at a
 /// time.
@@ -29,16 +30,18 @@ const UNDER_LOCK: &str = r#"count=$("$KVCLI" get app/count)
 pub(super) struct Workload {
     shared: Arc<Shared>,
     clients: Vec<JoinHandle<Vec<Op>>>,
-    /// The `kvcli` of the release, which holds and renews one lock during the whole test.
+    /// A `kvcli` process of the earlier release, which holds and renews one lock during the whole
+    /// test.
     holder: Child,
-    /// A lease that the release has granted, with the key `app/lasting`.
+    /// The id of a lease that was granted before the upgrade and must survive it. The key
+    /// `app/lasting` is attached to it.
     lasting_lease: String,
 }
 
 #[derive(Default)]
 struct Shared {
     must_stop: AtomicBool,
-    /// The number of rounds that each client has finished.
+    /// The number of iterations of its request loop that each client has finished.
     rounds: [AtomicUsize; CLIENTS],
     /// The lock that pauses all clients while it is held for writing. Each client holds it for
     /// reading during a round.
@@ -86,7 +89,8 @@ impl Workload {
         look();
     }
 
-    /// Stops the clients, and checks what they have seen and left.
+    /// Stops the clients, and checks that their operations were linearizable, that no increment
+    /// under the lock was lost, and that the long-lived lock and lease have survived.
     pub(super) fn finish(mut self, admin: &Kvcli) {
         self.shared.must_stop.store(true, Ordering::Relaxed);
         let ops = self.clients.into_iter().flat_map(|client| client.join().expect("no panic"));
@@ -172,8 +176,9 @@ impl Client {
         guest.try_run("put guests/last removed").expect_one_of(&[3, 5]);
     }
 
-    /// Reads an overwritten value. The history drops the changes of the busiest prefix first, so
-    /// the filler does not push that value out.
+    /// Overwrites a key, writes a large padding value elsewhere, and checks that `get --at` still
+    /// returns the old value. The key history drops the changes of the busiest prefix first, so the
+    /// padding does not evict that value.
     fn use_history(&mut self, unique: &str) {
         let key = format!("app/past/{}", self.number);
         let position = self.app.number(&format!("put {key} {unique}"), "position");

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 use super::succeeds;
 
-/// Each program that a probe needs, and its Debian package.
+/// The external programs that some tests need, each with the Debian package that provides it.
 const PACKAGES: [(&str, &str); 20] = [
     ("chromium", "chromium"),
     ("curl", "curl"),
