@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn the_duration_of_a_pause_starts_at_the_signal() {
+    fn a_pause_is_journalled_before_sigstop_and_gets_its_start_time_afterwards() {
         let node = Lookalike::start("n1");
         let begun = node.inject(&["pause", "n1"]);
         let lines = node.lines("undo.jsonl");
@@ -512,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_a_recorded_kill_is_not_reported_as_killed() {
+    fn undoing_a_kill_that_was_never_confirmed_reports_no_effect() {
         let node = Lookalike::start("n1");
         let step = Undo::Start {
             unit: None,

@@ -530,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn only_faults_that_always_hit_the_leader_depose_it() {
+    fn only_faults_certain_to_hit_the_leader_are_expected_to_force_a_leader_change() {
         for line in [
             "kill leader",
             "restart leader",
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_that_need_more_nodes_are_refused_in_advance() {
+    fn a_fault_is_rejected_if_the_cluster_has_too_few_nodes_for_it() {
         let fits = |line: &str, nodes: usize| parse(line).unwrap().check(nodes, 1);
         for (line, nodes_min) in [
             ("kill leader", 1),

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn undoing_twice_or_without_a_fault_changes_nothing() {
+    fn restoring_files_is_idempotent_and_harmless_if_they_were_never_changed() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         let undo = Undo::MoveBack { from: path("aside"), to: path("data") };

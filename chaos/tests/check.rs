@@ -82,14 +82,14 @@ fn a_recording_without_a_successful_operation_is_inconclusive_and_exits_4() {
 }
 
 #[test]
-fn a_bad_line_is_named_and_exits_64() {
+fn check_exits_64_with_the_line_number_of_malformed_input() {
     let output = check(&format!("{PUT_OLD}\nnonsense\n"));
     assert_eq!(output.status.code(), Some(64));
     assert!(text(&output.stderr).contains("line 2"), "{}", text(&output.stderr));
 }
 
 #[test]
-fn a_missing_file_is_named_and_exits_64() {
+fn check_exits_64_with_the_path_of_a_missing_file() {
     let output = Command::new(env!("CARGO_BIN_EXE_chaos"))
         .args(["check", "no/such/file"])
         .output()

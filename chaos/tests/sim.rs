@@ -40,7 +40,7 @@ fn timeless(text: &str) -> String {
 
 #[test]
 #[ignore = "full tier"]
-fn a_range_prints_its_seeds_first_and_ends_with_a_summary() {
+fn simulating_a_seed_range_prints_its_settings_first_and_a_summary_last() {
     let Finished { code, out, err } = run(&["--seeds", "1..25", "--jobs", "2"]);
     assert_eq!((code, err.as_str()), (Some(0), ""), "{out}");
     let lines: Vec<&str> = out.lines().collect();
@@ -138,7 +138,7 @@ fn a_trace_shows_every_event_and_is_the_same_every_time() {
 }
 
 #[test]
-fn a_trace_into_a_closed_pipe_ends_silently_with_141() {
+fn tracing_a_seed_exits_141_silently_when_stdout_is_closed() {
     let (mut child, mut out) = start(&["--seed", "3", "--trace"]);
     let mut line = String::new();
     out.read_line(&mut line).expect("a line");
@@ -152,7 +152,7 @@ fn a_trace_into_a_closed_pipe_ends_silently_with_141() {
 }
 
 #[test]
-fn a_range_into_a_closed_pipe_ends_silently_with_141() {
+fn simulating_a_seed_range_exits_141_when_stdout_is_closed() {
     let (mut child, out) = start(&["--seeds", "1..1000000", "--profile", "calm"]);
     drop(out);
     assert_eq!(child.wait().expect("it ends").code(), Some(141));
@@ -160,7 +160,7 @@ fn a_range_into_a_closed_pipe_ends_silently_with_141() {
 
 #[test]
 #[ignore = "full tier"]
-fn ctrl_c_ends_a_range_with_130_and_the_summary_so_far() {
+fn ctrl_c_during_a_seed_range_prints_the_summary_so_far_and_exits_130() {
     let (mut child, mut out) = start(&["--seeds", "1..1000000", "--profile", "calm"]);
     let mut text = String::new();
     while !text.contains("to seed 100: operations ") {
@@ -188,7 +188,7 @@ fn ctrl_c_during_the_first_seed_does_not_report_the_range_as_passed() {
 }
 
 #[test]
-fn a_range_without_operations_and_faults_is_inconclusive() {
+fn a_seed_range_in_which_no_operation_or_fault_occurred_is_inconclusive() {
     let Finished { code, out, .. } = run(&["--seeds", "8..9", "--for", "0s"]);
     assert_eq!(code, Some(4), "{out}");
     let never = "inconclusive: seeds=8..9 never had operations, crashes, lost writes, leader \
@@ -197,7 +197,7 @@ fn a_range_without_operations_and_faults_is_inconclusive() {
 }
 
 #[test]
-fn without_options_new_seeds_run_for_half_a_minute() {
+fn sim_defaults_to_fresh_seeds_and_a_time_limit_of_30_seconds() {
     let first_line = || {
         let (mut child, mut out) = start(&[]);
         let mut line = String::new();
@@ -212,7 +212,7 @@ fn without_options_new_seeds_run_for_half_a_minute() {
 }
 
 #[test]
-fn the_time_limit_ends_a_range_without_a_last_seed() {
+fn an_open_ended_seed_range_stops_at_the_time_limit() {
     let Finished { code, out, .. } = run(&["--seeds", "1..", "--for", "2s"]);
     assert_eq!(
         out.lines().next(),
@@ -228,7 +228,7 @@ fn the_time_limit_ends_a_range_without_a_last_seed() {
 }
 
 #[test]
-fn bad_input_is_named_and_exits_64() {
+fn sim_explains_an_invalid_option_and_exits_64() {
     for (args, said) in [
         (&["--seeds", "5..3"][..], "5..3 is empty: the smaller seed comes first"),
         (&["--seeds", ""], "such as 1..1000"),
@@ -340,7 +340,7 @@ fn shrinking_leaves_a_handful_of_faults_and_a_command_that_fails_in_the_same_way
 }
 
 #[test]
-fn a_seed_can_run_without_its_faults_and_clients() {
+fn a_simulation_passes_with_its_faults_and_clients_turned_off_by_options() {
     let Finished { code, out, .. } = run(&[
         "--seed",
         "5",
@@ -366,7 +366,7 @@ fn the_without_option_omits_the_named_kinds_of_faults() {
 }
 
 #[test]
-fn a_seed_leaves_a_report_with_its_faults_its_leaders_and_the_violated_rule() {
+fn the_html_report_of_a_simulation_shows_its_verdict_faults_and_leaders() {
     let dir = tempfile::tempdir().expect("a directory");
     let out = format!("--out={}", dir.path().display());
     for (args, code, words) in [

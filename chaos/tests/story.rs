@@ -20,7 +20,7 @@ fn open(dir: &Path, page: &str) -> Browser {
 }
 
 #[test]
-fn every_story_follows_its_script_and_shows_a_violation_only_with_the_broken_option() {
+fn every_story_page_animating_raft_shows_a_violation_only_with_the_broken_option() {
     let dir = unique::directory();
     let list = chaos(dir.path(), "story", 0);
     for sim::Story { name, flaw, .. } in sim::STORIES {

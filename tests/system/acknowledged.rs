@@ -46,7 +46,7 @@ fn appends_survive_sigkill_of_a_follower_in_a_loop() {
 }
 
 #[test]
-fn appends_survive_sigkill_of_all_in_a_loop() {
+fn appends_survive_sigkill_of_all_nodes_in_a_loop() {
     let mut cluster = Cluster::start(3);
     let load = Load::start(&cluster.endpoints(), CLIENTS);
     for _ in 0..effort::share(ROUNDS).max(2) {

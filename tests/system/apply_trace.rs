@@ -116,7 +116,7 @@ fn a_killed_node_continues_its_trace_without_repeated_lines() {
 }
 
 #[test]
-fn a_write_without_a_reply_is_found_by_its_token_and_does_not_run_again() {
+fn a_write_resumed_after_a_lost_reply_is_traced_as_executed_only_once() {
     let mut cluster = prepare(3);
     let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
@@ -196,7 +196,7 @@ fn a_full_disk_stops_the_apply_trace_but_not_the_node() {
 }
 
 #[test]
-fn a_file_that_is_not_a_trace_is_refused_and_left_unchanged() {
+fn a_node_exits_78_instead_of_writing_its_apply_trace_into_an_unrelated_file() {
     let mut cluster = prepare(1);
     fs::write(path(&cluster, 0), "milk\n").expect("a file");
     cluster.start_node(0);

@@ -124,7 +124,7 @@ fn unfinished_requests_hold_limited_memory_for_a_limited_time() {
 }
 
 #[test]
-fn waiting_scans_of_disconnected_clients_are_not_opened() {
+fn pending_scans_of_disconnected_clients_do_not_block_later_scans() {
     let mut cluster = Cluster::prepare(3);
     cluster.start_all_calm(CALM_TICKS);
     let leader = cluster.leader();

@@ -73,7 +73,7 @@ fn a_backup_during_writes_shows_one_point_in_time() {
 }
 
 #[test]
-fn a_restored_cluster_has_all_keys_and_leases_but_no_sessions_and_grows() {
+fn a_restored_cluster_keeps_keys_and_leases_drops_sessions_and_accepts_new_members() {
     let old = Cluster::start(3);
     old.kvcli_reading(b"a\t1\nb\t\nc\t\xff\x00\n{\"key\":\"d\",\"value\":\"\\n\"}\n", ["load"])
         .expect_code(0);
@@ -189,7 +189,7 @@ fn restore_refuses_a_damaged_backup_or_a_used_directory_and_changes_nothing() {
 }
 
 #[test]
-fn positions_and_versions_rise_and_locks_are_dropped_on_restore_and_recover() {
+fn restore_and_recover_drop_locks_and_keep_log_positions_and_key_versions_increasing() {
     let mut cluster = Cluster::start(1);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     let file = cluster.path().join("locked");
@@ -246,7 +246,7 @@ fn a_backup_without_users_is_restored_with_a_warning() {
 }
 
 #[test]
-fn keys_with_a_prefix_are_loaded_from_a_backup_or_a_dump_with_their_remaining_time() {
+fn load_with_a_prefix_takes_only_matching_keys_from_a_backup_or_dump_and_keeps_ttls() {
     let cluster = Cluster::start(1);
     cluster.kvcli_reading(b"app/a\t1\nother\t2\n", ["load"]).expect_code(0);
     cluster.kvcli(["put", "--ttl", "1h", "app/b", "3"]).expect_code(0);

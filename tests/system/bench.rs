@@ -44,7 +44,7 @@ fn every_kind_of_benchmark_load_runs_without_an_error() {
 }
 
 #[test]
-fn a_leader_killed_under_load_causes_a_gap_and_no_error() {
+fn a_benchmark_reports_no_failed_request_when_the_leader_is_killed() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let args = [

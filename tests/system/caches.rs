@@ -79,7 +79,7 @@ fn a_cached_read_sees_every_write_that_finished_before_it() {
 }
 
 #[test]
-fn an_unresponsive_cache_delays_writes_to_its_prefix_until_its_claim_expires() {
+fn an_unresponsive_cache_delays_writes_to_its_prefix_until_its_ttl_is_over() {
     let cluster = Cluster::start(3);
     let gone = cluster.clerk();
     let writer = cluster.clerk();
@@ -157,7 +157,7 @@ fn concurrent_buffered_transactions_are_atomic_and_lose_no_update() {
 }
 
 #[test]
-fn dropping_a_cache_releases_its_claim() {
+fn dropping_a_cache_releases_its_reservation_of_the_key_prefix() {
     let cluster = Cluster::start(3);
     let other = cluster.clerk();
     let mut ended = 0;
@@ -383,7 +383,7 @@ fn a_cache_whose_prefix_has_no_upper_bound_scans_from_memory() {
 /// Checks that a cache keeps its reservation of a key prefix when it flushes its own buffered
 /// writes. Any other write to the prefix would wait until that reservation is gone.
 #[test]
-fn flushing_buffered_writes_keeps_the_claim_of_the_cache() {
+fn flushing_buffered_writes_keeps_the_key_prefix_reserved_for_the_cache() {
     let cluster = Cluster::start(1);
     let other = cluster.clerk();
     let options = CacheOptions::default().with_ttl(Duration::from_secs(30));

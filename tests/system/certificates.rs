@@ -99,8 +99,11 @@ fn the_peer_port_accepts_only_node_certificates() {
 }
 
 #[test]
-fn chains_subjects_and_revocation_lists_of_openssl_work() {
-    if host::lacks("openssl", "chains_subjects_and_revocation_lists_of_openssl_work") {
+fn nodes_honour_certificate_chains_subjects_and_revocation_lists_made_by_openssl() {
+    if host::lacks(
+        "openssl",
+        "nodes_honour_certificate_chains_subjects_and_revocation_lists_made_by_openssl",
+    ) {
         return;
     }
     let mut secure = Secure::prepare(1);

@@ -31,6 +31,9 @@ fn the_compose_file_founds_a_cluster_and_replaces_a_lost_volume() {
 }
 
 #[test]
-fn the_stateful_set_founds_a_cluster_is_restored_and_grows() {
-    run_scenario("kubernetes", "the_stateful_set_founds_a_cluster_is_restored_and_grows");
+fn the_kubernetes_stateful_set_can_bootstrap_restore_and_scale_up_a_cluster() {
+    run_scenario(
+        "kubernetes",
+        "the_kubernetes_stateful_set_can_bootstrap_restore_and_scale_up_a_cluster",
+    );
 }

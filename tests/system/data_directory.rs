@@ -35,7 +35,7 @@ pub(crate) fn contents(dir: &Path) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn run_on_an_uninitialised_directory_names_init_and_exits_78() {
+fn kvnode_run_on_an_uninitialised_directory_suggests_init_and_exits_78() {
     let dir = unique::directory();
     run(dir.path(), &[])
         .expect_code(78)

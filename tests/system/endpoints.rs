@@ -81,14 +81,14 @@ fn a_client_falls_back_if_its_first_endpoint_refuses_or_cannot_be_routed_or_reso
 }
 
 #[test]
-fn the_first_endpoint_may_be_a_follower() {
+fn a_client_is_served_if_its_first_endpoint_is_a_follower() {
     let cluster = Cluster::start(3);
     let (leader, follower) = cluster.leader_and_follower();
     expect_fallback(&cluster, &cluster.nodes[follower].client_addr, leader);
 }
 
 #[test]
-fn any_node_may_be_the_only_endpoint() {
+fn a_client_can_read_and_write_with_any_node_as_its_only_endpoint() {
     let cluster = Cluster::start(3);
     for number in 0..3 {
         let value = number.to_string();

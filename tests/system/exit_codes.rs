@@ -50,7 +50,7 @@ fn run_to(mut command: Command, stdout: &Stdout) -> (Option<i32>, String) {
 }
 
 #[test]
-fn kvcli_exits_0_to_6_with_a_healthy_cluster() {
+fn kvcli_exit_codes_tell_success_from_each_kind_of_refusal_on_a_healthy_cluster() {
     let cluster = Cluster::start_calm(3); // a healthy one, whatever the machine does
     let kvcli = |args: &[&str]| cluster.kvcli(args);
     let long = "k".repeat(65_537);
@@ -99,7 +99,7 @@ fn kvcli_exits_0_to_6_with_a_healthy_cluster() {
 }
 
 #[test]
-fn kvcli_exits_1_and_3_with_an_unhealthy_cluster() {
+fn kvcli_exits_1_for_a_degraded_status_and_3_for_requests_without_a_majority() {
     let mut cluster = Cluster::start(3);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
 
@@ -144,7 +144,7 @@ fn kvcli_exits_1_and_3_with_an_unhealthy_cluster() {
 }
 
 #[test]
-fn kvcli_exits_4_5_and_130_after_lost_replies() {
+fn kvcli_exit_codes_report_unknown_outcomes_and_interrupts_when_replies_are_lost() {
     let mut cluster = Cluster::prepare(3);
     let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
@@ -238,7 +238,7 @@ fn kvcli_exits_74_on_a_full_disk_and_141_on_a_closed_pipe() {
 }
 
 #[test]
-fn kvnode_exits_0_64_65_74_and_78() {
+fn kvnode_has_distinct_exit_codes_for_usage_data_io_and_configuration_errors() {
     let mut cluster = Cluster::start(1);
     cluster.kvcli(["put", "k", "value-to-be-damaged"]).expect_code(0);
     let free = format!("{}:{}", unique::loopback(), unique::CLIENT_PORT);

@@ -176,7 +176,7 @@ fn a_node_initialised_with_the_original_members_can_join_a_recovered_cluster() {
 }
 
 #[test]
-fn clients_and_tokens_are_refused_by_a_cluster_that_was_created_again() {
+fn a_reinitialised_cluster_refuses_the_clients_and_resume_tokens_of_its_predecessor() {
     let mut cluster = Cluster::prepare(2);
     let mut clerk = driver(&cluster);
     // Both times the client connects before the cluster is formed.
@@ -221,7 +221,7 @@ fn clients_and_tokens_are_refused_by_a_cluster_that_was_created_again() {
 }
 
 #[test]
-fn a_new_member_inherits_the_settings_and_the_origin_of_the_cluster() {
+fn a_new_member_inherits_the_settings_and_the_identity_of_the_cluster() {
     let mut cluster = Cluster::prepare(1);
     cluster.serve_http();
     cluster.nodes[0].run_args.extend(

@@ -119,7 +119,7 @@ fn get_scan_diff_and_revert_work_at_a_past_position_in_a_namespace() {
 }
 
 #[test]
-fn a_compacted_or_future_position_is_refused() {
+fn history_commands_refuse_a_compacted_or_future_log_position() {
     let cluster = Cluster::start(1);
     let oldest = after(&cluster, &["put k secret", "put k public"]);
     after(&cluster, &[&*format!("compact {oldest}"); 2]);
@@ -282,7 +282,7 @@ fn an_interrupted_revert_can_be_continued_after_compaction() {
 }
 
 #[test]
-fn a_revert_makes_no_leased_key_permanent() {
+fn a_revert_never_restores_a_leased_key_without_a_lease_or_ttl() {
     let cluster = Cluster::start(1);
     let lease = document(&cluster, "lease grant 1h")["lease"].take();
     let then = after(&cluster, &[&format!("put --lease {lease} alive 1"), "put --ttl 1h ended 2"]);
@@ -300,7 +300,7 @@ fn a_revert_makes_no_leased_key_permanent() {
 }
 
 #[test]
-fn the_longest_key_with_the_longest_value_is_reverted() {
+fn a_revert_restores_a_deleted_key_and_value_of_maximum_length() {
     let cluster = Cluster::start(1);
     let key = "k".repeat(KEY_LEN_MAX);
     let Index(then) = cluster.clerk().put(&key, vec![b'v'; VALUE_LEN_MAX]).expect("a put").position;

@@ -159,8 +159,8 @@ fn without_positions(text: &str) -> String {
 }
 
 #[test]
-fn the_examples_of_the_page_about_http_work() {
-    if host::lacks("curl", "the_examples_of_the_page_about_http_work") {
+fn the_examples_of_the_http_guide_print_the_documented_output() {
+    if host::lacks("curl", "the_examples_of_the_http_guide_print_the_documented_output") {
         return;
     }
     let address = unique::loopback().to_string();

@@ -61,7 +61,7 @@ fn random_bytes_close_the_connection_and_have_no_other_effect() {
 }
 
 #[test]
-fn a_huge_length_is_refused_before_memory_is_allocated_for_it() {
+fn a_huge_frame_length_is_refused_before_memory_is_allocated_for_it() {
     let cluster = Cluster::start(1);
     let resident = || process::memory_kib(cluster.pid(0), "VmHWM:");
     let before = resident();

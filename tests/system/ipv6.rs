@@ -4,8 +4,11 @@ use tests::cluster::CALM_TICKS;
 use tests::{Cluster, CommandOutput, host};
 
 #[test]
-fn everything_works_on_ipv6_addresses() {
-    if host::lacks("ipv6", "everything_works_on_ipv6_addresses") {
+fn a_cluster_on_ipv6_addresses_serves_reads_writes_and_status_at_every_node() {
+    if host::lacks(
+        "ipv6",
+        "a_cluster_on_ipv6_addresses_serves_reads_writes_and_status_at_every_node",
+    ) {
         return;
     }
     let mut cluster = Cluster::prepare_on_ipv6(3);

@@ -453,9 +453,12 @@ fn without_a_majority_a_leader_accepts_64_mib_refuses_the_rest_and_loses_nothing
 }
 
 #[test]
-fn while_65536_requests_wait_others_get_busy_and_are_served_later() {
+fn a_leader_with_65536_pending_requests_replies_busy_to_more_and_serves_them_later() {
     const CONNECTIONS: usize = 1024;
-    if host::lacks("files", "while_65536_requests_wait_others_get_busy_and_are_served_later") {
+    if host::lacks(
+        "files",
+        "a_leader_with_65536_pending_requests_replies_busy_to_more_and_serves_them_later",
+    ) {
         return;
     }
     let (mut cluster, leader) = cluster_with_long_timeouts();
@@ -501,7 +504,7 @@ fn while_65536_requests_wait_others_get_busy_and_are_served_later() {
 }
 
 #[test]
-fn while_256_scans_are_open_others_get_busy_and_are_served_when_one_ends() {
+fn a_node_with_256_open_scans_replies_busy_to_further_scans_until_some_are_closed() {
     let cluster = Cluster::start(1);
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     for number in 0..4 {
@@ -568,11 +571,11 @@ fn with_descriptors(nodes: usize, descriptors: usize) -> Cluster {
 }
 
 #[test]
-fn one_address_gets_at_most_a_quarter_of_the_connections_before_the_handshake() {
+fn unfinished_handshakes_from_one_address_get_at_most_a_quarter_of_the_connection_limit() {
     const DESCRIPTORS: usize = 512; // half for clients, a quarter for nodes
     if host::lacks(
         "files",
-        "one_address_gets_at_most_a_quarter_of_the_connections_before_the_handshake",
+        "unfinished_handshakes_from_one_address_get_at_most_a_quarter_of_the_connection_limit",
     ) {
         return;
     }
@@ -602,9 +605,10 @@ fn one_address_gets_at_most_a_quarter_of_the_connections_before_the_handshake() 
 }
 
 #[test]
-fn with_few_descriptors_new_connections_replace_only_idle_clients() {
+fn at_the_file_descriptor_limit_new_connections_evict_only_idle_clients() {
     const DESCRIPTORS: usize = 128;
-    if host::lacks("files", "with_few_descriptors_new_connections_replace_only_idle_clients") {
+    if host::lacks("files", "at_the_file_descriptor_limit_new_connections_evict_only_idle_clients")
+    {
         return;
     }
     let mut cluster = with_descriptors(3, DESCRIPTORS);

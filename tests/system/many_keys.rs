@@ -353,7 +353,7 @@ fn a_scan_whose_node_dies_midway_returns_the_error_scan_lost() {
 
 #[test]
 #[ignore = "full tier"]
-fn the_keys_of_a_prefix_are_deleted_at_one_position() {
+fn deleting_a_prefix_is_atomic_for_concurrent_scans() {
     const COUNT: usize = 25_000;
     let cluster = Cluster::start(3);
     let pairs = (0..COUNT).map(|number| (format!("old/{number}").into_bytes(), Vec::new()));

@@ -13,8 +13,8 @@ fn run_as_root(script: &str, stdin: &[u8]) -> CommandOutput {
 }
 
 #[test]
-fn root_reads_its_own_files_and_writes_data_as_the_owner_of_the_directory() {
-    let name = "root_reads_its_own_files_and_writes_data_as_the_owner_of_the_directory";
+fn kvnode_run_by_root_creates_data_files_as_the_owner_of_the_directory() {
+    let name = "kvnode_run_by_root_creates_data_files_as_the_owner_of_the_directory";
     if host::lacks("setuid", name) {
         return;
     }
@@ -31,8 +31,11 @@ fn root_reads_its_own_files_and_writes_data_as_the_owner_of_the_directory() {
 }
 
 #[test]
-fn root_checks_settings_with_the_rights_of_the_node() {
-    if host::lacks("setuid", "root_checks_settings_with_the_rights_of_the_node") {
+fn config_check_run_by_root_reports_files_that_the_user_of_the_node_cannot_open() {
+    if host::lacks(
+        "setuid",
+        "config_check_run_by_root_reports_files_that_the_user_of_the_node_cannot_open",
+    ) {
         return;
     }
     let prepare = r#"export KVNODE_DATA_DIR=lib/a KVNODE_CLUSTER=a=127.0.0.1:1

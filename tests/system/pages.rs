@@ -14,7 +14,7 @@ fn write_pages(program: &str, args: &[&Path]) -> CommandOutput {
 }
 
 #[test]
-fn write_pages_reports_a_missing_argument_or_an_unwritable_directory() {
+fn generating_manual_pages_reports_a_missing_argument_or_an_unwritable_directory() {
     for program in PROGRAMS {
         let usage_code = if program == "kvcli" { 2 } else { 64 };
         write_pages(program, &[]).expect_code(usage_code).expect_output(&["--write-pages"]);

@@ -106,8 +106,11 @@ fn check(has_tls: bool) {
 }
 
 #[test]
-fn real_clients_write_list_and_watch_through_real_proxies() {
-    if !host::lacks("proxies", "real_clients_write_list_and_watch_through_real_proxies") {
+fn python_and_javascript_clients_write_list_and_watch_through_nginx_and_haproxy() {
+    if !host::lacks(
+        "proxies",
+        "python_and_javascript_clients_write_list_and_watch_through_nginx_and_haproxy",
+    ) {
         for has_tls in [false, true] {
             check(has_tls);
         }

@@ -17,7 +17,7 @@ fn files_below(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_demo_without_a_terminal_checks_its_result_and_leaves_nothing() {
+fn kvcli_demo_without_a_terminal_reports_no_lost_write_and_leaves_no_files_or_processes() {
     let dir = unique::directory();
     let mut command = kvcli_command(["demo"]);
     command.env("TMPDIR", dir.path());
@@ -126,8 +126,11 @@ fn a_service_manager_is_notified_when_the_node_listens() {
 }
 
 #[test]
-fn a_service_manager_waits_for_a_node_that_loads_its_data_for_long() {
-    if host::lacks("ptrace", "a_service_manager_waits_for_a_node_that_loads_its_data_for_long") {
+fn a_node_that_loads_its_data_slowly_asks_systemd_to_extend_the_start_timeout() {
+    if host::lacks(
+        "ptrace",
+        "a_node_that_loads_its_data_slowly_asks_systemd_to_extend_the_start_timeout",
+    ) {
         return;
     }
     let cluster = Cluster::prepare(1);
@@ -279,8 +282,11 @@ fn systemd_accepts_the_unit_file() {
 }
 
 #[test]
-fn systemd_rates_the_exposure_of_the_unit_at_most_1_1() {
-    if host::lacks("systemd-analyze", "systemd_rates_the_exposure_of_the_unit_at_most_1_1") {
+fn the_unit_file_stays_within_its_systemd_analyze_security_threshold() {
+    if host::lacks(
+        "systemd-analyze",
+        "the_unit_file_stays_within_its_systemd_analyze_security_threshold",
+    ) {
         return;
     }
     let unit = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/systemd/kvnode@.service");

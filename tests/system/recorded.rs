@@ -192,7 +192,7 @@ fn start_and_compare(cluster: &mut Cluster, version: &Path, dump: &str) {
 }
 
 #[test]
-fn data_of_every_version_is_read() {
+fn stored_data_of_every_version_is_still_readable() {
     let this_version = Path::new(VERSIONS).join(env!("CARGO_PKG_VERSION"));
     if std::env::var_os("RECORD_FORMATS").is_some() {
         record(&this_version);

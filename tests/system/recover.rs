@@ -156,7 +156,7 @@ fn recover_refuses_a_running_node_and_a_missing_or_damaged_directory() {
 }
 
 #[test]
-fn a_node_says_that_the_others_have_lost_committed_entries() {
+fn a_node_reports_lost_committed_entries_if_the_majority_restarts_from_old_disk_copies() {
     let mut cluster = Cluster::start(3);
     cluster.kvcli(["put", "k", "old"]).expect_code(0);
     cluster.wait_equal();

@@ -108,17 +108,17 @@ fn resume_after_paused_majority(meanwhile: Interruption) {
 }
 
 #[test]
-fn an_append_sent_while_two_of_three_nodes_are_paused_is_settled_by_the_printed_command() {
+fn an_append_that_timed_out_without_a_majority_applies_once_when_resumed() {
     resume_after_paused_majority(Interruption::Nothing);
 }
 
 #[test]
-fn an_append_sent_while_two_of_three_nodes_are_paused_is_settled_after_a_leader_change() {
+fn an_append_that_timed_out_without_a_majority_applies_once_if_resumed_at_a_new_leader() {
     resume_after_paused_majority(Interruption::LeaderChange);
 }
 
 #[test]
-fn an_append_sent_while_two_of_three_nodes_are_paused_is_settled_after_a_restart_of_all() {
+fn an_append_that_timed_out_without_a_majority_applies_once_if_resumed_after_a_full_restart() {
     resume_after_paused_majority(Interruption::RestartOfAll);
 }
 
@@ -166,7 +166,7 @@ fn resume_after_lost_reply(meanwhile: Interruption) {
 }
 
 #[test]
-fn an_append_whose_reply_was_lost_is_not_repeated_by_the_printed_command() {
+fn an_append_whose_reply_was_lost_is_not_repeated_by_the_printed_resume_command() {
     resume_after_lost_reply(Interruption::Nothing);
 }
 

@@ -103,7 +103,7 @@ fn lock_and_lease_guards_renew_despite_many_watches_and_report_expiry() -> Done 
 }
 
 #[test]
-fn a_write_of_unknown_outcome_is_settled_once() -> Done {
+fn resuming_a_write_of_unknown_outcome_applies_it_exactly_once() -> Done {
     let mut cluster = Cluster::start(1);
     let clerk = cluster.clerk();
     clerk.incr("k", 1)?;

@@ -116,7 +116,7 @@ fn a_leader_that_was_paused_catches_up_with_a_snapshot_while_the_others_serve() 
 }
 
 #[test]
-fn a_scan_of_a_state_replaced_by_a_snapshot_is_lost_and_gets_no_page_of_another_scan() {
+fn a_scan_open_during_a_snapshot_install_fails_instead_of_getting_pages_of_another_scan() {
     let mut cluster = cluster(3, "16KiB");
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     for key in ["long 1", "long 2", "long 3", "long 4"] {
@@ -343,7 +343,7 @@ fn a_snapshot_of_a_newer_format_or_of_another_cluster_is_not_reported_as_damage(
 }
 
 #[test]
-fn the_snapshot_of_a_small_state_is_written_at_once() {
+fn a_small_snapshot_is_complete_when_the_write_that_triggered_it_is_acknowledged() {
     // A snapshot of a small state is written in one go: it is there as soon as the write that made
     // it due is answered.
     let cluster = cluster(1, "4KiB");

@@ -25,13 +25,13 @@ fn run(script: &str) {
 }
 
 #[test]
-fn all_descendants_get_time_to_stop_before_the_lock_is_released() {
+fn kvcli_lock_lets_all_descendants_of_its_command_stop_before_releasing_the_lock() {
     run("kvcli lock l --ttl 1h --grace 1h -- bash start.sh service.sh &
         soon 'test -s pid'; kill $!; ends_with 143; test -e saved");
 }
 
 #[test]
-fn background_processes_are_killed_by_lock_but_not_by_watch_exec() {
+fn background_processes_of_a_command_are_killed_by_kvcli_lock_but_not_by_kvcli_watch() {
     run(r#"leave='set -m; sh stubborn.sh &> /dev/null & until test -s pid; do sleep 0.05; done'
         kvcli lock l --ttl 1h --grace 100ms -- bash -c "$leave"
         if kill -9 $(cat pid); then exit 1; fi

@@ -131,7 +131,7 @@ fn client(file: &Path) -> tls::Client {
 }
 
 #[test]
-fn a_cluster_with_tls_serves_only_those_with_a_certificate() {
+fn a_cluster_with_tls_serves_only_clients_with_a_certificate() {
     let mut secure = Secure::prepare(3);
     secure.cluster.start_all();
     secure.kvcli(&["wait", "--all", "--timeout", "100s"]).expect_code(0);
@@ -240,7 +240,7 @@ fn a_running_cluster_is_moved_to_tls_node_by_node_while_clients_write() {
 }
 
 #[test]
-fn the_ca_is_exchanged_while_clients_write() {
+fn rotating_the_certificate_authority_causes_no_errors_for_writing_clients() {
     let mut secure = Secure::prepare(3);
     for number in 0..3 {
         secure.cluster.nodes[number].run_args =

@@ -57,7 +57,7 @@ fn touch(cluster: &Cluster, seq: u64) -> Reply {
 }
 
 #[test]
-fn a_pinned_level_survives_a_rolling_restart_that_clients_do_not_notice() {
+fn a_rolling_restart_keeps_the_pinned_feature_level_and_causes_no_client_errors() {
     let mut cluster = Cluster::start(3);
     cluster.kvcli(["cluster", "pin-level", &wire::LEVEL_MAX.to_string()]).expect_code(0);
     let load = start_load(&cluster, None);
@@ -70,7 +70,7 @@ fn a_pinned_level_survives_a_rolling_restart_that_clients_do_not_notice() {
 
 #[test]
 #[ignore = "full tier"]
-fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
+fn a_rolling_upgrade_can_be_rolled_back_until_the_feature_level_is_raised() {
     let old = programs::kvnode();
     let new = programs::kvnode_next();
     let mut cluster = Cluster::start(3);

@@ -29,7 +29,7 @@ fn token(cluster: &Cluster, admin: Option<&Path>, name: &str) -> PathBuf {
 }
 
 #[test]
-fn a_running_cluster_gets_users_and_they_do_only_what_their_roles_allow() {
+fn users_added_to_a_running_cluster_can_do_only_what_their_roles_allow() {
     let mut cluster = Cluster::prepare(3);
     cluster.serve_http();
     cluster.start_all();
@@ -343,7 +343,7 @@ fn with_admin() -> (Cluster, PathBuf) {
 }
 
 #[test]
-fn a_new_token_is_kept_if_the_outcome_is_unknown() {
+fn replacing_an_access_token_keeps_both_token_files_if_the_outcome_is_unknown() {
     let (mut cluster, ann) = with_admin();
     let file = ann.to_str().expect("text");
     let old = std::fs::read(&ann).expect("a token");
@@ -408,7 +408,7 @@ fn a_removed_member_serves_nothing() {
 }
 
 #[test]
-fn a_follower_that_has_not_heard_of_a_new_token_accepts_it() {
+fn a_lagging_follower_does_not_reject_a_new_access_token_as_invalid() {
     let (mut cluster, ann) = with_admin();
     let file = ann.to_str().expect("text");
     cluster.kvcli_args = vec![format!("--token-file={file}")];

@@ -181,7 +181,7 @@ fn a_watch_exits_6_for_a_future_position_and_7_for_a_compacted_one() {
 }
 
 #[test]
-fn a_command_runs_for_each_change_and_the_watch_survives_its_failure() {
+fn watch_exec_runs_its_command_for_each_change_and_continues_if_it_fails() {
     let cluster = Cluster::start(1);
     let document = br#"{"key": "a b\u0000", "value": "2"}"#;
     cluster.kvcli(["put", "a b", "1\n"]).expect_code(0);
@@ -197,7 +197,7 @@ fn a_command_runs_for_each_change_and_the_watch_survives_its_failure() {
 }
 
 #[test]
-fn a_command_can_end_the_watch_and_a_signal_ends_a_command_that_hangs() {
+fn a_signal_stops_watch_exec_and_its_running_command_and_prints_where_to_resume() {
     let cluster = Cluster::start(1);
     let position = cluster.kvcli(["put", "a", "1", "-o", "json"]).expect_code(0);
     let position: serde_json::Value = serde_json::from_slice(&position.stdout).expect("a document");

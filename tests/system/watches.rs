@@ -194,7 +194,7 @@ fn a_watch_from_a_compacted_position_fails_or_restarts_with_the_full_state() {
 }
 
 #[test]
-fn a_watch_without_a_start_position_first_reports_the_current_position() {
+fn a_watch_without_a_start_position_first_reports_the_current_log_position() {
     let cluster = Cluster::start(1);
     let writer = clerk(&cluster.endpoints());
     let before = writer.put("watched/1", "before").expect("a put").position;

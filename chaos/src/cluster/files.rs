@@ -393,7 +393,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damage_can_pick_any_file_with_data_but_none_that_is_all_zeros() {
+    fn a_file_corruption_fault_picks_any_file_except_those_that_are_all_zeros() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");
         std::fs::create_dir(&log).unwrap();

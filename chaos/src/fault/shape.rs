@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn an_isolated_group_sees_only_itself() {
+    fn nodes_of_an_isolated_group_reach_each_other_but_no_other_node() {
         let seen = seen(5, &apart(&[1, 3], &[0, 1, 2, 3, 4]));
         assert_eq!(seen, [vec![0, 2, 4], vec![1, 3], vec![0, 2, 4], vec![1, 3], vec![0, 2, 4]]);
     }

@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_packet_without_a_successor_is_not_counted_as_reordered() {
+    fn a_held_back_packet_that_nothing_overtakes_is_not_counted_as_reordered() {
         assert_eq!(order(1.0, 1), (vec![0], 0));
     }
 
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_with_a_rate_limit_sends_in_sequence_and_has_a_bounded_queue() {
+    fn a_rate_limited_link_spaces_packets_out_and_drops_them_when_its_queue_is_full() {
         // A thousand bytes take ten milliseconds, and one is sent per millisecond.
         let (times, counters) = arrivals(Policy { rate: Some(100_000), ..Policy::default() }, 100);
         assert_eq!(times[..3], [[10], [20], [30]]);

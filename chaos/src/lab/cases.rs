@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cases_are_found_by_the_names_of_each_course() {
+    fn lab_cases_are_found_by_id_test_name_or_part_of_a_course() {
         for (name, first, count, others) in [
             ("3A", "R-A1", 3, "6.824/3A tinykv/3A"),
             ("4B", "K-B1", 9, "2025/4B"),

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn only_unknown_writes_that_a_node_applied_get_a_position() {
+    fn a_write_of_unknown_outcome_gets_a_log_position_only_if_a_node_applied_it() {
         let answered = put(7, 4).ok(20, Answer::Done).at(3);
         let mut ops = [put(7, 1), put(7, 2), put(7, 3), put(8, 1), answered.clone(), put(9, 1)];
         let n1 = line(3, 7, 4, "done") + &line(5, 7, 1, "done") + &line(6, 7, 2, "expired");
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn all_writes_of_a_transaction_get_its_position_if_it_was_committed() {
+    fn the_writes_of_a_transaction_get_its_log_position_only_if_it_committed() {
         let mut ops = [put(7, 1), put(7, 1), put(7, 2), put(7, 2), put(7, 3)];
         let applied = read(&[&(line(5, 7, 1, "committed")
             + &line(6, 7, 2, "check_failed")

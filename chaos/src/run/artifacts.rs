@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_is_reported() {
+    fn recording_operations_on_a_full_disk_fails_with_the_file_name() {
         let recording = BufWriter::new(
             File::options().write(true).open("/dev/full").expect("every Linux has it"),
         );
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn latest_points_to_the_last_run_and_no_run_is_overwritten() {
+    fn each_run_gets_a_new_directory_and_the_latest_symlink_points_to_the_newest() {
         let out = tempfile::tempdir().expect("a temporary directory");
         let out = out.path().join("runs");
         let runs: Vec<Artifacts> =

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_must_reach_each_other_and_be_reached_by_a_client() {
+    fn a_majority_counts_as_available_only_if_fully_connected_and_reachable_by_a_client() {
         for (what, words, nodes, asked, expected) in [
             ("one is down", "- 12 12 12", 3, 3, true),
             ("the only node with a client is down", "- 12 12 12", 3, 1, false),
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_successful_write_or_the_loss_of_the_majority_ends_a_gap() {
+    fn a_write_outage_is_measured_until_a_write_succeeds_or_the_majority_is_lost() {
         const S: u64 = 1_000_000_000;
         let start = Instant::now();
         let at = |s| start + Duration::from_secs(s);

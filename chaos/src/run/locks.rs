@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_released_token_cannot_be_used_although_nobody_else_has_the_lock() {
+    fn using_a_released_fencing_token_is_a_violation_even_without_a_new_lock_holder() {
         let release = || (NEW, step(4, 1_040, 0, 13, RELEASE));
         let all = with([release(), (NEW, step(4, 1_050, 30, 13, WRITE))]);
         assert!(
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_renews_its_claim_but_never_gets_the_lock_is_reported() {
+    fn a_waiter_that_stays_in_the_queue_but_never_gets_the_lock_is_reported() {
         let mut events = good();
         events.push(step(5, 1_100, 31, 31, claim(false, false, 2_100)));
         events.push(step(5, 31_999, 0, 31, LockStep::GiveUp));
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_with_a_stale_position_is_a_violation() {
+    fn a_reply_with_a_lower_log_position_than_an_earlier_reply_is_a_violation() {
         let all = with([(8, step(3, 500, 9, 9, claim(true, false, 1_500)))]);
         assert!(all.contains("is stale: it was sent after"), "{all}");
     }

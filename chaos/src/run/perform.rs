@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_writes_everything_or_nothing_or_its_outcome_is_unknown() {
+    fn committed_failed_and_unanswered_transactions_are_recorded_as_atomic_operations() {
         let ended = |outcome, position| {
             Ended::written(&Written { outcome, position: raft::Index(position) })
         };

@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_gives_the_same_plan() {
+    fn the_same_seed_gives_the_same_fault_schedule() {
         let time = Duration::from_secs(60);
         assert_eq!(draw(&all(), 5, time, 7), draw(&all(), 5, time, 7));
         assert_ne!(draw(&all(), 5, time, 7), draw(&all(), 5, time, 8));
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_begin_after_a_quiet_time_and_end_before_the_clients_do() {
+    fn random_schedules_leave_the_start_and_the_end_of_a_run_free_of_faults() {
         for seed in 0..200 {
             let time = Duration::from_secs(5 + seed % 60);
             let steps = draw(&all(), 1 + usize::try_from(seed % 7).expect("a few"), time, seed);
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replay_warns_if_a_named_node_has_another_role() {
+    fn repeating_a_fault_warns_if_its_target_node_has_gained_or_lost_leadership() {
         for (words, warns) in [
             ("kill n1", true),
             ("kill n2,n3", true),

@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_come_from_the_file_from_options_and_from_defaults() {
+    fn options_override_the_scenario_file_which_overrides_the_defaults() {
         let scenario = scenario(
             "nodes = 3\ntime = \"20s\"\nfaults = [\"pause\"]\n",
             &["--time", "30s", "--clients", "4"],
@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn every_named_scenario_is_valid_and_can_be_written_for_a_replay() {
+    fn every_built_in_scenario_is_valid_and_keeps_its_faults_when_saved_and_reloaded() {
         for (name, text) in NAMED {
             let named = scenario(text, &[]).expect(name);
             assert!(named.name == *name && !named.about.is_empty());
@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_may_contain_a_schedule_of_faults() {
+    fn faults_scheduled_in_a_scenario_file_replace_the_random_ones() {
         let text = "[[fault]]\nat = \"3s\"\nfor = \"2s\"\ninject = \"partition n1,n2\"\n";
         let scenario = scenario(text, &[]).expect("good");
         assert_eq!((scenario.faults.len(), scenario.fault.len()), (0, 1));

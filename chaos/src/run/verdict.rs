@@ -382,7 +382,7 @@ mod tests {
         PlanOutcomes { steps: &[], outcomes: &[], gap: Gap { at_ms: 0, for_ms: 0 } };
 
     #[test]
-    fn the_worst_finding_decides_and_a_timeout_hides_no_violation() {
+    fn the_worst_finding_sets_the_exit_code_so_a_violation_outranks_a_timeout() {
         let scenario = scenario(&[], &[], Workload::Register);
         let late = || Findings {
             all: vec![Finding { exit: Exit::Late, why: "not healthy after 30s".into() }],

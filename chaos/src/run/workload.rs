@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn no_value_is_written_twice() {
+    fn workloads_never_write_the_same_value_to_a_key_twice() {
         for workload in [
             Workload::Append,
             Workload::Register,
@@ -534,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_without_a_cache_writes_at_once_and_then_rarely() {
+    fn in_the_cached_workload_a_client_without_a_cache_writes_first_and_then_mostly_reads() {
         for seed in 0..100 {
             let mut script = Script::new(Workload::Cached, 0, seed, Arc::default());
             let writes: Vec<usize> = (0..1000).filter(|_| !script.next().call.is_read()).collect();
@@ -615,7 +615,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cas_expects_the_last_seen_value() {
+    fn a_generated_compare_and_swap_expects_the_value_that_its_client_last_saw() {
         let mut script = Script::new(Workload::Cas, 1, 7, Arc::default());
         let key = b"x3".to_vec();
         script.learn(&Call::Get { key: key.clone() }, &Answer::Value(Some(b"seen".into())), &[3]);

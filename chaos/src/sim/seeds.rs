@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_printed_as_it_is_parsed() {
+    fn a_seed_range_round_trips_through_parsing_and_printing() {
         for text in ["1..1000", "7..7", "0..18446744073709551615", "12.."] {
             assert_eq!(text.parse::<Seeds>().expect("a range").to_string(), text);
         }
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_range_is_refused_with_a_reason() {
+    fn an_invalid_seed_range_is_refused_with_a_reason() {
         for (text, why) in [
             ("5", "such as 1..1000"),
             ("", "such as 1..1000"),

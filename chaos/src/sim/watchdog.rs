@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_run_whose_time_stands_still_is_stalled() {
+    fn the_watchdog_reports_only_a_run_whose_simulated_time_stops_advancing() {
         let stuck = Progress { seed: 2, now_us: 5 };
         let mut stalls = Stalls::default();
         for now_us in 0..4 {

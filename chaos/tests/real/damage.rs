@@ -8,8 +8,8 @@ use tests::wait::{WAIT_MAX, wait_until};
 use crate::up::{Up, counter, lacks, target};
 
 #[test]
-fn kills_leave_a_node_down_and_restarts_do_not() {
-    if lacks("kills_leave_a_node_down_and_restarts_do_not") {
+fn a_kill_fault_keeps_a_node_down_until_healed_but_a_restart_fault_does_not() {
+    if lacks("a_kill_fault_keeps_a_node_down_until_healed_but_a_restart_fault_does_not") {
         return;
     }
     let up = Up::start(3);

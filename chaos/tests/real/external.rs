@@ -89,8 +89,8 @@ fn is_stopped(pid: u64) -> bool {
 }
 
 #[test]
-fn a_node_on_this_host_is_isolated_paused_and_healed() {
-    let name = "a_node_on_this_host_is_isolated_paused_and_healed";
+fn network_faults_and_pauses_work_on_a_local_node_that_chaos_did_not_start() {
+    let name = "network_faults_and_pauses_work_on_a_local_node_that_chaos_did_not_start";
     if lacks(name) || host::lacks("iptables", name) {
         return;
     }
@@ -151,8 +151,8 @@ fn a_node_on_this_host_is_killed_and_started_with_its_configured_command() {
 }
 
 #[test]
-fn after_chaos_was_killed_its_journal_heals_the_faults() {
-    let name = "after_chaos_was_killed_its_journal_heals_the_faults";
+fn clean_heals_the_faults_left_by_a_killed_chaos_process() {
+    let name = "clean_heals_the_faults_left_by_a_killed_chaos_process";
     if lacks(name) || host::lacks("iptables", name) {
         return;
     }
@@ -177,8 +177,8 @@ fn after_chaos_was_killed_its_journal_heals_the_faults() {
 }
 
 #[test]
-fn faults_without_consent_or_on_other_hosts_are_refused() {
-    let name = "faults_without_consent_or_on_other_hosts_are_refused";
+fn faults_on_external_nodes_are_refused_without_the_consent_flag_or_on_remote_hosts() {
+    let name = "faults_on_external_nodes_are_refused_without_the_consent_flag_or_on_remote_hosts";
     if lacks(name) || host::lacks("iptables", name) {
         return;
     }

@@ -31,14 +31,14 @@ fn lab_list_describes_each_case_in_a_sentence() {
 }
 
 #[test]
-fn a_case_that_runs_only_in_simulation_names_its_test() {
+fn lab_prints_the_test_command_for_a_case_that_runs_only_in_simulation() {
     let said = said(&CommandOutput::run(chaos(&["lab", "TestFigure83C"]), b"").expect_code(0));
     assert!(said.contains("--test labs r_c4_") && said.contains("Nothing was run"), "{said}");
 }
 
 #[test]
-fn each_of_several_cases_gets_a_verdict_and_a_report() {
-    if lacks("each_of_several_cases_gets_a_verdict_and_a_report") {
+fn running_several_lab_cases_gives_a_verdict_and_a_report_for_each() {
+    if lacks("running_several_lab_cases_gives_a_verdict_and_a_report_for_each") {
         return;
     }
     let dir = unique::directory();

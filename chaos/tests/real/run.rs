@@ -302,8 +302,8 @@ fn lost_replies(dir: &Path) -> String {
 }
 
 #[test]
-fn an_applied_write_without_a_reply_gets_its_position() {
-    if lacks("an_applied_write_without_a_reply_gets_its_position") {
+fn an_applied_write_whose_reply_was_lost_is_recorded_with_its_log_position() {
+    if lacks("an_applied_write_whose_reply_was_lost_is_recorded_with_its_log_position") {
         return;
     }
     let dir = unique::directory();
@@ -471,7 +471,7 @@ fn the_recording_is_checked_even_if_another_process_killed_a_node() {
 }
 
 #[test]
-fn a_missing_kvnode_leaves_no_directory_of_a_run() {
+fn a_run_without_a_kvnode_program_exits_64_and_creates_no_output_directory() {
     let dir = unique::directory();
     let out = dir.path().join("runs");
     let words = ["run", &format!("--out={}", out.display()), "--kvnode=no/such/kvnode"];

@@ -42,8 +42,11 @@ fn heal(machine: &Machine) -> Value {
 }
 
 #[test]
-fn services_are_stopped_killed_and_started_by_their_units() {
-    if host::lacks("systemd", "services_are_stopped_killed_and_started_by_their_units") {
+fn nodes_run_by_systemd_can_be_paused_killed_and_restarted_through_their_units() {
+    if host::lacks(
+        "systemd",
+        "nodes_run_by_systemd_can_be_paused_killed_and_restarted_through_their_units",
+    ) {
         return;
     }
     let machine = machine();

@@ -93,8 +93,8 @@ fn etcd_with_serializable_reads_is_reported_as_a_violation() {
 
 #[test]
 #[cfg(feature = "kubernetes")]
-fn the_gateway_keeps_the_guarantees_of_watches() {
-    let name = "the_gateway_keeps_the_guarantees_of_watches";
+fn the_etcd_gateway_keeps_the_watch_guarantees_while_a_node_is_killed() {
+    let name = "the_etcd_gateway_keeps_the_watch_guarantees_while_a_node_is_killed";
     if lacks(name) || host::lacks("etcd", name) {
         return;
     }
@@ -212,8 +212,8 @@ fn setup_runs_at_each_start_until_it_has_succeeded_once() {
 }
 
 #[test]
-fn a_replay_aims_at_the_new_leader_and_warns_if_a_named_node_has_another_role() {
-    if lacks("a_replay_aims_at_the_new_leader_and_warns_if_a_named_node_has_another_role") {
+fn replaying_a_run_targets_the_current_leader_and_warns_if_a_named_node_changed_role() {
+    if lacks("replaying_a_run_targets_the_current_leader_and_warns_if_a_named_node_changed_role") {
         return;
     }
     let dir = unique::directory();
@@ -272,8 +272,8 @@ fn a_client_program_that_breaks_the_protocol_makes_the_run_inconclusive() {
 }
 
 #[test]
-fn a_replay_hits_the_same_nodes_in_the_same_order() {
-    let name = "a_replay_hits_the_same_nodes_in_the_same_order";
+fn replaying_a_run_injects_faults_into_the_same_nodes_in_the_same_order() {
+    let name = "replaying_a_run_injects_faults_into_the_same_nodes_in_the_same_order";
     if lacks(name) {
         return;
     }

@@ -84,7 +84,7 @@ fn a_repeated_watch_event_violates_uniqueness() {
 }
 
 #[test]
-fn a_dropped_event_is_found_even_if_no_watcher_got_it() {
+fn a_missing_watch_event_is_a_violation_even_if_all_watchers_missed_it() {
     assert_eq!(broken([from(1), got(&[0]), got(&[2, 3])]), "complete");
     for delay in [0, 2 * CONTEXT] {
         let unseen = Record::Wrote(vec![put("c", None, 15)]);
@@ -110,7 +110,7 @@ fn a_progress_notification_ahead_of_or_behind_the_events_is_a_violation() {
 }
 
 #[test]
-fn a_previous_value_is_never_wrong_and_missing_only_after_a_compaction() {
+fn a_watch_event_must_have_the_right_previous_value_unless_compaction_removed_it() {
     let after = |compacted, response| broken([Record::Compacting(compacted), from(30), response]);
     assert_eq!(after(30, altered(|it| it.prev_kv = Some(it.kv.clone()))), "true previous values");
     assert_eq!(after(29, altered(|it| it.prev_kv = None)), "true previous values");
@@ -144,7 +144,7 @@ fn a_list_page_that_disagrees_with_the_watch_events_is_a_violation() {
 }
 
 #[test]
-fn only_a_revision_below_a_requested_compaction_may_be_refused() {
+fn refusing_a_revision_as_compacted_is_a_violation_unless_a_compaction_covered_it() {
     for (revision, expected) in [(19, "none"), (20, "true compaction")] {
         let list = Record::Listed(Range { revision, ..Range::default() }, None);
         for refusal in [list, Record::Watched(OTHER, Response::Compacted)] {
@@ -154,7 +154,7 @@ fn only_a_revision_below_a_requested_compaction_may_be_refused() {
 }
 
 #[test]
-fn a_run_that_checked_too_little_is_inconclusive() {
+fn a_run_with_too_few_checked_watch_events_is_inconclusive() {
     let mut found = Findings::default();
     judge().finish(&mut found);
     assert_eq!(
@@ -164,7 +164,7 @@ fn a_run_that_checked_too_little_is_inconclusive() {
 }
 
 #[test]
-fn a_long_run_forgets_old_changes_but_not_the_values_of_quiet_keys() {
+fn the_watch_checker_drops_old_changes_but_keeps_the_last_value_of_each_key() {
     let mut judge = judge();
     let mut last = None;
     for revision in (40..).take(REVISIONS_MAX + CONTEXT) {
