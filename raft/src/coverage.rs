@@ -3,7 +3,8 @@
 
 use alloc::vec::Vec;
 
-/// The marks hit since the last `take`, each at most once.
+/// The names of the rare code paths that were taken since the last `take`, each at most once.
+/// Random tests use them to report the paths that they never reach.
 #[derive(Clone, Default, Debug)]
 pub struct CoverageMarks(Vec<&'static str>);
 
@@ -15,7 +16,7 @@ impl CoverageMarks {
         }
     }
 
-    /// Moves the marks to `out`.
+    /// Moves the names of the code paths taken so far to `out`.
     pub fn take(&mut self, out: &mut Vec<&'static str>) {
         if !self.0.is_empty() {
             out.append(&mut self.0);

@@ -31,8 +31,8 @@ const QUICK_RETRY_TICKS: core::ops::RangeInclusive<u32> = 2..=5;
 const QUICK_ATTEMPTS_MAX: u32 = 5;
 
 impl Raft {
-    /// Starts an election now, as if the timeout had run out. Does nothing on a leader or on a node
-    /// that does not vote.
+    /// Starts an election now, as if the election timeout had run out. Does nothing on a leader or
+    /// on a node that does not vote.
     pub fn campaign(&mut self) {
         if self.is_leader() || !self.may_stand() {
             return;
@@ -67,7 +67,7 @@ impl Raft {
     }
 
     /// Reports that the process of `leader` has ended: it closed its connection, and a new one was
-    /// refused or reached another incarnation. Asks for pre-votes after a few random ticks, unless
+    /// refused or reached a restarted process. Asks for pre-votes after a few random ticks, unless
     /// a heartbeat comes first. Ignored unless this node follows that leader.
     pub fn leader_lost(&mut self, leader: NodeId) {
         let timeout_ticks = self.rng.u32(QUICK_FIRST_TICKS);
@@ -133,8 +133,10 @@ impl Raft {
         }
     }
 
-    /// Whether this reply deposes a leader in a slow cluster. Its sender may be a candidate that
-    /// began during a stall, and that the others ignore because they hear the leader again.
+    /// Whether this leader should react to `message` by standing for election at once, instead of
+    /// becoming a follower. That applies to a reply with the next term, while slow disks or links
+    /// have raised the election timeout. Its sender may be a candidate that began during a stall,
+    /// and that the others ignore because they hear the leader again.
     pub(crate) fn may_contest(&self, message: &Message) -> bool {
         matches!(message, Message::AppendReply { .. } | Message::HeartbeatReply { .. })
             && message.term() == Some(self.hard_state.term.next())
@@ -250,7 +252,8 @@ impl Raft {
         self.role.timer().map(|timer| (timer.ticks.into(), self.scaled_timeout(timer)))
     }
 
-    /// Returns a timer's timeout in ticks, scaled up by the measured slowness of the cluster.
+    /// Returns an election timer's timeout in ticks, lengthened if the cluster's disks or links
+    /// were measured to be slow.
     fn scaled_timeout(&self, timer: &Timer) -> u64 {
         let ticks = u64::from(timer.timeout_ticks);
         let measured_ticks = match self.leader() {
@@ -272,8 +275,8 @@ impl Raft {
         }
     }
 
-    /// Follows the sender of an append or heartbeat of this term. Returns false if it cannot be the
-    /// leader.
+    /// Accepts `leader`, which has sent an append or heartbeat in the current term, as this node's
+    /// leader. Returns false if it cannot be the leader.
     pub(crate) fn follow(&mut self, leader: NodeId) -> bool {
         if self.role.timer().is_some_and(|timer| timer.quick_attempts_left.is_some()) {
             self.coverage.mark("a quick election is cancelled by a leader");
@@ -424,7 +427,8 @@ impl Raft {
         }
     }
 
-    /// Lets a node that got a pre-vote go first: two candidates at once would split the votes.
+    /// Postpones this node's own campaign after it has granted a pre-vote to `from`: two candidates
+    /// at once would split the votes.
     fn yield_to_candidate(&mut self, from: NodeId, term: Term, last: EntryId) {
         // Between far nodes the requests of two pre-candidates usually cross. Then the one with the
         // shorter log or the higher id withdraws, but only once: the other may be unable to win.

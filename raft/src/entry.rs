@@ -17,7 +17,7 @@ use crate::types::{EntryId, Index, Term};
 /// Length of an entry's header in bytes.
 pub const ENTRY_HEADER_LEN: usize = 24;
 
-/// The kind of an entry. Raft does not look at payloads.
+/// What a log entry holds: a command, a no-op or a membership. Raft does not look at payloads.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum EntryKind {
     /// A command of the state machine.
@@ -37,7 +37,7 @@ pub struct EntryMeta {
     pub term: Term,
     /// Length of the payload without the header.
     pub payload_len: u32,
-    /// The entry's kind.
+    /// Whether the entry holds a command, a no-op or a membership.
     pub kind: EntryKind,
 }
 
@@ -58,22 +58,24 @@ impl EntryMeta {
 pub struct EntryHeader {
     /// The term of the leader that created the entry.
     pub term: Term,
-    /// Cluster time in milliseconds. It never decreases from one entry to the next.
+    /// When the entry was created, in milliseconds of cluster time (the replicated clock by which
+    /// leases expire). It never decreases from one entry to the next.
     pub time_ms: u64,
-    /// The leader's wall time in milliseconds since 1970. It is only a label, and may fall.
+    /// The leader's wall time in milliseconds since 1970. It only dates the entry, and may go
+    /// backwards between entries.
     pub wall_ms: u64,
     /// Length of the payload after the header, below 16 MiB.
     pub payload_len: u32,
-    /// The entry's kind.
+    /// Whether the entry holds a command, a no-op or a membership.
     pub kind: EntryKind,
 }
 
-/// Why bytes are not a valid header.
+/// Why bytes are not a valid header of a log entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EntryHeaderError {
     /// There are fewer than `ENTRY_HEADER_LEN` bytes.
     Short,
-    /// This version does not know the kind.
+    /// The header has this code for the entry's kind, which this version does not know.
     Kind(u8),
 }
 

@@ -14,28 +14,32 @@ impl EntryId {
         (self.term, self.index)
     }
 
-    /// Returns the floor of a log whose end is unknown. Only an entry of a later term reaches it,
-    /// so the node must enter the next term.
+    /// Returns an id that ranks above every real entry of `term`. It stands in for the last entry
+    /// of a damaged log whose real end is unknown. Only an entry of a later term surpasses it, so
+    /// the node must enter the next term.
     pub fn end_of(term: Term) -> EntryId {
         EntryId { index: Index(TERM_AND_INDEX_LIMIT - 1), term }
     }
 }
 
 impl Raft {
-    /// Reports that the log has lost entries up to `floor`. Call it before any input, at every
-    /// start until [`Raft::floor`] has returned `None`.
+    /// Reports that the log reached up to the entry `floor` before the disk lost entries. Until the
+    /// log is as up to date again, the node does not stand for election, and votes as if it still
+    /// had them. Call it before any input, at every start until [`Raft::floor`] has returned
+    /// `None`.
     pub fn set_floor(&mut self, floor: Option<EntryId>) {
         self.floor = floor;
         self.check_floor();
     }
 
-    /// Returns how far the log reached before it lost entries, or `None` once the log on disk has
-    /// caught up with that.
+    /// Returns the last entry that the log had before the disk lost entries, or `None` if nothing
+    /// was lost or the log on disk is as up to date again.
     pub fn floor(&self) -> Option<EntryId> {
         self.floor
     }
 
-    /// Clears the floor if the log on disk has reached it.
+    /// Forgets that the disk has lost entries, once the log on disk has caught up with `floor`, its
+    /// last entry before the loss.
     pub(crate) fn check_floor(&mut self) {
         let index = self.log.stable_index();
         self.floor.take_if(|floor| {

@@ -33,7 +33,8 @@ impl Raft {
     }
 
     /// Returns the followers that could take entries now if those were in memory, each with the
-    /// first one that it lacks. A follower is listed only once it has answered a probe.
+    /// first one that it lacks. A follower is listed only once the leader has found the index at
+    /// which their logs agree.
     pub fn awaited_entries(&self) -> impl Iterator<Item = (NodeId, Index)> {
         self.progress().filter_map(|(peer, progress)| {
             let max = window_max(&self.config, self.timeouts.slowness(peer));
@@ -44,7 +45,8 @@ impl Raft {
         })
     }
 
-    /// Whether this leader can commit only after followers have got old entries or a snapshot.
+    /// Whether new entries cannot be committed until lagging followers catch up, because this
+    /// leader has no majority without those that need old entries from disk, or a snapshot.
     pub fn commits_await_catch_up(&self) -> bool {
         !self.is_majority(Voters::All, |peer, timeout_ticks| {
             peer.could_lead(timeout_ticks)

@@ -8,7 +8,8 @@ pub const READS_MAX: usize = 65_536;
 /// stalled.
 pub(crate) const STALLED_ELECTION_TIMEOUTS: u64 = 10;
 
-/// Limits how much of a leader's own pause counts as silence of its followers: at most the election
-/// timeout divided by this. So one long pause does not depose it, but it steps down soon if it is
-/// cut off and pauses again and again.
+/// The divisor that limits the effect of a stall of the leader's own process: of each stall, at
+/// most the election timeout divided by this counts as time in which its followers were silent. So
+/// one long pause does not depose it, but it steps down soon if it is cut off and pauses again and
+/// again.
 pub(crate) const GAPS_PER_TIMEOUT: u32 = 4;

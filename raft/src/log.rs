@@ -17,20 +17,23 @@ use crate::entry::{EntryKind, EntryMeta};
 use crate::terms::Terms;
 use crate::types::{EntryId, Index, Term};
 
-/// The log without payloads.
+/// The index, term, kind and length of each entry in the Raft log, and how far the log is on disk.
+/// The caller keeps the payloads.
 #[derive(Clone, Debug)]
 pub struct LogPositions {
-    /// The entry before the first: the last one that was compacted, or (0, t0).
+    /// The entry just before the log's first one: the last that was compacted, or index 0 of term
+    /// 0 if none was.
     base: EntryId,
     terms: Terms,
-    /// Length and kind of each entry after the base. A log may have a million, so their indexes and
+    /// Length and kind of each entry in the log. A log may have a million, so their indexes and
     /// terms are not repeated here.
     payloads: VecDeque<PayloadMeta>,
     /// The last entry on disk.
     stable: Index,
-    /// The last entry handed to a save.
+    /// The last entry that the caller was asked to write to disk. That write may not have finished.
     saving: Index,
-    /// Encoded bytes of the entries after `saving`.
+    /// The encoded length of the entries that the caller was not yet asked to write to disk, in
+    /// bytes.
     unsaved_bytes: usize,
 }
 
@@ -58,7 +61,8 @@ impl LogPositions {
         LogPositions { stable: log.last_index(), saving: log.last_index(), unsaved_bytes: 0, ..log }
     }
 
-    /// Returns the entry before the first one: the last that was compacted, or (0, t0).
+    /// Returns the entry just before the first one in the log: the last that was compacted, or
+    /// index 0 of term 0 if none was.
     pub fn base(&self) -> EntryId {
         self.base
     }
@@ -73,7 +77,7 @@ impl LogPositions {
         Index(self.base.index.0 + self.payloads.len() as u64)
     }
 
-    /// Returns the last entry, or the base of an empty log.
+    /// Returns the id of the last entry, or that of the last compacted entry if the log is empty.
     pub fn last(&self) -> EntryId {
         EntryId { index: self.last_index(), term: self.terms.last() }
     }
@@ -83,14 +87,14 @@ impl LogPositions {
         self.stable
     }
 
-    /// Returns the first index that was not handed to a save, or one past the last. The caller
-    /// keeps the payloads from there on.
+    /// Returns the first index that the caller was not yet asked to write to disk, or one past the
+    /// last. The caller keeps the payloads from there on.
     pub fn first_unsaved(&self) -> Index {
         self.saving.next()
     }
 
-    /// Returns the term of the entry at `index`, or `None` before the base and after the last
-    /// entry.
+    /// Returns the term of the entry at `index`, or `None` if `index` is before the last compacted
+    /// entry or beyond the end of the log.
     pub fn term_at(&self, index: Index) -> Option<Term> {
         (self.base.index..=self.last_index()).contains(&index).then(|| self.terms.at(index))
     }
@@ -107,8 +111,9 @@ impl LogPositions {
             .map(|index| self.meta(Index(index)).expect("it is in the log"))
     }
 
-    /// Returns the last entry at or before `index` with a term of at most `term`, or the base.
-    /// `None` if it would be below the base. Terms never decrease along the log.
+    /// Returns the last entry whose index is at most `index` and whose term is at most `term`. That
+    /// may be the last compacted entry; `None` if it would be an earlier one. Terms never decrease
+    /// along the log.
     pub(crate) fn last_at_or_before(&self, index: Index, term: Term) -> Option<EntryId> {
         if index < self.base.index || term < self.base.term {
             return None;
@@ -117,17 +122,19 @@ impl LogPositions {
         Some(EntryId { index, term: self.terms.at(index) })
     }
 
-    /// Whether the log or its base has an entry with this index and term.
+    /// Whether an entry with this index and term is in the log, or is the last one that was
+    /// compacted.
     pub fn holds(&self, entry: EntryId) -> bool {
         self.term_at(entry.index) == Some(entry.term)
     }
 
-    /// Whether the log has entries that were not handed to a save.
+    /// Whether the log has entries that the caller was not yet asked to write to disk.
     pub(crate) fn has_unsaved(&self) -> bool {
         self.saving < self.last_index()
     }
 
-    /// Returns the encoded length of the entries that were not handed to a save.
+    /// Returns the encoded length of the entries that the caller was not yet asked to write to
+    /// disk.
     pub fn unsaved_bytes(&self) -> usize {
         self.unsaved_bytes
     }
@@ -153,8 +160,8 @@ impl LogPositions {
         self.unsaved_bytes = self.from(self.saving.next()).map(|entry| entry.encoded_len()).sum();
     }
 
-    /// Removes all entries up to `to`, which becomes the base. The amortised cost is proportional
-    /// to what it removes.
+    /// Removes all entries up to `to` from the front of the log, and remembers the id of the last
+    /// one as `base`. The amortised cost is proportional to what it removes.
     pub(crate) fn compact(&mut self, to: Index) {
         assert!(to <= self.stable, "cannot compact to {to}: only {} is on disk", self.stable);
         let Some(term) = self.term_at(to) else {
@@ -171,7 +178,7 @@ impl LogPositions {
         self.base = EntryId { index: to, term };
     }
 
-    /// Returns the unsaved entries, and marks them as handed to a save.
+    /// Returns the entries that must be written to disk next, and marks them as being written.
     pub(crate) fn start_save(&mut self) -> Vec<EntryMeta> {
         let entries = self.from(self.saving.next()).collect();
         self.saving = self.last_index();
@@ -179,7 +186,7 @@ impl LogPositions {
         entries
     }
 
-    /// Marks the entries of the running save as stable.
+    /// Records that the entries returned by `start_save` are now on disk.
     pub(crate) fn finish_save(&mut self) {
         self.stable = self.saving;
     }

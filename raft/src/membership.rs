@@ -8,7 +8,7 @@ use crate::types::{Index, NodeId};
 /// The members of a cluster. Voters elect and commit; learners only receive the log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Membership {
-    /// Members whose votes and copies count.
+    /// The members that vote in elections, and count towards the majority that commits an entry.
     pub voters: BTreeSet<NodeId>,
     /// Members that only receive the log.
     pub learners: BTreeSet<NodeId>,
@@ -45,8 +45,8 @@ impl Membership {
         self.voters.iter().filter(|voter| holds(**voter)).count() >= self.quorum()
     }
 
-    /// Returns the largest value that a majority of voters has reached. Without voters: the
-    /// default.
+    /// Returns the largest value, such as a log index, that a majority of voters has reached.
+    /// `reached` gives the value of each voter. Without voters it returns the default.
     pub fn agreed<T: Ord + Copy + Default>(&self, reached: impl FnMut(NodeId) -> T) -> T {
         let mut values: Vec<T> = self.voters.iter().copied().map(reached).collect();
         values.sort_unstable();
@@ -78,8 +78,9 @@ impl Replaced {
         self.0.is_empty()
     }
 
-    /// Removes and returns the newest membership, if the entry that replaced it is at or after
-    /// `from`. Call it until it returns `None`.
+    /// Undoes one membership change after the log was truncated from index `from` on: removes and
+    /// returns the newest earlier membership, if the entry that replaced it is gone. Call it until
+    /// it returns `None`.
     pub(crate) fn truncated(&mut self, from: Index) -> Option<ReplacedMembership> {
         self.0.pop_if(|replaced| from <= replaced.by)
     }

@@ -18,18 +18,19 @@ use crate::replication::ProposeError;
 use crate::role::{Leader, Role};
 use crate::types::{EntryId, Index, NodeId};
 
-/// Why a membership was refused. Nothing was appended.
+/// Why a proposed membership change was refused. Nothing was appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MembershipError {
     /// The node accepts no proposals at present, because it is busy or does not lead.
     Proposal(ProposeError),
-    /// The last change, or the first entry of this leader's term, is not committed yet. Try again
-    /// soon.
+    /// The previous membership change, or the first entry of this leader's term, is not committed
+    /// yet. Try again soon.
     Unsettled,
 }
 
 impl Raft {
-    /// Appends a membership with a payload of this length. It takes effect at once.
+    /// Proposes a membership change, by appending a log entry with a payload of this length. It
+    /// takes effect at once.
     ///
     /// # Errors
     /// As for [`Raft::propose`], and `Unsettled` until the previous change and this leader's no-op
@@ -141,8 +142,8 @@ impl Raft {
         self.step_down();
     }
 
-    /// Whether a follower keeps up with this leader: it has received within one election timeout
-    /// all entries that existed when that began.
+    /// Whether a follower keeps up with this leader: it answers, and has lately needed at most one
+    /// election timeout to receive all entries that it lacked.
     pub fn has_caught_up(&self, peer: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         leader.progress.get(&peer).is_some_and(|progress| {
@@ -150,8 +151,9 @@ impl Raft {
         })
     }
 
-    /// Whether a follower has sent nothing since this leader had led for `ticks`, but may still do
-    /// so within its timeout.
+    /// Whether this leader still waits to hear from `member`: it has been silent since the time
+    /// `ticks`, but has not timed out yet. `ticks` counts from this leader's election, like
+    /// `led_ticks`.
     pub fn awaits_answer_since(&self, member: NodeId, ticks: u64) -> bool {
         self.progress().any(|(peer, progress)| {
             peer == member
@@ -165,7 +167,8 @@ impl Raft {
         if let Role::Leader(leader) = &self.role { leader.now } else { 0 }
     }
 
-    /// Whether this leader has heard from the member after it had led for `ticks`. True for itself.
+    /// Whether this leader has heard from `member` after the time `ticks`, which counts from its
+    /// election, like `led_ticks`. Always true for the leader itself.
     pub fn has_heard_since(&self, member: NodeId, ticks: u64) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         member == self.config.id

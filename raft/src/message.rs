@@ -6,13 +6,15 @@ use core::fmt;
 use crate::entry::EntryMeta;
 use crate::types::{EntryId, Incarnation, Index, TERM_AND_INDEX_LIMIT, Term};
 
-/// Identifies a read round of a leader, or a request of a follower. It has the incarnation of the
-/// process: a reply to a tag from before a restart must not count.
+/// Matches replies to the messages that confirm linearizable reads: a leader's round of heartbeats,
+/// or a follower's `ReadIndex` request. It names the process, so that a reply to a tag from before
+/// a restart does not count.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReadTag {
-    /// The process that created the tag.
+    /// The random id of the process that created the tag, which changes at each restart.
     pub incarnation: Incarnation,
-    /// The number of the round or request, which counts up within one process.
+    /// The number of the heartbeat round or `ReadIndex` request, which counts up within one
+    /// process.
     pub round: u64,
 }
 
@@ -85,21 +87,25 @@ pub enum Message {
         /// The last entry that the snapshot covers.
         last_included: EntryId,
     },
-    /// Sent by a leader in every heartbeat interval, and for read rounds (dissertation 6.4).
+    /// Sent by a leader in every heartbeat interval, and to confirm its leadership before it serves
+    /// reads (dissertation 6.4).
     Heartbeat {
         /// The leader's term.
         term: Term,
         /// The leader's commit index. The receiver may lack some entries up to there, or have
         /// others in their place.
         leader_commit: Index,
-        /// The newest read round, if one is running.
+        /// The tag of the newest round of heartbeats for confirming reads, if one is running. The
+        /// reply repeats it.
         read_tag: Option<ReadTag>,
     },
-    /// Answers `Heartbeat`. It promises nothing, so it does not wait for the disk.
+    /// Answers `Heartbeat`. It makes no statement about saved data, so it is sent without waiting
+    /// for the disk.
     HeartbeatReply {
         /// The sender's term.
         term: Term,
-        /// The read tag of the heartbeat that this message answers.
+        /// The tag of the heartbeat that this message answers, which tells the leader which pending
+        /// reads the reply confirms.
         read_tag: Option<ReadTag>,
         /// Whether the sender's disk is full, so it may not be able to save entries.
         disk_full: bool,
@@ -111,7 +117,7 @@ pub enum Message {
         /// The tag by which the follower recognises the reply.
         tag: ReadTag,
     },
-    /// Answers `ReadIndex` after a read round has confirmed the leader.
+    /// Answers `ReadIndex` after a round of heartbeats has confirmed the leader.
     ReadIndexReply {
         /// The leader's term.
         term: Term,
@@ -131,7 +137,7 @@ pub enum Message {
 /// Whether a follower has accepted an `Append`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum AppendOutcome {
-    /// The follower's log agrees with the leader's up to here, and is on disk.
+    /// The follower's log agrees with the leader's up to `match_index`, and is on disk.
     Accepted {
         /// The last index that the append has confirmed.
         match_index: Index,
@@ -175,8 +181,8 @@ impl Message {
         }
     }
 
-    /// Whether all terms and indexes are below their limit. The codec rejects such messages; raft
-    /// only refuses to count further.
+    /// Whether all terms and indexes in the message are below `TERM_AND_INDEX_LIMIT`. The decoder
+    /// rejects other messages, and Raft ignores them so that its counters cannot overflow.
     pub(crate) fn is_within_limits(&self) -> bool {
         let (term, index) = self.highest();
         term.0 < TERM_AND_INDEX_LIMIT && index.0 < TERM_AND_INDEX_LIMIT

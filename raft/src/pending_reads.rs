@@ -33,10 +33,12 @@ pub(crate) enum ReadOrigin {
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct Round {
     pub(crate) number: u64,
-    /// The commit index when the round began.
+    /// The leader's commit index when this round of heartbeats began. Its reads are answered once
+    /// that index is applied.
     pub(crate) index: Index,
     pub(crate) origins: Vec<ReadOrigin>,
-    /// Whether all voters were asked, and not only the quickest.
+    /// Whether this round's heartbeats went to all voters, and not only to those that were quickest
+    /// to answer an earlier round.
     pub(crate) asks_all: bool,
 }
 
@@ -44,11 +46,13 @@ pub(crate) struct Round {
 #[derive(Clone, Hash, Debug, Default)]
 pub(crate) struct LeaderReads {
     pub(crate) waiting: Vec<ReadOrigin>,
-    /// Running rounds, oldest first.
+    /// The rounds of heartbeats that still wait for a majority to confirm their reads, oldest
+    /// first.
     pub(crate) rounds: VecDeque<Round>,
-    /// The number of reads in `waiting` and `rounds`.
+    /// The total number of the leader's pending reads: those in `waiting` and in `rounds`.
     pub(crate) count: usize,
-    /// The voters that were first to answer a round that went to all. It is cleared at each tick.
+    /// The voters that were first to answer a round of heartbeats that went to all. Further reads
+    /// are confirmed with only these voters, until the next tick clears the list.
     pub(crate) quickest: Vec<NodeId>,
 }
 
@@ -57,7 +61,7 @@ pub(crate) struct LeaderReads {
 pub(crate) struct FollowerReads {
     pub(crate) waiting: Vec<ReadId>,
     pub(crate) asked: BTreeMap<u64, PendingRequest>,
-    /// The number of reads in `waiting` and `asked`.
+    /// The total number of the follower's pending reads: those in `waiting` and in `asked`.
     pub(crate) count: usize,
 }
 
@@ -85,19 +89,19 @@ impl LeaderReads {
         Ok(())
     }
 
-    /// Whether a new round must start: reads are waiting, or a round that asked only the quickest
-    /// voters was still unanswered at a tick.
+    /// Whether the leader must send a new round of heartbeats to confirm reads: reads are waiting,
+    /// or a round that asked only the quickest voters was still unanswered at a tick.
     pub(crate) fn needs_round(&self) -> bool {
         !self.waiting.is_empty()
             || self.quickest.is_empty() && self.rounds.back().is_some_and(|round| !round.asks_all)
     }
 
-    /// Whether the newest round goes to this voter.
+    /// Whether `voter` gets a heartbeat in the newest round that confirms reads.
     pub(crate) fn asks(&self, voter: NodeId) -> bool {
         self.rounds.back().is_some_and(|round| round.asks_all) || self.quickest.contains(&voter)
     }
 
-    /// Returns the number of the newest running round.
+    /// Returns the number of the newest unfinished round of heartbeats for confirming reads.
     pub(crate) fn newest_round(&self) -> Option<u64> {
         self.rounds.back().map(|round| round.number)
     }
@@ -131,8 +135,8 @@ impl FollowerReads {
         self.asked.into_values().flat_map(|asked| asked.reads).chain(self.waiting)
     }
 
-    /// Ages the requests by `ticks`, and removes and returns the reads of those that have timed
-    /// out.
+    /// Ages the unanswered `ReadIndex` requests by `ticks`, and removes and returns the reads of
+    /// those that have timed out.
     pub(crate) fn tick(&mut self, ticks: u32, ticks_max: u32) -> Vec<ReadId> {
         let mut overdue = Vec::new();
         self.asked.retain(|_, asked| {

@@ -24,19 +24,23 @@ pub struct Progress {
     state: ReplicationState,
     /// The leader's clock when the follower last sent anything.
     pub(crate) last_heard: u64,
-    /// The ticks since `last_heard`, without most of the leader's own pauses.
+    /// The ticks for which the follower has been silent. Time in which the leader's own process was
+    /// stalled is mostly left out.
     pub(crate) silent_ticks: u32,
-    /// The leader's clock when the follower last had everything, or received something new.
+    /// The leader's clock when the follower last had all entries of the leader's log, or received
+    /// more of them.
     pub(crate) last_progress: u64,
     /// The highest commit index sent to the follower.
     pub(crate) commit_sent: Index,
-    /// The newest read round that the follower has answered.
+    /// The number of the newest round of heartbeats for confirming reads that the follower has
+    /// answered.
     pub(crate) round_acked: u64,
     /// Whether the follower's last heartbeat reply reported a full disk.
     pub(crate) disk_full: bool,
     pub(crate) catch_up: CatchUp,
-    /// Whether a heartbeat was sent since the last acknowledgement or retransmission. Its reply
-    /// then causes a retransmission of what is still unacknowledged.
+    /// Whether the follower's next heartbeat reply triggers a retransmission of what it has not
+    /// acknowledged. Sending a heartbeat sets it, and an acknowledgement or retransmission clears
+    /// it.
     pub(crate) repeat_due: bool,
     /// Whether to send an append even if it is empty. The follower is alive but has not
     /// acknowledged everything, so a message may be lost.
@@ -47,12 +51,13 @@ pub struct Progress {
 /// existed at its beginning (dissertation 4.2.1).
 #[derive(Clone, Debug)]
 pub(crate) struct CatchUp {
-    /// The last entry at the beginning of the round.
+    /// The index that the follower must reach to finish this round of catching up: the leader's
+    /// last index when the round began.
     target: Index,
-    /// The leader's clock at the beginning of the round.
+    /// The leader's clock, in ticks, when the follower's current round of catching up began.
     since: u64,
-    /// Whether the last round took no longer than an election timeout, and neither does this one so
-    /// far.
+    /// Whether the follower counts as caught up: its last round of receiving all missing entries
+    /// took at most an election timeout, and so does the current one so far.
     pub(crate) is_done: bool,
 }
 
@@ -63,7 +68,7 @@ enum ReplicationState {
     Snapshot(SnapshotOffer),
 }
 
-/// The state of a snapshot offer.
+/// Whether the leader still has to offer its snapshot to a follower that needs it, or has done so.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum SnapshotOffer {
     Due,
@@ -71,15 +76,16 @@ enum SnapshotOffer {
     Sent,
 }
 
-/// The state of a probe.
+/// The state of a probe, which is an append that tests where a follower's log agrees with the
+/// leader's.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Probe {
-    /// The probe must be sent, with as many entries from memory as fit.
+    /// The probing append must be sent, with as many entries from memory as fit.
     Due,
-    /// The probe must be repeated without entries: they may still be on their way, or the follower
-    /// may be down.
+    /// The probing append must be repeated without entries: they may still be on their way, or the
+    /// follower may be down.
     Again,
-    /// The probe was sent, and awaits its reply.
+    /// The probing append was sent, and awaits its reply.
     Sent,
 }
 
@@ -176,7 +182,8 @@ impl Progress {
         self.is_heard(timeout_ticks) && !self.disk_full
     }
 
-    /// Returns what to send now, if the leader's log ends at `last`.
+    /// Returns which kind of message the follower should get now, if the leader's log ends at
+    /// `last`.
     pub(crate) fn sending(&self, last: Index, max: WindowMax) -> NextMessage {
         match &self.state {
             ReplicationState::Probe(Probe::Due) => NextMessage::Entries,
@@ -197,7 +204,8 @@ impl Progress {
         }
     }
 
-    /// Returns what to send now, given that only the entries `in_memory` can be sent.
+    /// Returns which kind of message the follower should get now, given that only the entries
+    /// `in_memory` can be sent.
     pub(crate) fn sending_from(
         &self,
         in_memory: &InMemory,
@@ -293,10 +301,10 @@ impl Progress {
         }
     }
 
-    /// Returns to probing after the follower's connection broke, which loses everything in flight.
-    /// It may have more than it has acknowledged, so probe before sending a snapshot. It may also
-    /// have less, after a restart on a disk that has lost data, so probe even if there is nothing
-    /// to send.
+    /// Goes back to probing for the end of the follower's log after the follower's connection
+    /// broke, which loses everything in flight. It may have more than it has acknowledged, so probe
+    /// before sending a snapshot. It may also have less, after a restart on a disk that has lost
+    /// data, so probe even if there is nothing to send.
     pub(crate) fn unreachable(&mut self, base: Index) {
         match self.state {
             // It may have acknowledged nothing to this leader yet, and still have most of the log.
@@ -335,13 +343,14 @@ impl Progress {
         }
     }
 
-    /// Returns the leader's clock when the present round of catching up began.
+    /// Returns the leader's clock when the follower's current round of catching up began. A round
+    /// ends when the follower has all entries that existed at its start.
     pub(crate) fn round_since(&self) -> u64 {
         self.catch_up.since
     }
 
-    /// Updates whether the follower has caught up, and starts a new round if it has finished one.
-    /// `last` is the leader's last entry.
+    /// Updates whether the follower has caught up, and makes `last` its next target if it has
+    /// reached the previous one. `last` is the leader's last entry.
     pub(crate) fn check_catch_up(&mut self, last: Index, now: u64, election_ticks: u64) {
         let is_fast = now - self.catch_up.since <= election_ticks;
         if self.catch_up.target <= self.match_index {

@@ -36,10 +36,11 @@ pub struct Config {
     pub inflight_appends_max: usize,
     /// The maximum encoded length of the unacknowledged entries sent to one follower.
     pub inflight_bytes_max: usize,
-    /// The maximum encoded length of a leader's uncommitted entries. Above it the leader is busy.
+    /// The maximum encoded length of a leader's uncommitted entries. Above it proposals fail with
+    /// `Busy`.
     pub uncommitted_bytes_max: usize,
-    /// The maximum encoded length of entries not handed to a save. Above it a leader is busy, and a
-    /// follower ignores appends.
+    /// The maximum encoded length of the entries that wait for their disk write to begin. Above it
+    /// a leader refuses proposals with `Busy`, and a follower ignores appends.
     pub unsaved_bytes_max: usize,
 }
 
@@ -53,10 +54,10 @@ pub struct Recovered {
     /// The last entry in the state machine: that of the loaded snapshot, or 0. At least
     /// `snapshot.index`.
     pub applied_index: Index,
-    /// The last entry that the newest snapshot covers; (0, t0) if there is none.
+    /// The last entry that the newest snapshot covers; index 0 of term 0 if there is none.
     pub snapshot: EntryId,
-    /// The entry before `entries`, not after the snapshot's last: some covered entries are kept for
-    /// slow followers.
+    /// The entry just before the first of `entries`. It may be older than the snapshot's last
+    /// entry, since some covered entries are kept for slow followers, but never newer.
     pub base: EntryId,
     /// The entries of the log, which are consecutive after `base`.
     pub entries: Vec<EntryMeta>,
@@ -69,7 +70,8 @@ pub struct Recovered {
 pub struct Raft {
     pub(crate) config: Config,
     pub(crate) timeouts: Timeouts,
-    /// The term for which this node last withdrew its pre-vote in favour of another node's.
+    /// The last term for which this node stopped asking for pre-votes to let a rival go first. It
+    /// does so only once per term.
     pub(crate) yielded_term: Term,
     pub(crate) rng: fastrand::Rng,
     pub(crate) hard_state: HardState,
@@ -90,7 +92,8 @@ pub struct Raft {
     /// Whether the disk is full. Then others should stand for election first, and the leader is
     /// told.
     pub(crate) disk_full: bool,
-    /// Whether others should stand for election first, unless they cannot win.
+    /// Whether this node delays its own campaigns, so that it is elected only if no other node can
+    /// win.
     pub(crate) avoids_leading: bool,
     /// The voters to which a leader would hand over, the best first.
     pub(crate) successors: Vec<NodeId>,
@@ -106,7 +109,8 @@ pub struct Raft {
     pub(crate) saves: Saves,
     /// The messages for the next `take_ready`, with their receivers.
     pub(crate) outbox: Vec<(NodeId, Message)>,
-    /// The number of read rounds and requests of this process.
+    /// The counter that numbers the messages with which this process confirms reads: rounds of
+    /// heartbeats as a leader, and `ReadIndex` requests as a follower.
     pub(crate) read_rounds: u64,
     pub(crate) read_results: ReadResults,
     pub(crate) coverage: CoverageMarks,
@@ -307,7 +311,8 @@ impl Raft {
         }
     }
 
-    /// Whether `take_ready` or `take_released` would return anything.
+    /// Whether the node has output for its caller, such as messages, data to save or committed
+    /// entries, which `take_ready` or `take_released` would return.
     pub fn has_ready(&self) -> bool {
         !self.outbox.is_empty()
             || (self.is_dirty() && !self.saves.is_outstanding())
@@ -319,8 +324,8 @@ impl Raft {
             || !self.read_results.failed.is_empty()
     }
 
-    /// Returns the messages to send at once and the data to save, which is the first half of a
-    /// turn.
+    /// Returns the messages to send at once and the data to save. Each iteration of the caller's
+    /// event loop calls this first, and `take_released` afterwards.
     pub fn take_ready(&mut self) -> Ready {
         self.push_leader_messages();
         let question = self.ask_for_read_index();
@@ -350,8 +355,8 @@ impl Raft {
         self.advance_commit();
     }
 
-    /// Returns the messages, committed entries and reads that no longer wait for the disk, which is
-    /// the second half of a turn.
+    /// Returns the messages, committed entries and reads that no longer wait for the disk. Each
+    /// iteration of the caller's event loop calls this after `take_ready`.
     pub fn take_released(&mut self) -> Released {
         let promises = self.saves.take_released(self.hard_state.term, self.log.stable_index());
         let first = self.handed_out.next();
@@ -377,7 +382,8 @@ impl Raft {
         self.step_down_if_removed();
     }
 
-    /// Queues a message that must wait until everything decided so far is on disk.
+    /// Queues a message, such as a vote or an acknowledgement, that may be sent only when the
+    /// current term, vote and log are on disk.
     pub(crate) fn promise(&mut self, to: NodeId, message: Message) {
         if let Message::AppendReply { outcome: AppendOutcome::Accepted { match_index }, .. } =
             &message
@@ -391,12 +397,14 @@ impl Raft {
         self.saves.promise(self.is_dirty(), to, message);
     }
 
-    /// Whether a save was handed out and not yet reported with [`Raft::saved`].
+    /// Whether the caller was asked to write data to disk, and has not yet reported its completion
+    /// with [`Raft::saved`].
     pub fn has_outstanding_save(&self) -> bool {
         self.saves.is_outstanding()
     }
 
-    /// Whether there are changes that were not handed to a save.
+    /// Whether the term, vote or log have changes that the caller was not yet asked to write to
+    /// disk.
     pub(crate) fn is_dirty(&self) -> bool {
         self.saves.is_unsaved(self.hard_state) || self.log.has_unsaved()
     }
@@ -407,7 +415,8 @@ impl Raft {
         self.commit_index.min(self.log.stable_index())
     }
 
-    /// Moves the coverage marks hit since the last call to `out`.
+    /// Moves the names of the rare code paths taken since the last call to `out`, for the coverage
+    /// reports of random tests.
     pub fn take_coverage(&mut self, out: &mut Vec<&'static str>) {
         self.coverage.take(out);
     }
@@ -422,8 +431,8 @@ impl Raft {
         self.hard_state.term
     }
 
-    /// Returns the current term and vote. The batch that replaces the log when a snapshot is
-    /// installed contains them.
+    /// Returns the current term and vote. The caller writes them to disk with the new, empty log
+    /// when it installs a snapshot.
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }
@@ -481,7 +490,7 @@ impl Raft {
         self.applied_index
     }
 
-    /// Returns the last entry that the newest snapshot covers; (0, t0) if there is none.
+    /// Returns the last entry that the newest snapshot covers; index 0 of term 0 if there is none.
     pub fn snapshot(&self) -> EntryId {
         self.snapshot
     }

@@ -66,7 +66,8 @@ impl Raft {
         }
     }
 
-    /// Whether waiting reads could start a round or a request now.
+    /// Whether reads are waiting whose confirmation can start now: with a round of heartbeats on a
+    /// leader, or a `ReadIndex` request on a follower.
     pub(crate) fn can_start_reads(&self) -> bool {
         match &self.role {
             Role::Leader(leader) => leader.reads.needs_round() && self.own_term_committed(),
@@ -75,7 +76,8 @@ impl Raft {
         }
     }
 
-    /// Starts one round for all waiting reads. Returns whether it did.
+    /// Starts one round of heartbeats that confirms this node's leadership for all waiting reads.
+    /// Returns whether it did.
     ///
     /// Waits until an entry of this term is committed: before that a leader may not know everything
     /// that was committed in earlier terms.
@@ -100,7 +102,8 @@ impl Raft {
         true
     }
 
-    /// Creates a follower's request for all waiting reads.
+    /// Creates the one `ReadIndex` message with which a follower asks its leader about all waiting
+    /// reads, and returns it with its receiver.
     pub(crate) fn ask_for_read_index(&mut self) -> Option<(NodeId, Message)> {
         let Role::Follower(follower) = &mut self.role else { return None };
         let leader = follower.leader?;
@@ -114,8 +117,8 @@ impl Raft {
         Some((leader, Message::ReadIndex { term: self.hard_state.term, tag }))
     }
 
-    /// Records that a voter has answered a read round. Replies of another process or with an
-    /// unknown number are ignored.
+    /// Records that a voter has answered a round of heartbeats for confirming reads. The reply is
+    /// ignored if its tag is from before a restart, or has an unknown round number.
     pub(crate) fn acknowledge_round(&mut self, from: NodeId, tag: ReadTag) {
         let Role::Leader(leader) = &mut self.role else { return };
         if tag.incarnation != self.config.incarnation || self.read_rounds < tag.round {
@@ -126,8 +129,8 @@ impl Raft {
         }
     }
 
-    /// Finishes the rounds that a majority has answered. An answer also counts for all earlier
-    /// rounds.
+    /// Confirms the pending reads of each round of heartbeats that a majority has answered. An
+    /// answer also counts for all earlier rounds.
     pub(crate) fn confirm_reads(&mut self) {
         let Role::Leader(Leader { reads, progress, .. }) = &mut self.role else { return };
         if reads.rounds.is_empty() {

@@ -12,15 +12,17 @@ use crate::message::{AppendOutcome, Message};
 use crate::pending_reads::ReadId;
 use crate::types::{HardState, Index, NodeId, Term};
 
-/// Identifies a save. Saves are numbered from 1 and finish in order.
+/// Identifies a save, which is one write of term, vote and log entries to disk. Saves are numbered
+/// from 1 and finish in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct SaveId(pub u64);
 
-/// The output of the first half of a turn: messages to send at once, and data to save.
+/// The work that `Raft::take_ready` gives to its caller: messages to send at once, and data to
+/// save.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Ready {
-    /// The messages to send at once: a leader's appends, offers and heartbeats, replies to
-    /// heartbeats, and messages of reads. The caller adds the payloads of appends.
+    /// The messages to send at once: a leader's appends, snapshot offers and heartbeats, replies to
+    /// heartbeats, and `ReadIndex` requests and replies. The caller adds the payloads of appends.
     pub appends: Vec<(NodeId, Message)>,
     /// The data to write and sync as one batch. `None` if another save is running or nothing has
     /// changed.
@@ -42,11 +44,12 @@ pub struct Save {
     pub entries: Vec<EntryMeta>,
 }
 
-/// The output of the second half of a turn: messages, committed entries and reads that no longer
-/// wait for the disk.
+/// The work that `Raft::take_released` gives to its caller: messages, committed entries and reads
+/// that no longer wait for the disk.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Released {
-    /// Votes, vote requests and acknowledgements to send.
+    /// The votes, vote requests and acknowledgements that may be sent now, because the state that
+    /// they vouch for is on disk.
     pub promises: Vec<(NodeId, Message)>,
     /// The first and the last entry to apply: committed, on this node's disk, and not returned
     /// before.
@@ -57,14 +60,16 @@ pub struct Released {
     pub reads_failed: Vec<ReadId>,
 }
 
-/// The state of saves, and the messages that wait for them.
+/// Tracks which disk writes of the Raft state have been requested and have finished, and holds back
+/// the messages that wait for them.
 #[derive(Clone, Debug)]
 pub(crate) struct Saves {
-    /// The last save handed out.
+    /// The id of the last disk write that the caller was asked to make.
     issued: SaveId,
-    /// The last finished save. If a save is running, it is the one before `issued`.
+    /// The id of the last disk write that has finished. While a write is running, it is the one
+    /// before `issued`.
     finished: SaveId,
-    /// The hard state in the last save handed out.
+    /// The term and vote that the caller was last asked to write to disk.
     saving: HardState,
     /// The hard state on disk.
     saved: HardState,
@@ -97,7 +102,8 @@ impl Saves {
         self.saved
     }
 
-    /// Whether this hard state was not handed to a save yet.
+    /// Whether this term and vote differ from those that the caller was last asked to write to
+    /// disk.
     pub(crate) fn is_unsaved(&self, hard_state: HardState) -> bool {
         self.saving != hard_state
     }
@@ -119,8 +125,9 @@ impl Saves {
         self.saved = self.saving;
     }
 
-    /// Queues a message that relies on everything decided so far. `dirty`: some of that was not
-    /// handed to a save yet.
+    /// Queues a message that may be sent only when the node's current term, vote and log are on
+    /// disk. `dirty` says that they have changes whose save has not begun, so that the message
+    /// waits for the next save.
     ///
     /// While a disk is full, a save can take very long, and peers repeat their requests. So of the
     /// replies that wait for the same save, each peer gets only the newest of a kind, and only the
@@ -139,21 +146,21 @@ impl Saves {
         }
     }
 
-    /// Queues a message that does not depend on any save.
+    /// Queues a message that can be sent without waiting for a disk write.
     pub(crate) fn queue(&mut self, to: NodeId, message: Message) {
         self.promises.push(Promise { relies_on: SaveId(0), to, message });
     }
 
-    /// Drops all unsent promises, because a new term has begun. Unsent promises of older terms are
-    /// useless, and some may become false: the new leader may overwrite an acknowledged entry
-    /// before its save was even handed out.
+    /// Drops all votes and acknowledgements that still wait for the disk, because a new term has
+    /// begun. Those of older terms are useless, and some may become false: the new leader may
+    /// overwrite an acknowledged entry before its save was even handed out.
     pub(crate) fn forget_promises(&mut self) {
         self.promises.clear();
     }
 
-    /// Updates the waiting promises after a synced snapshot has replaced the log. Acknowledgements
-    /// of old entries are void; other promises rely only on the hard state. `dirty`: that was not
-    /// handed to a save yet.
+    /// Updates the messages that wait for the disk, after a synced snapshot has replaced the log.
+    /// Acknowledgements of old entries are dropped. Other messages rely only on the term and vote,
+    /// so they keep waiting only if `dirty` says that those are unsaved.
     pub(crate) fn log_replaced(&mut self, dirty: bool) {
         assert!(!self.is_outstanding(), "save {:?} is still outstanding", self.issued);
         self.promises.retain(|promise| !matches!(promise.message, Message::AppendReply { .. }));
@@ -183,7 +190,7 @@ impl Saves {
         self.promises.iter().any(|promise| promise.relies_on <= self.finished)
     }
 
-    /// Returns the promises whose saves have finished, in order.
+    /// Removes and returns, in order, the queued messages whose disk writes have finished.
     pub(crate) fn take_released(&mut self, term: Term, stable: Index) -> Vec<(NodeId, Message)> {
         let finished = self.finished;
         let released = self.promises.extract_if(.., |promise| promise.relies_on <= finished);

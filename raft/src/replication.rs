@@ -27,9 +27,11 @@ pub enum ProposeError {
 /// The voters from which [`Raft::is_majority`] may form a majority.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Voters {
-    /// The followers that meet the condition, and the leader in any case.
+    /// The leader always counts towards the majority, together with the followers that meet the
+    /// caller's condition.
     All,
-    /// Only the followers that meet the condition.
+    /// Only the followers that meet the caller's condition count towards the majority, and the
+    /// leader does not.
     Followers,
 }
 
@@ -116,8 +118,8 @@ impl Raft {
         }
     }
 
-    /// Whether `peer` has lost entries that it had acknowledged to this leader. Its process has
-    /// started with this term and last entry since.
+    /// Whether `peer` has lost entries that it had acknowledged to this leader. `term` and `last`
+    /// are the term and the last log entry with which the peer has restarted.
     pub fn has_lost_entries(&self, peer: NodeId, term: Term, last: EntryId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let Some(matched) = leader.progress.get(&peer).map(Progress::match_index) else {
@@ -142,14 +144,15 @@ impl Raft {
         self.is_majority(voters, Progress::could_lead)
     }
 
-    /// Whether a majority has had all entries of this leader, or has got further with them, within
-    /// the last election timeout.
+    /// Whether replication makes progress: within the last election timeout, each node of some
+    /// majority either had this leader's whole log or received more of it.
     pub fn majority_keeps_up(&self) -> bool {
         self.majority_has_advanced_within(1)
     }
 
-    /// Whether a new entry can expect to be committed soon: a majority was heard within `ticks`,
-    /// and nobody in it has taken `timeouts` of its timeouts to reach a recent end of the log.
+    /// Whether this leader can expect to commit a new entry soon. That needs a majority of nodes
+    /// that were heard within the last `ticks`, and whose logs lag by less time than `timeouts`
+    /// times their own timeout.
     pub fn commits_promptly(&self, ticks: u64, timeouts: u64) -> bool {
         let now = self.led_ticks();
         self.is_majority(Voters::All, |peer, timeout_ticks| {
@@ -165,14 +168,16 @@ impl Raft {
         })
     }
 
-    /// Whether this leader has heard a majority within the last `ticks`, including its own pauses.
+    /// Whether this leader has heard a majority within the last `ticks`. Time in which its own
+    /// process was stalled counts, too.
     pub fn has_heard_majority_within(&self, ticks: u32) -> bool {
         let now = self.led_ticks();
         self.is_majority(Voters::All, |peer, _| now - peer.last_heard < u64::from(ticks))
     }
 
-    /// Whether this node leads, and the `voters` for which `holds` is true are a majority. `holds`
-    /// also gets the timeout of the peer, in ticks.
+    /// Whether this node leads, and the followers for which `holds` is true form a majority.
+    /// `voters` says whether the leader counts, too. `holds` gets a follower's progress and its
+    /// timeout in ticks.
     pub(crate) fn is_majority(
         &self,
         voters: Voters,
@@ -257,8 +262,8 @@ impl Raft {
             || self.timeout_now().is_some()
     }
 
-    /// Queues all messages of a leader for one turn: heartbeats, which also serve read rounds and
-    /// commit updates, then entries.
+    /// Queues all messages that a leader has to send now: first heartbeats, which also confirm
+    /// reads and announce commits, and then appends.
     pub(crate) fn push_leader_messages(&mut self) {
         let is_new_round = self.start_read_round();
         let Role::Leader(leader) = &mut self.role else { return };
@@ -460,8 +465,8 @@ impl Raft {
         }
     }
 
-    /// Commits what a majority has on disk. This node itself counts only with what is on its own
-    /// disk.
+    /// Raises a leader's commit index to the last entry that a majority has on disk. The leader
+    /// itself counts only with the entries on its own disk.
     pub(crate) fn advance_commit(&mut self) {
         let Role::Leader(Leader { progress, .. }) = &self.role else { return };
         let me = self.config.id;
@@ -514,8 +519,8 @@ pub(crate) fn window_max(config: &Config, slowness: u32) -> WindowMax {
     WindowMax { appends: config.inflight_appends_max, bytes }
 }
 
-/// Returns the previous entry and the entries of a follower's next append, and records it as sent.
-/// Call it until it returns `None`.
+/// Builds the next append for a follower, and records it as sent. Returns the id of the entry that
+/// precedes it, and its entries. Call it until it returns `None`.
 fn next_append(
     progress: &mut Progress,
     log: &LogPositions,

@@ -54,15 +54,18 @@ pub(crate) enum Role {
 pub(crate) struct Timer {
     /// The ticks since a leader was heard, a vote was given, or an attempt began.
     pub(crate) ticks: u32,
-    /// The timeout on fast machines, which `Raft::scaled_timeout` scales by the measured slowness.
+    /// The election timeout in ticks, before `Raft::scaled_timeout` lengthens it for slow disks and
+    /// links.
     pub(crate) timeout_ticks: u32,
-    /// The number of quick election attempts left, if the leader's process has ended.
+    /// The remaining number of election attempts with a very short timeout, which a node makes when
+    /// it knows that its leader's process has ended. Otherwise `None`.
     pub(crate) quick_attempts_left: Option<u32>,
-    /// Whether the timeout is used unscaled, because the leader is known to be gone and there is no
-    /// slow message to wait for.
+    /// Whether the election timeout is not lengthened for slow disks and links, because the leader
+    /// is known to be gone and there is no slow message to wait for.
     pub(crate) is_prompt: bool,
-    /// The longest timeout among the voters whose pre-votes have made this node a candidate. It
-    /// waits for their votes, however fast the others used to be.
+    /// The longest reply timeout, in ticks, among the voters that have granted this candidate a
+    /// pre-vote. The candidate waits at least that long for their real votes, even if other nodes
+    /// are faster.
     pub(crate) supporter_ticks: u32,
 }
 
@@ -99,9 +102,9 @@ pub(crate) struct Leader {
     pub(crate) now: u64,
     /// When heartbeats were last due.
     pub(crate) heartbeat_at: u64,
-    /// Whether heartbeats must be sent in this turn.
+    /// Whether heartbeats must be sent with the next `take_ready`.
     pub(crate) heartbeat_due: bool,
-    /// Whether followers must be told the new commit index in this turn.
+    /// Whether followers must be told the new commit index with the next `take_ready`.
     pub(crate) commit_update_due: bool,
     /// The index of this term's no-op entry. Reads wait until it is committed.
     pub(crate) noop_index: Index,

@@ -14,7 +14,7 @@ use crate::types::{EntryId, Index, NodeId};
 
 impl Raft {
     /// Reports that a snapshot of the state up to `last` is complete and synced. From now on it is
-    /// offered, and the log may be compacted.
+    /// offered to followers that need compacted entries, and the log may be compacted.
     ///
     /// # Panics
     /// If `last` is older than the previous snapshot, not applied yet, or not in the log.
@@ -57,9 +57,9 @@ impl Raft {
         self.progress().filter(|(_, progress)| progress.needs_snapshot()).map(|(peer, _)| peer)
     }
 
-    /// Returns the newest snapshot that this node needs and its leader has offered. The leader's
-    /// caller may put an older snapshot into its offers, as long as it keeps the entries after that
-    /// one.
+    /// Returns the leader from which this node should fetch a snapshot, and the last entry of the
+    /// newest one offered. `None`: no offered snapshot is needed. The leader's node may put an
+    /// older snapshot into its offers, as long as it keeps the entries after that one.
     pub fn wanted_snapshot(&self) -> Option<(NodeId, EntryId)> {
         let Role::Follower(follower) = &self.role else { return None };
         let offered = follower.offered.filter(|last| self.needs_snapshot(*last))?;

@@ -5,10 +5,12 @@ use alloc::collections::VecDeque;
 
 use crate::types::{EntryId, Index, Term};
 
-/// The terms of all entries from the base on.
+/// The term of each log entry, from the last compacted one on. Consecutive entries of one term are
+/// stored as a single run.
 #[derive(Clone, Debug)]
 pub struct Terms {
-    /// The first entry of each run. The first run may begin below the base. Never empty.
+    /// The first entry of each run of consecutive log entries with the same term. The first run may
+    /// begin among the compacted entries. Never empty.
     runs: VecDeque<EntryId>,
 }
 
@@ -25,12 +27,13 @@ impl Terms {
         }
     }
 
-    /// Returns the term of the last entry, or of the base.
+    /// Returns the term of the last entry, or of the last compacted one if the log is empty.
     pub fn last(&self) -> Term {
         self.runs.back().map_or(Term(0), |run| run.term)
     }
 
-    /// Returns the term of the entry at `index`, which must be in the log, or the base.
+    /// Returns the term of the entry at `index`, which must be in the log or be the last compacted
+    /// one.
     pub fn at(&self, index: Index) -> Term {
         if let Some(last) = self.runs.back().filter(|last| last.index <= index) {
             return last.term; // almost always
@@ -39,13 +42,14 @@ impl Terms {
         run.and_then(|run| self.runs.get(run)).map_or(Term(0), |run| run.term)
     }
 
-    /// Returns the index of the first entry with a term above `term`, which must be at least that
-    /// of the base.
+    /// Returns the index of the first entry with a term above `term`. `term` must be at least that
+    /// of the last compacted entry.
     pub(crate) fn first_above(&self, term: Term) -> Option<Index> {
         self.runs.get(self.runs.partition_point(|run| run.term <= term)).map(|run| run.index)
     }
 
-    /// Removes the entries from `first` on, which is above the base.
+    /// Forgets the terms of the entries from index `first` on. `first` must be after the last
+    /// compacted entry.
     pub fn truncate(&mut self, first: Index) {
         let kept = self.runs.partition_point(|run| run.index < first);
         self.runs.truncate(kept);

@@ -6,15 +6,18 @@ use alloc::vec::Vec;
 use crate::raft::Raft;
 use crate::types::NodeId;
 
-/// The largest factor by which the window of a slow peer grows. See [`Raft::peer_slowness`].
+/// The largest factor by which the limit on unacknowledged bytes is raised for a slow follower. See
+/// [`Raft::peer_slowness`].
 const SLOWNESS_MAX: u32 = 4;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Timeouts {
     min_ticks: u32,
-    /// The measured time to wait for a majority, which may be below `min_ticks`.
+    /// The election timeout in ticks that the caller has derived from the disk and network
+    /// latencies of a majority. If it is below `min_ticks`, that applies instead.
     pub(crate) majority_ticks: u32,
-    /// How long to wait for a leader that was fast so far. See [`Raft::set_sudden_timeout`].
+    /// The least number of ticks that a follower waits for a heartbeat, even from a leader that was
+    /// measured as fast. See [`Raft::set_sudden_timeout`].
     sudden_ticks: u32,
     peer_ticks: Vec<(NodeId, u32)>,
 }
@@ -32,14 +35,15 @@ impl Timeouts {
         self.measured(peer).unwrap_or(0).max(self.election_ticks())
     }
 
-    /// Returns the timeout that follows from this peer's disk and link alone. It may be below the
-    /// minimum.
+    /// Returns the timeout in ticks that the caller has derived from this peer's disk and network
+    /// latency, if any. It may be below the configured election timeout.
     pub(crate) fn measured(&self, peer: NodeId) -> Option<u32> {
         self.peer_ticks.iter().find(|(id, _)| *id == peer).map(|(_, ticks)| *ticks)
     }
 
-    /// Returns how long a follower waits for a heartbeat. Slow followers delay none, so the silence
-    /// of a fast leader counts early, even if the election will be slow.
+    /// Returns how many ticks a follower waits for a heartbeat from `leader`. That depends on the
+    /// leader's own measured latency, so the failure of a fast leader is noticed early, even if
+    /// slow followers have raised the election timeout.
     pub(crate) fn of_leader(&self, leader: NodeId) -> u32 {
         let ticks = self.measured(leader).unwrap_or(u32::MAX).max(self.sudden_ticks);
         ticks.clamp(self.min_ticks, self.election_ticks())
@@ -51,8 +55,8 @@ impl Timeouts {
 }
 
 impl Raft {
-    /// Sets how many ticks to wait for a majority, and for each single peer. Timers that are
-    /// running follow at once.
+    /// Sets the timeouts, in ticks, that the caller has derived from disk and network latencies:
+    /// one for answers of a majority, and one for each peer. They apply to running timers at once.
     pub fn set_timeouts(
         &mut self,
         majority_ticks: u32,
@@ -63,8 +67,9 @@ impl Raft {
         self.timeouts.peer_ticks.extend(peer_ticks);
     }
 
-    /// Sets how long to wait for a leader that was fast so far, because trouble has only just begun
-    /// and may have hit it, too. The election timeout is both the default and the limit.
+    /// Sets the least number of ticks that a follower waits for a heartbeat, even from a leader
+    /// that was measured as fast. It allows for a sudden slowdown that the leader's measurements do
+    /// not show yet. The election timeout is both the default and the maximum.
     pub fn set_sudden_timeout(&mut self, ticks: u32) {
         self.timeouts.sudden_ticks = ticks;
     }
@@ -74,8 +79,9 @@ impl Raft {
         self.timeouts.election_ticks()
     }
 
-    /// Returns this peer's timeout as a multiple of the minimum, from 1 to 4. A peer accepts one
-    /// window of bytes per sync and round trip, so its window grows by this factor.
+    /// Returns this peer's timeout as a multiple of the configured election timeout, from 1 to 4.
+    /// The limit on unacknowledged bytes for the peer is multiplied by it, so that slow syncs and
+    /// round trips do not cut its throughput.
     pub fn peer_slowness(&self, peer: NodeId) -> u32 {
         self.timeouts.slowness(peer)
     }

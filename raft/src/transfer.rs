@@ -11,7 +11,7 @@ use crate::raft::Raft;
 use crate::role::{ElectionReason, Leader, Role, Transfer};
 use crate::types::NodeId;
 
-/// Why a transfer was refused. The leader goes on.
+/// Why a leadership transfer was refused. The present leader stays.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TransferError {
     /// This node does not lead.
@@ -64,7 +64,8 @@ impl Raft {
         best.map(|(peer, _)| peer)
     }
 
-    /// Returns a sort key for `peer` that is greater for a better successor.
+    /// Returns a sort key for `peer` that is greater for a more preferred next leader, or `None` if
+    /// `set_successors` has not listed it.
     pub(crate) fn preference(&self, peer: NodeId) -> Option<Reverse<usize>> {
         self.successors.iter().position(|other| *other == peer).map(Reverse)
     }
@@ -84,7 +85,8 @@ impl Raft {
         }
     }
 
-    /// Returns the message that completes the transfer, if it can be sent now.
+    /// Returns the `TimeoutNow` message that makes the target of a leadership transfer campaign,
+    /// with its receiver, if it can be sent now.
     pub(crate) fn timeout_now(&self) -> Option<(NodeId, Message)> {
         let Role::Leader(Leader { transfer: Some(transfer), progress, .. }) = &self.role else {
             return None;
@@ -113,8 +115,8 @@ impl Raft {
         self.outbox.extend(message);
     }
 
-    /// Abandons a transfer that has timed out, and schedules its `TimeoutNow` to be repeated.
-    /// `heartbeat_due`: its heartbeats are sent in this turn.
+    /// Abandons a leadership transfer if it has timed out. Otherwise, if `heartbeat_due`, schedules
+    /// its `TimeoutNow` message to be sent again.
     pub(crate) fn tick_transfer(&mut self, heartbeat_due: bool) {
         let Role::Leader(Leader { transfer, now, .. }) = &mut self.role else { return };
         if transfer.take_if(|transfer| transfer.until <= *now).is_some() {

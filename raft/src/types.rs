@@ -15,8 +15,8 @@ pub struct Index(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct NodeId(pub u64);
 
-/// Identifies a cluster. Derived from its token and first members, or drawn when a backup is
-/// restored.
+/// Identifies a cluster. Derived from the token and the members given to `kvnode init`, or drawn at
+/// random when a backup is restored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u128);
 
@@ -33,11 +33,12 @@ pub struct DiskId(pub u128);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Incarnation(pub u64);
 
-/// One start of a process, as its disk remembers it. The last one that was committed tells a data
-/// directory from an older copy of it.
+/// The record of one start of a node's process, which is kept in its data directory. The cluster
+/// also commits a member's latest start, and so recognises an outdated copy of the directory, which
+/// lacks it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Start {
-    /// Counts the starts on this disk, from 1.
+    /// How many times a node had been started on this data directory, including this time.
     pub number: u32,
     /// The random id of the process that was started.
     pub incarnation: Incarnation,

@@ -35,7 +35,8 @@ pub(crate) fn decoders(body: &[u8]) {
 }
 
 /// Decodes `frame`, encodes it again into `out`, and returns whether its decoder ignores trailing
-/// bytes. Returns `None` if the body is invalid, or has an unknown reason, whose code is not kept.
+/// bytes. Returns `None` if the body is invalid, or is a refusal with an unknown reason code, which
+/// decoding does not preserve.
 pub(crate) fn encode_again(frame: Frame<'_>, out: &mut Vec<u8>) -> Option<bool> {
     // Later versions may add fields to greetings and replies.
     use Kind::{Hello, Invitation, PeerWelcome, Refused, Reply as ToClient, Welcome};

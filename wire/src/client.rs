@@ -41,8 +41,9 @@ encoded! {
         Members = 4,
         /// Changes the membership. Only the leader can.
         ChangeMembers {
-            /// A log index from before an earlier attempt, if that attempt may have made the
-            /// change. The request then also succeeds if the change is already made.
+            /// Set on a retry whose earlier attempt may already have changed the membership: a log
+            /// index from before that attempt. The request then also succeeds if the change is
+            /// already made.
             tried_after: Option<Index>,
             /// The change to make.
             change: MemberChange,
@@ -55,15 +56,17 @@ encoded! {
             /// The name of the voter that should lead. `None`: the leader chooses.
             to: Option<String> as Option<Name>,
         } = 9,
-        /// Sets or removes an upper limit for the level of the cluster.
+        /// Sets or removes an upper limit for the cluster's feature level, which selects the
+        /// operations and formats that it may use.
         PinLevel {
-            /// The highest level allowed. `None`: the leader raises the level when all members
-            /// support the next one.
+            /// The highest feature level allowed. `None`: the leader raises the level when all
+            /// members support the next one.
             level: Option<u16>,
         } = 10,
     }
 
-    /// A change of the membership. Members are named, because people make such changes.
+    /// A change of the membership. Members are identified by name and not by id, because people
+    /// make such changes.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum MemberChange {
         /// Adds a member. It becomes a voter when it has caught up.
@@ -144,7 +147,8 @@ encoded! {
             /// Why the node cannot accept the request.
             reason: BusyReason as Reason,
         } = 6,
-        /// The request was not executed, because the cluster is not formed yet.
+        /// The request was not executed, because the cluster is new, and still waits for all its
+        /// initial members to start.
         Forming {
             /// The names of the members that have not been up yet.
             missing: Vec<String> as Vec<Name>,
@@ -160,18 +164,20 @@ encoded! {
         /// The write was appended and then leadership was lost, or it was forwarded and no reply
         /// came: it may still take effect. Retry with the same sequence number to find out.
         LeadershipLost = 9,
-        /// Refused: the session was evicted, or is unknown and was born at or before the horizon.
-        /// The write will never run.
+        /// The write is refused and will never run, because the cluster has evicted the client's
+        /// session, by which it recognises retries. An unknown session also gets this reply if it
+        /// is old enough to have been evicted.
         SessionExpired = 10,
         /// The request is invalid, so a retry would be rejected again.
         Rejected {
             /// What is wrong with the request.
             reason: RejectedReason as Reason,
         } = 11,
-        /// The node has dropped this scan: its client was too slow, or the node was restarted.
-        /// Start a new one.
+        /// The node has dropped the state of this scan, a range read of several pages: its client
+        /// was too slow, or the node was restarted. Start a new one.
         ScanLost = 14,
-        /// The membership was changed, or the level pinned.
+        /// The requested change of the membership, or of the limit on the cluster's feature level,
+        /// was made.
         Changed {
             /// The log index of the change.
             position: Index,
@@ -194,12 +200,14 @@ encoded! {
             /// An explanation for the user, with advice on what to do.
             message: String as Explanation,
         } = 18,
-        /// This node no longer has the changes after the position in the request. For
-        /// `ChangeMembers`: not done, repeat it with `oldest` as `known`.
+        /// This node's key history no longer reaches back to the log position in the request. As a
+        /// reply to `ChangeMembers` it means that nothing was changed: repeat the request with its
+        /// field `known` set to `oldest`.
         PositionGone {
-            /// The oldest position after which the node still has all changes.
+            /// The oldest log position after which the node still has all changes of keys.
             oldest: Index,
-            /// Whether all nodes lack these changes, so that asking another is useless.
+            /// Whether all nodes have dropped the requested part of the key history, so that asking
+            /// another is useless.
             everywhere: bool,
         } = 20,
         /// A page of the list of leases.
@@ -210,29 +218,33 @@ encoded! {
             last: bool,
             /// The leases, sorted by id.
             leases: Vec<LeaseStatus> as Many,
-            /// The holder of each lease, in the same order.
+            /// The client that has created each lease, in the order of `leases`.
             holders: Vec<Holder> as Many,
-            /// The present cluster time, in milliseconds.
+            /// The present cluster time (the replicated clock by which leases expire), in
+            /// milliseconds.
             time_ms: u64,
         } = 21,
-        /// The state of a lock claim, in reply to `WaitLock`.
+        /// The reply to `WaitLock`: whether the client's claim (a place in a lock's queue) holds
+        /// the lock by now.
         Claim {
-            /// The log index at which the claim was read.
+            /// The log index at which the state of the lock was read.
             position: Index,
-            /// Whether the claim holds the lock.
+            /// Whether the client holds the lock, still waits for it, or has lost its place in the
+            /// queue.
             state: ClaimState,
         } = 22,
-        /// A page of the list of lock claims.
+        /// A page of the list of the holders and waiters of all locks.
         Locks {
-            /// The log index at which the claims were read.
+            /// The log index at which the locks were read.
             position: Index,
             /// Whether this is the last page.
             last: bool,
-            /// The claims, sorted by lock name and then by token.
+            /// The holders and waiters of locks, sorted by lock name and then by fencing token.
             claims: Vec<LockClaim> as Many,
-            /// The holder of each claim, in the same order.
+            /// The client that has made each of the lock requests in `claims`, in the same order.
             holders: Vec<Holder> as Many,
-            /// The present cluster time, in milliseconds.
+            /// The present cluster time (the replicated clock by which leases expire), in
+            /// milliseconds.
             time_ms: u64,
         } = 23,
         /// The list of all users, in reply to `Query::Users`.
@@ -257,11 +269,13 @@ encoded! {
         Events(EventsPage) = 30,
         /// A lease and its keys.
         LeaseKeys(LeaseKeys) = 31,
-        /// A transaction with reads has taken effect. Every retry gets the same reads, or none.
+        /// A transaction with reads has taken effect. A retry gets the same read results, or none
+        /// if the key history no longer has them.
         Transacted {
             /// The result of the transaction, whose outcome is always `Decided`.
             written: Written,
-            /// A page for each read step that was executed. `None`: the history no longer has them.
+            /// The result of each read step that the transaction has executed. `None`: the key
+            /// history no longer reaches back to the transaction, so the results are lost.
             reads: Option<Vec<RangePage>> as Option<Many>,
         } = 32,
     }
@@ -279,7 +293,7 @@ encoded! {
     /// codes never change.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
     pub enum WriteOutcome {
-        /// A lease, a lock, a user or the history was changed.
+        /// An operation on a lease, a lock, a user or the key history has succeeded.
         Done = 1,
         /// The key was written.
         Stored {
@@ -307,14 +321,16 @@ encoded! {
         Deleted = 6,
         /// The key to delete did not exist.
         NotFound = 7,
-        /// The chosen steps of a transaction have taken effect.
+        /// A transaction has evaluated its compares, and the steps of the branch that they chose
+        /// have taken effect.
         Decided {
             /// A bit mask that says whose compares held: the lowest bit is for the outermost
             /// transaction, and the next ones for each nested transaction that was reached.
             branches: u64,
             /// The number of keys that the transaction has deleted.
             deleted: u32,
-            /// Whether any chosen step is a read. Then the reply is `Transacted`.
+            /// Whether any step that the transaction has executed is a read. Then the reply is
+            /// `Transacted`.
             has_reads: bool,
             /// The log index of the last change of any key.
             revision: Index,
@@ -328,16 +344,16 @@ encoded! {
         } = 9,
         /// The operation is impossible. Nothing changed.
         Failed {
-            /// The number of the failed step among those that the transaction chose, counted from
-            /// 0. `None` outside a transaction.
+            /// The number of the failed step within the branches that the transaction took, counted
+            /// from 0. `None` outside a transaction.
             step: Option<u16>,
             /// Why the operation failed.
             error: WriteError,
         } = 10,
-        /// The new claim is queued, because others hold the lock. A claim that gets the lock at
-        /// once has the outcome `Done`.
+        /// The client was queued for the lock, because others hold it. A request that gets the lock
+        /// at once has the outcome `Done`.
         Waiting = 11,
-        /// The lock has no claim with this token. Nothing changed.
+        /// The lock has no holder or waiter with the given fencing token. Nothing changed.
         ClaimNotFound = 12,
         /// A change of the users failed for this reason.
         UserUnchanged(UserError) = 13,
@@ -361,14 +377,14 @@ encoded! {
         /// Another step writes or deletes the same key.
         KeyWrittenTwice = 6,
         /// The transaction would examine more than `EXAMINED_MAX` keys, return more than
-        /// `VALUES_LEN_MAX` bytes, or reach more than 64 transactions.
+        /// `VALUES_LEN_MAX` bytes, or reach more than 64 transactions, counting nested ones.
         TooLarge = 7,
-        /// The history no longer has the position.
+        /// The key history no longer reaches back to the requested log position.
         PositionGone {
-            /// The oldest position that the history has.
+            /// The oldest log position that the key history still covers.
             oldest: Index,
         } = 8,
-        /// The log has not reached the position.
+        /// The requested log position is in the future: the log has not reached it.
         NoSuchPosition = 9,
     }
 }

@@ -98,7 +98,8 @@ pub enum DecodeError {
         /// The offset of the field's first byte.
         offset: usize,
     },
-    /// The greeting does not begin with the magic, so it is not from kvraft.
+    /// The connection's first message does not begin with kvraft's magic bytes, so the other side
+    /// speaks another protocol.
     #[error("the greeting does not begin with \"kvraft\"")]
     NotKvraft,
     /// The content of a snapshot has the format of another version.
@@ -110,10 +111,10 @@ pub enum DecodeError {
         /// The format version in the snapshot.
         found: u8,
     },
-    /// The greeting has another version of the protocol.
+    /// The connection's first message has another version of the protocol.
     #[error("the greeting is of protocol version {found}")]
     ProtocolVersion {
-        /// The protocol version in the greeting.
+        /// The protocol version that the other side has sent.
         found: u16,
     },
 }
@@ -122,9 +123,10 @@ pub enum DecodeError {
 pub(crate) struct Reader<'a> {
     bytes: &'a [u8],
     offset: usize,
-    /// The number of transaction items read so far, in all nested lists.
+    /// The number of compares and steps of a transaction read so far, in all nested lists.
     pub(crate) items: usize,
-    /// The number of transaction lists that enclose the current offset.
+    /// The nesting depth of the transaction that is being decoded, which is counted in order to
+    /// limit it.
     pub(crate) depth: usize,
 }
 
@@ -196,8 +198,9 @@ pub(crate) fn decode_start<'a, T: Field<'a>>(bytes: &'a [u8]) -> Result<T, Decod
     T::read(&mut Reader::new(bytes), "type")
 }
 
-/// How a field of type `T` is read and written. The implementing type is `T` itself, except for the
-/// types below, which only select an encoding for strings, slices and lists.
+/// How a field of type `T` is read and written. The implementing type is `T` itself, except for
+/// marker types such as `Name` and `Many`, which only select an encoding for strings, slices and
+/// lists.
 pub(crate) trait Field<'a, T = Self>: Sized {
     /// The name of the type in docs/reference/protocol.md.
     #[cfg(test)]

@@ -45,7 +45,7 @@ encoded! {
         } = 1,
         /// Grants, renews or revokes a lease.
         Lease(LeaseOp) = 8,
-        /// Claims a lock, or releases a claim.
+        /// Acquires or queues for a lock, reserves a key prefix for a cache, or releases either.
         Lock(LockOp<'a>) = 10,
         /// Changes the users.
         User(UserOp<'a>) = 11,
@@ -54,7 +54,7 @@ encoded! {
             /// The encoded [`Txn`].
             encoded: &'a [u8],
         } = 12,
-        /// Compacts the history, or sets its size or age.
+        /// Compacts the key history, or sets its maximum size or age.
         History(history::HistoryOp) = 13,
     }
 
@@ -68,16 +68,18 @@ encoded! {
             /// The operation to execute.
             op: Op<'a>,
         } = 1,
-        /// Records a member's disk id, addresses and supported level.
+        /// Records a member's data directory id, addresses and highest supported feature level.
         Announce(Announce) = 2,
-        /// The level is raised or pinned.
+        /// Raises the cluster's feature level, or changes the upper limit that an admin has set for
+        /// it.
         SetLevel(ClusterLevel) = 3,
-        /// Advances cluster time, and does nothing else. An idle leader logs it when a lease is due
-        /// to expire.
+        /// Advances cluster time (the replicated clock by which leases expire), and does nothing
+        /// else. An idle leader logs it when a lease is due to expire.
         Expire = 4,
-        /// Releases the claims of caches that their clients no longer use.
+        /// Releases the reservations of key prefixes for client caches that are no longer used.
         EndCaches {
-            /// The tokens of the claims.
+            /// The tokens of the cache reservations to release. Each is the log index at which one
+            /// was made.
             tokens: Vec<Index> as Many,
         } = 5,
         /// Adds the user `admin`, who may do everything, if nobody is an admin of all keys yet.
@@ -85,8 +87,8 @@ encoded! {
             /// The hash of the admin's token.
             token: TokenHash,
         } = 6,
-        /// A client's write with its author, who owns what it creates. The leader makes it from a
-        /// `Write`.
+        /// A client's write together with the client's identity, which becomes the owner of any
+        /// lease or lock that the write creates. The leader makes it from a `Write`.
         WriteBy {
             /// The client that has sent the write.
             author: Author<'a>,
@@ -95,7 +97,7 @@ encoded! {
             /// The operation to execute.
             op: Op<'a>,
         } = 7,
-        /// Drops some of the changes that exceed the history's budget or age.
+        /// Drops some old changes from the key history, when it exceeds its size or age limit.
         TrimHistory {
             /// The history size that the members' memory and disks allow from now on.
             budget: history::HistoryBudget,
@@ -107,12 +109,14 @@ encoded! {
     pub struct WriteId {
         /// The client's session.
         pub session: SessionId,
-        /// A log index from before the session's first write, learnt from a node's `Welcome`. An
-        /// unknown session that was born at or before the horizon was evicted, and is refused.
+        /// A log index from before the session's first write, learnt from a node's `Welcome`. It
+        /// tells a new session from an evicted one: an unknown session is refused if this index is
+        /// not after the last activity of all evicted sessions.
         pub birth_index: Index,
         /// The number of the write in its session, from 1.
         pub seq: u64,
-        /// The lowest number that the client has no reply for. Kept replies below it are dropped.
+        /// The lowest sequence number in the session for which the client has no reply yet. The
+        /// cluster drops the replies that it has kept for retries of earlier writes.
         pub first_unanswered: u64,
     }
 }
@@ -176,7 +180,7 @@ impl<'a> Op<'a> {
         if let Op::Txn { encoded } = self { Txn::decode(encoded).ok() } else { None }
     }
 
-    /// Returns the single keys that the operation may write.
+    /// Returns the keys that the operation may write by name, without those of deleted ranges.
     pub fn keys(&self) -> Vec<&'a [u8]> {
         let mut keys = Vec::new();
         self.decoded().for_each_write(|key, _| keys.push(key));
@@ -275,7 +279,8 @@ pub fn decode_membership(bytes: &[u8]) -> Result<Vec<Member>, DecodeError> {
     Ok(members)
 }
 
-/// Checks the version, and returns a reader for the rest.
+/// Checks the format version in the first byte of a log entry's payload, and returns a reader for
+/// the rest.
 fn versioned(bytes: &[u8]) -> Result<Reader<'_>, DecodeError> {
     let mut reader = Reader::new(bytes);
     match reader.u8("command version")? {

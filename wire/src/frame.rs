@@ -52,7 +52,7 @@ const SHORT_FRAME_LEN: usize = 128;
 /// A frame with a correct checksum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Frame<'a> {
-    /// The kind of the body.
+    /// The type of the message in `body`.
     pub kind: Kind,
     /// The encoded message.
     pub body: &'a [u8],
@@ -72,7 +72,8 @@ impl<'a> Frame<'a> {
 /// Why a stream cannot be read any further. Close the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FrameError {
-    /// The length is above the current maximum. No memory was reserved for it.
+    /// The body length in the frame's header is above the connection's current maximum. No memory
+    /// was reserved for it.
     #[error("a frame of {len} bytes where {max} are allowed")]
     TooLong {
         /// The length in the header.
@@ -91,8 +92,9 @@ pub enum FrameError {
 }
 
 impl FrameError {
-    /// Whether the bytes are the beginning of TLS: a record of a handshake or an alert. As a length
-    /// they are above the maximum of every greeting.
+    /// Whether this error arose because the other side speaks TLS. The first bytes of a TLS
+    /// handshake or alert, read as a frame length, exceed the maximum for a connection's first
+    /// frame.
     pub fn is_tls(&self) -> bool {
         // The type and the major version of a TLS record, read as the low bytes of a length.
         const ALERT: usize = 0x0315;
@@ -110,7 +112,8 @@ pub(crate) fn encode_frame(out: &mut Vec<u8>, kind: Kind, body: impl FnOnce(&mut
     });
 }
 
-/// Appends a frame; `kind_and_body` appends all that the checksum covers.
+/// Appends a frame to `out`, and fills in its length and checksum. `kind_and_body` writes the kind
+/// byte and the body.
 pub(crate) fn encode_kind_and_body(out: &mut Vec<u8>, kind_and_body: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     out.reserve(SHORT_FRAME_LEN);
@@ -314,7 +317,7 @@ impl FrameBuffer {
         }
     }
 
-    /// Removes consumed bytes.
+    /// Moves the unconsumed bytes to the front of the buffer, dropping the consumed ones.
     fn move_to_front(&mut self) {
         if self.start == self.end {
             self.start = 0;

@@ -97,9 +97,11 @@ encoded! {
         pub peer_addr: String as Address,
         /// The version of the node's program.
         pub version: String as Version,
-        /// The highest level that the node's program supports.
+        /// The highest cluster feature level that the node's program supports.
         pub level: u16,
-        /// The last starts of the node's process, this one included, as its disk remembers them.
+        /// The numbers and random ids of the latest starts of the node's process, this one
+        /// included, as its data directory records them. Peers use them to detect an outdated copy
+        /// of the directory.
         pub starts: Vec<Start>,
         /// The node's term when its process started.
         pub term: Term,
@@ -109,11 +111,12 @@ encoded! {
         pub http_addr: String as Address,
         /// The node's limit of memory for keys and values, in bytes.
         pub max_data_bytes: u64,
-        /// The members that the node knows. A node that lags learns from them which names are those
-        /// of nodes.
+        /// The members that the node knows. A receiver whose own log lags learns from this list the
+        /// names of members that were added since.
         pub members: Vec<MemberAddress>,
-        /// The [origin](Origin) of the node's cluster. `None`: it is one of the first members, and
-        /// has not seen the cluster form.
+        /// The [origin](Origin) of the node's cluster: a hash that tells a recreated cluster from
+        /// an earlier one with the same id. `None`: the node is an initial member, and has not yet
+        /// seen the cluster start serving.
         pub origin: Option<u64>,
         /// The fields that version 0.4.0 has added. `None` means that the node runs 0.3.0, and must
         /// not be sent newer fields.
@@ -135,9 +138,11 @@ encoded! {
     pub struct Refuser {
         /// The node that refuses.
         pub node: NodeId,
-        /// The [origin](Origin) of the refusing node's cluster, if it knows one.
+        /// The [origin](Origin) of the refusing node's cluster, if it knows one: a hash that tells
+        /// a recreated cluster from an earlier one with the same id.
         pub origin: Option<u64>,
-        /// The last starts of the refusing node's process, as in its `PeerHello`.
+        /// The numbers and random ids of the latest starts of the refusing node's process, as in
+        /// its `PeerHello`.
         pub starts: Vec<Start>,
     }
 
@@ -150,10 +155,12 @@ encoded! {
         pub node: NodeId,
         /// All members, the new one included.
         pub members: Vec<Member>,
-        /// The [origin](Origin) of the cluster. `None`: it is being founded, and the invited node
+        /// The [origin](Origin) of the cluster: a hash that tells a recreated cluster from an
+        /// earlier one with the same id. `None`: the cluster is being founded, and the invited node
         /// is one of its first members.
         pub origin: Option<u64>,
-        /// Whether the node was given `--admin-token-file`. All first members must agree on that.
+        /// Whether the inviting node was given `--admin-token-file`. All first members must agree
+        /// on that.
         pub has_first_admin: bool,
     }
 
@@ -164,7 +171,8 @@ encoded! {
         pub cluster_id: ClusterId,
         /// The node that answers.
         pub node: NodeId,
-        /// The last entry that this node has applied: the birth index for a new session.
+        /// The last entry that this node has applied. A client sends it as the `birth_index` of a
+        /// new session, which shows that the session is not an old, evicted one.
         pub applied_index: Index,
         /// The leader; `None`: unknown.
         pub leader: Option<NodeId>,
@@ -172,7 +180,8 @@ encoded! {
         pub version: String as Version,
         /// All members, so that a client needs the address of only one node.
         pub members: Vec<MemberAddress>,
-        /// Distinguishes clusters with the same id.
+        /// The cluster's origin, a hash that tells a recreated cluster from an earlier one with the
+        /// same id, or the reason why the node has none.
         pub origin: Origin,
         /// By how much slow disks and links have raised the node's election timeout, in
         /// microseconds.
@@ -186,14 +195,17 @@ encoded! {
     /// created again has the same id. Its origin differs.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Origin {
-        /// The origin, which all members share for the life of the cluster.
+        /// The hash that identifies this cluster among those with the same id. All members share it
+        /// for the life of the cluster.
         Known(u64) = 1,
-        /// The cluster is not formed, and so has no origin yet.
+        /// The cluster has no identifying hash yet, because it still waits for all its initial
+        /// members to start.
         Forming {
             /// The names of the members that have not been up yet.
             missing: Vec<String> as Vec<Name>,
         } = 2,
-        /// This node has not received the cluster's origin.
+        /// This node cannot tell the cluster's identifying hash, for example because it has not
+        /// received the cluster's state yet.
         Unavailable {
             /// An explanation for the user, with advice on what to do.
             message: String as Explanation,
@@ -253,14 +265,14 @@ encoded! {
         #[doc(hidden)] // only between nodes
         Invited = 10,
         /// The data directory is an older copy: it does not remember the last start of the member,
-        /// or lacks entries that the member has acknowledged. Or it is the original of a copy that
-        /// was started.
+        /// or lacks entries that the member has acknowledged. The original directory is refused in
+        /// the same way once a node has run on a copy of it.
         #[doc(hidden)] // only between nodes
         OldCopy = 11,
         /// The token of the client is wrong, or travels without TLS; or the client has neither a
         /// certificate nor a token.
         NoUser = 12,
-        /// The node has no data, and belongs to no formed cluster.
+        /// The node has no data, and belongs to no cluster that has started to serve.
         Fresh = 13,
     }
 }

@@ -11,7 +11,8 @@ pub const SESSIONS_MAX: usize = 65_536;
 /// The maximum number of writes that one session has in flight. A sequence number this far above
 /// the lowest unanswered one is refused.
 pub const SESSION_WINDOW: u64 = 64;
-/// The maximum number of keys in one read, and checks or writes of a `TxnBuilder`.
+/// The maximum number of keys in one read. It also limits the number of checks, and that of writes,
+/// in a `TxnBuilder`.
 pub const KEYS_MAX: usize = 1024;
 /// The maximum size of all keys of one read, in bytes.
 pub const KEYS_LEN_MAX: usize = 512 << 10;
@@ -31,22 +32,26 @@ pub const TXN_DEPTH_MAX: usize = 16;
 /// compared value counts once more for every 256 bytes, and a key that is returned 16 times more.
 pub const EXAMINED_MAX: usize = 1 << 17;
 
-/// Smallest budget of the history, in bytes. Watches need the changes of the longest write.
+/// The smallest size limit that can be set for the key history, in bytes. The changes of the
+/// largest write must fit, so that watches can report them.
 pub const HISTORY_BYTES_MIN: u64 = 4 << 20;
 
-/// Largest budget of the history, in bytes. A node loads all of it at a start.
+/// The largest size limit that can be set for the key history, in bytes. A node loads all of it at
+/// a start.
 pub const HISTORY_BYTES_MAX: u64 = 1 << 30;
 /// Shortest TTL of a lease, in milliseconds. A renewal may take this long, even without a failure.
 pub const TTL_MS_MIN: u64 = 100;
 /// Longest TTL of a lease, in milliseconds: ten years. A key that must last longer needs no lease.
 pub const TTL_MS_MAX: u64 = 3653 * 24 * 3600 * 1000;
-/// Longest TTL of a cache's claim, in milliseconds. If its client is gone, writes of its keys wait
-/// for so long.
+/// Longest TTL of a client cache's reservation of a key prefix, in milliseconds. If its client is
+/// gone, writes of its keys wait for so long.
 pub const CACHE_TTL_MS_MAX: u64 = 60_000;
-/// Longest prefix of a cache, in bytes. Every write looks for a cache of each length.
+/// Longest key prefix that a client may reserve for its cache, in bytes. It is short because every
+/// write looks for a reservation of each prefix of its key.
 pub const CACHE_PREFIX_LEN_MAX: usize = 256;
-/// The number of expired keys and leases after which one entry stops deleting, once it has finished
-/// the current lease. The next entries delete the rest, so that no write waits for many of them.
+/// The number of expired keys and leases that applying one log entry may delete. It is exceeded
+/// only to finish the keys of one lease. The next entries delete the rest, so that no write waits
+/// for many of them.
 pub const ENDED_PER_ENTRY_MAX: usize = 128;
 /// The maximum number of leases in one reply.
 pub const LEASES_PER_PAGE_MAX: usize = 1024;

@@ -14,7 +14,8 @@ use crate::frame::{Frame, encode_frame, encode_kind_and_body};
 use crate::hello::Purpose;
 use crate::limits::SNAPSHOT_CHUNK_LEN_MAX;
 
-/// The length of the cluster time and wall time that may follow a heartbeat.
+/// The length in bytes of the two timestamps that may follow a heartbeat: the leader's cluster time
+/// (the replicated clock by which leases expire) and its wall time.
 const HEARTBEAT_TIMES_LEN: usize = 2 * size_of::<u64>();
 /// The offset of the kind in an entry's header, where it is the last byte.
 const ENTRY_KIND_OFFSET: usize = ENTRY_HEADER_LEN - 1;
@@ -28,7 +29,8 @@ encoded! {
             /// The message without the payloads of its entries.
             message: Message,
             /// The encoded entries of an `Append`. After a `Heartbeat`, the leader's cluster time
-            /// and wall time may follow: milliseconds, in 8 bytes each. Otherwise empty.
+            /// (the replicated clock by which leases expire) and wall time may follow:
+            /// milliseconds, in 8 bytes each. Otherwise empty.
             entries: &'a [u8] as Rest,
         } = 7,
         /// Asks whether the connection is alive. Sent by the side that dialled.
@@ -61,7 +63,7 @@ encoded! {
             /// The content of the chunk: at most `SNAPSHOT_CHUNK_LEN_MAX` bytes, within `file_len`.
             bytes: &'a [u8] as Rest,
         } = 11,
-        /// The digest of the sender's state after it had applied `index`. Nodes with different
+        /// A hash of the sender's state machine after it had applied `index`. Nodes with different
         /// digests have diverged.
         StateDigest {
             /// The last applied entry.
@@ -69,19 +71,20 @@ encoded! {
             /// The digest of the whole state.
             digest: u64,
         } = 12,
-        /// Part of a long frame has arrived. The side that was dialled sends it once per heartbeat
-        /// interval: over a slow link an append may take longer than an election timeout, and pings
-        /// and replies wait behind it.
+        /// Tells the sender of a long frame that part of it has arrived. The side that was dialled
+        /// sends it once per heartbeat interval: over a slow link an append may take longer than an
+        /// election timeout, and pings and replies wait behind it.
         Progress = 13,
         /// Reports the current peer address of a member. Members send it if there is no leader, or
         /// if the log does not have the address yet.
         Moved {
             /// The member's id.
             node: NodeId,
-            /// The member's disk id. Each disk counts its own starts.
+            /// The id of the member's data directory. Values of `start_number` are comparable only
+            /// for the same directory.
             disk_id: DiskId,
-            /// The number of the member's start at this address. The address with the higher number
-            /// wins.
+            /// How often the member's process had been started when it used this address. Of two
+            /// reported addresses, the one with the higher number is newer, and wins.
             start_number: u32,
             /// The member's address for peers.
             peer_addr: String as Address,
@@ -108,7 +111,8 @@ encoded! {
     /// The measurements that a node sends in its pongs. Its peers adapt their timeouts to them.
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
     pub struct Timings {
-        /// The duration of a long sync or read of the last seconds; 0 if there was none.
+        /// The duration of a slow disk sync or disk read that the node has seen in the last
+        /// seconds, in milliseconds; 0 if there was none.
         pub recent_sync_ms: u16,
         /// The expected duration of the node's next sync, however long ago the last one was.
         pub next_sync_ms: u16,
@@ -159,8 +163,8 @@ encoded! {
     }
 }
 
-/// An empty encoding for the entries of an append, whose bytes follow the message instead. See
-/// `PeerFrame::Raft`.
+/// A placeholder encoding that writes no bytes for the `entries` field of an append, because the
+/// encoded entries follow the whole message. See `PeerFrame::Raft`.
 struct TrailingEntries;
 
 impl Field<'_, Vec<EntryMeta>> for TrailingEntries {

@@ -42,12 +42,13 @@ use crate::command::user::{Holder, User};
 use crate::command::{Announce, ClusterLevel, Member, SessionId, validate_key};
 use crate::limits::{KEY_LEN_MAX, RECORD_LEN_MAX};
 
-/// Version of the format. A node does not load another one.
+/// The version of the format of a snapshot's content. A node loads no snapshot of another version.
 pub const CONTENT_VERSION: u8 = 3;
 
 const RECORD_HEADER_LEN: usize = 1 + size_of::<u32>();
 
-/// The first byte of each type of record, as in the table above.
+/// The first byte of each type of record, as in the table in the documentation of the `snapshot`
+/// module.
 mod record_type {
     pub(super) const HEAD: u8 = 1;
     pub(super) const SESSION: u8 = 2;
@@ -70,10 +71,11 @@ encoded! {
     /// The first record of a snapshot, with a summary of the state and the members.
     #[derive(Clone, PartialEq, Eq, Default, Debug)]
     pub struct SnapshotHead {
-        /// `NodeStatus::state_digest` of the node that took the snapshot.
+        /// The hash of the state machine that the snapshot holds, as `NodeStatus::state_digest`
+        /// reports it.
         pub digest: u64,
-        /// The last index at which an evicted session was active. An unknown session born at or
-        /// below this index is refused.
+        /// The last log index at which any evicted client session was active. An unknown session
+        /// that began at or before it may have been evicted, so its writes are refused.
         pub horizon: Index,
         /// The highest version that any deleted key had. New keys start above it.
         pub deleted_version_max: u64,
@@ -81,23 +83,28 @@ encoded! {
         pub session_count: u64,
         /// Number of keys.
         pub key_count: u64,
-        /// The level of the cluster.
+        /// The cluster's feature level, which selects the operations and formats that it may use.
         pub level: ClusterLevel,
-        /// Whether every first member has announced itself. Once true, it stays true.
+        /// Whether every initial member has started and registered its data directory, so that the
+        /// cluster serves. Once true, it stays true.
         pub formed: bool,
-        /// Every member with its announcement, in order of ids.
+        /// Every member, in order of ids, with the data directory id and addresses that it has
+        /// announced, if any.
         pub members: Vec<(Member, Option<Announce>)> as Members,
-        /// The facts that the cluster remembers about removed members.
+        /// The names of recently removed members, and the cluster's identifying hash if it was
+        /// derived from a removed member.
         pub removed: SavedRemoval as Trailing<SavedRemoval>,
     }
 
-    /// The facts that the cluster remembers about removed members.
+    /// What a snapshot keeps about removed members: their names, and the cluster's identifying hash
+    /// if it was derived from one of them.
     #[derive(Clone, PartialEq, Eq, Default, Debug)]
     pub struct SavedRemoval {
         /// The names of the last members that were removed and not added again, the latest last.
         pub names: Vec<String> as Vec<Name>,
-        /// The [origin](crate::Origin) of the cluster, once the member that it was taken from is
-        /// removed.
+        /// The [origin](crate::Origin) of the cluster: a hash that tells a recreated cluster from
+        /// an earlier one with the same id. It is derived from the first member's disk id, and so
+        /// is stored here only once that member is removed.
         pub origin: Option<u64> as Later<Option<u64>>,
     }
 
@@ -108,57 +115,63 @@ encoded! {
         pub id: LeaseId,
         /// How long the lease lasts without a renewal, in milliseconds.
         pub ttl_ms: u64,
-        /// The cluster time at which the lease expires, in milliseconds.
+        /// When the lease expires, in milliseconds of cluster time (the replicated clock by which
+        /// leases expire).
         pub end_ms: u64,
         /// The log index at which the lease was granted or last renewed.
         pub renewed: Index,
-        /// Whether the lease was granted with its keys, and is removed with the last of them.
+        /// Whether the lease was created implicitly by a put or lock request with a TTL, and so is
+        /// removed with the last key or lock that uses it.
         pub is_own: bool,
         /// The client that has created the lease.
         pub holder: Holder as Trailing<Holder>,
     }
 
-    /// A claim on a lock, as a snapshot stores it.
+    /// A holder or waiter of a lock, or a cache's reservation of a key prefix, as a snapshot stores
+    /// it.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct SavedClaim<'a> {
-        /// The log index of the claim.
+        /// The fencing token: the log index at which the client asked for the lock.
         pub token: Index,
-        /// The claim's lease.
+        /// The lease whose expiry releases the lock, or removes the client from the lock's queue.
         pub lease: LeaseId,
         /// Whether others may hold the lock at the same time.
         pub shared: bool,
-        /// Whether the claim belongs to a cache.
+        /// Whether this is no ordinary lock, but a client cache's reservation of the keys that
+        /// begin with `name`.
         pub cache: bool,
         /// The name of the lock.
         pub name: &'a [u8] as Key,
-        /// The client that has made the claim.
+        /// The client that holds or awaits the lock.
         pub holder: Holder as Trailing<Holder>,
     }
 
-    /// A session with its kept replies.
+    /// A client's session as a snapshot stores it, with the replies that are kept to answer retries
+    /// of its writes.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct SavedSession {
         /// The session's id, which its client has drawn at random.
         pub id: SessionId,
         /// The log index of the session's last write.
         pub last_active_index: Index,
-        /// Cluster time of the session's last write, in milliseconds.
+        /// The time of the session's last write, in milliseconds of cluster time (the replicated
+        /// clock by which leases expire).
         pub last_active_ms: u64,
         /// The lowest sequence number for which the client has no reply yet.
         pub first_unanswered: u64,
-        /// The kept replies in the order in which their writes ran, each with its sequence number
-        /// minus `first_unanswered`.
+        /// The replies that are kept to answer retries, in the order in which their writes ran,
+        /// each with its sequence number minus `first_unanswered`.
         pub replies: Vec<(u8, Written)> as Replies,
     }
 
-    /// The session horizon of a user, some of whose sessions were evicted because the table was
-    /// full.
+    /// A snapshot record that says up to which log index a user's sessions may have been evicted
+    /// because the session table was full.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct SavedHorizon {
         /// The user's name.
         pub user: String as Name,
         /// The last index at which an evicted session of this user was active. An unknown session
-        /// that was born at or below it is refused.
+        /// that began at or before that index is refused.
         pub horizon: Index,
     }
 
@@ -178,9 +191,9 @@ encoded! {
         pub budget: Option<u64>,
         /// The log index of the last change of any key.
         pub revision: Index,
-        /// The position of the last compaction.
+        /// The log position before which the last explicit compaction has dropped the key history.
         pub compacted: Index,
-        /// The size of all changes that were ever added, in bytes.
+        /// The size of all changes that were ever added to the key history, in bytes.
         pub added_bytes: u64,
         /// For how long changes are kept, in milliseconds. `None`: the default.
         pub age_ms: Option<u64> as Trailing<Option<u64>>,
@@ -200,43 +213,51 @@ encoded! {
     pub struct SavedRetention {
         /// The history size that the members' memory and disks allow.
         pub budget: crate::HistoryBudget,
-        /// The position up to which no key has a history, because of a compaction or a restore.
+        /// The log position up to which no key has a history, because of a compaction or a restore.
         pub start: Dated,
-        /// The wall time of the first entry that had one.
+        /// The wall time of the first log entry that had one, in milliseconds since 1970. It bounds
+        /// the reported age of the key history.
         pub first_wall_ms: u64,
-        /// The wall time of the last change.
+        /// The wall time of the last change of any key, in milliseconds since 1970.
         pub wall_ms: u64,
-        /// The offset of the last change that was moved from the recent changes into a branch of
-        /// the older ones.
+        /// The boundary between the key history's recent changes, which are complete, and its older
+        /// ones, of which some may be dropped. It is the `SavedChange::offset` of the last change
+        /// that became an older one.
         pub older_offset: u64,
-        /// The log index of the change at `older_offset`.
+        /// The log index of the last change that has left the key history's complete record of
+        /// recent changes.
         pub older_position: Index,
-        /// The cluster time of the change at `older_offset`, in milliseconds.
+        /// The time of the last change that has left the key history's complete record of recent
+        /// changes, in milliseconds of cluster time (the replicated clock by which leases expire).
         pub older_time_ms: u64,
     }
 
-    /// A branch in the prefix tree of the history's older changes. Its changes or its children
-    /// follow.
+    /// A node of the tree in which the key history groups its older changes by key prefix. In a
+    /// snapshot, the records of its changes or of its child nodes follow it.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct SavedBranch<'a> {
-        /// The depth in the tree: the number of branches above this one.
+        /// The depth of this branch in the key history's prefix tree: the number of its ancestors.
         pub depth: u16,
-        /// Whether the branch stands only for the key that equals the prefix.
+        /// Whether this branch of the key history's prefix tree covers only the key that equals
+        /// `prefix`, and not all keys that begin with it.
         pub is_key: bool,
-        /// The position up to which changes of the branch's keys may have been dropped.
+        /// The log position up to which the key history may have dropped changes of the keys with
+        /// this prefix.
         pub lost: Option<Dated>,
-        /// The prefix that the branch's keys share.
+        /// The prefix that all keys in this branch of the key history's prefix tree share.
         pub prefix: &'a [u8],
     }
 
-    /// A change in the history.
+    /// One change of a key in the key history, as a snapshot stores it.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct SavedChange<'a> {
-        /// `SavedHistory::added_bytes` after the change was added.
+        /// The total size in bytes of all changes ever added to the key history, up to and
+        /// including this one. It orders the changes.
         pub offset: u64,
         /// The change's log index and wall time.
         pub at: Dated,
-        /// The change's cluster time, in milliseconds.
+        /// When the key was changed, in milliseconds of cluster time (the replicated clock by which
+        /// leases expire).
         pub time_ms: u64,
         /// The kind of change.
         pub kind: crate::ChangeKind,
@@ -248,7 +269,7 @@ encoded! {
         pub old: Option<SavedOldValue<'a>>,
     }
 
-    /// The record that a change has replaced.
+    /// The value and metadata that a key had before a change in the key history.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct SavedOldValue<'a> {
         /// The old record's version.
@@ -291,24 +312,24 @@ pub enum Record<'a> {
     User(User),
     /// A session, with the name of its user. Empty: it has none.
     Session(String, SavedSession),
-    /// The horizon of a user's sessions.
+    /// The log index up to which one user's client sessions may have been evicted.
     Horizon(SavedHorizon),
     /// A lease, without its keys.
     Lease(SavedLease),
-    /// A claim of a lock.
+    /// A holder or waiter of a lock, or a cache's reservation of a key prefix.
     Claim(SavedClaim<'a>),
     /// A key, with its lease if it has one.
     Key(Option<LeaseId>, SavedKey<'a>),
     /// The settings and counters of the key history.
     History(SavedHistory),
-    /// The position at which a part of the history began. Only backups from before 0.3.0 have this
-    /// record, and their history is empty.
+    /// An obsolete record, with the log position at which a section of the key history began. Only
+    /// backups from before 0.3.0 have this record, and their history is empty.
     FormerPart(Index),
     /// The range of changes that the history retains.
     Kept(SavedRetention),
-    /// A branch in the prefix tree of the history's older changes.
+    /// A node of the tree in which the key history groups its older changes by key prefix.
     Branch(SavedBranch<'a>),
-    /// A change in the history.
+    /// One change of a key in the key history.
     Change(SavedChange<'a>),
 }
 
@@ -322,7 +343,7 @@ fn encode_record(out: &mut Vec<u8>, code: u8, body: impl FnOnce(&mut Vec<u8>)) {
 }
 
 impl SnapshotHead {
-    /// Appends the head to `out` as a snapshot record.
+    /// Appends this summary of the state to `out` as the first record of a snapshot.
     ///
     /// # Panics
     /// If a text or a list exceeds its [limit](crate::limits).
@@ -335,7 +356,8 @@ impl SnapshotHead {
 }
 
 impl SavedSession {
-    /// Returns the sequence number of a kept reply, given its distance from `first_unanswered`.
+    /// Returns the sequence number of a write whose reply is kept for retries, given its distance
+    /// from `first_unanswered`.
     pub fn seq(&self, ahead: u8) -> u64 {
         self.first_unanswered.saturating_add(ahead.into())
     }
@@ -354,7 +376,8 @@ impl SavedSession {
 }
 
 impl SavedHorizon {
-    /// Appends the horizon to `out` as a snapshot record.
+    /// Appends the user's name and the last log index of its evicted sessions to `out` as a
+    /// snapshot record.
     ///
     /// # Panics
     /// If a name exceeds `NAME_LEN_MAX`.
@@ -392,14 +415,14 @@ impl SavedHistory {
 }
 
 impl SavedRetention {
-    /// Appends the retained range to `out` as a snapshot record.
+    /// Appends the key history's extent and size limits to `out` as a snapshot record.
     pub fn encode(&self, out: &mut Vec<u8>) {
         encode_record(out, record_type::RETENTION, |out| SavedRetention::write(self, out));
     }
 }
 
 impl SavedBranch<'_> {
-    /// Appends the branch to `out` as a snapshot record.
+    /// Appends this node of the key history's prefix tree to `out` as a snapshot record.
     pub fn encode(&self, out: &mut Vec<u8>) {
         encode_record(out, record_type::BRANCH, |out| SavedBranch::write(self, out));
     }
@@ -423,7 +446,7 @@ impl SavedLease {
 }
 
 impl SavedClaim<'_> {
-    /// Appends the claim to `out` as a snapshot record.
+    /// Appends this holder or waiter of a lock to `out` as a snapshot record.
     ///
     /// # Panics
     /// If a name exceeds `NAME_LEN_MAX`.
@@ -514,8 +537,9 @@ pub fn decode_backup_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>,
     Ok(Some((Record::Session(user, session), RECORD_HEADER_LEN + body.len())))
 }
 
-/// Returns how many bytes are missing from the header of the record at the start of `bytes`, or
-/// else from its body. 0 if it is complete.
+/// Returns how many more bytes are needed to complete the snapshot record at the start of `bytes`,
+/// or 0 if it is complete. While its header is incomplete, only the header's missing bytes are
+/// counted.
 pub fn missing_len(bytes: &[u8]) -> usize {
     let body_len = bytes
         .first_chunk::<RECORD_HEADER_LEN>()
@@ -557,8 +581,8 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
     Ok(header.rest().get(..len).map(|body| (code, body)))
 }
 
-/// The encoding of the members with their announcements. An announcement has no node id here, and
-/// the address for peers only if it differs from the member's.
+/// The encoding of a snapshot's list of members, each with its `Announce`. It leaves out what that
+/// would repeat: the node id, and the peer address if it equals the member's.
 struct Members;
 
 impl Field<'_, Vec<(Member, Option<Announce>)>> for Members {
@@ -614,7 +638,8 @@ impl Field<'_, Vec<(Member, Option<Announce>)>> for Members {
     }
 }
 
-/// The encoding of the replies of a session with their sequence numbers, up to the end.
+/// The encoding of the replies that a session keeps for retries, with their sequence numbers. The
+/// list has no count, and extends to the end of the record.
 struct Replies;
 
 impl Field<'_, Vec<(u8, Written)>> for Replies {
@@ -634,8 +659,8 @@ impl Field<'_, Vec<(u8, Written)>> for Replies {
     }
 }
 
-/// An empty encoding for the generation of a key, which its record stores in front of the
-/// `SavedKey` instead.
+/// A placeholder encoding that writes no bytes for `SavedKey::generation`, because a snapshot
+/// record stores that field in front of the `SavedKey`.
 struct InFront;
 
 impl Field<'_, Option<Generation>> for InFront {

@@ -61,8 +61,8 @@ fn example(name: &str) -> Vec<u8> {
     hex(behind.split_once("```").expect("a block ends").0)
 }
 
-/// Compares the table of a type with the type, except for the column of meanings. Collects the
-/// types that it mentions.
+/// Asserts that the table for `T` in protocol.md lists the fields or variants that `T` really has.
+/// Adds the name of `T` to `described`, and the types of its fields to `mentioned`.
 fn compare<'a, T: Field<'a>>(
     tables: &[Vec<Vec<&str>>],
     described: &mut BTreeSet<String>,

@@ -12,7 +12,8 @@ use crate::{read, root, shell, target_dir, workspace};
 
 const PAGE: &str = "docs/testing/etcd.md";
 const MARKS: [&str; 2] = ["<!-- begin judges -->", "<!-- end judges -->"];
-/// The download that may fail, because many build machines cannot reach npm's registry.
+/// The name of the one download of etcd clients that may fail, that for Node.js, because many build
+/// machines cannot reach npm's registry.
 const OPTIONAL_DOWNLOAD: &str = "node";
 
 #[derive(clap::Args)]
@@ -31,17 +32,18 @@ pub(crate) struct Options {
     judges: Vec<String>,
 }
 
-/// A program or test suite for etcd that is run against the gateway.
+/// A program or test suite for etcd that is run against `kvetcd`, to check its compatibility.
 struct Judge {
     name: &'static str,
-    /// The description of the judge in the table of results.
+    /// The description of this etcd client or test suite in the table of results.
     title: &'static str,
     /// The exact number of checks that must pass, so that none can be skipped unnoticed.
     checks: usize,
     is_quick: bool,
-    /// The Debian packages that the judge needs.
+    /// The Debian packages that this etcd client or test suite needs.
     packages: &'static [&'static str],
-    /// The name of the download that `install.sh` must fetch for the judge, if any.
+    /// The name of the download that `install.sh` must fetch for this etcd client or test suite, if
+    /// any.
     download: Option<&'static str>,
 }
 
@@ -155,7 +157,7 @@ const JUDGES: [Judge; 13] = [
     },
 ];
 
-/// The results of a judge, parsed from its output.
+/// The results of running one etcd client or test suite against `kvetcd`, parsed from its output.
 #[derive(Default)]
 struct Verdict {
     version: String,
@@ -215,7 +217,8 @@ pub(crate) fn run(options: Options) -> Result<()> {
     Ok(())
 }
 
-/// Installs the Debian packages that the judges need, or checks that they are there.
+/// Installs the Debian packages that the given etcd clients and test suites need, or checks that
+/// they are there.
 fn install_packages(judges: &[&Judge], options: &Options) -> Result<()> {
     let is_installed = |package| {
         let status = shell::output("dpkg-query", &["--show", "-f=${db:Status-Status}", package]);
@@ -235,8 +238,8 @@ fn install_packages(judges: &[&Judge], options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Downloads what the judges need into `dir`, or checks that it is there. Returns the optional
-/// downloads that are missing, each with the reason.
+/// Downloads what the given etcd clients and test suites need into `dir`, or checks that it is
+/// there. Returns the optional downloads that are missing, each with the reason.
 fn download(
     judges: &[&Judge],
     dir: &Path,

@@ -15,8 +15,8 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The permissions of packed files, in the notation of `chmod`. They must not depend on the umask
 /// of the user who packs them.
 const MODES: &str = "u=rwX,go=rX";
-/// The options of `rustc` for static linking, with a path from the root of the workspace. The C
-/// file says why it is needed.
+/// The options of `rustc` for static linking. They also link a C file, whose path is relative to
+/// the workspace root and whose comment says why it is needed.
 const STATIC: &str = "-Ctarget-feature=+crt-static -Clink-arg=packaging/static-lookups.c";
 
 pub(crate) fn run(programs: Option<PathBuf>, quick: bool, to: Option<PathBuf>) -> Result<()> {

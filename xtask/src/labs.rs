@@ -11,8 +11,8 @@ use crate::{read, shell, target_dir, tidy, workspace};
 const TABLE: &str = "tests/lab-cases.tsv";
 const KINDS: [&str; 3] = ["unit", "simulation", "real"];
 
-/// Runs the named lab cases on real nodes, or all of them. Their output directory is kept only
-/// after a failure.
+/// Runs the named test cases of the Raft teaching labs on real nodes, or all of them. Their output
+/// directory is kept only after a failure.
 pub(crate) fn run(seed: u64, names: &[String]) -> Result<()> {
     let built = workspace::build("release", &["kvnode", "chaos"])?;
     let out = target_dir().join(format!("labs-{seed}"));
@@ -39,7 +39,8 @@ pub(crate) fn check() -> Result<()> {
     Ok(())
 }
 
-/// Returns a message for each mistake in the table of lab cases.
+/// Returns a message for each mistake in the table that maps the cases of the Raft teaching labs to
+/// our tests, such as a missing case or an unknown test.
 fn findings(table: &str, known_tests: &BTreeSet<String>) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut missing = BTreeSet::from_iter(all_ids());
@@ -130,20 +131,20 @@ fn all_ids() -> impl Iterator<Item = String> {
     families.into_iter().flat_map(|(family, count)| ids(family, 1..=count))
 }
 
-/// Returns the ids of the lab cases that must run in the simulator with the labs' own parameters,
-/// in addition to other tests.
+/// Returns the ids of the teaching labs' test cases that must run in the simulator with the labs'
+/// own parameters, in addition to other tests.
 fn simulated_ids() -> impl Iterator<Item = String> {
     let raft = [("R-A", 3), ("R-B", 10), ("R-C", 8), ("R-D", 7)];
     let clients = [("K-A", 14), ("K-B", 9), ("M-R", 8), ("M-K", 22), ("T-B", 11), ("T-C", 6)];
     raft.into_iter().chain(clients).flat_map(|(family, count)| ids(family, 1..=count))
 }
 
-/// Returns the ids of the lab cases that do not apply to kvraft.
+/// Returns the ids of the Raft teaching labs' test cases that do not apply to kvraft.
 fn left_out_ids() -> impl Iterator<Item = String> {
     ids("K-X", 1..=2).chain(ids("T-", 66..=66)).chain(ids("T-N", 26..=32))
 }
 
-/// Returns the cases that `chaos lab` must run on real nodes.
+/// Returns the ids of the teaching labs' test cases that `chaos lab` must run on real nodes.
 fn real_ids() -> impl Iterator<Item = String> {
     [("K-A", 14), ("K-B", 9), ("M-R", 8), ("M-K", 22), ("M-L", 4)]
         .into_iter()

@@ -24,17 +24,17 @@ use test_support::{effort, host};
 
 use crate::workspace::temp_dir;
 
-/// The Cargo option for the profile of the full tier. Mutants need that tier, because some show
-/// only in one of many seeds.
+/// The Cargo option for the optimised profile of `cargo xtask test --full`. Mutants are tested that
+/// way, because some show only in one of many random seeds.
 const PROFILE: &str = "--profile=full";
 const KINDS: [&str; 6] = ["script", "unit", "property", "exhaustive", "simulation", "real"];
 /// The kinds of tests that use random seeds.
 const SEEDED_KINDS: [&str; 3] = ["property", "simulation", "real"];
-/// The number of runs with new seeds before a mutant counts as a survivor: one seed in 35 detects
-/// the rarest, and a run has 150.
+/// The number of runs with new seeds before a mutant counts as a survivor: the hardest mutant is
+/// detected by one random seed in 35, and each run tries 150.
 const ATTEMPTS_MAX: u64 = 3;
-/// The distance between the first seeds of two attempts. It is more than any test uses, so their
-/// seeds do not overlap.
+/// The distance between the first seeds of two test runs against the same mutant. It is more than
+/// any test uses, so their seeds do not overlap.
 const SEEDS_BETWEEN_ATTEMPTS: u64 = 100_000;
 /// The time limit of a build, in seconds. The first one builds everything.
 const BUILD_S_MAX: u32 = 900;
@@ -166,8 +166,8 @@ pub(crate) fn apply(names: &[String]) -> Result<()> {
     chosen(all()?, names)?.iter().try_for_each(|mutant| mutant.apply(&crate::root()))
 }
 
-/// Checks that every mutant still applies. A run may take half an hour to reach one that does not,
-/// or leave it out.
+/// Checks that the text that each mutant replaces is still in the sources. A mutation test run
+/// might find a stale mutant only after half an hour, or not select it at all.
 pub(crate) fn check() -> Result<()> {
     let errors = all()?.into_iter().filter_map(|mutant| mutant.edited_files(&crate::root()).err());
     let errors: Vec<String> = errors.map(|error| format!("{error:#}")).collect();

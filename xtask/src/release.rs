@@ -10,7 +10,8 @@ use crate::{cargo, root, shell, target_dir};
 const VERSION: &str = "0.3.0";
 const COMMIT: &str = "07d52581e09eccb8f681dcf426012d396446cbe6";
 
-/// Returns the reason if the release cannot be built from the clone in `dir` on this machine.
+/// Returns the reason if the last released version of kvraft cannot be built from the clone in
+/// `dir` on this machine.
 pub(crate) fn obstacle(dir: &Path) -> Option<String> {
     if let Some(reason) = ["git", "tar"].into_iter().find_map(shell::missing_program) {
         return Some(reason);
@@ -24,7 +25,8 @@ pub(crate) fn obstacle(dir: &Path) -> Option<String> {
     })
 }
 
-/// Builds `kvnode` and `kvcli` of the release, and returns their directory.
+/// Builds `kvnode` and `kvcli` of the last released version, from its git commit, and returns their
+/// directory.
 pub(crate) fn build() -> Result<PathBuf> {
     let dir = target_dir().join("releases").join(VERSION);
     std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;

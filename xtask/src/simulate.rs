@@ -22,7 +22,8 @@ const PARTS: [Part; 11] = [
     Part { nodes: 3, profile: "outages", twelfths: 1 },
     Part { nodes: 3, profile: "bursts", twelfths: 1 },
 ];
-/// The distance between the first seeds of two parts.
+/// The distance between the first random seeds of two simulator runs, so that they try different
+/// seeds.
 const SEEDS_APART: u64 = 1_000_000_000;
 
 /// One run of the simulator: a cluster size and a profile of faults.
@@ -47,7 +48,8 @@ pub(crate) fn run(profile: &str, seed: u64, seconds: u64) -> Result<()> {
     Ok(())
 }
 
-/// Returns the arguments of `chaos` for each part.
+/// Returns the command-line arguments of `chaos` for each simulated configuration in `PARTS`. The
+/// runs share `seconds` between them.
 fn commands(seed: u64, seconds: u64) -> Vec<Vec<String>> {
     let part = |(number, Part { nodes, profile, twelfths }): (u64, Part)| {
         // Multiply by a large prime, so that neighbouring seeds give distant ranges.

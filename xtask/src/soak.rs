@@ -10,9 +10,11 @@ use test_support::host;
 
 use crate::{bench, cargo, labs, mutants, release, root, shell, simulate, target_dir};
 
-/// The parts of a soak run that take no `=N` for their length.
+/// The names of the jobs of `cargo xtask soak` that, unlike its load tests, accept no `=N` suffix
+/// for a duration or size.
 const JOBS: [&str; 6] = ["upgrade", "simulate", "explore", "labs", "guard", "mutants"];
-/// The parts of the program `soak`, which puts real nodes under load on a real disk.
+/// The names of the load tests of the program `soak`, which puts real nodes under load on a real
+/// disk.
 const LOADS: [&str; 10] = [
     "small",
     "large",
@@ -51,7 +53,8 @@ pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Returns the named parts of a soak run, or all if none is named. Fails if a name is unknown.
+/// Returns the named jobs and load tests of `cargo xtask soak`, or all if none is named. Fails if a
+/// name is unknown.
 fn chosen(names: Vec<&str>) -> Result<Vec<&str>> {
     let is_load = |part: &str| LOADS.contains(&part.split_once('=').map_or(part, |(name, _)| name));
     if let Some(unknown) = names.iter().find(|part| !JOBS.contains(part) && !is_load(part)) {
@@ -64,7 +67,8 @@ fn chosen(names: Vec<&str>) -> Result<Vec<&str>> {
     Ok(if names.is_empty() { [&LOADS[..], &JOBS].concat() } else { names })
 }
 
-/// Returns the reason if this machine or this clone cannot run a part.
+/// Returns the reason if this machine or this git clone cannot run the named job of `cargo xtask
+/// soak`.
 fn obstacle(part: &str) -> Option<String> {
     match part {
         "upgrade" => release::obstacle(&root()),

@@ -72,7 +72,8 @@ pub(crate) fn run(
     Ok(())
 }
 
-/// Returns the command that runs a tier. `args` are for Cargo, and after a `--` for the tests.
+/// Returns the `cargo test` command for the quick tests, or for all tests if `full`. `args` are for
+/// Cargo, and after a `--` for the tests.
 fn cargo_test(full: bool, args: &[String]) -> Command {
     let mut command = cargo();
     command.args(["test", "--no-fail-fast"]).env_remove(effort::FULL);
@@ -100,7 +101,8 @@ enum Skips {
     Fail,
 }
 
-/// Returns the summary line of a run in which no test has failed, or an error for forbidden skips.
+/// Returns the summary line of a run in which no test has failed, or an error if `notes` lists
+/// skipped tests and `skips` forbids that.
 fn verdict(notes: &str, skips: Skips) -> Result<String> {
     let skipped = notes.lines().filter(|line| line.starts_with(host::SKIPPED)).count();
     ensure!(

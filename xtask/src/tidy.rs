@@ -7,7 +7,8 @@ use anyhow::{Result, bail};
 const COLUMNS_MAX: usize = 100;
 /// The length in bytes above which a string literal may overflow its line.
 const SHORT_LITERAL_LEN_MAX: usize = 70;
-/// The attribute for a test that the quick tier leaves out, and `cargo xtask test --full` runs.
+/// The attribute for a test that an ordinary test run leaves out, and `cargo xtask test --full`
+/// runs.
 const FULL_TIER_ONLY: &str = r#"#[ignore = "full tier"]"#;
 
 pub(crate) fn run() -> Result<()> {

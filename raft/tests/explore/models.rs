@@ -7,7 +7,8 @@ use crate::disk::Disk;
 use crate::node::{Event, Node};
 use crate::search::{Seen, search};
 
-/// The kinds of events whose number a model limits.
+/// The kinds of events, such as crashes and proposals, that may each happen only a limited number
+/// of times in an exhaustive search.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     Campaign,
@@ -20,18 +21,19 @@ pub(crate) enum Kind {
     Crash,
     Damage,
     Compact,
-    /// A message arrives and stays in flight.
+    /// A message is duplicated: it is delivered, and also stays in flight.
     Repeat,
-    /// A save stays outstanding while other events happen.
+    /// A node's disk write stays unfinished while other events happen.
     LateSave,
 }
 
 pub(crate) const KINDS: usize = 12;
-/// The budget that allows any number of events of a kind.
+/// The value in a `Budget` that lets a search use a kind of event any number of times.
 const ANY: u8 = u8::MAX;
 
 impl Event {
-    /// Returns the kind under which this event is counted, or `None` if it is unlimited.
+    /// Returns the kind of event whose limit in a search this event counts against, or `None` if it
+    /// may happen any number of times.
     pub(crate) fn kind(&self) -> Option<Kind> {
         match self {
             Event::Campaign => Some(Kind::Campaign),
@@ -49,7 +51,7 @@ impl Event {
     }
 }
 
-/// The remaining number of events of each kind.
+/// How many more events of each `Kind` a search may try in one sequence of events.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Budget(pub(crate) [u8; KINDS]);
 
@@ -64,8 +66,8 @@ impl Budget {
     }
 }
 
-/// The definition of a search: three nodes, the events that precede it, and the events that it may
-/// try.
+/// The scenario of an exhaustive search over three Raft nodes: the events that set up its initial
+/// state, and the events that it tries in every order.
 #[derive(Clone, Copy)]
 pub(crate) struct Model {
     pub(crate) name: &'static str,
@@ -73,15 +75,18 @@ pub(crate) struct Model {
     /// Whether the three nodes start in the same state, so that the first event need only be tried
     /// on one.
     pub(crate) is_symmetric: bool,
-    /// The events before the search, with all messages delivered in between.
+    /// The events that set up the search's initial state, each with its node. All messages are
+    /// delivered in between.
     pub(crate) before: &'static [(u8, Event)],
     pub(crate) left: Budget,
     depths: Depths,
-    /// What the search must at least observe, because otherwise it proves nothing.
+    /// The minimum of terms, commits, reads and snapshot installs that the search must encounter.
+    /// With fewer the test fails, because it would prove nothing.
     pub(crate) expected: Seen,
 }
 
-/// The maximum number of events in a search, in tests and in `cargo xtask explore`.
+/// The maximum length of the event sequences that a search tries: one for ordinary test runs, and
+/// one for `cargo xtask explore`.
 #[derive(Clone, Copy)]
 struct Depths {
     in_tests: usize,
@@ -117,8 +122,8 @@ fn disk(term: u64, terms: &[u64]) -> Disk {
 
 const ALL: usize = 1 << 20; // bytes in an append: more than there are
 
-/// The base of other models: n1 leads t1, and all nodes have its no-op and know that it is
-/// committed.
+/// The search scenario from which others are derived: node 1 leads term 1, and all nodes have its
+/// no-op entry and know that it is committed.
 const LED: Model = Model {
     name: "",
     nodes: || [1, 2, 3].map(|id| node(id, ALL, Disk::default())),
@@ -129,7 +134,7 @@ const LED: Model = Model {
     expected: Seen { term_max: 1, committed_max: 1, reads: 0, installs: 0 },
 };
 
-/// A model of the first elections, with a crash before, during or after any save.
+/// A search scenario with the first elections, with a crash before, during or after any disk write.
 const ELECTIONS: Model = Model {
     name: "elections",
     is_symmetric: true,
@@ -152,7 +157,7 @@ const REPLICATION: Model = Model {
     ..LED
 };
 
-/// A model of duplicated and reordered appends.
+/// A search scenario with duplicated and reordered appends.
 const DUPLICATES: Model = Model {
     name: "duplicates",
     left: Budget::nothing()
@@ -165,8 +170,8 @@ const DUPLICATES: Model = Model {
     ..LED
 };
 
-/// A model of the paper's figure 8. Each append has one entry, so that an older one can reach a
-/// majority before the first of the leader's own term.
+/// A search scenario for the Raft paper's figure 8. Each append has one entry, so that an older one
+/// can reach a majority before the first of the leader's own term.
 const FIGURE_8: Model = Model {
     name: "figure 8",
     nodes: || [node(1, 1, disk(2, &[1])), node(2, 1, disk(2, &[2])), node(3, 1, disk(2, &[]))],
@@ -177,7 +182,7 @@ const FIGURE_8: Model = Model {
     ..LED
 };
 
-/// A model of logs that an earlier leader left in three lengths and two terms.
+/// A search scenario that starts with three logs of different lengths, with entries of two terms.
 const DIVERGED_LOGS: Model = Model {
     name: "diverged logs",
     nodes: || {
@@ -194,8 +199,8 @@ const DIVERGED_LOGS: Model = Model {
     ..LED
 };
 
-/// A model in which the longest log has the older term, and there are only elections, so that the
-/// search can be deep.
+/// A search scenario in which the longest log has the older term, and there are only elections, so
+/// that the search can be deep.
 const LONGER_LOG_OF_OLDER_TERM: Model = Model {
     name: "longer log of an older term",
     nodes: || {
@@ -210,8 +215,8 @@ const LONGER_LOG_OF_OLDER_TERM: Model = Model {
     ..DIVERGED_LOGS
 };
 
-/// A model of logs that differ, one election, and a heartbeat that reaches followers before any
-/// append.
+/// A search scenario with logs that differ, one election, and a heartbeat that reaches followers
+/// before any append.
 const HEARTBEATS: Model = Model {
     name: "heartbeats",
     left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Beat),
@@ -219,7 +224,7 @@ const HEARTBEATS: Model = Model {
     ..LONGER_LOG_OF_OLDER_TERM
 };
 
-/// A model in which a leader is deposed, and any node may get a read.
+/// A search scenario in which a leader is deposed, and any node may get a read.
 const READS: Model = Model {
     name: "reads",
     left: Budget::nothing()
@@ -232,7 +237,8 @@ const READS: Model = Model {
     ..LED
 };
 
-/// A model of two reads, and so two rounds, around an election.
+/// A search scenario with an election and two reads, each of which is confirmed by its own round of
+/// heartbeats.
 const READ_ROUNDS: Model = Model {
     name: "read rounds",
     left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Forget).and(2, Kind::Read),
@@ -241,7 +247,7 @@ const READ_ROUNDS: Model = Model {
     ..LED
 };
 
-/// A model of reads before and after a restart of a node.
+/// A search scenario with reads before and after a restart of a node.
 const RESTARTS: Model = Model {
     name: "restarts",
     left: Budget::nothing().and(1, Kind::Crash).and(1, Kind::Propose).and(2, Kind::Read),
@@ -250,8 +256,8 @@ const RESTARTS: Model = Model {
     ..LED
 };
 
-/// A model in which a node answers a heartbeat in a term that it then forgets in a crash. That is
-/// possible because these replies do not wait for the disk.
+/// A search scenario in which a node answers a heartbeat in a term that it then forgets in a crash.
+/// That is possible because these replies do not wait for the disk.
 const HEARTBEAT_REPLIES: Model = Model {
     name: "heartbeat replies",
     left: Budget::nothing()
@@ -278,7 +284,7 @@ const SNAPSHOTS: Model = Model {
     ..LED
 };
 
-/// A model in which up to two nodes lose their logs around an election.
+/// A search scenario in which up to two nodes lose their logs around an election.
 const DAMAGE: Model = Model {
     name: "damage",
     left: Budget::nothing().and(2, Kind::Damage).and(1, Kind::Propose).and(1, Kind::Campaign),
@@ -287,7 +293,8 @@ const DAMAGE: Model = Model {
     ..LED
 };
 
-/// A model in which a node loses its log, and crashes while it gets entries or a snapshot again.
+/// A search scenario in which a node loses its log, and crashes while it gets entries or a snapshot
+/// again.
 const REFILL: Model = Model {
     name: "refill",
     left: Budget::nothing()
@@ -301,8 +308,8 @@ const REFILL: Model = Model {
     ..LED
 };
 
-/// Searches to the depth for tests, to that of `cargo xtask explore` (`KVRAFT_EXPLORE=deep`), or to
-/// a given one.
+/// Tries every order of the events of `model`, and panics if one violates Raft's safety. The depth
+/// is the model's default for tests, unless `KVRAFT_EXPLORE` is `deep` or a number.
 fn explore(model: Model) {
     let Depths { in_tests, deep } = model.depths;
     let asked = std::env::var("KVRAFT_EXPLORE").ok();

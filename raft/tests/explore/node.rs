@@ -51,12 +51,12 @@ pub(crate) enum Event {
     CrashInstalling,
 }
 
-/// The messages and effects of one step.
+/// The messages that a node sends, and the other effects, when it handles one input.
 #[derive(Default)]
 pub(crate) struct StepOutput {
     pub(crate) in_transit: Vec<InTransit>,
     pub(crate) facts: Vec<Fact>,
-    /// Whether the step has left a save outstanding.
+    /// Whether the node has begun a disk write in this step that is not finished yet.
     pub(crate) save_is_late: bool,
 }
 
@@ -115,8 +115,7 @@ impl Node {
         half(1) << 64 | half(2)
     }
 
-    /// Returns the node's possible next events. One read and one fetched snapshot stand for all
-    /// others.
+    /// Returns the node's possible next events. A read is listed only once, with a placeholder id.
     pub(crate) fn events(&self) -> Vec<Event> {
         let raft = &self.raft;
         let mut events = Vec::new();
@@ -262,7 +261,8 @@ impl Node {
         self.step(false, |_, _| {})
     }
 
-    /// Runs one input and the turns that follow: send, save, release promises, apply.
+    /// Passes one input to the node, and then processes all its output: sends messages, saves,
+    /// sends the messages that waited for the save, and applies entries.
     fn step(
         &mut self,
         saves_late: bool,

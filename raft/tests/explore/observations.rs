@@ -50,7 +50,8 @@ pub(crate) struct Observations {
     votes: BTreeMap<(Term, NodeId), NodeId>,
     /// The committed entries, from index 1.
     committed: Vec<Committed>,
-    /// The highest commit index of any node at the time of each read request.
+    /// For each read, the lowest index at which it may be served: the highest commit index of any
+    /// node when it was requested.
     read_floors: BTreeMap<ReadId, Index>,
 }
 
@@ -166,8 +167,8 @@ impl Observations {
         })
     }
 
-    /// Checks that a majority of the disks holds every committed entry, or knows that it has lost
-    /// it.
+    /// Checks for each committed entry that a majority of the nodes either has it on disk, or knows
+    /// that its disk has lost it.
     pub(crate) fn check_disks(&self, nodes: [&Node; 3]) -> Checked {
         for (entry, _) in self.committed() {
             let has_lost =

@@ -42,7 +42,8 @@ enum Input {
     Event(u32),
 }
 
-/// The result of an input, computed once by raft.
+/// The cached result of passing one input to a node in one state: its next state, and what it sends
+/// and reveals.
 struct Step {
     node: u32,
     /// The interned numbers of the messages that the step has sent, sorted.
@@ -66,7 +67,7 @@ struct Cluster {
     in_transit: Box<[u32]>,
 }
 
-/// One event in a cluster.
+/// One step of the search from a cluster state to the next: a message or event at one node.
 #[derive(Clone, Copy)]
 struct Transition {
     at: u8,
@@ -90,8 +91,8 @@ pub(crate) struct Searched {
     pub(crate) seen: Seen,
 }
 
-/// The leaders, commits, reads and installs that a search has observed. Without them it proves
-/// nothing.
+/// The leaders, commits, reads and installs that a search has observed. They show that the search
+/// has reached the situations that it is meant to check.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Seen {
     /// The highest term with a leader.
@@ -122,7 +123,7 @@ impl fmt::Display for Searched {
     }
 }
 
-/// A violation, and the shortest sequence of events that leads to it.
+/// A violation of a safety property, and the shortest sequence of events that leads to it.
 pub(crate) struct Violation {
     pub(crate) why: String,
     pub(crate) path: Vec<String>,
@@ -325,9 +326,9 @@ impl StateSpace {
         moves
     }
 
-    /// Returns the cluster after a move. `None`: it leads to no new state. If a message changes
-    /// nothing, the cluster that still has it in transit can reach all states that the one without
-    /// it can.
+    /// Returns the state of the cluster after `step`, or `None` if that leads to no new state. If a
+    /// message changes nothing, the cluster that still has it in transit can reach all states that
+    /// the one without it can.
     fn follow(&mut self, cluster: &Cluster, step: Transition) -> Result<Option<Cluster>, String> {
         let Transition { at, input, save_is_late, repeats } = step;
         let node = cluster.nodes[usize::from(at)];
@@ -400,8 +401,8 @@ impl StateSpace {
         Ok(number)
     }
 
-    /// Checks the invariants of a cluster. Those of two nodes, or of a node and the observations,
-    /// are checked once for each such pair.
+    /// Checks the invariants of a cluster. It skips pairs of node states that were compared before,
+    /// and likewise a node state that was compared with the same known commits.
     fn check(&mut self, cluster: &Cluster) -> Result<(), String> {
         let [one, two, three] = cluster.nodes;
         let observations = self.observations.get(cluster.observations);
@@ -421,7 +422,8 @@ impl StateSpace {
         observations.check_disks(cluster.nodes.map(|node| self.node(node)))
     }
 
-    /// Returns the events from the start to the cluster at `last` and one move further, as text.
+    /// Describes the events that lead from the initial state to the state numbered `last`, followed
+    /// by `step`, for the report of a violation.
     fn path(
         &self,
         came_from: &[(u32, Option<Transition>)],

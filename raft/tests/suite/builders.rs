@@ -80,7 +80,7 @@ pub(crate) fn pre_vote_reply(term: u64, vote_granted: bool) -> Message {
 }
 
 /// Creates only node 1 of `count` voters, and brings it into `role`. Its messages so far are
-/// removed. A candidate or a leader is one term higher.
+/// removed. As a candidate or leader it has the term after that of `start`.
 pub(crate) fn node_in_role(role: RoleName, count: u64, start: Start) -> Cluster {
     let mut cluster = Cluster::node_in_role(count, start);
     let term = cluster.raft(1).term().0 + 1;

@@ -40,7 +40,7 @@ pub(crate) struct Member {
     pub(crate) saved: Vec<Save>,
     disk: Disk,
     is_up: bool,
-    /// Whether saves stay outstanding until `finish_save`.
+    /// Whether this node's disk writes stay unfinished until the test calls `finish_save`.
     holds_saves: bool,
     outstanding: Option<Save>,
 }
@@ -57,7 +57,7 @@ pub(crate) struct Cluster {
     /// A filter that selects the messages to drop.
     pub(crate) loses: Option<fn(&Message) -> bool>,
     pub(crate) safety: Safety,
-    /// The events as text.
+    /// A text log of what has happened in the test cluster.
     pub(crate) trace: Vec<String>,
     incarnations: u64,
 }
@@ -67,7 +67,8 @@ pub(crate) struct Cluster {
 pub(crate) struct Safety {
     leaders: BTreeMap<Term, NodeId>,
     pub(crate) committed: BTreeMap<Index, Committed>,
-    /// The highest commit index of any node at the time of each read request.
+    /// For each read, the lowest index at which it may be served: the highest commit index of any
+    /// node when it was requested.
     read_floors: BTreeMap<ReadId, Index>,
     pub(crate) reads_served: usize,
     /// The number of snapshots that were installed.
@@ -83,8 +84,8 @@ pub(crate) struct Committed {
     known_in: Term,
 }
 
-/// Returns a configuration with the timeouts of the lab cases: 10 ticks for elections, and a
-/// heartbeat per tick.
+/// Returns a configuration with the timeouts of the tests from Raft teaching labs: 10 ticks for
+/// elections, and a heartbeat per tick.
 pub(crate) fn config(id: u64, seed: u64) -> Config {
     Config {
         id: NodeId(id),
@@ -309,7 +310,7 @@ impl Cluster {
         }
     }
 
-    /// Passes a message from a peer to a node, and runs the node's turn.
+    /// Passes a message from a peer to a node, and lets the node save, send and apply.
     pub(crate) fn step(&mut self, node: u64, from: u64, message: Message) {
         let mut memberships = Vec::new();
         if let Message::Append { entries, .. } = &message {
@@ -377,7 +378,7 @@ impl Cluster {
         }
     }
 
-    /// Runs turns and delivers messages until none is in transit.
+    /// Lets all nodes save, send and apply, and delivers messages until none is in transit.
     pub(crate) fn settle(&mut self) {
         for node in self.ids() {
             if self.is_up(node) {
@@ -401,7 +402,7 @@ impl Cluster {
         self.turn(node);
     }
 
-    /// Runs one tick for every running node, and all following turns and deliveries.
+    /// Runs one tick for every running node, and processes all resulting output and messages.
     pub(crate) fn tick_all(&mut self) {
         for node in self.ids() {
             if self.is_up(node) {
@@ -524,8 +525,9 @@ impl Cluster {
         self.compact(node, self.raft(node).snapshot().index);
     }
 
-    /// Transfers at once the snapshot that the node has requested, or a newer one if the leader has
-    /// that by now. Returns whether there was a snapshot to fetch.
+    /// Copies the snapshot that the node needs from its leader, without installing it: the one
+    /// offered, or a newer one if the leader has that by now. Returns whether there was a snapshot
+    /// to fetch.
     pub(crate) fn fetch(&mut self, node: u64) -> bool {
         let Some((leader, wanted)) =
             self.raft(node).wanted_snapshot().filter(|(leader, _)| self.is_up(leader.0))
@@ -581,7 +583,8 @@ impl Cluster {
         self.crash(node);
     }
 
-    /// Keeps the node's saves outstanding from now on, each until `finish_save`.
+    /// Simulates a slow disk: from now on, each disk write of the node stays unfinished until
+    /// `finish_save`.
     pub(crate) fn hold_saves(&mut self, node: u64) {
         self.members.get_mut(&NodeId(node)).unwrap().holds_saves = true;
     }
@@ -591,7 +594,8 @@ impl Cluster {
         self.finish_save(node);
     }
 
-    /// Completes the node's outstanding save, without running a turn.
+    /// Completes the node's pending disk write, but does not yet let it send or apply what waited
+    /// for that.
     pub(crate) fn finish_save_only(&mut self, node: u64) {
         let save = self
             .members

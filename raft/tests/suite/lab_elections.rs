@@ -168,7 +168,7 @@ fn seeded(role: RoleName, seed: u64) -> Cluster {
 }
 
 /// Asserts that election timeouts take every value from the minimum to just below twice as much.
-/// The labs begin one above the minimum.
+/// The teaching labs' original test begins one tick above the minimum.
 fn assert_timeouts_cover_their_range(role: RoleName) {
     let mut cluster = seeded(role, 7);
     let mut seen = BTreeSet::new();

@@ -33,7 +33,7 @@ fn voters(ids: std::ops::RangeInclusive<u64>) -> Membership {
     Membership::of_voters(ids.map(NodeId))
 }
 
-/// Runs turns until nothing is ready, and returns the messages sent.
+/// Processes the node's output until it has no more, and returns the messages sent.
 fn turn(raft: &mut Raft) -> Vec<(u64, Message)> {
     let mut sent_messages = Vec::new();
     while raft.has_ready() {

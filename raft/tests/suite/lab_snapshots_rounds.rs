@@ -11,14 +11,15 @@ use raft::*;
 use crate::cluster::Cluster;
 
 const NODES: u64 = 3;
-/// The labs' own limit for what a node persists beside its snapshot.
+/// The maximum size of a node's log and hard state, in bytes, which is taken from the tests of the
+/// Raft teaching labs.
 const LOG_BYTES_MAX: u64 = 2000;
 /// The length of the hard state on disk.
 const HARD_STATE_LEN: u64 = 16;
 const SNAPSHOT_EVERY: u64 = 10;
 const AGREEMENT_TICKS: usize = 100;
 
-/// The fault that is injected into one node in every round.
+/// The fault that is injected into one node in every iteration of a snapshot test.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fault {
     None,
@@ -58,8 +59,8 @@ impl Service {
                 .sum::<u64>()
     }
 
-    /// Makes each node take a snapshot if it has applied `SNAPSHOT_EVERY` more entries. The labs'
-    /// service gets one entry at a time; ours may get several, and checks only once after them.
+    /// Makes each node take a snapshot if it has applied `SNAPSHOT_EVERY` more entries. Unlike in
+    /// the teaching labs, this is checked once per batch of applied entries, not after each one.
     fn take_snapshots(&mut self) {
         for node in 1..=NODES {
             let raft = self.cluster.raft(node);
@@ -215,8 +216,8 @@ impl Service {
     }
 }
 
-/// Runs the labs' 30 rounds of fault, proposals and recovery, and returns the number of installed
-/// snapshots.
+/// Injects `fault` into a node, proposes commands and lets the node recover, 30 times over. Returns
+/// the number of installed snapshots.
 fn rounds(fault: Fault, seed: u64) -> usize {
     let mut service = Service::new(seed);
     service.agree(3);

@@ -464,7 +464,8 @@ proptest! {
     }
 }
 
-/// Checks that the schedules above contain enough events to be useful.
+/// Checks that the random event sequences of the property tests really lead to elections, commits,
+/// reads, snapshots and membership changes.
 #[test]
 fn random_schedules_exercise_leaders_commits_reads_snapshots_and_membership_changes() {
     use proptest::strategy::ValueTree;

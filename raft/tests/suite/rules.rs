@@ -582,8 +582,8 @@ fn requests(cluster: &mut Cluster, act: impl FnOnce(&mut Cluster)) -> usize {
     cluster.trace.iter().filter(is_request).count()
 }
 
-/// An election, twelve commands and an idle second each need no more messages than lab case R-B10
-/// allows.
+/// An election, twelve commands and an idle second each need no more messages than the teaching
+/// labs' test of message counts (R-B10) allows.
 #[test]
 fn message_counts_stay_within_the_limits_of_the_teaching_lab() {
     let configs = (1..=3).map(|id| {

@@ -240,7 +240,8 @@ impl Runner {
         Ok(output)
     }
 
-    /// Splits the messages in transit: at most `max` between the named nodes, and the rest.
+    /// Splits the messages in transit into those that a script command selects and the rest. It
+    /// selects at most `max` messages, by sender and receiver.
     fn choose(
         &self,
         args: &mut ArgumentConsumer<'_>,

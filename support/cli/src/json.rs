@@ -1,7 +1,7 @@
 use data_encoding::BASE64;
 
-/// Encodes a key or value for one of two fields of a JSON document, `NAME` and `NAME_b64`: as text
-/// if they are UTF-8, else in base 64.
+/// Encodes a key or value for JSON output. Returns either the bytes as text, if they are UTF-8, or
+/// their base 64, for a field such as `key` or `key_b64` respectively.
 pub fn text_or_base64(bytes: &[u8]) -> (Option<&str>, Option<String>) {
     match str::from_utf8(bytes) {
         Ok(text) => (Some(text), None),

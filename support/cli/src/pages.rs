@@ -16,9 +16,9 @@ const SHELLS: [(Shell, &str); 3] = [
 /// The exit code after an I/O error: `EX_IOERR` of sysexits.h.
 const IO_ERROR: u8 = 74;
 
-/// Writes the pages of a program if the first argument of this process is `--write-pages`, and
-/// then returns the code to exit with: 0, `usage_code` for wrong arguments, or 74 if a file cannot
-/// be written. Errors go to standard error.
+/// Writes the manual pages and shell completions of a program if the first argument of this process
+/// is `--write-pages`, and then returns the code to exit with: 0, `usage_code` for wrong arguments,
+/// or 74 if a file cannot be written. Errors go to standard error.
 ///
 /// The option is not part of `definition`, because it must work without the subcommands and
 /// settings that a program otherwise requires.

@@ -43,7 +43,8 @@ impl Progress {
         }
     }
 
-    /// Shows a bar, or only the bytes that are done if their total is not known.
+    /// Shows a progress bar for `done` of `total` bytes, labelled with `doing`. Without a total it
+    /// shows only the number of bytes done.
     pub fn show_bytes(&mut self, doing: &str, done: u64, total: Option<u64>) {
         self.show(|time| bar(doing, done, total, time));
     }

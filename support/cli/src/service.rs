@@ -36,8 +36,8 @@ impl Service {
         format!("systemctl {verb} kvnode@{}", self.0)
     }
 
-    /// Rewrites a step of advice that assumes a node started by hand, so that it uses this
-    /// service's commands and paths. A step is `TEXT: COMMAND`, in which `DIR` stands for the data
+    /// Adapts an instruction for the operator to this systemd service: for example, `kvnode run`
+    /// becomes `systemctl start`. A step is `TEXT: COMMAND`, in which `DIR` stands for the data
     /// directory.
     pub fn advice(&self, step: &str) -> String {
         let Some((text, command)) = step.rsplit_once(": ") else { return step.to_owned() };

@@ -46,7 +46,7 @@ impl Error {
 /// stay.
 #[derive(Debug)]
 pub struct Cluster {
-    /// The nodes, in order of name: `n1` has the number 0.
+    /// The nodes, in order of name: `n1` is at index 0.
     pub nodes: Vec<Node>,
     /// The first members, as `kvnode init --cluster` takes them. The cluster's id depends on it.
     pub members: String,
@@ -185,7 +185,7 @@ impl Cluster {
         outcome
     }
 
-    /// Returns the number of the node called `name`.
+    /// Returns the index in `nodes` of the node called `name`.
     ///
     /// # Errors
     /// `NoSuchNode`, with the names that exist.

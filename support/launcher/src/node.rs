@@ -30,7 +30,8 @@ pub struct Node {
     pub run_args: Vec<String>,
     /// A command that runs `kvnode`, such as `["strace", "-f"]`. Empty: none.
     pub wrapper: Vec<String>,
-    /// The path of the `kvnode` program. Another version may take over at the next start.
+    /// The path of the `kvnode` program. Changing it makes the node's next start use another
+    /// version.
     pub kvnode: PathBuf,
     child: Option<Child>,
     paused: bool,

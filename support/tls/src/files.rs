@@ -109,8 +109,8 @@ impl Loaded {
     }
 }
 
-/// The TLS configuration for outgoing connections. A clone costs nothing. It reads its files again
-/// when they have changed, and keeps the old content while the new one cannot be used.
+/// The TLS configuration for outgoing connections. A clone costs nothing. It reads its PEM files
+/// again when they have changed, and keeps the old certificates if the new files are unusable.
 #[derive(Clone)]
 pub struct Client(Arc<Mutex<Dialler>>);
 
@@ -255,7 +255,8 @@ impl Node {
         ))
     }
 
-    /// Whether the other side of an older connection has a certificate that is revoked now.
+    /// Whether the other side of an established connection has a certificate that the current
+    /// revocation lists name.
     pub fn is_revoked<S>(&self, socket: &Socket<S>) -> bool {
         self.revokes(socket.chain())
     }
@@ -271,7 +272,8 @@ impl Node {
         u64::try_from(pem::parsed(&own.cert[0]).0.validity().not_after.timestamp()).unwrap_or(0)
     }
 
-    /// Returns the configuration of `accept_http`, for a server with other sockets.
+    /// Returns the TLS configuration for HTTPS that `accept_http` uses, for a server that does not
+    /// use this crate's `Socket`.
     pub fn http_config(&self) -> ServerConfig {
         ServerConfig::clone(&self.for_http)
     }

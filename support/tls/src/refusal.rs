@@ -15,8 +15,8 @@ impl Refusal {
         error.get_ref()?.downcast_ref()
     }
 
-    /// Returns the refusal for a peer whose first bytes are not TLS. The message is sent to it as
-    /// well if it has dialled.
+    /// Returns the handshake error for a peer whose first bytes are not TLS. `we_dialled` says
+    /// whether this side opened the connection; if the peer did, it is sent the message as well.
     pub(crate) fn not_tls(we_dialled: bool) -> Refusal {
         let message = match we_dialled {
             true => "it does not use TLS, and this side does: see --tls",

@@ -31,8 +31,8 @@ pub enum Socket<S> {
 pub struct Secured<S> {
     socket: S,
     session: Connection,
-    /// The number of bytes that are encrypted, but not all in the kernel. The caller still counts
-    /// them as unsent.
+    /// The number of the caller's bytes that were already encrypted, but whose ciphertext is not
+    /// yet fully written to the TCP socket. The caller still counts them as unsent.
     encrypted_len: usize,
     /// Whether the last read has emptied the kernel's buffer.
     drained: bool,
@@ -63,8 +63,8 @@ enum State {
 }
 
 /// Whether a connection begins with TLS; `None`: more bytes are needed. A record of a handshake
-/// begins with 22, 3 and a minor version that is not 0. A frame begins with its length, and the
-/// third byte of that is 0 in a greeting.
+/// begins with 22, 3 and a minor version that is not 0. A plain kvraft connection begins with the
+/// length of a short frame, whose third byte is 0.
 fn is_tls(first: &[u8]) -> Option<bool> {
     match first {
         [] | [22] | [22, 3] => None,
@@ -125,7 +125,8 @@ impl<S> Socket<S> {
         }
     }
 
-    /// Whether a part of the handshake waits until the socket is writable. Then call `flush`.
+    /// Whether TLS handshake bytes are waiting to be written. If so, call `flush` once the socket
+    /// is writable.
     pub fn is_unflushed(&self) -> bool {
         matches!(
             self,

@@ -16,17 +16,19 @@ const SLOW_SYNC_US: u64 = 50_000;
 /// The duration above which a read from disk counts as slow. A node reads 256 KiB at a time, which
 /// takes a cloud volume about 3 ms.
 const SLOW_READ_US: u64 = 30_000;
-/// The uptime from which the 99th percentile of syncs is trusted. While there are only a few syncs,
-/// the slowest one determines it.
+/// The uptime, in milliseconds, from which health checks trust a node's 99th percentile of sync
+/// durations. Earlier there are so few syncs that the slowest one determines it.
 const SYNCS_COUNT_AFTER_MS: u64 = 60_000;
-/// The disk space that should be available for the log, besides three snapshots. A disk counts as
-/// full at little more than two snapshots and half of this.
+/// The disk space, in bytes, that the health check wants for the log, in addition to space for
+/// three snapshots. A disk counts as full only with less: little more than two snapshots plus half
+/// of this amount.
 const LOG_SPACE_BYTES: u64 = 192 << 20;
 
-/// The number of repairs in a day that indicates a failing disk. A single one may be bad luck.
+/// The number of repairs of damaged files in a day that indicates a failing disk. A single one may
+/// be bad luck.
 const BAD_DISK_REPAIRS: u64 = 3;
 
-/// How bad a finding is, the worst first.
+/// How serious a health problem of a node is. The worst variant comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Severity {
     /// The node cannot be relied on for a majority if another node fails now.
@@ -35,7 +37,7 @@ pub enum Severity {
     Refusing,
     /// The node serves, but is in danger of stopping, or of not starting again.
     AtRisk,
-    /// Nothing fails yet.
+    /// The problem deserves attention, but nothing fails yet.
     Warning,
 }
 
@@ -145,7 +147,7 @@ const RENEW: &[&str] = &[
     "copy the new file to its machine: the node uses it at once",
 ];
 
-/// The node has no leader. That may be the fault of others.
+/// The health problem of a node that knows no leader. Other nodes may be the cause.
 pub const NO_LEADER: Rule =
     Rule { severity: Severity::Unfit, summary: "knows no leader", next: CHECK_LINKS };
 const REFUSED: Rule = Rule {
@@ -187,7 +189,7 @@ const BAD_DISK: Rule = Rule {
     summary: "its disk keeps damaging files",
     next: &["stop it, and give it a new disk: kvcli member replace NAME NAME=HOST:PORT"],
 };
-/// The node accepts no writes until its disk has space.
+/// The health problem of a node that accepts no writes until its disk has space.
 pub const DISK_FULL: Rule =
     Rule { severity: Severity::Unfit, summary: "its disk is full", next: FREE_DISK };
 const BEHIND: Rule = Rule {
@@ -205,7 +207,7 @@ const AWAITS_SNAPSHOT: Rule = Rule {
 };
 const CUT_OFF: Rule =
     Rule { severity: Severity::Unfit, summary: "it cannot reach another voter", next: CHECK_LINKS };
-/// The node refuses writes that would exceed its `--max-data-bytes`.
+/// The health problem of a node that refuses writes that would exceed its `--max-data-bytes`.
 pub const MEMORY_FULL: Rule =
     Rule { severity: Severity::Refusing, summary: "its memory is full", next: FREE_MEMORY };
 const MEMORY_TOO_SMALL: Rule = Rule {
@@ -295,7 +297,8 @@ const SLOW_LINK: Rule = Rule {
          trips, in ticks of 10 ms, ends this warning: kvnode run --election-ticks N",
     ],
 };
-/// The node has met a node of another cluster, for example one that was restored from a backup.
+/// The health problem of a node that has met a node of another cluster, for example one that was
+/// restored from a backup.
 pub const OTHER_CLUSTER: Rule = Rule {
     severity: Severity::Warning,
     summary: "it meets a node of another cluster",
@@ -350,8 +353,8 @@ pub struct Context<'a> {
     pub now_s: u64,
 }
 
-/// Whether one `--max-data-bytes` is more than a sixteenth below another. The defaults of equal
-/// machines differ by less.
+/// Whether the memory limit `bytes` is more than a sixteenth below `other_bytes`. Both are values
+/// of `--max-data-bytes`, whose defaults differ slightly even on equal machines.
 pub fn is_clearly_less_memory(bytes: u64, other_bytes: u64) -> bool {
     bytes.saturating_add(bytes / 16) < other_bytes
 }

@@ -14,9 +14,10 @@ encoded! {
     /// A read request of a client.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Query {
-        /// Reads keys at one position. The reply is `Records`.
+        /// Reads keys at a single log position. The reply is `Records`.
         Get {
-            /// Whether to read what the node has applied; otherwise the read is linearizable.
+            /// Whether the node answers from its own, possibly outdated state without asking the
+            /// leader; otherwise the read is linearizable.
             stale: bool,
             /// The keys to read: at most `KEYS_MAX`, with `KEYS_LEN_MAX` bytes together.
             keys: Keys,
@@ -24,53 +25,58 @@ encoded! {
         /// Reads the first page of a range, now or in the past. The reply is `Range` or
         /// `PositionGone`.
         Range {
-            /// Whether to read what the node has applied; otherwise the read is linearizable.
+            /// Whether the node answers from its own, possibly outdated state without asking the
+            /// leader; otherwise the read is linearizable.
             stale: bool,
-            /// Whether the node shall keep a view of the keys for the later pages, which makes this
-            /// a scan. It has no effect unless [`RangeRead::can_use_view`].
+            /// Whether the node shall keep a frozen view of the keys, from which `ScanNext` reads
+            /// the later pages. It has no effect unless [`RangeRead::can_use_view`].
             view: bool,
             /// The range, and the options of the read.
             read: RangeRead,
         } = 2,
-        /// Reads the next page of a scan that this connection has begun.
+        /// Reads the next page of a scan: a range read from a frozen view of the keys, which this
+        /// connection has begun.
         ScanNext {
             /// The id of the scan, from its previous page.
             scan: u64,
         } = 3,
-        /// Reads or awaits changes with their records. The reply is `Events` or `PositionGone`.
+        /// Reads the changes of a range of keys, or waits for new ones, with each key's state
+        /// before and after. The reply is `Events` or `PositionGone`.
         Events(EventsRead) = 4,
         /// Lists leases by id: all for a user who may read all keys, otherwise its own.
         Leases {
             /// The lease id after which the list starts, or 0 for the first page.
             after: u64,
         } = 5,
-        /// Waits until a claim holds its lock. For a cache's claim, the leader replies when a
-        /// writer waits for the claim or it is released. The reply is `Claim`.
+        /// Waits until a client that is queued for a lock holds it. A client that has reserved a
+        /// prefix for its cache uses it to learn when a writer waits for that reservation, or it is
+        /// released. The reply is `Claim`.
         WaitLock {
             /// The name of the lock.
             name: Vec<u8>,
-            /// The token of the claim.
+            /// The fencing token that identifies the client's place in the lock's queue.
             token: Index,
             /// The longest time that the node waits for a change before it replies, in
             /// milliseconds. It may reply earlier.
             wait_ms: u32,
             /// Whether the client has stopped reading from its cache for good, so that the leader
-            /// may release the cache's claim.
+            /// may release the cache's reservation of its prefix.
             unused: bool,
         } = 6,
-        /// Lists the claims of locks, sorted by lock name and then by token.
+        /// Lists the holders and waiters of locks, sorted by lock name and then by fencing token.
         Locks {
             /// The name of the first lock, included.
             from: Vec<u8>,
-            /// The token after which the claims of the lock `from` start, or 0 for all of them.
+            /// The fencing token after which the list continues among the holders and waiters of
+            /// the lock `from`, or 0 to list all of them.
             after: Index,
         } = 7,
         /// Lists the users by name.
         Users = 8,
         /// Asks which user this client is. It is a linearizable read. The reply is `Caller`.
         WhoAmI = 9,
-        /// Reads the whole state at one position, part by part. A connection has one backup at a
-        /// time.
+        /// Reads the whole state at one log position, part by part. A connection has one backup at
+        /// a time.
         Backup {
             /// The number of the part to read. 0 begins a backup. Each further request has the next
             /// number.
@@ -94,9 +100,10 @@ encoded! {
     /// One part of a backup, which a node sends in several replies.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct BackupPart {
-        /// The log index of the whole backup.
+        /// The log index of the state that the backup holds, which is the same in all parts.
         pub position: Index,
-        /// Cluster time when the backup began, in milliseconds.
+        /// When the backup began, in milliseconds of cluster time (the replicated clock by which
+        /// leases expire).
         pub time_ms: u64,
         /// An estimate of the length of all parts, in bytes.
         pub total_len: u64,
@@ -118,23 +125,25 @@ impl Query {
         Query::get_many([key], true)
     }
 
-    /// Returns a read of several keys at one position.
+    /// Returns a read of several keys at a single log position.
     pub fn get_many(keys: impl IntoIterator<Item = impl AsRef<[u8]>>, stale: bool) -> Query {
         Query::Get { stale, keys: keys.into_iter().collect() }
     }
 
-    /// Returns a read of no keys, which needs no role. Unless it is stale, it proves that a leader
-    /// serves.
+    /// Returns a read of no keys, whose reply only tells the current log position. It needs no
+    /// permission. Unless it is stale, it proves that a leader serves.
     pub fn position(stale: bool) -> Query {
         Query::Get { stale, keys: Keys::default() }
     }
 
-    /// Returns a range read whose later pages come from the history of any node.
+    /// Returns a range read for which the node keeps no state: any node can serve the later pages
+    /// from its key history.
     pub fn range(read: RangeRead, stale: bool) -> Query {
         Query::Range { stale, view: false, read }
     }
 
-    /// Returns a range read whose later pages come from a view at the node that has sent the first.
+    /// Returns a range read for which the answering node keeps a frozen view of the keys. Only that
+    /// node can serve the later pages.
     pub fn scan(read: RangeRead, stale: bool) -> Query {
         Query::Range { stale, view: true, read }
     }

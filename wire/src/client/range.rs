@@ -61,10 +61,10 @@ encoded! {
         /// The number of keys in the part of the range that this page covers.
         pub count: u64,
         /// The key at which the next page starts: the `from` of the next read, or its `to` if the
-        /// read descends. `None` on the last page, and in a scan.
+        /// read descends. `None` on the last page, and if `scan` is used to continue instead.
         pub rest: Option<Vec<u8>>,
-        /// The id of the scan, if the node keeps a view with the remaining keys. `Query::ScanNext`
-        /// reads its next page.
+        /// The id to pass to `Query::ScanNext` for the next page, if the node keeps a frozen view
+        /// of the remaining keys.
         pub scan: Option<u64>,
         /// The keys of this page, in the order of the read.
         pub records: Vec<KeyRecord> as Many,
@@ -96,8 +96,8 @@ encoded! {
 }
 
 impl At {
-    /// Parses a position, `now`, or an age or time that `parse_time` accepts. Returns `None` for
-    /// any other text.
+    /// Parses a log position, `now`, or an age or time that `parse_time` accepts. Returns `None`
+    /// for any other text.
     #[doc(hidden)]
     pub fn parse(text: &str, parse_time: impl FnOnce(&str) -> Option<At>) -> Option<At> {
         match text.parse() {
@@ -141,8 +141,8 @@ impl RangeRead {
         RangeRead { to: prefix_end(&from), from, ..RangeRead::default() }
     }
 
-    /// Whether this read can be a scan. A scan's view has only the present keys, is read in
-    /// ascending order, and does not count keys.
+    /// Whether a node can serve this read's pages from a frozen view of its keys. That works only
+    /// for reads of the present state, in ascending order and without `count`.
     #[doc(hidden)]
     pub fn can_use_view(&self) -> bool {
         self.at == At::Now && !self.descending && !self.count

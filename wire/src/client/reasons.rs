@@ -16,12 +16,13 @@ encoded! {
         Full = 3,
         /// The disk of this node, or those of too many others, are full.
         NoSpace = 4,
-        /// The log is much longer than it should be, until more is committed and compacted.
+        /// The Raft log has grown far beyond its intended size. Writes must wait until more of it
+        /// is committed and compacted.
         Log = 5,
         /// The last change of the membership is not committed yet.
         Changing = 6,
-        /// Writers are waiting for cached keys, so cache claims on these keys are neither renewed
-        /// nor granted.
+        /// Writers are waiting for keys that clients cache, so no cache may reserve these keys or
+        /// renew its reservation.
         Unwanted = 7,
         /// Too many lines wait to be written to the audit log.
         Audit = 8,
@@ -29,7 +30,7 @@ encoded! {
         Unconfirmed = 9,
         /// The leader has not applied earlier entries yet, on which the answer depends.
         Applying = 10,
-        /// The request needs a higher level, and the leader is raising it.
+        /// The request needs a higher feature level of the cluster, and the leader is raising it.
         RaisingLevel = 11,
         /// The leader is handing over to another member.
         HandingOver = 12,
@@ -52,9 +53,10 @@ encoded! {
         ValueTooLong = 3,
         /// This node does not know the version or kind of the command or request.
         Version = 4,
-        /// The sequence number is outside the session's window.
+        /// The write's sequence number is outside the range that its session may have in flight:
+        /// `SESSION_WINDOW` numbers from the lowest unanswered one.
         Sequence = 5,
-        /// The operation is above the level of the cluster.
+        /// The operation needs a higher feature level than the cluster has enabled.
         Level = 6,
         /// The request exceeds a size limit. It has more than `KEYS_MAX` keys, checks or writes;
         /// keys of more than `KEYS_LEN_MAX` bytes to read, or values of more than `VALUES_LEN_MAX`;
@@ -65,14 +67,16 @@ encoded! {
         KeyWrittenTwice = 8,
         /// The TTL of a lease is shorter than `TTL_MS_MIN` or longer than `TTL_MS_MAX`.
         Ttl = 9,
-        /// The log has not reached the position.
+        /// The requested log position is in the future: the log has not reached it.
         NoSuchPosition = 10,
         /// The puts of a transaction ask for new leases with different TTLs, but they must share
         /// one lease.
         TtlsDiffer = 11,
-        /// The chosen id of a lease is below 2^56.
+        /// The lease id that the client has chosen is below 2^56. Such ids are reserved for leases
+        /// whose id is their log index.
         LeaseId = 12,
-        /// The budget of the history is below `HISTORY_BYTES_MIN` or above `HISTORY_BYTES_MAX`.
+        /// The requested size limit of the key history is below `HISTORY_BYTES_MIN` or above
+        /// `HISTORY_BYTES_MAX`.
         Budget = 13,
         /// The request names a time, but the clocks of the members differ now, or one was wrong
         /// around that time.

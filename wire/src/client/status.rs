@@ -66,7 +66,8 @@ encoded! {
         pub data_bytes: u64,
         /// Number of sessions.
         pub sessions: u64,
-        /// Digest of the state at `digest_index`.
+        /// A hash of the node's state machine at `digest_index`, by which nodes check that they
+        /// agree.
         pub state_digest: u64,
         /// The applied index that `state_digest` belongs to.
         pub digest_index: Index,
@@ -80,8 +81,8 @@ encoded! {
         pub uptime_ms: u64,
         /// The version of the node's program.
         pub version: String as Version,
-        /// Whether all first members have announced themselves. Until then the cluster does not
-        /// serve.
+        /// Whether all initial members have started and registered their data directories. Until
+        /// then the cluster does not serve.
         pub formed: bool,
         /// The members, as this node knows them.
         pub members: Vec<MemberStatus>,
@@ -89,9 +90,9 @@ encoded! {
         pub disk_full: bool,
         /// Limit of the memory for keys and values in bytes. `None`: no limit.
         pub max_data_bytes: Option<u64>,
-        /// The level of the cluster.
+        /// The cluster's feature level, which selects the operations and formats that it may use.
         pub level: ClusterLevel,
-        /// The highest level that this program supports.
+        /// The highest cluster feature level that this program supports.
         pub level_max: u16,
         /// Why the other members refuse this node. Empty: they do not.
         pub refused: String as Explanation,
@@ -120,9 +121,9 @@ encoded! {
         pub scrub_age_ms: Option<u64>,
         /// How often the node has repaired its files in the last day, since its start.
         pub repairs: u64,
-        /// The damage that the node is repairing. Empty: none.
+        /// A description of the damage to its files that the node is repairing. Empty: none.
         pub damage: String as Explanation,
-        /// Whether the node has lost entries, and needs them from a leader.
+        /// Whether the node has lost log entries to disk damage, and needs them from a leader.
         pub refilling: bool,
         /// Whether lines have waited for seconds to be written to the node's audit log.
         pub audit_stalled: bool,
@@ -135,18 +136,20 @@ encoded! {
         pub awaited_snapshot: Option<AwaitedSnapshot>,
         /// How fast the node's disk and its links are at present.
         pub measured: Measured,
-        /// The [origin](crate::Origin) of the node's cluster. `None`: it has not seen the cluster
-        /// form.
+        /// The [origin](crate::Origin) of the node's cluster: a hash that tells a recreated cluster
+        /// from an earlier one with the same id. `None`: the node has not yet seen the cluster
+        /// start with all its initial members.
         pub origin: Option<u64>,
         /// The nodes of other clusters that the node has met in the last seconds, as
         /// `NAME=HOST:PORT`.
         pub foreign_peers: Vec<String> as Vec<Explanation>,
-        /// The instance of `kvnode@.service` that has the node's data directory. `None`: there is
-        /// none.
+        /// The name of the systemd instance of `kvnode@.service` that uses the node's data
+        /// directory. `None`: there is none.
         pub service: Option<String> as Option<Explanation>,
-        /// Why the node would not start again. Empty: no reason is known.
+        /// Why a restart of the running node would fail. Empty: no reason is known.
         pub start_error: String as Explanation,
-        /// What is unsafe in the node's settings, or ignored. Empty: nothing.
+        /// Warnings about settings of the node that are unsafe or are ignored. Empty: there are
+        /// none.
         pub warnings: String as Explanation,
         /// Whether there are users, but no admin of all keys, so that no role is enforced.
         pub lacks_admin: bool,
@@ -163,20 +166,21 @@ encoded! {
         /// How far the node's wall clock is ahead of other members', in milliseconds. It is
         /// negative for a clock that is behind, and 0 for one that a majority agrees with.
         pub clock_ahead_ms: i64,
-        /// The `max_data_bytes` of the node's leader; 0 if it follows none, and the maximum for no
-        /// limit.
+        /// The memory limit for keys and values of the node's leader, in bytes. It is 0 if the node
+        /// follows no leader, and `u64::MAX` if the leader has no limit.
         pub leader_max_data_bytes: u64,
         /// The memory that the node's process may use, in bytes. `None`: unknown.
         pub memory_bytes: Option<u64>,
-        /// How far the wall time of the last change lies in the future, in milliseconds; 0 if that
-        /// is a second at most.
+        /// How far the timestamp of the last change of a key lies in the future, in milliseconds; 0
+        /// if that is a second at most.
         pub labels_ahead_ms: u64,
         /// Whether no majority agrees on the wall time, so that the node refuses reads at a given
         /// time.
         pub is_time_disputed: bool,
         /// Whether the node runs with `--avoid-leading`.
         pub avoids_leading: bool,
-        /// A member for which this leader slows heavy writers, until it has caught up.
+        /// The lagging member, if any, for whose sake this leader throttles clients that write
+        /// much, until that member has caught up.
         pub slows_writers_for: Option<NodeId>,
     }
 
@@ -196,7 +200,8 @@ encoded! {
     pub struct Measured {
         /// The node's present election timeout.
         pub election_us: u64,
-        /// The sustained duration of the node's syncs; 0 if there were too few.
+        /// How long the node's disk syncs have consistently taken lately, in microseconds; 0 if
+        /// there were too few to tell.
         pub sync_us: u64,
         /// The round-trip time to each peer that has answered lately.
         pub round_trips: Vec<RoundTrip>,
@@ -217,19 +222,23 @@ encoded! {
     /// The size, age and limits of a node's key history.
     #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
     pub struct HistoryStatus {
-        /// The oldest position at which all keys can be read. Some prefixes may go back further.
+        /// The oldest log position at which all keys can still be read. The history of some key
+        /// prefixes may go back further.
         pub oldest: Index,
         /// The age of the position `oldest`, in milliseconds of wall time.
         pub age_ms: u64,
         /// The history's size, in bytes.
         pub bytes: u64,
-        /// The size that the history may have on these machines, in bytes. 0: it is not saved.
+        /// The size limit of the key history that is in effect, in bytes, given the setting and the
+        /// members' memory and disks. 0: the history is not saved to disk.
         pub budget_bytes: u64,
-        /// The limit that determines `budget_bytes`.
+        /// What determines the key history's size limit, `budget_bytes`: the setting, memory or
+        /// disk space.
         pub limited_by: crate::HistoryLimit,
-        /// For how long changes should be kept, in milliseconds.
+        /// For how long the key history is configured to keep changes, in milliseconds.
         pub wanted_age_ms: u64,
-        /// Whether changes younger than `wanted_age_ms` were dropped to stay within the budget.
+        /// Whether changes younger than `wanted_age_ms` were dropped to keep the key history within
+        /// its size limit.
         pub is_short: bool,
     }
 
@@ -246,7 +255,7 @@ encoded! {
         pub client_addr: String as Address,
         /// The member's address for peers.
         pub peer_addr: String as Address,
-        /// Whether the member has announced its disk id.
+        /// Whether the member has registered the random id of its data directory with the cluster.
         pub announced: bool,
     }
 }
@@ -258,7 +267,8 @@ impl NodeStatus {
         self.setup.settings.iter().map(|setting| setting.split_once('=').unwrap_or((setting, "")))
     }
 
-    /// Returns the [origin](crate::Origin) of the node's cluster, if the node knows it.
+    /// Returns the [origin](crate::Origin) of the node's cluster, if the node knows it: a hash that
+    /// tells a recreated cluster from an earlier one with the same id.
     pub fn origin(&self) -> Option<u64> {
         self.setup.origin
     }
@@ -268,7 +278,8 @@ impl NodeStatus {
         self.settings().find(|(found, _)| *found == name).map(|(_, value)| value)
     }
 
-    /// Returns the instance of `kvnode@.service` that has the node's data directory, if any.
+    /// Returns the name of the systemd instance of `kvnode@.service` that uses the node's data
+    /// directory, if any.
     pub fn service(&self) -> Option<String> {
         self.setup.service.clone()
     }
@@ -319,14 +330,16 @@ impl fmt::Display for AwaitedSnapshot {
 }
 
 impl HistoryStatus {
-    /// Returns how many bytes a change counts against the history's budget. It is about its memory,
-    /// and part of the format: all nodes must drop the same changes.
+    /// Returns how many bytes a change of `key` that overwrites the value `replaced` counts towards
+    /// the key history's size limit. It approximates the change's memory. The formula is part of
+    /// the format, because all nodes must drop the same changes.
     pub fn change_bytes(key: &[u8], replaced: &[u8]) -> u64 {
         (256 + 2 * key.len() + replaced.len()) as u64
     }
 
-    /// Returns the part of a history budget that is reserved for the latest changes of all users. A
-    /// larger delete may be impossible to undo.
+    /// Returns how many bytes of a key history with the size limit `budget` are reserved for a
+    /// complete record of the latest changes: three quarters. A delete of more data than that may
+    /// be impossible to undo.
     pub fn spared_bytes(budget: u64) -> u64 {
         budget - budget / 4
     }

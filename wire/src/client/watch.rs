@@ -21,7 +21,7 @@ encoded! {
         Expire = 4,
     }
 
-    /// A request to read, or wait for, the changes of a range of keys. The changes of one position
+    /// A request to read, or wait for, the changes of a range of keys. The changes of one log entry
     /// may take several replies.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
@@ -30,14 +30,15 @@ encoded! {
         pub from: Vec<u8>,
         /// The end of the range, excluded. `None`: no end.
         pub to: Option<Vec<u8>>,
-        /// The position up to which the client knows all changes. `None`: the oldest that is kept.
+        /// The log position after which changes are wanted. `None`: the oldest that the key history
+        /// keeps.
         pub since: Option<Index>,
-        /// The cursor of the previous page, if that page ended within a position. It is valid at
-        /// any node.
+        /// The `cursor` of the previous page, if that page ended amid the changes of one log entry.
+        /// It is valid at any node.
         pub cursor: Option<u64>,
         /// Whether to leave values empty.
         pub keys_only: bool,
-        /// Whether to include the value of each previous record.
+        /// Whether each event includes the value that its key had before the change.
         pub previous_values: bool,
         /// Whether to leave out what a client knows from earlier changes: the bytes before an
         /// append, and the previous record of a key that still exists.
@@ -55,14 +56,15 @@ encoded! {
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct EventsPage {
-        /// The position up to which all changes have been returned.
+        /// The log position up to which all changes have been returned.
         pub position: Index,
-        /// The place to continue from, if the page has only some of the changes of the next
-        /// position.
+        /// The value to pass as `cursor` in the next request, if this page ends amid the changes of
+        /// one log entry.
         pub cursor: Option<u64>,
         /// The log index of the last change of any key, at the time of the reply.
         pub revision: Index,
-        /// The position after which the history has all changes of the range.
+        /// The oldest log position after which the key history still has all changes of the
+        /// requested keys.
         pub oldest: Index,
         /// The changes, in log order.
         pub events: Vec<KeyEvent> as Many,
@@ -82,8 +84,8 @@ encoded! {
         pub kind: ChangeKind,
         /// For an append: how many bytes of the value in `record` were there before.
         pub kept_len: u32,
-        /// The key's record before the change. `None`: it did not exist, or a brief read leaves it
-        /// out.
+        /// The key's record before the change. `None`: it did not exist, or it was left out because
+        /// the request set `brief`.
         pub previous: Option<KeyRecord>,
         /// The key's record after the change. `None`: it is gone.
         pub record: Option<KeyRecord>,
@@ -136,7 +138,7 @@ impl EventsRead {
 }
 
 impl EventsPage {
-    /// Whether the node knew of no later change.
+    /// Whether this is the last page for now, because the node knew of no later change of a key.
     pub fn is_last(&self) -> bool {
         self.revision <= self.position
     }

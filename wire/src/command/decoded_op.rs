@@ -61,7 +61,7 @@ impl<'a> DecodedOp<'a> {
         }
     }
 
-    /// Returns the lowest level at which a cluster may use the operation.
+    /// Returns the lowest feature level at which a cluster may use the operation.
     pub fn level(&self) -> u16 {
         let mut level = LEVEL_MIN;
         self.for_each_write(|_, write| level = write.traits().level.max(level));
@@ -90,7 +90,8 @@ impl<'a> DecodedOp<'a> {
         leases
     }
 
-    /// Returns whether the operation may create a lease or a claim, which then needs a holder.
+    /// Returns whether the operation may create a lease or a claim (a place in a lock's queue), for
+    /// which the creating client must be recorded.
     pub fn has_holder(&self) -> bool {
         let is_new = |lease: NewLease| lease.existing().is_none();
         match self.op {

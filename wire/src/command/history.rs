@@ -7,24 +7,26 @@ encoded! {
     /// An operation that compacts the key history, or changes its limits.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum HistoryOp {
-        /// Drops the history before a position. It fails with `PositionGone` unless that is above
-        /// the position of the last compaction.
+        /// Drops the key history before a log position. It fails with `PositionGone` unless that is
+        /// above the position of the last compaction.
         Compact {
             /// The oldest log index at which keys can still be read.
             position: u64,
-            /// Whether watches can still get the changes of that entry itself, and with them the
-            /// values that it has replaced.
+            /// Whether watches can still get the changes made by the log entry at `position`
+            /// itself, and with them the values that it has replaced.
             keep_changes: bool,
         } = 1,
-        /// Sets the size of the history.
+        /// Sets the maximum size of the key history.
         SetBudget {
             /// The new size: from `HISTORY_BYTES_MIN` to `HISTORY_BYTES_MAX`. With 0, snapshots
             /// have no history, and each node keeps only recent changes in memory.
             bytes: u64,
         } = 2,
-        /// Sets for how long changes are kept, as long as they fit.
+        /// Sets for how long the key history keeps changes, provided that they fit within its size
+        /// limit.
         SetAge {
-            /// The maximum age of changes, in milliseconds of cluster time.
+            /// The maximum age of changes, in milliseconds of cluster time (the replicated clock by
+            /// which leases expire).
             age_ms: u64,
         } = 3,
     }
@@ -44,14 +46,14 @@ encoded! {
     /// The limit that determines the size of the history.
     #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
     pub enum HistoryLimit {
-        /// The budget that an admin has set, or the default.
+        /// The key history is limited by the size that an admin has set, or by its default.
         #[default]
         Setting = 0,
-        /// The memory of the smallest member.
+        /// The key history is limited by the memory of the member that has least.
         Memory = 1,
-        /// The disk of the smallest member.
+        /// The key history is limited by the size of the smallest disk among the members.
         Disk = 2,
-        /// The free disk space of a majority.
+        /// The key history is limited by the disk space that is free on a majority of the members.
         FreeSpace = 3,
     }
 }

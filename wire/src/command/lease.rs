@@ -58,9 +58,10 @@ encoded! {
     /// An operation that grants, renews or revokes a lease.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum LeaseOp {
-        /// Grants a lease. Its id is the position of the reply.
+        /// Grants a lease. Its id is the log index of this write, which the reply reports.
         Grant {
-            /// How long the lease lasts without a renewal, in milliseconds of cluster time.
+            /// How long the lease lasts without a renewal, in milliseconds. Only time in which the
+            /// cluster has a leader counts.
             ttl_ms: u64,
         } = 1,
         /// Renews a lease, which restarts its TTL.
@@ -77,7 +78,8 @@ encoded! {
         GrantAs {
             /// The lease's id: 2^56 or more.
             lease: LeaseId,
-            /// How long the lease lasts without a renewal, in milliseconds of cluster time.
+            /// How long the lease lasts without a renewal, in milliseconds. Only time in which the
+            /// cluster has a leader counts.
             ttl_ms: u64,
         } = 4,
     }
@@ -88,7 +90,8 @@ encoded! {
     pub enum NewLease {
         /// A new lease, which is granted by the same log entry.
         Ttl {
-            /// How long the lease lasts without a renewal, in milliseconds of cluster time.
+            /// How long the lease lasts without a renewal, in milliseconds. Only time in which the
+            /// cluster has a leader counts.
             ttl_ms: u64,
         } = 1,
         /// An existing lease.

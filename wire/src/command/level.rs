@@ -3,11 +3,12 @@
 
 use crate::codec::Version;
 
-/// The level of every new cluster. Lower numbers belong to builds from before the first release.
+/// The feature level of every new cluster, which selects the operations and formats that it may
+/// use. Lower numbers belong to builds from before the first release.
 pub const LEVEL_MIN: u16 = 5;
 
-/// The highest level that this program supports. A release gets a new one if it adds operations or
-/// formats that the release before it does not know.
+/// The highest cluster feature level that this program supports. A release gets a new one if it
+/// adds operations or formats that the release before it does not know.
 pub const LEVEL_MAX: u16 = LEVEL_MIN + cfg!(feature = "next-level") as u16;
 
 encoded! {
@@ -15,17 +16,19 @@ encoded! {
     /// all members use.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ClusterLevel {
-        /// The level, from [`LEVEL_MIN`]. It only rises.
+        /// The number of the feature level, from [`LEVEL_MIN`]. It only rises.
         pub level: u16,
-        /// The version that introduced the level: older programs cannot take part.
+        /// The version of kvraft that introduced this feature level: older programs cannot take
+        /// part.
         pub version: String as Version,
-        /// The limit above which the leader does not raise the level, if an admin has set one.
+        /// The limit above which the leader does not raise the feature level, if an admin has set
+        /// one.
         pub pinned: Option<u16>,
     }
 }
 
 impl Default for ClusterLevel {
-    /// The level of every new cluster.
+    /// Returns the feature level of a new cluster.
     fn default() -> ClusterLevel {
         ClusterLevel { level: LEVEL_MIN, version: "0.3.0".to_owned(), pinned: None }
     }

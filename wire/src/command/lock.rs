@@ -12,67 +12,79 @@ use crate::command::lease::{KeyLease, NewLease};
 use crate::limits::{CACHE_PREFIX_LEN_MAX, CACHE_TTL_MS_MAX};
 
 encoded! {
-    /// An operation that claims or releases a lock.
+    /// An operation that acquires or releases a lock, or reserves a key prefix for a client's
+    /// cache.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum LockOp<'a> {
-        /// Claims a lock. The position of the reply is the claim's token.
+        /// Acquires a lock, or joins its queue if others hold it. The log index of this write,
+        /// which the reply reports, is the client's fencing token.
         Claim {
             /// The name of the lock.
             name: &'a [u8],
-            /// Whether other shared claims may hold the lock at the same time.
+            /// Whether other clients that also ask for shared access may hold the lock at the same
+            /// time.
             shared: bool,
-            /// The claim's lease. The claim is released when the lease expires.
+            /// The lease whose expiry releases the lock, or removes the client from the lock's
+            /// queue.
             lease: NewLease,
         } = 1,
-        /// Releases a claim, whether it holds the lock or waits.
+        /// Releases a lock, or leaves its queue if the client is still waiting.
         Release {
             /// The name of the lock.
             name: &'a [u8],
-            /// The claim's token.
+            /// The fencing token of the holder or waiter to remove: the log index at which it asked
+            /// for the lock.
             token: Index,
         } = 2,
-        /// Claims the keys with a prefix, for a cache. While the claim exists, a write of such a
-        /// key takes effect only if it checks that claim. The position of the reply is the token,
-        /// and the id of a lease of its own.
+        /// Reserves the keys with a prefix, so that a client can cache them. While this reservation
+        /// (a claim) exists, a write of such a key takes effect only if it checks the claim's
+        /// token. The log index of this operation is both that token and the id of a new lease for
+        /// the claim.
         Cache {
-            /// The prefix, at most `CACHE_PREFIX_LEN_MAX` bytes.
+            /// The prefix of the keys to cache, at most `CACHE_PREFIX_LEN_MAX` bytes.
             prefix: &'a [u8],
             /// Whether others may cache such keys at the same time.
             shared: bool,
-            /// How long the claim lasts without a renewal, in milliseconds of cluster time, at most
+            /// How long the cache's reservation of its prefix lasts without a renewal, in
+            /// milliseconds of cluster time (the replicated clock by which leases expire), at most
             /// `CACHE_TTL_MS_MAX`.
             ttl_ms: u64,
         } = 3,
     }
 
-    /// The state of a claim on a lock.
+    /// The state of a claim: a client's place in a lock's queue, or a cache's reservation of a key
+    /// prefix.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
     pub enum ClaimState {
-        /// The claim holds the lock.
+        /// The client holds the lock.
         Held = 1,
-        /// The claim waits, because others hold the lock.
+        /// The client waits in the queue, because others hold the lock.
         Waiting = 2,
-        /// The claim was released, or its lease has expired or was revoked.
+        /// The client neither holds nor awaits the lock any more: it was released, or its lease has
+        /// expired or was revoked.
         Ended = 3,
-        /// The claim belongs to a cache, and other clients wait for its release.
+        /// The client has reserved a key prefix for its cache, and other clients wait for it to
+        /// release that reservation.
         Unwanted = 4,
     }
 
-    /// A claim on a lock, as lists of locks show it.
+    /// A holder or waiter of a lock, or a cache's reservation of a key prefix, as lists of locks
+    /// show it.
     #[derive(Clone, PartialEq, Eq, Debug)]
     #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
     pub struct LockClaim {
         /// The name of the lock.
         pub name: Vec<u8>,
-        /// The log index of the claim.
+        /// The fencing token: the log index at which the client asked for the lock.
         pub token: Index,
         /// Whether others may hold the lock at the same time.
         pub shared: bool,
-        /// Whether the claim holds the lock; otherwise it waits.
+        /// Whether the client holds the lock; otherwise it waits.
         pub held: bool,
-        /// Whether the claim belongs to a cache of the keys that begin with `name`.
+        /// Whether this is no ordinary lock, but a client cache's reservation of the keys that
+        /// begin with `name`.
         pub cache: bool,
-        /// The claim's lease.
+        /// The lease whose expiry releases the lock, or removes the client from the lock's queue.
         pub lease: KeyLease,
     }
 }
@@ -87,7 +99,8 @@ impl<'a> LockOp<'a> {
         }
     }
 
-    /// Returns the lease that a `Claim` names, or `None` for other operations.
+    /// Returns the lease under which a `LockOp::Claim` asks for its lock, or `None` for other
+    /// operations.
     pub fn lease(&self) -> Option<NewLease> {
         if let LockOp::Claim { lease, .. } = self { Some(*lease) } else { None }
     }

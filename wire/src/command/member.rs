@@ -30,8 +30,8 @@ encoded! {
         Joining = 2,
     }
 
-    /// A member's announcement of its disk, addresses and supported level. It is committed, so that
-    /// all others can check it.
+    /// A member's announcement of its data directory's id, its addresses and its highest supported
+    /// feature level. It is committed, so that all others can check it.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Announce {
         /// The member's id.
@@ -43,12 +43,13 @@ encoded! {
         pub client_addr: String as Address,
         /// The member's address for peers.
         pub peer_addr: String as Address,
-        /// The highest level that the member's program supports.
+        /// The highest cluster feature level that the member's program supports.
         pub level: u16,
-        /// The last start of the member's process. A directory that does not remember it is an
-        /// older copy.
+        /// Identifies the latest start of the member's process. A data directory without a record
+        /// of this start is an outdated copy.
         pub start: Start,
-        /// A later start that is refused: its log lacked entries that the member had acknowledged.
+        /// A later start of the member's process, if any, that peers must refuse because it came up
+        /// without log entries that the member had acknowledged.
         pub refused_start: Option<Start>,
     }
 

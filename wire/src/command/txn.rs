@@ -9,7 +9,7 @@ use crate::{
 
 encoded! {
     /// A transaction. If all compares hold, the steps of `then` take effect, and else those of
-    /// `otherwise`: all at one position, or none.
+    /// `otherwise`: atomically, at one log position.
     ///
     /// All compares, also nested ones, see the state before the transaction. Reads see the writes
     /// before them. The steps that are taken may write a key only once, but delete it any number of
@@ -36,8 +36,8 @@ encoded! {
             /// The condition that the key or lock must meet.
             condition: Condition<'a>,
         } = 1,
-        /// A comparison that must hold for each key of a range. If there is none, numbers count as
-        /// 0, and no compare of a value holds.
+        /// A comparison that must hold for each key of a range. If the range is empty, numeric
+        /// fields are compared as 0, and a comparison of the value fails.
         Range {
             /// The start of the range, included.
             from: &'a [u8],
@@ -70,9 +70,9 @@ encoded! {
     pub enum Operand<'a> {
         /// The number of writes since the key was created.
         Writes(u64) = 0,
-        /// The position at which the key was created.
+        /// The log position at which the key was created.
         Created(u64) = 1,
-        /// The position of the key's last write.
+        /// The log position of the key's last write.
         Modified(u64) = 2,
         /// The key's value, in byte order.
         Value(&'a [u8]) = 3,
@@ -98,7 +98,8 @@ encoded! {
             /// The end of the range, excluded. `None`: no end.
             to: Option<&'a [u8]>,
         } = 2,
-        /// Reads keys, now or at a position. The result is one page.
+        /// Reads a range of keys, as they are now or were at an earlier log position. The result is
+        /// one page.
         Read(RangeRead) = 3,
         /// Runs a nested transaction.
         Nested(Txn<'a>) = 4,
@@ -207,7 +208,7 @@ impl<'a> Step<'a> {
         if let Step::Write { key, .. } = self { Some(key) } else { None }
     }
 
-    /// Whether the step writes a single key that exists afterwards.
+    /// Whether the step stores a value under a single key, as opposed to deleting or reading keys.
     #[doc(hidden)]
     pub fn stores(&self) -> bool {
         matches!(self, Step::Write { write, .. } if !write.traits().deletes)
@@ -228,8 +229,8 @@ impl From<&Txn<'_>> for OwnedOp {
     }
 }
 
-/// The encoding of a list of compares or steps in a `Txn`. The items of all its lists count
-/// together, so that decoding needs little memory and stack.
+/// The encoding of a list of compares or steps in a `Txn`. The limit on the number of items applies
+/// to all nested lists together, so that decoding needs little memory and stack.
 struct Items;
 
 impl<'a, T: Field<'a>> Field<'a, Vec<T>> for Items {

@@ -9,7 +9,8 @@ use crate::codec::{DecodeError, Field, Many, Name, Reader, Secret};
 use crate::command::key::{prefix_end, prefixes_of};
 use crate::limits::{KEY_LEN_MAX, NAME_LEN_MAX};
 
-/// The secret of a user. It travels in greetings only; the cluster keeps its hash.
+/// The secret with which a user logs in. It is sent only in the first message of a connection; the
+/// cluster keeps its hash.
 #[derive(Clone, PartialEq, Eq)]
 pub struct AccessToken(pub String);
 
@@ -139,7 +140,7 @@ encoded! {
         /// May also write the keys.
         Write = 2,
         /// May also grant and revoke roles for the keys. An admin of all keys may change users,
-        /// members and the level, too.
+        /// members and the cluster's feature level, too.
         Admin = 3,
     }
 
@@ -197,18 +198,20 @@ encoded! {
     pub struct Author<'a> {
         /// The client's user. Empty: there are no users.
         pub user: &'a str as Name,
-        /// The client's IP address, if the write may create a lease or a claim.
+        /// The client's IP address, if the write may create a lease, ask for a lock, or reserve
+        /// keys for a cache.
         pub host: &'a str as Name,
     }
 
-    /// The client that has created a lease or a claim.
+    /// The client that has created a lease or a claim (a place in a lock's queue).
     #[derive(Clone, PartialEq, Eq, Default, Debug)]
     pub struct Holder {
-        /// The user that owns the lease or claim. Empty: there were no users.
+        /// The user that owns the lease, or holds or awaits the lock. Empty: there were no users.
         pub user: String as Name,
         /// The IP address of the client.
         pub host: String as Name,
-        /// When the lease or claim was made, in milliseconds of cluster time.
+        /// When the lease was granted or the lock was requested, in milliseconds of cluster time
+        /// (the replicated clock by which leases expire).
         pub since_ms: u64,
     }
 }

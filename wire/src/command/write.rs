@@ -15,8 +15,8 @@ encoded! {
     pub enum Write<'a> {
         /// Sets the value and the lease.
         Put {
-            /// The lease whose expiry deletes the key. In a transaction, all keys with a lease of
-            /// their own share one, which has the position of the transaction as its id.
+            /// The lease whose expiry deletes the key. In a transaction, all puts that ask for a
+            /// new lease share one, whose id is the transaction's log index.
             lease: Option<NewLease>,
             /// The new value.
             value: &'a [u8],
@@ -60,7 +60,7 @@ encoded! {
         Present = 3,
         /// The key exists, and was last written at this log index or before.
         UnchangedSince(Index) = 4,
-        /// The key is the name of a lock, which the claim with this token holds.
+        /// The key is the name of a lock, and the client with this fencing token holds that lock.
         Locked(Index) = 5,
         /// The key does not exist, and the history has no delete of it after this log index.
         AbsentSince(Index) = 6,
@@ -70,9 +70,10 @@ encoded! {
 /// The properties of a [`Write`] that access checks, limits and logs need.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Traits<'a> {
-    /// The write's name in logs, which is also that of its command and its method.
+    /// The write's name in logs, such as `put`. The `kvcli` command and the client method have the
+    /// same name.
     pub name: &'static str,
-    /// The level from which a cluster may use the write.
+    /// The lowest feature level at which a cluster may use the write.
     pub level: u16,
     /// Whether the write's effect depends on the old value or lease. Only then is the key looked up
     /// first.
@@ -136,7 +137,8 @@ impl<'a> Write<'a> {
         one_of_each()
     }
 
-    /// Checks the limthe write's of its key, lease and values.
+    /// Checks that the key's length, the TTL of a new lease and the lengths of the write's values
+    /// are within their limits.
     #[inline]
     pub(crate) fn validate(&self, key: &[u8]) -> Result<(), RejectedReason> {
         self.traits().lease.map_or(Ok(()), |lease| lease.validate())?;

@@ -24,9 +24,10 @@ pub enum Kind {
     SnapshotFetch = 10,
     /// A part of a snapshot.
     SnapshotChunk = 11,
-    /// The digest of a node's state at an index.
+    /// A hash of a node's state machine at a log index, by which nodes check that they agree.
     StateDigest = 12,
-    /// Part of a long frame has arrived.
+    /// Tells the sender of a long frame that part of it has arrived, so that a slow connection does
+    /// not seem dead.
     Progress = 13,
     /// The answer to a new member's `Hello`.
     Invitation = 14,

@@ -12,7 +12,8 @@ use wire::{Command, FRAME_HEADER_LEN, Frame, FrameBuffer, Kind, Op, PeerFrame, R
 
 use crate::{checks, strategies};
 
-/// The length of the longest frame that is recorded, in bytes.
+/// The maximum length, in bytes, of the example frames that are written to a file to test that
+/// later versions still decode them.
 const RECORDED_LEN_MAX: usize = 600;
 
 /// Passes the first frame in `bytes` to `read`.

@@ -20,7 +20,7 @@ pub(super) struct Outcome {
     pub(super) has_passed: bool,
     /// The names of the tests that were killed.
     pub(super) hung: Vec<String>,
-    /// The number of tests that only the full tier runs.
+    /// The number of tests that were ignored because only `cargo xtask test --full` runs them.
     pub(super) left_out: usize,
 }
 
