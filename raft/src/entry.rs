@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn header_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_an_entry_header_never_changes() {
         let header = EntryHeader {
             term: Term(0x0102),
             time_ms: 0x0304,

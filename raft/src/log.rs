@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn term_at_is_defined_from_the_base_to_the_last_entry() {
+    fn terms_are_known_from_the_last_compacted_entry_to_the_end_of_the_log() {
         let log = log((3, 1), &[1, 2]);
         assert_eq!(
             (2..=6).map(|i| log.term_at(Index(i)).map(|t| t.0)).collect::<Vec<_>>(),
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn unsaved_bytes_follow_appends_saves_and_truncations() {
+    fn the_count_of_unsaved_bytes_stays_right_after_appends_saves_and_truncations() {
         let mut log = log((0, 0), &[1]);
         log.append(meta(2, 1));
         log.append(meta(3, 1));
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_conflict_hint_is_the_last_entry_within_the_given_index_and_term() {
+    fn a_log_conflict_hint_is_the_last_entry_not_above_the_given_index_and_term() {
         let log = log((0, 0), &[1, 1, 2, 4, 4]);
         let hint = |index, term| log.last_at_or_before(Index(index), Term(term)).unwrap().index.0;
         assert_eq!(
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_conflict_hint_is_never_below_the_base_of_the_log() {
+    fn a_log_conflict_hint_never_precedes_the_last_compacted_entry() {
         let log = log((3, 2), &[2, 4]);
         let hint = |index, term| {
             log.last_at_or_before(Index(index), Term(term)).map(|entry| entry.index.0)
@@ -297,14 +297,14 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_takes_eight_bytes_and_compaction_frees_them() {
+    fn a_compacted_log_keeps_only_eight_bytes_of_memory_per_remaining_entry() {
         let mut log = log((0, 0), &[1; 1000]);
         log.compact(Index(900));
         assert!(log.payloads.capacity() * size_of_val(&log.payloads[0]) <= 100 * 8);
     }
 
     #[test]
-    fn a_compacted_log_equals_one_that_started_at_its_base() {
+    fn a_compacted_log_equals_a_new_log_with_only_the_remaining_entries() {
         // Compares with a log that was created with the later base, for every base and in steps of
         // different size.
         let terms: Vec<u64> = (0..40).map(|at| 1 + at / 7).collect();

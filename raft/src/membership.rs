@@ -135,7 +135,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn agreed_is_the_largest_value_reached_by_a_quorum(
+        fn the_agreed_value_is_the_largest_that_a_majority_of_voters_has_reached(
             values in proptest::collection::vec(0u64..20, 1..8)
         ) {
             let membership = voters(values.len() as u64);

@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_waits_for_its_reply_and_is_repeated_without_entries() {
+    fn an_unanswered_probe_blocks_further_appends_and_is_repeated_without_entries() {
         let mut progress = Progress::new(Index(5), 0);
         assert_eq!(progress.sending(Index(9), MAX), NextMessage::Entries);
         progress.sent(Index(9), 50);
@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_to_read_rounds_do_not_cause_repeated_appends() {
+    fn replies_to_the_extra_heartbeats_for_reads_do_not_cause_repeated_appends() {
         let mut progress = replicating();
         progress.sent(Index(8), 10);
         progress.sent(Index(9), 10);
@@ -511,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rejection_always_lowers_next_index() {
+    fn a_rejected_append_lowers_next_index_even_if_its_hint_is_higher() {
         let mut progress = Progress::new(Index(9), 0);
         progress.rejected(Index(8), Some(Index(20)), NO_BASE);
         assert_eq!(progress.next_index(), Index(8));
@@ -578,7 +578,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_starts_after_the_compacted_entries_and_outlasts_older_acknowledgements() {
+    fn a_reconnected_follower_is_probed_after_the_compacted_entries_despite_stale_acks() {
         let mut progress = replicating();
         progress.sent(Index(9), 10);
         progress.unreachable(Index(7));

@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn only_names_other_than_localhost_need_a_lookup() {
+    fn only_host_names_other_than_localhost_need_a_dns_lookup() {
         assert_eq!(address("localhost:1").literal(), Some("127.0.0.1:1".parse().unwrap()));
         assert_eq!(address("[::1]:1").literal(), Some("[::1]:1".parse().unwrap()));
         assert_eq!(address("example.org:1").literal(), None);

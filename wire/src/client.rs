@@ -591,7 +591,7 @@ mod tests {
     }
 
     #[test]
-    fn request_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_requests_never_changes() {
         let keys = RangeRead { limit: Some(9), keys_only: true, ..RangeRead::prefix("a") };
         let reads = [
             (Query::get("k"), "02 01 00 0100 01000000 6b"),
@@ -684,7 +684,7 @@ mod tests {
     }
 
     #[test]
-    fn reply_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_replies_never_changes() {
         for (outcome, code) in [
             (WriteOutcome::Done, "01"),
             (WriteOutcome::Stored { version: 2 }, "02 0200000000000000"),
@@ -849,7 +849,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_replies_and_outcomes_are_errors() {
+    fn a_reply_with_an_unknown_type_or_write_outcome_fails_to_decode() {
         for (bytes, what, offset, found) in [
             ("00", "reply type", 8, 0),
             ("63", "reply type", 8, 0x63),

@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn command_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_commands_never_changes() {
         let write_id = "01 01 # version, write
             00 01 02 03 04 05 06 07 08 09 0a 0b 0c 0d 0e 0f # session
             1100000000000000 # birth index
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn membership_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_a_membership_never_changes() {
         let members = [
             Member {
                 id: NodeId(1),
@@ -548,7 +548,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_fits_the_longest_valid_command_and_one_just_above_the_limits() {
+    fn even_a_command_slightly_above_the_key_and_value_limits_fits_into_a_frame() {
         let bytes = vec![0; VALUE_LEN_MAX + 1];
         let mut out = Vec::new();
         let key = &bytes[..KEY_LEN_MAX];

@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn frame_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_a_frame_never_changes() {
         let header = |code| [3, 0, 0, 0, 0, 0, 0, 0, code];
         for (kind, code, crc) in [
             (Kind::Hello, 1, 0xc30d_7db2_u32),
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_appended_to_the_buffer() {
+    fn encoding_a_frame_keeps_the_earlier_bytes_of_the_output_buffer() {
         let mut out = b"before".to_vec();
         encode_frame(&mut out, Kind::Pong, |out| out.push(7));
         assert_eq!(out, [b"before".as_slice(), &frame(Kind::Pong, &[7])].concat());
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partly_pushed_frame_can_be_completed_by_reads() {
+    fn a_frame_is_assembled_from_a_mix_of_copied_bytes_and_direct_reads() {
         let bytes = frame(Kind::Reply, b"abc");
         let mut buffer = FrameBuffer::new(FRAME_BODY_LEN_MAX);
         buffer.push(&bytes[..4]);
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_buffers_share_memory() {
+    fn a_frame_buffer_returns_borrowed_memory_unless_it_holds_a_partial_frame() {
         let bytes = frame(Kind::Ping, b"");
         let mut memory = Vec::new();
         let mut buffers = [(); 3].map(|()| FrameBuffer::new(FRAME_BODY_LEN_MAX));
@@ -561,7 +561,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_in_many_pieces_is_moved_only_to_the_front_and_when_the_buffer_grows() {
+    fn a_frame_that_arrives_byte_by_byte_is_copied_at_most_once_per_buffer_growth() {
         let large = frame(Kind::Raft, &vec![1; 300_000]);
         let mut buffer = FrameBuffer::new(FRAME_BODY_LEN_MAX);
         feed(&mut buffer, &[frame(Kind::Ping, &[]).as_slice(), &large[..20]].concat());

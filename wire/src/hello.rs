@@ -494,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn hello_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_a_hello_message_never_changes() {
         assert_hello_encoding(
             &Hello::Client { cluster_id: None, token: None },
             "6b7672616674 0500 01 00 00",
@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn peer_welcome_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_a_peer_welcome_message_never_changes() {
         assert_eq!(body(encode_peer_welcome, &peer()), hex(PEER_FIELDS));
         assert_eq!(
             decode_peer_welcome(Frame { kind: Kind::PeerWelcome, body: &hex(PEER_FIELDS) }),
@@ -528,14 +528,14 @@ mod tests {
     }
 
     #[test]
-    fn a_greeting_of_version_0_3_has_no_details() {
+    fn a_peer_greeting_of_version_0_3_is_decoded_without_the_fields_added_later() {
         let fields = hex(PEER_FIELDS);
         let frame = Frame { kind: Kind::PeerWelcome, body: &fields[..fields.len() - 9] };
         assert_eq!(decode_peer_welcome(frame), Ok(Ok(PeerHello { details: None, ..peer() })));
     }
 
     #[test]
-    fn invitation_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_an_invitation_message_never_changes() {
         assert_hello_encoding(&Hello::Join { name: "n4".into() }, "6b7672616674 0500 03 0200 6e34");
         let member = Member {
             id: NodeId(9),
@@ -560,7 +560,7 @@ mod tests {
     }
 
     #[test]
-    fn welcome_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_a_welcome_message_never_changes() {
         let welcome = Welcome {
             cluster_id: ClusterId(1),
             node: NodeId(2),
@@ -592,7 +592,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_a_connection_refusal_never_changes() {
         for (reason, code) in [
             (RefusedReason::WrongCluster, "01"),
             (RefusedReason::WrongVersion, "02"),
@@ -631,7 +631,7 @@ mod tests {
     }
 
     #[test]
-    fn another_protocol_and_another_version_are_distinguished() {
+    fn a_foreign_protocol_and_a_wrong_protocol_version_give_different_errors() {
         assert_eq!(read_hello(b"GET / HTTP/1.1"), Err(DecodeError::NotKvraft));
         let newer = hex("6b7672616674 0600 ff");
         let error = read_hello(&newer).unwrap_err();
@@ -670,7 +670,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_and_peers_can_both_be_refused() {
+    fn a_refusal_is_decoded_as_the_answer_to_either_a_client_or_a_peer_hello() {
         let refused = Refused { reason: RefusedReason::WrongCluster, message: String::new() };
         let body = hex("01 0000");
         let frame = Frame { kind: Kind::Refused, body: &body };

@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn message_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_raft_messages_never_changes() {
         let term = Term(0x0102);
         let last_log_index = Index(0x0304);
         let last_log_term = Term(0x05);
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_has_a_maximum_length_and_lies_within_its_file() {
+    fn a_snapshot_chunk_that_is_too_long_or_outside_its_file_is_invalid() {
         let chunk = |file_len: u64, offset: u64, count: usize| {
             let mut body = [0x0304_u64, 5, file_len, offset].map(u64::to_le_bytes).concat();
             body.resize(32 + count, 7);
@@ -537,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_and_digest_frames_have_no_missing_or_extra_bytes() {
+    fn snapshot_and_digest_frames_with_missing_or_extra_bytes_fail_to_decode() {
         for (kind, len) in [(Kind::SnapshotFetch, 25), (Kind::StateDigest, 16)] {
             for count in 0..30 {
                 let body = vec![0; count];
@@ -584,7 +584,7 @@ mod tests {
     const COMMAND: &str = "0400000000000000 112200000000 330000000000 030000 01 616263";
 
     #[test]
-    fn append_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_an_append_with_entries_never_changes() {
         let metas = vec![
             EntryMeta { index: Index(7), term: Term(3), payload_len: 0, kind: EntryKind::NoOp },
             EntryMeta { index: Index(8), term: Term(4), payload_len: 3, kind: EntryKind::Command },
@@ -605,7 +605,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_must_fill_the_append_exactly() {
+    fn an_append_with_a_truncated_entry_or_trailing_bytes_fails_to_decode() {
         let body = hex(&format!("{APPEND_HEAD} {NO_OP} {COMMAND}"));
         let whole = [33, 33 + 24, 33 + 24 + 27]; // none, one, both
         for len in 33..body.len() {
@@ -627,7 +627,7 @@ mod tests {
     }
 
     #[test]
-    fn entry_terms_never_decrease_and_never_exceed_the_term_of_the_leader() {
+    fn an_append_whose_entry_terms_decrease_or_exceed_the_leaders_fails_to_decode() {
         let body = |prev_term: &str, first: &str, second: &str| {
             let head = format!(
                 "05 0400000000000000 0600000000000000 {prev_term}00000000000000 0500000000000000"
@@ -721,7 +721,7 @@ mod tests {
     }
 
     #[test]
-    fn ping_and_progress_are_empty_and_a_pong_has_timings() {
+    fn ping_and_progress_frames_have_no_body_and_a_pong_frame_carries_latencies() {
         let mut ping = Vec::new();
         let mut pong = Vec::new();
         let mut progress = Vec::new();

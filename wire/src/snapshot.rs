@@ -842,7 +842,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fast_path_for_keys_agrees_with_the_general_one_after_any_cut_or_changed_byte() {
+    fn the_fast_key_decoder_agrees_with_the_general_one_on_truncated_or_damaged_records() {
         let mut bytes = Vec::new();
         KEY.encode(None, &mut bytes);
         assert_eq!(decode_unleased_key(&bytes), Some((KEY, bytes.len())));
@@ -862,7 +862,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_of_a_backup_is_read_even_if_its_outcomes_are_unknown() {
+    fn a_session_in_a_backup_is_decoded_even_if_its_saved_replies_have_unknown_codes() {
         for user in ["", "ann"] {
             let mut bytes = Vec::new();
             session().encode(user, &mut bytes);

@@ -17,7 +17,7 @@ fn crates_with_features(selection: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn xtask_the_demo_and_the_tests_need_each_crate_with_the_same_features() {
+fn no_dependency_is_compiled_with_different_features_for_xtask_programs_and_tests() {
     let tests = crates_with_features("--workspace");
     for selection in ["--package=xtask", "--workspace --edges=no-dev"] {
         let others = crates_with_features(selection);
@@ -60,14 +60,14 @@ fn a_client_without_default_features_builds_no_tls_library() {
 }
 
 #[test]
-fn no_stable_feature_of_the_client_makes_wire_types_exhaustive() {
+fn the_async_client_does_not_enable_the_feature_that_makes_wire_types_exhaustive() {
     let crates = crates_with_features("--package=kvraft-clerk --features=async");
     let wire = crates.iter().find(|line| line.starts_with("kvraft-wire ")).unwrap();
     assert!(!wire.contains("exhaustive"), "{wire}");
 }
 
 #[test]
-fn every_enum_and_open_struct_that_the_client_exports_is_non_exhaustive() {
+fn the_clients_exported_enums_and_structs_with_public_fields_are_non_exhaustive() {
     let lib = crate::read("clerk/src/lib.rs").unwrap();
     let (own, of_wire) = lib.split_once("pub use wire::").unwrap();
     let mut checked_count = 0;

@@ -308,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_download_from_npm_may_fail() {
+    fn installing_etcd_clients_tolerates_a_failed_download_only_from_npm() {
         let unreachable = |_: &str| anyhow::bail!("no route");
         assert!(install_each(["node"], unreachable).unwrap()["node"].contains("no route"));
         assert!(install_each(["node", "python"], unreachable).is_err());

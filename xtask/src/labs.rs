@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_lab_case_is_covered_and_a_lost_test_or_scenario_is_noticed() {
+    fn the_table_of_teaching_lab_cases_passes_its_check_only_while_it_is_complete() {
         let table = read(TABLE).expect("the table");
         let tests = test_names().expect("the sources");
         assert_eq!(findings(&table, &tests), [""; 0]);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn lab_case_ids_are_unique_and_include_the_simulated_and_real_ones() {
+    fn teaching_lab_case_ids_are_unique_and_their_sublists_name_only_known_cases() {
         let all: Vec<String> = all_ids().collect();
         let distinct: BTreeSet<&String> = all.iter().collect();
         assert_eq!((all.len(), distinct.len()), (28 + 25 + 34 + 79 + 17 + 32, all.len()));

@@ -696,7 +696,7 @@ replace = 'wrong'
     }
 
     #[test]
-    fn an_incomplete_mutant_is_refused() {
+    fn a_mutant_definition_with_a_missing_or_invalid_field_is_refused() {
         for (from, to) in [
             ("001-one", "1-short"),
             ("001-one", "001"),
@@ -737,7 +737,7 @@ replace = 'wrong'
     }
 
     #[test]
-    fn the_test_must_exist_and_pass_without_the_mutant() {
+    fn the_test_that_a_mutant_names_must_exist_and_pass_on_unmutated_code() {
         let good = ran(Some(0), "test a ... ok\n");
         let one_bad = ran(Some(101), "test a ... ok\ntest b ... FAILED\n");
         assert!(

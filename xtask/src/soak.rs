@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn soak_refuses_unknown_parts_and_accepts_a_length_only_for_load_tests() {
+    fn soak_refuses_unknown_job_names_and_accepts_a_duration_only_for_load_tests() {
         assert_eq!(chosen(vec!["kills=3", "labs"]).unwrap(), ["kills=3", "labs"]);
         assert!(chosen(vec![]).unwrap().contains(&"mutants"));
         assert!(chosen(vec!["labs", "kill"]).is_err() && chosen(vec!["labs=3"]).is_err());

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_full_tier_is_optimised_and_has_all_tests_and_seeds() {
+    fn only_a_full_test_run_is_optimised_and_includes_ignored_tests_and_all_seeds() {
         for full in [false, true] {
             let command = format!("{:?}", cargo_test(full, &[]));
             for word in ["--profile=full", "--include-ignored", "KVRAFT_FULL=\"1\""] {
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn skipped_tests_fail_the_job_only_with_install_and_retried_tests_never_do() {
+    fn a_run_that_forbids_skips_fails_on_a_skipped_test_but_not_on_a_retried_one() {
         let both = "skipped: a: needs curl\nrepeated: b: inconclusive\nrepeated: b: inconclusive\n";
         assert!(
             verdict(both, Skips::Allowed).unwrap().contains("2 runs repeated, 1 tests skipped")

@@ -341,76 +341,76 @@ fn explore(model: Model) {
 }
 
 #[test]
-fn elections_model_is_safe_in_every_order_of_events() {
+fn raft_is_safe_in_every_event_order_with_crashes_during_elections() {
     explore(ELECTIONS);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn replication_model_is_safe_in_every_order_of_events() {
+fn raft_is_safe_in_every_event_order_during_log_replication() {
     explore(REPLICATION);
 }
 
 #[test]
-fn duplicates_model_is_safe_in_every_order_of_events() {
+fn raft_is_safe_in_every_event_order_with_duplicates_of_appends() {
     explore(DUPLICATES);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn figure_8_model_is_safe_in_every_order_of_events() {
+fn raft_is_safe_in_every_event_order_in_figure_8_of_the_paper() {
     explore(FIGURE_8);
 }
 
 #[test]
-fn diverged_logs_model_is_safe_in_every_order_of_events() {
+fn raft_is_safe_in_every_event_order_starting_from_diverged_logs() {
     explore(DIVERGED_LOGS);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn longer_log_of_older_term_model_is_safe_in_every_order_of_events() {
+fn raft_is_safe_in_every_event_order_when_a_node_has_a_longer_log_of_older_term() {
     explore(LONGER_LOG_OF_OLDER_TERM);
 }
 
 #[test]
-fn heartbeats_model_is_safe_in_every_order_of_events() {
+fn raft_is_safe_in_every_event_order_when_heartbeats_overtake_appends() {
     explore(HEARTBEATS);
 }
 
 #[test]
-fn reads_model_is_safe_in_every_order_of_events() {
+fn raft_is_safe_in_every_event_order_with_reads_while_a_leader_is_deposed() {
     explore(READS);
 }
 
 #[test]
-fn read_rounds_model_is_safe_in_every_order_of_events() {
+fn raft_is_safe_in_every_event_order_with_two_read_rounds_around_an_election() {
     explore(READ_ROUNDS);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn restarts_model_is_safe_in_every_order_of_events() {
+fn raft_is_safe_in_every_event_order_when_a_node_restarts_around_a_read() {
     explore(RESTARTS);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn heartbeat_replies_model_is_safe_in_every_order_of_events() {
+fn raft_is_safe_in_every_event_order_with_heartbeat_replies_in_an_unsaved_term() {
     explore(HEARTBEAT_REPLIES);
 }
 
 #[test]
-fn snapshots_model_is_safe_in_every_order_of_events() {
+fn raft_is_safe_in_every_event_order_while_snapshots_are_taken_and_installed() {
     explore(SNAPSHOTS);
 }
 
 #[test]
-fn damage_model_is_safe_in_every_order_of_events() {
+fn raft_is_safe_in_every_event_order_when_disk_damage_destroys_logs() {
     explore(DAMAGE);
 }
 
 #[test]
-fn refill_model_is_safe_in_every_order_of_events() {
+fn raft_is_safe_in_every_event_order_with_a_crash_while_a_lost_log_is_refilled() {
     explore(REFILL);
 }

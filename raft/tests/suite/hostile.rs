@@ -177,7 +177,7 @@ fn a_reply_to_a_message_that_was_never_sent_is_ignored() {
 }
 
 #[test]
-fn nodes_outside_the_membership_do_not_count() {
+fn votes_and_acknowledgements_from_nodes_outside_the_membership_do_not_count() {
     let mut cluster = node_in_role(RoleName::Candidate, 5, Start::default());
     for non_member in [8, 9] {
         cluster.step(1, non_member, vote_reply(1, true));
@@ -192,7 +192,7 @@ fn messages_from_the_node_itself_are_ignored() {
 }
 
 #[test]
-fn terms_and_indexes_at_the_limit_are_ignored() {
+fn a_message_with_a_term_or_index_of_2_to_the_56_or_more_is_ignored() {
     let limit = TERM_AND_INDEX_LIMIT;
     for message in [
         vote(limit, (1, 1)),
@@ -209,7 +209,7 @@ fn terms_and_indexes_at_the_limit_are_ignored() {
 }
 
 #[test]
-fn a_read_is_not_confirmed_by_a_reply_to_another_message() {
+fn a_read_is_not_confirmed_by_the_reply_to_an_unrelated_heartbeat() {
     let tag = |incarnation, round| Some(ReadTag { incarnation: Incarnation(incarnation), round });
     for read_tag in [None, tag(1, 2), tag(1, u64::MAX), tag(2, 1)] {
         let mut cluster = settled_leader(3, Start::default());

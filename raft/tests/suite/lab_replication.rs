@@ -7,7 +7,7 @@ use crate::builders::*;
 use crate::cluster::{Cluster, Start, config, start};
 
 #[test]
-fn t25_a_proposal_is_sent_at_once_and_neither_stable_nor_committed() {
+fn t25_a_proposal_is_sent_to_followers_before_it_is_saved_or_committed() {
     let mut cluster = settled_leader(3, Start::default());
     cluster.hold_saves(1);
     cluster.propose(1).unwrap();
@@ -367,7 +367,7 @@ fn t44_messages_of_an_old_leader_are_ignored() {
 }
 
 #[test]
-fn t45_a_proposal_needs_a_majority() {
+fn t45_a_proposal_is_accepted_and_committed_only_if_a_majority_is_up() {
     for (count, silent, is_taken) in
         [(3, 0, true), (3, 1, true), (3, 2, false), (4, 2, false), (5, 2, true)]
     {
@@ -512,7 +512,7 @@ fn t49_a_heartbeat_commits_only_entries_that_leader_and_follower_share() {
 }
 
 #[test]
-fn t50_next_index_runs_ahead_of_acknowledgements() {
+fn t50_next_index_advances_when_an_entry_is_sent_before_it_is_acknowledged() {
     let mut cluster = settled_leader(3, start(1, &[1, 1, 1], 0));
     cluster.propose(1).unwrap();
     cluster.turn(1);
@@ -546,7 +546,7 @@ fn alone(base: EntryId, terms: &[u64], commit: u64, applied: u64) -> Raft {
 }
 
 #[test]
-fn t51_a_proposal_is_saved_and_committed_in_one_turn() {
+fn t51_a_proposal_is_saved_and_committed_in_one_event_loop_iteration() {
     let mut raft = alone(EntryId::default(), &[], 0, 0);
     raft.campaign();
     while raft.has_ready() {

@@ -144,7 +144,7 @@ fn t58_a_snapshot_replaces_the_membership_instead_of_merging_it() {
 }
 
 #[test]
-fn t59_a_slow_node_is_restored_and_then_follows_by_appends() {
+fn t59_a_lagging_node_installs_a_snapshot_and_gets_later_entries_by_appends() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     cluster.isolate(3);

@@ -279,7 +279,7 @@ fn r_d4_a_node_that_was_dead_installs_a_snapshot() {
 }
 
 #[test]
-fn r_d6_all_nodes_restart_from_snapshot_and_tail() {
+fn r_d6_all_nodes_restart_from_their_snapshot_and_the_log_entries_after_it() {
     for seed in SEEDS {
         let mut service = Service::new(seed);
         service.agree(3);

@@ -74,7 +74,7 @@ fn an_isolated_learner_forgets_its_leader_and_does_not_campaign() {
 }
 
 #[test]
-fn a_new_member_has_caught_up_once_a_round_fits_into_an_election_timeout() {
+fn a_new_member_counts_as_caught_up_only_while_it_keeps_up_and_answers() {
     let mut cluster = with_leader(3, &[4]);
     cluster.isolate(4);
     change(&mut cluster, 1, &[1, 2, 3], &[4]);
@@ -99,7 +99,7 @@ fn a_new_member_has_caught_up_once_a_round_fits_into_an_election_timeout() {
 }
 
 #[test]
-fn a_second_change_waits_until_the_first_is_committed() {
+fn a_second_membership_change_waits_until_the_first_is_committed() {
     let mut cluster = with_leader(3, &[4, 5]);
     cluster.propose_membership(1, membership(&[1, 2, 3, 4], &[])).expect("nothing is under way");
     assert_eq!(
@@ -114,7 +114,7 @@ fn a_second_change_waits_until_the_first_is_committed() {
 /// A new leader refuses membership changes until its no-op is committed. Otherwise the majority of
 /// the new members may not share a node with one that has committed an older change.
 #[test]
-fn a_change_waits_for_an_entry_of_the_leaders_own_term() {
+fn a_membership_change_waits_until_the_leader_has_committed_in_its_own_term() {
     let mut cluster = node_in_role(RoleName::Leader, 3, start(1, &[1, 1], 2));
     assert_eq!(
         cluster.propose_membership(1, membership(&[1, 2], &[])),
@@ -233,7 +233,7 @@ fn only_one_voter_changes_at_a_time() {
 }
 
 #[test]
-fn a_cluster_grows_from_one_node_to_three_and_shrinks_to_another_one() {
+fn a_cluster_grows_from_one_node_to_three_and_shrinks_to_a_different_single_node() {
     let mut cluster = with_leader(1, &[2, 3]);
     change(&mut cluster, 1, &[1], &[2]);
     change(&mut cluster, 1, &[1, 2], &[]);

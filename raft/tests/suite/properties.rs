@@ -454,12 +454,16 @@ proptest! {
     })]
 
     #[test]
-    fn three_nodes_stay_safe_and_recover(events in proptest::collection::vec(event(), 1..600)) {
+    fn three_nodes_stay_safe_under_random_faults_and_commit_again_afterwards(
+        events in proptest::collection::vec(event(), 1..600)
+    ) {
         run(3, &events);
     }
 
     #[test]
-    fn five_nodes_stay_safe_and_recover(events in proptest::collection::vec(event(), 1..600)) {
+    fn five_nodes_stay_safe_under_random_faults_and_commit_again_afterwards(
+        events in proptest::collection::vec(event(), 1..600)
+    ) {
         run(5, &events);
     }
 }

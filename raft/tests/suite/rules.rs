@@ -15,7 +15,7 @@ fn follower(seed: u64) -> Cluster {
 }
 
 #[test]
-fn requests_to_vote_are_ignored_until_the_minimum_timeout_has_passed() {
+fn a_follower_ignores_vote_requests_for_an_election_timeout_after_a_heartbeat() {
     let mut cluster = follower(3);
     for _ in 0..10 {
         for message in [vote(9, (9, 8)), pre_vote(9, (9, 8))] {
@@ -49,7 +49,7 @@ fn requests_to_vote_are_ignored_until_the_minimum_timeout_has_passed() {
 /// While a long append is still arriving, neither the follower nor the leader times out. On a slow
 /// link it may take longer than an election timeout.
 #[test]
-fn a_partly_received_append_counts_as_a_heartbeat_for_both_sides() {
+fn neither_follower_nor_leader_times_out_while_a_long_append_is_arriving() {
     for (peer, leader) in [(2, Some(NodeId(2))), (3, None)] {
         let mut cluster = follower(3);
         for _ in 0..100 {
@@ -117,7 +117,7 @@ fn a_leader_steps_down_only_after_the_measured_timeout_of_a_slow_follower() {
 }
 
 #[test]
-fn a_leader_that_lost_its_majority_campaigns_after_the_unscaled_timeout() {
+fn a_leader_that_lost_its_majority_campaigns_soon_even_if_peers_are_measured_as_slow() {
     let mut cluster = settled_leader(3, Start::default());
     assert_eq!(ticks_with_leader(&mut cluster, |_| {}), Some(10));
     cluster.input(1, |raft| raft.set_timeouts(500, []));
@@ -160,7 +160,7 @@ fn a_pre_candidate_yields_to_a_rival_with_a_lower_id_only_once() {
 }
 
 #[test]
-fn a_leadership_transfer_may_replace_a_live_leader() {
+fn a_vote_request_of_a_leadership_transfer_is_granted_despite_a_live_leader() {
     let transfer = |term| Message::RequestVote {
         term: Term(term),
         last_log_index: Index(9),
@@ -309,7 +309,7 @@ fn a_learner_never_campaigns() {
 }
 
 #[test]
-fn a_save_started_before_a_vote_does_not_make_that_vote_count() {
+fn a_candidates_own_vote_does_not_count_when_only_an_earlier_disk_write_finishes() {
     let mut cluster = node_in_role(RoleName::Follower, 3, start(1, &[], 0));
     cluster.hold_saves(1);
     cluster.step(1, 2, append(1, (0, 0), &[1], 0)); // save 1 begins
@@ -478,7 +478,7 @@ fn a_heartbeat_commits_nothing_on_a_restarted_follower_before_an_append() {
 /// The leader repeats its appends during a save that does not finish, as on a full disk. The
 /// follower keeps only one reply of each kind.
 #[test]
-fn replies_that_wait_for_one_save_do_not_accumulate() {
+fn repeated_appends_during_a_stalled_disk_write_do_not_pile_up_replies() {
     let mut cluster = follower(1);
     cluster.hold_saves(1);
     cluster.step(1, 2, append(1, (0, 0), &[1], 0));
@@ -517,7 +517,7 @@ fn a_leader_knows_whether_a_majority_of_disks_has_free_space() {
 }
 
 #[test]
-fn replies_with_nothing_to_save_are_sent_in_the_same_turn() {
+fn a_follower_with_nothing_to_save_replies_without_waiting_for_the_disk() {
     let mut cluster = follower(1);
     cluster.hold_saves(1);
     cluster.step(1, 2, heartbeat(1, 0));
@@ -613,7 +613,7 @@ fn message_counts_stay_within_the_limits_of_the_teaching_lab() {
 }
 
 #[test]
-fn while_every_vote_is_required_a_majority_is_not_enough() {
+fn a_majority_does_not_win_an_election_while_every_vote_is_required() {
     let mut cluster = node_in_role(RoleName::Follower, 3, Start::default());
     cluster.input(1, |raft| raft.require_every_vote(true));
     cluster.campaign(1);
@@ -694,7 +694,7 @@ fn just_committed() -> Cluster {
 }
 
 #[test]
-fn tell_commit_index_announces_a_commit_that_is_not_applied_yet() {
+fn a_leader_announces_its_commit_index_on_request_even_before_applying_it() {
     let mut cluster = just_committed();
     cluster.input(1, Raft::tell_commit_index);
     cluster.tick(1, 1);
@@ -702,7 +702,7 @@ fn tell_commit_index_announces_a_commit_that_is_not_applied_yet() {
 }
 
 #[test]
-fn a_tick_announces_a_commit_only_once_it_is_applied() {
+fn a_leader_announces_a_commit_to_followers_at_the_first_tick_after_applying_it() {
     let mut cluster = just_committed();
     cluster.tick(1, 1);
     assert_eq!((cluster.commit(1), sent_messages(&mut cluster)), (2, vec![]));

@@ -350,7 +350,7 @@ macro_rules! scripts {
         $(#[test] fn $script() { run(stringify!($script)); })*
 
         #[test]
-        fn every_script_has_a_test() {
+        fn every_file_in_the_scripts_directory_is_listed_as_a_test() {
             let mut listed: Vec<String> = vec![$(stringify!($script).to_string()),*];
             let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"))
                 .unwrap();

@@ -21,7 +21,7 @@ fn snapshot((last_index, term): (u64, u64)) -> Snapshot {
 }
 
 #[test]
-fn an_offer_of_a_snapshot_that_ends_in_the_log_commits_its_entries() {
+fn an_offer_of_a_snapshot_whose_entries_the_follower_has_only_commits_them() {
     let mut cluster = follower(&[1, 1, 3], 1);
     cluster.step(1, 2, offer(4, (2, 1)));
     assert_eq!((cluster.commit(1), cluster.raft(1).wanted_snapshot()), (2, None));
@@ -61,7 +61,7 @@ fn a_snapshot_offer_that_conflicts_with_the_log_is_accepted() {
 }
 
 #[test]
-fn the_newest_snapshot_offer_is_accepted() {
+fn a_follower_wants_the_newest_of_several_offered_snapshots() {
     let mut cluster = follower(&[1], 1);
     for (last, (wanted_index, wanted_term)) in
         [((5, 2), (5, 2)), ((9, 4), (9, 4)), ((7, 3), (9, 4))]
@@ -129,7 +129,7 @@ fn a_snapshot_offer_counts_as_a_heartbeat() {
 }
 
 #[test]
-fn acknowledgements_that_wait_for_a_save_are_dropped_by_an_install() {
+fn installing_a_snapshot_drops_unsent_acknowledgements_of_the_replaced_log() {
     let mut cluster = follower(&[1], 1);
     cluster.hold_saves(1);
     cluster.step(1, 2, append(4, (1, 1), &[4, 4], 1)); // save 1 begins
@@ -166,7 +166,7 @@ fn a_vote_still_waits_for_its_save_after_a_snapshot_is_installed() {
 }
 
 #[test]
-fn replies_that_depended_on_log_entries_need_no_save_after_an_install() {
+fn a_follower_replies_without_saving_the_entries_that_a_snapshot_has_replaced() {
     let mut cluster = follower(&[1], 1);
     cluster.input(1, |raft| raft.step(NodeId(2), append(4, (1, 1), &[4, 4], 1)));
     cluster.input(1, |raft| raft.step(NodeId(2), heartbeat(4, 1)));
@@ -257,7 +257,7 @@ fn a_restarted_leader_offers_its_snapshot_even_if_its_log_starts_earlier() {
 }
 
 #[test]
-fn a_delayed_rejection_cancels_a_snapshot_offer_only_if_its_hint_is_in_the_log() {
+fn a_late_rejection_cancels_a_snapshot_offer_only_if_it_shows_that_appends_suffice() {
     let waiting = || {
         let mut cluster = settled_leader(3, start(1, &[1, 1, 1], 3));
         for _ in 0..3 {
@@ -334,7 +334,7 @@ fn installing_a_snapshot_during_a_save_panics() {
 
 #[test]
 #[should_panic(expected = "cannot compact to i3")]
-fn only_entries_covered_by_a_snapshot_are_compacted() {
+fn compacting_entries_that_no_snapshot_covers_panics() {
     let mut cluster = follower(&[1, 1, 3], 3);
     cluster.input(1, |raft| raft.snapshot_taken(entry_id(2, 1)));
     cluster.input(1, |raft| raft.compact(Index(3)));
@@ -350,6 +350,6 @@ fn taking_a_snapshot_older_than_the_previous_one_panics() {
 
 #[test]
 #[should_panic(expected = "was taken, but only i1 was applied")]
-fn a_snapshot_covers_only_applied_entries() {
+fn taking_a_snapshot_of_unapplied_entries_panics() {
     follower(&[1, 1, 3], 1).input(1, |raft| raft.snapshot_taken(entry_id(2, 1)));
 }

@@ -172,7 +172,7 @@ fn a_transfer_to_the_leader_or_to_no_member_changes_nothing() {
 }
 
 #[test]
-fn a_higher_term_ends_a_transfer() {
+fn a_leadership_transfer_ends_when_the_leader_sees_a_higher_term() {
     let mut cluster = with_leader();
     cluster.isolate(3);
     assert_eq!(transfer(&mut cluster, Some(3)), Ok(NodeId(3)));
@@ -182,7 +182,7 @@ fn a_higher_term_ends_a_transfer() {
 }
 
 #[test]
-fn the_target_of_a_transfer_is_removed_only_after_the_transfer_has_ended() {
+fn removing_the_target_of_a_leadership_transfer_is_refused_until_the_transfer_ends() {
     let mut cluster = with_leader();
     let rest = || Membership::of_voters([1, 3].map(NodeId));
     cluster.isolate(2);
@@ -236,7 +236,7 @@ fn a_node_that_has_lost_entries_neither_takes_over_nor_campaigns() {
 }
 
 #[test]
-fn lost_entries_count_as_restored_only_once_they_are_saved() {
+fn a_log_that_lost_entries_counts_as_repaired_only_once_they_are_on_disk_again() {
     let mut cluster = with_leader();
     cluster.hold_saves(2);
     cluster.propose(1).expect("it leads");

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn advice_names_the_unit_and_the_files_of_the_service() {
+    fn advice_for_a_systemd_service_uses_systemctl_and_the_paths_of_that_service() {
         for (step, expected) in [
             ("a: kvnode run --data-dir DIR", "a: systemctl start kvnode@n1"),
             ("a: kvnode run --data-dir THEIR_DIR", "a: systemctl start kvnode.target"),

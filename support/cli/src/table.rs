@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cell_may_have_any_width() {
+    fn a_table_with_very_wide_cells_is_padded_in_full() {
         let long = "x".repeat(70_000);
         assert_eq!(table(&[[&*long, &*long], ["a", "b"]]).len(), 3 * 70_000 + 7);
     }

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn free_addresses_differ() {
+    fn free_addresses_that_are_chosen_together_have_distinct_ports() {
         let found = free_addresses([127, 0, 0, 1].into(), 20).unwrap();
         assert_eq!(found.iter().collect::<BTreeSet<_>>().len(), 20, "{found:?}");
     }

@@ -497,7 +497,7 @@ fn after_an_invalid_record_nothing_is_sent_in_plain_text() {
 }
 
 #[test]
-fn a_full_socket_neither_loses_nor_repeats_bytes_and_is_drained_is_accurate() {
+fn tls_over_small_socket_buffers_delivers_every_byte_exactly_once() {
     for capacity in [700, 5_000, 100_000] {
         let Connected { mut accepted, mut dialled } = connected(capacity);
         let sent: Vec<u8> = (0..300_000_u32).map(|at| (at % 251) as u8).collect();

@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn status_bytes_are_fixed_for_ever() {
+    fn the_encoding_of_a_node_status_never_changes() {
         for (role, code) in [
             (RoleName::Follower, "01"),
             (RoleName::PreCandidate, "02"),
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_of_a_later_version_are_ignored() {
+    fn status_fields_of_a_later_version_are_ignored_when_decoding() {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
         for len in 0..bytes.len() {

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_operation_keeps_its_reason_even_if_it_cannot_be_encoded() {
+    fn an_operation_too_invalid_to_encode_still_reports_why_it_is_invalid() {
         for (op, reason) in [
             (Op::delete(b""), RejectedReason::KeyEmpty),
             (Op::put(b"k", &vec![0; FRAME_BODY_LEN_MAX + 1]), RejectedReason::ValueTooLong),

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_with_an_index_above_the_limit_is_still_valid() {
+    fn a_transaction_whose_condition_names_an_impossibly_high_log_index_is_valid() {
         let mut builder = TxnBuilder::default();
         builder.check(b"k", Condition::UnchangedSince(Index(u64::MAX)));
         builder.check(b"k", Condition::Locked(Index(TERM_AND_INDEX_LIMIT)));
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_valid_up_to_its_limits_and_writes_no_key_twice() {
+    fn a_transaction_is_invalid_if_it_exceeds_a_limit_or_writes_a_key_twice() {
         let verdict = |keys: &[&[u8]], value: &[u8]| {
             let mut builder = TxnBuilder::default();
             for key in keys {

@@ -120,7 +120,7 @@ proptest! {
     }
 
     #[test]
-    fn decoding_a_false_length_allocates_in_proportion_to_the_real_length(
+    fn a_corrupt_length_field_does_not_make_a_decoder_allocate_out_of_proportion(
         frame in strategies::frame(), at in any::<Position>()
     ) {
         let mut body = frame[wire::FRAME_HEADER_LEN..].to_vec();

@@ -71,7 +71,7 @@ proptest! {
     }
 
     #[test]
-    fn any_other_peer_frame_survives_a_round_trip(frame in strategies::peer_frame()) {
+    fn any_non_raft_frame_between_peers_survives_a_round_trip(frame in strategies::peer_frame()) {
         let mut out = Vec::new();
         wire::encode_peer(&frame, &mut out);
         received(&out, |received| assert_eq!(wire::decode_peer(received), Ok(frame)));
