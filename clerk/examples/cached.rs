@@ -15,7 +15,7 @@ const TIME: Duration = Duration::from_secs(2);
 /// The number of writes in each measurement of latency.
 const WRITES: usize = 30;
 /// The pause before each measured write. Caches of keys that are written more often wait longer
-/// before they claim them again.
+/// before they reserve those keys in the cluster again.
 const BETWEEN_WRITES: Duration = Duration::from_millis(200);
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -41,7 +41,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     })
 }
 
-/// Returns the number of puts that have finished within the measured time.
+/// Puts random keys until `measured` ends, and returns how many puts finished within that interval.
 async fn write(clerk: AsyncClerk, seed: u64, measured: Range<Instant>) -> Result<u64, ClerkError> {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut count = 0;

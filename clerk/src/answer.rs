@@ -108,7 +108,7 @@ pub struct Records {
 /// One page of a range, with the request for the next.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Page {
-    /// The keys and their position.
+    /// The keys of this page, and the log position at which they were read.
     pub page: RangePage,
     /// The request for the next page, or `None` if this is the last.
     pub next: Option<TypedRequest<Page>>,
@@ -117,16 +117,17 @@ pub struct Page {
 /// One part of a backup, with the request for the next.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BackupPage {
-    /// The records and their position.
+    /// The records of this part of the backup, and the log position whose state they show.
     pub part: BackupPart,
     /// The request for the next part, or `None` if this is the last.
     pub next: Option<TypedRequest<BackupPage>>,
 }
 
-/// One page of the list of leases, or of the claims of locks.
+/// One page of the list of leases, or of the list of clients that hold or wait for locks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListPage<T> {
-    /// The leases sorted by id, or the claims sorted by name and token.
+    /// The entries of this page: leases sorted by id, or holders and waiters of locks sorted by
+    /// lock name and fencing token.
     pub items: Vec<Listed<T>>,
     /// Whether this is the last page.
     pub last: bool,

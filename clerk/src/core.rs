@@ -77,10 +77,11 @@ use crate::transport::micros;
 /// More would only wait in the connection, where nothing can overtake them, and be sent again after
 /// each failure.
 const WINDOW_LEN_MAX: usize = 4 << 20;
-/// The number of measured reply timeouts for which a request with an adaptive timeout may last.
+/// The length of a request's adaptive timeout, as a multiple of the timeout of one attempt at the
+/// measured latency.
 const ATTEMPTS_PER_REQUEST: u64 = 10;
 
-/// An output of the core, which its caller must carry out.
+/// An output of the client's state machine (`Core`), which its caller must carry out.
 #[derive(Debug)]
 pub enum Action {
     /// Connect to this address, then call `connected` or `closed`.
@@ -114,7 +115,7 @@ pub enum Action {
     },
 }
 
-/// Settings of a core.
+/// Settings of a `Core`, the state machine of a client.
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
     /// The addresses of some members, as `HOST:PORT`. The core learns the others from them.
@@ -141,9 +142,11 @@ pub struct Core {
     /// The total size of the writes in flight, in bytes.
     window_len: usize,
     credentials: Credentials,
-    /// The cluster that this client uses, or `None` until the greetings have decided it.
+    /// The cluster that this client uses, or `None` until it has chosen one from the greetings of
+    /// its endpoints.
     cluster_id: Option<ClusterId>,
-    /// The origin of this client's cluster, once it is known.
+    /// The hash that tells this client's cluster apart from others with the same id, once it is
+    /// known.
     pub(crate) origin: Option<u64>,
     servers: Servers,
     refresh: Refresh,
@@ -153,7 +156,7 @@ pub struct Core {
     attempts: BTreeMap<AttemptId, RequestNumber>,
     /// The requests that need a server, which are those in `Phase::Choosing`.
     choosing: BTreeSet<RequestNumber>,
-    /// The writes that wait for capacity in the window, which are those in `Phase::Queued`.
+    /// The writes that wait until fewer writes are in flight, which are those in `Phase::Queued`.
     queued: BTreeSet<RequestNumber>,
     timers: Timers,
     actions: Vec<Action>,
@@ -210,8 +213,9 @@ impl Core {
         number
     }
 
-    /// Settles a write that an earlier clerk left unknown; it takes effect at most once. With the
-    /// token of a load, it makes the first write after the load.
+    /// Repeats a write whose outcome an earlier client could not learn, so that it takes effect at
+    /// most once. With the resume token of an interrupted bulk load, it sends the first write that
+    /// continues the load.
     ///
     /// # Panics
     /// If the token belongs to another write: see [`ResumeToken::is_of`].
@@ -469,7 +473,7 @@ impl Core {
         }
     }
 
-    /// Sends an attempt to a connected server, or queues a write while the window is full.
+    /// Sends an attempt to a connected server, or queues a write while too many are in flight.
     fn send(&mut self, number: RequestNumber, id: ServerId) {
         let Some(connection) = self.servers.get(id).link.connection() else { return };
         let Some(pending) = self.requests.get_mut(&number) else { return };

@@ -27,8 +27,8 @@ use crate::transport::{Finished, Transport};
 /// The longest time for which one poll blocks. Waking up once an hour costs nothing.
 const TURN: Duration = Duration::from_secs(3600);
 
-/// Time for a member to catch up before it counts as behind, unless the cluster is slow. With an
-/// idle leader it learns the commit index with the next heartbeat.
+/// How long a health check lets a member catch up before reporting it as behind, unless the cluster
+/// is slow. With an idle leader it learns the commit index with the next heartbeat.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 /// Interval between status requests to a member that is behind.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
@@ -153,8 +153,8 @@ impl Driver {
         self.execute(requests::change_members(change))
     }
 
-    /// Sets the highest level that the cluster may have, or removes that limit with `None`.
-    /// Returns the log index of the change.
+    /// Sets the highest level (the version of its operations and formats) that the cluster may
+    /// have, or removes that limit with `None`. Returns the log index of the change.
     ///
     /// # Errors
     /// [`ClerkError::Declined`] if the cluster cannot be held at this level.
@@ -337,7 +337,7 @@ impl Driver {
     }
 
     /// Uses one session for all writes until [`leave_session`](Driver::leave_session), even if the
-    /// outcome of some is unknown. Then one token settles all of them.
+    /// outcome of some is unknown. Then one resume token covers all of them.
     pub fn hold_session(&mut self) {
         self.transport.core_mut(0).hold_session();
     }
@@ -382,7 +382,7 @@ impl Driver {
         Ok(std::mem::take(&mut self.finished).into_iter().collect())
     }
 
-    /// Cancels a request, which the next turn reports as if it had timed out.
+    /// Cancels a request, which the next call of `turn` reports as if it had timed out.
     pub fn cancel(&mut self, number: RequestNumber) {
         let now_us = self.transport.now_us();
         self.transport.core_mut(0).cancel(now_us, number);

@@ -44,12 +44,12 @@ pub enum ClerkError {
         /// next page was requested.
         endpoints: Vec<Tried>,
     },
-    /// The history does not go back to the position. To watch, read the keys again, and continue
-    /// from there.
+    /// The key history does not go back to the requested log position. To watch, read the keys
+    /// again, and continue from there.
     #[error("the changes since then are no longer kept, only those after position {}", oldest.0)]
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     PositionGone {
-        /// The oldest position from which a node can continue.
+        /// The oldest log position from which a node can continue.
         oldest: Index,
     },
     /// Every endpoint that answered has refused the connection, for example because of wrong
@@ -94,8 +94,8 @@ pub enum ClerkError {
         /// The number of times that the transaction was run.
         attempts: u32,
     },
-    /// The buffered writes of a `Buffered` are lost, because its claim has expired or the cluster
-    /// could not be reached.
+    /// The buffered writes of a `Buffered` are lost, because its reservation of the prefix has
+    /// expired or the cluster could not be reached.
     #[error("{}", buffer_lost(*unknown))]
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     BufferLost {
@@ -143,7 +143,8 @@ pub enum ClerkError {
 }
 
 impl ClerkError {
-    /// Returns the error for a write whose outcome is unknown, and that no token can settle.
+    /// Returns the error for a write whose outcome is unknown, and that cannot be retried safely
+    /// with a resume token.
     pub(crate) fn unknown_for_good() -> ClerkError {
         ClerkError::Unknown { resume: None, endpoints: Vec::new() }
     }
@@ -167,7 +168,8 @@ impl ClerkError {
         }
     }
 
-    /// Returns the token that settles the request, if its outcome is unknown.
+    /// Returns the resume token with which the write can be retried safely, if its outcome is
+    /// unknown.
     pub fn resume(&self) -> Option<&ResumeToken> {
         match self {
             ClerkError::Unknown { resume, .. } | ClerkError::Refused { resume, .. } => {

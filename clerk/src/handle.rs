@@ -37,7 +37,8 @@ use crate::resume_token::ResumeToken;
 use crate::timeout::Timeout;
 use crate::transport::micros;
 
-/// The number of writes of unknown outcome that a clerk keeps for `settle`.
+/// The number of writes of unknown outcome that a clerk keeps so that `Clerk::settle` can retry
+/// them.
 const UNSETTLED_MAX: usize = 512;
 
 /// A client of one cluster. It finds the leader, follows changes of the members, and retries what
@@ -216,8 +217,8 @@ impl Clerk {
         /// Only [the common errors](Clerk#errors).
         pub fn get_stale(&self, key: impl AsRef<[u8]>) -> Result<StaleReading, ClerkError>;
 
-        /// Reads up to 1,024 keys at one position. Returns those that exist, in the order of the
-        /// request.
+        /// Reads up to 1,024 keys at one log position. Returns those that exist, in the order of
+        /// the request.
         ///
         /// # Errors
         /// [`ClerkError::Rejected`] if there are too many keys, or if their values are too large
@@ -350,7 +351,7 @@ impl AsyncClerk {
         self.send(requests::get_stale(key)).await
     }
 
-    /// Reads up to 1,024 keys at one position.
+    /// Reads up to 1,024 keys at one log position.
     ///
     /// # Errors
     /// As for [`Clerk::get_many`].

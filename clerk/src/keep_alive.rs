@@ -51,7 +51,7 @@ pub struct KeepAlive {
     job_began: Duration,
 }
 
-/// The lock that a `KeepAlive` claims.
+/// The lock that a `KeepAlive` acquires and renews.
 #[derive(Clone, Debug)]
 struct Lock {
     name: Vec<u8>,
@@ -61,7 +61,8 @@ struct Lock {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
     New,
-    /// Others hold the lock. A claim that ends meanwhile is made again, at the end of the queue.
+    /// Other clients hold the lock, and this one is queued for it. If its place in the queue
+    /// expires, it queues again at the end.
     Waiting,
     /// The lock or lease was granted, and is held until it expires. An expired lock is never held
     /// again.
@@ -103,7 +104,7 @@ impl KeepAlive {
         }
     }
 
-    /// Creates the state for a lock that is yet to be claimed.
+    /// Creates the state for a lock that is yet to be requested.
     pub fn lock(name: impl AsRef<[u8]>, shared: bool, ttl: Duration) -> KeepAlive {
         KeepAlive {
             lock: Some(Lock { name: name.as_ref().to_vec(), shared }),
@@ -169,7 +170,7 @@ impl KeepAlive {
         self.state == state && !self.expires.is_zero()
     }
 
-    /// Returns whether the last request asks for a new claim or lease.
+    /// Returns whether the last request asks for a new lease, or for a new place in a lock's queue.
     pub(crate) fn is_acquiring(&self) -> bool {
         self.job == Job::Acquire
     }

@@ -26,7 +26,7 @@ pub(crate) async fn leases<F: Future<Output = Result<ListPage<LeaseStatus>, Cler
     }
 }
 
-/// Fetches the claims of all locks whose names begin with `prefix`, page by page.
+/// Fetches the holders and waiters of all locks whose names begin with `prefix`, page by page.
 pub(crate) async fn locks<F: Future<Output = Result<ListPage<LockClaim>, ClerkError>>>(
     prefix: &[u8],
     mut send: impl FnMut(TypedRequest<ListPage<LockClaim>>) -> F,
@@ -46,23 +46,25 @@ pub(crate) async fn locks<F: Future<Output = Result<ListPage<LockClaim>, ClerkEr
     }
 }
 
-/// A lease or a lock claim in a list, with details of its owner. It dereferences to the lease or
-/// claim.
+/// An entry of a list, with details of its owner: a lease, or a claim (a client that holds or waits
+/// for a lock). It dereferences to the lease or claim.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Listed<T> {
-    /// The lease or the claim.
+    /// The lease or the client's place in a lock's queue.
     pub item: T,
     /// The name of the owner, or `None` if the client was not logged in as a user.
     pub user: Option<String>,
     /// The IP address from which the owner has connected.
     pub host: Option<String>,
-    /// The age of the lease or claim, not counting the time in which all nodes were down.
+    /// The age of the lease, or of the client's place in the lock's queue, not counting the time in
+    /// which all nodes were down.
     pub age: Option<Duration>,
 }
 
 impl<T> Listed<T> {
-    /// Pairs each item with its holder. `time_ms` is the current cluster time.
+    /// Pairs each lease or lock entry with the details of its owner. `time_ms` is the current time
+    /// of the clock by which the cluster expires leases.
     pub(crate) fn all(items: Vec<T>, holders: Vec<Holder>, time_ms: u64) -> Vec<Listed<T>> {
         let known = |text: String| Some(text).filter(|text| !text.is_empty());
         let listed = |(item, holder): (T, Holder)| {

@@ -71,7 +71,7 @@ impl Options {
         Self { cluster_id: cluster_id.into(), ..self }
     }
 
-    /// Sets the origin of the expected cluster.
+    /// Sets the origin of the expected cluster: a hash that tells apart clusters with the same id.
     #[must_use]
     pub fn with_origin(self, origin: impl Into<Option<u64>>) -> Self {
         Self { origin: origin.into(), ..self }
@@ -96,7 +96,7 @@ impl Options {
     }
 }
 
-/// Creates a core with these options and a random session id.
+/// Creates a client state machine (`Core`) with these options and a random session id.
 ///
 /// # Errors
 /// [`ClerkError::Local`] if the operating system provides no random numbers.

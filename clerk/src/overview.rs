@@ -134,7 +134,8 @@ impl Row {
             .or_else(|| self.status().map(|status| status.id))
     }
 
-    /// Sets `problem` and `findings`. A member that has not applied `goal` is behind.
+    /// Evaluates the node's status, and stores its faults in `problem` and `findings`. A member
+    /// that has not applied the log index `goal` counts as lagging.
     fn judge(&mut self, leader: Option<NodeId>, goal: Option<Index>, absent: &[NodeId]) {
         self.problem = match &self.answer {
             Err(reason) => Some(Problem::NoAnswer(reason.clone())),
@@ -222,7 +223,8 @@ impl Overview {
         Err(ClerkError::two_clusters(tried.collect()))
     }
 
-    /// Combines the answers of one cluster. Members that have not applied `goal` are behind.
+    /// Combines the status replies of one cluster's nodes. Members that have not applied the log
+    /// index `goal` count as lagging.
     pub fn new(answers: Answers, goal: Option<Index>) -> Overview {
         // The node with the newest state has the latest list of members.
         let newest = answers
@@ -356,7 +358,7 @@ impl Overview {
         statuses.max_by_key(|status| status.applied_index).map(|status| status.setup.history)
     }
 
-    /// Returns the verdict and its cause in one line.
+    /// Returns the cluster's overall health and its cause in one line.
     pub fn headline(&self) -> String {
         let verdict = self.verdict.name();
         let VoterCount { voters, up } = self.voters();

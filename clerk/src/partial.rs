@@ -6,7 +6,8 @@ use wire::{EventsPage, EventsRead, KeyEvent, Query, RangeRead};
 
 use crate::request::Request;
 
-/// The changes received so far of a position whose other changes are still to come.
+/// A buffer for the key changes of a log entry that spans several pages of a watch, until all of
+/// them have arrived.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct PartialPosition {
     events: Vec<KeyEvent>,
@@ -14,7 +15,8 @@ pub(crate) struct PartialPosition {
 }
 
 impl PartialPosition {
-    /// Returns the request for the next changes. `since` is the last whole position.
+    /// Returns the request for the next changes. `since` is the last log position whose changes
+    /// have all arrived.
     pub(crate) fn watch(&self, keys: RangeRead, since: Index, wait_ms: u32) -> Request {
         let mut read = EventsRead::watch(keys, since, wait_ms);
         read.cursor = self.cursor;
@@ -26,7 +28,8 @@ impl PartialPosition {
         self.events.iter().map(KeyEvent::encoded_len).sum()
     }
 
-    /// Returns all changes up to the position of the page, and keeps the later ones.
+    /// Adds a page of changes, and returns those of all log entries that are now complete. Those of
+    /// an incomplete entry stay in the buffer.
     pub(crate) fn complete(&mut self, page: EventsPage) -> Vec<KeyEvent> {
         self.cursor = page.cursor;
         self.events.extend(page.events);

@@ -33,7 +33,7 @@ pub enum Reason {
     NotLeader(Option<String>),
     /// The server lost its leadership after it had accepted the request.
     LeadershipLost,
-    /// A new leader has replaced the entry of this attempt.
+    /// A new leader has replaced the log entry of this attempt.
     Replaced,
     /// The server cannot accept the request now, for example because it is overloaded or full.
     Busy(BusyReason),
@@ -45,7 +45,8 @@ pub enum Reason {
     SessionExpired,
     /// The server has dropped the scan.
     ScanLost,
-    /// The server's history no longer has the requested changes, only those after this position.
+    /// The server's history no longer has the requested changes, only those after this log
+    /// position.
     PositionGone(Index),
 }
 

@@ -29,9 +29,11 @@ pub enum Request {
         /// The name of the voter that is to lead, or `None` to let the leader choose.
         to: Option<String>,
     },
-    /// Keeps the level of the cluster at or below this one.
+    /// Sets or removes an upper limit for the cluster's level, which says what operations and
+    /// formats it may use.
     PinLevel {
-        /// The highest level that the cluster may reach, or `None` to remove the limit.
+        /// The highest level (version of operations and formats) that the cluster may reach, or
+        /// `None` to remove the limit.
         level: Option<u16>,
     },
 }

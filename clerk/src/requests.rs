@@ -22,7 +22,7 @@ pub fn get_stale(key: impl AsRef<[u8]>) -> TypedRequest<StaleReading> {
     TypedRequest::new(Request::Read(Query::get_stale(key)))
 }
 
-/// Builds a read of several keys at one position.
+/// Builds a read of several keys at one log position.
 pub fn get_many(
     keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     stale: bool,
@@ -30,7 +30,7 @@ pub fn get_many(
     TypedRequest::new(Request::Read(Query::get_many(keys, stale)))
 }
 
-/// Builds a read of no keys, which only returns the current position.
+/// Builds a read of no keys, which only returns the current log position.
 pub fn position(stale: bool) -> TypedRequest<Records> {
     TypedRequest::new(Request::Read(Query::position(stale)))
 }
@@ -40,12 +40,13 @@ pub fn range(read: RangeRead, stale: bool) -> TypedRequest<Page> {
     TypedRequest::new(Request::Read(Query::range(read, stale)))
 }
 
-/// Builds a read of a range whose later pages come from a view that one node keeps.
+/// Builds a read of a range whose later pages come from the same node, which keeps the keys as they
+/// were at the first page.
 pub fn scan(read: RangeRead, stale: bool) -> TypedRequest<Page> {
     TypedRequest::new(Request::Read(Query::scan(read, stale)))
 }
 
-/// Builds a request for a page of changes.
+/// Builds a request for a page of changes of keys.
 pub fn events(read: EventsRead) -> TypedRequest<EventsPage> {
     TypedRequest::new(Request::Read(Query::Events(read)))
 }
@@ -60,7 +61,8 @@ pub fn lease_keys(lease: LeaseId, from: Option<Vec<u8>>) -> TypedRequest<LeaseKe
     TypedRequest::new(Request::Read(Query::LeaseKeys { lease, from }))
 }
 
-/// Builds a request for the page of claims that follows token `after` of the lock `from`.
+/// Builds a request for a page of the holders and waiters of locks, starting after the one with
+/// fencing token `after` of the lock named `from`.
 pub fn locks(from: Vec<u8>, after: Index) -> TypedRequest<ListPage<LockClaim>> {
     TypedRequest::new(Request::Read(Query::Locks { from, after }))
 }
@@ -100,7 +102,8 @@ pub fn change_members(change: MemberChange) -> TypedRequest<Index> {
     TypedRequest::new(Request::ChangeMembers(change))
 }
 
-/// Builds a request that sets or removes the cluster's highest level. Its result is its log index.
+/// Builds a request that sets or removes the limit on the cluster's level (the version of its
+/// operations and formats). Its result is its log index.
 pub fn pin_level(level: Option<u16>) -> TypedRequest<Index> {
     TypedRequest::new(Request::PinLevel { level })
 }

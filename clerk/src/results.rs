@@ -28,7 +28,7 @@ pub struct StaleReading {
     pub age_ms: Option<u64>,
 }
 
-/// Keys that were read at one position.
+/// Keys that were read at one log position.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Listing {
@@ -91,8 +91,8 @@ pub struct Transacted {
     pub branches: u64,
     /// The number of keys that the transaction has deleted.
     pub deleted: u32,
-    /// A page for each read step that was run, in order. It is `None` if the history no longer has
-    /// the results, as after a much later retry.
+    /// A page for each read step that was run, in order. It is `None` if the key history no longer
+    /// has the results, as after a much later retry.
     pub reads: Option<Vec<RangePage>>,
 }
 

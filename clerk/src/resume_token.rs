@@ -30,7 +30,8 @@ use wire::{SessionId, checksum};
 use crate::request::Request;
 
 const TOKEN_LEN: usize = 64;
-/// The bytes of the birth index in a token. Log indexes stay below 2^56.
+/// The number of bytes in which a resume token stores the log index at which its session began. Log
+/// indexes stay below 2^56.
 const INDEX_LEN: usize = 7;
 const PREFIX: &str = "kv";
 
@@ -39,8 +40,8 @@ const PREFIX: &str = "kv";
 pub enum Purpose {
     /// A write that may have been sent already.
     Write,
-    /// The first write after an interrupted load. No older one of its session takes effect after
-    /// it.
+    /// The first write after an interrupted bulk load. No older write of its session takes effect
+    /// after it.
     Load,
 }
 
@@ -49,13 +50,14 @@ pub enum Purpose {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct ResumeToken {
-    /// Whether the token continues a single write or an interrupted load.
+    /// Whether the token continues a single write or an interrupted bulk load.
     #[doc(hidden)]
     pub purpose: Purpose,
     /// The cluster of the write.
     #[doc(hidden)]
     pub cluster_id: ClusterId,
-    /// The [origin](wire::Origin) of the write's cluster, if it is known.
+    /// The [origin](wire::Origin) of the write's cluster, if it is known: a hash that tells apart
+    /// clusters with the same id.
     #[doc(hidden)]
     pub origin: Option<u64>,
     /// The session of the write.

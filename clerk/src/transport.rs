@@ -45,15 +45,15 @@ pub type Finished = (RequestNumber, Result<Answer, ClerkError>);
 /// result. It may submit the next request to that core.
 pub type OnFinished<'a> = dyn FnMut(usize, &mut Core, u64, Finished) + 'a;
 
-/// An event loop that connects any number of cores to real sockets.
+/// An event loop that connects any number of client state machines (`Core`) to real sockets.
 pub struct Transport {
     /// The addresses that are never dialled.
     excluded: Vec<String>,
     clients: Vec<Client>,
-    /// When to tick each core, with the number of its client. It may be too early: an unnecessary
-    /// tick costs less than moving the timer with every reply.
+    /// When to tick each client's state machine, with the number of its client. It may be too
+    /// early: an unnecessary tick costs less than moving the timer with every reply.
     timers: BTreeSet<(u64, usize)>,
-    /// Clients whose cores may have new actions.
+    /// The numbers of the clients whose state machines may have queued new actions.
     changed: BTreeSet<usize>,
     poll: Poll,
     events: Events,
@@ -124,12 +124,12 @@ impl Transport {
         })
     }
 
-    /// Adds a client with the next number.
+    /// Adds a client's state machine, which gets the next unused client number.
     pub(crate) fn add(&mut self, core: Core) {
         self.clients.push(Client { core, sockets: Vec::new(), timer_us: None });
     }
 
-    /// Returns the core of a client.
+    /// Returns the state machine of a client.
     ///
     /// # Panics
     /// If there is no client with this number.
@@ -137,7 +137,7 @@ impl Transport {
         &self.clients[client].core
     }
 
-    /// Returns the core of a client, whose new actions the next turn carries out.
+    /// Returns the state machine of a client, whose new actions the next turn carries out.
     ///
     /// # Panics
     /// If there is no client with this number.
@@ -172,7 +172,7 @@ impl Transport {
         self.poll.registry().as_fd()
     }
 
-    /// Returns the time after which a turn has work even without an event.
+    /// Returns the time after which `turn` must be called even if no socket has an event.
     pub(crate) fn until_due(&self) -> Duration {
         let may_have_more_events = self.events.iter().count() == self.events.capacity();
         if may_have_more_events || !self.changed.is_empty() || !self.unread.is_empty() {
@@ -370,7 +370,7 @@ impl Transport {
         self.lose(token, reason);
     }
 
-    /// Handles an event: connected, failed, readable or writable.
+    /// Handles a poll event of the socket with this token: connected, failed, readable or writable.
     fn serve(&mut self, token: usize, may_have_ended: bool, finished: &mut OnFinished<'_>) {
         let Some(socket) = self.sockets.get_mut(&token) else { return };
         let at = socket.client;

@@ -9,19 +9,24 @@ use std::collections::{BTreeSet, HashSet};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Rules {
     AsTheyAre,
-    /// The buffer is written even if another client has claimed the keys meanwhile.
+    /// A broken variant: the buffer is flushed even if another client has reserved the keys
+    /// meanwhile.
     NoCheck,
-    /// A client's write counts under each of its claims, not only under that of its buffer.
+    /// A broken variant: a flush is accepted under any reservation of the keys by its client, not
+    /// only the one under which it was buffered.
     AnyClaim,
-    /// A client trusts what it had read before its claim.
+    /// A broken variant: a client trusts values that it cached before it reserved the keys.
     OldContent,
-    /// The claim ends in the cluster before the client's clock says so.
+    /// A broken variant: a client's reservation of the keys expires in the cluster before the
+    /// client's clock says so.
     LateClock,
-    /// The two keys are written by two entries.
+    /// A broken variant: a flush writes the model's two keys in separate log entries, instead of
+    /// atomically.
     InParts,
 }
 
-/// The number of claims in one run of the model. Each gets a new number.
+/// How often clients may reserve the keys in one run of the model. Each reservation gets a new
+/// number.
 const CLAIMS_MAX: u8 = 3;
 /// The highest value of the counter in the keys, which keeps the search finite.
 const SUM_MAX: u8 = 3;
@@ -38,7 +43,8 @@ struct Flush {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 struct Client {
-    /// The client's claim, until its own clock says that it may have expired.
+    /// The number of the client's reservation of the keys, until its own clock says that it may
+    /// have expired.
     claim: Option<u8>,
     /// The cached value of the counter, which both keys hold.
     known: Option<u8>,
@@ -46,7 +52,8 @@ struct Client {
     buffered: Option<Buffer>,
 }
 
-/// The value that buffered transactions have given the counter, and the claim that they ran under.
+/// The value that buffered transactions have given the counter, and the reservation of the keys
+/// that they ran under.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Buffer {
     claim: u8,
@@ -55,9 +62,10 @@ struct Buffer {
 
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 struct World {
-    /// The committed values of the two keys.
+    /// The committed values of the model's two keys, which hold the same counter and so must be
+    /// equal.
     sums: [u8; 2],
-    /// The number of the claim that the cluster honours, and its client.
+    /// The number of the reservation of the keys that the cluster honours, and its client.
     claim: Option<(u8, usize)>,
     last_claim: u8,
     clients: [Client; 2],

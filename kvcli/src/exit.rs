@@ -20,11 +20,12 @@ pub(crate) const USAGE: u8 = 2;
 const NOT_DONE: u8 = 3;
 /// The exit code for a write that may or may not have taken effect.
 const UNKNOWN: u8 = 4;
-/// The exit code for a request to the wrong cluster, without permission, or above its level.
+/// The exit code for a request that goes to the wrong cluster, lacks permission, or needs an
+/// operation that the cluster has not enabled yet.
 const REFUSED: u8 = 5;
 /// The exit code for an invalid request, such as one with an empty key.
 const REJECTED: u8 = 6;
-/// The exit code for a position that the history no longer keeps.
+/// The exit code for a log position that the key history no longer keeps.
 const POSITION_GONE: u8 = 7;
 /// The exit code for an I/O error on this machine: `EX_IOERR` of sysexits.h.
 pub(crate) const LOCAL_IO: u8 = 74;

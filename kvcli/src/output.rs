@@ -85,7 +85,7 @@ pub(crate) fn age(
     }
 }
 
-/// Prints the summary of a complete dump: its number of keys and its position.
+/// Prints the summary of a complete dump: its number of keys and its log position.
 pub(crate) fn dumped(
     out: &mut impl Write,
     mode: Mode,
@@ -98,7 +98,7 @@ pub(crate) fn dumped(
     }
 }
 
-/// Prints to standard error the position from which a watch can be resumed.
+/// Prints to standard error the log position from which a watch can be resumed.
 pub(crate) fn watched(mode: Mode, position: Index) {
     let Index(position) = position;
     let _ = at_once(|out| match mode {
@@ -214,7 +214,8 @@ impl Items {
         Items { line_width: line_width(), ..self }
     }
 
-    /// Prints a page like `write`, but its JSON also has the fields `created` and `writes`.
+    /// Prints a page of keys like `write`, but in JSON also with each key's metadata fields
+    /// `created` and `writes`.
     pub(crate) fn write_records(
         &mut self,
         out: &mut impl Write,
@@ -285,7 +286,7 @@ pub(crate) fn key_count(count: u64) -> String {
     format!("{count} {}", if count == 1 { "key" } else { "keys" })
 }
 
-/// Returns a line that says how far back the history reaches, and how much memory it uses.
+/// Returns a line that says how far back the key history reaches, and how much memory it uses.
 pub(crate) fn history(status: HistoryStatus) -> String {
     let HistoryStatus { oldest, age_ms, bytes, budget_bytes, limited_by, .. } = status;
     let wanted = humantime::format_duration(std::time::Duration::from_millis(status.wanted_age_ms));

@@ -38,9 +38,8 @@ impl ActingAs {
         guard
     }
 
-    /// Switches to the user who should own new data in `dir`. If root has made that directory in
-    /// one of another user, and it is still empty, it is given to that user, as if the command
-    /// itself had made it.
+    /// Switches to the user who should own new data in `dir`. If `dir` is empty and belongs to
+    /// root, but its parent belongs to another user, it is first given to that user.
     pub(crate) fn owner_of_new(dir: &Path) -> ActingAs {
         if let Ok(own) = dir.symlink_metadata()
             && own.is_dir()

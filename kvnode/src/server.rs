@@ -101,7 +101,8 @@ pub(crate) struct Parts {
     pub(crate) election_ticks: u32,
     /// The seed for the jitter of reconnections.
     pub(crate) seed: u64,
-    /// The random id from which the sessions of HTTP writes are counted.
+    /// The random session id from which the ids for HTTP writes count up. Each such write has a
+    /// session of its own.
     pub(crate) first_session: SessionId,
     /// The addresses of `--peer`, which are greeted at the start to find members that have moved.
     pub(crate) bootstrap_addresses: Vec<Address>,
@@ -112,7 +113,8 @@ pub(crate) struct Parts {
     pub(crate) start: Instant,
 }
 
-/// A member of a formed cluster that has invited this unused node to join.
+/// A member of an established cluster that has invited this node, whose data directory is still
+/// unused, to join.
 pub(crate) struct Inviter {
     pub(crate) address: String,
     pub(crate) name: String,
@@ -128,7 +130,8 @@ pub(crate) struct Server {
     listeners: Vec<Listener>,
     clients_max: usize,
     incoming_max: usize,
-    /// The candidates for closing when a listener is full, indexed by `ListenerKind`.
+    /// The idle connections that may be closed when a listener reaches its connection limit,
+    /// indexed by `ListenerKind`.
     idle: [IdleConnections; 2],
     /// Whether `accept` ran out of time with connections still waiting.
     has_more_to_accept: bool,
@@ -156,15 +159,15 @@ pub(crate) struct Server {
     leads: bool,
     /// The counter for session ids of HTTP writes. Every such write has a session of its own.
     next_session: SessionId,
-    /// Request bytes read in this turn.
+    /// Request bytes read in this event-loop turn.
     request_bytes: usize,
     slow_turns: SlowTurns,
     next_check: Instant,
     self_check: Option<SelfCheck>,
     watchdog: Watchdog,
     due: Vec<ConnectionAction>,
-    /// The member that has invited this unused node to replace a lost one. Setting it stops the
-    /// server.
+    /// The member that has invited this node, whose data directory is still unused, to replace a
+    /// lost member. Setting it stops the server.
     invited_by: Option<Inviter>,
 }
 
@@ -574,7 +577,7 @@ impl Server {
         }
     }
 
-    /// Dials, pings and closes the outgoing connections for which that is due.
+    /// Dials peers, pings them, and closes timed-out connections to them, as their timers require.
     fn serve_links(&mut self, now: Instant) {
         let mut due = std::mem::take(&mut self.due);
         self.links.poll(|peer| self.node.peer_timeout(peer), now, &mut due);
@@ -629,7 +632,8 @@ impl Server {
         }
     }
 
-    /// Closes a connection and updates the node and the link.
+    /// Closes a connection and tells the node or, if this side dialled it, the state that decides
+    /// when to dial again.
     fn close(&mut self, key: ConnectionKey, reason: CloseReason, now: Instant) {
         if let Some(connection) = self.network.get(key) {
             // A client that was refused after a proper greeting, for example with an old token,
@@ -702,8 +706,8 @@ impl Server {
         }
     }
 
-    /// Stops cleanly. Everything promised is on disk already; sealing the log tells the next start
-    /// so.
+    /// Stops the node cleanly: finishes pending work, marks the log as completely synced for the
+    /// next start, and tries to send the last replies.
     fn stop(mut self) -> Result<(), Failure> {
         notify::stopping();
         self.finish_work()?;

@@ -19,7 +19,7 @@ use wire::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 const KVNODE: &str = env!("CARGO_BIN_EXE_kvnode");
 
-/// A node of its own cluster, and the address for clients that it has chosen.
+/// A running `kvnode` process, with the address on which it accepts clients.
 struct Node {
     process: launcher::Node,
     address: String,
@@ -323,7 +323,7 @@ fn requests_may_be_pipelined_or_arrive_byte_by_byte() {
     assert_eq!(client.reply().0, 7);
 }
 
-/// Returns the hello of n2 to n1.
+/// Returns the greeting that the member n2 sends when it dials n1.
 fn n2() -> PeerHello {
     PeerHello {
         node: NodeId(2),

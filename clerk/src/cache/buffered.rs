@@ -20,7 +20,8 @@ use crate::results::Reading;
 
 /// The longest time that a write stays in the buffer.
 const FLUSH_AFTER: Duration = Duration::from_millis(50);
-/// The bytes that a transaction reserves for the check of the claim, not counting its key.
+/// The bytes that a flush sets aside in its transaction for checking that the buffer's prefix is
+/// still reserved for this client, not counting the key of that check.
 const CHECK_LEN: usize = 64;
 
 /// A write buffer for a prefix that this client has claimed exclusively. Transactions run in
@@ -51,7 +52,8 @@ struct Lost {
 /// Writes that the cluster does not have yet.
 #[derive(Debug, Default)]
 struct Buffer {
-    /// The token of the claim under which the buffered writes were made.
+    /// The fencing token of the claim (this client's reservation of the prefix) under which the
+    /// buffered writes were made.
     token: Index,
     written: Writes,
     /// The number of running transactions that bypass the buffer. Transactions in memory would not
@@ -62,8 +64,8 @@ struct Buffer {
 }
 
 impl Clerk {
-    /// Claims the keys with this prefix for transactions that run in memory. It has its own
-    /// connections, and two threads.
+    /// Reserves the keys with this prefix for this client, and returns a write buffer whose
+    /// transactions run in memory. It has its own connections, and two threads.
     ///
     /// ```no_run
     /// # let clerk = clerk::Clerk::new(["127.0.0.1:7117"], Default::default())?;
@@ -206,7 +208,8 @@ impl Drop for Direct<'_> {
 }
 
 impl Buffer {
-    /// Flushes the buffer in one transaction, which checks that the claim still holds.
+    /// Flushes the buffer in one transaction, which checks that the prefix is still reserved for
+    /// this client.
     fn write(&mut self, cached: &Cached) -> Result<(), ClerkError> {
         let written = std::mem::take(&mut self.written);
         if written.is_empty() {
@@ -264,8 +267,8 @@ fn write_in_time(cached: &Cached, buffer: &FairMutex<Buffer>, events: &Receiver<
 struct InMemory<'a> {
     cached: &'a Cached,
     written: &'a Writes,
-    /// Whether the transaction has read a key that the claim does not protect: one without the
-    /// prefix, or with a lease.
+    /// Whether the transaction has read a key that may change although the prefix is reserved for
+    /// this client: a key outside the prefix, or one with a lease.
     needs_cluster: bool,
 }
 
@@ -297,14 +300,15 @@ impl Keys for InMemory<'_> {
     }
 }
 
-/// Returns whether the buffer and the new writes fit into one transaction that also checks the
-/// claim.
+/// Returns whether the buffer and the new writes fit into one transaction that also checks this
+/// client's reservation of the prefix.
 fn has_capacity(buffer: &Writes, written: &Writes) -> bool {
     buffer.len() + written.len() < limits::KEYS_MAX
         && len(buffer) + len(written) <= limits::TRANSACTION_LEN_MAX
 }
 
-/// Returns an upper bound of the encoded length, including the check of the claim.
+/// Returns an upper bound of the size in bytes of a transaction that makes these writes and checks
+/// this client's reservation of the prefix.
 fn len(written: &Writes) -> usize {
     let write = |(key, value): (&Vec<u8>, &Option<Vec<u8>>)| {
         key.len() + value.as_ref().map_or(0, Vec::len) + ITEM_OVERHEAD

@@ -102,8 +102,8 @@ impl Clerk {
 }
 
 impl Cached {
-    /// Creates a cache, and starts its thread. With `buffer`, the claim is exclusive, and that
-    /// channel is told to flush before the claim is released.
+    /// Creates a cache, and starts its thread. With `buffer`, the cache reserves its prefix
+    /// exclusively, and asks through that channel for a flush before it releases the prefix.
     pub(super) fn new(
         mut clerk: Driver,
         prefix: Vec<u8>,
@@ -147,7 +147,7 @@ impl Cached {
         })
     }
 
-    /// Returns whether the key has the prefix.
+    /// Returns whether the key begins with the prefix that this cache covers.
     #[inline]
     pub(super) fn has(&self, key: &[u8]) -> bool {
         key.starts_with(&self.prefix)
@@ -194,7 +194,7 @@ impl Cached {
         self.execute(Task::Scan(range))?.decode()
     }
 
-    /// Sets the value of a key. Returns the position of the write.
+    /// Sets the value of a key. Returns the log position of the write.
     ///
     /// # Errors
     /// Only [the common errors](crate::Clerk#errors).
@@ -202,7 +202,7 @@ impl Cached {
         self.write(key.as_ref(), Write::put(value.as_ref()))
     }
 
-    /// Deletes a key, if it exists. Returns the position of the write.
+    /// Deletes a key, if it exists. Returns the log position of the write.
     ///
     /// # Errors
     /// Only [the common errors](crate::Clerk#errors).
@@ -249,8 +249,8 @@ impl Cached {
         self.thread.misses.load(Ordering::Relaxed)
     }
 
-    /// Passes a request to the thread. Returns the channel for its answer, which stays empty if the
-    /// thread has ended.
+    /// Passes a request to the cache's background thread. Returns the channel for its answer, which
+    /// stays empty if the thread has ended.
     pub(super) fn send(&self, task: Task) -> Receiver<Result<Answer, ClerkError>> {
         if matches!(&task, Task::Plain(request) if !request.is_write()) {
             self.thread.misses.fetch_add(1, Ordering::Relaxed);

@@ -20,21 +20,21 @@ const KEY_BYTES: usize = 300;
 #[derive(Debug)]
 pub(super) struct Claim {
     pub(super) token: Index,
-    /// The time before which no other client can write the keys, unless this client releases the
-    /// claim.
+    /// The time before which no other client can write the cached keys, unless this client releases
+    /// its reservation of them.
     pub(super) until_us: AtomicU64,
 }
 
-/// The cached keys and values at one position. Clones share their memory.
+/// The cached keys and values at one log position. Clones share their memory.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
-    /// The log index up to which all changes are applied to the content.
+    /// The log index up to which all changes are applied to the cached keys.
     pub(super) position: Index,
-    /// The claim that keeps other clients from writing the keys. Without one, the content must not
-    /// be read.
+    /// The reservation in the cluster that keeps other clients from writing the cached keys.
+    /// Without one, the content must not be read.
     pub(super) claim: Option<Arc<Claim>>,
     known: GenericHashMap<Arc<[u8]>, Arc<Known>, foldhash::fast::RandomState, DefaultSharedPtr>,
-    /// The keys of `known`, for scans.
+    /// The cached keys in byte order, for scans.
     ordered: OrdSet<Arc<[u8]>>,
     /// Keys that this client is writing: the cluster may have either value.
     writing: OrdSet<Vec<u8>>,
@@ -56,7 +56,8 @@ struct Known {
 }
 
 impl Known {
-    /// Returns whether the key has a lease, and so may be deleted at any moment despite the claim.
+    /// Returns whether the key has a lease, and so may be deleted at any moment even while the
+    /// cache has reserved its prefix.
     fn is_leased(&self) -> bool {
         self.value.as_ref().is_some_and(|record| record.lease.is_some())
     }
@@ -97,7 +98,8 @@ impl Content {
         self.ordered.range::<_, [u8]>(range).map(item).collect()
     }
 
-    /// Applies these changes, which must be all changes up to `position`.
+    /// Updates the cached keys with `events`, which must be all their changes up to the log index
+    /// `position`.
     pub(super) fn change(&mut self, position: Index, events: Vec<KeyEvent>) {
         self.position = position;
         for event in events {
@@ -141,7 +143,7 @@ impl Content {
         }
     }
 
-    /// Replaces the content with the result of a complete scan at this position.
+    /// Replaces the content with the result of a complete scan at this log position.
     pub(super) fn set_all(&mut self, position: Index, items: Vec<KeyRecord>) {
         self.clear();
         self.is_whole = true;
@@ -190,19 +192,20 @@ impl Content {
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     content: ArcSwapOption<Content>,
-    /// Whether the cache was read since its claim was last renewed or released.
+    /// Whether the cache was read since it last renewed or released its reservation of the prefix.
     pub(super) is_used: AtomicBool,
 }
 
 impl Memory {
-    /// Replaces the content. `None` stops all reads from memory. The old content is valid for
-    /// readers that loaded it before this call returned.
+    /// Replaces the cached keys and values that readers see. `None` stops all reads from memory.
+    /// The old content is valid for readers that loaded it before this call returned.
     pub(super) fn replace(&self, content: Option<Content>) {
         self.content.store(content.map(Arc::new));
     }
 
-    /// Reads the content. `now_us` is called after it was loaded: a claim that holds then held
-    /// before, too.
+    /// Passes the cached keys to `read`, or returns `None` unless the cache's reservation of its
+    /// prefix is still valid. `now_us` is called after the keys were loaded, since a reservation
+    /// that is valid then was valid before, too.
     #[inline]
     fn read<T>(
         &self,
@@ -218,7 +221,8 @@ impl Memory {
         read(content)
     }
 
-    /// Marks the cache as recently read. Only a cache in use claims its keys and renews the claim.
+    /// Marks the cache as recently read. Only a cache in use reserves its prefix in the cluster and
+    /// renews that reservation.
     #[inline]
     pub(super) fn set_used(&self) {
         if !self.is_used.load(Ordering::Relaxed) {
@@ -226,7 +230,7 @@ impl Memory {
         }
     }
 
-    /// Returns the token of the claim, if it holds.
+    /// Returns the fencing token of the cache's reservation of its prefix, if that is still valid.
     pub(super) fn token(&self, now_us: impl FnOnce() -> u64) -> Option<Index> {
         self.set_used();
         self.read(now_us, |content| content.claim.as_ref().map(|claim| claim.token))
@@ -238,7 +242,7 @@ impl Memory {
         self.read(now_us, |content| content.get(key))
     }
 
-    /// Reads several keys at one position, or returns `None` if the cluster must be asked.
+    /// Reads several keys at one log position, or returns `None` if the cluster must be asked.
     pub(super) fn get_many<'a>(
         &self,
         keys: impl Iterator<Item = &'a [u8]>,
@@ -247,7 +251,7 @@ impl Memory {
         self.read(now_us, |content| keys.map(|key| content.get(key)).collect())
     }
 
-    /// Returns the keys in a range and their position, or `None` if the cluster must be asked.
+    /// Returns the keys in a range and their log position, or `None` if the cluster must be asked.
     pub(super) fn scan(
         &self,
         from: &[u8],

@@ -21,7 +21,8 @@ use crate::transport::micros;
 /// The longest interval between two checks of the clock: a timeout does not advance while the
 /// machine is suspended.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// An upper bound of the encoded length of a check or write, without its key and value.
+/// An upper bound of the encoded length of one check or write of a transaction, in bytes, without
+/// its key and value.
 pub(super) const ITEM_OVERHEAD: usize = 16;
 
 /// Events for the thread that writes the buffer.
@@ -29,7 +30,8 @@ pub(super) const ITEM_OVERHEAD: usize = 16;
 pub(super) enum BufferEvent {
     /// The buffer is no longer empty, so a flush must be scheduled.
     Written,
-    /// Others want to write the keys.
+    /// The buffer must be flushed so that its prefix can be released, for example because other
+    /// clients want to write these keys.
     Unwanted,
     /// The buffer was dropped.
     Closed,
@@ -47,12 +49,14 @@ pub(super) enum Task {
     Plain(Request),
     /// A read of all pages of a range.
     Scan(Range),
-    /// A transaction that may commit with or without the claim, and the keys that it writes.
+    /// A transaction that may commit whether or not the cache has reserved its prefix, with the
+    /// keys that it writes.
     Write(TxnBuilder, Vec<Vec<u8>>),
-    /// A transaction that commits only if the claim with this token still holds, and the keys that
-    /// it writes.
+    /// A transaction that commits only while the cache's reservation with this fencing token is
+    /// valid, with the keys that it writes.
     WriteUnder(Index, TxnBuilder, Vec<Vec<u8>>),
-    /// Releases the claim if other clients wait for it, or if the cache is idle.
+    /// Releases the cache's reservation of its prefix if other clients wait for it, or if the cache
+    /// is idle.
     Leave,
 }
 
@@ -69,7 +73,8 @@ pub(super) struct Thread {
     pub(super) in_flight: BTreeMap<RequestNumber, PendingTask>,
     pub(super) received: Receiver<QueuedTask>,
     pub(super) wake: Arc<EventFd>,
-    /// The channel that tells a write buffer to flush, because its claim must be released.
+    /// The channel that tells a write buffer to flush, because its reservation of the prefix must
+    /// be released.
     pub(super) buffer: Option<Sender<BufferEvent>>,
     pub(super) was_unwanted: bool,
 }
@@ -85,13 +90,16 @@ pub(super) enum PendingTask {
     Write(OwnWrite, Answered),
 }
 
-/// A write that checks this client's own claim.
+/// A write in flight by the cache's own client, whose transaction checks that the cache's
+/// reservation of its prefix is still valid.
 pub(super) struct OwnWrite {
     token: Index,
     keys: Vec<Vec<u8>>,
-    /// The index of the claim's check among the transaction's checks.
+    /// The index, among the transaction's checks, of the one that tests the cache's reservation of
+    /// its prefix.
     own_check: usize,
-    /// The transaction without the check of the claim, to be retried if the claim is gone.
+    /// The same transaction without the check of the cache's reservation, to be sent if that
+    /// reservation is gone.
     again: Option<TxnBuilder>,
 }
 
@@ -249,7 +257,7 @@ impl Thread {
     }
 }
 
-/// Returns whether a check of the claim of `prefix` still fits into the transaction.
+/// Returns whether a check of the cache's reservation of `prefix` still fits into the transaction.
 fn has_capacity(transaction: &TxnBuilder, prefix: &[u8]) -> bool {
     transaction.check_count() < limits::KEYS_MAX
         && transaction.encoded_len() + prefix.len() + ITEM_OVERHEAD <= limits::TRANSACTION_LEN_MAX

@@ -19,37 +19,41 @@ use crate::request::Request;
 use crate::results::Reading;
 use crate::transport::micros;
 
-/// The shortest pause before the keys are claimed again after a writer has needed them, since it
-/// may write several. The pause grows if claims keep being short.
+/// The shortest pause before a cache reserves its prefix again after releasing it for another
+/// client's write, since more writes may follow. The pause grows if reservations keep being short.
 const UNWANTED_PAUSE_US: u64 = 10_000;
-/// The longest pause before the keys are claimed again after a writer has needed them.
+/// The longest pause before a cache reserves its prefix again after releasing it for another
+/// client's write.
 const UNWANTED_PAUSE_US_MAX: u64 = 1_000_000;
-/// How many times longer than the preceding pause a claim must last, or else the next pause
-/// doubles.
+/// The factor by which a cache's reservation of its prefix should outlast the pause before it. If
+/// it is released sooner, the pause before the next reservation doubles.
 const PAUSES_PER_CLAIM: u64 = 10;
 /// The pause after a request that has failed.
 const FAILED_PAUSE_US: u64 = 100_000;
-/// The safety margin for clock drift, as a divisor of the TTL. The client stops using a claim that
-/// much earlier, so the cluster's clocks may run up to 5 % faster.
+/// The safety margin for clock drift, as a divisor of the TTL. A cache stops relying on its
+/// reservation of the prefix that much earlier, so the cluster's clocks may run up to 5 % faster.
 const MARGIN: u64 = 20;
-/// How long the leader waits for news of a claim before it replies anyway.
+/// How long the leader holds a cache's long poll for a change of its prefix reservation before it
+/// replies anyway.
 const WAIT_MS: u32 = 1_000;
 
-/// A request that a cache sends to maintain its claim or content.
+/// A request that a cache sends to maintain its claim (its reservation of the prefix in the
+/// cluster), or to update its keys.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Job {
-    /// Claims the keys.
+    /// Reserves the cache's prefix, so that other clients cannot write its keys unnoticed.
     Claim,
-    /// Renews the claim with this token.
+    /// Renews the cache's reservation of its prefix, which has this fencing token.
     Renew(Index),
-    /// Waits until a writer needs this claim to be released.
+    /// Waits until another client wants to write, so that the prefix reservation with this fencing
+    /// token must be released.
     Wait(Index),
-    /// Tells the leader that this claim is no longer used, and waits until the leader has revoked
-    /// it.
+    /// Tells the leader that the cache no longer uses the prefix reservation with this fencing
+    /// token, and waits until the leader has revoked it.
     Leave(Index),
-    /// Releases the claim with this token.
+    /// Releases the cache's reservation of its prefix, which has this fencing token.
     Release(Index),
-    /// Asks for the changes since the content was last current.
+    /// Asks for the changes of the cached keys that the cache has not applied yet.
     Refresh,
 }
 
@@ -68,48 +72,53 @@ pub struct DueRequest {
 #[derive(Default, Debug)]
 struct OwnWrites {
     in_flight: u32,
-    /// The position that the content must reach to include the finished writes.
+    /// The log position up to which the cache must apply changes to include this client's finished
+    /// writes of the key.
     until: Index,
 }
 
-/// The state machine of a cache, which maintains its claim and content without doing I/O. Times are
-/// those of one clock that also runs while the machine is suspended, in microseconds.
+/// The state machine of a cache, which keeps its prefix reserved in the cluster (its claim) and its
+/// keys up to date, without doing I/O. Times are those of one clock that also runs while the
+/// machine is suspended, in microseconds.
 #[derive(Debug)]
 pub struct Upkeep {
     prefix: Vec<u8>,
     /// Whether other clients may cache the keys at the same time. If not, a buffer may have to be
-    /// flushed before the claim is released: see `leave`.
+    /// flushed before the reservation of the prefix is released: see `leave`.
     shared: bool,
     ttl_us: u64,
     bytes_max: usize,
     content: Content,
-    /// The changes received so far of the position after that of the content.
+    /// The changes received so far of a log entry that spans several pages. They are applied to the
+    /// cache once all have arrived.
     partial: PartialPosition,
     pub(super) memory: Arc<Memory>,
     /// The requests in flight, and when each was submitted.
     jobs: BTreeMap<Job, u64>,
-    /// The tokens of the claims for which a release must still be sent.
+    /// The fencing tokens of the cache's former reservations of its prefix, for which a release
+    /// must still be sent.
     released: BTreeSet<Index>,
-    /// The claims that the leader is to revoke for a writer, with the time at which each expires
-    /// anyway.
+    /// The fencing tokens of the prefix reservations that the leader is to revoke for a waiting
+    /// writer, with the time at which each expires anyway.
     left: BTreeMap<Index, u64>,
-    /// The position that the content must reach to be current.
+    /// The log position up to which changes must be applied for the cached keys to be current.
     needed: Index,
-    /// The keys that this client is writing, or whose new values the content still lacks.
+    /// The keys that this client is writing, or whose new values the cache still lacks.
     writing: BTreeMap<Vec<u8>, OwnWrites>,
-    /// The time before which no request is sent, except to release a claim.
+    /// The time before which the cache sends no request, except to release its prefix.
     paused_until_us: u64,
     refusals: Backoff,
-    /// The time at which the last claim was requested.
+    /// The time at which the cache last asked to reserve its prefix.
     claimed_us: u64,
     unwanted_pause_us: u64,
-    /// Whether an exclusive claim must be released, which `leave` does once the buffer is flushed.
+    /// Whether the cache's exclusive reservation of its prefix must be released, which `leave` does
+    /// once the buffer is flushed.
     is_unwanted: bool,
 }
 
 impl Upkeep {
-    /// Creates an empty cache for the keys with this prefix. A claim that is not renewed lasts for
-    /// `ttl_us`. If it is not `shared`, no other client can cache these keys.
+    /// Creates an empty cache for the keys with this prefix. Its reservation of the prefix lasts
+    /// for `ttl_us` unless renewed. If it is not `shared`, no other client can cache these keys.
     pub fn new(prefix: Vec<u8>, shared: bool, ttl_us: u64, bytes_max: usize) -> Upkeep {
         Upkeep {
             prefix,
@@ -315,25 +324,27 @@ impl Upkeep {
         }
     }
 
-    /// Closes the cache, so that the next requests release its claim. Call it until no requests are
-    /// left, since a request for a claim may be in flight.
+    /// Closes the cache, so that its next requests release its reservation of the prefix. Call it
+    /// until no requests are left, since a request for a new reservation may be in flight.
     pub fn end(&mut self) {
         self.end_claim();
         self.memory.is_used.store(false, Ordering::Relaxed);
     }
 
-    /// Returns whether the cache has no claim, and none that must still be released.
+    /// Returns whether the cache has no reservation of its prefix, and none that must still be
+    /// released.
     pub fn has_ended(&self) -> bool {
         self.content.claim.is_none() && self.released.is_empty() && self.left.is_empty()
     }
 
-    /// Returns whether an exclusive claim must be released. If so, flush the buffer, and then
-    /// request `leave`.
+    /// Returns whether the cache's exclusive reservation of its prefix must be released. If so,
+    /// flush the write buffer, and then call `leave`.
     pub fn is_unwanted(&self) -> bool {
         self.is_unwanted
     }
 
-    /// Releases the claim if `is_unwanted`, and makes no new one before the next read.
+    /// Releases the cache's reservation of its prefix if `is_unwanted` says so, and makes no new
+    /// one before the next read.
     pub fn leave(&mut self, now_us: u64) {
         if self.is_unwanted {
             self.end_claim();
@@ -348,7 +359,7 @@ impl Upkeep {
         }
     }
 
-    /// Stops reads from memory, and schedules the release of the claim.
+    /// Stops reads from memory, and schedules the release of the cache's reservation of its prefix.
     fn end_claim(&mut self) {
         self.memory.replace(None);
         self.is_unwanted = false;
@@ -357,7 +368,8 @@ impl Upkeep {
         }
     }
 
-    /// Makes the content visible to readers, if it has caught up with its claim.
+    /// Makes the cached keys visible to readers, if they include all changes from before the cache
+    /// reserved its prefix.
     fn publish(&mut self) {
         let is_readable =
             self.content.claim.as_ref().is_some_and(|claim| claim.token <= self.content.position);
@@ -366,7 +378,8 @@ impl Upkeep {
         self.memory.replace(is_readable.then(|| self.content.clone()));
     }
 
-    /// Marks the cache as recently read. Only a cache in use claims its keys and renews the claim.
+    /// Marks the cache as recently read. Only a cache in use reserves its prefix in the cluster and
+    /// renews that reservation.
     pub fn set_used(&self) {
         self.memory.set_used();
     }
@@ -403,13 +416,14 @@ impl Upkeep {
         }
     }
 
-    /// Returns the token of the current claim, if there is one.
+    /// Returns the fencing token of the cache's current reservation of its prefix, if there is one.
     pub fn token(&self) -> Option<Index> {
         self.content.claim.as_ref().map(|claim| claim.token)
     }
 
     /// Announces a write of these keys by this client, which stops reading them from memory.
-    /// Returns the token of the claim that the write must check, if there is one.
+    /// Returns the fencing token of the prefix reservation that the write must check, if there is
+    /// one.
     pub fn writes(&mut self, keys: &[Vec<u8>]) -> Option<Index> {
         let token = self.token()?;
         for key in keys {
@@ -419,8 +433,9 @@ impl Upkeep {
         Some(token)
     }
 
-    /// Records the outcome of a write under the claim `token`: its position, or `None` if it had no
-    /// effect. `Err` means that the outcome is unknown, so that the claim must be released.
+    /// Records the outcome of this client's write under the prefix reservation `token`: its log
+    /// position, or `None` if it had no effect. `Err` means that the outcome is unknown, so that
+    /// the reservation must be released.
     ///
     /// # Panics
     /// If `writes` has not announced the keys.
@@ -455,10 +470,10 @@ mod tests {
     use super::*;
 
     const TTL_US: u64 = 3_000_000;
-    /// How long the client uses a claim: the TTL without the safety margin.
+    /// How long a cache relies on a reservation of its prefix: the TTL without the safety margin.
     const LASTS_US: u64 = TTL_US - TTL_US / MARGIN;
 
-    /// Returns a cache that has been read, and so wants a claim.
+    /// Returns a cache that has been read, and so wants to reserve its prefix.
     fn upkeep() -> Upkeep {
         let upkeep = Upkeep::new(b"a/".to_vec(), true, TTL_US, 10_000);
         upkeep.set_used();
@@ -519,7 +534,7 @@ mod tests {
         Some(Some(text.to_owned()))
     }
 
-    /// Claims the keys at this position and time.
+    /// Grants the cache's request to reserve its prefix, at this log position and time.
     fn claim(upkeep: &mut Upkeep, position: u64, now_us: u64) {
         assert!(jobs(upkeep, now_us).contains(&Job::Claim));
         upkeep.finished(now_us, Job::Claim, &written(WriteOutcome::Done, position));
@@ -604,8 +619,9 @@ mod tests {
         assert_eq!(read(&upkeep, b"a/k", TTL_US), text("new"));
     }
 
-    /// Returns a read has cached the result of an append, which a later refresh reports again. That
-    /// happens if a paused client handles a reply before it notices that its claim has expired.
+    /// A read has cached the result of an append, which a later request for changes reports again.
+    /// That happens if a paused client handles a reply before it notices that its reservation of
+    /// the prefix has expired.
     #[test]
     fn a_refresh_does_not_apply_an_already_cached_append_twice() {
         let mut upkeep = upkeep();

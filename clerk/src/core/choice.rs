@@ -86,8 +86,9 @@ impl Core {
     }
 }
 
-/// Returns a longer wait for a write whose server is still completing other writes. Any other
-/// server would only forward a copy to the same queue.
+/// Returns a new `Phase::Waiting` that extends a write's wait for its reply, if its server has
+/// recently completed other writes of this client. Any other server would only forward a copy to
+/// the same queue.
 pub(super) fn behind_other_writes(
     pending: &PendingRequest,
     servers: &Servers,
@@ -102,7 +103,8 @@ pub(super) fn behind_other_writes(
     })
 }
 
-/// Returns the next server for a request, or `None` if all were tried in this sweep.
+/// Returns the next server for a request, or `None` if all were tried in the current pass over the
+/// servers.
 fn choose(
     pending: &PendingRequest,
     servers: &Servers,

@@ -21,7 +21,8 @@ use crate::reason::{Reason, Tried};
 /// one cluster.
 const MINORITY_WAIT_US: u64 = 10_000;
 
-/// The id and origin of a cluster, which together tell it from all others.
+/// The full identity of a cluster: its id, and a hash (the origin) that tells apart clusters with
+/// the same id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct ClusterName {
     pub(crate) id: ClusterId,

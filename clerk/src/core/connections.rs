@@ -216,13 +216,13 @@ impl Core {
         self.servers.get_mut(id).failed = Some(Failure { at_us: self.now_us, reason });
     }
 
-    /// Returns whether the token has changed since this server was last greeted.
+    /// Returns whether the access token has changed since this server was last greeted.
     fn has_new_token(&mut self, id: ServerId) -> bool {
         *self.credentials.current() != self.servers.get(id).token
     }
 
     /// Returns how long a server is not dialled again after it has failed. Nodes count wrong
-    /// tokens, so one is not repeated with every sweep.
+    /// tokens, so a refused access token is not repeated with every pass over the servers.
     pub(super) fn redial_us(&mut self, id: ServerId) -> u64 {
         match self.servers.get(id).failed {
             Some(Failure { reason: Reason::Refused(RefusedReason::NoUser, _), .. }) => {

@@ -2,7 +2,8 @@
 
 /// The limit up to which measured latencies can raise the timeout of an attempt.
 pub(crate) const ATTEMPT_US_MAX: u64 = 10_000_000;
-/// The decay of a measured latency: it falls to zero within this many times its own length.
+/// The divisor of elapsed time by which the latency estimate falls: by one second every `DECAY`
+/// seconds.
 const DECAY: u64 = 4;
 
 /// The longest recent wait for an answer. It rises at once, and falls with time, also when idle.

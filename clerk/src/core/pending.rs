@@ -22,13 +22,14 @@ pub(super) struct PendingRequest {
     pub(super) timeout: Timeout,
     /// The time at which the request times out. An adaptive timeout can postpone it.
     pub(super) deadline_us: u64,
-    /// The bytes that a write takes in the window, once it was sent.
+    /// The bytes that this write counts towards the limit on writes in flight, once it was sent.
     pub(super) sent_len: usize,
     /// The time under which the request is filed in `Timers`.
     pub(super) timer_us: Option<u64>,
     /// The session and sequence number of a write, which all its attempts share.
     pub(super) slot: Option<WriteSlot>,
-    /// The purpose of the resume token, if the write was resumed and so may have been sent before.
+    /// Whether the write's resume token is that of a single write or of a bulk load, or `None` if
+    /// it was not resumed. A resumed write may have been sent before.
     pub(super) resumed: Option<Purpose>,
     pub(super) phase: Phase,
     /// The time at which the request stops waiting for a connection, and chooses a server again.
@@ -41,12 +42,13 @@ pub(super) struct PendingRequest {
     pub(super) attempts: BTreeMap<AttemptId, Attempt>,
     /// Whether an attempt that may take effect will never be answered.
     pub(super) lost: bool,
-    /// The highest applied index known before the first attempt of a membership change.
+    /// The highest applied index known before the first attempt of a membership change. Retries
+    /// carry it, since an earlier attempt can only have taken effect after that index.
     pub(super) tried_after: Option<Index>,
     /// The servers tried in the current sweep, which is one pass over all servers.
     pub(super) tried: BTreeSet<ServerId>,
-    /// The number of pauses so far, each after a failed sweep or a busy reply. It determines the
-    /// backoff.
+    /// The number of pauses so far, each after a failure at all servers or a busy reply. It
+    /// determines the backoff.
     pub(super) sweeps: u32,
     /// The last failure of each server.
     pub(super) reasons: BTreeMap<ServerId, Reason>,
@@ -72,7 +74,8 @@ pub(super) enum Phase {
 pub(super) struct Attempt {
     pub(super) server: ServerId,
     pub(super) sent_us: u64,
-    /// How long the server may wait for a change.
+    /// How long the server may hold this attempt as a long poll, waiting for a change, before it
+    /// replies.
     pub(super) wait_us: u64,
     pub(super) kind: AttemptKind,
 }
@@ -82,7 +85,7 @@ pub(super) enum AttemptKind {
     /// The attempt carries the caller's request.
     Request,
     /// The attempt asks for the applied index of a node that has evicted our session. The next
-    /// session must be born at a later index.
+    /// session must begin at a later log index than the evicted one.
     BirthIndex,
 }
 
@@ -132,13 +135,14 @@ impl PendingRequest {
         self.attempts.values().find(|attempt| attempt.server == server).copied()
     }
 
-    /// Records a failure at `server`, which is not tried again in this sweep.
+    /// Records a failure at `server`, which is not tried again in the current pass over the
+    /// servers.
     pub(super) fn failed_at(&mut self, server: ServerId, reason: Reason) {
         self.tried.insert(server);
         self.reasons.insert(server, reason);
     }
 
-    /// Returns the oldest position that any server still has, among those that replied that the
+    /// Returns the oldest log position that any server still has, among those that replied that the
     /// requested one is gone.
     pub(super) fn oldest_kept(&self) -> Option<Index> {
         self.reasons
@@ -149,8 +153,8 @@ impl PendingRequest {
             .min()
     }
 
-    /// Returns how long a server may wait for a change before it replies. Only the first one waits.
-    /// If another takes its place, an immediate reply shows that it is alive.
+    /// Returns how long a server may wait for a change before it replies. Only the first server
+    /// that is tried waits. If another takes its place, an immediate reply shows that it is alive.
     pub(super) fn wait_ms(&self) -> u32 {
         match self.request {
             Request::Read(

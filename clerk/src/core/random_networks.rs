@@ -32,7 +32,7 @@ enum Kind {
     Get,
     GetStale,
     Scan,
-    /// The next page of the last scan that has one.
+    /// A request for the next page of the most recent unfinished scan.
     ScanNext,
 }
 
@@ -225,7 +225,8 @@ impl Walk {
         })
     }
 
-    /// Takes the requests that the nodes have received.
+    /// Collects the requests that the fake nodes have received, and asserts that retries keep their
+    /// sequence number and scans their connection.
     fn notice(&mut self) {
         for seen in std::mem::take(&mut self.script.asked) {
             if let RequestKind::Write { write_id: WriteId { session, seq, .. }, key } = &seen.what {

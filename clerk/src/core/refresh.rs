@@ -20,10 +20,11 @@ const SWEEPS_PER_CONNECTION: u32 = 12;
 
 #[derive(Default, Debug)]
 pub(super) struct Refresh {
-    /// The time of the next refresh, or `None` until a node has greeted the client.
+    /// The time of the next request for the member list, or `None` until a node has greeted the
+    /// client.
     due_us: Option<u64>,
     while_idle: bool,
-    /// Whether any node has named a leader since the last refresh.
+    /// Whether any node has named a leader since the client last asked for the member list.
     is_informed: bool,
     /// Whether the client keeps a connection to the leader. Only clients that write, or whose reads
     /// are slow, connect to the leader. The others stay spread over the nodes.

@@ -43,7 +43,7 @@ pub(super) struct Script {
     pub(super) dialling: Vec<(ConnectionId, String)>,
     pub(super) open: BTreeMap<ConnectionId, String>,
     pub(super) hellos: Vec<Option<ClusterId>>,
-    /// The tokens of all greetings.
+    /// The access tokens that the client has sent in its greetings.
     pub(super) tokens: Vec<String>,
     /// Requests that the test has not taken yet.
     pub(super) asked: Vec<Seen>,
@@ -243,7 +243,7 @@ impl Script {
             .unwrap_or_else(|| panic!("not over: {:?}", self.core.tried(number)))
     }
 
-    /// Carries out the core's actions.
+    /// Carries out the actions that the client under test has queued, such as dials and sends.
     pub(super) fn pump(&mut self) {
         let by_looking_at_all =
             self.core.requests.values().map(|pending| pending.next_due_us()).min();

@@ -47,10 +47,11 @@ pub(super) struct Server {
     pub(super) wrote_us: Option<u64>,
     /// The access token that the client sent in its last greeting to this server.
     pub(super) token: Option<AccessToken>,
-    /// The reason why the server's last greeting named no formed cluster. Such a connection serves
-    /// only status requests.
+    /// The reason why the server's last greeting showed that it is not yet part of a cluster that
+    /// serves. Such a connection serves only status requests.
     pub(super) unformed: Option<Reason>,
-    /// The server's last greeting, if it named a formed cluster.
+    /// The server's last greeting, if it came from a formed cluster, one whose first members have
+    /// all started.
     pub(super) welcome: Option<Welcome>,
     /// The time and reason of the last failure of a connection to this server.
     pub(super) failed: Option<Failure>,
@@ -72,12 +73,14 @@ pub(super) struct Failure {
     pub(super) reason: Reason,
 }
 
-/// The two timeouts of a connection that is not ready yet.
+/// The times at which requests stop waiting for a pending connection, and at which another one may
+/// be dialled.
 #[derive(Debug)]
 pub(super) struct ConnectDeadlines {
     /// The time at which requests stop waiting for the connection.
     pub(super) skip_us: u64,
-    /// The time at which the connection is set aside, so that another can be dialled.
+    /// The time after which another connection to the server may be dialled, although this one is
+    /// still pending.
     pub(super) overdue_us: u64,
 }
 
@@ -215,8 +218,8 @@ impl Servers {
         self.ids().filter(|id| self.get(*id).unlisted < UNLISTED_MAX)
     }
 
-    /// Returns whether the members are known, and each has a server for which `holds` is true.
-    /// Other endpoints may be machines that were lost.
+    /// Returns whether the member list is known, and the predicate `holds` is true for at least one
+    /// address of every member. Other endpoints may be machines that were lost.
     pub(super) fn all_members(&self, holds: impl Fn(ServerId) -> bool) -> bool {
         !self.members.is_empty()
             && self
@@ -372,8 +375,8 @@ impl Servers {
         self.disconnect(id)
     }
 
-    /// Returns the server of a connection that has made progress. If the connection was set aside,
-    /// it becomes the server's current one again.
+    /// Returns the server of a connection that has made progress. If that connection had timed out
+    /// and was only kept as a fallback, it becomes the server's current one again.
     pub(super) fn advanced(&mut self, connection: ConnectionId) -> Option<ServerId> {
         let id = self.by_connection(connection)?;
         let server = self.get_mut(id);
@@ -383,7 +386,8 @@ impl Servers {
         Some(id)
     }
 
-    /// Drops the overdue connection, and returns it for the caller to close.
+    /// Drops the server's earlier connection that was kept as a fallback after it timed out, and
+    /// returns it for the caller to close.
     pub(super) fn drop_overdue(&mut self, id: ServerId) -> Option<ConnectionId> {
         let connection =
             std::mem::replace(&mut self.get_mut(id).overdue, Link::Down).connection()?;

@@ -13,7 +13,7 @@ pub(super) struct Sessions {
     /// The id of the next session. The first is random, and later ones count up, so that the core
     /// needs no random source.
     next: SessionId,
-    /// The highest index known to be applied: the birth index of the next session.
+    /// The highest log index known to be applied, which the next session records as its beginning.
     known_index: Index,
     current: Option<SessionId>,
     /// Whether the current session continues even after a write of unknown outcome.
@@ -27,7 +27,7 @@ struct Session {
     next_seq: u64,
     in_flight: BTreeSet<u64>,
     /// The sequence numbers of the writes whose outcome is unknown. Their replies must not be
-    /// forgotten, or their tokens would be useless.
+    /// forgotten, or their resume tokens would be useless.
     abandoned: BTreeSet<u64>,
 }
 
@@ -55,8 +55,9 @@ impl Sessions {
         self.held = true;
     }
 
-    /// Undoes `hold`. If any write is unsettled, retires the session and returns its next sequence
-    /// number, which no other write gets.
+    /// Stops forcing all writes into one session. If any write is in flight or of unknown outcome,
+    /// closes that session to new writes and returns its next sequence number, which no other write
+    /// gets.
     pub(super) fn leave(&mut self) -> Option<WriteSlot> {
         self.held = false;
         let id = self.current?;
@@ -110,7 +111,7 @@ impl Sessions {
         Some(WriteSlot { session: id, birth_index: session.birth_index, seq })
     }
 
-    /// Returns how many new writes can get a number now.
+    /// Returns how many new writes can get a sequence number now.
     pub(super) fn capacity(&self) -> u64 {
         self.current.and_then(|id| self.sessions.get(&id)).map_or(SESSION_WINDOW, Session::capacity)
     }
@@ -150,7 +151,8 @@ impl Sessions {
     }
 
     /// Records that a write was abandoned with an unknown outcome. Its session takes no new writes,
-    /// so that its token stays valid for ever. A held session continues until its window is full.
+    /// so that its resume token stays valid for ever. After `hold`, the session continues instead,
+    /// for up to `SESSION_WINDOW` sequence numbers.
     pub(super) fn abandoned(&mut self, slot: WriteSlot) {
         if let Some(session) = self.sessions.get_mut(&slot.session) {
             session.in_flight.remove(&slot.seq);

@@ -16,8 +16,8 @@ use crate::reason::Reason;
 use crate::request::Request;
 use crate::resume_token::{Purpose, ResumeToken};
 
-/// The size of a write, in bytes, for which its pause after a busy reply grows by one more normal
-/// pause. Large writes cost more to send again.
+/// The number of bytes of a write that add one more normal pause to its backoff after a busy reply.
+/// Large writes cost more to send again.
 const PAUSE_LEN: usize = 64 << 10;
 
 impl Core {
@@ -307,8 +307,9 @@ impl Core {
         self.finish(number, Err(ClerkError::Unknown { resume, endpoints }));
     }
 
-    /// Wakes queued writes after the window has moved or a new session has begun. Wakes only as
-    /// many writes as can be sent: waking a hundred thousand with every reply would take minutes.
+    /// Wakes queued writes after earlier writes have finished or a new session has begun. Wakes
+    /// only as many writes as can be sent: waking a hundred thousand with every reply would take
+    /// minutes.
     fn dequeue(&mut self) {
         for _ in 0..self.sessions.capacity() {
             let Some(number) = self.queued.pop_first() else { return };
@@ -359,8 +360,9 @@ impl Core {
         self.timers.set(number, pending);
     }
 
-    /// Removes a throttled write from the window, so that it does not block smaller writes that the
-    /// leader still accepts. It keeps its number, and later writes get a new session.
+    /// Stops counting a write that the leader has throttled towards the limits on writes in flight,
+    /// so that it does not block smaller writes that the leader still accepts. It keeps its
+    /// sequence number, and later writes get a new session.
     fn let_others_pass(&mut self, number: RequestNumber) {
         // A long queue is better held back here than refused again and again by the leader.
         if self.sessions.is_held() || SESSION_WINDOW < self.requests.len() as u64 {
@@ -375,8 +377,8 @@ impl Core {
     }
 
     /// Moves a write to a new session, because its old one was evicted before any attempt could
-    /// take effect. The new session must be born after all evicted ones, so this first asks the
-    /// refusing node for its applied index.
+    /// take effect. The new session must begin at a later log index than all evicted ones, so this
+    /// first asks the refusing node for its applied index.
     fn move_to_new_session(&mut self, number: RequestNumber, id: ServerId) {
         let Some(pending) = self.requests.get_mut(&number) else { return };
         self.window_len -= std::mem::take(&mut pending.sent_len);
@@ -394,7 +396,8 @@ impl Core {
         self.dequeue();
     }
 
-    /// Handles the status that was requested to learn the birth index of a new session.
+    /// Handles a node's status reply, whose applied index is where the session that replaces an
+    /// evicted one begins.
     fn birth_index_received(
         &mut self,
         number: RequestNumber,

@@ -56,8 +56,9 @@ pub struct Guard<T> {
     registration: Registration,
 }
 
-/// The entry of a guard in the worker. It exists from the first request on, so that a dropped
-/// future leaves nothing behind.
+/// The handle that keeps a lock or lease registered with the background event loop, and releases it
+/// when dropped. It exists from the first request on, so that a dropped future leaves nothing
+/// behind.
 #[derive(Debug)]
 struct Registration {
     worker: Arc<Worker>,

@@ -17,7 +17,7 @@ const HISTORY_RESTARTS_MAX: u32 = 10;
 
 impl Clerk {
     blocking_methods! {
-        /// Reads `key` as it was at a position (an [`Index`]) or some time ago (a `Duration`).
+        /// Reads `key` as it was at a log position (an [`Index`]) or some time ago (a `Duration`).
         /// Returns `None` if the key did not exist then.
         ///
         /// # Errors
@@ -29,7 +29,7 @@ impl Clerk {
             at: impl Into<At>,
         ) -> Result<Option<KeyRecord>, ClerkError>;
 
-        /// Reads a whole range at one position, into memory.
+        /// Reads a whole range at one log position, into memory.
         ///
         /// # Errors
         /// As for [`get_at`](Self::get_at).
@@ -42,15 +42,15 @@ impl Clerk {
         /// As for [`get_at`](Self::get_at).
         pub fn range_page(&self, read: RangeRead) -> Result<RangePage, ClerkError>;
 
-        /// Reads or awaits a page of changes with their records. Continue with
+        /// Reads or awaits a page of changes of keys, with their values and metadata. Continue with
         /// [`EventsRead::after`].
         ///
         /// # Errors
         /// [`ClerkError::PositionGone`] if some of the changes are no longer kept.
         pub fn events(&self, read: EventsRead) -> Result<EventsPage, ClerkError>;
 
-        /// Returns all changes of `key` that are kept, the oldest first. They are
-        /// [brief](EventsRead::brief), so an append has only the added bytes.
+        /// Returns all changes of `key` that the cluster's key history still has, the oldest first.
+        /// They are [brief](EventsRead::brief), so an append has only the added bytes.
         /// [`events`](Self::events) can return whole records.
         ///
         /// # Errors
@@ -66,7 +66,7 @@ impl Clerk {
         /// nothing is changed.
         pub fn txn(&self, txn: &Txn<'_>) -> Result<Transacted, ClerkError>;
 
-        /// Drops the history before `position`. Only an admin of all keys may do that.
+        /// Drops the key history before `position`. Only an admin of all keys may do that.
         ///
         /// # Errors
         /// [`ClerkError::PositionGone`] unless the position is above that of the last compaction.
@@ -92,7 +92,7 @@ impl Clerk {
 }
 
 impl AsyncClerk {
-    /// Reads `key` as it was at a position (an [`Index`]) or some time ago (a `Duration`).
+    /// Reads `key` as it was at a log position (an [`Index`]) or some time ago (a `Duration`).
     ///
     /// # Errors
     /// As for [`Clerk::get_at`].
@@ -104,7 +104,7 @@ impl AsyncClerk {
         Ok(self.range(RangeRead::key(key).at(at)).await?.records.pop())
     }
 
-    /// Reads a whole range at one position, into memory.
+    /// Reads a whole range at one log position, into memory.
     ///
     /// # Errors
     /// As for [`Clerk::range`].
@@ -127,7 +127,7 @@ impl AsyncClerk {
         Ok(self.send(requests::range(read, false)).await?.page)
     }
 
-    /// Reads or awaits a page of changes with their records.
+    /// Reads or awaits a page of changes of keys, with their values and metadata.
     ///
     /// # Errors
     /// As for [`Clerk::events`].
@@ -137,7 +137,7 @@ impl AsyncClerk {
         self.start(requests::events(read).into(), None, timeout).await?.decode()
     }
 
-    /// Returns all changes of `key` that are kept, the oldest first.
+    /// Returns all changes of `key` that the cluster's key history still has, the oldest first.
     ///
     /// # Errors
     /// As for [`Clerk::history`].
@@ -180,7 +180,7 @@ impl AsyncClerk {
         self.send_write(|| requests::txn(txn)).await
     }
 
-    /// Drops the history before `position`.
+    /// Drops the key history before `position`.
     ///
     /// # Errors
     /// As for [`Clerk::compact`].

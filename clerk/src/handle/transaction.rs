@@ -16,9 +16,10 @@ use crate::handle::blocking::block_on;
 use crate::handle::guard::Fence;
 use crate::handle::{AsyncClerk, Clerk};
 
-/// The upper bound of the random pause after the first conflict. It doubles with each further one.
+/// The upper bound of the random pause after a transaction's first conflict. It doubles with each
+/// further one.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
-/// The longest pause after a conflict.
+/// The longest pause before a transaction is retried after a conflict.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The store that a transaction runs against: the cluster, a cache, or a write buffer.
@@ -26,7 +27,7 @@ pub(crate) trait Keys {
     /// Reads a key.
     fn read(&mut self, key: Vec<u8>) -> Result<Option<KeyRecord>, ClerkError>;
 
-    /// Reads the versions of these keys at one position, and leaves out keys that do not exist.
+    /// Reads the versions of these keys at one log position, and leaves out keys that do not exist.
     fn versions(&mut self, keys: Vec<Vec<u8>>) -> Result<Versions, ClerkError>;
 
     /// Sends a transaction's checks and writes to the cluster.
@@ -41,8 +42,8 @@ pub struct Transaction<'a> {
 }
 
 impl<'a> Transaction<'a> {
-    /// Runs the closure once. Returns its result, and its writes unless they depend on a lock or
-    /// lease.
+    /// Runs a transaction's closure once, without committing. Returns the closure's result and its
+    /// writes. The writes are `None` if they depend on a lock or lease.
     pub(crate) fn run<T, E>(
         keys: &'a mut dyn Keys,
         run: &mut impl FnMut(&mut Transaction<'_>) -> Result<T, E>,

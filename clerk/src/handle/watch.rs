@@ -21,17 +21,17 @@ use crate::timeout::Timeout;
 /// How long a node waits for a change before it replies anyway. A lost node is noticed by then.
 const IDLE_MS: u32 = 5_000;
 
-/// The keys to watch, and the position to start from.
+/// The keys to watch, and the log position to start from.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct WatchOptions {
     /// The keys to watch. With `keys_only` there are no values. `limit` has no effect.
     pub range: Range,
-    /// The position up to which all changes are known, such as an earlier [`Watch::position`].
+    /// The log position up to which all changes are known, such as an earlier [`Watch::position`].
     /// With `None`, the watch starts at the present.
     pub since: Option<Index>,
-    /// Whether the watch first reports the current keys when it has no position to continue from.
-    /// That is the case without `since`, and when the changes since then are no longer kept.
+    /// Whether the watch first reports the current keys when it has no log position to continue
+    /// from. That is the case without `since`, and when the changes since then are no longer kept.
     pub with_state: bool,
 }
 
@@ -46,13 +46,13 @@ impl WatchOptions {
         WatchOptions { range, since: None, with_state: false }
     }
 
-    /// Sets the position after which changes are reported.
+    /// Sets the log position after which changes are reported.
     #[must_use]
     pub fn with_since(self, since: impl Into<Option<Index>>) -> Self {
         Self { since: since.into(), ..self }
     }
 
-    /// Sets whether the watch reads the current keys when it has no position to continue from.
+    /// Sets whether the watch reads the current keys when it has no log position to continue from.
     #[must_use]
     pub fn with_state(self, with_state: bool) -> Self {
         Self { with_state, ..self }
@@ -63,10 +63,10 @@ impl WatchOptions {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub enum Update {
-    /// The keys as they are at one position, in pages. The changes after that position follow.
+    /// The keys as they are at one log position, in pages. The changes after that position follow.
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     State {
-        /// The position of the keys, which all pages share.
+        /// The log position of the keys, which all pages share.
         position: Index,
         /// The keys of this page with their values, in byte order.
         items: Vec<KeyRecord>,
@@ -75,7 +75,7 @@ pub enum Update {
         /// Whether this is the last page.
         last: bool,
     },
-    /// All changes after the last update, up to this position. If a watch from now on begins
+    /// All changes after the last update, up to this log position. If a watch from now on begins
     /// without the state, its first update has no changes, only the position.
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
     Changes {
@@ -113,7 +113,8 @@ impl WatchState {
         self.position
     }
 
-    /// Forgets the position, so that the watch begins again from the present.
+    /// Forgets up to which log position changes were reported, so that the watch begins again from
+    /// the present.
     pub fn restart(&mut self) {
         self.position = None;
         self.next_page = None;

@@ -28,7 +28,8 @@ use crate::request::Request;
 use crate::resume_token::ResumeToken;
 use crate::timeout::Timeout;
 
-/// How long the last clone of a clerk waits for the release of dropped guards.
+/// How long the last clone of a clerk waits for the release of the locks and leases whose guards
+/// were dropped.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 
 /// A request in flight. Await it, or [`wait`](Pending::wait). Dropping it drops only the result.
@@ -96,7 +97,7 @@ pub(crate) struct Worker {
     next_id: AtomicU64,
 }
 
-/// Wakes the event loop, with one system call for many orders.
+/// Wakes the event loop, with one system call for many messages.
 #[derive(Debug)]
 struct Notifier {
     event: EventFd,
@@ -145,7 +146,7 @@ impl Worker {
         Pending(result)
     }
 
-    /// Returns an unused id for a guard.
+    /// Returns an unused id for the guard of a lock or lease.
     pub(crate) fn new_id(&self) -> u64 {
         self.next_id.fetch_add(1, Ordering::Relaxed)
     }
@@ -172,10 +173,11 @@ pub struct EventLoop {
     notifier: Arc<Notifier>,
     lanes: Lanes<Caller>,
     guards: BTreeMap<u64, Guarded>,
-    /// When each guard without a request in flight needs attention.
+    /// The ids of the lock and lease guards without a request in flight, sorted by the time at
+    /// which each is next due, for example for a renewal.
     due: BTreeSet<(Duration, u64)>,
     sleepers: BTreeMap<Duration, Vec<Reply<()>>>,
-    /// The deadline for releasing the remaining guards, once the last clerk was dropped.
+    /// The deadline for releasing the remaining locks and leases, once the last clerk was dropped.
     closes: Option<Duration>,
 }
 
@@ -186,13 +188,14 @@ enum Caller {
     Release(Reply<()>),
 }
 
-/// The event loop's state of one guard.
+/// The event loop's state of one lock or lease that it acquires and renews.
 struct Guarded {
     kept: Arc<Mutex<KeepAlive>>,
     /// The caller that waits for the lock or lease, until it is acquired.
     acquiring: Option<Acquiring>,
     observers: Vec<Reply<()>>,
-    /// Whether a claim or grant is in flight. A release must wait for the token in its reply.
+    /// Whether the request for the lock or lease is in flight. A release must wait for the token in
+    /// its reply.
     lacks_token: bool,
     released: Option<Reply<()>>,
 }

@@ -12,7 +12,8 @@ use crate::command_line::settings::Settings;
 use crate::command_line::tls_files::TlsFiles;
 use crate::failure::{Failure, request_failure};
 
-/// A slot that holds the clerk between commands. All clones refer to the same slot.
+/// A slot that holds the cluster client (the clerk) between commands. All clones refer to the same
+/// slot.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct SharedClerk(Rc<RefCell<Option<StoredClerk>>>);
 

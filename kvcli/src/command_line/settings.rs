@@ -48,7 +48,8 @@ pub(crate) struct Settings {
     pub(crate) tls: TlsFiles,
     pub(crate) mode: Mode,
     pub(crate) resume: Option<ResumeToken>,
-    /// The slot from which the command borrows its clerk.
+    /// The slot from which the command borrows its client of the cluster, which the commands of a
+    /// shell share.
     pub(crate) shared_clerk: SharedClerk,
 }
 
@@ -234,7 +235,7 @@ pub(crate) fn cluster_and_namespace_options(settings: &Settings) -> String {
     format!("{}{}", endpoints.unwrap_or_default(), namespace.unwrap_or_default())
 }
 
-/// Borrows the clerk for a command. Fails like [`SharedClerk::acquire`].
+/// Borrows the client of the cluster for a command. Fails like [`SharedClerk::acquire`].
 pub(crate) fn clerk(settings: &Settings) -> Result<ClerkGuard, Failure> {
     settings.shared_clerk.acquire(settings)
 }

@@ -109,8 +109,8 @@ fn for_service(overview: &Overview, mut finding: Finding) -> Finding {
     finding
 }
 
-/// Returns a line that says when a member last scrubbed its files, and how often it has repaired
-/// them.
+/// Returns a line that says when a member last checked its files for damage, and how often it has
+/// repaired them.
 fn scrub_summary(row: &Row) -> Option<String> {
     let NodeSetup { scrub_age_ms, repairs, .. } = &row.status()?.setup;
     let scrub = scrub_age_ms.map_or("no scrub has finished yet".to_owned(), |age_ms| {
@@ -232,8 +232,8 @@ fn warnings(overview: &Overview) -> Vec<Finding> {
     found.chain(differences(&nodes)).collect()
 }
 
-/// Returns findings for settings that differ between members but should not, and for a level that
-/// is pinned too low.
+/// Returns findings for settings that differ between members but should not, and for a cluster
+/// level (the version of its operations and formats) that is pinned too low.
 fn differences(nodes: &[&NodeStatus]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut add = |finding: &str, found: String, next: &str| {

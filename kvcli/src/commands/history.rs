@@ -20,8 +20,8 @@ use crate::command_line::settings::{Settings, clerk, command_line};
 use crate::failure::{Failure, request_failure};
 use crate::output::{self, document, json, say};
 
-/// Runs `kvcli compact`, which drops the history before `at`. Fails if that position is in the
-/// future or no longer kept.
+/// Runs `kvcli compact`, which drops the key history before `at`. Fails if that log position is in
+/// the future or no longer kept.
 pub(crate) fn compact(at: At, settings: &Settings) -> Result<(), Failure> {
     let oldest = match at {
         At::Position(position) => position,
@@ -53,9 +53,9 @@ pub(crate) fn compact(at: At, settings: &Settings) -> Result<(), Failure> {
     }
 }
 
-/// Adds advice to the error for a time whose position is no longer known. That happens when
-/// frequently written keys have lost later changes, although other keys may still have older
-/// values.
+/// Adds advice to the error of `kvcli compact` if the key history can no longer map the given time
+/// to a log position. That happens when frequently written keys have lost later changes, although
+/// other keys may still have older values.
 fn not_compacted(mut failure: Failure) -> Failure {
     if let Failure::Clerk { error: ClerkError::PositionGone { oldest }, hint, .. } = &mut failure {
         *hint = Some(format!(
@@ -67,7 +67,7 @@ fn not_compacted(mut failure: Failure) -> Failure {
     failure
 }
 
-/// Runs `kvcli cluster history`: sets the given limits of the history, and prints its status.
+/// Runs `kvcli cluster history`: sets the given limits of the key history, and prints its status.
 pub(crate) fn limits(
     bytes: Option<u64>,
     age: Option<Duration>,
@@ -90,8 +90,8 @@ pub(crate) fn limits(
     })
 }
 
-/// Compacts the history or changes one of its limits. These operations are idempotent, so after an
-/// unknown outcome the user is told to run `command` again.
+/// Compacts the key history or changes one of its limits. These operations are idempotent, so after
+/// an unknown outcome the user is told to run `command` again.
 fn change(op: HistoryOp, command: &str, settings: &Settings) -> Result<Written, Failure> {
     let again = |_: &_| command_line(settings, command);
     client::run_write(&mut *clerk(settings)?, Op::History(op).into(), settings, again)
@@ -102,8 +102,8 @@ fn status(settings: &Settings) -> Result<HistoryStatus, Failure> {
     overview.history().ok_or_else(|| client::unreachable(settings, &overview))
 }
 
-/// Warns if a delete of this prefix would be too large for the history. Says nothing if the cluster
-/// does not tell.
+/// Warns if a delete of this prefix would be too large for the key history to keep, so that it
+/// could not be undone. Says nothing if that cannot be determined.
 pub(crate) fn before_delete(prefix: &[u8], settings: &Settings) -> Result<(), Failure> {
     match fits(RangeRead::prefix(settings.namespace.key(prefix)), settings) {
         Ok(false) => output::warn(
@@ -117,8 +117,8 @@ pub(crate) fn before_delete(prefix: &[u8], settings: &Settings) -> Result<(), Fa
     Ok(())
 }
 
-/// Returns whether the history has enough memory to keep these keys if they are deleted. It reads
-/// no more values than the history could hold.
+/// Returns whether the key history has enough memory to keep these keys if they are deleted. It
+/// reads no more values than the history could hold.
 fn fits(keys: RangeRead, settings: &Settings) -> Result<bool, Failure> {
     let spared_bytes = HistoryStatus::spared_bytes(status(settings)?.budget_bytes);
     let mut records = Records::open(keys, settings)?;
@@ -130,7 +130,7 @@ fn fits(keys: RangeRead, settings: &Settings) -> Result<bool, Failure> {
     Ok(false)
 }
 
-/// Returns whether the history can still undo the changes of this prefix from `position` on, or
+/// Returns whether the key history can still undo the changes of this prefix from `position` on, or
 /// `None` if the request fails.
 pub(crate) fn can_undo(prefix: &[u8], position: Index, settings: &Settings) -> Option<bool> {
     let keys = RangeRead::prefix(settings.namespace.key(prefix)).at(position.prev());

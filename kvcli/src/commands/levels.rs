@@ -14,10 +14,11 @@ use crate::output::{document, say};
 #[derive(Serialize)]
 struct Level {
     level: u16,
-    /// The version of kvraft that introduced this level.
+    /// The version of kvraft that introduced the cluster's level, which says what operations and
+    /// formats it may use.
     since: String,
     pinned: Option<u16>,
-    /// The highest level that every responding member supports.
+    /// The highest level (version of operations and formats) that every responding member supports.
     supported: u16,
 }
 
@@ -44,7 +45,8 @@ pub(crate) fn run(command: &ClusterCommand, settings: &Settings) -> Result<(), F
     })
 }
 
-/// Returns the cluster's level as reported by the node with the highest applied index.
+/// Returns the cluster's level (the version of its operations and formats) as reported by the node
+/// with the highest applied index.
 fn level_of(overview: &Overview) -> Option<Level> {
     let statuses = || overview.rows.iter().filter_map(|row| row.status());
     let newest = statuses().max_by_key(|status| status.applied_index)?;

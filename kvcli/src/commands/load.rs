@@ -134,7 +134,7 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
 }
 
 /// Prints the `revert` command that undoes a load. It does so even without a terminal, because
-/// nothing else tells the user the position before the first write.
+/// nothing else tells the user the log position before the first write.
 fn offer_undo(first: Index, prefix: &[u8], settings: &Settings) -> Result<(), Failure> {
     if matches!(settings.mode, Mode::Json | Mode::Jsonl) {
         return Ok(());
@@ -170,8 +170,8 @@ struct Load<'a> {
     /// The lines that were read but not sent yet.
     queue: VecDeque<Line>,
     outcomes: LineOutcomes,
-    /// The fence against delayed writes of the load that this one resumes, until the first line is
-    /// acknowledged.
+    /// The first write of a resumed load, which makes the cluster refuse delayed writes of the
+    /// interrupted one. `None` once it is acknowledged, or if the load is not resumed.
     fence: Option<Fence>,
     /// The reason why no more lines will be read: `Ok` at the end of the input, or the error.
     end: Option<Result<(), Failure>>,
@@ -221,8 +221,8 @@ impl Load<'_> {
         }
     }
 
-    /// Sends as many lines as the window allows. A line waits while one with the same key is in
-    /// flight, and so do all lines after it.
+    /// Sends input lines as writes until `IN_FLIGHT_MAX` are in flight. A line waits while one with
+    /// the same key is in flight, and so do all lines after it.
     fn send(&mut self) {
         while (self.outcomes.in_flight.len() as u64) < IN_FLIGHT_MAX
             && self.fence.as_ref().is_none_or(|fence| fence.first.is_none())
@@ -344,16 +344,17 @@ struct LineOutcomes {
     keys_in_flight: BTreeSet<Vec<u8>>,
     acknowledged: u64,
     position: Option<u64>,
-    /// The position of the first write and the common prefix of all written keys, which an undo
+    /// The log position of the first write and the common prefix of all written keys, which an undo
     /// needs.
     written: Option<WrittenKeys>,
     failed: BTreeMap<u64, (Sent, ClerkError)>,
 }
 
-/// The extent of a load's acknowledged writes.
+/// The first log position and the common key prefix of a load's acknowledged writes, for the
+/// command that undoes it.
 #[derive(Debug)]
 struct WrittenKeys {
-    /// The position of the earliest write.
+    /// The log position of the earliest write.
     first: Index,
     /// The longest common prefix of the written keys.
     prefix: Vec<u8>,

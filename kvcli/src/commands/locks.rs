@@ -153,7 +153,7 @@ impl Holder<'_> {
     }
 
     /// Renews the lock when that is due, and warns of the first failure after each successful
-    /// renewal. `warned` is the expiry at the time of the last report.
+    /// renewal. `warned` is the lock's expiry time as of the last warning.
     fn renew(&mut self, warned: &mut Option<Duration>) {
         if let Err(error) = self.clerk.keep_alive(&mut self.lock, Duration::MAX)
             && warned.replace(self.lock.expires()) != Some(self.lock.expires())

@@ -24,7 +24,8 @@ struct Deleted {
     /// The number of matching keys, even with `--dry-run`.
     keys: u64,
     position: u64,
-    /// Whether the history has the deleted keys. Missing if that is not known.
+    /// Whether the key history has the deleted keys, so that `revert` can restore them. Missing if
+    /// that is not known.
     #[serde(skip_serializing_if = "Option::is_none")]
     revertible: Option<bool>,
 }

@@ -255,7 +255,8 @@ struct CheckDocument {
     value: Option<String>,
     value_b64: Option<String>,
     unchanged_since: Option<u64>,
-    /// The fencing token of the claim that must hold the lock which the key names.
+    /// The fencing token that a current holder of the lock must have. The check's key is the name
+    /// of the lock.
     locked_by: Option<u64>,
 }
 

@@ -307,8 +307,8 @@ fn change(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<(), Fail
     })
 }
 
-/// Applies a change to a user, and returns the position of the write. Such a change can safely be
-/// repeated, so an unknown outcome needs no resume token.
+/// Applies a change to a user, and returns the log position of the write. Such a change can safely
+/// be repeated, so an unknown outcome needs no resume token.
 fn apply(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failure> {
     let name = op.name();
     let what = match op {

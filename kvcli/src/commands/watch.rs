@@ -47,7 +47,7 @@ pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
     watched
 }
 
-/// Prints every event of a watch, or runs the `--exec` command for it. At the end it prints the
+/// Prints every event of a watch, or runs the `--exec` command for it. At the end it prints the log
 /// position to resume from.
 fn report(
     clerk: &mut Driver,

@@ -71,7 +71,7 @@ fn now_ns(start: Instant) -> u64 {
     u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Appends a value, and records the call for the checker.
+/// Appends a value, and records the call for the linearizability checker.
 fn append(clerk: &Clerk, client: usize, value: String, start: Instant) -> Op {
     let call = Call::Append { key: KEY.into(), value: value.clone().into() };
     let op = Op::new(client as u64, call, now_ns(start));

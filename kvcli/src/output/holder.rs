@@ -10,7 +10,8 @@ use crate::output::escape::escape;
 pub(crate) struct Holder {
     user: Option<String>,
     host: Option<String>,
-    /// The time since when the lease or claim has existed, in UTC by this machine's clock.
+    /// The time since when the lease, or the place in a lock's queue, has existed, in UTC by this
+    /// machine's clock.
     since: Option<String>,
 }
 

@@ -127,7 +127,7 @@ impl<'a> Item<'a> {
     }
 }
 
-/// A key with its value and full metadata, as read from the history.
+/// A key with its value and full metadata, as read from the key history.
 #[derive(Serialize)]
 pub(crate) struct Record<'a> {
     #[serde(flatten)]
@@ -237,7 +237,7 @@ impl<'a> Event<'a> {
     }
 }
 
-/// The position up to which a watch has reported all changes.
+/// The log position up to which a watch has reported all changes.
 #[derive(Serialize)]
 pub(crate) struct Watched {
     pub(crate) position: u64,
@@ -249,7 +249,7 @@ pub(crate) struct Warning<'a> {
     pub(crate) warning: &'a str,
 }
 
-/// The position of a stale read, and how old its data may be.
+/// The log position of a stale read, and how old its data may be.
 #[derive(Serialize)]
 pub(crate) struct Age {
     pub(crate) position: u64,
@@ -267,7 +267,7 @@ pub(crate) struct Dumped {
 #[derive(Serialize)]
 pub(crate) struct Loaded {
     pub(crate) lines: u64,
-    /// The position of the last write, or null if there was none.
+    /// The log position of the last write, or null if there was none.
     pub(crate) position: Option<u64>,
 }
 

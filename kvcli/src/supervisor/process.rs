@@ -89,7 +89,8 @@ fn run(arguments: &[OsString], signals: &Interrupts) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Opens an inherited pipe again, so that the command does not inherit it.
+/// Reopens the inherited pipe with descriptor `number` as close-on-exec, and closes the original,
+/// so that the supervised command does not inherit it.
 fn inherited(number: &OsStr, options: &mut OpenOptions) -> anyhow::Result<File> {
     let number: RawFd = number.to_string_lossy().parse()?;
     let path = format!("/proc/self/fd/{number}");

@@ -93,7 +93,7 @@ struct Shared {
     writes_left: usize,
 }
 
-/// The value of a key, with its version and the position of its last write.
+/// The value of a key, with its version and the log position of its last write.
 struct Stored {
     value: Vec<u8>,
     version: u64,
@@ -452,7 +452,7 @@ impl Shared {
         }
     }
 
-    /// Returns a part of a backup. Part 0 has the head, and each later part one key.
+    /// Returns a part of a backup. Part 0 has the backup's header, and each later part one key.
     fn backup_part(&mut self, part: u64) -> Reply {
         let Some(pages_left) = self.pages_left.checked_sub(1) else { return Reply::ScanLost };
         self.pages_left = pages_left;

@@ -64,8 +64,8 @@ struct Printer<W: Write> {
     unwritten: Option<io::Error>,
     seen_anything: bool,
     damage: Vec<String>,
-    /// The description of a bad batch that no intact batch has followed yet. At the end of the log
-    /// it is a torn write, which the next start cuts off.
+    /// The description of a damaged batch of log records that no intact batch has followed yet. At
+    /// the end of the log it is a torn write, which the next start cuts off.
     torn: Option<String>,
     /// An incomplete record of the snapshot's content.
     partial: Vec<u8>,

@@ -10,21 +10,25 @@ use raft::Index;
 
 use crate::exit::{Exit, Failure};
 
-/// The start of the year 2026 as Unix time. First positions are counted from this moment.
+/// The start of the year 2026 as Unix time. A restored or recovered cluster starts at the log
+/// position that equals the microseconds since then.
 const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 
-/// The highest first position. It leaves as many positions again below 2^53, where numbers in JSON
-/// stop being exact. The clock reaches it in 2168.
+/// The highest log position at which a restored or recovered cluster may start. It leaves as many
+/// positions again below 2^53, where numbers in JSON stop being exact. The clock reaches it in the
+/// year 2168.
 const POSITION_MAX: u64 = 1 << 52;
 
-/// The minimum gap between the last position of the old data and the first position of the new
-/// cluster. It equals one second of the clock.
+/// The minimum gap between the last log position of the old data and the first position of the
+/// cluster that is restored or recovered from it. First positions count microseconds, so this
+/// equals one second.
 const GAP_MIN: u64 = 1_000_000;
 
 /// By how much the clock of the machine that made a backup may be ahead.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
 
-/// Chooses the first position of a new cluster: `given` by `--position`, or else from the clock.
+/// Chooses the first log position of a new cluster: `given` by `--position`, or else from the
+/// clock.
 ///
 /// `last` is the last position of the old data, and `made` is the Unix time of its backup, or zero.
 /// Fails if `given` or the clock is out of range. May sleep for up to a second.
@@ -46,8 +50,9 @@ pub(crate) fn choose(given: Option<u64>, last: Index, made: Duration) -> Result<
     }
 }
 
-/// Returns the first position for the Unix time `now`, and how long the clock needs to reach it.
-/// Returns `None` if the clock must be wrong.
+/// Returns the log position at which a cluster that is restored at the Unix time `now` starts, and
+/// how long to wait until the clock, in microseconds since 2026, has reached that number. Returns
+/// `None` if the clock must be wrong.
 fn by_clock(now: Duration, last: Index, made: Duration) -> Option<(Index, Duration)> {
     let clock = u64::try_from(now.checked_sub(EPOCH)?.as_micros()).ok()?;
     let position = clock.max(last.0.checked_add(GAP_MIN)?);

@@ -19,7 +19,7 @@ use nix::unistd::geteuid;
 use crate::commands::init::{description, refuse_earlier_build};
 use crate::exit::{Exit, Failure, OrExit, say};
 
-/// How long the command waits for a node that was started just before.
+/// How long `kvnode found` waits for a node that is still starting to open its socket.
 const START_MAX: Duration = Duration::from_secs(10);
 const CONNECT_EVERY: Duration = Duration::from_millis(50);
 /// The beginning of the node's answer if it has founded the cluster.

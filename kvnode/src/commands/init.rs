@@ -111,8 +111,8 @@ pub(crate) fn create_disk(dir: &Path) -> Result<RealDisk, Failure> {
     RealDisk::create(dir).or_exit(Exit::Io, || format!("cannot create {}", dir.display()))
 }
 
-/// Initialises the directory with an identity and, for a first member, the first log entry. Returns
-/// false if another `init` was faster.
+/// Initialises the directory with an identity and, for a founding member of a new cluster, the
+/// first log entry. Returns false if another `init` was faster.
 pub(crate) fn write(
     dir: &Path,
     disk: &mut RealDisk,

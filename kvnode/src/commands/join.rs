@@ -19,8 +19,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// little later than the operator does.
 const LEARN_MAX: Duration = Duration::from_secs(1);
 
-/// Asks the members at these addresses until one gives an invitation. With TLS the certificate of
-/// each member must contain the name that is paired with its address.
+/// Asks the members at these addresses until one gives an invitation: the cluster id, node id and
+/// member list with which the node `name` joins. With TLS the certificate of each member must
+/// contain the name that is paired with its address.
 pub(crate) fn invitation(
     members: &[(Address, String)],
     name: &str,

@@ -200,8 +200,8 @@ pub(crate) fn only_member(
     })
 }
 
-/// Writes the first member of a new cluster that begins at `position`. The caller must hold the
-/// lock of the directory.
+/// Writes the recovered state to `dir`, as the data directory of the only member of a new cluster
+/// whose log begins at `position`. The caller must hold the lock of the directory.
 pub(crate) fn found(
     mut survivor: Survivor,
     position: Index,

@@ -141,8 +141,8 @@ pub(crate) fn serve(
 /// Why a node no longer runs.
 pub(crate) enum End {
     Stopped,
-    /// The node has never used its directory, and this member of a formed cluster has invited it to
-    /// join.
+    /// The node has never used its directory, and this member of an established cluster has invited
+    /// it to join.
     Invited(Inviter),
     /// The node has found damage in its files that only a restart can repair.
     Damaged(Failure),

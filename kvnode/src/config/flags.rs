@@ -509,8 +509,8 @@ fn is_on_command_line(name: &str) -> bool {
     })
 }
 
-/// Returns whether a flag or a variable of this process excludes this setting of the configuration
-/// file.
+/// Returns whether the configuration file's value for `flag` must be ignored, because a mutually
+/// exclusive option is set on the command line or in the environment.
 pub(crate) fn is_overridden(flag: &Arg) -> bool {
     let variable =
         |name: &str| std::env::var_os(format!("KVNODE_{}", name.to_uppercase().replace('-', "_")));
@@ -519,7 +519,8 @@ pub(crate) fn is_overridden(flag: &Arg) -> bool {
     })
 }
 
-/// Ignores the variables that are empty, or that a flag of this process excludes.
+/// Makes clap ignore the environment variables that are empty, or mutually exclusive with a flag on
+/// the command line.
 fn without_void_variables(command: clap::Command) -> clap::Command {
     command.mut_subcommands(without_void_variables).mut_args(|flag| {
         let value = flag.get_env().and_then(std::env::var_os);

@@ -43,7 +43,7 @@ pub(crate) fn bounds(given: Option<u64>) -> Limits {
 }
 
 /// Gives memory back to the system after the state has shrunk. By itself, the C library's allocator
-/// does that only for the end of its heap, where the newest changes of the history are.
+/// does that only for the end of its heap, where the newest changes of the key history are.
 #[derive(Default)]
 pub(crate) struct Releaser {
     /// The largest size of the state since the last release.

@@ -25,8 +25,8 @@ pub(crate) fn is_run_by_node() -> bool {
 }
 
 /// Re-executes this process with the environment of a systemd service, if the flags name the data
-/// directory or configuration file of one. The parser of the command line takes them only from the
-/// process.
+/// directory or configuration file of one. The parser of the command line reads variables only from
+/// the environment of its own process.
 pub(crate) fn enter(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure> {
     let is_given = flags.value_source("data_dir") != Some(ValueSource::DefaultValue);
     let path = flags.get_one::<PathBuf>("data_dir").filter(|_| is_given).or(file.path.as_ref());

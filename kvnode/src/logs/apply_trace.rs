@@ -37,7 +37,8 @@ use crate::exit::{Exit, Failure, OrExit};
 /// The number of buffered bytes at which the trace is flushed, so that a start that applies a whole
 /// log does not hold all its lines.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
-/// An upper bound for the length of a line, which limits the search for the last one.
+/// An upper bound for the length of a line of the trace file, in bytes, which limits how much is
+/// read to find its last line.
 const LINE_LEN_MAX: usize = 256;
 /// The start of every line, by which a torn line is told from foreign content.
 const BEGINNING: &str = "{\"index\":";
@@ -158,7 +159,7 @@ impl ApplyTrace {
     }
 }
 
-/// Returns the index of the last complete line, and the length of an incomplete one after it.
+/// Returns the log index in the last complete line, and the length of an incomplete one after it.
 /// Returns `None` if `tail`, the end of a file, shows that it is not a trace file.
 fn end_of(tail: &[u8], is_all: bool) -> Option<(Index, usize)> {
     let whole = tail.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);

@@ -42,7 +42,8 @@ pub(crate) struct AuditLog {
 
 /// An audit record whose lines wait for the writer thread.
 struct Unwritten {
-    /// The value that `written_len` has once the record is written.
+    /// The total number of bytes that the writer thread will have written once this record is in
+    /// the file.
     end: usize,
     since: Instant,
     _quota: Hold,
@@ -153,8 +154,9 @@ impl AuditLog {
         });
     }
 
-    /// Releases the quota held by the records that have been written. Returns whether the oldest
-    /// unwritten record has waited for `STALLED` or longer.
+    /// Forgets the audit records that have reached the file, so that they no longer count against
+    /// their users' quotas. Returns whether the oldest unwritten record has waited for `STALLED` or
+    /// longer.
     pub(crate) fn release_written(&mut self, now: Instant) -> bool {
         let written_len = self.shared.written_len.load(Ordering::Relaxed);
         while self.unwritten.pop_front_if(|record| record.end <= written_len).is_some() {}

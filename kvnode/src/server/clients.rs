@@ -23,7 +23,7 @@ use super::network::client_id;
 use super::stream::StreamEnd;
 
 impl Server {
-    /// Reads requests of a client, within its limits.
+    /// Reads requests of a client, up to its limits on requests in flight and on unsent replies.
     pub(crate) fn serve_client(
         &mut self,
         key: ConnectionKey,
@@ -117,7 +117,8 @@ impl Server {
         if paused { status.map(|_| ReadStatus::Drained) } else { status }
     }
 
-    /// Tells the node which waiting clients have output capacity for replies again.
+    /// Tells the node which clients can take more replies again, after too many unsent bytes had
+    /// held theirs back.
     pub(crate) fn resume_replies(&mut self) {
         let Server { node, network, .. } = self;
         network.clients_with_capacity(|key| node.client_drained(client_id(key)));
@@ -153,8 +154,9 @@ impl Server {
         }
     }
 
-    /// Closes the connections with the oldest incomplete requests of a user who is over the input
-    /// quota. It frees a quarter of the limit, so that the next request causes no further search.
+    /// Closes the connections with the oldest incomplete requests of a user who is over the quota
+    /// of memory for such requests. It frees a quarter of the limit, so that the next request
+    /// causes no further search.
     fn close_incomplete_requests(&mut self, account: &Account, now: Instant) {
         let mut unfinished: Vec<(Instant, ConnectionKey)> = self
             .network

@@ -90,7 +90,8 @@ pub(crate) struct Client {
     pub(crate) output: Hold,
     /// The memory of an incomplete request, charged against the user's quota.
     pub(crate) input: Hold,
-    /// Whether reading is deferred because the client's user has had its share of the turn.
+    /// Whether reading is deferred because the client's user has used up its share of the work in
+    /// this event-loop turn.
     pub(crate) is_deferred: bool,
     /// The state of the current HTTP request, or `None` for a client of the native protocol.
     pub(crate) http: Option<Box<Exchange>>,
@@ -123,8 +124,8 @@ impl Client {
         &self.slot.account
     }
 
-    /// Charges this connection and its buffers to `account` from now on. Fails if that user already
-    /// has its share of `clients_max` connections.
+    /// Charges this connection and its buffers to the quotas of the user behind `account` from now
+    /// on. Fails if that user already has its share of `clients_max` connections.
     pub(crate) fn move_to(
         &mut self,
         account: &Rc<Account>,
@@ -170,12 +171,15 @@ pub(crate) struct Connection {
     /// The listener that accepted the connection, or `None` if this node dialled it.
     pub(crate) accepted_by: Option<ListenerKind>,
     pub(crate) state: ConnectionState,
-    /// The slot that an accepted connection holds until the other side has identified itself.
+    /// The connection's place in the per-address limit on unidentified connections, which it holds
+    /// until the other side has identified itself.
     pub(crate) greeting_slot: Option<GreetingSlot>,
-    /// The memory that this connection contributes to `Network::unauthenticated_bytes`.
+    /// The memory that this connection counts towards the limit for all unauthenticated TLS
+    /// connections, in bytes.
     pub(crate) unauthenticated_bytes: usize,
     pub(crate) token_check: TokenCheck,
-    /// A client's greeting that is kept while the node catches up to check its token.
+    /// A client's greeting that is kept while the node catches up with the leader to check the
+    /// client's access token.
     pub(crate) hello: Option<Box<wire::Hello>>,
     /// Whether the connection is in the queue of connections to read.
     pub(crate) queued: bool,
@@ -192,7 +196,7 @@ pub(crate) enum CloseReason {
     Refuse(Refused),
     /// The peer refused us.
     RefusedByPeer(Refused, Option<Refuser>),
-    /// Our link timed out.
+    /// A connection that this node dialled to a peer has timed out.
     Link(Disconnect),
     Idle,
 }
@@ -367,8 +371,8 @@ impl Connection {
         }
     }
 
-    /// Tells a peer once per `interval` that its long frame is still arriving. Returns whether it
-    /// did.
+    /// Tells a peer once per `interval` that a long frame from it is still arriving, so that the
+    /// peer does not time out. Returns whether it did.
     pub(crate) fn report_progress(&mut self, interval: Duration, now: Instant) -> bool {
         let ConnectionState::Peer { progress_sent, .. } = &mut self.state else { return false };
         if self.stream.input.pending_len() == 0 || now.duration_since(*progress_sent) < interval {
@@ -402,9 +406,9 @@ impl Connection {
         Ok(if self.stream.readable { ReadStatus::More } else { ReadStatus::Drained })
     }
 
-    /// Passes each frame to `each`, with a time at which it had been received, until nothing is
-    /// left, `each` breaks, or the connection has had its share of the turn. Adds the bytes read to
-    /// `count`.
+    /// Reads the socket and passes each frame to `each`, with a time by which it had arrived. Stops
+    /// when nothing is left, `each` breaks, or the connection reaches its byte limit for one
+    /// event-loop turn. Adds the bytes read to `count`.
     pub(crate) fn read(
         &mut self,
         count: &mut u64,

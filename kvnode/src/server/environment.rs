@@ -14,8 +14,8 @@ use super::slow_turns::{Step, Turn};
 use crate::exit::Failure;
 
 impl Server {
-    /// Waits for events, then runs one turn. Returns the signal that stops the node, if there was
-    /// one.
+    /// Waits for events, then runs one event-loop turn. Returns the signal that stops the node, if
+    /// there was one.
     pub(crate) fn turn(&mut self, events: &mut Events) -> Result<Option<Signal>, Failure> {
         self.take_events(events, self.until_next_turn(Instant::now()))?;
         let mut sockets = Sockets::new(self, events);
@@ -34,7 +34,8 @@ impl Server {
     }
 }
 
-/// The `Environment` of one turn, which runs its steps on the server's real sockets.
+/// The implementation of `Environment` with which one event-loop turn does its I/O on the server's
+/// real sockets.
 struct Sockets<'a> {
     server: &'a mut Server,
     events: &'a mut Events,

@@ -16,8 +16,9 @@ use super::connection::ListenerKind;
 use crate::exit::Failure;
 
 impl Server {
-    /// Reads requests while writes keep arriving. If the batch is then smaller than the last one,
-    /// waits for more: for half the time of the last sync at most.
+    /// Reads further requests while writes keep arriving, so that one sync of the log covers a
+    /// larger batch. If the batch is then smaller than the last one, waits for more: for half the
+    /// time of the last sync at most.
     pub(crate) fn gather(&mut self, events: &mut Events, now: Instant) -> Result<(), Failure> {
         let Some(wait_us) =
             self.node.gather_us().filter(|_| self.node.raft().log().unsaved_bytes() > 0)
@@ -55,8 +56,8 @@ impl Server {
         Ok(())
     }
 
-    /// Returns whether this turn may take more request bytes, and has had the time for every ready
-    /// client.
+    /// Returns whether this event-loop turn is below its limit of request bytes, and no client
+    /// connection is still queued for service.
     fn may_read_more(&mut self) -> bool {
         !self.is_turn_full() && self.network.queues(ListenerKind::Client).is_empty()
     }

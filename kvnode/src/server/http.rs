@@ -35,7 +35,8 @@ use super::connection::{
 use super::limits::TURN_CONNECTION_BYTES_MAX;
 use super::network::client_id;
 
-/// The units of work charged to a client for one request of `/metrics`.
+/// The cost of one request of `/metrics`, in the units by which the node shares its work fairly
+/// among users.
 const SCRAPE_WORK: usize = 256 * REQUEST_WORK;
 
 /// The action with which the server handles an HTTP request.

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use super::connection::ConnectionKey;
 
-/// The idle connections found by the last search, longest idle last.
+/// The idle connections found by the last search of a listener's connections, longest idle last.
 #[derive(Default)]
 pub(crate) struct IdleConnections {
     found: Vec<(Instant, ConnectionKey)>,

@@ -4,25 +4,27 @@ use std::time::Duration;
 
 use wire::limits::{READ_BUFFER_LEN, VALUE_LEN_MAX};
 
-/// The limit of request bytes read in one turn. They become one batch and one sync, and all clients
-/// wait for it. With 4 MiB, three nodes on one busy disk can sync for longer than an election
-/// timeout.
+/// The limit of request bytes read in one event-loop turn. They become one batch and one sync, and
+/// all clients wait for it. With 4 MiB, three nodes on one busy disk can sync for longer than an
+/// election timeout.
 pub(crate) const TURN_REQUEST_BYTES_MAX: usize = 1 << 20;
 
-/// The request bytes per turn after which not even small requests are read. Between the two limits
-/// requests that fit into a first read are still taken, so that a get does not wait behind many
-/// large puts.
+/// The request bytes per event-loop turn after which not even small requests are read. Between
+/// `TURN_REQUEST_BYTES_MAX` and this limit, requests that fit into a first read are still taken, so
+/// that a get does not wait behind many large puts.
 pub(crate) const TURN_SMALL_BYTES_MAX: usize = 4 << 20;
 
-/// The number of buffered bytes from which pipelined requests wait for a turn that is not full.
-/// Otherwise it would get one request per turn, and each reply would cost a system call.
+/// The number of buffered request bytes from which a pipelining client is not read until an
+/// event-loop turn is below its byte limit. Otherwise one request would be taken per turn, and each
+/// reply would cost a system call.
 pub(crate) const LONG_PIPELINE_BYTES_MIN: usize = 1 << 10;
 
-/// The duration after which a turn polls again before it reads clients. A poll takes about a
-/// microsecond.
+/// The duration after which an event-loop turn polls again before it reads clients. A poll takes
+/// about a microsecond.
 pub(crate) const POLL_AGAIN_AFTER: Duration = Duration::from_micros(30);
 
-/// The limit of bytes read from one connection in one turn, so that none delays the others.
+/// The limit of bytes read from one connection in one event-loop turn, so that none delays the
+/// others.
 pub(crate) const TURN_CONNECTION_BYTES_MAX: usize = 1 << 20;
 
 /// The limit of passes over the peers' connections after a stall, such as a slow sync, before the
@@ -33,7 +35,8 @@ pub(crate) const GAP_PASSES_MAX: u32 = 32;
 /// The limit of events taken from one poll. After a full one the next poll follows at once.
 pub(crate) const POLL_EVENTS_MAX: usize = 1024;
 
-/// The limit of consecutive full polls, so that a flood of events cannot hold up a turn.
+/// The limit of consecutive polls that return the maximum number of events, so that a flood of
+/// events cannot hold up an event-loop turn.
 pub(crate) const TURN_POLLS_MAX: usize = 16;
 
 /// The limit of requests of one connection in progress; the rest waits in the socket. Equal to the
@@ -51,8 +54,8 @@ pub(crate) fn clients_output_bytes_max(memory: Option<u64>) -> usize {
     share(memory, 16, 64 << 20)
 }
 
-/// The maximum length of a small reply. Replies up to this length are made even above the limit for
-/// all clients, if the client itself has no more than this unsent.
+/// The maximum length of a small reply. Replies up to this length are made even above the limit on
+/// unsent bytes of all clients, if the client itself has no more than this unsent.
 pub(crate) const CLIENT_SMALL_REPLY_LEN: usize = 16 << 10;
 
 /// How long a client may read none of its replies before it is disconnected.
@@ -71,7 +74,8 @@ pub(crate) fn clients_input_bytes_max(memory: Option<u64>) -> usize {
     share(memory, 8, 256 << 20)
 }
 
-/// Returns a fraction of the memory, at most `max`.
+/// Returns `memory` divided by `parts`, but at most `max` bytes. Returns `max` if the memory is
+/// unknown.
 fn share(memory: Option<u64>, parts: u64, max: usize) -> usize {
     memory
         .and_then(|memory| usize::try_from(memory / parts).ok())
@@ -135,12 +139,12 @@ pub(crate) const UNACKNOWLEDGED_MS_MAX: u32 = 120_000;
 const CLIENTS_MAX: usize = 16_384;
 
 /// File descriptors that clients cannot take. Half are for connections accepted from peers: 31
-/// peers need 93, and more while they reconnect. The other half is for our own links, as many, and
-/// for files: a node that cannot open its next log file stops.
+/// peers need 93, and more while they reconnect. The other half is for as many connections that
+/// this node dials, and for files: a node that cannot open its next log file stops.
 const DESCRIPTORS_RESERVED: usize = 256;
 
 /// The limit of open files below which a node logs a warning at its start. A quarter of them is
-/// left for files and links, which need some 30 with a few peers.
+/// left for files and outgoing connections, which need some 30 with a few peers.
 pub(crate) const DESCRIPTORS_MIN: u64 = 128;
 
 /// Returns the limit of clients, given the process's limit of open files.

@@ -21,8 +21,9 @@ use super::connection::{CloseReason, ConnectionKey};
 /// timeout applies if that is longer.
 const FIRST_GREETING_MIN: Duration = Duration::from_secs(2);
 
-/// The minimum interval between two checks of the links' timers, just below the shortest tick. A
-/// busy node has several turns per millisecond, and no timer needs that precision.
+/// The minimum interval between two checks of the timers for dialling and pinging peers, just below
+/// the shortest tick. A busy node has several event-loop turns per millisecond, and no timer needs
+/// that precision.
 const POLL_INTERVAL_MIN: Duration = Duration::from_micros(900);
 
 pub(crate) struct Links {
@@ -30,7 +31,8 @@ pub(crate) struct Links {
     peers: BTreeMap<NodeId, Peer>,
     names: Names<SocketAddr>,
     random: fastrand::Rng,
-    /// When the links' timers were last checked. `None` forces a check, since a dial may be due.
+    /// When the timers for dialling and pinging peers were last checked. `None` forces a check,
+    /// since a dial may be due.
     polled: Option<Instant>,
 }
 
@@ -38,7 +40,7 @@ struct Peer {
     name: String,
     address: Address,
     links: PeerLinks,
-    /// The connection of each link, indexed by `Purpose::number`.
+    /// The outgoing connection to this peer for each kind of traffic, indexed by `Purpose::number`.
     slots: [Slot; 3],
     reachability: Reachability,
     /// Whether to dial the peer without TLS, because it dialled us that way or refused TLS. Matters
@@ -48,7 +50,7 @@ struct Peer {
     logged_error: Option<String>,
 }
 
-/// The connection of a link.
+/// The current outgoing connection to a peer for one kind of traffic, if there is one.
 #[derive(Default)]
 struct Slot {
     key: Option<ConnectionKey>,
@@ -301,7 +303,8 @@ impl Links {
         event
     }
 
-    /// Logs a peer as unreachable if its control link has timed out (`ConnectionAction::Close`).
+    /// Logs a peer as unreachable if the connection for control messages to it has timed out
+    /// (`ConnectionAction::Close`).
     pub(crate) fn timed_out(
         &mut self,
         peer: NodeId,
@@ -345,7 +348,8 @@ impl Links {
 }
 
 impl Peer {
-    /// Logs once that the control link is down. A refusal is logged elsewhere, with its reason.
+    /// Logs once that the connection for control messages to this peer is down. A refusal is logged
+    /// elsewhere, with its reason.
     fn log_unreachable(
         &mut self,
         reason: &CloseReason,

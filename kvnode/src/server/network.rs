@@ -41,7 +41,8 @@ pub(crate) struct Network {
     pub(crate) clients_input_max: usize,
     /// Clients with replies that wait for output capacity, oldest first.
     awaiting_capacity: VecDeque<ConnectionKey>,
-    /// Clients that are not read because their user has had its share of the turn, by account.
+    /// The clients that are not read because their user has used up its share of the work in this
+    /// event-loop turn, by the id of the user's quota record (`Account`).
     deferred: BTreeMap<u64, Deferred>,
     /// HTTP requests that are made again at the next tick.
     pub(crate) retries: Vec<ConnectionKey>,
@@ -51,17 +52,19 @@ pub(crate) struct Network {
     pub(crate) unauthenticated_bytes: usize,
     peer_queues: WorkQueues,
     client_queues: WorkQueues,
-    /// How long one step of a turn may work for clients.
+    /// The time limit for each phase of an event-loop turn that serves clients, such as reading or
+    /// flushing their connections.
     pub(crate) slice: Duration,
     /// The read buffer shared by all connections that have no incomplete frame.
     read_buffer: Vec<u8>,
-    /// The outgoing connection for each peer and purpose, once its greeting is answered.
+    /// The outgoing connection for each peer and kind of traffic, once its greeting is answered.
     routes: BTreeMap<(NodeId, Purpose), ConnectionKey>,
     /// Where peers serve HTTP.
     pub(crate) http_addrs: BTreeMap<NodeId, String>,
-    /// The incoming connection for each peer and purpose.
+    /// The incoming connection for each peer and kind of traffic.
     pub(crate) accepted: BTreeMap<(NodeId, Purpose), ConnectionKey>,
-    /// Links whose output buffer was too full for a message.
+    /// The connections, by peer and kind of traffic, whose output buffer was too full for a
+    /// message.
     pub(crate) overflowed: BTreeSet<(NodeId, Purpose)>,
     /// Bytes to and from peers since the node last counted them.
     pub(crate) peer_bytes: u64,
@@ -79,7 +82,8 @@ pub(crate) struct Traffic {
     pub(crate) sent_bytes: u64,
 }
 
-/// The connections of one user that are not read until the user has an allowance of work again.
+/// The connections of one user that are not read for now, because the user has used up its fair
+/// share of the node's work.
 struct Deferred {
     account: Rc<Account>,
     keys: Vec<ConnectionKey>,
@@ -304,7 +308,8 @@ impl Network {
         }
     }
 
-    /// Stops reading from a client until its user has an allowance of work again.
+    /// Stops reading from a client whose user has used up its fair share of the node's work, until
+    /// that share is replenished.
     pub(crate) fn defer(&mut self, key: ConnectionKey) {
         if let Some(client) = self.client(key)
             && !std::mem::replace(&mut client.is_deferred, true)
@@ -318,8 +323,8 @@ impl Network {
         }
     }
 
-    /// Queues the deferred clients whose users have an allowance of work again. Call it after each
-    /// turn.
+    /// Queues the clients for reading again whose users had used up their fair share of the node's
+    /// work, and may now continue. Call it after each event-loop turn.
     pub(crate) fn resume_deferred(&mut self) {
         let due: Vec<_> = self
             .deferred
@@ -383,7 +388,8 @@ impl Network {
         );
     }
 
-    /// Calls `notify` for each waiting client that has output capacity for replies again.
+    /// Calls `notify` for each client that can take more replies again, after too many unsent bytes
+    /// had held them back.
     pub(crate) fn clients_with_capacity(&mut self, mut notify: impl FnMut(ConnectionKey)) {
         for _ in 0..self.awaiting_capacity.len() {
             let Some(key) = self.awaiting_capacity.pop_front() else { return };

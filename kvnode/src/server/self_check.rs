@@ -16,19 +16,22 @@ use crate::commands::run::own_program;
 use crate::config::flags::{Tuning, unknown_variables};
 use crate::config::service::{RUN_BY_NODE, variables};
 
-/// The interval between two checks while no watched file changes. Also the time that a check may
-/// take.
+/// The interval between two checks that the node could restart with its configuration, while no
+/// watched file changes. Also the time that a check may take.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// The pause after a failed check. The operator may correct a file that is not watched.
+/// The pause after a failed check of the node's configuration. The operator may correct a file that
+/// is not watched.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct SelfCheck {
     /// The configuration and certificate files that are watched. A change causes a check at once.
     watched: Vec<PathBuf>,
     versions: Vec<Option<FileVersion>>,
-    /// The variables that the environment file had at the start. It may have lost them since.
+    /// The variables that the systemd service's environment file had when the node started. The
+    /// file may have changed since.
     from_file: Vec<(String, String)>,
-    /// The warnings that last as long as this process.
+    /// The warnings about the node's settings, such as unknown variables, that last as long as this
+    /// process.
     warnings: Vec<String>,
     key: Option<PathBuf>,
     child: Option<Child>,
@@ -44,8 +47,9 @@ struct FileVersion {
 }
 
 impl SelfCheck {
-    /// Prepares the periodic check. Returns `None` if the start cannot be repeated, because it was
-    /// not `kvnode run`, or has read a pipe.
+    /// Prepares the periodic check that the node could restart with its configuration. Returns
+    /// `None` if the node was not started by `kvnode run`, or has read settings or certificates
+    /// from a pipe.
     pub(crate) fn new(dir: &Path, tuning: &Tuning, descriptors: u64) -> Option<SelfCheck> {
         let mut watched = tuning.config_files.clone()?;
         let tls = tuning.tls.files().ok()?;
@@ -73,8 +77,8 @@ impl SelfCheck {
         })
     }
 
-    /// Stores the result of a finished check in `node`, and starts the next check when it is due.
-    /// Call it once a second.
+    /// Stores the result of a finished check of the configuration in `node`, and starts the next
+    /// check when it is due. Call it once a second.
     pub(super) fn poll(&mut self, node: &mut Node, now: Instant) {
         let exposed_key = self.key.as_deref().and_then(tls::exposed_key);
         node.process.warnings = [&self.warnings, exposed_key.as_slice()].concat().join("; ");
@@ -113,8 +117,8 @@ impl SelfCheck {
         child.ok()
     }
 
-    /// Returns the first error of a check that has ended by itself, or an empty text if it has
-    /// passed.
+    /// Returns the first error of a `kvnode config check` process that has ended by itself, or an
+    /// empty text if it has passed.
     fn take_outcome(&mut self) -> Option<String> {
         let ended = self.child.take_if(|child| !matches!(child.try_wait(), Ok(None)))?;
         let output = ended.wait_with_output().ok()?;

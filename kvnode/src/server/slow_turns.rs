@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use strum::{EnumCount, VariantNames};
 
-/// The number of slowest turns that are kept.
+/// The number of slowest event-loop turns that are kept.
 const KEPT_MAX: usize = 3;
-/// How long a slow turn is kept. It is longer than the usual interval between two scrapes.
+/// How long a slow event-loop turn is kept. It is longer than the usual interval between two
+/// scrapes.
 const AGE_MAX: Duration = Duration::from_secs(120);
 
-/// A step of a turn. Its name is a label of the metric `slow_turn_seconds`.
+/// A step of an event-loop turn. Its name is a label of the metric `slow_turn_seconds`.
 #[derive(Clone, Copy, EnumCount, VariantNames)]
 #[strum(serialize_all = "lowercase")]
 pub(crate) enum Step {
@@ -21,7 +22,7 @@ pub(crate) enum Step {
     Clients,
     /// Syncs of the log.
     Sync,
-    /// The rest of `drive`: writing the log, applying entries, snapshots.
+    /// The node's own work other than syncs: writing the log, applying entries, snapshots.
     Apply,
     /// Sending, closing and dialling.
     Send,
@@ -29,16 +30,16 @@ pub(crate) enum Step {
     Files,
 }
 
-/// The duration of one step in one of the slowest turns.
+/// The duration of one step in one of the slowest event-loop turns.
 pub(crate) struct StepTime {
-    /// The rank of the turn, where 1 is the slowest.
+    /// The rank of the event-loop turn, where 1 is the slowest.
     pub(crate) rank: usize,
     pub(crate) name: &'static str,
     pub(crate) time: Duration,
 }
 
 pub(crate) struct Turn {
-    /// The end of the last step.
+    /// The time at which the previous step of this event-loop turn ended.
     at: Instant,
     /// The time spent in each step, indexed by `Step`.
     times: [Duration; Step::COUNT],
@@ -65,7 +66,7 @@ impl Turn {
     }
 }
 
-/// The slowest recent turns, slowest first.
+/// The slowest recent event-loop turns, slowest first.
 #[derive(Default)]
 pub(crate) struct SlowTurns(Vec<Turn>);
 
@@ -79,7 +80,7 @@ impl SlowTurns {
         }
     }
 
-    /// Returns the duration of each step of each kept turn.
+    /// Returns the duration of each step of each kept event-loop turn.
     pub(crate) fn steps(&self) -> impl Iterator<Item = StepTime> {
         self.0.iter().zip(1..).flat_map(|(turn, rank)| {
             Step::VARIANTS.iter().zip(turn.times).map(move |(name, time)| StepTime {

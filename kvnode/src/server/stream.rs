@@ -20,7 +20,7 @@ pub(crate) struct Stream {
     /// Whether the remote has closed its side. Read until end of file: a short read does not mean
     /// that the socket is empty.
     pub(crate) read_closed: bool,
-    /// A time at which all bytes of `input` had been received.
+    /// The time of the last read from the socket, by which all bytes of `input` had arrived.
     pub(crate) received: Instant,
 }
 
@@ -93,7 +93,7 @@ impl Stream {
         }
     }
 
-    /// Sizes the buffers of a connection between two nodes.
+    /// Lets a connection between two nodes keep larger buffers if it carries log entries.
     pub(crate) fn size_for(&mut self, purpose: Purpose) {
         if purpose == Purpose::Entries {
             self.input.set_kept_len(ENTRIES_KEPT_LEN);
@@ -131,7 +131,7 @@ impl Stream {
     }
 }
 
-/// Unsent output. One write per turn sends many replies.
+/// Unsent output. One write per event-loop turn sends many replies.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
     bytes: Vec<u8>,

@@ -137,8 +137,8 @@ fn many_busy_clients_delay_neither_peers_nor_new_clients() {
 
 const FULL: usize = limits::TURN_REQUEST_BYTES_MAX;
 
-/// Reads the clients in a turn that has taken `request_bytes` already. The node is not driven, so
-/// it answers nothing.
+/// Reads the clients in an event-loop turn that has taken `request_bytes` already. The node is not
+/// driven, so it answers nothing.
 fn read_clients(server: &mut Server, request_bytes: usize) {
     server.take_events(&mut Events::with_capacity(POLL_EVENTS_MAX), Duration::ZERO).unwrap();
     server.accept(Instant::now());

@@ -27,7 +27,7 @@ fn refresh(script: &mut Script, leader: u64, members: [u64; 3]) {
     }
 }
 
-/// Answers the only request, and returns the node that got it.
+/// Answers the only pending request, and returns the node that got it.
 fn serve(script: &mut Script) -> String {
     let seen = script.take();
     script.reply(&seen, &written(12));

@@ -4,7 +4,8 @@ use super::*;
 
 const SECOND: u64 = 1_000 * MS;
 
-/// How long all nodes take for each step. n1 leads, and the others forward.
+/// How long all nodes take to accept a connection, to greet and to reply. n1 leads, and the others
+/// forward.
 #[derive(Clone, Copy, Debug)]
 struct Delays {
     connect_us: u64,

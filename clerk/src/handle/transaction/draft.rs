@@ -24,7 +24,7 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// Returns the value of a key that this run has written or read.
+    /// Returns the value of a key that this attempt of the transaction has written or read.
     pub(super) fn known(&self, key: &[u8]) -> Option<Option<Vec<u8>>> {
         self.written
             .get(key)
@@ -49,7 +49,7 @@ impl Draft {
         (self.leases.is_empty() && self.required.is_empty()).then_some(self.written)
     }
 
-    /// Checks whether the keys of a read-only transaction are all unchanged at one position.
+    /// Checks whether the keys of a read-only transaction are all unchanged at one log position.
     /// Returns `None` if the transaction must go through the log instead.
     pub(super) async fn verify<F: Future<Output = Result<Versions, ClerkError>>>(
         &self,
@@ -73,8 +73,8 @@ impl Draft {
         })))
     }
 
-    /// Returns a transaction that checks the locks, then that the keys read are unchanged, and
-    /// makes the writes.
+    /// Builds the transaction to commit: it makes the writes if the required locks are still held
+    /// and the keys that were read are unchanged.
     pub(super) fn checked(&self) -> TxnBuilder {
         let mut transaction = TxnBuilder::default();
         for fence in &self.required {
@@ -94,8 +94,8 @@ impl Draft {
         transaction
     }
 
-    /// Returns whether the transaction from `checked` has committed. If not, a key has changed, and
-    /// another run may succeed.
+    /// Returns whether the outcome `written` shows that the transaction has committed. If not, a
+    /// key that it read has changed, and another attempt may succeed.
     pub(super) fn is_committed(&self, written: Written) -> Result<bool, ClerkError> {
         match written.outcome {
             WriteOutcome::CheckFailed { check, .. } if usize::from(check) < self.required.len() => {

@@ -16,25 +16,28 @@ use crate::resume_token::ResumeToken;
 use crate::timeout::Timeout;
 use crate::transport::Transport;
 
-/// The number of requests in flight on one lane before the next lane is used.
+/// The number of requests in flight on one lane (a session with its own connections) before the
+/// next lane is used.
 const REQUESTS_MAX: usize = 64;
-/// The most lanes for plain requests, and again for pages. Further requests queue.
+/// The maximum number of lanes (sessions with their own connections) for each class of requests
+/// other than renewals. Further requests queue.
 const LANES_MAX: usize = 8;
-/// The most lanes for renewals. They get more, because a lease may expire while its renewal queues.
+/// The maximum number of lanes (sessions with their own connections) for renewals of locks and
+/// leases. They get more, because a lease may expire while its renewal queues.
 const UPKEEP_LANES_MAX: usize = 32;
-/// The number of low bits of a connection id that count within a lane. The high bits are the lane's
-/// number.
+/// The number of low bits of a connection id that count within a lane (a session with its own
+/// connections). The high bits are the lane's number.
 const CONNECTION_BITS: u32 = 40;
 
-/// The class of requests that a lane carries.
+/// The class of requests that a lane (a session with its own connections) carries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     Plain,
-    /// Reads pages, which may be long, and must not hold up writes.
+    /// Reads of pages, as in a scan, whose replies may be long and must not hold up writes.
     Pages,
     /// Acquires, renews or releases a lock or lease.
     Upkeep,
-    /// Watches and waits for locks, which a node may leave unanswered for seconds.
+    /// Long polls for changes of keys or for a lock, which a node may leave unanswered for seconds.
     Waiting,
 }
 
@@ -44,8 +47,8 @@ pub(super) struct Lanes<T> {
     pub(super) transport: Transport,
     endpoints: Vec<String>,
     pub(super) options: Options,
-    /// The kind of each lane, indexed like the clients of the transport. The first core has no kind
-    /// before the first request.
+    /// The class of requests that each lane (a session with its own connections) carries, by lane
+    /// number. It is empty before the first request.
     kinds: Vec<Kind>,
     in_flight: BTreeMap<(usize, RequestNumber), T>,
 }
@@ -88,8 +91,8 @@ impl<T> Lanes<T> {
         self.in_flight.insert((lane, number), caller);
     }
 
-    /// Returns a lane of this kind with free capacity, adding one if the limit allows, or else the
-    /// least loaded.
+    /// Returns the number of a lane (a session with its own connections) of this kind with free
+    /// capacity, adding one if the limit allows, or else the least loaded.
     fn choose(&mut self, kind: Kind) -> usize {
         let lanes = || (0..self.kinds.len()).filter(|lane| self.kinds[*lane] == kind);
         let load = |lane: &usize| self.transport.core(*lane).requests_in_flight();

@@ -78,7 +78,7 @@ struct BenchRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
     Put,
-    /// Writes an empty value, to be appended to.
+    /// Writes an empty value, which prepares a key for a benchmark of appends.
     Empty,
     Append,
     Get,

@@ -108,7 +108,8 @@ impl Meter {
         }
     }
 
-    /// Ends the current gap without progress at `now_us`, and starts the next one.
+    /// Records progress at `now_us`, and updates the longest time that the benchmark has gone
+    /// without any.
     pub(super) fn end_gap(&mut self, now_us: u64) {
         self.longest_gap_us = self.longest_gap_us.max(now_us.saturating_sub(self.last_us));
         self.last_us = now_us;

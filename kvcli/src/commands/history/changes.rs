@@ -59,8 +59,8 @@ pub(crate) fn run(args: &HistoryArgs, settings: &Settings) -> Result<(), Failure
     Err(Failure::No(format!("{what} since position {oldest}: {}", escape(name.as_bytes()))))
 }
 
-/// Prints the changes of these keys up to the present. Returns the position after which none is
-/// missing.
+/// Prints the changes of these keys up to the present. Returns the log position after which the
+/// printed changes are complete.
 fn print(
     keys: RangeRead,
     printer: &mut Printer<'_>,
@@ -116,7 +116,7 @@ fn print(
     }
 }
 
-/// A change of a key, or its state at the beginning of the history.
+/// A change of a key, or its state at the beginning of the key history.
 struct Row {
     position: Index,
     wall_ms: Option<u64>,
@@ -158,7 +158,7 @@ struct Printer<'a> {
     out: &'a mut dyn Write,
     mode: Mode,
     is_prefix: bool,
-    /// The position of the first row.
+    /// The log position of the first change that is printed.
     first: Option<Index>,
     table: Vec<Vec<String>>,
 }

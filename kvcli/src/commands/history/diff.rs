@@ -52,7 +52,7 @@ pub(crate) fn run(args: DiffArgs, settings: &Settings) -> Result<(), Failure> {
     Ok(output::summary(&mut io::stderr(), settings.mode, &summary)?)
 }
 
-/// A value for each of the two states that are compared.
+/// A value for each of the two states of the store that `diff` or `revert` compares.
 pub(super) struct Sides<T> {
     pub(super) before: T,
     pub(super) after: T,

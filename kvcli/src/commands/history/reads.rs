@@ -22,8 +22,8 @@ pub(crate) fn ask<T: FromAnswer>(
     client::run(&mut *clerk(settings)?, request, settings).map_err(explain)
 }
 
-/// Adjusts an error for a read of the history: removes the resume command, and adds advice if the
-/// position is no longer kept.
+/// Adjusts an error for a read of the key history: removes the resume command, and adds advice if
+/// the log position is no longer kept.
 pub(crate) fn explain(mut failure: Failure) -> Failure {
     if let Failure::Clerk { finish, .. } | Failure::Interrupted { finish, .. } = &mut failure {
         *finish = None;
@@ -49,7 +49,7 @@ pub(super) fn page(
     Ok(page)
 }
 
-/// Asks the cluster at which position it would serve `read`, for example to resolve an age.
+/// Asks the cluster at which log position it would serve `read`, for example to resolve an age.
 pub(super) fn position_of(
     read: RangeRead,
     stale: bool,
@@ -58,7 +58,7 @@ pub(super) fn position_of(
     Ok(page(RangeRead { limit: Some(0), ..read }, stale, settings)?.position)
 }
 
-/// A cursor over the records of a range at one position, with one page in memory.
+/// A cursor over the records of a range at one log position, with one page in memory.
 pub(super) struct Records<'a> {
     pub(super) position: Index,
     page: std::vec::IntoIter<KeyRecord>,
@@ -90,7 +90,7 @@ impl<'a> Records<'a> {
 }
 
 /// Runs `kvcli get --at`, which prints keys as they were in the past. Fails if a key did not exist
-/// then, or if the position is no longer kept.
+/// then, or if the log position is no longer kept.
 pub(crate) fn get(
     keys: &[OsString],
     at: At,

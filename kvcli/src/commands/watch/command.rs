@@ -18,11 +18,11 @@ use crate::output;
 use crate::output::escape::escape;
 use crate::supervisor::{Order, Supervised};
 
-/// The time that the command has to finish after a signal.
+/// The time that the `--exec` command has to finish after a signal.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// Runs the command for an event, and waits for its end. Returns whether it has succeeded; if not,
-/// that is reported, and the watch goes on.
+/// Runs the `--exec` command for an event, and waits for its end. Returns whether it has succeeded;
+/// if not, that is reported, and the watch goes on.
 pub(super) fn run(
     command: &OsStr,
     event: &Event<'_>,

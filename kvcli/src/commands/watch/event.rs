@@ -5,8 +5,8 @@ use raft::Index;
 
 pub(super) struct Event<'a> {
     pub(super) name: &'static str,
-    /// The position of the key's write. For an event without a key, it is the position at which the
-    /// existing keys were read.
+    /// The log position of the key's write. For an event without a key, it is the position at which
+    /// the existing keys were read.
     pub(super) position: Index,
     /// The affected key, or `None` for the events before and after the list of existing keys.
     pub(super) key: Option<Key<'a>>,

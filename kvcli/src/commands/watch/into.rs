@@ -18,7 +18,8 @@ use crate::failure::Failure;
 use crate::output;
 use crate::output::escape::escape;
 
-/// The maximum number of skipped keys that get their own warning after one update.
+/// The maximum number of warnings, per update of the watch, that name a key which cannot be written
+/// as a file.
 const NAMED_MAX: usize = 100;
 
 /// Opens the directory of `--into`.

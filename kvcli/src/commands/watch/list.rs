@@ -22,7 +22,8 @@ pub(super) struct List {
 }
 
 impl List {
-    /// Reads the list from the directory. Returns `None` if it is missing or has another format.
+    /// Reads the list of mirrored files from the directory. Returns `None` if it is missing or has
+    /// another format.
     pub(super) fn read(folder: &Folder) -> io::Result<Option<List>> {
         Ok(folder.read(LIST)?.and_then(|content| List::decode(&content)))
     }

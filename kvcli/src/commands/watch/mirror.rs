@@ -34,12 +34,12 @@ pub(super) struct Mirror {
     found: BTreeSet<Vec<u8>>,
     /// The keys that have no file, each with the reason.
     skipped: BTreeMap<Vec<u8>, &'static str>,
-    /// The skipped keys that the user has not been warned of yet.
+    /// The keys that could not be written as files, and that the user has not been warned of yet.
     unreported: BTreeSet<Vec<u8>>,
     /// Whether all keys must be read again, because changes alone cannot correct the directory.
     needs_state: bool,
     /// Whether a file was written or removed since the last `take_changed`. True at the start: the
-    /// last run may have ended before its command.
+    /// last run may have ended before it ran the `--exec` command.
     has_changed: bool,
 }
 
@@ -158,8 +158,8 @@ impl Mirror {
         self.needs_state
     }
 
-    /// Returns the keys that were skipped since the last call, without the prefix, each with the
-    /// reason.
+    /// Returns the keys that could not be written as files since the last call, without the prefix,
+    /// each with the reason.
     pub(super) fn newly_skipped(&mut self) -> Vec<(Vec<u8>, &'static str)> {
         let unreported = std::mem::take(&mut self.unreported).into_iter();
         unreported

@@ -110,7 +110,7 @@ impl<'a> Updates<'a> {
         self.follow.restart();
     }
 
-    /// Returns the position up to which all changes were returned, or `None` while the existing
+    /// Returns the log position up to which all changes were returned, or `None` while the existing
     /// keys are still being listed.
     pub(super) fn position(&self) -> Option<Index> {
         self.follow.position()

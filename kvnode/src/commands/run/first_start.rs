@@ -34,31 +34,34 @@ use crate::server::notify::{self, Watchdog};
 use crate::server::signals::{OnHangup, Signals};
 use crate::server::{Certificates, Inviter, TlsMode};
 
-/// The first pause between two requests for an invitation. It doubles with each attempt.
+/// The first pause between two requests of an empty node to join its cluster. It doubles with each
+/// attempt.
 const ASK_PAUSE_MIN: Duration = Duration::from_millis(100);
-/// The longest pause between two requests for an invitation.
+/// The longest pause between two requests of an empty node to join its cluster.
 const ASK_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// How long, beyond one election timeout, a node listens for unlisted members before it may found a
-/// cluster. An election timeout is the longest pause between their dials.
+/// How long, beyond one election timeout, an empty node waits to be dialled by members that
+/// `--cluster` does not list, before it may found a cluster. An election timeout is the longest
+/// pause between their dials.
 const LISTEN_TIME: Duration = Duration::from_secs(2);
 
-/// The interval at which a waiting node polls its sockets. It is short because it delays every
-/// client that tries this node first.
+/// The interval at which an empty node that waits to join or found a cluster polls its sockets. It
+/// is short because it delays every client that tries this node first.
 const TURN_MS: u16 = 2;
 
 /// The limit of connections per port that have not sent their greeting. One more closes the oldest.
 const HANDSHAKES_MAX: usize = 64;
 
-/// What a member answers to a request for an invitation.
+/// What a member answers to an empty node's request to join its cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Answer {
     Invited(Invitation),
     /// An operator has founded this cluster, and it waits for its first members.
     Founding(Invitation),
-    /// The member belongs to no formed cluster.
+    /// The member belongs to no cluster that has started to serve.
     Fresh,
-    /// The member's cluster does not expect this disk. The text has the command that changes this.
+    /// The member's cluster does not expect a node with this data directory. The text has the
+    /// command that lets it join.
     Uninvited(String),
     /// The member runs, but hangs or refuses the question, for this reason.
     Unclear(String),
@@ -69,17 +72,18 @@ enum Answer {
 /// The decision with which an empty node stops waiting for its cluster.
 enum Decision<T> {
     Join(Invitation),
-    /// The `judge` function of `decide` has ended the wait with this value.
+    /// The caller's own check of the members' answers (the `judge` argument of `decide`) has ended
+    /// the wait with this value.
     Other(T),
     Stop,
 }
 
-/// A member that is asked for an invitation.
+/// A member that this empty node asks to let it join, with its latest answer.
 struct Asked {
     name: String,
     address: Address,
     answer: Option<Answer>,
-    /// When the member last dialled this node as a member of a formed cluster.
+    /// When the member last dialled this node as a member of a cluster that has started to serve.
     dialled_at: Option<Instant>,
 }
 
@@ -379,7 +383,8 @@ fn occupied(name: &str, members: &[Asked], listen_time: Duration) -> Option<Stri
     ))
 }
 
-/// A request to one member for an invitation. Asking blocks, so each request has its own thread.
+/// A request to one member to let this node join its cluster. Asking blocks, so each request has
+/// its own thread.
 struct JoinRequest {
     member: String,
     address: Address,
@@ -443,7 +448,8 @@ impl JoinRequest {
     }
 }
 
-/// A port of a waiting node, with the connections that have not greeted yet.
+/// A port of an empty node that waits to join or found a cluster, with the connections that have
+/// not greeted yet.
 struct WaitingPort {
     listener: Option<TcpListener>,
     accept: fn(&tls::Node, TcpStream) -> Result<Socket<TcpStream>, tls::Refusal>,
@@ -451,8 +457,8 @@ struct WaitingPort {
 }
 
 impl WaitingPort {
-    /// Tells clients and other empty nodes why this one waits. Returns the greetings of members.
-    /// Never blocks.
+    /// Tells clients and other empty nodes why this empty node is still waiting for its cluster.
+    /// Returns the greetings of members. Never blocks.
     fn answer(&mut self, certificates: Option<&Certificates>, why: &str) -> Vec<PeerHello> {
         let WaitingPort { listener, accept, open } = self;
         let accepted = std::iter::from_fn(|| listener.as_ref()?.accept().ok());

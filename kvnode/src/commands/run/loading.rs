@@ -74,7 +74,8 @@ impl Loading {
         })
     }
 
-    /// Registers `answer` to run whenever the disk is read, until the returned handle is dropped.
+    /// Registers a callback that answers waiting clients and health probes whenever the disk is
+    /// read, until the returned handle is dropped.
     pub(crate) fn between_reads_of(self, disk: &RealDisk) -> Rc<dyn Fn()> {
         let loading = RefCell::new(self);
         let answer: Rc<dyn Fn()> = Rc::new(move || loading.borrow_mut().answer());

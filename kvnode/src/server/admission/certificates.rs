@@ -99,8 +99,8 @@ impl Certificates {
 
 impl Server {
     /// Wraps a socket from `listener` in TLS, if TLS is enabled. The handshake needs no client
-    /// certificate if tokens can exist. Over HTTP it never needs one, because health checks are
-    /// open to all.
+    /// certificate if clients can log in with access tokens. Over HTTP it never needs one, because
+    /// health checks are open to all.
     pub(crate) fn accepted(
         &self,
         socket: TcpStream,

@@ -15,8 +15,9 @@ use crate::server::connection::{ConnectionKey, TokenCheck};
 use crate::server::network::client_id;
 
 impl Server {
-    /// Postpones the check of a token that may be too new for this node, and returns whether it
-    /// did. The connection is queued again when the node has caught up with the leader.
+    /// Postpones the check of an access token whose creation this node may not have applied yet,
+    /// and returns whether it did. The connection is queued again when the node has caught up with
+    /// the leader.
     pub(crate) fn catches_up_for(
         &mut self,
         key: ConnectionKey,

@@ -254,7 +254,8 @@ impl Server {
         self.network.queue(key);
     }
 
-    /// Reads a peer's answer to our greeting if it has arrived, and opens the link.
+    /// Reads a peer's answer to our greeting if it has arrived, and starts to use the connection
+    /// for messages to that peer.
     pub(crate) fn read_welcome(
         &mut self,
         key: ConnectionKey,

@@ -73,7 +73,7 @@ pub(crate) enum HttpRequestKind {
         command: Vec<u8>,
         has_condition: bool,
     },
-    /// A request for the user of this client, and its roles.
+    /// A `/whoami` request, which asks for the client's user and that user's roles.
     Caller,
     Lines(List),
     Watch(EventsRead),
@@ -247,7 +247,7 @@ impl Exchange {
     }
 
     /// Writes a page of changes as server-sent events, and schedules the request for the next page.
-    /// The id of an event is the position from which the client can resume, so the changes of a
+    /// The id of an event is the log position from which the client can resume, so the changes of a
     /// transaction share one id.
     fn events(&mut self, next: EventsRead, page: &EventsPage, out: &mut Vec<u8>) {
         let reached = page.position;

@@ -29,7 +29,7 @@ enum Verb {
 }
 
 /// Translates a request for keys, leases or locks to a task, or fails with the error response.
-/// `now` is the present position.
+/// `now` is the present log position.
 pub(crate) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static>> {
     match head.path {
         "/kv" | "/kv/" | "/watch" | "/history" | "/leases" | "/locks" | "/whoami"

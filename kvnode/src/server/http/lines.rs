@@ -102,7 +102,8 @@ pub(crate) fn event(event: &KeyEvent, cut: usize, out: &mut Vec<u8>) {
     line.field("age_ms", event.age_ms).field("time_ms", event.wall_ms).end();
 }
 
-/// Writes the line for the value of a key at the `oldest` position of its history.
+/// Writes the JSON line with the event `exists`, which shows a key's value at `oldest`, the log
+/// position where its history begins.
 pub(crate) fn exists(record: &KeyRecord, oldest: Index, cut: usize, out: &mut Vec<u8>) {
     Line::new(out)
         .field("event", "exists")

@@ -12,7 +12,8 @@ pub(crate) struct List {
     pub(crate) query: Query,
     /// The length in bytes to which values are truncated.
     cut: usize,
-    /// The position at which the listing of a history stops: the revision of its first page.
+    /// The log position at which the listing of a key's changes stops: that of the store's latest
+    /// change when the first page was read.
     end: Option<Index>,
 }
 
@@ -21,8 +22,8 @@ impl List {
         List { query, cut, end: None }
     }
 
-    /// Writes the lines of a reply. Returns its position, and the rest of the list. Returns `None`
-    /// if the reply is a refusal.
+    /// Writes one page of a listing as JSON lines. Returns its log position and, if more pages
+    /// follow, the state for the next. Returns `None` if the reply is a refusal.
     pub(crate) fn write(&self, reply: &Reply, out: &mut Vec<u8>) -> Option<(Index, Option<List>)> {
         let List { cut, mut end, .. } = *self;
         let (position, next) = match (&self.query, reply) {

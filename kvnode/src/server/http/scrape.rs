@@ -17,8 +17,8 @@ use crate::server::connection::{ConnectionState, ListenerKind};
 use crate::server::slow_turns::StepTime;
 
 impl Server {
-    /// Builds the response to `/metrics`. `origin` is the status page of a member, if its script
-    /// has sent the request, and is allowed to read the response.
+    /// Builds the response to `/metrics`. `origin` is the `Origin` header if a member's status page
+    /// has sent the request. CORS then allows that page to read the response.
     pub(crate) fn metrics(&self, origin: Option<&str>) -> Response<'static> {
         let mut metrics = Metrics::default();
         self.node.add_metrics(&mut metrics);

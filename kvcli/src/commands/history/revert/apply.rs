@@ -20,11 +20,11 @@ use crate::output::escape::escape;
 #[derive(Default, Serialize)]
 pub(super) struct Outcome {
     pub(super) reverted: usize,
-    /// The number of keys that were skipped because they have changed since the plan was made.
+    /// The number of keys that were skipped because they have changed since the revert read them.
     pub(super) conflicts: usize,
     /// The number of keys that were skipped because their lease no longer exists.
     pub(super) expired: usize,
-    /// The position of the last write, if there was one.
+    /// The log position of the last write, if there was one.
     pub(super) position: Option<u64>,
 }
 
@@ -46,7 +46,7 @@ impl Obstacle<'_> {
     }
 }
 
-/// Applies all steps in one transaction.
+/// Applies all steps of a revert in one transaction.
 ///
 /// # Errors
 ///
@@ -100,8 +100,8 @@ pub(super) fn in_batches(
     Ok(())
 }
 
-/// Writes the steps atomically, and counts them in `outcome`. Returns the obstacle if nothing was
-/// written.
+/// Applies these steps of a revert atomically, and counts them in `outcome`. If nothing was
+/// written, returns the step that failed and why.
 fn write<'a>(
     steps: &[&'a Step],
     outcome: &mut Outcome,

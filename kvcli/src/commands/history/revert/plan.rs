@@ -20,9 +20,11 @@ use wire::limits::{KEYS_MAX, TRANSACTION_LEN_MAX};
 use crate::command_line::settings::{Settings, command_line, state_dir};
 use crate::commands::history::diff::Difference;
 
-/// The start of a plan file's first line, which the cluster id follows.
+/// The start of the first line of the file that stores the remaining steps of a revert. The cluster
+/// id follows it.
 const HEADER: &str = "kvcli revert, format 1, cluster ";
-/// An upper bound on the bytes that a step adds to a transaction, not counting its key and value.
+/// An upper bound on the bytes that reverting one key adds to a transaction, not counting its key
+/// and value.
 const STEP_OVERHEAD: usize = 40;
 
 /// One step of a revert: a conditional put or delete of one key.
@@ -33,7 +35,7 @@ pub(super) struct Step {
     pub(super) key: Vec<u8>,
     /// The version that the key must still have. `None`: it must not exist.
     pub(super) seen: Option<u64>,
-    /// The position at which the plan read the key's current state.
+    /// The log position at which the revert read the key's current state.
     seen_at: u64,
     /// The value to restore, or `None` to delete the key.
     put: Option<Put>,
@@ -67,7 +69,7 @@ impl Step {
         }
     }
 
-    /// Returns the condition that the key has not changed since the plan read it. For a missing
+    /// Returns the condition that the key has not changed since the revert read it. For a missing
     /// key, `Absent` would not do: it also holds if the key was created and deleted again.
     pub(super) fn condition(&self) -> wire::Condition<'static> {
         self.seen.map_or(
@@ -126,10 +128,10 @@ pub(super) struct PlanFile {
     ends: Vec<u64>,
 }
 
-/// An opened plan file with its content.
+/// An opened file with the remaining steps of an interrupted revert, and its parsed content.
 pub(super) struct SavedPlan {
     pub(super) file: PlanFile,
-    /// The id of the cluster for which the plan was made.
+    /// The id of the cluster whose keys the saved revert applies to.
     pub(super) cluster: String,
     pub(super) steps: Vec<Step>,
 }
@@ -166,7 +168,8 @@ impl PlanFile {
         Ok(PlanFile { path, file, ends })
     }
 
-    /// Opens and locks a plan file, and reads its cluster id and its remaining steps.
+    /// Opens and locks the file of an interrupted revert, and reads its cluster id and its
+    /// remaining steps.
     ///
     /// # Errors
     ///
