@@ -511,7 +511,7 @@ impl AsyncClerk {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn every_write_has_a_method() {
+    fn every_write_operation_of_the_protocol_has_a_public_method_on_clerk() {
         for write in wire::Write::kinds() {
             let method = format!("pub fn {}(", write.traits().name);
             assert!(include_str!("handle.rs").contains(&method), "`Clerk` lacks `{method}`");

@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ttl_of_a_lock_counts_from_the_request_and_no_later_reply_revives_it() {
+    fn the_ttl_of_a_lock_counts_from_the_request_and_a_reply_after_expiry_is_ignored() {
         let mut kept = claimed(WriteOutcome::Done);
         assert_eq!(kept.expires(), 130 * SECOND);
         answer(&mut kept, (110, 120), WriteOutcome::Done);
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waiting_claim_keeps_its_place_until_the_cluster_says_that_it_has_expired() {
+    fn a_lock_waiter_keeps_its_place_in_the_queue_until_the_cluster_reports_it_expired() {
         let mut kept = claimed(WriteOutcome::Waiting);
         answer(&mut kept, (130, 131), WriteOutcome::Done);
         assert_eq!((kept.token(), kept.state), (Index(105), State::Waiting));

@@ -886,7 +886,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_well_formed() {
+    fn the_command_line_definition_passes_the_assertions_of_clap() {
         definition().debug_assert();
     }
 
@@ -917,7 +917,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_has_a_unit_and_is_not_zero() {
+    fn a_timeout_without_a_unit_or_of_zero_is_rejected() {
         assert_eq!(parse_timeout("300ms"), Ok(Duration::from_millis(300)));
         assert_eq!(parse_timeout("1m 30s"), Ok(Duration::from_secs(90)));
         for text in ["", "5", "0s", "-1s", "five"] {

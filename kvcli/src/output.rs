@@ -682,7 +682,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn items_are_printed_as_table_rows_lines_or_json() {
+    fn scanned_keys_are_printed_as_a_table_as_plain_lines_or_as_json() {
         let item = |key: &[u8], value: &[u8]| KeyRecord {
             key: key.to_vec(),
             value: value.to_vec(),

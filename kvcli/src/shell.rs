@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_a_command_with_or_without_the_program_name() {
+    fn a_shell_line_is_parsed_as_a_command_with_or_without_a_leading_kvcli() {
         assert_eq!(command("put k 'a  b' \"c\"\n"), ["put", "k", "a  b", "c"]);
         assert_eq!(command("  kvcli get k"), ["get", "k"]);
         assert_eq!(command("kvcli"), ["kvcli"], "no command: an error that says so");

@@ -111,7 +111,7 @@ fn numbers(line: &str) -> Vec<u64> {
 }
 
 #[test]
-fn without_a_terminal_the_demo_shows_every_step_and_leaves_nothing() {
+fn without_a_terminal_the_demo_prints_every_step_and_leaves_no_files_or_processes() {
     let dirs = DemoDirs::new();
     let output = dirs.run();
     let stdout = String::from_utf8(output.stdout).unwrap();
@@ -179,7 +179,7 @@ fn without_a_terminal_the_demo_shows_every_step_and_leaves_nothing() {
 }
 
 #[test]
-fn sigkill_ends_the_nodes_too_and_the_next_demo_removes_the_directory() {
+fn killing_the_demo_ends_its_nodes_and_the_next_demo_removes_its_directory() {
     let dirs = DemoDirs::new();
     let demo = dirs.start_until("n3 ");
     assert_eq!(dirs.nodes().len(), 3);
@@ -197,7 +197,7 @@ fn sigkill_ends_the_nodes_too_and_the_next_demo_removes_the_directory() {
 }
 
 #[test]
-fn signals_end_the_demo_cleanly_with_their_own_exit_codes() {
+fn sigint_and_sigterm_make_the_demo_clean_up_and_exit_130_and_143() {
     for (signal, code) in [(Signal::SIGINT, 130), (Signal::SIGTERM, 143)] {
         let dirs = DemoDirs::new();
         let demo = dirs.start_until("node ");

@@ -131,7 +131,7 @@ fn an_invalid_config_file_is_rejected_with_its_line_number_and_a_working_fix() {
 }
 
 #[test]
-fn all_errors_of_a_file_are_listed_in_its_order() {
+fn all_errors_of_a_config_file_are_listed_in_line_order() {
     let output = kvnode(
         "tick = 1\npeers = \"a:1\"\nlog = 7",
         &["config", "check", "--config", FILE],
@@ -199,7 +199,7 @@ fn a_missing_config_file_is_an_error_unless_its_name_starts_with_a_dash() {
 }
 
 #[test]
-fn empty_variables_are_ignored_and_tls_options_of_higher_precedence_override_the_others() {
+fn empty_variables_are_ignored_and_tls_flags_override_variables_which_override_the_file() {
     let empty = ["KVNODE_TLS", "KVNODE_TICK", "KVNODE_INSECURE", "KVNODE_PEER", "KVNODE_CLUSTER"]
         .map(|name| (name, ""));
     assert_eq!(shown(&[], &empty, "tick = \"20ms\""), shown(&[], &[], "tick = \"20ms\""));

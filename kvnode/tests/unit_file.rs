@@ -3,7 +3,7 @@
 use std::process::Command;
 
 #[test]
-fn every_setting_of_the_unit_is_an_option_of_kvnode() {
+fn every_flag_and_variable_in_the_systemd_unit_is_an_option_of_kvnode_run() {
     let unit = include_str!("../../packaging/systemd/kvnode@.service");
     let help = Command::new(env!("CARGO_BIN_EXE_kvnode")).args(["run", "--help"]).output().unwrap();
     let help = String::from_utf8(help.stdout).unwrap();

@@ -548,7 +548,7 @@ mod tests {
     }
 
     #[test]
-    fn a_position_with_more_changes_than_the_cache_may_hold_empties_it() {
+    fn a_cache_is_emptied_if_the_changes_of_one_log_entry_exceed_its_memory_limit() {
         let mut upkeep = upkeep();
         claim(&mut upkeep, 5, 0);
         upkeep.has_read(Index(5), b"a/k".to_vec(), value("old", 2));
@@ -562,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ttl_of_a_cache_claim_counts_from_the_request_and_not_the_reply() {
+    fn the_ttl_of_a_cache_reservation_counts_from_its_request_and_not_from_the_reply() {
         let mut upkeep = upkeep();
         assert_eq!(jobs(&mut upkeep, 0), [Job::Claim]);
         upkeep.finished(1_000_000, Job::Claim, &written(WriteOutcome::Done, 5));
@@ -584,7 +584,7 @@ mod tests {
     }
 
     #[test]
-    fn cached_keys_are_served_under_a_new_claim_only_after_catching_up() {
+    fn a_cache_that_reserves_its_prefix_again_serves_keys_only_after_catching_up() {
         let mut upkeep = upkeep();
         claim(&mut upkeep, 5, 0);
         upkeep.has_read(Index(4), b"a/k".to_vec(), value("older than the claim", 1));
@@ -686,7 +686,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_cache_releases_its_claim() {
+    fn an_idle_cache_releases_its_reservation_of_the_prefix() {
         let mut upkeep = upkeep();
         claim(&mut upkeep, 5, 0);
         assert_eq!(jobs(&mut upkeep, 0), [Job::Wait(Index(5))]);

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_session_is_born_at_the_highest_known_index_and_numbers_writes_from_one() {
+    fn a_new_session_begins_at_the_highest_known_log_index_and_numbers_writes_from_one() {
         let mut sessions = sessions();
         sessions.learn(Index(9));
         sessions.learn(Index(4));
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn an_abandoned_write_stays_unacknowledged_and_retires_its_session() {
+    fn after_a_write_is_abandoned_its_reply_is_kept_and_new_writes_get_a_new_session() {
         let mut sessions = sessions();
         let first = sessions.assign().unwrap();
         let second = sessions.assign().unwrap();
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_held_session_survives_an_abandoned_write_and_reserves_a_number_for_resuming() {
+    fn a_bulk_load_session_outlasts_an_abandoned_write_and_reserves_an_id_for_resuming() {
         let mut sessions = sessions();
         sessions.learn(Index(9));
         sessions.hold();
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_without_unsettled_writes_is_reused_after_a_load() {
+    fn a_session_is_reused_after_a_bulk_load_if_all_its_writes_were_answered() {
         let mut sessions = sessions();
         sessions.hold();
         let first = sessions.assign().unwrap();
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resumed_write_acknowledges_no_reply_within_the_session_window() {
+    fn a_resumed_write_lets_the_cluster_forget_no_reply_to_the_63_writes_before_it() {
         let sessions = sessions();
         let first_unanswered = |seq| {
             sessions

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_or_lone_copy_is_never_preferred_to_the_cluster_with_the_data() {
+    fn of_two_clusters_the_one_with_data_is_chosen_over_an_empty_or_single_node_one() {
         for [intact, copy] in [
             [
                 Cluster { size: 3, keys: 10, has_leader: true },

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_known_name_is_looked_up_again_and_keeps_its_address_only_if_that_fails() {
+    fn a_host_name_is_resolved_again_and_its_cached_address_is_used_only_if_that_fails() {
         let mut poll = mio::Poll::new().unwrap();
         let mut resolver =
             Resolver::new(Arc::new(Waker::new(poll.registry(), mio::Token(0)).unwrap()));

@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn wait_has_a_longer_default_timeout() {
+    fn the_wait_command_has_a_default_timeout_of_30_seconds() {
         assert_eq!(settings(&["wait"], &[]).unwrap().timeout, Duration::from_secs(30));
         assert_eq!(
             settings(&["wait", "--timeout", "2s"], &[]).unwrap().timeout,

@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prefix_from_and_to_are_combined_to_the_smallest_range() {
+    fn the_scan_range_is_the_intersection_of_the_prefix_and_the_from_and_to_options() {
         let range = |prefix: Option<&str>, from: Option<&str>, to: Option<&str>| {
             let prefix = prefix.map(Into::into);
             let from = from.map(Into::into);

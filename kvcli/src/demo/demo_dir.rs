@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_temporary_directory_is_removed_at_the_end() {
+    fn the_temporary_directory_of_a_demo_is_removed_with_its_files_when_the_demo_ends() {
         let parent = tempfile::tempdir().unwrap();
         let dir = DemoDir::temporary(parent.path()).unwrap();
         fs::write(dir.path().join("n1.log"), "x").unwrap();

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endless_line_uses_bounded_memory() {
+    fn an_endless_input_line_is_rejected_as_too_long() {
         assert_eq!(all(io::repeat(b'x'), 1), ["1 too long to be a pair"]);
     }
 

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_literal_unless_it_is_a_dash() {
+    fn a_value_argument_is_taken_literally_except_that_a_dash_means_standard_input() {
         assert_eq!(Source::of(&write(Some("-1"))), Source::Literal(b"-1".to_vec()));
         assert_eq!(Source::of(&write(Some(""))), Source::Literal(Vec::new()));
         assert_eq!(Source::of(&write(Some("-"))), Source::Stdin);

@@ -119,7 +119,7 @@ fn every_bench_starts_its_appends_with_empty_values() {
 }
 
 #[test]
-fn a_missing_key_counts_as_an_error_and_errors_exit_1() {
+fn bench_counts_reads_of_missing_keys_as_errors_and_exits_1() {
     let node = Fake::new(Behaviour::Forgets);
     let ran = run_at(&[&node], [&SHORT[..], &["--op", "get", "--json"]].concat()).expect(1);
     let found = figures(&ran);
@@ -146,7 +146,7 @@ fn bench_counts_refused_requests_as_errors() {
 }
 
 #[test]
-fn a_failover_is_reported_as_a_gap_and_not_as_an_error() {
+fn bench_reports_a_failover_as_a_time_without_writes_and_not_as_an_error() {
     let node = Fake::new(Behaviour::Serves);
     let mut bench = command_at(&[&node]);
     bench.args(SHORT).args(["--failover", "--json"]).stdout(std::process::Stdio::piped());
@@ -168,7 +168,7 @@ fn bench_exits_3_if_no_node_is_reachable() {
 }
 
 #[test]
-fn invalid_options_are_refused_before_anything_is_sent() {
+fn invalid_bench_options_are_refused_before_anything_is_sent() {
     let node = Fake::new(Behaviour::Serves);
     for wrong in [
         ["--clients", "0"],

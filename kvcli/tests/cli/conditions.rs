@@ -45,7 +45,7 @@ fn a_successful_and_a_failed_cas_have_the_same_json_fields() {
 }
 
 #[test]
-fn the_expected_and_the_new_value_may_be_any_bytes() {
+fn the_expected_and_the_new_value_of_a_cas_may_be_any_bytes() {
     let node = Fake::new(Behaviour::Serves);
     let bytes = OsStr::from_bytes(b"-\xff\x01");
     run_at(&[&node], [OsStr::new("put"), OsStr::new("k"), bytes]).expect(0);

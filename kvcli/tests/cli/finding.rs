@@ -44,7 +44,7 @@ fn one_endpoint_is_enough_to_find_the_leader() {
 }
 
 #[test]
-fn a_put_started_before_the_node_succeeds() {
+fn a_put_succeeds_if_the_node_starts_while_it_is_retrying() {
     let address = free_address();
     let put =
         command().args(["--endpoints", &address.to_string(), "put", "k", "v"]).spawn().unwrap();
@@ -64,7 +64,7 @@ fn a_put_sends_exactly_one_request() {
 }
 
 #[test]
-fn ipv6_endpoints_work() {
+fn a_put_succeeds_through_an_ipv6_endpoint() {
     // This machine may have no IPv6.
     let Ok(address) = TcpListener::bind("[::1]:0").and_then(|listener| listener.local_addr())
     else {

@@ -42,7 +42,7 @@ fn a_dump_can_be_loaded_and_gives_the_same_dump_again() {
 }
 
 #[test]
-fn a_file_is_loaded_and_an_unreadable_one_is_a_local_error() {
+fn load_reads_a_named_file_and_exits_74_if_it_is_unreadable() {
     let node = Fake::new(Behaviour::Serves);
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("lines");
@@ -105,7 +105,7 @@ fn a_byte_order_mark_is_skipped_and_utf_16_is_refused() {
 }
 
 #[test]
-fn at_most_64_lines_are_in_flight_and_one_per_key() {
+fn a_load_has_at_most_64_writes_in_flight_and_at_most_one_per_key() {
     let node = Fake::new(Behaviour::Mute);
     run_reading(&[&node], &lines(200), ["--timeout", "400ms", "load"]).expect(4);
     assert_eq!(node.asked().len(), 64);
@@ -187,7 +187,7 @@ fn a_start_line_after_the_end_of_the_input_is_an_error() {
 }
 
 #[test]
-fn an_unknown_outcome_is_never_reported_as_not_done() {
+fn a_load_whose_replies_are_lost_reports_an_unknown_outcome() {
     let node = Fake::new(Behaviour::LosesAnswers(usize::MAX));
     let ran =
         run_reading(&[&node], &lines(2), ["--timeout", "300ms", "load", "-o", "json"]).expect(4);

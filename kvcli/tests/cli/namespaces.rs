@@ -74,7 +74,7 @@ fn a_dump_of_one_namespace_is_loaded_into_another() {
 }
 
 #[test]
-fn a_shell_and_a_bench_stay_in_their_namespace() {
+fn the_shell_and_bench_commands_write_their_keys_under_the_given_namespace() {
     let node = Fake::new(Behaviour::Serves);
     let script = b"put k 1\n--namespace other put k 2\n--namespace '' put k 3\nget k\n";
     let mut command = crate::program::command_at(&[&node]);

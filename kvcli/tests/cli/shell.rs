@@ -53,7 +53,7 @@ fn all_writes_of_a_shell_use_one_session() {
 }
 
 #[test]
-fn a_script_continues_after_exit_code_1_and_ends_with_0() {
+fn a_shell_script_continues_after_a_command_that_exits_1_and_itself_exits_0() {
     let node = Fake::new(Behaviour::Serves);
     let ran = script(&node, "get nothing\ndelete --must-exist nothing\nput k v\n").expect(0);
     assert_eq!(node.value(b"k"), Some(b"v".to_vec()));
@@ -61,7 +61,7 @@ fn a_script_continues_after_exit_code_1_and_ends_with_0() {
 }
 
 #[test]
-fn a_script_ends_with_the_first_code_above_1() {
+fn a_shell_script_stops_at_the_first_exit_code_above_1_and_exits_with_it() {
     let node = Fake::new(Behaviour::Serves);
     for (bad, code) in [
         ("no-such-command", 2),

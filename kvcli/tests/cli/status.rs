@@ -66,7 +66,7 @@ fn a_member_that_does_not_answer_has_a_row_with_the_reason() {
 }
 
 #[test]
-fn without_a_majority_that_follows_one_leader_there_is_no_quorum() {
+fn status_reports_no_quorum_unless_a_majority_follows_one_leader() {
     let [n1, n2, n3] = cluster();
     n2.set_behaviour(Behaviour::Silent);
     n3.set_behaviour(Behaviour::Silent);
@@ -103,7 +103,7 @@ fn status_exits_3_if_no_node_is_reachable() {
 }
 
 #[test]
-fn wait_ends_when_a_leader_serves() {
+fn the_wait_command_returns_once_a_leader_serves_requests() {
     let [n1, _, n3] = cluster();
     n3.set_behaviour(Behaviour::Silent);
     run_at(&[&n1], ["wait"]).expect(0);

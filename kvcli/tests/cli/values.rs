@@ -23,7 +23,7 @@ fn a_value_on_the_command_line_is_literal() {
 }
 
 #[test]
-fn a_value_that_looks_like_an_option_is_stored_or_refused() {
+fn a_value_that_looks_like_an_option_is_stored_or_refused_but_never_silently_dropped() {
     let node = Fake::new(Behaviour::Serves);
     let lines: [&[&str]; 4] = [
         &["put", "k"],
@@ -96,7 +96,7 @@ fn all_bytes_of_standard_input_are_the_value() {
 }
 
 #[test]
-fn a_file_can_be_the_value_and_an_unreadable_one_is_a_local_error() {
+fn a_value_can_be_read_from_a_file_and_an_unreadable_file_is_a_local_io_error() {
     let node = Fake::new(Behaviour::Serves);
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a file");

@@ -644,7 +644,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_cannot_be_decoded_is_marked() {
+    fn dump_prints_a_log_entry_that_cannot_be_decoded_as_unreadable() {
         let header = EntryHeader {
             term: Term(1),
             time_ms: 0,

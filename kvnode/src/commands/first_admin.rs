@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_file_gets_a_new_token_and_an_existing_one_is_used() {
+    fn the_admin_token_file_is_created_if_missing_and_reused_if_it_exists() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("token");
         assert_eq!(read(dir.path()).unwrap(), None);

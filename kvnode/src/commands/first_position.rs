@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_position_comes_from_the_clock_and_an_implausible_clock_is_rejected() {
+    fn a_restored_cluster_takes_its_first_log_index_from_the_clock_if_that_is_plausible() {
         let second = Duration::from_secs(1);
         let none = Duration::ZERO;
         let now = EPOCH + 9 * second;

@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_entry_is_the_same_on_every_node() {
+    fn init_produces_the_same_first_log_entry_on_every_node() {
         let one = identity("n1=h:1,n2=h:2", "n1", "");
         let two = identity("n1=h:1,n2=h:2", "n2", "");
         assert_eq!(first_entry(&one.members), first_entry(&two.members));
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_outside_the_cluster_is_a_usage_error() {
+    fn init_with_a_name_that_is_not_in_the_member_list_is_a_usage_error() {
         let cluster = Cluster(vec![("n1".to_owned(), "h:1".parse().unwrap())]);
         let failure = initial_identity(&cluster, "n9", "").unwrap_err();
         assert_eq!(failure.exit, Exit::Usage);

@@ -259,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flag_without_value_is_set_by_true_and_false() {
+    fn a_boolean_flag_is_set_in_the_config_file_by_true_or_false_and_not_by_a_string() {
         let flags = [Arg::new("quiet").long("quiet").action(ArgAction::SetTrue)];
         assert_eq!(
             values(&flags, "quiet", &DeValue::Boolean(false), "false"),

@@ -650,7 +650,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_is_well_formed() {
+    fn the_command_line_definition_passes_the_assertions_of_clap() {
         definition(|flag| flag).debug_assert();
     }
 
@@ -664,7 +664,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_cluster_is_rejected_with_a_reason() {
+    fn an_invalid_member_list_in_the_cluster_option_is_rejected_with_a_reason() {
         for (text, named) in [
             ("n1", "\"n1\""),
             ("n1=", "member n1"),

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn cgroup_v1_and_containers_that_show_the_path_of_the_host_are_supported() {
+    fn the_cgroup_v1_memory_limit_is_found_even_if_a_container_shows_the_host_path() {
         let groups = "5:devices:/x\n4:cpu,memory:/docker/abc\n0::/\n";
         let files = [
             ("/sys/fs/cgroup/memory/docker/abc/memory.limit_in_bytes", "700\n"),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_of_this_machine_is_found() {
+    fn a_memory_limit_above_one_mebibyte_is_detected_on_this_machine() {
         assert!(limit().is_some_and(|(bytes, _)| bytes > 1 << 20));
     }
 }

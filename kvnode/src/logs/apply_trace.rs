@@ -236,7 +236,7 @@ mod tests {
                           ,\"seq\":1,\"outcome\":\"repeated\",\"first\":5}\n";
 
     #[test]
-    fn a_trace_continues_after_its_last_complete_line() {
+    fn a_reopened_apply_trace_drops_a_torn_line_and_continues_after_the_last_complete_one() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("trace");
         let first = write(5, 1, WriteResult::Executed(done(5)));
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_line_is_found_even_if_it_is_very_long() {
+    fn reopening_an_apply_trace_finds_its_last_line_even_at_the_maximum_line_length() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("trace");
         let mut trace = open(&path);

@@ -145,7 +145,7 @@ mod tests {
     use crate::server::tests::{greeted_client, in_flight, server};
 
     #[test]
-    fn a_long_turn_reads_a_request_that_came_after_its_first_poll() {
+    fn a_long_event_loop_turn_polls_again_and_reads_a_request_that_arrived_meanwhile() {
         let dir = tempfile::tempdir().unwrap();
         let mut server = server(dir.path());
         let mut events = Events::with_capacity(8);

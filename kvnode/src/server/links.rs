@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_greeting_toggles_tls_for_the_next_dial() {
+    fn a_tls_mismatch_with_a_peer_switches_between_tls_and_plain_for_the_next_dial() {
         let peer = NodeId(2);
         let start = Instant::now();
         let mut links = Links::new(PACE, 1);
@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_member_and_a_peer_that_has_dialled_are_dialled_without_a_delay() {
+    fn a_peer_is_dialled_at_once_if_it_is_a_new_member_or_has_just_dialled_this_node() {
         let peer = NodeId(2);
         let now = Instant::now();
         let dials = |links: &mut Links| {

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_slowest_turns_are_kept_with_their_steps_until_they_are_old() {
+    fn the_three_slowest_event_loop_turns_are_kept_with_step_times_for_two_minutes() {
         let start = Instant::now();
         let mut slow = SlowTurns::default();
         let mut add = |at_s, step, ms| {

@@ -188,7 +188,7 @@ fn pipelining_client(server: &mut Server, count: u64) -> TcpStream {
 }
 
 #[test]
-fn a_turn_at_its_byte_limit_reads_a_short_pipeline_and_postpones_a_long_one() {
+fn at_its_byte_limit_the_event_loop_reads_short_pipelines_and_postpones_long_ones() {
     for (sent, expected) in [(3, 3), (32, 1)] {
         let dir = tempfile::tempdir().unwrap();
         let mut server = server(dir.path());
@@ -203,7 +203,7 @@ fn a_turn_at_its_byte_limit_reads_a_short_pipeline_and_postpones_a_long_one() {
 }
 
 #[test]
-fn a_turn_at_its_byte_limit_reads_a_small_request_that_arrives_in_pieces() {
+fn at_its_byte_limit_the_event_loop_still_reads_a_small_request_that_arrives_in_pieces() {
     let dir = tempfile::tempdir().unwrap();
     let mut server = server(dir.path());
     let mut stream = greeted_client(&mut server);
@@ -223,7 +223,7 @@ fn a_turn_at_its_byte_limit_reads_a_small_request_that_arrives_in_pieces() {
 }
 
 #[test]
-fn a_turn_at_its_byte_limit_reads_a_small_pipelined_http_request() {
+fn at_its_byte_limit_the_event_loop_still_reads_a_small_pipelined_http_request() {
     let dir = tempfile::tempdir().unwrap();
     let mut server = server(dir.path());
     let mut stream = TcpStream::connect(server.listeners[HTTP_LISTENER.0].address).unwrap();

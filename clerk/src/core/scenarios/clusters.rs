@@ -27,7 +27,7 @@ fn at_lone_copy() -> (Script, RequestNumber, ConnectionId) {
 }
 
 #[test]
-fn nothing_is_sent_to_two_clusters_until_one_is_stopped() {
+fn a_client_whose_endpoints_span_two_clusters_sends_nothing_until_one_cluster_stops() {
     let (mut script, number, n1) = at_lone_copy();
     let slow = ["n2:1", "n3:1"].map(|address| script.accept(address));
     script.pass(200 * MS);
@@ -55,7 +55,7 @@ fn no_cluster_is_chosen_while_most_endpoints_are_slow_to_greet() {
 }
 
 #[test]
-fn endpoints_that_are_down_are_not_waited_for() {
+fn choosing_a_cluster_does_not_wait_for_endpoints_that_are_down() {
     let (mut script, ..) = at_lone_copy();
     script.refuse("n3:1");
     script.refuse("n2:1");
@@ -78,7 +78,7 @@ fn other_endpoints_are_not_dialled_if_the_first_node_lists_them_as_members() {
 }
 
 #[test]
-fn all_endpoints_are_awaited_if_the_first_node_has_met_another_cluster() {
+fn a_client_awaits_all_greetings_if_the_first_node_reports_peers_of_another_cluster() {
     let mut script = Script { has_foreign_peers: true, ..Script::new(&ENDPOINTS) };
     script.submit(get("k"));
     script.welcome("n1:1", Some(1));

@@ -103,7 +103,7 @@ fn a_put_is_retried_with_backoff_until_the_nodes_have_started() {
 }
 
 #[test]
-fn after_500_ms_without_a_reply_a_write_is_retried_with_the_same_number() {
+fn a_write_unanswered_for_500_ms_is_retried_elsewhere_with_the_same_sequence_number() {
     let (mut script, _) = with_leader();
     let number = script.submit(put("k"));
     let seen = script.take();
@@ -178,7 +178,7 @@ fn a_busy_leader_is_tried_again_after_a_delay() {
 }
 
 #[test]
-fn an_endpoint_that_refuses_as_another_cluster_is_skipped() {
+fn an_endpoint_that_refuses_the_client_with_wrong_cluster_is_skipped() {
     let mut script = Script::new(&["n9:1", "n1:1"]);
     let number = script.submit(put("k"));
     refuse_with(&mut script, "n9:1", RefusedReason::WrongCluster);
@@ -334,7 +334,7 @@ fn a_request_that_takes_10_s_to_send_is_answered() {
 }
 
 #[test]
-fn the_delay_caused_by_a_dead_endpoint_does_not_grow() {
+fn the_delay_caused_by_a_dead_endpoint_does_not_grow_with_each_retry() {
     let mut script = Script::new(&["n1:1", "n2:1", "n3:1"]);
     let number = script.submit_for(put("k"), 60_000 * MS);
     let mut asked_us = 0;
@@ -369,7 +369,7 @@ fn the_delay_caused_by_a_dead_endpoint_does_not_grow() {
 }
 
 #[test]
-fn after_a_fast_reply_the_timeout_of_a_connection_is_short_again() {
+fn a_prompt_reply_resets_the_backoff_of_the_connect_timeout() {
     let mut script = Script::new(&["n1:1"]);
     let number = script.submit_for(put("k"), 60_000 * MS);
     script.pass(5_000 * MS);

@@ -117,7 +117,7 @@ fn connecting_to_an_http_port_fails_with_an_explanation() {
 }
 
 #[test]
-fn a_reader_connects_to_the_leader_only_if_its_follower_is_slow() {
+fn a_read_only_client_dials_the_leader_only_if_reads_at_a_follower_are_slow() {
     for (took_us, is_slow) in [(MS, false), (70 * MS, true)] {
         let mut script = Script::new(&["n1:1"]);
         script.submit(get("k"));

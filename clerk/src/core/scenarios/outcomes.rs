@@ -36,7 +36,7 @@ fn a_reply_after_the_attempt_timed_out_still_completes_the_write() {
 }
 
 #[test]
-fn after_a_lost_connection_a_write_keeps_its_number_and_ends_as_unknown() {
+fn a_write_whose_connection_is_lost_is_retried_with_its_id_and_times_out_as_unknown() {
     let (mut script, n1) = with_leader();
     let number = script.submit_for(put("k"), 1_000 * MS);
     let seen = script.take();
@@ -57,7 +57,7 @@ fn after_a_lost_connection_a_write_keeps_its_number_and_ends_as_unknown() {
 }
 
 #[test]
-fn a_write_that_was_not_done_is_not_retried_just_before_the_timeout() {
+fn a_refused_write_is_not_resent_just_before_its_timeout_so_its_outcome_stays_known() {
     let (mut script, _) = with_leader();
     let number = script.submit_for(put("k"), 400 * MS);
     while script.now_us < 395 * MS {
@@ -72,7 +72,7 @@ fn a_write_that_was_not_done_is_not_retried_just_before_the_timeout() {
 }
 
 #[test]
-fn a_write_that_every_node_refused_is_not_done() {
+fn a_write_that_every_node_refused_fails_with_a_not_done_error() {
     for no in [
         not_leader(None),
         Reply::Busy { reason: BusyReason::Uncommitted },
@@ -258,7 +258,7 @@ fn a_refusal_by_another_cluster_fails_the_request_at_once() {
 }
 
 #[test]
-fn a_wrong_version_is_final_and_a_node_with_too_many_clients_is_retried() {
+fn a_protocol_version_mismatch_fails_at_once_but_too_many_connections_is_retried() {
     let mut script = Script::new(&["n1:1"]);
     let number = script.submit(put("k"));
     refuse_with(&mut script, "n1:1", RefusedReason::WrongVersion);
@@ -323,7 +323,7 @@ fn a_cancelled_write_is_unknown_if_it_was_sent_and_otherwise_not_done() {
 }
 
 #[test]
-fn a_change_of_members_is_repeated_with_the_position_that_the_leader_names() {
+fn a_membership_change_refused_as_too_old_is_retried_with_the_index_in_the_refusal() {
     let (mut script, _) = with_leader();
     let known = raft::Index(900);
     let remove = wire::MemberChange::Remove { name: "n2".into(), force: false };

@@ -98,7 +98,7 @@ fn the_loss_of_a_later_page_ends_the_scan() {
 }
 
 #[test]
-fn the_next_page_may_take_the_whole_timeout() {
+fn a_scan_waits_its_whole_timeout_for_the_next_page_without_trying_other_nodes() {
     let (mut script, n1) = with_leader();
     let cursor = begun(&mut script);
     let number = script.submit(Request::Next(cursor.clone()));

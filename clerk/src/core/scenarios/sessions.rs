@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_first_write_starts_a_session_at_the_position_of_the_first_node() {
+fn the_first_write_starts_a_session_at_the_applied_index_from_the_greeting() {
     let mut script = Script::new(&["n1:1"]);
     let number = script.submit(put("k"));
     script.welcome("n1:1", Some(1));
@@ -67,7 +67,7 @@ fn a_thousand_queued_writes_are_sent_in_order_and_all_answered() {
 }
 
 #[test]
-fn a_queued_write_that_times_out_leaves_its_place_to_the_next() {
+fn when_queued_writes_time_out_the_write_queued_behind_them_is_still_sent() {
     let (mut script, n1) = with_leader();
     let first = script.submit_for(put("first"), 50 * MS);
     for i in 0..63 {
@@ -111,7 +111,7 @@ fn a_session_has_64_writes_in_flight_and_the_next_waits_for_the_oldest() {
 }
 
 #[test]
-fn after_an_unknown_write_its_reply_is_kept_and_new_writes_use_a_new_session() {
+fn a_write_of_unknown_outcome_stays_resumable_and_later_writes_use_a_new_session() {
     let (mut script, _) = with_leader();
     let short = script.submit_for(put("a"), 100 * MS);
     let long = script.submit(put("b"));
@@ -142,7 +142,7 @@ fn after_an_unknown_write_its_reply_is_kept_and_new_writes_use_a_new_session() {
 }
 
 #[test]
-fn a_token_settles_the_write_from_another_process() {
+fn a_resume_token_lets_another_client_repeat_a_write_under_its_original_id() {
     let (mut script, n1) = with_leader();
     let number = script.submit_for(put("k"), 100 * MS);
     let seen = script.take();
@@ -212,7 +212,7 @@ fn token_of(cluster_id: ClusterId, purpose: Purpose) -> ResumeToken {
 }
 
 #[test]
-fn resuming_a_load_fences_off_all_earlier_writes_of_its_session() {
+fn resuming_a_bulk_load_fences_off_all_earlier_writes_of_its_session() {
     let (mut script, n1) = with_leader();
     script.core.hold_session();
     let short = script.submit_for(put("a"), 100 * MS);
@@ -273,7 +273,7 @@ fn leaving_a_session_whose_writes_are_all_answered_gives_no_resume_token() {
 }
 
 #[test]
-fn a_token_refused_by_another_cluster_stays_valid() {
+fn a_resume_token_is_returned_in_the_error_if_another_cluster_refuses_it() {
     let token = token_of(ClusterId(9), Purpose::Write);
     let mut script = Script::new(&["n1:1"]);
     let number = script.resume(put("k"), token);

@@ -73,7 +73,7 @@ fn a_new_client_of_a_slow_cluster_succeeds_and_then_sends_each_write_once() {
 }
 
 #[test]
-fn a_new_client_waits_for_a_node_that_greets_at_once_and_says_that_it_is_slow() {
+fn a_new_client_extends_its_timeout_if_the_greeting_says_that_the_cluster_is_slow() {
     let mut script = Script { extra_timeout_us: 4_700 * MS, ..Script::new(&["n1:1"]) };
     write(&mut script, Delays { reply_us: 6 * SECOND, ..HEALTHY });
 }
@@ -96,7 +96,7 @@ fn the_timeout_of_an_attempt_has_a_maximum_and_falls_with_time_and_with_fast_wri
 }
 
 #[test]
-fn an_adaptive_timeout_grows_on_a_slow_cluster_but_exactly_five_seconds_do_not() {
+fn an_adaptive_timeout_grows_on_a_slow_cluster_but_an_exact_timeout_does_not() {
     let exact = |seconds| Timeout::Exact(std::time::Duration::from_secs(seconds));
     for (delays, timeout, lasts_s) in [
         (HEALTHY, Timeout::Adaptive, 5),
@@ -128,7 +128,7 @@ fn writes_are_not_repeated_while_their_server_completes_others() {
 }
 
 #[test]
-fn a_renewal_is_repeated_elsewhere_although_its_server_completes_other_writes() {
+fn an_unanswered_lease_renewal_tries_another_node_even_while_other_writes_complete() {
     let (mut script, _) = with_leader();
     let lease = wire::LeaseId::granted_at(Index(3));
     script.submit(wire::Op::Lease(wire::LeaseOp::Keep { lease }).into());
@@ -140,7 +140,7 @@ fn a_renewal_is_repeated_elsewhere_although_its_server_completes_other_writes() 
 }
 
 #[test]
-fn large_writes_wait_in_the_client_where_a_renewal_overtakes_them() {
+fn a_lease_renewal_overtakes_large_writes_that_are_queued_in_the_client() {
     let (mut script, _) = with_leader();
     for _ in 0..6 {
         script.submit(large_put());
@@ -192,7 +192,7 @@ fn short_writes_overtake_large_ones_that_wait_for_a_member_to_catch_up() {
 }
 
 #[test]
-fn a_long_queue_stays_in_the_client_while_a_member_catches_up() {
+fn a_long_queue_of_writes_stays_in_the_client_while_the_leader_throttles_them() {
     let (mut script, _) = with_leader();
     for _ in 0..100 {
         script.submit(put("k"));
@@ -204,7 +204,7 @@ fn a_long_queue_stays_in_the_client_while_a_member_catches_up() {
 }
 
 #[test]
-fn a_load_keeps_its_session_while_a_member_catches_up() {
+fn a_bulk_load_keeps_its_session_when_the_leader_throttles_one_of_its_writes() {
     let (mut script, _) = with_leader();
     script.core.sessions.hold();
     script.submit(large_put());
@@ -231,7 +231,7 @@ fn a_paused_node_delays_only_the_first_read() {
 }
 
 #[test]
-fn a_refusal_by_a_majority_does_not_wait_for_a_dead_member() {
+fn a_request_that_a_majority_refuses_fails_without_waiting_for_a_dead_member() {
     let mut script = Script::new(&["n1:1", "n2:1", "n3:1"]);
     let number = script.submit(put("k"));
     refuse_with(&mut script, "n1:1", RefusedReason::NoUser);

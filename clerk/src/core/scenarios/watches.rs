@@ -86,7 +86,7 @@ fn a_watch_skips_nodes_that_are_busy_or_have_no_leader() {
 }
 
 #[test]
-fn changes_that_a_majority_has_dropped_are_gone_although_a_member_is_dead() {
+fn a_watch_fails_if_a_majority_has_dropped_its_changes_and_the_last_member_is_down() {
     let gone = Reply::PositionGone { everywhere: false, oldest: Index(30) };
     for death in ["refuses", "cut off", "paused"] {
         let (mut script, _) = with_leader();

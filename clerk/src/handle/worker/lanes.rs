@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_renewal_shares_no_connection_with_other_writes_or_pages() {
+    fn a_lease_renewal_shares_no_connection_with_other_writes_or_with_scans() {
         let mut lanes = Lanes::new(vec!["n1:1".into()], Options::default()).unwrap();
         let lease = LeaseId::granted_at(raft::Index(3));
         for request in [
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn two_thousand_renewals_do_not_queue() {
+    fn two_thousand_lease_renewals_are_spread_over_sessions_instead_of_queueing() {
         let mut lanes = Lanes::new(vec!["n1:1".into()], Options::default()).unwrap();
         let lease = LeaseId::granted_at(raft::Index(3));
         for _ in 0..2_000 {

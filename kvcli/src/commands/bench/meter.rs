@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_count_towards_throughput_but_do_not_end_a_gap_between_writes() {
+    fn reads_count_towards_throughput_but_do_not_shorten_the_longest_time_without_a_write() {
         let mut meter = Meter::new();
         meter.begin(0);
         meter.record_latency(10);

@@ -499,7 +499,7 @@ mod tests {
     use crate::config::flags::Cluster;
 
     #[test]
-    fn an_empty_node_joins_a_founder_only_if_settings_match_and_no_member_answers_unclearly() {
+    fn an_empty_node_joins_a_new_cluster_only_if_settings_match_and_no_member_refuses_it() {
         let address: Address = "h:1".parse().unwrap();
         let own =
             initial_identity(&Cluster(vec![("n1".into(), address.clone())]), "n1", "").unwrap();

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_of_this_process_is_found() {
+    fn the_owner_of_a_port_that_this_process_listens_on_is_found_by_its_pid() {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let holder = find(socket.local_addr().unwrap()).unwrap();
         assert_eq!(holder.0, std::process::id());

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_source_with_many_errors_is_blocked_for_a_while_and_others_are_not() {
+    fn an_ip_address_with_many_failed_greetings_is_blocked_for_a_while_and_others_are_not() {
         let [mut wrong, _] = ErrorLimits::default().greetings;
         let start = Instant::now();
         let [guesser, other] = [1, 2].map(|last| IpAddr::from([127, 0, 0, last]));

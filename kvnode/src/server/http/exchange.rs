@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_repeated_for_longer_in_a_slow_cluster() {
+    fn a_failed_http_write_is_retried_for_longer_in_a_slow_cluster() {
         let start = Instant::now();
         let extra = Duration::from_secs(3);
         let mut exchange = Exchange::new(start);
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_write_that_may_have_happened_is_called_unknown() {
+    fn an_http_write_gets_status_504_only_if_it_may_have_taken_effect() {
         let not_leader = |leader: Option<u64>| Reply::NotLeader {
             leader: leader.map(NodeId),
             client_addr: "h:7117".to_owned(),

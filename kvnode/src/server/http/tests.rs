@@ -149,7 +149,7 @@ fn a_request_with_connection_close_gets_its_complete_response() {
 }
 
 #[test]
-fn a_request_beyond_a_limit_is_refused_and_its_client_can_read_why() {
+fn an_oversized_or_malformed_http_request_gets_an_error_that_its_client_can_read() {
     let mut host = Host::start();
     let long = "x".repeat(HTTP_HEAD_LEN_MAX);
     let many = "a: b\r\n".repeat(HTTP_HEADERS_MAX + 1);

@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_file_keeps_only_the_remaining_steps_and_is_locked_while_open() {
+    fn the_file_of_a_saved_revert_keeps_only_the_remaining_steps_and_is_locked_while_open() {
         let dir = tempfile::tempdir().unwrap();
         let mut file =
             PlanFile::write(dir.path(), "c", &[step(1, 0), step(2, 5), step(3, 9)]).unwrap();
