@@ -128,7 +128,8 @@ impl From<StoreError> for OpenError {
 /// A kind of damage to the files of a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Damage {
-    /// A segment is missing, as a later one or `promised` proves.
+    /// A segment file is missing, although a later segment or the metadata file `promised` proves
+    /// that it existed.
     #[error("the file is missing")]
     Missing,
     /// The segment's header has a wrong checksum or magic.

@@ -193,7 +193,8 @@ impl FakeDisk {
         state.stop_at = Some(state.steps + steps);
     }
 
-    /// Makes the disk stop like `stop_after`, but counts the steps from the next rename.
+    /// Makes every call to the disk fail once a rename and then `steps` more modifying calls or
+    /// syncs have happened. See `stop_after`.
     pub fn stop_behind_rename(&self, steps: u64) {
         self.state().stop_behind_rename = Some(steps);
     }
@@ -243,7 +244,8 @@ impl FakeDisk {
         self.state().sync_us = sync_us;
     }
 
-    /// Lets `start_sync` leave syncs pending until `finish_sync`.
+    /// Sets whether `start_sync` leaves a sync pending until `finish_sync` is called, to simulate a
+    /// slow disk.
     pub fn hold_syncs(&self, hold: bool) {
         self.state().hold_syncs = hold;
     }
@@ -430,8 +432,8 @@ impl State {
         self.names.values().map(len).sum()
     }
 
-    /// Frees files that no crash can bring back. Unlike a real system, this disk does not let a
-    /// deleted file be read.
+    /// Frees the memory of deleted files that no crash can bring back. Unlike a real system, this
+    /// disk does not let a deleted file be read.
     fn forget_nameless(&mut self) {
         let candidates = std::mem::take(&mut self.unnamed);
         for number in candidates {
@@ -837,7 +839,7 @@ impl File for FakeFile {
 
 /// What happens to unsynced sectors and names in a crash.
 pub(super) enum CrashOutcome<'a> {
-    /// All survives: only the process was killed.
+    /// All unsynced data survives, because only the process was killed.
     Kept,
     Gone,
     /// Changes of file names survive, but unsynced file content does not.

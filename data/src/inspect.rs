@@ -154,8 +154,8 @@ pub fn inspect(disk: &mut dyn Disk, visit: &mut impl FnMut(Record<'_>)) -> io::R
     Ok(())
 }
 
-/// Reports damaged copies of `identity` and `promised`, and reports and returns the newest intact
-/// `promised`.
+/// Passes damaged copies of the metadata files `identity` and `promised` to `visit`. The newest
+/// intact copy of `promised` is passed to `visit` too, and returned.
 fn copies(
     disk: &mut dyn Disk,
     identity: &Identity,

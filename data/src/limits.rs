@@ -32,8 +32,9 @@ pub const LONG_BATCH_LEN: u64 = 128 << 10;
 /// The batch length above which the next segment is made about four times as long as usual, or as
 /// the batch. Only a slow follower gets such batches.
 pub const HUGE_BATCH_LEN: u64 = 4 << 20;
-/// The lead that filling the next segment keeps over the use of the current one, as a divisor of
-/// the length: one eighth.
+/// How far the zero-filling of the next segment file must be ahead of the writes to the current
+/// one, as a divisor of a segment's length. With 8, the next file is full while an eighth of the
+/// current one is still unused.
 pub const PREPARE_LEAD: u64 = 8;
 /// Default size of the entry cache, in bytes. It holds entries until they are applied.
 pub const CACHE_BYTES_DEFAULT: usize = 16 << 20;
@@ -58,8 +59,8 @@ pub const PROMISED_LEN_MAX: u64 = 64 << 10;
 /// The number of bytes that the background check for damage reads at once: about a millisecond on
 /// an ordinary disk.
 pub const SCRUB_SLICE_LEN: u64 = 256 << 10;
-/// Highest sequence number of a segment, so that the place of an entry fits into 16 bytes. With
-/// segments of 64 KiB this is 256 TiB of log.
+/// Highest sequence number of a segment, so that an entry's location on disk (`Place`) fits into 16
+/// bytes. With segments of 64 KiB this is 256 TiB of log.
 pub const SEQUENCE_MAX: u64 = u32::MAX as u64;
 /// The maximum number of bytes that one read of adjacent log entries fetches.
 pub const READ_LEN_MAX: usize = 1 << 20;
@@ -76,8 +77,9 @@ pub const SNAPSHOT_SYNC_LEN: u64 = 4 << 20;
 /// Bytes of an unneeded file that are freed at once. It takes one or two milliseconds if the system
 /// tells the device about freed blocks, otherwise less.
 pub const TRIM_SLICE_LEN: u64 = 1 << 20;
-/// The minimum ratio of the bytes freed in one step to the length of the last batch. Files must be
-/// freed faster than the log and its snapshots are written.
+/// The minimum number of bytes of unneeded files that one deletion step frees for each byte of the
+/// last batch written to the log. Files must be freed faster than the log and its snapshots are
+/// written.
 pub const TRIM_PACE: u64 = 4;
 /// The number of unneeded segments above which their deletion is sped up. It is twice what one
 /// compaction leaves.

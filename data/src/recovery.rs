@@ -112,8 +112,8 @@ pub(crate) struct Recovery {
     pub(crate) spare: Spare,
     pub(crate) free: FreeSegments,
     pub(crate) snapshots: Snapshots,
-    /// Whether the newest snapshot, if there is one, ends in this log. Otherwise it must be
-    /// installed.
+    /// Whether the log contains the last entry of the newest snapshot, or begins right after it.
+    /// Also true without a snapshot. If false, the snapshot must replace the log.
     pub(crate) holds_snapshot: bool,
     pub(crate) coverage: CoverageMarks,
     pub(crate) promised: Promised,
@@ -243,8 +243,8 @@ pub(crate) fn recover(
     })
 }
 
-/// Abandons a damaged log for an empty one after `base`, and records in `promised` that the old one
-/// reached `floor`.
+/// Replaces a damaged log with an empty one that begins after `base`. Records `floor`, the last
+/// entry that the old log may have had, in the metadata file `promised`.
 fn start_empty_log(
     disk: &mut dyn Disk,
     identity: &Identity,
@@ -321,7 +321,7 @@ struct Survey {
     loss: Option<Loss>,
 }
 
-/// Why a log cannot be used, and how far it reached.
+/// The damage that makes a log unusable, and the range of entries that are lost with it.
 struct Loss {
     damage: String,
     /// The first entry that is lost.
@@ -401,7 +401,8 @@ struct LogReader {
     /// The offset at which the last batch with a valid header ends, even if its body is bad.
     headers_end: u64,
     has_end_mark: bool,
-    /// The most up-to-date entry that `promised` or a later header names.
+    /// The most up-to-date entry that the log is known to have had, according to the metadata file
+    /// `promised` or a later batch header.
     reached: EntryId,
 }
 

@@ -315,7 +315,8 @@ impl SnapshotDecoder {
         self.len() == 0
     }
 
-    /// Length of the header or chunk at `offset`, as far as it is known.
+    /// Returns how many bytes must be buffered to decode the next item: the file header, a chunk's
+    /// header, or the whole chunk once its length is known.
     fn wanted(&self) -> usize {
         match (self.meta, self.chunk_header()) {
             (None, _) => SNAPSHOT_HEADER_LEN,

@@ -92,7 +92,8 @@ pub struct Store {
     last_sync_us: u64,
     spare: Spare,
     free: FreeSegments,
-    /// Limit for the total length of free segments. `None`: none are kept.
+    /// The maximum total length in bytes of the unneeded segment files that are kept for recycling.
+    /// `None`: none are kept.
     free_bytes_max: Option<u64>,
     /// The first segment that was not deleted.
     oldest: SegmentName,
@@ -118,7 +119,8 @@ pub struct Store {
     cache_bytes: usize,
     /// The entries that were last read from disk.
     loaded: Cache,
-    /// The first staged entry that is not written. From here on `places` is outdated.
+    /// The index of the first entry that is only in memory, and not yet written to a segment. From
+    /// here on `places` is outdated.
     unsaved: Option<Index>,
     pending: Option<SaveId>,
     waiting: Option<DeferredSave>,
@@ -134,7 +136,8 @@ struct SegmentReader {
     file: Box<dyn File>,
 }
 
-/// A save that waits for the next segment. For the caller its sync just takes long.
+/// A save of log entries that is postponed until the next segment file is ready. To the caller it
+/// looks like a slow sync.
 #[derive(Debug)]
 struct DeferredSave {
     save: Save,
@@ -414,8 +417,9 @@ impl Store {
         !self.poisoned && self.waiting.is_some() && self.can_write_now(self.next_batch_len())
     }
 
-    /// Returns whether `seal` should be called: the log does not end with its empty batch yet, and
-    /// one can be written now.
+    /// Returns whether `seal` should be called now. It appends an empty batch, which proves to
+    /// recovery that the batch before it was synced. False if the log ends with such a batch
+    /// already, or if none can be written now.
     pub fn needs_seal(&self) -> bool {
         !self.sealed
             && self.is_idle()
@@ -453,7 +457,8 @@ impl Store {
         Ok(())
     }
 
-    /// Whether the next segment needs work. Call `prepare_slice` once per turn while it does.
+    /// Returns whether another step of creating and zero-filling the next segment file is due. Call
+    /// `prepare_slice` once per turn while it does.
     pub fn needs_prepare(&self) -> bool {
         self.pending.is_none()
             && !self.poisoned
@@ -757,8 +762,8 @@ impl Store {
         self.fits(batch_len) && self.is_segment_recorded()
     }
 
-    /// Returns whether both files of `promised` name the current segment. Until then, recovery may
-    /// ignore it.
+    /// Returns whether both copies of the metadata file `promised` name the current segment. Until
+    /// then, recovery may ignore it.
     fn is_segment_recorded(&self) -> bool {
         self.recorded.segment <= self.recorded.in_both()
     }
@@ -775,8 +780,9 @@ impl Store {
         Ok(self.can_write_now(batch_len))
     }
 
-    /// Makes one sync towards a new segment for a batch of this length: prepares it, begins it, or
-    /// records it. Returns false if the disk is full.
+    /// Takes the next step of switching to a new segment that can hold a batch of this length. Each
+    /// step makes one sync: it prepares the file, writes its header, or names it in the metadata
+    /// file `promised`. Returns false if the disk is full.
     fn next_segment_step(&mut self, batch_len: u64) -> Result<bool, StoreError> {
         if !self.is_segment_recorded() {
             return self.record_step().map(|()| true);
@@ -838,7 +844,8 @@ impl Store {
         Ok(!self.no_space)
     }
 
-    /// Switches to the next segment. `promised` must name it before the next batch.
+    /// Switches to the next segment. The metadata file `promised` must name that segment before
+    /// another batch is written.
     fn roll(&mut self, batch_len: u64) -> Result<(), StoreError> {
         let name = self.spare.name;
         self.spare.make_ready(&mut *self.disk, batch_len).map_err(io_error(name, "preparing"))?;

@@ -11,7 +11,7 @@ use crate::state::payload;
 pub(crate) struct CheckedEntry<'a> {
     pub(crate) encoded: &'a [u8],
     pub(crate) time_ms: u64,
-    /// The announced disk, if the entry is an announcement.
+    /// The member and its disk id, if this entry announces which data directory a member runs on.
     pub(crate) announced: Option<AnnouncedDisk>,
     /// The new membership, if the entry is one.
     pub(crate) membership: Option<Membership>,

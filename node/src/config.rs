@@ -25,7 +25,8 @@ pub struct NodeConfig {
     pub version: String,
     /// The token of the first admin, if `kvnode init` was given one.
     pub first_admin: Option<TokenHash>,
-    /// The highest level that the program supports: `LEVEL_MAX`, except in simulation.
+    /// The highest cluster level (the version of operations and formats) that the program supports:
+    /// `LEVEL_MAX`, except in simulation.
     pub level_max: u16,
     /// The shortest election timeout. Slow disks and links raise it.
     pub election_ticks: u32,
@@ -67,7 +68,8 @@ impl NodeConfig {
         }
     }
 
-    /// The greeting for peers of a process that starts with this term and last entry.
+    /// Returns the greeting that this node sends to its peers, given the term and the last log
+    /// entry with which it has started.
     pub(crate) fn hello(&self, term: Term, last_entry: EntryId) -> PeerHello {
         PeerHello {
             node: self.identity.node,

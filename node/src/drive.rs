@@ -61,12 +61,14 @@ impl Node {
         self.send_replies(sync_us, outbox)
     }
 
-    /// The [work](crate::work) of applying entries and answering reads since the start.
+    /// Returns the [work](crate::work), in units of about one copied byte, of applying entries and
+    /// answering reads since the start.
     pub fn work_done(&self) -> usize {
         self.applying.done() + self.answering.done()
     }
 
-    /// Sets how much work the next turn may spend on applying entries, and again on reads.
+    /// Sets how much work (in units of about one copied byte) the next turn of the event loop may
+    /// spend on applying entries. Answering reads gets a separate allowance of the same size.
     pub(crate) fn allow_work(&mut self, work: usize) {
         self.applying.allow(work);
         self.answering.allow(work);
@@ -181,8 +183,8 @@ impl Node {
             .is_none()
     }
 
-    /// Applies the entries that are committed and saved, in log order, until the allowance of the
-    /// turn is spent. That may be in the middle of an entry.
+    /// Applies the entries that are committed and saved, in log order, until this turn of the event
+    /// loop has reached its limit of work. That may be in the middle of an entry.
     fn apply_committed(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.replica.schedule_commit_update();
         let first = self.state.last_applied().index.next();
@@ -228,8 +230,9 @@ impl Node {
         Ok(())
     }
 
-    /// Whether this turn can afford to get an entry. One that must be read from the disk takes
-    /// half of the allowance, and needs more than that, so a turn reads only once.
+    /// Returns whether this turn of the event loop has enough of its work allowance left to fetch
+    /// the log entry at `index`. Reading from disk is charged half of a full allowance, and some
+    /// must remain, so a turn reads only once.
     fn may_fetch_entry(&mut self, index: Index) -> bool {
         if !self.replica.store.in_memory().contains(index) {
             let read_work = self.replica.config.bounds.turn_work_max / 2;
@@ -379,7 +382,8 @@ impl Node {
         self.report();
     }
 
-    /// Sends the digest that is due to all peers. Fails if this node's state differs from that of a
+    /// Sends the newest hash of this node's state to all peers, unless it was sent already, and
+    /// compares the hashes received from them. Fails if this node's state differs from that of a
     /// majority.
     fn compare_digests(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         if let Some((index, digest)) = self.replica.digests.take_unsent() {

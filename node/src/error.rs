@@ -20,7 +20,7 @@ pub enum NodeError {
     /// The node's own snapshot has an intact file, but its content is wrong.
     #[error("{file}: {error}")]
     SnapshotContent {
-        /// Relative to the data directory.
+        /// The path of the snapshot file, relative to the data directory.
         file: String,
         error: SnapshotContentError,
     },
@@ -33,10 +33,10 @@ pub enum NodeError {
          {theirs:016x}). Keep this directory: it may show why"
     )]
     Diverged {
-        /// The last entry applied to both states.
+        /// The log index at which this node's state and that of the majority were compared.
         index: Index,
         own: u64,
-        /// The digest of the majority.
+        /// The hash of the state on which the majority agrees.
         theirs: u64,
     },
     /// A key or value was corrupted in memory. The files are not affected, so a restart repairs it.
@@ -54,7 +54,8 @@ impl NodeError {
     }
 }
 
-/// The level of the cluster is above what this program supports.
+/// The error that this program is too old for the cluster level (the version of operations and
+/// formats).
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the cluster is at level {}, and this program supports up to {level_max}: install version {} or later", .level.level, .level.version)]
 pub struct TooOld {
@@ -63,7 +64,8 @@ pub struct TooOld {
 }
 
 impl TooOld {
-    /// Fails if this program does not support the level of the cluster.
+    /// Fails if this program does not support the cluster level (the version of operations and
+    /// formats).
     pub(crate) fn check(level: &ClusterLevel, level_max: u16) -> Result<(), TooOld> {
         if level.level > level_max {
             Err(TooOld { level: level.clone(), level_max })
@@ -83,7 +85,7 @@ pub enum SnapshotContentError {
     /// Records are out of order or repeated.
     #[error("its records are not in their order")]
     Order,
-    /// The numbers of records differ from those in the head.
+    /// The numbers of sessions or keys differ from those that the snapshot's first record states.
     #[error("it holds {sessions} sessions and {keys} keys, and another number was announced")]
     Count { sessions: u64, keys: u64 },
     #[error("its digest is {found:016x}, and {expected:016x} was announced")]

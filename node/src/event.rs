@@ -14,13 +14,15 @@ pub enum Event {
         /// The cause of the election in which this node is a candidate.
         reason: Option<ElectionReason>,
     },
-    /// All first members have announced themselves: the cluster is formed, and serves.
+    /// All initial members have announced their disk ids in the log, so the new cluster starts to
+    /// serve clients.
     Formed,
-    /// The leader has replaced entries that this node knows to be committed, from this one on.
+    /// The leader has replaced entries that this node knows to be committed, from `index` on.
     CommittedEntriesLost {
         index: Index,
     },
-    /// This follower waits for a snapshot, or else for entries.
+    /// This follower lags behind its leader. It waits for a snapshot if `snapshot` is set, and
+    /// otherwise for log entries.
     Behind {
         leader: NodeId,
         snapshot: Option<wire::AwaitedSnapshot>,
@@ -41,7 +43,8 @@ pub enum Event {
     WritesSlowed {
         peer: NodeId,
     },
-    /// This leader no longer keeps entries for a follower, which even light writers outrun.
+    /// This leader has stopped keeping old log entries for a follower that cannot catch up, even
+    /// though heavy writers are slowed for it.
     TooSlow {
         peer: NodeId,
     },
@@ -71,7 +74,7 @@ pub enum Event {
     /// The election timeout has doubled or halved.
     Timeout {
         timeout_us: u64,
-        /// A long recent sync of this node.
+        /// The duration of one of this node's slowest recent syncs, in microseconds.
         sync_us: u64,
     },
     /// This leader hands over: a commit takes `own_us` here, and would take `their_us` there.
@@ -80,8 +83,9 @@ pub enum Event {
         own_us: u64,
         their_us: u64,
     },
-    /// The log now names another disk for a greeted peer, or a later start. Its connections must be
-    /// closed in both directions. With a later start it greets again, unless it is an old copy.
+    /// A connected peer is no longer accepted, because the log now records another disk id for it,
+    /// or a later start of its process. Its connections must be closed in both directions. In the
+    /// second case it can connect again, unless it runs on an old copy of its data.
     Refused {
         node: NodeId,
         /// The refusal to send to the peer.

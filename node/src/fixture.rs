@@ -172,7 +172,8 @@ pub(crate) fn entry(term: u64, time_ms: u64, kind: EntryKind, payload: &[u8]) ->
     .concat()
 }
 
-/// An append whose entries follow `prev`.
+/// Builds an `Append` message whose entries follow the entry `prev`, and returns it with the
+/// encoded entries.
 pub(crate) fn append(
     leader_term: Term,
     prev: EntryId,

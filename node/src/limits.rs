@@ -9,8 +9,8 @@ use wire::limits::{MEMBERS_MAX, SESSIONS_MAX, SNAPSHOT_CHUNK_LEN_MAX};
 /// other limits of a `Resource` are divided among the users.
 pub const WAITING_MAX: usize = 65_536;
 
-/// Claims of caches that a user may have, unless it is an admin. A write looks at all that conflict
-/// with it.
+/// The maximum number of key prefixes that a user other than an admin may reserve for client-side
+/// caches. It is limited because a write examines every reservation that conflicts with it.
 pub const USER_CACHES_MAX: usize = 4_096;
 
 /// The maximum number of pending renewals of leases. They have a limit of their own, so that other
@@ -35,25 +35,28 @@ pub(crate) const FORWARDED_ELECTIONS_MAX: u64 = 10;
 /// in the file.
 pub(crate) const AUDIT_BYTES_MAX: usize = 32 << 20;
 
-/// Lines per user and second about requests that have changed nothing because they were denied or
-/// repeated. Further ones are counted.
+/// The maximum number of audit log lines, per user and second, about denied requests or about
+/// retries. Further such requests are only counted.
 pub(crate) const AUDIT_NOTES_PER_S_MAX: u64 = 50;
 
-/// The maximum number of writes that wait for the caches of clients. They have a limit of their
-/// own, so that a dead client does not keep out the writers of other keys.
+/// The maximum number of writes that wait until clients have stopped caching their keys. They have
+/// a limit of their own, so that a dead client does not keep out the writers of other keys.
 pub const CACHED_WRITES_MAX: usize = 4_096;
-/// The memory for writes that wait for the caches of clients.
+/// The maximum memory, in bytes, of the writes that wait until clients have stopped caching their
+/// keys.
 pub const CACHED_BYTES_MAX: usize = 16 << 20;
 
-/// The longest time that a write waits for a cache before it is answered *busy*. A client that
-/// heard nothing for longer would go to other nodes.
+/// The longest time that a write waits for a client to stop caching its keys, before it is answered
+/// *busy*. A client that heard nothing for longer would go to other nodes.
 pub const CACHED_WAIT_US_MAX: u64 = 300_000;
 
-/// The least delay before a client that has stopped using its cache learns that its claim has
-/// ended. So the reply to the writer does not compete with a reply to every cache.
+/// The least delay before a client that has stopped using its cache learns that its reservation of
+/// the cached prefix has ended. So the reply to the writer does not compete with a reply to every
+/// cache.
 pub const UNUSED_CLAIM_PACE_US: u64 = 10_000;
 
-/// The maximum number of claims of caches that one entry ends.
+/// The maximum number of cache claims (key prefixes that clients have reserved for caching) that
+/// one log entry releases.
 pub const ENDED_CACHES_MAX: usize = 1_024;
 
 /// The memory for pending writes and reads. Keys may be 64 KiB each, so `WAITING_MAX` alone would
@@ -61,12 +64,13 @@ pub const ENDED_CACHES_MAX: usize = 1_024;
 /// other reads wait for a leader.
 pub const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// Bytes of writes that a leader has proposed and not applied. Further ones are queued, so this is
-/// what a renewal waits for. More would not reach the followers sooner.
+/// The maximum bytes of writes that a leader has proposed and not applied. Further ones are queued,
+/// so the renewal of a lease waits behind at most this much. More would not reach the followers
+/// sooner.
 pub const PROPOSED_BYTES_MAX: usize = INFLIGHT_BYTES_MAX;
 
-/// The maximum expected work of the writes that are proposed and not applied. A short write may
-/// cause much.
+/// The maximum expected work (in units of about one copied byte) of the writes that are proposed
+/// and not applied. A short write may cause much work, so a limit on bytes is not enough.
 pub(crate) const PROPOSED_WORK_MAX: usize = 8 * TURN_WORK_MAX;
 
 /// Bytes proposed by this leader and not yet committed. Without a quorum they must not fill its
@@ -97,7 +101,8 @@ pub const INFLIGHT_BYTES_MAX: usize = 2 << 20;
 /// memory below them.
 pub const QUEUE_CAPACITY_KEPT: usize = 1024;
 
-/// The cluster time without a write after which a session may be evicted: an hour.
+/// The cluster time (the clock by which leases expire) without a write after which a session may be
+/// evicted: an hour.
 pub const SESSION_IDLE_MS_MAX: u64 = 3_600_000;
 
 /// Limits that simulation and tests lower, to reach them often. They are not settings: the first
@@ -111,30 +116,34 @@ pub struct Bounds {
     pub session_idle_ms_max: u64,
     /// Bytes of keys and values in one page of a scan, unless a single item is larger.
     pub page_bytes_max: usize,
-    /// The bytes of old values that a stalled scan may keep.
+    /// The maximum bytes of overwritten values that are kept for a scan whose client has stopped
+    /// requesting pages.
     pub view_bytes_max: usize,
-    /// The default budget of the history. All nodes must have the same.
+    /// The default size limit of the key history, in bytes. All nodes must have the same.
     pub history_bytes_max: usize,
-    /// For how long changes are kept by default, in cluster time.
+    /// For how long the key history keeps changes by default, in milliseconds of cluster time (the
+    /// clock by which leases expire).
     pub history_age_ms: u64,
-    /// The part of the budget that changes older than `history_age_ms` may take.
+    /// The maximum bytes that the key history spends on changes older than `history_age_ms`.
     pub old_history_bytes: u64,
     /// Bytes of a snapshot in one message.
     pub chunk_bytes_max: usize,
-    /// The work that one turn may spend on applying entries, and again on reads.
+    /// The work (in units of about one copied byte) that one turn of the event loop may spend on
+    /// applying entries. Answering reads has a separate allowance of the same size.
     pub turn_work_max: usize,
     /// The default limit of the log for a small state, in bytes.
     pub log_bytes_default: u64,
     /// The default limit of the log for a small state, in entries.
     pub log_entries_default: u64,
-    /// Bytes in an ordinary slice of a snapshot.
+    /// The number of bytes that a node usually writes in one step of taking a snapshot.
     pub slice_bytes: usize,
     /// The time without a request for a page after which a scan counts as stalled.
     pub scan_stall_us: u64,
-    /// Ticks between two slices of the scrub. By default it reads 1 GiB in seven minutes.
+    /// The ticks between two reads of the scrub, the background check of the files for damage. By
+    /// default it reads 1 GiB in seven minutes.
     pub scrub_ticks: u32,
-    /// After a pass the scrub pauses this many times as long as the pass took, plus as many
-    /// seconds.
+    /// The length of the pause between two checks of all files for damage, as a multiple of the
+    /// last check's duration plus one second.
     pub scrub_pause_factor: u64,
 }
 
@@ -160,26 +169,28 @@ impl Default for Bounds {
     }
 }
 
-/// Bytes of old values that a stalled scan may keep. All scans together may keep this much more
-/// than the size of the data.
+/// The maximum bytes of overwritten values that are kept for a scan whose client has stopped
+/// requesting pages. All scans together may keep this much more than the size of the data.
 pub const VIEW_BYTES_MAX: usize = 64 << 20;
 
-/// The number of old values that a user's further scans, after the first `CLIENT_SCANS_MAX`, may
-/// need between two pages before they are dropped. A write saves its old value once for each scan,
-/// and many scans must not multiply that work.
+/// The maximum number of overwritten values that are saved for a scan between two of its pages, if
+/// its user has `CLIENT_SCANS_MAX` older scans that need them too. Beyond that, the scan is closed.
+/// A write saves its old value once for each scan, and many scans must not multiply that work.
 pub(crate) const EXTRA_SAVES_MAX: usize = 1_024;
 
-/// Newer keys that one slice of a view may skip, at some 50 ns each.
+/// The maximum number of keys that one step of a scan or snapshot may skip because they were
+/// written after it began. Each takes some 50 ns.
 pub const VIEW_STEPS_MAX: usize = 16_384;
 
-/// The budget of the history until an admin sets another: some three million small changes.
+/// The size limit of the key history, in bytes, until an admin sets another: some three million
+/// small changes.
 pub const HISTORY_BYTES_DEFAULT: usize = 1 << 30;
 
 /// The size of history that is kept even when disks are full.
 pub(crate) const HISTORY_BYTES_ON_FULL_DISK: u64 = 256 << 10;
 
-/// The divisor that gives the history's largest share of a member's memory. It needs as much again
-/// while a snapshot is written or received.
+/// The key history may take at most a member's memory divided by this number. It needs as much
+/// again while a snapshot is written or received.
 pub(crate) const HISTORY_MEMORY_PARTS: u64 = 8;
 
 /// The maximum number of items that are examined for one page of keys or changes, at some 20 ns
@@ -196,7 +207,8 @@ pub const WATCHES_BYTES_MAX: usize = 64 << 20;
 /// then.
 pub const WATCH_WAIT_US_MAX: u64 = 60_000_000;
 
-/// The interval at which an idle leader logs the cluster time, as long as there are leases.
+/// The interval at which an idle leader appends an entry only to record the cluster time (the clock
+/// by which leases expire), as long as there are leases.
 pub(crate) const LEASE_CLOCK_MS: u64 = 10_000;
 
 /// The lag behind the leader from which a node sends watching clients to another node.
@@ -211,11 +223,12 @@ pub(crate) const BEHIND_LOGGED_EVERY_US: u64 = 10_000_000;
 /// gets several changes in one reply.
 pub const WATCH_PACE_US: u64 = 2_000;
 
-/// The delay of a watch for each reply with changes in the last `WATCH_COUNTED_US`. Otherwise a
-/// writer would share the processor with a hundred clients that each want to know of every write at
-/// once.
+/// The time by which a reply to a watch is delayed for each reply with changes that the same user
+/// got in the last `WATCH_COUNTED_US`. Otherwise a writer would share the processor with a hundred
+/// clients that each want to know of every write at once.
 pub const WATCH_PACE_PER_REPLY_US: u64 = 500;
-/// The interval in which replies to watches are counted. It is also their longest delay.
+/// The interval in which replies to watches are counted, to delay and batch them under load. It is
+/// also their longest delay.
 pub const WATCH_COUNTED_US: u64 = 100_000;
 
 /// Bytes of keys and values in one page of a scan, unless a single item is larger. Small enough to
@@ -241,8 +254,8 @@ pub const SCAN_STALL_US: u64 = 10_000_000;
 /// applies them at some 2 us each.
 pub const LOG_ENTRIES_DEFAULT: u64 = 200_000;
 
-/// The number of keys for which a large state allows one more entry between snapshots, since the
-/// cost of a snapshot grows with the keys.
+/// In a large state, the log may grow by one entry for every this many keys before a snapshot is
+/// due, since the cost of a snapshot grows with the keys.
 pub const LOG_ENTRIES_PER_KEYS: u64 = 2;
 
 /// Bytes of a snapshot that are written for each byte of log. So meanwhile the log grows by half of
@@ -255,10 +268,12 @@ pub const SNAPSHOT_PACE_SHORT: u64 = 8;
 /// one or two to write.
 pub const SLICE_BYTES_MAX: usize = 256 << 10;
 
-/// The size, in ordinary slices, below which a snapshot is written in one long slice.
+/// The size of the state below which its snapshot is written in a single step, as a multiple of
+/// `Bounds::slice_bytes`.
 pub const SMALL_STATE_SLICES: usize = 4;
 
-/// The maximum length of a long slice of a snapshot, in ordinary slices.
+/// The most that one step of taking a snapshot may write, as a multiple of the usual
+/// `Bounds::slice_bytes`.
 pub const LONG_SLICE_SLICES: usize = 16;
 
 /// Pause before the next snapshot, after one that found the disk full.
@@ -276,36 +291,41 @@ pub const CHUNKS_PER_TICK_MAX: u32 = 2;
 /// The least time without progress after which a leader stops keeping a snapshot and entries for a
 /// follower. An installation takes about ten syncs, which may take a second each.
 pub const TRANSFER_SILENT_US_MIN: u64 = 20_000_000;
-/// The timeout of a catch-up in election timeouts, if that is longer than `TRANSFER_SILENT_US_MIN`.
+/// The number of election timeouts without progress after which a leader stops keeping a snapshot
+/// and entries for a lagging follower. It waits at least `TRANSFER_SILENT_US_MIN`.
 pub const TRANSFER_SILENT_ELECTIONS: u64 = 20;
 
-/// The longest time for which parts of one frame count as progress: enough for an append of 1 MiB
-/// at 4 KiB/s.
+/// The longest time for which a lagging follower counts as making progress while it is still
+/// receiving one long message: enough for an append of 1 MiB at 4 KiB/s.
 pub(crate) const TRANSFER_FRAME_US_MAX: u64 = 300_000_000;
 
-/// The number of election timeouts for which leases keep running during each slow commit. With
-/// fewer, a dead holder keeps its lease for long. With more, short leases expire while their
-/// renewals queue.
+/// The number of election timeouts that a commit may take, while commits still advance, before the
+/// leader stops the clock by which leases expire. With fewer, a dead holder keeps its lease for
+/// long. With more, short leases expire while their renewals queue.
 pub(crate) const SLOW_COMMIT_TIMEOUTS: u64 = 4;
 
-/// The bytes that a follower receives for each new byte of log, while writers are slowed for it.
+/// The number of bytes that a lagging follower must receive for each byte that clients may add to
+/// the log, while the leader slows writes to let it catch up.
 pub(crate) const CATCH_UP_PACE: u64 = 2;
 
-/// The time after a follower's last progress for which writers are still slowed: more than a round
-/// trip and a sync of a second each.
+/// The time after a lagging follower's last progress for which the leader still slows writes to let
+/// it catch up: more than a round trip and a sync of a second each.
 pub(crate) const PACED_AFTER_PROGRESS_US: u64 = 2_500_000;
 
-/// The bytes that a client may write in `LIGHT_WRITER_EVERY_US` without waiting for a follower.
-/// That is enough for some two thousand short writes a second.
+/// The bytes that a client may write in `LIGHT_WRITER_EVERY_US` even while the leader slows writes
+/// to let a follower catch up. That is enough for some two thousand short writes a second.
 pub(crate) const LIGHT_WRITER_BYTES: usize = 64 << 10;
-/// The allowance that replaces `LIGHT_WRITER_BYTES` once light writers together clearly outrun a
-/// follower.
+/// The lower value that replaces `LIGHT_WRITER_BYTES`, the bytes that a client may write without
+/// being slowed, once such writes together grow the log clearly faster than a lagging follower
+/// catches up.
 pub(crate) const LIGHT_WRITER_BYTES_MIN: usize = 8 << 10;
-/// The interval at which each client gets a new allowance of `LIGHT_WRITER_BYTES`.
+/// The interval in which each client may write `LIGHT_WRITER_BYTES` without being slowed for a
+/// lagging follower.
 pub(crate) const LIGHT_WRITER_EVERY_US: u64 = 250_000;
 
-/// The size below which a limit of the log also holds while a follower catches up, as the teaching
-/// labs demand. That needs a snapshot of only one chunk, which costs little to send again.
+/// If the log's size limit is below this many bytes, the log is compacted even while a lagging
+/// follower needs its entries, as the test cases of Raft courses demand. This applies only if the
+/// snapshot fits into one chunk, which costs little to send again.
 pub(crate) const STRICT_LOG_BYTES: u64 = 16 << 10;
 
 /// The least time between two snapshots that are retaken because a peer has reported damage.
@@ -340,16 +360,16 @@ pub const DIGEST_EVERY: u64 = 1024;
 /// Indexes whose digests are kept: how far apart two replicas may be and still compare.
 pub const DIGESTS_KEPT_MAX: usize = 64;
 
-/// The pause between two attempts to hand over, in timeouts of the successor. Writes have to wait
-/// during an attempt.
+/// The pause between two attempts to transfer leadership, as a multiple of the time that the
+/// successor may take to answer. Writes have to wait during an attempt.
 pub(crate) const HAND_OVER_EVERY_ELECTIONS: u64 = 4;
 
 /// Segments of the log for which there must be space beside a snapshot: the current one, the next
 /// one, and one that the snapshot covers in part.
 pub(crate) const RESERVED_SEGMENTS: u64 = 3;
 
-/// The divisor of the file system's size that limits the log for which the length of segments is
-/// chosen.
+/// When the length of segment files is chosen, the log is assumed to take at most the file system's
+/// size divided by this number.
 pub const DISK_PARTS: u64 = 16;
 
 /// The interval at which a node on a nearly full disk adds up the lengths of its files.
@@ -359,39 +379,45 @@ pub(crate) const FILES_MEASURED_EVERY_US: u64 = 100_000;
 /// starts the nodes one by one hardly waits.
 pub const BOOTSTRAP_RETRY_US: u64 = 1_000_000;
 
-/// The divisor that gives background work its share of a node's time. It applies separately to
-/// deferrable syncs, the scrub, and reads for followers.
+/// Background disk work may take a node's time divided by this number. The share applies separately
+/// to syncs that can wait, to checking files for damage, and to reads for lagging followers.
 pub(crate) const BOOKKEEPING_TIME_PARTS: u64 = 10;
 
-/// The divisor that replaces `BOOKKEEPING_TIME_PARTS` while the reads for a follower do not gain on
-/// the log.
+/// Disk reads for a lagging follower may take the leader's time divided by this number, instead of
+/// by `BOOKKEEPING_TIME_PARTS`, while they do not keep ahead of new writes.
 pub(crate) const HURRIED_TIME_PARTS: u64 = 2;
 
-/// The most bytes that are still read at the hurried pace after the writers have slowed down.
+/// The maximum backlog, in bytes, of disk reads that lagging followers need to keep ahead of new
+/// writes. It bounds how long the leader goes on reading at a raised pace after writes have slowed
+/// down.
 pub(crate) const OWED_READ_BYTES_MAX: u64 = 2 << 20;
 
-/// The time without a request after which reads for followers may use the disk fully.
+/// The time without a client's request after which a leader's reads for lagging followers may use
+/// the disk fully.
 pub(crate) const CLIENTS_ACTIVE_US: u64 = 1_000_000;
 
-/// The longest duration with which a sync or read counts for the pause after it. Otherwise one
-/// stall of the disk would stop paced work for minutes.
+/// The cap on the measured duration of a sync or read, when the pause before the next background
+/// disk operation is computed from it. Otherwise one stall of the disk would stop paced work for
+/// minutes.
 pub(crate) const PACING_SYNC_US_MAX: u64 = 2_000_000;
 
-/// The time without a save after which the log is idle, and its reach is recorded.
+/// The time without a save after which the log counts as idle, and the node records on disk how far
+/// it is synced.
 pub(crate) const IDLE_US: u64 = 100_000;
 
-/// The number of sync durations without a save after which a slow disk is idle. A steady writer
-/// pauses for up to three, while it waits for the other nodes.
+/// The time without a save after which the log on a slow disk counts as idle, as a multiple of the
+/// duration of a sync. A steady writer pauses for up to three, while it waits for the other nodes.
 pub(crate) const IDLE_SYNCS: u64 = 4;
 
 /// The interval at which a node under load records how far its log is synced.
 pub(crate) const RECORD_BUSY_US: u64 = 1_000_000;
 
-/// The interval that replaces `RECORD_BUSY_US` on a slow disk, in sync durations. It leaves half of
-/// the time for bookkeeping to other work.
+/// The interval at which a busy node with a slow disk records how far its log is synced, as a
+/// multiple of the duration of a sync. That uses half of the time that background syncs may take.
 pub(crate) const RECORD_BUSY_SYNCS: u64 = 2 * BOOKKEEPING_TIME_PARTS;
 
-/// The longest pause of the scrub, and the time for which repairs count against a disk.
+/// One day in microseconds. It is the longest pause between two checks of the files for damage, and
+/// the time for which a repair counts as recent.
 pub(crate) const DAY_US: u64 = 24 * 3600 * 1_000_000;
 
 /// Unsent bytes on a link to a peer. Above it messages are dropped, which raft tolerates. Larger
@@ -402,8 +428,8 @@ pub const LINK_OUTPUT_BYTES_MAX: usize = 16 << 20;
 /// The longest timeout that measurements can cause, whatever a peer reports.
 pub const TIMEOUT_US_MAX: u64 = 10_000_000;
 
-/// The time that a change of members waits for a lagging voter, in timeouts of that voter. A new
-/// segment of the log alone costs it a whole timeout.
+/// The time that a change of members waits for a lagging voter, as a multiple of the time that this
+/// voter may take to answer. A new segment of the log alone costs it a whole timeout.
 pub(crate) const SLOW_VOTER_TIMEOUTS: u64 = 3;
 
 /// The time for which the status reports slow reads. The scrub of a slow disk pauses for minutes.
@@ -417,24 +443,27 @@ pub(crate) const CLOCK_TOLERANCE_MS: u64 = 1_000;
 /// the rate at which NTP corrects a clock.
 pub(crate) const CLOCK_DRIFT_PARTS: u64 = 1_000;
 
-/// The time for which another voter must have been faster before a leader hands over.
+/// The time for which another voter must have been able to commit faster before the leader
+/// transfers leadership to it.
 pub(crate) const SLOW_LEADER_US: u64 = 2_000_000;
 
-/// The least number of turns before a slow leader hands over, because the figures of peers are a
-/// few turns old.
+/// The least number of turns of its event loop in which a leader must find itself slow before it
+/// transfers leadership, because the timings of its peers are a few turns old.
 pub(crate) const SLOW_LEADER_TURNS: u64 = 8;
 
 /// The least gain in commit time that is worth a change of the leader.
 pub(crate) const SLOW_LEADER_MARGIN_US: u64 = 20_000;
 
-/// The time after which earlier hand-overs no longer delay the next one.
+/// The time after which a node forgets that it has given up leadership for being slow. Until then,
+/// each such transfer doubles its wait before the next.
 pub(crate) const SLOW_LEADER_FORGOTTEN_US: u64 = 600_000_000;
 
-/// The longest timeout of a link that long frames can cause, in configured election timeouts.
+/// The limit up to which slow round trips, as long messages cause them, can extend the timeout of a
+/// connection to a peer. The unit is the configured election timeout.
 pub const SILENT_ELECTIONS_MAX: u32 = 10;
 
-/// The longest timeout for connecting that measurements can cause. Connecting waits for no disk,
-/// and the kernel repeats an old attempt ever more rarely.
+/// The limit up to which slow disks and links can raise the timeout for connecting to a peer.
+/// Connecting waits for no disk, and the kernel repeats an old attempt ever more rarely.
 pub(crate) const CONNECT_MAX: Duration = Duration::from_millis(2_500);
 
 /// Lookups of names that may run at once, each on a thread. That is enough for the present and one
@@ -444,7 +473,8 @@ pub(crate) const LOOKUPS_MAX: usize = 2 * MEMBERS_MAX;
 /// First pause before a link is dialled again. It doubles up to one election timeout.
 pub(crate) const REDIAL_MIN: Duration = Duration::from_millis(20);
 
-/// Pause after a refusal, which will hardly change within milliseconds.
+/// The pause before a peer is dialled again after a refused handshake. The reason for a refusal
+/// will hardly change within milliseconds.
 pub(crate) const REDIAL_REFUSED: Duration = Duration::from_secs(1);
 
 /// The time after its last contact for which a node of another cluster is reported. It is several

@@ -39,7 +39,8 @@ pub enum Disconnect {
     ByPeer,
     ConnectTimeout,
     Silent,
-    /// Either side refused the other.
+    /// This node refused the peer, or the peer refused this node, for example because it belongs to
+    /// another cluster.
     Refused,
     Failed,
 }
@@ -171,7 +172,8 @@ impl Link {
         }
     }
 
-    /// Returns how long the ping took, if one was waiting.
+    /// Notes that a pong has arrived, and returns the round-trip time, or `None` if no ping was
+    /// unanswered.
     fn ponged(&mut self, now: Instant) -> Option<Duration> {
         let State::Up { heard, pinged, awaits_pong: awaits_pong @ true } = &mut self.state else {
             return None;
@@ -278,9 +280,10 @@ impl PeerLinks {
         self[purpose].poll(timeout, now, jitter)
     }
 
-    /// Whether the peer does not answer on the control link. It may be cut off, and then frequent
-    /// dials reach it soonest. Or it is far away, and only patience can measure that. So the link
-    /// for snapshots, which is the least urgent, serves as a probe with the longest timeout.
+    /// Returns whether the control connection to the peer is down, or has been silent for half of
+    /// `timeout`. The peer may be cut off, and then frequent dials reach it soonest. Or it is far
+    /// away, and only a long timeout can measure that. So the link for snapshots, which is the
+    /// least urgent, serves as a probe with the longest timeout.
     fn is_in_doubt(&self, timeout: Duration, now: Instant) -> bool {
         let control = self[Purpose::Control].state;
         !matches!(control, State::Up { heard, .. } if now < heard + timeout / 2)

@@ -55,7 +55,8 @@ impl<K: Ord, V: Ord + Clone> MaxTree<K, V> {
         Some(value)
     }
 
-    /// The keys for which `order` gives `Equal`, and whose value `is_high`.
+    /// Iterates over the keys within a range whose values satisfy `is_high`. `order` defines the
+    /// range, by returning `Equal` for the keys in it.
     pub(crate) fn select(
         &self,
         order: impl Fn(&K) -> Ordering,

@@ -29,8 +29,9 @@ impl<A: Copy + PartialEq> Names<A> {
         self.running.len() < LOOKUPS_MAX && self.running.insert(name.to_owned())
     }
 
-    /// Takes the result of a lookup; `None` if it has failed. Returns whether this is the first
-    /// address, for which dials have waited. Later ones must not hurry them: records may rotate.
+    /// Stores the result of a DNS lookup, where `found` is `None` after a failure. Returns whether
+    /// this is the name's first address, so that waiting dials should start now. A changed address
+    /// must not hurry them, because DNS records may rotate.
     pub fn looked_up(&mut self, name: &str, found: Option<A>) -> bool {
         self.running.remove(name);
         let Some(address) = found else { return false };

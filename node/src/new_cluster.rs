@@ -113,9 +113,10 @@ impl Survivor {
     }
 }
 
-/// The members of the new cluster. If its only member was announced, it stays announced with its
-/// new disk id: no other disk can take its place. After a restore it announces itself when it
-/// starts, as after `kvnode init`.
+/// Returns the membership of a recovered cluster, whose only member is `new`. If the old cluster
+/// had recorded a disk id for it, the new disk id is recorded instead, so no other disk can take
+/// its place. After a restore the member announces its disk id when it starts, as after `kvnode
+/// init`.
 fn only_member(old: &Members, new: &Identity) -> Members {
     let own = |member: &data::InitialMember| {
         let id = member.id;

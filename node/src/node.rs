@@ -30,7 +30,7 @@ pub struct Node {
     pub(crate) state: State,
     pub replica: Replica,
     pub requests: Requests,
-    /// The term in which this node leads, as its clients know it.
+    /// The term in which this node serves clients as the leader, or `None` if it does not lead.
     leading: Option<Term>,
     /// The facts that the last events have reported, so that only changes are logged.
     reported: Report,
@@ -39,9 +39,11 @@ pub struct Node {
     pub counters: Counters,
     /// The last entry that may be applied, because it is both committed and saved.
     pub(crate) apply_until: Index,
-    /// The work spent on applying entries, with this turn's allowance.
+    /// Counts the work (in units of about one copied byte) of applying entries, and limits it in
+    /// each turn of the event loop.
     pub(crate) applying: WorkMeter,
-    /// The work spent on answering reads, with this turn's allowance.
+    /// Counts the work (in units of about one copied byte) of answering reads, and limits it in
+    /// each turn of the event loop.
     pub(crate) answering: WorkMeter,
     /// Facts about the process, which the server keeps up to date for the status.
     pub process: ProcessStatus,
@@ -330,8 +332,9 @@ impl Node {
 
     // Queries.
 
-    /// Returns the newest members that this node knows. While it refills its log they come from the
-    /// roster, because its state may have older members, or none.
+    /// Returns the newest members that this node knows. While it fetches entries that it lost to
+    /// damage, they come from the list saved outside the log, because its state may have older
+    /// members, or none.
     pub fn members(&self) -> &Members {
         self.replica.announcements.known(&self.state.members)
     }
@@ -357,7 +360,9 @@ impl Node {
         })
     }
 
-    /// Returns the newest level of the cluster that this node knows, from its roster or its state.
+    /// Returns the newest cluster level (the version of operations and formats) that this node
+    /// knows. It comes from the state, or from the copy saved outside the log if the node has lost
+    /// entries.
     pub(crate) fn level(&self) -> &ClusterLevel {
         self.replica.announcements.newer_roster().map_or(&self.state.level, |roster| &roster.level)
     }
@@ -490,9 +495,10 @@ impl Node {
         raft.log().last_index() <= Index(1) && raft.hard_state() == HardState::default()
     }
 
-    /// Whether this node is new, and the greeting shows that another of its first members belongs
-    /// to a cluster which has added a member at this address. That happens after a restore, if all
-    /// other machines run `kvnode init` as on their first day.
+    /// Returns whether a peer's greeting shows that this freshly initialised node should join the
+    /// peer's cluster instead of forming a new one. The peer is one of this node's initial members,
+    /// but addresses it by a member id that this node does not know. That happens after a restore,
+    /// if all other machines run `kvnode init` as on their first day.
     pub fn is_expected_by(&self, hello: &PeerHello) -> bool {
         let members = self.members();
         let is_listed =

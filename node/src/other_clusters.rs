@@ -27,8 +27,9 @@ impl ForeignPeers {
 }
 
 impl Node {
-    /// Returns the origin of this node's cluster. It is `None` on a first member that has not seen
-    /// the cluster form, and so has no acknowledged writes.
+    /// Returns this cluster's origin (a hash that tells apart clusters with the same id). It is
+    /// `None` on an initial member that has not seen the cluster form, and so has no acknowledged
+    /// writes.
     pub fn known_origin(&self) -> Option<u64> {
         self.replica.announcements.origin(&self.state.members)
     }

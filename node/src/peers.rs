@@ -98,7 +98,8 @@ impl Node {
         Ok(())
     }
 
-    /// Adopts the cluster time and notes the wall time from a heartbeat of the leader.
+    /// Adopts the cluster time (the clock by which leases expire) and notes the wall time from a
+    /// heartbeat of the leader.
     fn follow_clocks(&mut self, leader: NodeId, time_ms: u64, wall_ms: u64) {
         let replica = &mut self.replica;
         replica.follow_clock(time_ms);

@@ -76,7 +76,8 @@ pub struct Replica {
     last_batch_count: u64,
     last_save_us: u64,
     ticks_without_leader: u32,
-    /// The last entry in which this leader has raised the level.
+    /// The last entry in which this leader has raised the cluster level (the version of operations
+    /// and formats).
     level_raised: EntryId,
     pub(crate) history: HistoryFit,
     /// The commit index that this leader has last seen.
@@ -235,7 +236,8 @@ impl Replica {
         self.raft.is_leader() && state.last_applied().term == self.raft.term()
     }
 
-    /// Whether this leader's entry may still take effect.
+    /// Returns whether an entry that this node appended as leader is of the current term and not
+    /// yet applied.
     fn is_pending(&self, entry: EntryId, state: &State) -> bool {
         entry.term == self.raft.term() && state.last_applied().index < entry.index
     }
@@ -254,7 +256,8 @@ impl Replica {
         Ok(entry)
     }
 
-    /// The reason for a `ProposeError::Busy`.
+    /// Returns the reason to give a client when raft refuses a proposal as busy: a transfer of
+    /// leadership, or too many uncommitted entries.
     pub(crate) fn why_log_is_busy(&self) -> BusyReason {
         match self.raft.transferring_to() {
             Some(_) => BusyReason::HandingOver,
@@ -422,7 +425,8 @@ impl Replica {
         self.last_batch_count = entry_count;
     }
 
-    /// Whether this leader could begin a save now, and its last one had several entries.
+    /// Returns whether it may pay to wait for more writes to share the next sync: this node leads,
+    /// no save is running, and the last save had several entries.
     pub(crate) fn expects_more_writes(&self) -> bool {
         self.raft.is_leader() && !self.raft.has_outstanding_save() && self.last_batch_count > 1
     }
@@ -494,8 +498,9 @@ impl Replica {
         Ok(())
     }
 
-    /// Records this start on the disk, before the first greeting. The committed part of the log is
-    /// applied by then.
+    /// Records this start of the process in the data directory, before any peer is greeted, so that
+    /// peers can recognise an old copy of the directory. The committed part of the log is applied
+    /// by then.
     pub(crate) fn record_start(&mut self, members: &Members) -> Result<(), StoreError> {
         if self.announcements.own.starts.is_empty() {
             let committed = self
@@ -509,7 +514,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Logs the announcement of each member whose disk or addresses have changed.
+    /// As leader, appends an entry with the disk id and addresses of each member whose greeting
+    /// differs from what the log says about it.
     pub(crate) fn announce_members(&mut self, members: &Members) {
         if !self.raft.is_leader() {
             return;
@@ -519,7 +525,8 @@ impl Replica {
         }
     }
 
-    /// Appends the announcement. If the log is busy, it is due again at the next tick.
+    /// Appends an entry that records a member's disk id and addresses. If the log is busy, it is
+    /// due again at the next tick.
     fn announce(&mut self, members: &Members, announce: Announce) {
         let node = announce.node;
         let disk = AnnouncedDisk::of(&announce);

@@ -224,7 +224,7 @@ impl Node {
             > self.behind_ms()
     }
 
-    /// Retries the parked reads of a client whose output buffer has drained.
+    /// Retries the reads that were set aside while this client's output buffer was full.
     pub fn client_drained(&mut self, client: ClientId) {
         self.requests.reads.unpark(client);
     }
@@ -249,7 +249,8 @@ impl Node {
             && self.replica.raft.leader().is_none_or(|leader| leader == self.replica.id())
     }
 
-    /// Returns the cluster's origin for the greeting of a client, or the reason why it is unknown.
+    /// Returns the cluster's origin (a hash that tells apart clusters with the same id) for the
+    /// greeting of a client, or the reason why it is unknown.
     pub(crate) fn origin(&self) -> Origin {
         if self.members().formed()
             && let Some(origin) = self.members().origin()

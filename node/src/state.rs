@@ -36,7 +36,8 @@ use crate::error::NodeError;
 use crate::limits::{Bounds, FREED_KEYS_PER_TICK};
 use crate::work::{CHANGE_WORK, STEP_WORK};
 
-/// The state machine that the log builds: keys, sessions, members, users and the level.
+/// The state machine that the log builds: keys, sessions, members, users and cluster level (the
+/// version of operations and formats).
 #[derive(Default)]
 pub struct State {
     pub(crate) keyspace: Keyspace,
@@ -44,7 +45,7 @@ pub struct State {
     pub members: Members,
     pub users: Users,
     pub(crate) level: ClusterLevel,
-    /// The last applied entry, and its cluster time.
+    /// The last applied entry, and its cluster time (the clock by which leases expire).
     pub(crate) position: SnapshotMeta,
     /// Keys of a replaced state, to be freed.
     retired: Option<Keyspace>,
@@ -57,7 +58,8 @@ enum Partial {
     Begun,
     /// The history is being trimmed.
     Trimming,
-    /// The write has run, with this result so far.
+    /// The entry's write has been executed, but some of its steps or deletions remain. This is its
+    /// result so far.
     Written(Written),
 }
 
@@ -73,13 +75,14 @@ pub struct Applied {
 /// The effect of an entry, the same on every node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// No key was written. Leases and the claims of caches may have ended.
+    /// No key was written. Leases may have expired, and key prefixes that clients had reserved for
+    /// caching may have been released.
     Nothing,
     /// The membership has changed.
     Members,
     /// A member has announced another disk or address.
     Member(NodeId),
-    /// The level of the cluster was raised or pinned.
+    /// The cluster level (the version of operations and formats) was raised or pinned.
     Level,
     /// A client's write. It may not have run: see the result.
     Write(WriteId, WriteResult),
@@ -102,8 +105,8 @@ pub enum WriteResult {
 }
 
 impl State {
-    /// Moves a restored state to `position`, which must be above all positions and versions so far.
-    /// Sessions, locks and the claims of caches are dropped.
+    /// Moves a restored state to the log index `position`, which must be above all positions and
+    /// versions so far. Sessions, locks and the prefixes reserved for clients' caches are dropped.
     pub fn renumber(&mut self, position: Index) {
         self.keyspace.renumber(position);
         // Sessions of the old cluster are refused. Those of new clients are born at `position` or
@@ -113,7 +116,8 @@ impl State {
         self.keyspace.history = self.keyspace.history.restarted(position);
     }
 
-    /// Returns the position and cluster time of the last applied entry.
+    /// Returns the log index and the cluster time (the clock by which leases expire) of the last
+    /// applied entry.
     pub(crate) fn moment(&self) -> Moment {
         Moment { position: self.position.last.index, time_ms: self.position.time_ms }
     }
@@ -135,7 +139,8 @@ impl State {
         self.retired = Some(old.keyspace);
     }
 
-    /// Frees some keys of a replaced state, and old values of closed views.
+    /// Frees a limited amount of unneeded memory: keys of a state that a snapshot has replaced, and
+    /// overwritten values that were kept for scans or snapshots which are now closed.
     pub(crate) fn free_some(&mut self) {
         self.keyspace.free_old_values(FREED_KEYS_PER_TICK);
         self.retired.take_if(|retired| !retired.drop_some(FREED_KEYS_PER_TICK));
@@ -152,8 +157,9 @@ impl State {
         self.keyspace.partial.is_some()
     }
 
-    /// Applies the next entry. `entry` is its header and payload. `None`: the keyspace's allowance
-    /// of work is spent, and a part of the entry is applied; call it again.
+    /// Applies the next entry. `entry` is its header and payload. Returns `None` if the work limit
+    /// of this turn of the event loop was reached in the middle of the entry; then call it again
+    /// with the same entry.
     pub(crate) fn apply(
         &mut self,
         index: Index,
@@ -332,7 +338,8 @@ impl State {
         self.position.last
     }
 
-    /// Cluster time of the last applied entry, in milliseconds.
+    /// Returns the cluster time (the clock by which leases expire) of the last applied entry, in
+    /// milliseconds.
     pub fn time_ms(&self) -> u64 {
         self.position.time_ms
     }
@@ -386,7 +393,8 @@ impl State {
         self.keyspace.leases.list(0, usize::MAX, self.time_ms()).0
     }
 
-    /// Returns the claims of all locks, ordered by name and then by their place in the queue.
+    /// Returns the holders and waiters of all locks, ordered by name and then by their place in the
+    /// queue.
     ///
     /// # Panics
     ///
@@ -395,7 +403,8 @@ impl State {
         self.keyspace.claims(locks::ClaimId::default(), self.time_ms()).collect()
     }
 
-    /// The level of the cluster.
+    /// Returns the cluster level, the number that says which operations and formats the cluster may
+    /// use.
     pub fn level(&self) -> &ClusterLevel {
         &self.level
     }

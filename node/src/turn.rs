@@ -23,7 +23,8 @@ pub trait Environment {
     fn catch_up(&mut self) -> Result<(), Self::Error>;
     /// Passes the requests of clients to the node.
     fn read_clients(&mut self) -> Result<(), Self::Error>;
-    /// Whether `drive` is due.
+    /// Returns whether the node has something to send, save, apply or answer, so that `drive` must
+    /// be called.
     fn has_work(&mut self) -> bool {
         self.node().has_work()
     }

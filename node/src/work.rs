@@ -6,11 +6,13 @@
 
 use std::cell::Cell;
 
-/// The work for a request, or for a key that is written, besides its bytes.
+/// The work (in units of about one copied byte) that is counted for a request, or for a key that is
+/// written, besides its bytes.
 pub const REQUEST_WORK: usize = 256;
-/// The work of looking at one item of a table.
+/// The work (in units of about one copied byte) of looking at one item of a table.
 pub(crate) const STEP_WORK: usize = 16;
-/// The work of writing or deleting a key, or of applying an entry, besides its bytes.
+/// The work (in units of about one copied byte) of writing or deleting a key, or of applying an
+/// entry, besides its bytes.
 pub const CHANGE_WORK: usize = 1024;
 
 /// Work that was done, and how much more may be done. At first there is no limit.
@@ -29,7 +31,8 @@ impl WorkMeter {
         self.done.get()
     }
 
-    /// Allows this much work from now on, whatever was left.
+    /// Sets the limit so that `work` more units may be spent from now on, replacing what was left
+    /// of the earlier limit.
     pub(crate) fn allow(&mut self, work: usize) {
         self.until = self.done().checked_add(work);
     }

@@ -25,7 +25,7 @@ const BEGINNING: &[u8] = b"kvraftsn\x01\0\0\0";
 const HEADER_LEN: u64 = 64;
 /// The first byte of a backup's content, which tells it from a snapshot.
 const MARK: u8 = 0;
-/// The length of the mark and the cluster time.
+/// The length of what precedes the records in a backup's content: the byte `MARK` and a timestamp.
 const PREAMBLE_LEN: usize = 1 + size_of::<u64>();
 const READ_LEN: u64 = 256 << 10;
 
@@ -50,7 +50,8 @@ pub struct Summary {
     pub position: Index,
     /// The wall time at which the backup was made, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The cluster time at `position`, in milliseconds.
+    /// The cluster time (the clock by which leases expire) at the last log entry that the backup
+    /// includes, in milliseconds.
     pub cluster_time_ms: u64,
     pub keys: u64,
     pub users: u64,
@@ -96,7 +97,8 @@ impl From<SnapshotDamage> for Error {
 pub struct Writer {
     encoder: SnapshotEncoder,
     content: Content,
-    /// The mark and the cluster time that precede the records. Empty once they are written.
+    /// The bytes that precede the backup's records: `MARK` and a timestamp. Empty once they are
+    /// written.
     preamble: Vec<u8>,
 }
 
@@ -235,7 +237,7 @@ struct Content {
     summary: Summary,
     /// The beginning of an incomplete record.
     pending: Vec<u8>,
-    /// The number of keys that the head record announces, once it has been read.
+    /// The number of keys that the backup's first record announces, once it has been read.
     key_count: Option<u64>,
     last_key: Vec<u8>,
 }

@@ -47,7 +47,7 @@ pub struct Identity {
     pub disk_id: DiskId,
     /// The initial members of the cluster, including this one.
     pub members: Vec<InitialMember>,
-    /// The hash that tells clusters with the same id apart, as a joining member got it in its
+    /// A hash that tells apart clusters with the same id. A member that joins later gets it in its
     /// invitation. Initial members learn it from the log instead.
     pub origin: Option<u64>,
 }

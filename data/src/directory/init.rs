@@ -122,7 +122,8 @@ fn create(
     disk.sync_dir("").map_err(io_error(IDENTITY))
 }
 
-/// Writes the first segment durably, and returns the matching content for the file `promised`.
+/// Writes the first segment durably, and returns the matching content for the file `promised`,
+/// which records how far the log is synced.
 fn create_log(
     disk: &mut dyn Disk,
     identity: &Identity,

@@ -46,7 +46,8 @@ const FLAG_RECYCLED: u64 = 4;
 /// The content of the file `promised`: the facts that must survive any damage to the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Promised {
-    /// The number of changes of this record, which tells the newer of its two files.
+    /// A counter that rises with each change of this record. The record is stored in two files, and
+    /// the higher number marks the newer copy.
     pub(crate) sequence: u64,
     pub hard_state: HardState,
     /// The lowest segment that can belong to the log. Earlier ones are from a damaged log, and are
@@ -60,8 +61,8 @@ pub struct Promised {
     pub last: EntryId,
     /// Whether the node has stopped cleanly, so that the log has no entry after `last`.
     pub is_closed: bool,
-    /// The entry that the log had reached before it was damaged, until it gets there again: see
-    /// `raft::Raft::set_floor`.
+    /// The last entry that the log had before damage destroyed entries, or `None` once the log has
+    /// caught up with it again. See `raft::Raft::set_floor`.
     pub floor: Option<EntryId>,
     pub(crate) starts: Vec<Start>,
     pub roster: Roster,
@@ -77,7 +78,8 @@ pub struct Roster {
 }
 
 impl Promised {
-    /// Reads the record from the newer of its two files, ignoring a damaged one.
+    /// Reads the record from the newer of the files `promised` and `promised.copy`, ignoring a
+    /// damaged one.
     ///
     /// # Errors
     ///
@@ -89,7 +91,8 @@ impl Promised {
         copies.into_iter().flatten().max_by_key(|copy| copy.sequence).ok_or(OpenError::Promised)
     }
 
-    /// Reads both files of the record. A damaged or missing one gives `None`.
+    /// Reads the record from each of the files `promised` and `promised.copy`. A damaged or missing
+    /// one gives `None`.
     pub(crate) fn read_copies(
         disk: &mut dyn Disk,
         identity: &Identity,
@@ -108,14 +111,15 @@ impl Promised {
         Ok(Promised::decode(&bytes, identity))
     }
 
-    /// Raises the sequence number, and writes and syncs both files of the record in turn.
+    /// Raises the sequence number, and writes and syncs the files `promised` and `promised.copy`,
+    /// one after the other.
     pub(crate) fn write(&mut self, disk: &mut dyn Disk, identity: &Identity) -> io::Result<()> {
         self.sequence += 1;
         PROMISED.into_iter().try_for_each(|path| self.write_copy(disk, identity, path))
     }
 
-    /// Rewrites the copy at `path` if it is invalid, or older than `sequence_min`. Returns whether
-    /// it was invalid.
+    /// Rewrites the file at `path`, one of the two copies of this record, if it is invalid or its
+    /// sequence number is below `sequence_min`. Returns whether it was invalid.
     pub(crate) fn repair(
         &self,
         disk: &mut dyn Disk,

@@ -26,7 +26,8 @@ use crate::snapshot::{
     SNAPSHOT_DIR, SnapshotEncoder, SnapshotMeta, parse_snapshot_name, snapshot_path,
 };
 
-/// The suffix that the files of a replacement have until it is complete.
+/// The suffix of the files that will replace the content of a data directory, until all of them are
+/// written.
 pub(crate) const NEW: &str = ".new";
 
 /// Replaces everything in the directory by a snapshot of the state at `meta`, and an empty log
@@ -260,8 +261,8 @@ mod tests {
         })
     }
 
-    /// Checks that the directory has either the old or the new content, and returns 1 or 2
-    /// respectively.
+    /// Returns 1 if the directory has its content from before the replacement, and 2 if it has the
+    /// new content. Panics in any other case.
     fn number(disk: &FakeDisk, what: &str) -> u128 {
         let found = read_identity(&mut disk.clone())
             .unwrap_or_else(|error| panic!("{what}: {error}"))

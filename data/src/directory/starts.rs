@@ -6,7 +6,9 @@ use raft::{Incarnation, Start};
 
 use crate::limits::STARTS_MAX;
 
-/// Drops the starts before `committed`, and adds the current start, unless the list is still full.
+/// Adds the current start of the process to the list of starts that a data directory remembers,
+/// unless the list is full. It first drops the starts before `committed`, the newest one that the
+/// committed log names.
 pub(crate) fn add(starts: &mut Vec<Start>, committed: Option<Start>, incarnation: Incarnation) {
     if let Some(committed) = committed
         && let Some(at) = starts.iter().position(|start| *start == committed)

@@ -48,8 +48,8 @@ impl Garbage {
         Some(Garbage { path: path.to_owned(), has_name: false, file, len })
     }
 
-    /// Truncates the file by `slice_len`, or deletes it and returns `None` if no more than that is
-    /// left.
+    /// Frees disk space by cutting `slice_len` bytes off the file, and returns the rest. If the
+    /// file is no longer than that, deletes it and returns `None`.
     pub(crate) fn shorten(
         mut self,
         disk: &mut dyn Disk,

@@ -13,8 +13,8 @@ use crate::limits::{BLOCK_LEN, DIRECT_KEPT_LEN, HUGE_PAGE_LEN};
 /// An aligned buffer of whole blocks, as direct I/O needs it.
 #[derive(Debug, Default)]
 pub(crate) struct WriteBuffer {
-    /// The permanent buffer, in huge pages. They are never replaced: the kernel may have to compact
-    /// memory to find new ones.
+    /// The permanent buffer, in huge pages. These pages are never replaced: the kernel may have to
+    /// compact memory to find new ones.
     kept: Option<MmapMut>,
     /// A temporary buffer in ordinary pages, used while the content is too long for `kept`.
     long: Option<MmapMut>,
@@ -40,7 +40,8 @@ impl WriteBuffer {
         Ok(())
     }
 
-    /// Discards the content, and returns `len` aligned bytes for the next. They are not zeroed.
+    /// Discards the content, and returns `len` aligned bytes for the new content. They are not
+    /// zeroed.
     fn reset(&mut self, len: usize) -> io::Result<&mut [u8]> {
         self.content = 0..0;
         let long = self.long.take().filter(|long| len <= long.len());

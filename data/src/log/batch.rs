@@ -47,7 +47,8 @@ const ALIGNMENT: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BatchKind {
-    /// Adds entries, or none. They replace all entries of the log from their first index on.
+    /// An ordinary batch, with zero or more log entries. They replace all entries of the log from
+    /// their first index on.
     Entries,
     /// The log begins anew after the last entry of a snapshot.
     Base,
@@ -151,7 +152,8 @@ impl BatchHeader {
     }
 }
 
-/// The header fields that do not follow from the entries.
+/// The fields of a batch header that the caller supplies. The others, such as the length and the
+/// checksums, are computed from the entries.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BatchFields {
     pub(crate) kind: BatchKind,
@@ -314,7 +316,7 @@ pub(crate) struct SegmentBatches {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BadTail {
     pub(crate) damage: BatchDamage,
-    /// The header, if only the body is bad.
+    /// The header of the first damaged batch, if the header is intact and only the body is bad.
     pub(crate) header: Option<BatchHeader>,
     /// The offset of the next valid header, if any, which proves that the bad batch had been
     /// synced.

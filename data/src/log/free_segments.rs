@@ -13,7 +13,7 @@ const FREE: &str = ".free";
 
 #[derive(Debug)]
 pub(crate) struct FreeSegments {
-    /// The length of each file.
+    /// The length in bytes of each segment file that waits to be recycled.
     segment_len: u64,
     /// The paths of the free files. The oldest is reused first, so that deleted values do not stay
     /// on disk for ever.
@@ -62,7 +62,8 @@ impl FreeSegments {
         Ok(true)
     }
 
-    /// Gives the oldest file the name of the next segment. Returns false if the file is gone.
+    /// Recycles the oldest unused segment file by renaming it to `name`, the next segment of the
+    /// log. Returns false if the file is gone.
     pub(crate) fn reuse(&mut self, disk: &mut dyn Disk, name: SegmentName) -> io::Result<bool> {
         self.take_oldest(|path| disk.rename(path, &name.path()).map(|()| true))
     }

@@ -20,8 +20,9 @@ impl Salt {
         LE::read_u64(&self.0)
     }
 
-    /// Derives the salt of a new segment. No client knows the disk id, and the `sequence` of
-    /// `promised` differs for each segment. A salt is odd, so that zeros never pass for it.
+    /// Derives the secret that goes into the checksums of a new segment. No client knows the disk
+    /// id, and `sequence`, the change counter of the file `promised`, differs for each segment. A
+    /// salt is odd, so that zeros never pass for it.
     pub(crate) fn derive(disk_id: DiskId, sequence: u64) -> Salt {
         let secret = LE::read_u64(&disk_id.0.to_le_bytes());
         Salt::new(secret.wrapping_add(sequence) << 1 | 1)

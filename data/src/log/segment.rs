@@ -137,7 +137,8 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// Begins a segment in a new file.
+    /// Creates a segment file filled with zeros, and writes its header and a first batch without
+    /// entries.
     pub(crate) fn create(
         disk: &mut dyn Disk,
         header: SegmentHeader,
@@ -148,7 +149,8 @@ impl Segment {
         Segment::begin(file, header, fields)
     }
 
-    /// Writes the first block: the header, and a batch without entries.
+    /// Turns a prepared file into a segment by writing its first block: the segment header, and a
+    /// batch without entries.
     pub(crate) fn begin(
         file: Box<dyn File>,
         header: SegmentHeader,

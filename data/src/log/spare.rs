@@ -89,7 +89,8 @@ impl Spare {
         self.is_ready() && BLOCK_LEN as u64 + batch_len <= self.size
     }
 
-    /// Whether the next `prepare_slice` only adds zeros, and makes no sync.
+    /// Returns whether the file of the next segment is still being filled with zeros, so that the
+    /// next `prepare_slice` makes no sync.
     pub(crate) fn is_filling(&self) -> bool {
         self.filled < self.size
     }
@@ -182,7 +183,8 @@ impl Spare {
         Ok(())
     }
 
-    /// Begins a segment in the file, which must be ready, and syncs it.
+    /// Turns the prepared file into the log's new segment, by writing and syncing its first block.
+    /// The preparation must be complete.
     pub(crate) fn begin(
         &mut self,
         cluster_id: ClusterId,

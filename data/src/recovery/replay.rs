@@ -85,8 +85,8 @@ impl Replay {
         (Recovered { hard_state, commit_index, snapshot, base, entries, last_time_ms }, places)
     }
 
-    /// Determines where the log begins, once all of it is read. Returns whether the newest snapshot
-    /// ends in it.
+    /// Determines where the log begins, once all of it is read. Returns whether the log contains
+    /// the last entry of the newest snapshot, or begins right after it.
     pub(super) fn settle_base(
         &mut self,
         snapshot: Option<EntryId>,

@@ -128,7 +128,7 @@ fn of_terms(first_index: u64, terms: &[u64]) -> Batch {
     )
 }
 
-/// A batch without entries, after an entry of this term.
+/// Returns a seal, which is a batch without entries. It follows an entry of `last_entry_term`.
 fn seal(first_index: u64, last_entry_term: u64) -> Batch {
     (fields(first_index, last_entry_term, 9), Vec::new())
 }

@@ -78,7 +78,8 @@ pub(crate) struct SnapshotFiles {
 }
 
 impl SnapshotFiles {
-    /// Sets a coverage mark for each leftover file that recovery will delete.
+    /// Notes for the simulator's coverage report that recovery will delete an unfinished or a
+    /// replaced snapshot file.
     pub(crate) fn mark(&self, coverage: &mut CoverageMarks) {
         for leftover in &self.leftovers {
             coverage.mark(
@@ -510,8 +511,8 @@ impl Snapshots {
         }
     }
 
-    /// Handles the result of a step on an unfinished file. `None`: the disk was full, and the file
-    /// was deleted.
+    /// Passes on the result of an operation on an unfinished snapshot file. If it failed because
+    /// the disk is full, deletes the file and returns `None`.
     fn abort_if_disk_full<T>(
         &mut self,
         disk: &mut dyn Disk,

@@ -11,25 +11,26 @@ use crate::store::Store;
 
 const BLOCK: u64 = BLOCK_LEN as u64;
 
-/// Tracks which changes of the `Promised` record in memory have reached its two files. All numbers
-/// are values of its `sequence`.
+/// Tracks which changes of the `Promised` record in memory have reached the two files that store
+/// it, `promised` and `promised.copy`. All numbers are values of its `sequence`.
 #[derive(Debug)]
 pub(super) struct Recorded {
-    /// The sequence number that each of the two files holds.
+    /// The `Promised::sequence` that is stored in each of the files `promised` and `promised.copy`.
     files: [u64; 2],
-    /// The sequence number of the change that named the current segment.
+    /// The first `Promised::sequence` at which the record names the log's current segment.
     pub(super) segment: u64,
-    /// The sequence number of the last change of the roster.
+    /// The `Promised::sequence` at which the saved list of the cluster's members last changed.
     roster: u64,
 }
 
 impl Recorded {
-    /// Returns the state in which both files hold `promised`.
+    /// Returns a tracker for which both copies on disk already hold the record `promised`.
     pub(super) fn up_to_date(promised: &Promised) -> Recorded {
         Recorded { files: [promised.sequence; 2], segment: 0, roster: 0 }
     }
 
-    /// Returns the sequence number of the last change that both files have.
+    /// Returns the sequence number of the last change that has reached both `promised` and
+    /// `promised.copy`.
     pub(super) fn in_both(&self) -> u64 {
         self.files[0].min(self.files[1])
     }
@@ -50,19 +51,21 @@ impl Store {
         self.recorded.in_both() < self.recorded.roster
     }
 
-    /// Whether the log reaches further than `promised` says. Until `record_step` is called, the
-    /// loss of all later batches looks like a torn write.
+    /// Returns whether the log has batches beyond the synced end that the metadata file `promised`
+    /// records. Until `record_step` is called, the loss of all later batches looks like a torn
+    /// write.
     pub fn has_unrecorded_reach(&self) -> bool {
         self.promised.offset < self.reach()
     }
 
-    /// Returns whether a file of `promised` is older than the record in memory.
+    /// Returns whether one of the two copies of the metadata file `promised` is older than the
+    /// record in memory.
     pub fn has_lagging_copy(&self) -> bool {
         self.recorded.in_both() < self.promised.sequence
     }
 
-    /// Brings one file of `promised` up to date, with one sync. That is the older file, so that a
-    /// torn write loses nothing.
+    /// Brings one of the two copies of the metadata file `promised` up to date, with one sync. That
+    /// is the older file, so that a torn write loses nothing.
     ///
     /// # Errors
     ///
@@ -83,7 +86,8 @@ impl Store {
         })
     }
 
-    /// Brings both files of `promised` up to date.
+    /// Records how far the log is synced, with the current term and vote, in both copies of the
+    /// metadata file `promised`.
     ///
     /// # Errors
     ///
@@ -93,7 +97,8 @@ impl Store {
         self.record(|_| {})
     }
 
-    /// Prepares a clean stop: seals the log, and records in `promised` that it ends here.
+    /// Prepares a clean stop: appends an empty batch that proves the previous one synced, and
+    /// records in the metadata file `promised` that the log ends here.
     ///
     /// # Errors
     ///
@@ -107,21 +112,22 @@ impl Store {
         self.record(|promised| promised.is_closed = is_closed)
     }
 
-    /// Writes a new term or vote to `promised`, and clears the mark of a clean stop. Call it once a
-    /// batch is synced, before anything relies on that batch.
+    /// Writes a new term or vote to the metadata file `promised`, and clears the mark of a clean
+    /// stop. Call it once a batch is synced, before anything relies on that batch.
     pub(super) fn record_vote(&mut self) -> Result<(), StoreError> {
         let is_outdated = self.promised.hard_state != self.hard_state || self.promised.is_closed;
         if is_outdated { self.record_reach() } else { Ok(()) }
     }
 
-    /// Changes the `Promised` record, and writes both of its files.
+    /// Applies `change` to the `Promised` record, and writes the result durably to the files
+    /// `promised` and `promised.copy`.
     pub(super) fn record(&mut self, change: impl FnOnce(&mut Promised)) -> Result<(), StoreError> {
         self.change_record(change);
         PROMISED.iter().try_for_each(|_| self.record_step())
     }
 
-    /// Changes the `Promised` record in memory, and adds the synced end of the log. Returns its
-    /// `sequence`.
+    /// Changes the `Promised` record in memory, and updates it with how far the log is synced.
+    /// Returns its new sequence number.
     pub(super) fn change_record(&mut self, change: impl FnOnce(&mut Promised)) -> u64 {
         let last = self.written_last_id();
         let reach = self.reach();
@@ -139,7 +145,7 @@ impl Store {
     }
 
     /// Returns the byte offset after the last batch in the current segment, not counting a final
-    /// seal.
+    /// seal (an empty batch that proves the previous one synced).
     fn reach(&self) -> u64 {
         if self.sealed { self.used.saturating_sub(BLOCK) } else { self.used }
     }

@@ -138,8 +138,9 @@ impl Store {
             .unwrap_or_default()
     }
 
-    /// Allows the files of a damaged log to be deleted before the log is refilled. Call it if
-    /// another node has all committed entries, and the disk is too small for both.
+    /// Allows the files of a damaged log to be deleted before its lost entries have been fetched
+    /// again. Call it if another node has all committed entries, and the disk is too small for both
+    /// the old and the new log.
     pub fn release_set_aside(&mut self) {
         self.repairs.is_space_needed = true;
     }

@@ -67,8 +67,9 @@ impl SegmentCheck {
         SegmentCheck { name, offset: 0, header: None, batch: None }
     }
 
-    /// Checks the next slice of a file of `file_len` bytes. Its batches end within `end`; later
-    /// ones are not checked. Returns whether the file is finished.
+    /// Checks the next slice of a segment file of `file_len` bytes for damage. Its batches must end
+    /// at an offset in the range `end`; later ones are not checked. Returns whether the file is
+    /// finished.
     pub(crate) fn push(
         &mut self,
         slice: &[u8],

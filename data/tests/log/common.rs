@@ -113,7 +113,8 @@ pub(crate) fn position(index: u64) -> usize {
     usize::try_from(index - 1).expect("test logs are short")
 }
 
-/// Opens the log and reads all of it, in three ways that must agree.
+/// Opens the log, and returns the store with the log's whole content. Asserts that the store's
+/// different ways of reading entries agree.
 pub(crate) fn open_with(disk: &FakeDisk, options: Options) -> Result<(Store, Content), OpenError> {
     let (mut store, recovered) = Store::open(disk.clone(), &identity(), options)?;
     assert_undamaged(&mut store);

@@ -31,7 +31,8 @@ impl Outcome {
     }
 }
 
-/// Opens a damaged copy of the log. If that succeeds, nothing may be lost or changed.
+/// Opens `disk`, a damaged copy of `log`, as a starting node would, and returns how that went. If
+/// it opens, asserts that no entry is lost or changed.
 fn start(log: &mut Log, disk: &FakeDisk) -> Outcome {
     let steps = disk.steps();
     let verified = verify(&mut disk.clone(), &identity());

@@ -323,8 +323,8 @@ fn unsynced_entries_that_recovery_returns_survive_a_later_power_cut() {
 }
 
 /// The process is killed while it saves a vote, and the power fails during the next start. A start
-/// that finds one file of `promised` newer writes the other. If the newer one were only in the page
-/// cache, one power cut could tear both.
+/// that finds one copy of the metadata file `promised` newer writes the other. If the newer one
+/// were only in the page cache, one power cut could tear both.
 #[test]
 fn a_power_cut_during_recovery_from_a_kill_leaves_one_promised_file_intact() {
     for (kill_at, cut_at) in (0..6).flat_map(|kill_at| (0..20).map(move |at| (kill_at, at))) {

@@ -129,8 +129,8 @@ impl Model {
         }
     }
 
-    /// Returns the model after a restart, in which a snapshot that does not end in the log replaces
-    /// the log.
+    /// Returns the state that is expected after a restart. If the log lacks the snapshot's last
+    /// entry, recovery replaces the log with that snapshot.
     pub(crate) fn recovered(&self) -> Model {
         let mut model = self.clone();
         if let Some(last) = self.snapshot.filter(|last| !self.holds(*last)) {

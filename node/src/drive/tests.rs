@@ -36,7 +36,8 @@ fn receive(follower: &mut Member, count: usize) {
     follower.node.peer_message(NodeId(2), message, &entries).expect("a good append");
 }
 
-/// A follower that has a pending save of entry 1,002, and has received the next.
+/// Returns a follower that is still syncing entry 1,002 and has received entry 1,003, with the
+/// outbox that records its acknowledgements.
 fn saving_follower() -> (Member, Acknowledgements) {
     let mut follower = Member::new();
     let mut outbox = Acknowledgements { sent: Vec::new() };

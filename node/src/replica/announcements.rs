@@ -25,8 +25,8 @@ use crate::replica::roster::Roster;
 use crate::state::members::{Members, when_data_is_lost};
 use crate::state::payload;
 
-/// The part of an announcement that greetings are checked against: a member's disk, and the last
-/// start on it.
+/// A member's disk id and the last start of its process, as a log entry records them. The member's
+/// greetings are checked against these, to detect a wiped disk or an old copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct AnnouncedDisk {
     pub(crate) node: NodeId,
@@ -38,16 +38,18 @@ pub(crate) struct AnnouncedDisk {
 pub(crate) struct Announcements {
     /// This node's own greeting.
     pub(crate) own: PeerHello,
-    /// The members that this node knew before it lost entries. `None` unless it is refilling its
-    /// log.
+    /// The members that this node knew before it lost entries. `None` unless it is still fetching
+    /// those entries again.
     pub(crate) roster: Option<Roster>,
     /// The last greeting of each peer.
     pub(crate) heard: BTreeMap<NodeId, PeerHello>,
-    /// Announcements that this leader has appended in its term.
+    /// The announcements (log entries with a member's disk id and addresses) that this leader has
+    /// appended in its term.
     pub(crate) announcing: BTreeMap<NodeId, Announce>,
     /// The last entry that was applied or installed since the start.
     pub(crate) applied_index: Index,
-    /// Disks in announcements that are not applied yet.
+    /// The disk ids of members that log entries have announced but that are not applied yet, by log
+    /// index.
     in_log: BTreeMap<Index, AnnouncedDisk>,
     /// The addresses of members that have restarted since their last announcement in the log.
     moved: BTreeMap<NodeId, Location>,
@@ -62,7 +64,8 @@ pub(crate) struct Announcements {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Location {
     pub(crate) disk_id: DiskId,
-    /// The number of that start, counted separately for each disk.
+    /// The number of the process start since which the member has had this address. Each data
+    /// directory counts its own starts.
     pub(crate) start_number: u32,
     pub(crate) peer_addr: String,
 }
@@ -88,7 +91,8 @@ impl Announcements {
         PeerHello { to, ..self.own.clone() }
     }
 
-    /// The roster, if it is newer than the state.
+    /// Returns the list of members that was saved outside the log, if it is newer than the applied
+    /// state. That happens only after the node has lost entries.
     pub(crate) fn newer_roster(&self) -> Option<&Roster> {
         self.roster.as_ref().filter(|roster| self.applied_index < roster.index)
     }
@@ -98,13 +102,16 @@ impl Announcements {
         self.newer_roster().map_or(members, |roster| &roster.members)
     }
 
-    /// The origin of the cluster: that of the invitation, or else that of the log.
+    /// Returns the cluster's origin (a hash that tells apart clusters with the same id). It comes
+    /// from the invitation if this node joined later, and otherwise from the log.
     pub(crate) fn origin(&self, members: &Members) -> Option<u64> {
         let members = self.known(members);
         self.own.origin.or(members.origin().filter(|_| members.formed()))
     }
 
-    /// Refuses a peer of another origin. If it has none, its disk id decides.
+    /// Refuses a peer with a different origin (a hash that tells apart clusters with the same id).
+    /// If either side does not know its origin yet, the peer passes, and only the check of its disk
+    /// id can refuse it.
     pub(crate) fn check_origin(&self, members: &Members, hello: &PeerHello) -> Result<(), Refused> {
         if self.origin(members).zip(hello.origin).is_none_or(|(ours, theirs)| ours == theirs) {
             return Ok(());
@@ -243,7 +250,7 @@ impl Announcements {
         members.announced(node).map(|announced| announced.disk_id).or_else(in_log)
     }
 
-    /// The last start on the disk of this peer, according to the log.
+    /// Returns the last start of the greeting peer's process that the log records.
     fn last_start(&self, members: &Members, hello: &PeerHello) -> Option<Start> {
         let in_log =
             self.in_log.values().rev().find(|announced| {
@@ -254,15 +261,16 @@ impl Announcements {
             .or_else(|| members.announced(hello.node).map(|announced| announced.start))
     }
 
-    /// Whether the log has an announcement of every first member, committed or not.
+    /// Returns whether the log records the disk id of every initial member, in committed entries or
+    /// not.
     pub(crate) fn knows_every_disk(&self, members: &Members) -> bool {
         members.formed()
             || (members.count() > 0
                 && members.iter().all(|member| self.disk_id(members, member.id).is_some()))
     }
 
-    /// Notes that the log now ends at `index`, and forgets truncated announcements. `announced` is
-    /// set if that entry is an announcement.
+    /// Notes that the log now ends at `index`, and forgets truncated announcements (log entries
+    /// with a member's disk id and addresses). `announced` is set if that entry is an announcement.
     pub(crate) fn appended(&mut self, index: Index, announced: Option<AnnouncedDisk>) {
         if self.in_log.last_key_value().is_some_and(|(last, _)| index <= *last) {
             self.in_log.split_off(&index);
@@ -272,7 +280,8 @@ impl Announcements {
         }
     }
 
-    /// Forgets the announcements up to `index`, which are now in the state.
+    /// Forgets the announcements (log entries with a member's disk id and addresses) up to `index`,
+    /// which are now in the state.
     pub(crate) fn applied(&mut self, index: Index) {
         self.applied_index = index;
         if self.in_log.first_key_value().is_some_and(|(first, _)| *first <= index) {
@@ -280,13 +289,14 @@ impl Announcements {
         }
     }
 
-    /// Notes that the announcement of this member has been applied.
+    /// Notes that the log entry with this member's disk id and addresses has been applied, so that
+    /// it is no longer pending.
     pub(crate) fn announced(&mut self, node: NodeId) {
         self.announcing.remove(&node);
     }
 
-    /// Forgets the announcements that this node has appended as leader. The next leader appends
-    /// those that are missing.
+    /// Forgets the announcements (log entries with a member's disk id and addresses) that this node
+    /// has appended as leader. The next leader appends those that are missing.
     pub(crate) fn leadership_lost(&mut self) {
         self.announcing.clear();
     }
@@ -384,7 +394,8 @@ impl Announcements {
         self.heard.keys().copied().collect()
     }
 
-    /// Greetings that differ from what the log has, as announcements to append.
+    /// Returns the announcements (log entries with a member's disk id and addresses) that a leader
+    /// must append, because the greetings of these members differ from what the log says.
     pub(crate) fn unannounced(&self, members: &Members) -> Vec<Announce> {
         // Called in every tick, and almost always all is in the log, so check this quickly first.
         std::iter::once(&self.own)
@@ -433,7 +444,8 @@ impl Announcements {
     }
 }
 
-/// The refusal of a member that lacks entries which it had acknowledged.
+/// Returns the refusal to send to a member whose data directory lacks entries that it had
+/// acknowledged.
 pub(crate) fn lost_entries(members: &Members, hello: &PeerHello) -> Refused {
     let name = members.name(hello.node);
     let message = format!(
@@ -445,19 +457,22 @@ pub(crate) fn lost_entries(members: &Members, hello: &PeerHello) -> Refused {
     Refused { reason: RefusedReason::OldCopy, message }
 }
 
-/// The start of the process that has greeted. Every node records one before its first greeting.
+/// Returns the number and incarnation of the peer's current process start, which is the last one
+/// that its greeting lists. Every node records one before its first greeting.
 pub(crate) fn last_start(hello: &PeerHello) -> Start {
     hello.starts.last().copied().unwrap_or(Start { number: 0, incarnation: hello.incarnation })
 }
 
-/// Returns whether a disk's list of starts includes the committed one. A start that is older than
-/// the whole list counts as included, because the list has a limited length.
+/// Returns whether the process starts that a data directory lists include the one that the log has
+/// committed. If not, the directory is an old copy. A start that is older than the whole list
+/// counts as included, because the list has a limited length.
 pub(crate) fn remembers_start(starts: &[Start], committed: Start) -> bool {
     starts.contains(&committed)
         || starts.first().is_some_and(|first| committed.number < first.number)
 }
 
-/// Whether the announcement has the same content as the greeting.
+/// Returns whether the disk id, addresses, supported level and process start that are logged for a
+/// member equal those in its greeting.
 fn matches_greeting(announced: &Announce, hello: &PeerHello) -> bool {
     let Announce { node, disk_id, client_addr, peer_addr, level, start, refused_start: _ } =
         announced;
@@ -465,7 +480,8 @@ fn matches_greeting(announced: &Announce, hello: &PeerHello) -> bool {
         && (client_addr, peer_addr) == (&hello.client_addr, &hello.peer_addr)
 }
 
-/// The member and the disk, if the entry is an announcement.
+/// Returns the member and its disk id if this encoded log entry is a `Command::Announce`, and
+/// otherwise `None`.
 pub(crate) fn announced_in(kind: EntryKind, entry: &[u8]) -> Option<AnnouncedDisk> {
     match Command::decode(payload(entry)) {
         Ok(Command::Announce(announce)) if kind == EntryKind::Command => {

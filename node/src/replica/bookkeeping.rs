@@ -17,16 +17,19 @@ use crate::limits::{
 use crate::replica::Replica;
 use crate::state::State;
 
-/// The schedule of the syncs that belong to no save.
+/// The schedule of background syncs, such as those for snapshots, new segments and metadata, as
+/// opposed to the syncs that save log entries.
 #[derive(Default)]
 pub(crate) struct Bookkeeping {
-    /// Whether this turn has made its extra sync already, to install a snapshot.
+    /// Whether installing a snapshot has already used the one background sync that a turn of the
+    /// event loop may make.
     pub(super) has_synced: bool,
     /// Whether the next turn is due at once, because the last has made a sync or read and more may
     /// follow.
     pub(crate) wants_turn: bool,
     pause_until_us: u64,
-    /// The time since which the file `promised` has been behind the log.
+    /// The time since which the file `promised`, which records how far the log is synced, has been
+    /// behind the log.
     unrecorded_since_us: Option<u64>,
 }
 
@@ -62,7 +65,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Runs a step unless the pause after the last one still lasts. Returns whether it has synced.
+    /// Runs a step of background disk work, unless a save is syncing or the pause after the last
+    /// such step still lasts. Returns whether it has synced.
     fn paced(
         &mut self,
         step: fn(&mut Replica) -> Result<bool, StoreError>,

@@ -8,14 +8,17 @@ use super::Replica;
 use crate::limits::SLOW_COMMIT_TIMEOUTS;
 use crate::state::history::labels::SAME_LABEL_MS_MAX;
 
-/// A node's monotonic time, and its estimate of the cluster time.
+/// A node's monotonic time, and its estimate of the cluster time (the clock by which leases
+/// expire).
 pub(crate) struct ClusterClock {
     /// This node's monotonic clock.
     pub(crate) now_us: u64,
     pub(crate) last_entry_ms: u64,
-    /// Cluster time since the last entry.
+    /// The cluster time (the clock by which leases expire) that has passed since the last log
+    /// entry, in microseconds.
     passed_us: u64,
-    /// The time for which the cluster clock keeps running without another sign of a leader.
+    /// The time for which the clock by which leases expire keeps running without another sign of a
+    /// leader.
     left_us: u64,
 }
 
@@ -24,8 +27,9 @@ impl ClusterClock {
         ClusterClock { now_us, last_entry_ms, passed_us: 0, left_us: 0 }
     }
 
-    /// The clock of a process that starts. It runs for a moment, because otherwise the first change
-    /// after an outage could repeat the label of the last one before it unnoticed.
+    /// Creates the lease clock of a starting process, set to the time of its last log entry. It
+    /// runs for a moment, because otherwise the first change after an outage could repeat the
+    /// wall-clock timestamp of the last one before it unnoticed.
     pub(super) const fn at_start(last_entry_ms: u64, now_us: u64) -> ClusterClock {
         let left_us = 2 * SAME_LABEL_MS_MAX * 1000;
         ClusterClock { left_us, ..ClusterClock::stopped(last_entry_ms, now_us) }
@@ -57,8 +61,9 @@ impl ClusterClock {
 }
 
 impl Replica {
-    /// Lets a leader's clock run on if it could renew a lease now, and stops it otherwise. Call it
-    /// before raft counts new ticks, which would make the replies that were just read seem old.
+    /// On a leader, keeps the clock by which leases expire running if a client could renew a lease
+    /// now, and stops it otherwise. Call it before raft counts new ticks, which would make the
+    /// replies that were just read seem old.
     pub(super) fn run_clock_if_serving(&mut self) {
         if !self.raft.is_leader() {
             return;
@@ -73,8 +78,8 @@ impl Replica {
         self.clock.left_us = if serves { silence_us } else { 0 };
     }
 
-    /// Adopts the cluster time in a heartbeat of the leader. A follower continues from there if it
-    /// is elected, so an election does not restart leases.
+    /// Adopts the cluster time (the clock by which leases expire) in a heartbeat of the leader. A
+    /// follower continues from there if it is elected, so an election does not restart leases.
     pub(crate) fn follow_clock(&mut self, time_ms: u64) {
         // Otherwise this log may have a renewal that the leader lacks, from a slower clock.
         if self.raft.log().last().term == self.raft.term() {

@@ -8,7 +8,8 @@ use raft::{Index, NodeId};
 
 use crate::limits::{DIGEST_EVERY, DIGESTS_KEPT_MAX};
 
-/// The recent digests of this node and its peers, by the index of their state.
+/// Recent hashes of the state of this node and its peers, by log index. They are compared to detect
+/// a replica that has diverged.
 #[derive(Default)]
 pub(crate) struct Digests {
     at: BTreeMap<Index, IndexDigests>,
@@ -27,10 +28,10 @@ struct IndexDigests {
 /// The evidence that this node's state differs from that of a majority.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Diverged {
-    /// The last entry applied to both states.
+    /// The log index at which this node's state and that of the majority were compared.
     pub(crate) index: Index,
     pub(crate) own: u64,
-    /// The digest of the majority.
+    /// The hash of the state on which the majority agrees.
     pub(crate) theirs: u64,
 }
 

@@ -61,7 +61,8 @@ impl Replica {
         self.store.segment_len().max((SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64)
     }
 
-    /// The longest snapshot with which a disk of this size is not full: see `Space::is_full`.
+    /// Returns the greatest length that a snapshot may have before a disk with `usable` bytes
+    /// counts as full: see `Space::is_full`.
     pub(super) fn snapshot_len_max(&self, usable: u64) -> u64 {
         let with_log = (usable / 2).saturating_sub(RESERVED_SEGMENTS * self.segment_len());
         with_log / (SNAPSHOT_PACE_SHORT + 1) * SNAPSHOT_PACE_SHORT
@@ -88,7 +89,8 @@ impl Replica {
             || self.snapshot_policy().lacks_space_for_snapshot(state)
     }
 
-    /// Whether the disk has become full, or has space again.
+    /// Returns whether `check_disk_space` is due, because the disk has become full, or has space
+    /// again, since that was last reported.
     pub(crate) fn must_check_disk_space(&self, state: &State) -> bool {
         self.disk_full != self.finds_disk_full(state)
     }
@@ -147,7 +149,8 @@ impl Space {
         self.usable < 2 * self.needed(snapshot)
     }
 
-    /// Whether space is short, and the node's files would be smaller after a snapshot.
+    /// Returns whether a snapshot of this length should be taken to free disk space: space is
+    /// short, and the node's files would be smaller afterwards.
     pub(crate) fn wants_snapshot(&self, snapshot: u64) -> bool {
         self.is_short(snapshot)
             && self.usable > self.free + snapshot + RESERVED_SEGMENTS * self.segment

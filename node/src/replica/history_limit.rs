@@ -13,13 +13,15 @@ use crate::event::Event;
 use crate::limits::{FILES_MEASURED_EVERY_US, HISTORY_BYTES_ON_FULL_DISK, HISTORY_MEMORY_PARTS};
 use crate::state::State;
 
-/// The state of fitting the history's size to the memory and disks of the members.
+/// The measurements and progress with which a node adapts the size limit of the key history to the
+/// memory and disks of the members.
 #[derive(Default)]
 pub(crate) struct HistoryFit {
     /// The size of history that this node can afford, or `None` before its first measurement.
     pub(crate) own: Option<HistoryBudget>,
     measure_at_us: u64,
-    /// Whether `own` was measured after the members' budgets were last compared with the log.
+    /// Whether this node has measured how much key history it can afford since the members' limits
+    /// were last compared with the limit in the log.
     is_new: bool,
     /// The last entry with which this node has trimmed the history.
     trimmed: EntryId,
@@ -28,7 +30,8 @@ pub(crate) struct HistoryFit {
 }
 
 impl Replica {
-    /// Reports a new limit. A leader logs an entry if the limit must change, or is exceeded.
+    /// Adapts the size limit of the key history to the members' memory and disks, and reports each
+    /// new limit as an event. A leader logs an entry if the limit must change, or is exceeded.
     pub(crate) fn fit_history(&mut self, state: &State) {
         let history = &state.keyspace.history;
         if self.history.measure_at_us <= self.clock.now_us {
@@ -73,9 +76,9 @@ impl Replica {
         }
     }
 
-    /// Returns the history that `usable` bytes of disk allow: half of what the data leaves of the
-    /// longest snapshot. So that it changes rarely, it is a power of two, and rises above `before`
-    /// only with a margin.
+    /// Returns how many bytes of key history a disk with `usable` bytes allows: half of the
+    /// difference between the longest snapshot that fits and the current data. So that it changes
+    /// rarely, it is a power of two, and rises above `before` only with a margin.
     fn budget_on_disk(&self, state: &State, usable: u64, before: u32) -> u32 {
         let data = state.snapshot_len_max() - state.history_bytes();
         let available = self.snapshot_len_max(usable).saturating_sub(data) / 2;
@@ -84,8 +87,9 @@ impl Replica {
         before.clamp(rounded(available - available / 4), rounded(available))
     }
 
-    /// Combines the budgets of all members into that of the cluster. A member that is down counts
-    /// with the budget in the log, which its own has helped to set.
+    /// Returns the size of key history that the cluster can afford, from the sizes that its members
+    /// report. A member that is down counts with the cluster's last logged size, which took its
+    /// report into account.
     fn common_budget(&self, state: &State) -> HistoryBudget {
         let logged = state.keyspace.history.members_budget();
         let budget_of = |id: NodeId| {

@@ -9,7 +9,8 @@ use crate::replica::Replica;
 use crate::state::State;
 
 impl Replica {
-    /// Whether this leader is about to raise the level.
+    /// Returns whether the cluster level (the version of operations and formats) can rise by one:
+    /// all members support the next level, and no admin has pinned a lower one.
     pub(crate) fn may_raise_level(&self, state: &State) -> bool {
         let next = state.level.level + 1;
         let is_allowed =
@@ -17,7 +18,8 @@ impl Replica {
         is_allowed && state.members.support(next)
     }
 
-    /// Raises the level by one if that is possible.
+    /// As leader, appends an entry that raises the cluster level (the version of operations and
+    /// formats) by one, if that is allowed and no such entry is pending.
     pub(crate) fn raise_level(&mut self, state: &State) {
         if self.is_pending(self.level_raised, state)
             || !self.has_applied_own_term(state)

@@ -22,7 +22,8 @@ pub(crate) struct PeerReads {
     clients_until_us: u64,
     /// The end of the pause after the last read.
     pause_until_us: u64,
-    /// The bytes that must be read for the followers to gain on the log.
+    /// The bytes that the leader must still read from disk for lagging followers, so that they
+    /// catch up faster than the log grows.
     owed_bytes: u64,
     /// The follower that has had the last read. Followers take turns.
     last_peer: Option<NodeId>,
@@ -71,19 +72,22 @@ impl Replica {
         Ok(true)
     }
 
-    /// Adds the last save to the bytes that must be read for followers that are behind.
+    /// Raises the bytes that must be read from disk for lagging followers in proportion to the
+    /// batch that was just saved, so that they catch up faster than the log grows.
     pub(super) fn owe_reads_for_save(&mut self) {
         let follower_count = self.awaited_reads().count().max(1) as u64;
         let bytes = follower_count * CATCH_UP_PACE * self.store.last_batch_len();
         self.peer_reads.owed_bytes = (self.peer_reads.owed_bytes + bytes).min(OWED_READ_BYTES_MAX);
     }
 
-    /// When `read_for_peer` has something to do. The time may be in the past.
+    /// Returns the time at which the next disk read for a lagging follower is due, if any follower
+    /// waits for one. The time may be in the past.
     pub(crate) fn next_read_us(&self) -> Option<u64> {
         self.awaited_reads().map(|(peer, _)| self.read_due_us(peer)).min()
     }
 
-    /// Runs a step that reads the disk, and returns its cost, too. The timeouts follow that.
+    /// Runs a step that reads from disk, and returns its result with the count, bytes and duration
+    /// of its reads. The duration is also recorded, so that timeouts adapt to a slow disk.
     pub(super) fn measure_read<T>(
         &mut self,
         step: impl FnOnce(&mut Replica) -> Result<T, StoreError>,

@@ -16,14 +16,16 @@ use crate::replica::Replica;
 use crate::replica::roster::Roster;
 use crate::state::State;
 
-/// The schedule of the scrub, and the count of repairs.
+/// The schedule of the background check of the files for damage (the scrub), and the statistics of
+/// repairs.
 #[derive(Default)]
 pub(crate) struct Repairs {
-    /// Whether the members or the level have changed since the roster was recorded.
+    /// Whether the members or the cluster level (the version of operations and formats) have
+    /// changed since their copy outside the log was saved.
     pub(super) is_roster_due: bool,
     scrub_at_us: u64,
     pass_began_us: Option<u64>,
-    /// When the last pass of the scrub ended.
+    /// The time at which the last background check of all files for damage ended.
     pub(crate) scrubbed_us: Option<u64>,
     pub(crate) scrub_count: u64,
     pub(crate) count: u64,
@@ -32,7 +34,9 @@ pub(crate) struct Repairs {
 }
 
 impl Replica {
-    /// Puts a starting node into refill, because its log has lost entries up to `floor`.
+    /// Marks a starting node as having lost its log entries up to `floor`, which it must fetch
+    /// again from the leader. Meanwhile it uses the members in `roster`, which were saved outside
+    /// the log.
     pub(crate) fn begin_refill(&mut self, floor: EntryId, roster: Roster) {
         self.raft.set_floor(Some(floor));
         self.announcements.roster = Some(roster);
@@ -47,15 +51,17 @@ impl Replica {
         self.announcements.roster.is_some()
     }
 
-    /// Returns the entries that a refilling node still lacks.
+    /// Returns the range of log entries that this node has lost to damage and not yet fetched
+    /// again.
     pub(crate) fn missing(&self) -> Option<Missing> {
         self.raft
             .floor()
             .map(|floor| Missing { first: self.raft.log().stable_index().next(), floor })
     }
 
-    /// Ends a refill that is complete, and keeps the roster on disk up to date. Call it when all
-    /// entries are applied that can be.
+    /// Keeps the list of members that is saved outside the log up to date, and reports when a node
+    /// that had lost entries has all of them again. Call it when all entries are applied that can
+    /// be.
     pub(crate) fn update_roster(&mut self, state: &State) {
         if self
             .announcements
@@ -101,8 +107,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Checks the next slice of the files, if that is due, and returns whether it was. Call
-    /// `maintain_repairs` afterwards.
+    /// Checks the next slice of the node's files for damage, if that is due, and returns whether it
+    /// was. Call `maintain_repairs` afterwards.
     pub(super) fn scrub_step(&mut self) -> Result<bool, StoreError> {
         let now_us = self.clock.now_us;
         if !self.ticked || now_us < self.repairs.scrub_at_us || self.store.lacks_descriptors() {

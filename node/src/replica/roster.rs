@@ -12,18 +12,19 @@ use wire::snapshot::{Record, SnapshotHead, decode_record};
 use crate::state::State;
 use crate::state::members::Members;
 
-/// The members and the level of the cluster at one position.
+/// The members and the cluster level (the version of operations and formats) as of one log index.
+/// They are saved outside the log, so that a node still knows them after losing entries.
 #[derive(Default)]
 pub(crate) struct Roster {
-    /// The last entry that was applied when the roster was recorded.
+    /// The last entry that was applied when this list of members was recorded.
     pub(crate) index: Index,
     pub(crate) members: Members,
     pub(crate) level: ClusterLevel,
 }
 
 impl Roster {
-    /// Encodes the roster of a state: its index (8 bytes, little-endian), then the head of a
-    /// snapshot without keys.
+    /// Encodes the members and the cluster level of a state, to be saved outside the log: the
+    /// applied index (8 bytes, little-endian), then the head of a snapshot without keys.
     pub(crate) fn encode(state: &State, me: NodeId) -> data::Roster {
         let State { members, level, .. } = state;
         let mut bytes = state.last_applied().index.0.to_le_bytes().to_vec();

@@ -32,9 +32,11 @@ struct Sample {
 pub(super) struct Estimate {
     /// The longest recent sample apart from outliers, and at least the last. 0 if none is recent.
     pub(super) recent_us: u64,
-    /// The last sample or the median, whichever is longer, and however old.
+    /// The expected duration of the next operation: the last sample or the median, whichever is
+    /// longer, however old they are.
     pub(super) next_us: u64,
-    /// The last sample or the median, whichever is shorter. 0 if none is recent.
+    /// An optimistic estimate of the duration: the last sample or the median, whichever is shorter.
+    /// 0 if none is recent.
     pub(super) steady_us: u64,
 }
 
@@ -44,7 +46,8 @@ impl Samples {
         self.samples.push_front(Sample { at_us: now_us, duration_us });
     }
 
-    /// Like `Estimate::steady_us`, for rare samples: they count until the last is `age_us` old.
+    /// Returns the shorter of the last measured duration and the median, or 0 if the last sample is
+    /// `age_us` old. It suits operations that are measured rarely.
     pub(super) fn steady_within_us(&self, age_us: u64, now_us: u64) -> u64 {
         let last = self.samples.front().filter(|last| now_us < last.at_us + age_us);
         last.map_or(0, |last| self.estimate(last.at_us).steady_us)

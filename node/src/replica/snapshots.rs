@@ -79,13 +79,14 @@ impl Snapshots {
         Snapshots { report_lag_at_us: now_us + BEHIND_LOGGED_AFTER_US, ..Snapshots::default() }
     }
 
-    /// Allows the slices and chunks of another tick.
+    /// Renews the per-tick allowances for writing this node's snapshot and for sending snapshot
+    /// chunks to peers.
     pub(super) fn tick(&mut self) {
         self.own.tick();
         self.sender.tick();
     }
 
-    /// Returns the peers for which a chunk may be read now.
+    /// Returns the peers that wait for a snapshot chunk which may be read from disk now.
     pub(super) fn waiting_peers(&self) -> impl Iterator<Item = NodeId> {
         self.sender.waiting_peers()
     }

@@ -83,8 +83,8 @@ impl Replica {
         true
     }
 
-    /// Returns whether this new leader avoids leading, and expects to hand over to a voter with
-    /// enough memory.
+    /// Returns whether this node leads only temporarily: it was just elected, is configured to
+    /// avoid leading, and an ordinary voter has enough memory for `data_bytes`.
     fn is_standing_in(&self, data_bytes: u64) -> bool {
         let is_new = self.raft.led_ticks() < 2 * u64::from(self.raft.election_ticks());
         let is_better = |voter: &NodeId| {
@@ -118,8 +118,9 @@ impl Replica {
         self.raft.successor()
     }
 
-    /// Hands over to an ordinary voter that hears a majority. A new leader first waits for a
-    /// timeout, because that voter may be the last leader, which is about to stop.
+    /// Transfers leadership from this node, which is configured to avoid leading, to the voter
+    /// `to`, provided that `to` can reach a majority. A new leader first waits for a timeout,
+    /// because that voter may be the last leader, which is about to stop.
     fn give_way(&mut self, to: NodeId) {
         let has_waited = u64::from(self.raft.election_ticks()) <= self.raft.led_ticks();
         if has_waited && self.commit_us_of(to).is_some() && self.try_hand_over() {
@@ -150,7 +151,8 @@ impl Replica {
         }
     }
 
-    /// The event for a hand-over, if this voter would commit in less than half the time.
+    /// Returns an `Event::SlowLeader` if the voter `to` would commit, as leader, in less than half
+    /// the time that this leader takes.
     fn outrun_by(&self, to: NodeId) -> Option<Event> {
         let their_us = self.commit_us_of(to)?;
         let own_us = self.steady_commit_us()?;

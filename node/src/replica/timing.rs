@@ -31,7 +31,8 @@ pub(crate) struct Timing {
     peers: BTreeMap<NodeId, Peer>,
     /// The time that a commit would take if this node led, or `None` if it hears no majority.
     commit_us: Option<u64>,
-    /// The time of the last tick. Frames that came later may have waited for this node.
+    /// The time of the last tick. Messages that arrived later may have lain unread while this node
+    /// was busy.
     listened_us: u64,
     /// The election timeout that the last event has reported.
     logged_timeout_us: Option<u64>,
@@ -113,7 +114,8 @@ impl Timing {
         self.peers.get(&peer)?.timings.history_budget
     }
 
-    /// Returns the figures that this node sends in its pongs.
+    /// Returns the measurements that this node sends to peers in its pongs, such as the durations
+    /// of its syncs and commits.
     pub(crate) fn own(
         &self,
         history_budget: Option<HistoryBudget>,
@@ -161,7 +163,8 @@ impl Replica {
         u64::from(self.raft.peer_timeout_ticks(peer)) * self.config.tick_us
     }
 
-    /// Gives raft the timeouts that follow from the measurements, before it counts these ticks.
+    /// Computes raft's timeouts from the measured speeds of disks and links. Call it before raft
+    /// advances by `ticks`.
     pub(super) fn adapt_timeouts(&mut self, ticks: u32) {
         let now_us = self.clock.now_us;
         let tick_us = self.config.tick_us;
@@ -209,8 +212,9 @@ impl Replica {
         peers.filter(|(id, _)| voters.is_empty() || voters.contains(id)).map(|(_, peer)| peer)
     }
 
-    /// Returns the longest duration in the fastest majority that includes this node, or `None` if
-    /// too few voters answer.
+    /// Returns how long the slowest member of the fastest majority that includes this node takes,
+    /// or `None` if too few voters answer. `duration_us` gives the time of a peer, and `own_us`
+    /// that of this node.
     fn majority_us(&self, own_us: u64, duration_us: fn(&Peer) -> u64) -> Option<u64> {
         if self.is_sole_voter() {
             return Some(own_us);
@@ -250,7 +254,7 @@ impl Replica {
     }
 }
 
-/// The timeout for something that takes this long.
+/// Returns the timeout, in ticks, for an operation that is expected to take `duration_us`.
 fn timeout_ticks(duration_us: u64, tick_us: u64) -> u32 {
     let timeout_us = duration_us.saturating_mul(TIMEOUT_FACTOR).min(TIMEOUT_US_MAX);
     u32::try_from(timeout_us / tick_us).unwrap_or(u32::MAX)

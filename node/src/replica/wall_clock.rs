@@ -17,11 +17,12 @@ pub(crate) struct WallClock {
     /// This node's wall time minus its monotonic time, wrapping around.
     offset_us: u64,
     readings: BTreeMap<NodeId, Reading>,
-    /// The chosen time minus that of this node's clock, wrapping around.
+    /// The wall time that was chosen from the members' clocks, minus that of this node's clock,
+    /// wrapping around.
     correction_ms: u64,
     /// The wall time with which the last change of a key is labelled.
     last_label_ms: u64,
-    /// Whether the clock that would label new entries lacks the agreement of a majority.
+    /// Whether the clock that would timestamp new entries lacks the agreement of a majority.
     pub(crate) is_disputed: bool,
     /// How far this node's clock is ahead of the others. It is 0 while they agree.
     pub(crate) ahead_ms: i64,
@@ -75,7 +76,7 @@ impl WallClock {
 
 impl Replica {
     /// Takes a reading of this node's wall clock, and compares it with the other clocks. So a jump
-    /// is noticed before it labels an entry.
+    /// is noticed before it ends up in the timestamp of an entry.
     pub(crate) fn read_wall_clock(&mut self, wall_us: u64, now_us: u64, state: &State) {
         let own = Reading { wall_ms: wall_us / 1000, received_us: now_us, delay_ms: 0 };
         self.wall_clock.offset_us = wall_us.wrapping_sub(now_us);
@@ -101,27 +102,28 @@ impl Replica {
         self.clock.now_us.wrapping_add(self.wall_clock.offset_us) / 1000
     }
 
-    /// Returns the wall time with which a new entry is labelled. While the time is disputed, this
-    /// repeats the last label, which `History::is_mislabelled` recognises later. A wrong guess
-    /// could go unnoticed.
+    /// Returns the wall-clock timestamp for a new log entry. While no majority agrees on the time,
+    /// this repeats the last timestamp, which `History::is_mislabelled` recognises later. A wrong
+    /// guess could go unnoticed.
     pub(super) fn label_ms(&self) -> u64 {
         if self.wall_clock.is_disputed { self.wall_clock.last_label_ms } else { self.wall_ms() }
     }
 
-    /// Returns how far the last label in the history is in the future, or 0 if it is within the
-    /// tolerance.
+    /// Returns how far the timestamp of the last change of a key is in the future, or 0 if it is
+    /// within the tolerance.
     pub(crate) fn labels_ahead_ms(&self) -> u64 {
         let ahead_ms = self.wall_clock.last_label_ms.saturating_sub(self.wall_ms());
         if ahead_ms <= CLOCK_TOLERANCE_MS || self.wall_clock.is_disputed { 0 } else { ahead_ms }
     }
 
-    /// The time that a majority agrees with, or else this node's own.
+    /// Returns the wall time that a majority of the members' clocks agrees with, or else that of
+    /// this node's own clock.
     pub(crate) fn wall_ms(&self) -> u64 {
         self.own_wall_ms().wrapping_add(self.wall_clock.correction_ms)
     }
 
-    /// A time that a majority agrees with, or that no voter contradicts. That is this node's own if
-    /// possible, and otherwise the one that it knows most exactly.
+    /// Returns a wall time that a majority of the clocks agrees with, or that no voter contradicts.
+    /// That is this node's own if possible, and otherwise the one that it knows most exactly.
     fn agreed_ms(&self, own: Reading, now_us: u64) -> Option<u64> {
         let is_agreed = |reading: &Reading| {
             let agrees = |other: &Reading| other.agrees_with(reading.earliest_ms(now_us), now_us);
@@ -136,7 +138,8 @@ impl Replica {
         agreed.min_by_key(|reading| reading.delay_ms).map(|reading| reading.earliest_ms(now_us))
     }
 
-    /// Whether the leader runs version 0.3.0, which labels by its own clock, and that is wrong.
+    /// Returns whether the leader runs version 0.3.0 and its wall clock disagrees with `wall_ms`.
+    /// That version timestamps entries by its own clock alone.
     fn has_wrong_old_leader(&self, wall_ms: u64, now_us: u64) -> bool {
         let is_old =
             |leader: &NodeId| *leader != self.id() && !self.announcements.has_details(*leader);

@@ -40,7 +40,8 @@ enum Missing {
     /// The right to use a lease. The user does not own it, or may not write one of its keys or
     /// locks. The error must not reveal which key.
     Lease(LeaseId),
-    /// Ownership of the claim with this token.
+    /// Ownership of the claim (a place in a lock's queue, or a prefix reserved for a cache) with
+    /// this token.
     Claim(Index),
     /// Ownership of the session that has begun the write.
     Session,
@@ -213,13 +214,15 @@ impl<'a> Access<'a> {
         }
     }
 
-    /// Whether the entry with this index is not applied yet. What it creates has no owner so far.
+    /// Whether the entry with this index is not applied yet. A lease or lock that it creates has no
+    /// owner so far.
     fn is_ahead(&self, index: Index) -> bool {
         self.state.last_applied().index < index
     }
 
-    /// Returns whether the user may use the lease or claim that the entry at `made` has created.
-    /// `owner` is `None` if that no longer exists, and empty if it is older than the users.
+    /// Returns whether the user may use the lease or the claim (a place in a lock's queue, or a
+    /// prefix reserved for a cache) that the entry at `made` has created. `owner` is `None` if that
+    /// no longer exists, and empty if it was created before the cluster had users.
     fn owns(&self, user: &User, made: Index, owner: Option<&str>) -> bool {
         !self.is_ahead(made) && owner.is_none_or(|owner| owner.is_empty() || owner == user.name)
     }
@@ -276,7 +279,8 @@ impl<'a> Access<'a> {
         if self.is_restricted() { &self.user(caller).name } else { "" }
     }
 
-    /// Whether access is restricted.
+    /// Returns whether clients need roles, because the cluster has an admin or is about to get its
+    /// first one.
     pub(super) fn is_restricted(&self) -> bool {
         self.state.users.are_enforced() || self.first_admin.is_some()
     }
@@ -373,7 +377,8 @@ impl<'a> Access<'a> {
 
     // The first admin.
 
-    /// The token of `kvnode init --admin-token-file`, until there is an admin.
+    /// Returns the hash of the token from `kvnode init --admin-token-file`, as long as the first
+    /// admin is still to be created with it.
     pub(super) fn awaited_admin(&self) -> Option<TokenHash> {
         self.first_admin.filter(|_| !self.state.users.are_enforced())
     }

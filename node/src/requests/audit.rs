@@ -50,7 +50,8 @@ pub struct AuditRecord {
     pub quota: Hold,
 }
 
-/// The audit records that wait for their outcome, or for the outbox.
+/// The audit records of requests whose outcome is not known yet, and the finished records that are
+/// not yet passed on to the audit log.
 #[derive(Default)]
 pub struct Audit {
     /// Whether there is an audit log.
@@ -59,12 +60,14 @@ pub struct Audit {
     /// outcome even after it has lost its leadership.
     appended: BTreeMap<(Index, Term), AuditRecord>,
     records: Vec<AuditRecord>,
-    /// The denied and repeated requests of this second, by account and outcome.
+    /// The counts of denied requests and retries in the current second, by the id of the user's
+    /// `Account` and by outcome. They limit the lines in the audit log.
     notes: BTreeMap<(u64, &'static str), Notes>,
     second: u64,
 }
 
-/// The denied or repeated requests of one account in the current second.
+/// Counts one user's denied requests or retries in the current second, so that they cannot flood
+/// the audit log.
 #[derive(Default)]
 struct Notes {
     recorded: u64,
@@ -144,8 +147,8 @@ impl Auditor<'_> {
         }
     }
 
-    /// Records a denied change, if the client has a name. Of a transaction it has only the first
-    /// key.
+    /// Adds an audit record for a change that was denied, unless the client is anonymous. For a
+    /// transaction, the record has only the first key.
     pub(super) fn denied(&mut self, id: &RequestId, operation: impl FnOnce() -> Operation) {
         if !self.audit.is_kept {
             return;
@@ -173,7 +176,8 @@ impl Audit {
         }
     }
 
-    /// Once a second, records how many requests were only counted.
+    /// Once a second, adds audit records that say how many denied requests and retries exceeded the
+    /// rate limit, and so got no record of their own.
     pub(crate) fn tick(&mut self, now_us: u64) {
         let second = now_us / 1_000_000;
         if self.second == second {

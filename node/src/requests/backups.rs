@@ -17,7 +17,8 @@ pub(crate) struct Backups(BTreeMap<ClientId, Backup>);
 
 struct Backup {
     encoder: StateEncoder,
-    /// The fields that all parts share.
+    /// A template for the replies that carry this backup, with the fields that are the same in all
+    /// of them.
     empty_part: BackupPart,
     next_part: u64,
     last_used_us: u64,

@@ -20,15 +20,15 @@ use crate::node::Node;
 use crate::state::locks::ClaimId;
 use crate::work::STEP_WORK;
 
-/// A write that is held back until the claim of a cache has ended.
+/// A write that the leader holds back until clients have stopped caching its keys.
 pub(crate) struct HeldWrite {
     request: RequestId,
     command: Vec<u8>,
     since: Since,
 }
 
-/// The moment at which a write began to wait for a cache. The write that has waited longest goes
-/// first.
+/// The moment at which a write began to wait for clients to stop caching its keys. The write that
+/// has waited longest goes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct Since {
     number: u64,
@@ -38,9 +38,11 @@ pub(crate) struct Since {
 /// The writes that a leader holds back until clients have stopped using their caches.
 #[derive(Default)]
 pub(crate) struct CachedWrites {
-    /// The claims of caches that are in the way of a write, by token.
+    /// The cache claims (key prefixes that clients have reserved for caching) that are in the way
+    /// of a write, by token.
     claims: BTreeMap<Index, Claim>,
-    /// Writes that had no effect: a claim came first in the log.
+    /// The writes that must be proposed again. They had no effect, because an earlier log entry had
+    /// just reserved one of their keys for a client's cache.
     refused: Vec<HeldWrite>,
     last_number: u64,
     count: usize,
@@ -49,12 +51,13 @@ pub(crate) struct CachedWrites {
 #[derive(Default)]
 struct Claim {
     state: ClaimUse,
-    /// The writes that wait for this claim, oldest first. They may have to wait for others
-    /// afterwards.
+    /// The writes that wait for this cache to give up its key prefix, oldest first. They may have
+    /// to wait for other caches afterwards.
     writes: Vec<HeldWrite>,
 }
 
-/// The progress of withdrawing the claim of a cache.
+/// The progress of taking a reserved key prefix away from a client's cache, so that its keys can be
+/// written.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum ClaimUse {
     /// The client may still read from its cache.
@@ -62,12 +65,14 @@ enum ClaimUse {
     Used,
     /// The client has confirmed that it no longer reads from its cache.
     Unused,
-    /// The entry that ends the claim is in the log, so later entries need not wait.
+    /// The entry that releases the cache's key prefix is in the log, so later entries need not
+    /// wait.
     Ending,
 }
 
 impl Node {
-    /// Lets a write wait while caches of its keys are in use, then logs the end of their claims.
+    /// Holds a write back while clients still cache its keys. Once none does, appends an entry that
+    /// releases the prefixes of those caches, so that the write can follow.
     pub(super) fn pass_caches(&mut self, write: &mut NewWrite<'_>) -> ControlFlow<Stop> {
         if self.is_unwanted_cache(write) {
             return Stop::busy(BusyReason::Unwanted);
@@ -98,7 +103,8 @@ impl Node {
         Break(Stop::Waiting)
     }
 
-    /// Whether the write renews or makes a claim that is in the way of writers, or one too many.
+    /// Returns whether to refuse a request that makes or renews a cache's reservation of a key
+    /// prefix, because writes wait for those keys or the user has too many caches.
     fn is_unwanted_cache(&self, write: &NewWrite<'_>) -> bool {
         let cached = &self.requests.cached;
         let caches = &self.state.keyspace.locks.caches;
@@ -116,14 +122,15 @@ impl Node {
         }
     }
 
-    /// The claims of all caches that have keys with this prefix.
+    /// Returns the tokens of all cache claims (key prefixes that clients have reserved for caching)
+    /// that overlap `prefix`.
     pub(super) fn caches_of(&self, prefix: &[u8]) -> Vec<Index> {
         let exclusive = Op::Lock(LockOp::Cache { prefix, shared: false, ttl_ms: 0 });
         self.state.keyspace.locks.caches.conflicting_claims(&exclusive.decoded())
     }
 
-    /// Tells the clients of these claims of caches that they are unwanted. Returns one that a write
-    /// must wait for.
+    /// Asks clients to stop using the caches that these tokens identify. Returns the token of a
+    /// cache that is still in use, for which a write must wait.
     fn notify_caches(&mut self, claims: &[Index]) -> Option<Index> {
         let cached = &mut self.requests.cached;
         for token in claims {
@@ -138,7 +145,8 @@ impl Node {
         claims.iter().copied().rfind(|token| cached.is_used(*token))
     }
 
-    /// Logs the end of these claims of caches. None of them is used any more.
+    /// Appends entries that release the cache claims (key prefixes that clients have reserved for
+    /// caching) with these tokens. None of them is used any more.
     fn end_caches(&mut self, mut tokens: Vec<Index>) -> ControlFlow<Stop> {
         tokens.retain(|token| !self.requests.cached.is_ending(*token));
         for tokens in tokens.chunks(ENDED_CACHES_MAX) {
@@ -152,8 +160,8 @@ impl Node {
         Continue(())
     }
 
-    /// Resumes the writes that have waited for these claims, which have ended or acquired their
-    /// lock.
+    /// Resumes the writes that were held back for clients' caches. `claims` are the places in lock
+    /// queues and the reservations of cached prefixes whose state has just changed.
     pub(crate) fn claims_changed(&mut self, claims: &[ClaimId]) {
         let refused = self.requests.cached.take_refused(self.replica.clock.now_us);
         self.write_again(refused);
@@ -163,8 +171,8 @@ impl Node {
         }
     }
 
-    /// Answers writes that have waited for long, so that their clients retry instead of treating
-    /// this node as dead.
+    /// Answers *busy* to writes that have waited too long for clients to stop caching their keys,
+    /// so that their clients retry instead of treating this node as dead.
     pub(crate) fn time_out_held_writes(&mut self) {
         let timed_out = self.requests.cached.take_timed_out(self.replica.clock.now_us);
         self.requests.replies.extend(
@@ -174,7 +182,7 @@ impl Node {
         );
     }
 
-    /// Handles writes that have waited for the end of a claim.
+    /// Retries writes that were held back while a client cached their keys.
     pub(super) fn write_again(&mut self, writes: Vec<HeldWrite>) {
         for HeldWrite { request, command, since } in writes {
             self.resume_write(request, &command, Some(since));
@@ -183,7 +191,8 @@ impl Node {
 }
 
 impl CachedWrites {
-    /// Marks a claim as unwanted, and returns whether it was not marked before.
+    /// Notes that a write needs the client cache with this token to give up its key prefix. Returns
+    /// false if that was noted before.
     pub(crate) fn want_end(&mut self, token: Index) -> bool {
         let is_new = !self.claims.contains_key(&token);
         self.claims.entry(token).or_default();
@@ -194,7 +203,8 @@ impl CachedWrites {
         self.claims.contains_key(&token)
     }
 
-    /// Whether a write must wait for the end of this claim.
+    /// Returns whether the client may still read from the cache with this token, so that writes of
+    /// its keys must wait.
     pub(crate) fn is_used(&self, token: Index) -> bool {
         self.claims.get(&token).is_none_or(|claim| claim.state == ClaimUse::Used)
     }
@@ -203,8 +213,8 @@ impl CachedWrites {
         self.claims.get(&token).is_some_and(|claim| claim.state == ClaimUse::Ending)
     }
 
-    /// Holds a write until the claim `token` ends. `since` is set if it has waited for other claims
-    /// before.
+    /// Holds a write until the client cache with this token gives up its key prefix. `since` is set
+    /// if it has waited for other caches before.
     pub(crate) fn wait(
         &mut self,
         token: Index,
@@ -223,12 +233,14 @@ impl CachedWrites {
         writes.insert(place, HeldWrite { request, command: command.to_vec(), since });
     }
 
-    /// Keeps a write for another attempt, because a new cache has made its entry ineffective.
+    /// Keeps a write for another attempt. Its entry had no effect, because an earlier entry had
+    /// just reserved one of its keys for a client's cache.
     pub(crate) fn refused(&mut self, request: RequestId, command: Vec<u8>) {
         self.refused.push(HeldWrite { request, command, since: Since::default() });
     }
 
-    /// Removes the writes that need another attempt. They have waited before, so they go first.
+    /// Removes and returns the writes that must be proposed again, because a new client cache had
+    /// blocked their entries. They have waited before, so they go first.
     pub(crate) fn take_refused(&mut self, now_us: u64) -> Vec<HeldWrite> {
         std::mem::take(&mut self.refused)
             .into_iter()
@@ -237,7 +249,7 @@ impl CachedWrites {
     }
 
     /// Removes the writes that have waited so long that their clients would treat this node as
-    /// dead. The claims stay unwanted.
+    /// dead. The caches that they waited for must still give up their prefixes.
     pub(crate) fn take_timed_out(&mut self, now_us: u64) -> Vec<RequestId> {
         if self.count == 0 {
             return Vec::new();
@@ -262,12 +274,14 @@ impl CachedWrites {
         self.taken(writes)
     }
 
-    /// Notes that the entry which ends a claim is in the log.
+    /// Notes that the log has an entry which releases the key prefix of the client cache with this
+    /// token.
     pub(crate) fn ending(&mut self, token: Index) {
         self.claims.entry(token).or_default().state = ClaimUse::Ending;
     }
 
-    /// Forgets a claim that has ended, and returns the writes that waited for it.
+    /// Forgets a client cache whose key prefix was released, and returns the writes that waited for
+    /// it.
     pub(crate) fn ended(&mut self, token: Index) -> Vec<HeldWrite> {
         let writes = self.claims.remove(&token).map(|claim| claim.writes).unwrap_or_default();
         self.taken(writes)
@@ -291,8 +305,8 @@ impl CachedWrites {
         }
     }
 
-    /// Forgets all claims after this node has lost its leadership, and returns the requests of the
-    /// held writes. None of them can take effect.
+    /// Forgets which client caches block writes, after this node has lost its leadership, and
+    /// returns the requests of the held writes. None of them can take effect.
     pub(crate) fn leadership_lost(&mut self) -> impl Iterator<Item = RequestId> {
         let CachedWrites { claims, refused, .. } = std::mem::take(self);
         let waiting = claims.into_values().flat_map(|claim| claim.writes);

@@ -12,15 +12,16 @@ use super::shares::Account;
 use crate::node::Node;
 use crate::state::users::is_admin;
 
-/// The account of clients with a name that is not, or no longer, that of a user. Health probes have
-/// no name, and so another account.
+/// The name of the `Account` whose quotas are shared by all clients with a name that is not, or no
+/// longer, that of a user. Health probes have no name, and so another account.
 const FORMER_USERS: &str = " ";
 
 /// The credentials of each connected client.
 #[derive(Default)]
 pub(crate) struct Callers {
     by_client: BTreeMap<ClientId, Rc<Caller>>,
-    /// The digest that the users had when open scans and watches were last checked against them.
+    /// The hash of the table of users at the time when the permissions of open scans and watches
+    /// were last checked.
     checked_users: u64,
 }
 
@@ -90,14 +91,15 @@ impl Node {
         Ok(())
     }
 
-    /// Whether this token may be too new for this node. After a linearizable read it would know.
+    /// Returns whether this node does not know an access token, but may only be too far behind to
+    /// know it. After a linearizable read it would know.
     pub fn may_lack_token(&self, token: &wire::AccessToken) -> bool {
         self.is_restricted()
             && !self.replica.has_applied_own_term(&self.state)
             && self.state.users.with_token(&token.hash()).is_none()
     }
 
-    /// Returns the account that is charged for the requests of a caller.
+    /// Returns the `Account` whose quotas the requests of this caller count against.
     pub(super) fn account_of(&mut self, caller: &Caller) -> Rc<Account> {
         if !self.is_restricted() {
             return Rc::clone(&self.requests.shares.common);
@@ -108,7 +110,7 @@ impl Node {
         self.requests.shares.account(name, is_admin(user))
     }
 
-    /// The account of a connection.
+    /// Returns the `Account` whose quotas the requests on this connection count against.
     pub fn account(&mut self, client: ClientId) -> Rc<Account> {
         let caller = self.requests.callers.by_client.get(&client).cloned().unwrap_or_default();
         self.account_of(&caller)
@@ -161,7 +163,8 @@ impl Node {
         });
     }
 
-    /// Whether the file `first-admin` is still needed.
+    /// Returns whether the first admin is still to be created, so that the file `first-admin` from
+    /// `kvnode init` must be kept.
     pub fn awaits_first_admin(&self) -> bool {
         self.access().awaited_admin().is_some() && !self.replica.is_refilling()
     }

@@ -37,12 +37,13 @@ pub(crate) struct Forwarding {
     last_id: u64,
     /// The lowest id that the leader has answered since the last tick.
     answered_id: Option<u64>,
-    /// Transactions that have taken effect at a position that this node has not applied, by that
-    /// position and their id.
+    /// The forwarded transactions that the leader has executed, by log index and request id. This
+    /// follower answers their reads once it has applied that index.
     decided: BTreeMap<(Index, u64), WaitingRead>,
     /// The last applied entry, as of the last check for timeouts.
     last_applied: Index,
-    /// The time since which `decided` has waited without any entry being applied.
+    /// The time since which the forwarded transactions in `decided` have waited without this
+    /// follower applying any entry.
     decided_since_us: u64,
 }
 
@@ -67,10 +68,11 @@ struct Progress {
 struct Forwarded {
     request: RequestId,
     leader: NodeId,
-    /// The start of the request's timeout: its last progress, or the end of the wait that it asks
-    /// for.
+    /// The time from which the forwarded request's timeout runs: its last progress, or the end of
+    /// the waiting time that the client has asked for, as for a lock.
     since_us: u64,
-    /// The encoded command, if the request is a transaction, whose reads this node must add.
+    /// The encoded command, if the request is a transaction. This follower needs it to add the
+    /// results of the transaction's reads to the leader's reply.
     txn: Option<Vec<u8>>,
     _hold: Option<Hold>,
 }
@@ -197,7 +199,8 @@ impl Forwarding {
         }
     }
 
-    /// Turns the forwarded transactions up to the position `applied` into local reads.
+    /// Moves the forwarded transactions up to the log index `applied` to `reads`, because this
+    /// follower can now compute their read results from its own state.
     pub(crate) fn release_applied(&mut self, applied: Index, reads: &mut WaitingReads) {
         let last = (applied, u64::MAX);
         for (_, read) in self.decided.extract_if(..=last, |_, _| true) {

@@ -28,8 +28,9 @@ const CLOCK_SKEW_MS_MAX: u64 = 5_000;
 const FUTURE: Reply = Reply::Rejected { reason: RejectedReason::NoSuchPosition };
 
 impl Node {
-    /// Whether a watch has something to report already. One that is far behind is answered at
-    /// once, and the reply tells where to continue.
+    /// Returns whether keys of `range` have changed after the log position `since`, so that a watch
+    /// can be answered at once. Also true if the watch is too far behind to check that cheaply; its
+    /// reply then tells where to continue.
     pub(super) fn has_changes(
         &self,
         account: &Rc<Account>,
@@ -44,7 +45,7 @@ impl Node {
         })
     }
 
-    /// Answers a watch with a page of the changes after its position.
+    /// Answers a watch with a page of the changes after the log position that it names.
     pub(super) fn events(&self, account: &Rc<Account>, read: &EventsRead) -> Reply {
         let now = Dated { position: self.state.last_applied().index, wall_ms: self.wall_ms() };
         if Some(now.position) < read.since {
@@ -94,7 +95,7 @@ impl Node {
         })
     }
 
-    /// Returns the position that shows these keys as they were at `wall_ms`, or `None` if the
+    /// Returns the log position that shows these keys as they were at `wall_ms`, or `None` if the
     /// timestamps around it are unreliable.
     fn position_at(&self, range: KeyRange<'_>, wall_ms: u64) -> Result<Option<Index>, Gone> {
         let keyspace = &self.state.keyspace;
@@ -103,8 +104,8 @@ impl Node {
         Ok((!keyspace.history.is_mislabelled(range, position, wall_ms, now)).then_some(position))
     }
 
-    /// Makes the reply to a transaction that has taken effect, with its reads. If the user has
-    /// since lost the roles for those, the reply reports the outcome without them.
+    /// Makes the reply to a transaction that has taken effect, with the results of its read steps.
+    /// If the user has since lost the roles for those, the reply reports the outcome without them.
     pub(super) fn transacted(
         &mut self,
         request: &RequestId,
@@ -153,7 +154,7 @@ impl Node {
         REPLY_OVERHEAD + len.map_or(page_bytes, |len| len.min(page_bytes))
     }
 
-    /// The position of the last change of any key.
+    /// Returns the log position of the last change of any key.
     pub(super) fn revision(&self) -> Index {
         self.state.keyspace.history.revision().min(self.state.last_applied().index)
     }
@@ -162,12 +163,14 @@ impl Node {
         self.state.keyspace.history.status(self.wall_ms())
     }
 
-    /// The time that a change would get now.
+    /// Returns the wall-clock timestamp that a change of a key would get now. It is never before
+    /// that of the last change.
     fn wall_ms(&self) -> u64 {
         self.replica.wall_ms().max(self.state.keyspace.history.wall_ms())
     }
 
-    /// Runs `read` within the limits of one page, and charges its work to the account.
+    /// Runs `read` with the limits on steps and bytes of one page of results, and charges the work
+    /// that it did to the user's `account`.
     fn page(
         &self,
         account: &Rc<Account>,

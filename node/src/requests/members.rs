@@ -27,7 +27,8 @@ pub(super) fn operation(change: &MemberChange) -> Operation {
     Operation { name, key: None, what: Some(what) }
 }
 
-/// Describes pinning or unpinning the level for the audit log.
+/// Describes pinning or unpinning the cluster level (the version of operations and formats) for the
+/// audit log.
 pub(super) fn pin(level: Option<u16>) -> Operation {
     Operation {
         name: "pin-level",
@@ -101,8 +102,9 @@ impl MembershipHandler<'_> {
         }
     }
 
-    /// Whether a change has waited long enough. That is a few heartbeats, unless the answer of a
-    /// slow member could still alter the outcome.
+    /// Returns whether a requested change of the members has waited long enough to tell which
+    /// members are reachable. That is a few heartbeats, unless the answer of a slow member could
+    /// still alter the outcome.
     fn is_checked(&self, CheckedChange { change, since_ticks, .. }: &CheckedChange) -> bool {
         let raft = &self.replica.raft;
         let members = &self.state.members;
@@ -248,8 +250,8 @@ impl MembershipHandler<'_> {
         }
     }
 
-    /// Proposes to pin or unpin the level. Returns the reply, or `None` if it now waits for its
-    /// entry.
+    /// Proposes to pin or unpin the cluster level (the version of operations and formats). Returns
+    /// the reply, or `None` if it now waits for its entry.
     pub(super) fn pin_level(&mut self, request: RequestId, pinned: Option<u16>) -> Option<Reply> {
         if !self.replica.raft.is_leader() {
             return Some(self.not_leader());

@@ -40,7 +40,8 @@ pub struct Requests {
     /// their clients go straight to the next leader.
     pub(crate) awaiting_transfer: Vec<QueuedWrite>,
     pub(super) queued: QueuedWrites,
-    /// Reads of users who have had their share of a turn, by account.
+    /// The reads that are postponed because their user has used up its share of a turn of the event
+    /// loop, by the id of the user's `Account`.
     pub(super) deferred: BTreeMap<u64, Deferred>,
     pub shares: Shares,
     pub(crate) forwarding: Forwarding,
@@ -108,8 +109,9 @@ impl Requests {
         std::mem::take(&mut self.replies)
     }
 
-    /// Adds the replies of clients that waited for this entry. A write of keys that were claimed
-    /// for a cache just before it goes into the log once more, later.
+    /// Queues the replies to the clients that waited for this applied entry. If its write had no
+    /// effect because a client had just begun to cache its keys, the write is kept to be proposed
+    /// again.
     pub(crate) fn applied(&mut self, applied: &Applied, entry: &[u8]) {
         self.audit.applied(applied);
         let written = match applied.change {
@@ -133,7 +135,8 @@ impl Requests {
     }
 
     /// Turns the watches that are due into ready reads, after the state has advanced to `applied`.
-    /// `claims` are those that have acquired their lock or ended.
+    /// `claims` are the clients' places in lock queues, or reservations for caches, that were
+    /// granted or released.
     pub(crate) fn serve_watches(
         &mut self,
         history: &History,
@@ -159,8 +162,8 @@ impl Requests {
         self.replies.extend(self.operators.leadership_lost());
     }
 
-    /// Fails the reads whose index an earlier leader has confirmed. This node may never apply that
-    /// index.
+    /// Fails the reads whose read index an earlier leader has confirmed. This node may never apply
+    /// that index.
     pub(crate) fn leader_changed(&mut self, not_leader: &Reply) {
         self.replies.extend(
             self.reads.fail_confirmed().into_iter().map(|request| (request, not_leader.clone())),
@@ -202,7 +205,8 @@ impl Requests {
             .or_insert_with(|| Deferred { account: Rc::clone(account), ..Deferred::default() })
     }
 
-    /// Charges the growth of the data by the entry at `index` to its user, while memory is short.
+    /// Charges the user who wrote the entry at `index` with the growth of the data from `before` to
+    /// `after` bytes. Only growth close to the memory limit `max` counts.
     pub(crate) fn count_growth(&self, index: Index, before: u64, after: u64, max: u64) {
         if let Some(account) = self.writes.account_at(index) {
             let shared = after.saturating_sub(unshared_bytes(max));

@@ -15,16 +15,18 @@ use super::shares::{Account, Resource};
 use crate::node::Node;
 use crate::work::REQUEST_WORK;
 
-/// A write that waits in front of the log.
+/// A write that waits until the node has the capacity to propose or forward it, or until a transfer
+/// of leadership is over.
 pub(crate) struct QueuedWrite {
     pub(super) request: RequestId,
     pub(super) command: Vec<u8>,
-    /// The moment at which the write began to wait for a cache, if it has waited for one.
+    /// The moment at which the write began to wait for clients to stop caching its keys, if it had
+    /// to.
     pub(super) since: Option<Since>,
 }
 
-/// The key of a queue: the id of an account, and the follower that has forwarded the writes, if
-/// any.
+/// The key of a queue of waiting writes: the id of their user's `Account`, and the follower that
+/// has forwarded the writes, if any.
 type Source = (u64, Option<NodeId>);
 
 #[derive(Default)]
@@ -33,7 +35,8 @@ pub(super) struct QueuedWrites(BTreeMap<Source, Queue>);
 struct Queue {
     /// The waiting writes, oldest first. An empty queue is removed.
     writes: VecDeque<QueuedWrite>,
-    /// The work that this queue has been granted so far. The queue with the least goes next.
+    /// A counter that grows by the work (in units of about one copied byte) of each write that
+    /// leaves this queue. The queue with the least goes next.
     served_work: usize,
 }
 
@@ -87,7 +90,8 @@ impl Node {
         self.requests.shares.restart_turn_limits();
     }
 
-    /// Returns the least served queue whose first write may start.
+    /// Returns the queue of waiting writes whose turn is next: among those whose first write may
+    /// start, the one that has been granted the least work.
     fn next_queue(&self) -> Option<Source> {
         let queues = self.requests.queued.0.iter();
         queues

@@ -24,8 +24,8 @@ const HOLDER_LEN_MAX: usize = 2 * wire::limits::NAME_LEN_MAX + 12;
 pub(super) const REPLY_OVERHEAD: usize = 64;
 
 impl Node {
-    /// Decides what a read waits for: a change, only buffer capacity for its reply, or an index
-    /// from raft.
+    /// Accepts a read, and queues it according to what it must wait for: a change of keys, space
+    /// for its reply in the output buffer, or a read index from raft.
     ///
     /// If a read names a position or needs a role that this node does not know, the node may be
     /// behind. Such a read is linearizable, like one that continues within a position.
@@ -69,7 +69,8 @@ impl Node {
         None
     }
 
-    /// Makes a request wait until a claim holds its lock, has ended, or times out.
+    /// Makes a request wait until `claim`, a client's place in a lock's queue, gets the lock or is
+    /// released, or until `wait_ms` have passed.
     ///
     /// The claim of a cache holds from the beginning. Its client waits until the claim is unwanted,
     /// which only the leader knows, and then again with `unused` until it has ended.
@@ -117,7 +118,8 @@ impl Node {
         }
     }
 
-    /// Asks raft for one index for all new reads.
+    /// Asks raft for one read index that serves all linearizable reads that have arrived since the
+    /// last call.
     pub(crate) fn start_reads(&mut self) {
         let Some(batch) = self.requests.reads.close_batch() else { return };
         let reply = match self.replica.raft.read(batch) {
@@ -232,7 +234,8 @@ impl Node {
         Reply::LeaseKeys(wire::LeaseKeys { revision: self.revision(), status, rest, keys })
     }
 
-    /// Returns a page of the claims that the user may read, without spending work on the others.
+    /// Returns a page of the claims (places in lock queues, or prefixes reserved for caches) that
+    /// the user may read, without spending work on the others.
     fn claims(&self, request: &RequestId, after: ClaimId) -> Reply {
         let keyspace = &self.state.keyspace;
         let time_ms = self.replica.clock.now_ms();

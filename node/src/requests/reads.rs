@@ -18,7 +18,8 @@ pub(crate) struct WaitingRead {
 /// The content that the reply to a pending read will have.
 pub(crate) enum Wanted {
     Query(Query),
-    /// The reads of the transaction in this command, which has taken effect.
+    /// The results of the read steps of an applied transaction, which is given by its encoded
+    /// command and its outcome.
     TxnReads(Vec<u8>, wire::Written),
     /// The denial of a write, which is sent once a majority has confirmed that this node still led
     /// in this term.
@@ -58,7 +59,7 @@ impl WaitingReads {
         self.new.push(read);
     }
 
-    /// Adds a read that needs no index.
+    /// Adds a read that can be answered at once, without a read index from raft.
     pub(crate) fn push_ready(&mut self, read: WaitingRead) {
         self.ready.push_back(read);
     }
@@ -74,7 +75,7 @@ impl WaitingReads {
         Some(ReadId(self.last_batch))
     }
 
-    /// Stores the index that raft has determined for a batch.
+    /// Stores the read index that raft has determined for a batch of reads.
     pub(crate) fn confirmed(&mut self, batch: ReadId, index: Index) {
         self.confirmed.extend(self.unconfirmed.remove(&batch).map(|reads| ((index, batch), reads)));
     }
@@ -85,7 +86,8 @@ impl WaitingReads {
         reads.into_iter().map(|read| read.request).collect()
     }
 
-    /// Removes the reads that wait for an index, which this node may never apply.
+    /// Removes and returns the reads that wait for their confirmed read index to be applied. After
+    /// a change of leader, this node may never apply it.
     pub(crate) fn fail_confirmed(&mut self) -> Vec<RequestId> {
         std::mem::take(&mut self.confirmed)
             .into_values()
@@ -103,12 +105,13 @@ impl WaitingReads {
         }
     }
 
-    /// Whether a batch can be closed.
+    /// Returns whether there are new reads for which raft has not been asked for a read index yet.
     pub(crate) fn has_new(&self) -> bool {
         !self.new.is_empty()
     }
 
-    /// Whether `pop_ready` has something to do.
+    /// Returns whether a read is ready to be answered, or reads of disconnected clients wait to be
+    /// removed by `pop_ready`.
     pub(crate) fn has_ready(&self) -> bool {
         !self.gone.is_empty() || !self.ready.is_empty()
     }

@@ -14,7 +14,8 @@ use crate::requests::shares::{Hold, Resource};
 use crate::state::keyspace::Keyspace;
 use crate::state::views::ViewId;
 
-/// The open scans, by the id of their view.
+/// The scans of key ranges that clients are reading page by page, by the id of the frozen view of
+/// the keys that each reads.
 pub(crate) struct Scans {
     open: BTreeMap<ViewId, Scan>,
     page_bytes_max: usize,
@@ -146,8 +147,8 @@ impl Scans {
         self.close_all(keyspace, |scan| scan.client == client);
     }
 
-    /// Closes scans whose client has requested nothing for too long. One that keeps many old values
-    /// loses its view sooner.
+    /// Closes scans whose client has requested nothing for too long. A scan for which many
+    /// overwritten values are kept times out sooner.
     pub(crate) fn close_idle(&mut self, keyspace: &mut Keyspace, bounds: &Bounds, now_us: u64) {
         for (id, scan) in &self.open {
             if now_us.saturating_sub(scan.last_used_us) > bounds.scan_stall_us

@@ -24,14 +24,18 @@ use crate::limits::{
 };
 use crate::work::WorkMeter;
 
-/// The most work that one user may cause in a turn, which takes some milliseconds.
+/// The most work (in units of about one copied byte) that one user may cause in a turn of the event
+/// loop, which takes some milliseconds.
 const TURN_WORK_MAX: usize = 1 << 20;
-/// The most work that a heavy user may cause in a turn. After half of this it has to rest.
+/// The most work (in units of about one copied byte) that a user may cause in a turn of the event
+/// loop while it is heavy: it has lately caused over twice the work of another active user. After
+/// half of this amount, its requests are paused for a while.
 const HEAVY_TURN_WORK_MAX: usize = 32 << 10;
 /// The time for which a user counts as active after a request or a reply.
 const ACTIVE_US: u64 = 2_000;
-/// The half-life of a user's recent work. It is also the longest rest, and the longest time for
-/// which a pending request keeps its user active.
+/// The half-life with which the count of a user's recent work decays. It is also the longest pause
+/// that a busy user is given, and the longest time for which a pending request keeps its user
+/// active.
 const RECENT_US: u64 = 50_000;
 
 /// Something that a node has a limited amount of, and of which each user has a quota.
@@ -42,7 +46,7 @@ pub enum Resource {
     /// Pending reads that need no leader. They must work while other requests wait for one.
     LocalReads,
     Watches,
-    /// Writes that wait for the end of a cache.
+    /// Writes that wait until clients have stopped caching their keys.
     CachedWrites,
     /// Pending renewals of leases.
     Renewals,
@@ -65,7 +69,8 @@ type Amounts = [Cell<usize>; Resource::COUNT];
 struct Limit {
     /// The amount that all users together may hold.
     total: usize,
-    /// The least amount that one holder is counted with.
+    /// The least amount of the resource that one holder, such as a request, is charged. This limits
+    /// the number of holders.
     hold_min: usize,
 }
 
@@ -89,8 +94,9 @@ impl Resource {
     }
 }
 
-/// Returns whether a user who is not an admin may take more of a resource: see the module's rule.
-/// `total` is what all users hold, including `own`.
+/// Returns whether a user who is not an admin may take more of a resource: it must hold less than
+/// is still free, not counting the eighth of `max` that is reserved for admins. `total` is what all
+/// users hold, including `own`.
 pub(crate) fn is_within_share(own: u64, total: u64, max: u64) -> bool {
     own + total < max - max / 8
 }
@@ -109,11 +115,13 @@ pub struct Account {
     pace: RefCell<Pace>,
 }
 
-/// A user's recent work, which decides whether it has to rest.
+/// The work that a user has recently caused, which decides whether its requests are paused in
+/// favour of other users.
 #[derive(Default)]
 struct Pace {
     turn_work: usize,
-    /// The part of `turn_work` that does not count against the limit of the turn.
+    /// The part of `turn_work` that does not count against the user's limit of work in this turn of
+    /// the event loop.
     exempt_work: usize,
     recent_work: usize,
     /// The time at which the user last caused work.
@@ -215,7 +223,8 @@ pub struct Shares {
     by_name: BTreeMap<String, Rc<Account>>,
     last_id: u64,
     active: RefCell<Vec<Rc<Account>>>,
-    /// The work of all users.
+    /// The total work (in units of about one copied byte) that the requests of all users have
+    /// caused.
     pub(crate) work: WorkMeter,
 }
 
@@ -249,8 +258,8 @@ impl Shares {
         }
     }
 
-    /// Counts work even in a cluster without users. It is for work that neither the length of the
-    /// request nor that of the reply limits.
+    /// Charges work to `account` like `charge`, but also in a cluster without users. It is for work
+    /// that neither the length of the request nor that of the reply limits.
     pub(crate) fn charge_anyone(&self, account: &Rc<Account>, work: usize) {
         let mut pace = account.pace.borrow_mut();
         pace.turn_work += work;
@@ -295,8 +304,8 @@ impl Shares {
         }
     }
 
-    /// Gives each user its whole allowance for the turn again. The work so far still counts towards
-    /// being heavy.
+    /// Lets each user cause its full amount of work again in this turn of the event loop. The work
+    /// so far still counts when deciding which users to throttle.
     pub(super) fn restart_turn_limits(&mut self) {
         for account in self.active.get_mut() {
             let pace = &mut *account.pace.borrow_mut();
@@ -304,7 +313,7 @@ impl Shares {
         }
     }
 
-    /// Returns the earliest time at which a resting user may work again.
+    /// Returns the earliest time at which the requests of a throttled user may be handled again.
     pub(crate) fn next_us(&self) -> Option<u64> {
         self.active.borrow().iter().filter_map(|account| account.pace.borrow().rests_until_us).min()
     }

@@ -18,8 +18,8 @@ struct CommitMark {
 pub(crate) struct Staleness {
     /// When the state last contained everything committed.
     complete_us: Option<u64>,
-    /// The oldest mark that is not applied yet, and the newest. Under load new ones come faster
-    /// than the oldest is reached.
+    /// The oldest and the newest of the leader's commit indexes that this node has learnt but not
+    /// yet applied. Under load new ones come faster than the oldest is reached.
     awaited: Option<(CommitMark, CommitMark)>,
 }
 

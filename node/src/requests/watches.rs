@@ -28,19 +28,22 @@ pub(crate) struct Watches {
     last_id: u64,
     /// The ranges of the watches that wait for a change of keys.
     unchanged: Ranges,
-    /// The watches that wait for a change of a claim.
+    /// The watches that wait for a change of a claim (a place in a lock's queue, or a prefix
+    /// reserved for a cache).
     claims: BTreeSet<(ClaimId, u64)>,
     /// The time at which each watch is answered, with its id.
     timers: BTreeSet<(u64, u64)>,
     by_client: BTreeSet<(ClientId, u64)>,
-    /// The position up to which changes have been matched against the watches.
+    /// The log position up to which changes have been matched against the watches.
     seen: Index,
-    /// The recent replies of each account, so that the busy watchers of one user do not slow those
+    /// The counts of recent replies to watches, which decide how long the next are delayed. They
+    /// are kept for each user's `Account`, so that the busy watchers of one user do not slow those
     /// of another.
     replies: BTreeMap<u64, ReplyCount>,
 }
 
-/// Counts a user's replies with changes, in the interval since `since_us` and in earlier ones.
+/// Counts the replies with changes that one user's watches got, in the interval since `since_us`
+/// and in earlier ones. The more there are, the longer the next replies are delayed.
 #[derive(Default)]
 struct ReplyCount {
     since_us: u64,
@@ -63,8 +66,8 @@ impl ReplyCount {
 
 struct Watch {
     request: RequestId,
-    /// The query, which is `Events` or `WaitLock`. The position of `Events` advances while its keys
-    /// do not change.
+    /// The query that the watch waits to answer, which is `Events` or `WaitLock`. The log position
+    /// from which `Events` reads advances while its keys do not change.
     wanted: Query,
     is_changed: bool,
     /// The earliest time at which a change is reported.
@@ -83,8 +86,9 @@ impl Watches {
         self.waiting.len()
     }
 
-    /// Adds a watch. `is_changed`: there are changes after its position already, or the claim does
-    /// not wait. Otherwise there are none up to `applied`.
+    /// Adds a watch of keys or of a lock, which waits up to `wait_us` for a change. `is_changed`
+    /// says that it has something to report already. Otherwise its keys must be unchanged up to the
+    /// last applied entry.
     pub(crate) fn wait(
         &mut self,
         request: RequestId,
@@ -179,7 +183,8 @@ impl Watches {
         }
     }
 
-    /// Wakes the watches of a claim whose state has changed.
+    /// Wakes the watches of a claim (a place in a lock's queue, or a prefix reserved for a cache)
+    /// whose state has changed.
     pub(crate) fn claim_changed(&mut self, claim: &ClaimId) {
         while let Some(&(_, id)) =
             self.claims.range((claim.clone(), 0)..=(claim.clone(), u64::MAX)).next()
@@ -188,8 +193,9 @@ impl Watches {
         }
     }
 
-    /// Wakes all watches of claims, after this node has lost its leadership. Clients with a cache
-    /// must ask the next leader, and the others may ask here again.
+    /// Wakes all requests that wait for a lock or watch a cache's reservation, after this node has
+    /// lost its leadership. Clients with a cache must ask the next leader, and the others may ask
+    /// here again.
     pub(crate) fn leadership_lost(&mut self) {
         for (_, id) in std::mem::take(&mut self.claims) {
             self.changed(id, Index(0));

@@ -31,9 +31,11 @@ pub(super) struct NewWrite<'a> {
     pub(super) command: &'a [u8],
     write_id: WriteId,
     pub(super) op: DecodedOp<'a>,
-    /// The moment at which the write began to wait for a cache, if it has waited for one.
+    /// The moment at which the write began to wait for clients to stop caching its keys, if it had
+    /// to.
     pub(super) since: Option<Since>,
-    /// The work that the user is charged, whether or not the write gets an entry.
+    /// The work (in units of about one copied byte) that the user is charged, whether or not the
+    /// write gets a log entry.
     pub(super) work: usize,
 }
 
@@ -94,7 +96,8 @@ impl Node {
         Continue((self.propose(write)?, cost))
     }
 
-    /// Rejects an operation that is invalid, or above the level of the cluster.
+    /// Rejects an operation that is invalid, or that needs a higher cluster level (the version of
+    /// operations and formats).
     fn admit(&self, op: &DecodedOp<'_>) -> ControlFlow<Stop> {
         if let Err(reason) = op.validate() {
             return Stop::rejected(reason);
@@ -227,7 +230,8 @@ impl Node {
         }
     }
 
-    /// Returns the reply, or leaves the request where it will get one.
+    /// Returns the reply to a write if `outcome` already decides it. Otherwise returns `None`, and
+    /// the request waits, for example until its entry is applied.
     fn answer_write(
         &mut self,
         NewWrite { request, command, write_id, .. }: NewWrite<'_>,
@@ -348,8 +352,9 @@ impl Node {
         self.requests.replies.extend(answer.map(|reply| (request, reply)));
     }
 
-    /// Whether the transfer is over: this node is still the leader, knows the next leader, or has
-    /// waited for one as long as a transfer may take.
+    /// Returns whether writes wait for a transfer of leadership that is now over: this node is
+    /// still the leader, knows the next leader, or has waited for one as long as a transfer may
+    /// take.
     pub(crate) fn is_transfer_over(&self) -> bool {
         let raft = &self.replica.raft;
         !self.requests.awaiting_transfer.is_empty()

@@ -23,7 +23,7 @@ pub(crate) struct WaitingWrites {
     long: BTreeMap<(u64, SessionId, u64), Index>,
     /// The retries that wait for the entry of a long command.
     joined: BTreeMap<Index, Vec<RequestId>>,
-    /// The total cost of the writes in `queue`.
+    /// The memory and work that all writes in `queue` are expected to need.
     cost: Cost,
 }
 
@@ -66,7 +66,8 @@ impl WaitingWrites {
         }
     }
 
-    /// The account of the write at `index`, which is the next to be answered.
+    /// Returns the `Account` of the user whose write is at log index `index`, provided that it is
+    /// the oldest pending write.
     pub(crate) fn account_at(&self, index: Index) -> Option<&Account> {
         self.queue
             .front()
@@ -74,7 +75,7 @@ impl WaitingWrites {
             .map(|first| &**first.request.account())
     }
 
-    /// The cost of all pending writes.
+    /// Returns the memory and work that all pending writes are expected to need.
     pub(crate) fn cost(&self) -> Cost {
         self.cost
     }

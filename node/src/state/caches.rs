@@ -10,7 +10,8 @@ use wire::{Compare, Condition, DecodedOp, LeaseOp, LockOp, Op, Step, prefixes_of
 
 use super::map::key::KeyRange;
 
-/// The tokens of the claims of one prefix. They are all shared, or there is only one.
+/// The tokens of the client caches that have reserved one key prefix. They are all shared, or there
+/// is only one.
 #[derive(Default)]
 struct Claims {
     tokens: BTreeSet<Index>,
@@ -20,9 +21,10 @@ struct Claims {
 #[derive(Default)]
 pub(crate) struct Caches {
     by_prefix: BTreeMap<Box<[u8]>, Claims>,
-    /// The prefix of each claim, by its token.
+    /// The key prefix that each client cache has reserved, by the token of the reservation.
     prefixes: BTreeMap<Index, Box<[u8]>>,
-    /// The number of claims of each user.
+    /// The number of cache claims (key prefixes that clients have reserved for caching) of each
+    /// user.
     counts: BTreeMap<String, usize>,
 }
 
@@ -60,7 +62,8 @@ impl Caches {
         self.prefixes.get(&token).map(|prefix| &**prefix)
     }
 
-    /// Returns the tokens of the cache claims that conflict with `op`, each once.
+    /// Returns the tokens of the cache claims (key prefixes that clients have reserved for caching)
+    /// that conflict with `op`, each once.
     ///
     /// A write conflicts with the claims that cover its keys, except the claims that it checks with
     /// `Condition::Locked`. A new cache claim conflicts with overlapping claims unless both are
@@ -122,8 +125,9 @@ impl Caches {
             .collect()
     }
 
-    /// Returns the claims whose prefix lies in one of the ranges, after its start. Each claim is
-    /// visited once, even if ranges overlap.
+    /// Returns the cache claims (key prefixes that clients have reserved for caching) whose prefix
+    /// lies in one of the ranges, after its start. Each claim is visited once, even if ranges
+    /// overlap.
     fn beginning_within(&self, mut ranges: Vec<KeyRange<'_>>) -> Vec<(&[u8], &Claims)> {
         ranges.sort_by_key(|range| range.from);
         let mut found: Vec<(&[u8], &Claims)> = Vec::new();
@@ -139,7 +143,8 @@ impl Caches {
         found
     }
 
-    /// Returns the greatest claimed prefix that does not sort after `key`, with its claims.
+    /// Returns the greatest prefix reserved for client caches that does not sort after `key`, with
+    /// its reservations.
     fn floor(&self, key: &[u8]) -> Option<(&[u8], &Claims)> {
         self.by_prefix
             .range::<[u8], _>((Unbounded, Included(key)))
@@ -147,12 +152,14 @@ impl Caches {
             .map(|(prefix, claims)| (&**prefix, claims))
     }
 
-    /// Returns the claims whose prefix covers `key`.
+    /// Returns the cache claims (key prefixes that clients have reserved for caching) whose prefix
+    /// covers `key`.
     fn of_key<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a Claims)> {
         prefixes_of(key, |start| self.floor(start))
     }
 
-    /// Returns the claims that cover at least one key that begins with `prefix`.
+    /// Returns the cache claims (key prefixes that clients have reserved for caching) that cover at
+    /// least one key that begins with `prefix`.
     fn overlapping<'a>(&'a self, prefix: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a Claims)> {
         let later = self
             .by_prefix

@@ -38,8 +38,9 @@ use crate::state::map::key::KeyRange;
 use crate::state::map::slot::Slot;
 use crate::work::CHANGE_WORK;
 
-/// A leaf of the prefix tree is split once it exceeds 1/`LEAF_PARTS` of the limit for older
-/// changes. Until then its keys share the leaf, and lose their history together.
+/// A leaf of the prefix tree that holds the history's older changes is split once it exceeds the
+/// tree's size limit divided by this number. Until then its keys share the leaf, and lose their
+/// history together.
 const LEAF_PARTS: u64 = 512;
 
 /// The number of changes that is still cheap to scan. For a reader that is further behind, changes
@@ -57,7 +58,8 @@ const UNDATED: u64 = u64::MAX;
 pub(crate) struct History {
     /// The settings and counters that all nodes agree on, even if the changes are not replicated.
     head: SavedHistory,
-    /// Where the history starts, where its two parts meet, and the budget that the leader has set.
+    /// The log position at which the history starts, the boundary between its complete recent
+    /// changes and its thinned-out older ones, and the size limit that the leader has set.
     retention: SavedRetention,
     recent: Queue,
     older: Branch,
@@ -67,8 +69,8 @@ pub(crate) struct History {
     pub(super) bounds: Bounds,
 }
 
-/// The error that some requested changes have been dropped. All changes after the given position
-/// are still kept.
+/// The error that some requested changes have been dropped from the key history. All changes after
+/// the given log position are still kept.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Gone(pub(crate) Index);
 
@@ -96,7 +98,8 @@ impl History {
         history
     }
 
-    /// Lets the history start after `position`, so that no change up to there can be read.
+    /// Lets the history start after the log index `position`, so that no change up to there can be
+    /// read.
     pub(super) fn begin_after(&mut self, position: Index) {
         self.retention.start = Dated { position, wall_ms: UNDATED };
     }
@@ -106,7 +109,7 @@ impl History {
         self.head.budget != Some(0)
     }
 
-    /// The position of the last change.
+    /// Returns the log position of the last change of any key.
     pub(crate) fn revision(&self) -> Index {
         self.head.revision
     }
@@ -197,8 +200,9 @@ impl History {
         HistoryStatus::spared_bytes(self.limit_bytes())
     }
 
-    /// Returns the maximum size of the older changes: the bytes that the recent changes leave, but
-    /// only a small amount once all older changes have exceeded the age limit.
+    /// Returns the size limit, in bytes, of the history's older part, in which busy keys lose their
+    /// changes first. It gets what the complete, recent part leaves of the total limit, but only a
+    /// small amount once all its changes have exceeded the age limit.
     fn older_limit(&self, now_ms: u64) -> u64 {
         let limit = self.limit_bytes();
         let left = limit - self.recent.bytes().min(HistoryStatus::spared_bytes(limit));
@@ -241,8 +245,8 @@ impl History {
         self.head.budget = Some(bytes);
     }
 
-    /// Refuses future reads before `position`, and marks the changes up to `last` for `trim` to
-    /// drop. Fails if the history is already compacted that far.
+    /// Refuses future reads of the past before the log index `position`, and marks the changes up
+    /// to the index `last` for `trim` to drop. Fails if the history is already compacted that far.
     pub(super) fn compact(&mut self, position: Index, last: Index) -> Result<(), Gone> {
         if position <= self.head.compacted {
             return Err(Gone(self.head.compacted));
@@ -306,8 +310,9 @@ impl History {
             || self.must_move(now_ms.saturating_sub(self.age_ms() / AGE_SLACK_PARTS))
     }
 
-    /// Drops or moves a few changes to bring the history closer to its limits. Returns the work
-    /// done, or `None` if the limits are already met.
+    /// Drops a few changes, or moves them from the history's recent part to its older part, to
+    /// bring it closer to its limits of size and age. Returns the work done, or `None` if the
+    /// limits are already met.
     pub(super) fn trim(&mut self, now_ms: u64) -> Option<usize> {
         let count = self.index.count;
         let bytes = self.bytes();
@@ -341,8 +346,9 @@ impl History {
             || self.recent.first().is_some_and(|first| first.at.position <= start)
     }
 
-    /// Returns whether the oldest recent change must move to the older part. Its age does not
-    /// matter while the whole history is within the limit for old changes.
+    /// Returns whether a change must move from the history's recent part, which is complete, to its
+    /// older part, from which changes may be dropped. That is due if the recent part is too large,
+    /// or if its first change is too old and the history exceeds `old_history_bytes`.
     fn must_move(&self, now_ms: u64) -> bool {
         self.recent.bytes() > self.recent_limit()
             || self.bytes() > self.bounds.old_history_bytes
@@ -366,25 +372,26 @@ impl History {
 
     // Reading.
 
-    /// Returns the position and time after which all changes of `range` are kept. The other methods
-    /// must not be asked about an earlier time, unless the keys did not change in between.
+    /// Returns the log position and time after which all changes of `range` are kept. The other
+    /// methods must not be asked about an earlier time, unless the keys did not change in between.
     pub(crate) fn oldest(&self, range: KeyRange<'_>) -> Dated {
         let start = self.retention.start;
         self.older.last_lost(range).filter(|lost| start.position < lost.position).unwrap_or(start)
     }
 
-    /// Returns the position after which the history starts. No change up to there may be shown.
+    /// Returns the log position after which the history starts. No change up to there may be shown.
     pub(super) fn start(&self) -> Index {
         self.retention.start.position
     }
 
-    /// Returns the position of the last compaction, before which no key may be read.
+    /// Returns the log position up to which the key history was last compacted. No key may be read
+    /// as of an earlier position.
     pub(super) fn compacted(&self) -> Index {
         self.head.compacted
     }
 
-    /// Returns a position at which the keys of `range` were as they were at `wall_ms`, or `None` if
-    /// some of their later changes have been dropped.
+    /// Returns a log position at which the keys of `range` were as they were at `wall_ms`, or
+    /// `None` if some of their later changes have been dropped.
     pub(super) fn position_at(&self, range: KeyRange<'_>, wall_ms: u64) -> Option<Index> {
         let is_early = |at: Dated| at.position <= self.start() || at.wall_ms <= wall_ms;
         (self.oldest(range).wall_ms <= wall_ms).then(|| self.last_where(range, is_early).position)
@@ -402,13 +409,15 @@ impl History {
         last.filter(|last| self.start() < last.position).unwrap_or(self.retention.start)
     }
 
-    /// Whether it may take more than `FEW_CHANGES` steps to pass over the changes after `since`.
+    /// Returns whether the log position `since` is so old that more than `FEW_CHANGES` changes may
+    /// follow it, too many to scan cheaply.
     pub(crate) fn is_far_back(&self, since: Index) -> bool {
         let mut later = self.recent.skip_early(&|change| change.at.position <= since);
         since < self.retention.older_position || later.nth(FEW_CHANGES).is_some()
     }
 
-    /// Returns the branches that a search for the changes of `range` after `since` looks at.
+    /// Returns the nodes of the prefix tree of older changes that may hold changes of `range` after
+    /// the log position `since`.
     fn branches<'a>(
         &'a self,
         range: KeyRange<'a>,
@@ -420,14 +429,14 @@ impl History {
             .flatten()
     }
 
-    /// Returns the number of branches that a search for the changes of `range` after `since`
-    /// visits.
+    /// Returns the number of nodes of the history's prefix tree that a search for the changes of
+    /// `range` after `since` visits.
     pub(super) fn search_steps(&self, range: KeyRange<'_>, since: Index) -> usize {
         self.branches(range, since).count()
     }
 
-    /// Returns the changes after `since` and after the offset `cursor`, in the order of the log.
-    /// Some may be outside the range.
+    /// Returns the changes of `range` after the log position `since` whose `Change::offset` is
+    /// above `cursor`, in the order of the log. Some may be outside the range.
     pub(crate) fn after<'a>(
         &'a self,
         range: KeyRange<'a>,
@@ -442,7 +451,8 @@ impl History {
         older.chain(later(&self.recent)).map(Rc::as_ref)
     }
 
-    /// Returns the first two deletes of each key of `range` after `then`; see `KeyIndex::deletes`.
+    /// Returns the first two deletes of each key of `range` after the point `then` in the history.
+    /// Later deletes cannot have removed a record that existed at that log position.
     pub(super) fn deletes<'a>(
         &'a self,
         range: KeyRange<'a>,

@@ -44,11 +44,13 @@ pub(crate) struct Keyspace {
     map: Map,
     views: Views,
     pub(crate) history: History,
-    /// The position and cluster time of the entry that is being applied.
+    /// The log index and the cluster time (the clock by which leases expire) of the entry that is
+    /// being applied.
     now: Moment,
     /// The number of keys that the entry's command has deleted so far.
     deleted: u64,
-    /// The removals that the entry has yet to finish.
+    /// The deletions of keys, leases or old changes that the log entry being applied has yet to
+    /// finish.
     removals: VecDeque<removal::Removal>,
     /// The progress of the entry's transaction, if it was interrupted.
     unfinished: Option<txn::Progress>,
@@ -61,10 +63,11 @@ pub(crate) struct Keyspace {
     /// allowance is spent.
     pub(crate) work: WorkMeter,
     data_bytes: u64,
-    /// Sum of the digests of all slots.
+    /// The sum of the hashes of all keys, each with its value and metadata.
     slots_digest: u64,
-    /// The views whose values are verified as they are read. A view of all keys also has the sum of
-    /// the digests of its unread slots, which must end at 0.
+    /// The views (frozen states of the keys, for scans or snapshots) whose values are checked for
+    /// memory corruption as they are read. A view of all keys also has the sum of the hashes of its
+    /// unread keys, which must end at 0.
     checked_views: BTreeMap<ViewId, Option<u64>>,
     /// Whether a read has found a key or value corrupted in memory.
     pub(super) is_corrupt: Cell<bool>,
@@ -180,8 +183,9 @@ impl Keyspace {
         self.is_corrupt.get()
     }
 
-    /// Turns on verification for a view that was just opened. Each value is checked against its
-    /// checksum, and if the view `is_whole`, keys and versions are checked against the digest.
+    /// Turns on checks for memory corruption for a view (a frozen state of the keys, for a scan or
+    /// snapshot) that was just opened. Each value is checked against its checksum, and if the view
+    /// `is_whole`, keys and versions are checked against the digest.
     pub(crate) fn check_view(&mut self, id: ViewId, is_whole: bool) {
         self.checked_views.insert(id, is_whole.then_some(self.slots_digest));
     }
@@ -203,7 +207,8 @@ impl Keyspace {
         self.map.get(key).map_or(0, |slot| slot.value.len())
     }
 
-    /// Opens a view of a range of keys as they are now, at `position`.
+    /// Opens a frozen view of a range of keys, which keeps showing them as of the current log index
+    /// `position` while writes continue.
     pub(crate) fn open_view(&mut self, position: Index, from: &[u8], to: Option<&[u8]>) -> ViewId {
         self.assert_between_entries();
         self.views.open(
@@ -214,7 +219,7 @@ impl Keyspace {
         )
     }
 
-    /// Opens a view of all keys, for a snapshot.
+    /// Opens a frozen view of all keys, from which a snapshot is written while writes continue.
     pub(crate) fn open_whole(&mut self, position: Index) -> ViewId {
         self.assert_between_entries();
         let id = self.views.open_whole(position);
@@ -222,7 +227,8 @@ impl Keyspace {
         id
     }
 
-    /// Passes the next keys of a view to `take` until it returns false; see `Views::read`.
+    /// Passes the next keys of a view (a frozen state of the keys, for a scan or snapshot) to
+    /// `take` until it returns false; see `Views::read`.
     pub(crate) fn read_view(
         &mut self,
         id: ViewId,
@@ -248,7 +254,8 @@ impl Keyspace {
         Some(slice)
     }
 
-    /// Assigns a view to a user's account; see `Views::set_owner`.
+    /// Makes a view (a frozen state of the keys, for a scan or snapshot) count towards the quota of
+    /// the user whose `Account` has the id `owner`.
     pub(crate) fn set_view_owner(&mut self, id: ViewId, owner: u64) {
         self.views.set_owner(id, owner);
     }
@@ -258,7 +265,8 @@ impl Keyspace {
         self.views.retire(id);
     }
 
-    /// Frees up to `count` old values of closed views.
+    /// Frees up to `count` overwritten values that were kept for scans or snapshots which are now
+    /// closed.
     pub(crate) fn free_old_values(&mut self, count: usize) {
         self.views.free_some(count);
     }
@@ -347,9 +355,10 @@ impl Keyspace {
         is_valid
     }
 
-    /// Releases all claims, and lets every key count as written at `position`, with that number as
-    /// its version. An entry raises the highest version by one at most, so no version has ever been
-    /// above its position. No view may be open.
+    /// Prepares restored keys for a new cluster: releases all locks and cached prefixes, and sets
+    /// the version and the last write of every key to the log index `position`. An entry raises the
+    /// highest version by one at most, so no version has ever been above its position. No view may
+    /// be open.
     pub(crate) fn renumber(&mut self, position: Index) {
         const KEYS_AT_ONCE: usize = 1024;
         for claim in self
@@ -389,8 +398,8 @@ impl Keyspace {
         }
     }
 
-    /// Prepares this keyspace to replace another: its views get new ids, so that a reader of an old
-    /// view cannot continue in one of these.
+    /// Prepares this keyspace to replace another: its views (frozen states of the keys, for scans
+    /// or snapshots) get new ids, so that a reader of an old view cannot continue in one of these.
     pub(crate) fn replacing(mut self, other: &Keyspace) -> Keyspace {
         self.views.continue_ids_after(&other.views);
         self
@@ -537,7 +546,8 @@ impl Keyspace {
         }
     }
 
-    /// Releases the claim of a cache, if it still exists, and with it the cache's lease.
+    /// Releases the key prefix that a client's cache has reserved under `token`, if it is still
+    /// reserved, and with it the cache's lease.
     pub(crate) fn end_cache(&mut self, token: Index) {
         if let Some(claim) = self.locks.cache(token) {
             self.release(&claim);

@@ -39,8 +39,8 @@ struct Lease {
     end_ms: u64,
     /// The log index at which the lease was granted or last renewed.
     renewed: Index,
-    /// Whether the lease was granted implicitly with its keys or claims, and is removed with the
-    /// last of them.
+    /// Whether the lease was granted implicitly, by the TTL of a write or lock request. It is then
+    /// removed with its last key or lock.
     is_own: bool,
     /// The number of keys and lock claims that belong to the lease.
     key_count: u64,
@@ -52,7 +52,8 @@ struct Lease {
 pub(crate) enum LeaseKind {
     /// A client asked for the lease itself. It exists until it expires or is revoked.
     Explicit,
-    /// The lease came with the TTL of a write or claim, and is removed with its last key or claim.
+    /// The lease came with the TTL of a write or lock request, and is removed with its last key or
+    /// lock.
     Implicit,
 }
 

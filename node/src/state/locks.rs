@@ -18,10 +18,12 @@ use crate::state::caches::Caches;
 use crate::state::hash::{mix, mix_name};
 use crate::state::snapshot::{Table, encoded};
 
-/// The memory that is counted for each claim, besides two copies of its lock's name.
+/// The memory that is counted for each claim (a place in a lock's queue, or a prefix reserved for a
+/// cache), besides two copies of its lock's name.
 const CLAIM_BYTES: u64 = 192;
 
-/// Identifies a claim by the name of its lock and its token, which is its log index.
+/// Identifies a claim (a place in a lock's queue, or a prefix reserved for a cache) by the name of
+/// its lock and its token, which is the log index at which it was made.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct ClaimId {
     pub(crate) name: Box<[u8]>,
@@ -37,17 +39,19 @@ impl ClaimId {
 #[derive(Default)]
 pub(crate) struct Locks {
     claims: Table<ClaimId, Claim>,
-    /// The exclusive claims of locks.
+    /// The clients' places in lock queues, holding or waiting, that ask for exclusive access.
     exclusive: BTreeSet<ClaimId>,
-    /// The shared claims of locks. Many caches may have the same name, so `claims` is not searched
-    /// for them.
+    /// The clients' places in lock queues, holding or waiting, that ask for shared access. Many
+    /// caches may have the same name, so `claims` is not searched for them.
     shared: BTreeSet<ClaimId>,
-    /// The claims of each lease.
+    /// The claims (places in lock queues, or prefixes reserved for caches) that belong to each
+    /// lease.
     by_lease: BTreeSet<(LeaseId, ClaimId)>,
     data_bytes: u64,
     pub(crate) caches: Caches,
     digest: u64,
-    /// The claims that have acquired their lock or were released since the last `take_changed`.
+    /// The claims (places in lock queues, or prefixes reserved for caches) that have acquired their
+    /// lock or were released since the last `take_changed`.
     changed: Vec<ClaimId>,
 }
 
@@ -61,7 +65,7 @@ struct Claim {
     cache: bool,
 }
 
-/// A lock claim as `Locks::list` returns it.
+/// A client's place in a lock's queue, as `Locks::list` returns it.
 pub(crate) struct Listed<'a> {
     pub(crate) name: &'a [u8],
     pub(crate) token: Index,
@@ -72,7 +76,8 @@ pub(crate) struct Listed<'a> {
 }
 
 impl Locks {
-    /// Adds a claim. Returns whether it holds the lock.
+    /// Adds a client to the queue of the lock `name`, in the place `token`. Returns whether it
+    /// holds the lock at once.
     pub(crate) fn claim(
         &mut self,
         name: &[u8],
@@ -103,7 +108,8 @@ impl Locks {
         self.claims.insert(id, claim);
     }
 
-    /// Adds a cache's claim of a prefix, with the lease that was granted at the index `token`.
+    /// Reserves a key prefix for a client's cache, with the lease that was granted at the index
+    /// `token`.
     pub(crate) fn claim_cache(&mut self, prefix: &[u8], token: Index, shared: bool) {
         self.insert(
             ClaimId::new(prefix, token),
@@ -117,12 +123,14 @@ impl Locks {
         );
     }
 
-    /// Returns the id of the cache claim that has this token.
+    /// Returns the id of the reservation of a key prefix that a client's cache has made under this
+    /// token.
     pub(crate) fn cache(&self, token: Index) -> Option<ClaimId> {
         Some(ClaimId::new(self.caches.prefix(token)?, token))
     }
 
-    /// Records the holder of a claim, if the claim exists.
+    /// Records which user and host own a claim (a place in a lock's queue, or a prefix reserved for
+    /// a cache), if it exists.
     pub(crate) fn set_holder(&mut self, id: ClaimId, holder: &Rc<Holder>) {
         if let Some(claim) = self.take(&id) {
             self.insert(id, Claim { holder: Rc::clone(holder), ..claim });
@@ -133,7 +141,8 @@ impl Locks {
         Some(&self.claims.get(id)?.holder)
     }
 
-    /// Removes a claim from the table, all indexes and the digest, and returns it.
+    /// Removes a claim (a place in a lock's queue, or a prefix reserved for a cache) from the
+    /// table, all indexes and the digest, and returns it.
     fn take(&mut self, id: &ClaimId) -> Option<Claim> {
         let ClaimId { name, token } = id;
         let claim = self.claims.remove(id)?;
@@ -150,8 +159,9 @@ impl Locks {
         self.claims.get(id).is_some_and(|claim| claim.cache)
     }
 
-    /// Releases a claim, and returns its lease, or `None` if the claim does not exist. The claims
-    /// that acquire the lock as a result are added to `changed`.
+    /// Releases a claim (a place in a lock's queue, or a prefix reserved for a cache), and returns
+    /// its lease, or `None` if the claim does not exist. The claims that acquire the lock as a
+    /// result are added to `changed`.
     pub(crate) fn remove(&mut self, id: &ClaimId) -> Option<LeaseId> {
         let ClaimId { name, .. } = id;
         let claim = self.take(id)?;
@@ -182,24 +192,27 @@ impl Locks {
         if is_held { ClaimState::Held } else { ClaimState::Waiting }
     }
 
-    /// Returns the first lock name, starting at `from`, on which the lease has a claim.
+    /// Returns the first lock name, starting at `from`, that is held or awaited under this lease.
     pub(crate) fn next_lock(&self, lease: LeaseId, from: &[u8]) -> Option<&[u8]> {
         let first = self.by_lease.range((lease, ClaimId::new(from, Index(0)))..).next();
         first.filter(|(of, _)| *of == lease).map(|(_, ClaimId { name, .. })| &**name)
     }
 
-    /// Returns the first claim that belongs to the lease.
+    /// Returns the first claim (a place in a lock's queue, or a prefix reserved for a cache) that
+    /// belongs to the lease.
     pub(crate) fn first_of(&self, lease: LeaseId) -> Option<ClaimId> {
         let (of, id) = self.by_lease.range((lease, ClaimId::default())..).next()?;
         (*of == lease).then(|| id.clone())
     }
 
-    /// Returns the claims that have acquired their lock or were released since the last call.
+    /// Returns the claims (places in lock queues, or prefixes reserved for caches) that have
+    /// acquired their lock or were released since the last call.
     pub(crate) fn take_changed(&mut self) -> Vec<ClaimId> {
         std::mem::take(&mut self.changed)
     }
 
-    /// Returns the claims that follow `after`, sorted by lock name and then by token.
+    /// Returns the claims (places in lock queues, or prefixes reserved for caches) that follow
+    /// `after`, sorted by lock name and then by token.
     pub(crate) fn list(&self, after: ClaimId) -> impl Iterator<Item = Listed<'_>> {
         self.claims.range((Excluded(after), Unbounded)).map(|(id, claim)| {
             let ClaimId { name, token } = id;
@@ -217,7 +230,8 @@ impl Locks {
 
     // Snapshots.
 
-    /// Adds a claim from a snapshot. Returns false if it does not sort after the last one.
+    /// Adds a claim (a place in a lock's queue, or a prefix reserved for a cache) from a snapshot.
+    /// Returns false if it does not sort after the last one.
     pub(crate) fn restore(&mut self, saved: &SavedClaim<'_>) -> bool {
         let id = ClaimId::new(saved.name, saved.token);
         let is_next = self.claims.get_max().is_none_or(|(last, _)| *last < id);
@@ -236,7 +250,8 @@ impl Locks {
         is_next
     }
 
-    /// Returns the encoded records of the claims as they are now. Later changes do not affect them.
+    /// Returns the encoded snapshot records of the claims (places in lock queues, or prefixes
+    /// reserved for caches) as they are now. Later changes do not affect them.
     pub(crate) fn records(&self) -> impl Iterator<Item = Vec<u8>> + use<> {
         self.claims.clone().into_iter().map(|(ClaimId { name, .. }, claim)| {
             let Claim { token, lease, shared, cache, .. } = claim;
@@ -255,12 +270,14 @@ impl Locks {
         self.claims.is_empty()
     }
 
-    /// Returns the memory that is counted for the claims, which is the same on all nodes.
+    /// Returns the memory that is counted for the claims (places in lock queues, or prefixes
+    /// reserved for caches), which is the same on all nodes.
     pub(crate) fn data_bytes(&self) -> u64 {
         self.data_bytes
     }
 
-    /// Returns a hash of all claims, or 0 if there are none.
+    /// Returns a hash of all claims (places in lock queues, or prefixes reserved for caches), or 0
+    /// if there are none.
     pub(crate) fn digest(&self) -> u64 {
         self.digest
     }

@@ -152,9 +152,9 @@ impl Map {
             + self.leaves.values_from(RangeId::default()).map(Leaf::allocated_len).sum::<usize>()
     }
 
-    /// Updates the index after a leaf's first key has changed. An empty leaf is removed. A
-    /// separator that is longer than the first key is replaced, since it would keep the memory of a
-    /// deleted key.
+    /// Updates the index of leaves after a leaf's first key has changed. An empty leaf is removed.
+    /// A separator (the lower bound of a leaf's keys) that is longer than the first key is
+    /// replaced, since it would keep the memory of a deleted key.
     fn first_key_changed(&mut self, range: RangeId) {
         let leaf = self.leaves.value(range);
         let first_len = if leaf.count() > 0 { leaf.key(0).len() } else { 0 };

@@ -15,8 +15,8 @@ use wire::snapshot::{SavedRemoval, SnapshotHead};
 
 use crate::state::hash::mix;
 
-/// The id of the first initial member, whose disk id determines the cluster's origin. No later
-/// member gets its id.
+/// The id of the first initial member, whose disk id determines the cluster's origin (a hash that
+/// tells apart clusters with the same id). No later member gets its id.
 const FOUNDER: NodeId = NodeId(1);
 
 #[derive(Clone, Default)]
@@ -25,7 +25,8 @@ pub struct Members {
     formed: bool,
     /// The names of the last `MEMBERS_MAX` members that were removed and not added again.
     removed: Vec<String>,
-    /// The result of `origin`, stored here once `FOUNDER` is no longer a member.
+    /// The cluster's origin (a hash that tells apart clusters with the same id), stored here once
+    /// the member `FOUNDER`, from whose disk id it derives, has been removed.
     kept_origin: Option<u64>,
 }
 
@@ -94,8 +95,8 @@ impl Members {
         self.announced(FOUNDER).map(|founder| origin_of(founder.disk_id)).or(self.kept_origin)
     }
 
-    /// Returns these members as a new cluster whose origin derives from `disk_id`, even if no
-    /// member has the id `FOUNDER`.
+    /// Returns these members as a new cluster whose origin (a hash that tells apart clusters with
+    /// the same id) derives from `disk_id`, even if no member has the id `FOUNDER`.
     pub(crate) fn founded_on(self, disk_id: DiskId) -> Members {
         Members { kept_origin: (!self.contains(FOUNDER)).then(|| origin_of(disk_id)), ..self }
     }

@@ -35,10 +35,11 @@ pub(crate) struct Sessions {
     /// Cluster time never falls, so all nodes evict the same sessions. At most one session is
     /// active at each index.
     by_activity: BTreeMap<Index, Activity>,
-    /// The highest log index at which an evicted session was active. An unknown session born at or
-    /// below this index is refused.
+    /// The highest log index at which an evicted session was active. An unknown session that began
+    /// at or below this index is refused.
     horizon: Index,
-    /// The eviction horizons of individual users, where they are higher than `horizon`.
+    /// For each user, the highest log index at which one of its evicted sessions was active, if
+    /// that is above the common `horizon`.
     horizons: BTreeMap<Rc<str>, Index>,
     /// The keys of `by_activity`, grouped by user. Sessions that were opened without a user are
     /// under the empty name.
@@ -196,7 +197,8 @@ impl Sessions {
         Sessions { bounds, ..self }
     }
 
-    /// Creates an empty table that refuses sessions born at or below `horizon`.
+    /// Creates an empty table that refuses sessions which began at or below the log index
+    /// `horizon`.
     pub(crate) fn with_horizon(horizon: Index) -> Sessions {
         Sessions { horizon, ..Sessions::default() }
     }
@@ -241,13 +243,14 @@ impl Sessions {
         })
     }
 
-    /// Returns the log index at or below which the birth of an unknown session makes it count as
-    /// evicted.
+    /// Returns the highest log index at which an evicted session was active. An unknown session
+    /// that began at or below it counts as evicted.
     pub(crate) fn horizon(&self) -> Index {
         self.horizon
     }
 
-    /// Returns the eviction horizons of the users for whom they are higher than the common one.
+    /// Returns for each user the highest log index at which one of its evicted sessions was active,
+    /// if that is above the common `horizon`.
     pub(crate) fn horizons(&self) -> impl Iterator<Item = SavedHorizon> {
         self.horizons
             .iter()
@@ -272,7 +275,7 @@ impl Sessions {
     }
 
     /// Returns a hash of everything that decides whether a write runs: the sessions with their last
-    /// activity, and the horizon.
+    /// activity, and the log indexes up to which unknown sessions count as evicted.
     pub(crate) fn digest(&self) -> u64 {
         self.horizons
             .iter()

@@ -12,10 +12,11 @@ use crate::state::hash::mix;
 /// The user that `kvnode init --admin-token-file` makes.
 pub(crate) const FIRST_ADMIN: &str = "admin";
 
-/// The maximum size of the grants under the prefixes of an admin who administers only some keys. It
-/// decides the outcome of commands, so it must never change.
+/// The maximum bytes that role grants may take within the prefixes of an admin who administers only
+/// some keys. It decides the outcome of commands, so it must never change.
 const PREFIX_ADMIN_BYTES_MAX: usize = 32 << 10;
-/// The size that each grant counts besides its prefix. It must never change either.
+/// The bytes that each role grant counts towards `PREFIX_ADMIN_BYTES_MAX`, besides its prefix. It
+/// decides the outcome of commands, so it must never change.
 const GRANT_BYTES: usize = 64;
 
 /// The users of the cluster, with their tokens and roles. Users change rarely and are few, so

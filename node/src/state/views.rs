@@ -26,19 +26,24 @@ use crate::state::map::Map;
 use crate::state::map::key::Key;
 use crate::state::map::slot::Slot;
 
-/// Identifies a view for the life of the process.
+/// Identifies a view (a frozen state of the keys, for a scan or snapshot) for the life of the
+/// process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct ViewId(pub(crate) u64);
 
-/// The open views of a map.
+/// The open views of a map. A view shows the keys as of one log position while writes continue, for
+/// a scan or a snapshot.
 pub(crate) struct Views {
     open: BTreeMap<ViewId, View>,
     last_id: u64,
-    /// The memory of the old values that all views keep. A shared value counts once.
+    /// The memory of the overwritten values that are kept for all scans and snapshots, in bytes. A
+    /// shared value counts once.
     saved_bytes: usize,
-    /// The fixed part of the limit on `saved_bytes`; see `enforce_memory_limit`.
+    /// The bytes by which the overwritten values that are kept for scans may exceed the size of the
+    /// data; see `enforce_memory_limit`.
     saved_bytes_max: usize,
-    /// Old values of closed views, which are freed a few at a time.
+    /// The overwritten values that were kept for scans or snapshots which are now closed. They are
+    /// freed a few at a time.
     retired: Vec<btree_set::IntoIter<SavedValue>>,
 }
 
@@ -53,8 +58,9 @@ struct OldValue {
 struct View {
     /// The account of the user whose quota this view counts towards, or 0 if no quota applies.
     owner: u64,
-    /// The number of values saved since the last read that `CLIENT_SCANS_MAX` older views of the
-    /// same owner needed, too. Above `EXTRA_SAVES_MAX` the view is dropped.
+    /// The number of overwritten values that were saved for this scan since its last page, counting
+    /// only those that `CLIENT_SCANS_MAX` older scans of the same user needed too. Above
+    /// `EXTRA_SAVES_MAX` the view is dropped.
     extra_saves: usize,
     position: Index,
     /// The memory of the map when the view was opened. `None` for a snapshot.
@@ -117,7 +123,7 @@ impl Views {
         })
     }
 
-    /// Opens a view of all keys, for a snapshot.
+    /// Opens a frozen view of all keys, from which a snapshot is written while writes continue.
     pub(crate) fn open_whole(&mut self, position: Index) -> ViewId {
         self.insert(View {
             owner: 0,
@@ -138,15 +144,17 @@ impl Views {
         id
     }
 
-    /// Assigns a view to a user's account. Views with the same owner count together when one must
-    /// be dropped.
+    /// Makes a view (a frozen state of the keys, for a scan or snapshot) count towards the quota of
+    /// the user whose `Account` has the id `owner`. Views with the same owner count together when
+    /// one must be dropped.
     pub(crate) fn set_owner(&mut self, id: ViewId, owner: u64) {
         if let Some(view) = self.open.get_mut(&id) {
             view.owner = owner;
         }
     }
 
-    /// Sets the fixed part of the memory limit for old values.
+    /// Sets by how many bytes the overwritten values that are kept for scans may exceed the size of
+    /// the data.
     pub(crate) fn set_saved_bytes_max(&mut self, saved_bytes_max: usize) {
         self.saved_bytes_max = saved_bytes_max;
     }
@@ -174,7 +182,8 @@ impl Views {
         }
     }
 
-    /// Frees up to `count` old values of retired views.
+    /// Frees up to `count` overwritten values that were kept for scans or snapshots which are now
+    /// closed.
     pub(crate) fn free_some(&mut self, count: usize) {
         for _ in 0..count {
             match self.retired.last_mut().map(Iterator::next) {
@@ -185,7 +194,8 @@ impl Views {
         }
     }
 
-    /// Memory of the old values that a view keeps.
+    /// Returns the bytes of overwritten values that are kept so that this view can still show the
+    /// keys as they were when it was opened.
     pub(crate) fn kept_bytes(&self, id: ViewId) -> usize {
         self.open.get(&id).map_or(0, |view| view.saved_bytes)
     }
@@ -330,7 +340,8 @@ impl Views {
     }
 }
 
-/// The memory that each view counts for a saved value, besides the key and the value.
+/// The memory that a scan or snapshot is charged for each overwritten value that is kept for it,
+/// besides the key and the value.
 const SAVED_OVERHEAD: usize = 128;
 
 impl SavedValue {
@@ -470,7 +481,8 @@ mod tests {
         }
     }
 
-    /// Returns a keyspace whose values take a hundred times the fixed memory limit of views.
+    /// Returns a keyspace whose values take a hundred times `view_bytes_max`, the limit on
+    /// overwritten values kept for scans.
     fn large() -> Keyspace {
         let mut keyspace = Keyspace::default()
             .bounded(Default::default(), Bounds { view_bytes_max: 1000, ..Bounds::default() });

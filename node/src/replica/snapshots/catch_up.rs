@@ -22,17 +22,19 @@ use crate::limits::{
 pub(super) struct CatchUp {
     /// The snapshot that the follower is offered, or `None` once it receives entries again.
     pub(super) snapshot: Option<EntryId>,
-    /// The highest offset that the follower has requested. Starting over does not count as
-    /// progress.
+    /// The highest byte offset in the snapshot that the follower has requested. Starting over does
+    /// not count as progress.
     offset: u64,
     /// The index after which the follower still needs all entries.
     pub(super) needs_after: Index,
     progress_us: u64,
     /// The time at which the follower last confirmed part of a long frame.
     receipt_us: u64,
-    /// Bytes that may be appended before writers are slowed.
+    /// The bytes by which the log may still grow before the leader slows writes to let this
+    /// follower catch up.
     credit: u64,
-    /// The bytes by which light writers, who are never slowed, have outrun the follower.
+    /// The bytes by which the log has grown beyond this follower's `credit`, through clients that
+    /// write too little to be slowed.
     excess_bytes: u64,
     /// Whether the follower has made any progress yet.
     has_advanced: bool,
@@ -63,7 +65,8 @@ impl CatchUp {
         }
     }
 
-    /// Whether a write of this length may pass. It may take only half of the credit, so that
+    /// Returns whether a write of `len` bytes may be appended without waiting for this lagging
+    /// follower. It may take only half of the bytes by which the log may still grow, so that
     /// clients with long writes leave some for those with shorter ones.
     fn has_credit_for(&self, len: usize) -> bool {
         len as u64 <= self.credit / 2
@@ -89,8 +92,9 @@ pub(super) struct Allowances {
 }
 
 impl Allowances {
-    /// Counts a write, and returns whether it fits. It may take only half of what is left, because
-    /// the connection of a gateway also carries the shorter writes of other clients.
+    /// Deducts a write of `len` bytes from what `client` may write in the current interval, or
+    /// returns false if it does not fit. It may take only half of what is left, because the
+    /// connection of a gateway also carries the shorter writes of other clients.
     fn take(&mut self, client: &str, len: usize, allowed_bytes: usize, now_us: u64) -> bool {
         if self.until_us <= now_us {
             self.left_bytes.clear();
@@ -122,7 +126,8 @@ impl Snapshots {
         self.catch_ups.retain(|_, catch_up| catch_up.snapshot != Some(last));
     }
 
-    /// Deducts a new entry of `len` bytes from the credit of each follower that catches up.
+    /// Deducts a new entry of `len` bytes from each lagging follower's credit, the bytes by which
+    /// the log may grow before writes are slowed for that follower.
     pub(crate) fn charge_catch_ups(&mut self, len: usize) {
         for catch_up in self.catch_ups.values_mut() {
             catch_up.credit = catch_up.credit.saturating_sub(len as u64);
@@ -138,7 +143,8 @@ impl SnapshotPolicy<'_> {
         limit.max(self.config.bounds.log_bytes_default)
     }
 
-    /// Whether writers wait for this follower, or soon will.
+    /// Returns whether writes are slowed to let this follower catch up, or soon will be: over half
+    /// of the log growth that is allowed meanwhile is used up.
     pub(crate) fn is_short_of_credit(&self, peer: NodeId) -> bool {
         self.snapshots
             .catch_ups
@@ -212,8 +218,8 @@ impl SnapshotHandler<'_> {
         self.snapshots.catch_ups.len() < count
     }
 
-    /// Whether to answer a write with *busy*, so that a follower gains on the log. `client` is the
-    /// address of the writer's connection.
+    /// Whether to answer a write with *busy*, so that a lagging follower can catch up. `client` is
+    /// the address of the writer's connection.
     pub(crate) fn pace_write(&mut self, client: &str, len: usize) -> bool {
         let now_us = self.clock.now_us;
         // One client may have many connections, so ask more of each before a follower is abandoned.

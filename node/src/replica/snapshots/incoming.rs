@@ -14,7 +14,7 @@ use crate::state::snapshot::Loading;
 #[derive(Default)]
 pub(crate) struct SnapshotReceiver {
     pub(crate) incoming: Option<IncomingSnapshot>,
-    /// The next chunks, not processed yet.
+    /// The next bytes of the snapshot, which have arrived but are not yet checked and stored.
     pub(crate) chunk: Option<Vec<u8>>,
     /// The snapshot whose last transfer has brought damaged bytes.
     pub(crate) damaged: Option<EntryId>,
@@ -35,7 +35,8 @@ pub(crate) struct IncomingSnapshot {
     early: BTreeMap<u64, Vec<u8>>,
     decoder: SnapshotDecoder,
     loading: Loading,
-    /// When the last request was sent, or part of its answer came. `None`: send a request now.
+    /// When the last request for a snapshot chunk was sent, or part of its answer came. `None`:
+    /// send a request now.
     pub(crate) asked_us: Option<u64>,
     /// Consecutive unanswered fetches.
     pub(crate) unanswered: u32,
@@ -183,7 +184,8 @@ mod tests {
     const SENDER: NodeId = NodeId(2);
     const ELECTION_US: u64 = 300_000;
 
-    /// A transfer that has requested the bytes from `received` on.
+    /// Returns a receiver that has `received` bytes of a snapshot, and has requested the next
+    /// chunk.
     fn receiving(received: u64) -> SnapshotReceiver {
         let incoming = IncomingSnapshot {
             received,

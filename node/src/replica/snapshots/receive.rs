@@ -103,7 +103,8 @@ impl SnapshotHandler<'_> {
         }
     }
 
-    /// Logs now and then that this follower waits for a snapshot, or that its state `is_old`.
+    /// Logs at intervals that this follower lags behind, if it waits for a snapshot or if `is_old`
+    /// says that its state is out of date.
     pub(crate) fn report_lag(&mut self, is_old: bool) {
         let now_us = self.clock.now_us;
         let snapshot = self.policy().awaited_snapshot();
@@ -204,8 +205,8 @@ mod tests {
 
     const LAST: EntryId = EntryId { index: Index(9), term: Term(1) };
 
-    /// A follower that has just received a snapshot of a later level. `change` edits the file on
-    /// its way.
+    /// Returns a follower that has just received a snapshot which needs a newer program. `change`
+    /// edits the file on its way.
     fn with_later_snapshot(change: impl FnOnce(&mut [u8])) -> Member {
         let mut member = Member::new();
         let mut state = State::default();

@@ -18,7 +18,7 @@ use crate::state::State;
 #[derive(Default)]
 pub(crate) struct SnapshotSender {
     transfers: BTreeMap<NodeId, Transfer>,
-    /// The chunk that the last turn has read.
+    /// The snapshot chunk that has been read from disk, and waits to be sent.
     unsent: Option<Chunk>,
     /// The snapshot that a peer has reported as damaged.
     suspect: Option<EntryId>,
@@ -45,7 +45,8 @@ struct Transfer {
     /// The offset of the next chunk to read, which is never below `asked_offset`.
     next_offset: u64,
     is_at_end: bool,
-    /// How far chunks may be ahead of the request.
+    /// The number of bytes of the snapshot that may be sent beyond the offset that the peer last
+    /// requested.
     window_bytes: u64,
 }
 
@@ -89,7 +90,8 @@ impl SnapshotHandler<'_> {
         }
     }
 
-    /// Sends the chunk that was read last.
+    /// Sends the snapshot chunk that was last read from disk, if any. Also compacts the log if
+    /// entries are no longer kept for some lagging follower.
     pub(crate) fn send_snapshots(
         &mut self,
         state: &State,
@@ -167,7 +169,7 @@ impl SnapshotSender {
         self.unsent.is_some()
     }
 
-    /// The peers for which a chunk may be read now.
+    /// Returns the peers that wait for a snapshot chunk which may be read from disk now.
     pub(super) fn waiting_peers(&self) -> impl Iterator<Item = NodeId> {
         let may_read = self.chunks_left > 0 && self.unsent.is_none();
         let due = self.transfers.iter().filter(move |(_, transfer)| may_read && transfer.is_due());

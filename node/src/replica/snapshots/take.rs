@@ -73,8 +73,8 @@ impl SnapshotPolicy<'_> {
             || newest.index <= applied && repairs
     }
 
-    /// Whether a new snapshot would give much disk space back, for example after a burst has left
-    /// the history.
+    /// Whether a new snapshot would give much disk space back, for example after the key history
+    /// has dropped the changes of a burst of writes.
     fn has_shrunk(&self, state: &State) -> bool {
         let slack = self.config.bounds.log_bytes_default;
         let history = &state.keyspace.history;
@@ -88,7 +88,8 @@ impl SnapshotPolicy<'_> {
             && !history.needs_trim(self.clock.now_ms())
     }
 
-    /// Whether `take_slice` has something to do.
+    /// Returns whether a step of taking a snapshot is due: starting one, writing its next part, or
+    /// concluding it.
     pub(crate) fn has_slice_to_take(&self, state: &State) -> bool {
         match self.snapshots.own.taking {
             Some(_) if self.snapshots.own.is_written => !self.store.snapshot_in_progress(),
@@ -132,7 +133,8 @@ impl SnapshotPolicy<'_> {
 }
 
 impl SnapshotHandler<'_> {
-    /// Makes more of the snapshot due after a save, so that it keeps up with the log.
+    /// Raises the number of snapshot bytes that must be written by now, in proportion to the log
+    /// batch that was just saved, so that the snapshot keeps up with the log.
     pub(crate) fn pace_snapshot(&mut self) {
         let pace = if self.store.is_space_short() { SNAPSHOT_PACE_SHORT } else { SNAPSHOT_PACE };
         self.snapshots.own.due_bytes += pace * self.store.last_batch_len();
@@ -200,7 +202,8 @@ impl SnapshotHandler<'_> {
         Ok(false)
     }
 
-    /// Syncs the file of a written snapshot, or else its name. Returns whether there was one.
+    /// Takes one step of making a fully written snapshot durable: the first syncs its file, and the
+    /// second renames it. Returns whether a step was due.
     pub(crate) fn finish_snapshot_step(&mut self) -> Result<bool, StoreError> {
         let own = &mut self.snapshots.own;
         let is_due = own.is_written && own.is_step_due() && self.store.snapshot_in_progress();
@@ -210,8 +213,8 @@ impl SnapshotHandler<'_> {
         Ok(is_due)
     }
 
-    /// Tells raft about the newest snapshot: this node's own, or one from a peer that the log has
-    /// passed since.
+    /// Tells raft about the newest snapshot on disk, taken or received, provided that its last
+    /// entry has been applied.
     fn use_newest_snapshot(&mut self) {
         let newest = self.store.snapshot().map(|newest| newest.meta.last);
         let is_usable = |last: &raft::EntryId| {
@@ -305,7 +308,8 @@ impl SnapshotHandler<'_> {
     }
 }
 
-/// Whether a snapshot is clearly longer than the present data and a history of `limit` bytes.
+/// Returns whether a snapshot of `len` bytes is clearly longer than the current data plus `limit`
+/// bytes of key history would be.
 pub(super) fn exceeds_history(len: u64, limit: u64, state: &State) -> bool {
     len.checked_sub(limit + wire::limits::HISTORY_BYTES_MIN)
         .is_some_and(|rest| 2 * (state.snapshot_len_max() - state.history_bytes()) < rest)
@@ -318,11 +322,13 @@ pub(crate) struct OwnSnapshot {
     /// Whether all slices are written. `finish_snapshot_step` then makes the snapshot durable.
     is_written: bool,
     is_durable: bool,
-    /// Bytes that are written. A slice that has only skipped keys counts, too.
+    /// The number of bytes of the snapshot that are written. A slice that has only skipped keys
+    /// counts, too.
     done_bytes: u64,
-    /// Bytes that must be written by now, to keep up with the log.
+    /// The number of bytes of the snapshot that must be written by now, to keep up with the log.
     due_bytes: u64,
-    /// Whether the next slice is due regardless of the log, as it is after each tick.
+    /// Whether the next part of the snapshot must be written even if the log has not grown. Each
+    /// tick sets this.
     slice_due: bool,
     /// The end of the pause after an attempt that found the disk full.
     pause_until_us: u64,

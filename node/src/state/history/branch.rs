@@ -19,7 +19,8 @@ use super::queue::Queue;
 use crate::state::map::key::{Key, KeyRange};
 use crate::state::map::sorted_keys::common_len;
 
-/// The approximate memory of a branch, apart from its prefix and its changes.
+/// The approximate memory of a node of the history's prefix tree, in bytes, apart from its prefix
+/// and its changes.
 pub(super) const BRANCH_BYTES: u64 = 384;
 
 /// The maximum length of a branch's prefix, which bounds the depth of the tree. Keys that agree in
@@ -30,8 +31,9 @@ const PREFIX_LEN_MAX: usize = 256;
 /// walks through the tree.
 pub(super) const BATCH_BYTES_MAX: u64 = 16 << 10;
 
-/// The bytes that a walk down the tree must drop for each branch that it passes. So even keys that
-/// fork at every byte cost a bounded time per byte.
+/// The extra bytes of changes that must be dropped from the history's prefix tree for each node
+/// that is examined on the way down to them. So even keys that fork at every byte cost a bounded
+/// time per byte.
 const BYTES_PER_PASSED: u64 = 8;
 
 /// A node of the prefix tree, which stands for the keys with one prefix. A fork has children, and
@@ -41,7 +43,8 @@ pub(super) struct Branch {
     pub(super) prefix: Key,
     /// Whether the branch stands only for the one key that equals its prefix.
     pub(super) is_key: bool,
-    /// The position and time up to which any key of this branch may have lost changes.
+    /// The log position and time up to which changes of this branch's keys may have been dropped
+    /// from the history.
     pub(super) lost: Option<Dated>,
     pub(super) changes: Queue,
     /// The child branches, sorted by the byte that follows this branch's prefix in their keys.
@@ -49,12 +52,14 @@ pub(super) struct Branch {
     pub(super) total: Total,
 }
 
-/// The summary of a branch and everything below it.
+/// The size, the oldest change and the newest dropped change of a subtree of the history's prefix
+/// tree.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Total {
     pub(super) bytes: u64,
     pub(super) last_lost: Option<Dated>,
-    /// The position of the oldest kept or dropped change, or `u64::MAX` if there is none.
+    /// The log position of the oldest kept or dropped change in the subtree, or `u64::MAX` if there
+    /// is none.
     pub(super) first: Index,
 }
 
@@ -90,8 +95,9 @@ impl Branch {
         }
     }
 
-    /// Gives this branch a shorter prefix. If it is large or has lost changes, it becomes a child
-    /// of the wider branch, so that the other keys do not count as having lost any.
+    /// Gives this branch a shorter prefix, so that it covers more keys. If it is large or has
+    /// dropped changes, it becomes a child of the wider branch, so that the other keys do not count
+    /// as having an incomplete history.
     fn widen(&mut self, prefix: &[u8], leaf_bytes: u64) {
         let narrow = std::mem::replace(self, Branch::of_prefix(prefix, None));
         if narrow.is_leaf() && narrow.lost.is_none() && narrow.changes.bytes() <= leaf_bytes {
@@ -187,8 +193,8 @@ impl Branch {
         }
     }
 
-    /// Drops about `bytes` of the changes up to the compacted position `last`, and forgets which
-    /// keys have lost changes before it.
+    /// Drops about `bytes` of the changes up to the log position `last`, to which the history was
+    /// compacted. Also clears the notes of dropped changes (`lost`) up to that position.
     pub(super) fn drop_up_to(
         &mut self,
         bytes: u64,
@@ -209,7 +215,8 @@ impl Branch {
         self.update_total();
     }
 
-    /// Drops about `bytes` of the changes up to `last`. Returns when the last of them was made.
+    /// Drops about `bytes` of this leaf's oldest changes, up to the log position `last`. Returns
+    /// when the last of them was made.
     fn drop_batch(
         &mut self,
         bytes: u64,

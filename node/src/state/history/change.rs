@@ -9,7 +9,7 @@ use crate::state::hash::mix;
 use crate::state::map::key::Key;
 use crate::state::map::slot::{KeySums, Slot};
 
-/// A log entry's index and cluster time.
+/// A log entry's index and cluster time (the clock by which leases expire).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Moment {
     pub(crate) position: Index,

@@ -10,10 +10,11 @@ use super::change::Change;
 use crate::limits::{CLOCK_DRIFT_PARTS, CLOCK_TOLERANCE_MS};
 use crate::state::map::key::KeyRange;
 
-/// The maximum cluster time between two changes that rightly have the same wall time.
+/// The longest time, by the cluster's lease clock, that may lie between two changes with the same
+/// wall-clock timestamp. If more has passed, the timestamp counts as stuck.
 pub(crate) const SAME_LABEL_MS_MAX: u64 = 10;
 
-/// The current cluster time and wall time.
+/// The current cluster time (the clock by which leases expire) and wall time.
 #[derive(Clone, Copy)]
 pub(crate) struct Present {
     pub(crate) time_ms: u64,
@@ -21,8 +22,9 @@ pub(crate) struct Present {
 }
 
 impl History {
-    /// Returns whether a change's wrong wall time may be the reason why `position_at` has found
-    /// `position` for the time `asked_ms`. Only the changes on both sides of the position matter.
+    /// Returns whether a read as of the wall time `asked_ms` may have resolved to the wrong log
+    /// `position`, because a change has a wrong timestamp. Only the changes on both sides of the
+    /// position matter.
     pub(crate) fn is_mislabelled(
         &self,
         range: KeyRange<'_>,

@@ -21,7 +21,8 @@ pub(crate) struct HistoryEncoder {
     /// A stack of the branches that remain to be encoded, each with its depth.
     branches: Vec<(u16, Rc<Branch>)>,
     recent: Queue,
-    /// The sum of the digests of the remaining changes, which must end at 0.
+    /// The sum of the hashes of the changes that are not encoded yet. If it is not 0 at the end, a
+    /// change was corrupted in memory.
     changes_digest: u64,
     /// Whether a change was found corrupted in memory.
     pub(crate) is_corrupt: bool,

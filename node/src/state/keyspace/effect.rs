@@ -23,7 +23,8 @@ pub(super) enum Effect<'a> {
         old_len: usize,
         kept_lease: Option<LeaseId>,
     },
-    /// Stores the old value again. The plan of a transaction needs only its length.
+    /// Writes the key again with its current value. Only the value's length is given here, which
+    /// suffices to check a transaction before it runs.
     Rewrite {
         old_len: usize,
         kept_lease: Option<LeaseId>,

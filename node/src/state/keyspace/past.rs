@@ -13,21 +13,23 @@ use crate::state::map::key::KeyRange;
 use crate::state::map::slot::Slot;
 use crate::work::STEP_WORK;
 
-/// The steps of a read's allowance that each returned record costs, since it may need a search of
-/// the history.
+/// The cost of each record that a read returns, in the steps by which `Allowance` limits the read's
+/// work. A record may need a search of the history.
 const RECORD_STEPS: usize = 16;
 
-/// The steps of a read's allowance that each examined change costs, since changes are scattered in
-/// memory.
+/// The cost of each change that a read examines in the history, in the steps by which `Allowance`
+/// limits the read's work. It is above 1 since changes are scattered in memory.
 const CHANGE_STEPS: usize = 2;
 
-/// The bytes of an examined key or value that cost one further step of a read's allowance.
+/// The bytes of an examined key or value that cost one more of the steps by which `Allowance`
+/// limits a read's work.
 const BYTES_PER_STEP: usize = 256;
 
 /// The life of a key from one creation to the next deletion, or to the present.
 struct KeyGeneration<'a> {
     key: &'a [u8],
-    /// The key's last record in this generation.
+    /// The key's last value and metadata before it was deleted, or the current ones if it still
+    /// exists.
     slot: Slot<&'a [u8]>,
     /// When the key was deleted, or `None` if it still exists.
     deleted: Option<Stamp>,
@@ -57,7 +59,7 @@ impl Allowance {
 }
 
 impl Keyspace {
-    /// Returns the position after which all changes of `range` are still in the history.
+    /// Returns the log position after which all changes of `range` are still in the history.
     pub(crate) fn oldest(&self, range: KeyRange<'_>) -> Index {
         let lost = self.history.oldest(range).position;
         let start = self.history.start();
@@ -73,8 +75,8 @@ impl Keyspace {
         self.oldest(range).max(self.history.compacted())
     }
 
-    /// Returns a position at which the keys of `range` were as they were at `wall_ms`. Fails if the
-    /// history does not reach back that far.
+    /// Returns a log position at which the keys of `range` were as they were at `wall_ms`. Fails if
+    /// the history does not reach back that far.
     pub(crate) fn position_at(&self, range: KeyRange<'_>, wall_ms: u64) -> Result<Index, Gone> {
         let position = self.history.position_at(range, wall_ms);
         let position = position.ok_or_else(|| Gone(self.oldest_readable(range)))?;
@@ -109,9 +111,9 @@ impl Keyspace {
         Ok(RangePage { position, ..self.read_page(read, then, |_, _| Some(then), allowance) })
     }
 
-    /// Reads a page of a range, showing each key as of the stamp that `time_of` returns for it, and
-    /// leaving it out for `None`. No stamp may precede `earliest`, and the history must reach back
-    /// that far.
+    /// Reads a page of a range, showing each key as of the point in the history (`Stamp`) that
+    /// `time_of` returns for it, and leaving it out for `None`. No stamp may precede `earliest`,
+    /// and the history must reach back that far.
     pub(super) fn read_page(
         &self,
         read: &RangeRead,

@@ -15,8 +15,8 @@ use crate::work::CHANGE_WORK;
 /// The maximum number of keys that are collected for deletion at once.
 const BATCH_COUNT_MAX: usize = 256;
 
-/// The work of one entry on trimming the history is limited to 1/`TRIM_PARTS` of the bytes that old
-/// changes may take.
+/// The divisor of `Bounds::old_history_bytes` that gives the most work (in units of about one
+/// copied byte) that one log entry may spend on dropping changes from the key history.
 const TRIM_PARTS: u64 = 16;
 
 /// A deletion that the current entry has yet to finish.
@@ -41,8 +41,8 @@ impl Keyspace {
         }
     }
 
-    /// Removes one key or claim of an expired lease, or else the lease itself. Returns false if
-    /// there is none.
+    /// Removes one key of an expired lease, or one of its locks or cached prefixes, or else the
+    /// lease itself. Returns false if there is none.
     fn remove_expired(&mut self, begun: &mut Option<LeaseId>) -> bool {
         match self.leases.next_expired(self.now.time_ms) {
             None => return false,
@@ -99,8 +99,9 @@ impl Keyspace {
         self.removals.push_back(Removal::Changes { work_left });
     }
 
-    /// Removes keys or changes until the allowance is spent, but at least one. Returns whether the
-    /// entry has nothing left to remove.
+    /// Continues the deletions of keys or old changes that the current log entry has queued, until
+    /// this turn of the event loop reaches its work limit, but by at least one step. Returns
+    /// whether the entry has nothing left to remove.
     pub(crate) fn remove_some(&mut self) -> bool {
         while let Some(mut removal) = self.removals.pop_front() {
             if !self.advance_removal(&mut removal) {
@@ -135,8 +136,8 @@ impl Keyspace {
         }
     }
 
-    /// Completes the result of `apply` with the revision and the number of deleted keys, which are
-    /// known only after the last slice.
+    /// Completes the result of a write with the log position of the last change and the number of
+    /// deleted keys, which are known only once its entry is fully applied.
     pub(crate) fn finished(&self, mut written: Written) -> Written {
         match &mut written.outcome {
             WriteOutcome::Decided { deleted, revision, .. } => {

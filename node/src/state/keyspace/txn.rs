@@ -48,14 +48,16 @@ struct Plan<'t, 'a> {
     reads: Reads,
 }
 
-/// How far a plan has been carried out. Steps that replace long values may need several turns.
+/// How far the steps of a transaction have been executed. Steps that replace long values may need
+/// several turns.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// One bit for each transaction that was reached, the outer one lowest, set if its compares
-    /// held.
+    /// Which branch the transaction and each nested one that was reached have taken: one bit each,
+    /// set if its compares held. The lowest bit is that of the outer transaction.
     branches: u64,
     steps_done: usize,
-    /// The number of keys in the range deletes so far, capped at `DELETED_IN_ORDER_MAX`.
+    /// The number of keys that the transaction's range deletes have covered so far, capped at
+    /// `DELETED_IN_ORDER_MAX`.
     deleted_in_order: usize,
     /// Whether the current step has deleted only a part of its range.
     is_deleting: bool,
@@ -187,8 +189,9 @@ impl Keyspace {
         if allowance.is_spent() { Err(WriteError::TooLarge) } else { Ok(()) }
     }
 
-    /// Charges a read step to the allowance, and returns its result. Returns `None` if an earlier
-    /// step stores a key of its range, because the result is not known yet.
+    /// Evaluates a read step before its transaction changes anything, deducts the cost from
+    /// `allowance`, and returns the result. Returns `None` if an earlier step stores a key of its
+    /// range, because the result is not known yet.
     fn plan_read(
         &self,
         read: &RangeRead,
@@ -273,7 +276,8 @@ impl Keyspace {
         }
     }
 
-    /// Runs a read step whose result the plan could not know, because it depends on earlier steps.
+    /// Runs a transaction's read step whose result could not be computed in advance, because it
+    /// depends on the writes of earlier steps.
     fn complete_read(&mut self, number: usize, read: &RangeRead) {
         let Some(PlannedReads { position, mut reads }) = self.planned_reads.pop_back() else {
             return;
@@ -397,7 +401,8 @@ impl<'a> Touched<'a> {
         self.keys.contains_key(key) || self.ranges.iter().any(|range| range.contains(key))
     }
 
-    /// Whether the step and an earlier one change the same key, and not both delete it.
+    /// Returns whether `step` changes a key that an earlier step of the transaction has changed.
+    /// Deleting a key twice is no conflict.
     fn conflicts(&self, step: &Step<'_>, allowance: &mut Allowance) -> bool {
         match (step, step.key()) {
             (&Step::DeleteRange { from, to }, _) => {

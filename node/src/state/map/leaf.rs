@@ -46,7 +46,7 @@ pub(crate) struct Leaf {
     records: Vec<u8>,
 }
 
-/// A record's entry in the directory of its leaf.
+/// The byte offset of a record within its leaf, with a hash of its key.
 #[derive(Clone, Copy)]
 struct Place {
     /// A hash of the record's key. It lets a search find a key without reading other records, each

@@ -7,8 +7,8 @@
 use crate::state::map::key::Key;
 use crate::state::map::sorted_keys::{SortedKeys, remove_and_shrink};
 
-/// The maximum number of ranges in a group, beyond which it is split. With 8 KiB per leaf, a GiB of
-/// data has some 2,000 groups.
+/// The maximum number of key ranges in one node (`Group`) of the index, beyond which it is split.
+/// With 8 KiB per leaf, a GiB of data has some 2,000 groups.
 const GROUP_LEN_MAX: usize = if cfg!(test) { 4 } else { 128 };
 
 /// A partition of all keys into ranges, with a value for each range. Each separator ends a range
@@ -17,13 +17,14 @@ pub(crate) struct Separators<V> {
     groups: Group<Group<V>>,
 }
 
-/// A node of the index: n separators and n + 1 values.
+/// A node of the index of key ranges: n separator keys, and the values of the n + 1 ranges that
+/// they delimit.
 struct Group<V> {
     separators: SortedKeys,
     values: Vec<V>,
 }
 
-/// Where a range is in the index. It is valid until the next insert or removal.
+/// The location of a key range within `Separators`. It is valid until the next insert or removal.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct RangeId {
     group: usize,
@@ -120,7 +121,8 @@ impl<V> Group<V> {
         Group { separators: SortedKeys::default(), values: vec![value] }
     }
 
-    /// The separator before value `number`. The first value has none.
+    /// Returns the key at which the range of the value at index `number` begins. The first value
+    /// has none.
     fn separator(&self, number: usize) -> Option<&[u8]> {
         Some(&self.separators.keys()[number.checked_sub(1)?])
     }

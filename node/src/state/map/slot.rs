@@ -32,7 +32,8 @@ impl NewValue<'_> {
     }
 }
 
-/// The checksum and length of a key, computed once for the digests of its old and its new slot.
+/// The checksum and length of a key, computed once for the hashes of its record before and after a
+/// write.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct KeySums {
     checksum: u32,

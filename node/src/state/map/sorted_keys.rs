@@ -9,7 +9,8 @@ pub(crate) struct SortedKeys {
     keys: Vec<Key>,
     /// A prefix that all keys have in common.
     prefix: Key,
-    /// For each key, the eight bytes after the prefix.
+    /// For each key, the eight bytes after the common prefix, as a number that a search can compare
+    /// quickly.
     heads: Vec<u64>,
 }
 
