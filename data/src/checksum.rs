@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_the_position_changes_the_checksum() {
+    fn a_batch_checksum_depends_on_the_cluster_id_the_segment_and_the_offset() {
         let location = BatchLocation {
             cluster_id: ClusterId(1),
             segment: SegmentName(2),

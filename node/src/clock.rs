@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fractions_of_ticks_add_up_and_a_gap_counts_in_full() {
+    fn the_clock_carries_over_partial_ticks_and_counts_every_tick_of_a_long_pause() {
         let ms = Duration::from_millis;
         let start = Instant::now();
         let mut clock = Clock::new(ms(10), start);

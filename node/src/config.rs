@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_log_is_four_snapshots_long_unless_these_are_small_or_large() {
+    fn the_default_log_limit_is_four_times_the_snapshot_size_within_bounds() {
         let limit_mib =
             |mib: u64| default_log_bytes(mib << 20, Bounds::default().log_bytes_default) >> 20;
         assert_eq!([0, 16, 40, 64, 200, 1000].map(limit_mib), [64, 64, 160, 256, 256, 1000]);

@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_link_waits_long_for_a_peer_that_may_be_far_away() {
+    fn only_the_snapshot_link_uses_the_longest_connect_timeout_for_a_silent_peer() {
         let start = Instant::now();
         for (timeout, expected) in [(300, [300, 300, 2_500]), (2_000, [2_000, 2_000, 2_500])] {
             let mut links = PeerLinks::new(PACE, start);
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reconnect_that_times_out_proves_nothing_but_a_later_refusal_does() {
+    fn a_peer_process_counts_as_gone_after_a_refused_reconnect_but_not_after_a_timeout() {
         let start = Instant::now();
         let mut link = up(start);
         link.ended(Disconnect::ByPeer, start, 1.0);

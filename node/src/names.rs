@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn lookups_that_hang_are_limited_for_each_name_and_in_all() {
+    fn concurrent_dns_lookups_are_limited_to_one_per_name_and_to_a_total() {
         let mut names = Names::<u8>::default();
         assert!(names.begin_lookup("db"));
         assert!(!names.begin_lookup("db"));

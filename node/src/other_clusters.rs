@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_intact_member_of_the_same_origin_can_expel_a_node() {
+    fn a_node_believes_that_it_was_removed_only_if_an_intact_member_of_its_cluster_says_so() {
         let mut node = Member::leader().node;
         let own = Refuser { node: N2, ..node.refuser() };
         for (by, reported_count) in [
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_of_another_origin_are_refused_and_some_are_reported_for_a_while() {
+    fn peers_of_another_cluster_with_the_same_id_are_refused_and_briefly_reported() {
         let Member { mut node, now_us, .. } = Member::leader();
         for number in 0..2 * MEMBERS_MAX {
             let hello = PeerHello { name: format!("n{number}"), ..foreign_hello(&node) };
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_of_another_origin_is_disconnected_when_the_cluster_forms() {
+    fn a_peer_of_another_cluster_with_the_same_id_is_disconnected_once_this_one_forms() {
         let mut member = Member::elected();
         let hello = foreign_hello(&member.node);
         member.node.greeted(&hello).expect("this node has no origin yet");

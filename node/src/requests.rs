@@ -323,7 +323,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_read_of_a_ttl_does_not_compete_with_uploads_for_memory() {
+    fn reading_the_ttl_of_a_lease_counts_against_the_separate_quota_for_renewals() {
         let lease = wire::LeaseId::granted_at(raft::Index(3));
         let resource = |from| memory_of(&Request::Read(Query::LeaseKeys { lease, from })).0;
         assert_eq!(resource(None), Resource::Renewals);

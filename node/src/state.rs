@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn the_level_rises_only_if_all_members_support_it_at_that_entry() {
+    fn the_cluster_feature_level_rises_only_if_all_members_support_it_when_it_is_applied() {
         let mut state = State { members: three(), ..State::default() };
         let mut apply = |command: &Command<'_>| {
             let mut payload = Vec::new();

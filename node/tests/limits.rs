@@ -138,7 +138,7 @@ const _: () = assert!(
 );
 
 #[test]
-fn a_slow_sync_does_not_count_as_the_idle_time_after_which_the_synced_index_is_recorded() {
+fn the_wait_for_a_slow_sync_does_not_make_the_log_count_as_idle() {
     let mut single = SingleNode::new(&FakeDisk::new());
     single.put(1000, b"value");
     single.drive();
@@ -277,7 +277,7 @@ fn a_large_history_causes_few_snapshots_and_frees_its_disk_space_as_it_ages() {
 
 #[test]
 #[ignore = "full tier"]
-fn compaction_keeps_a_limited_number_of_short_entries() {
+fn log_compaction_keeps_only_half_the_entry_limit_even_if_entries_are_short() {
     let mut node =
         SingleNode::with(&FakeDisk::new(), |config| config.max_log_bytes = MaxLogBytes::Default);
     for number in 0..LOG_ENTRIES_DEFAULT + 1000 {

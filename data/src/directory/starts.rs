@@ -31,7 +31,7 @@ mod tests {
     }
 
     #[test]
-    fn starts_are_kept_from_the_last_committed_one_on() {
+    fn recording_a_process_start_drops_the_starts_before_the_last_committed_one() {
         let mut starts = Vec::new();
         for number in 1..=4 {
             add(&mut starts, None, Incarnation(10 * number));
@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_of_uncommitted_starts_stops_growing_at_its_limit() {
+    fn the_list_of_recorded_process_starts_stops_growing_at_its_limit() {
         let mut starts = vec![start(1, 1)];
         for _ in 2..=100 {
             add(&mut starts, Some(start(1, 1)), Incarnation(7));

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_replaces_all_later_entries() {
+    fn caching_an_entry_drops_all_cached_entries_with_a_higher_index() {
         let mut cache = cache(5..=8);
         cache.put(Index(6), &[&[0]]);
         assert_eq!(

@@ -219,7 +219,7 @@ fn a_log_must_start_with_its_first_entry() {
 }
 
 #[test]
-fn a_commit_hint_beyond_the_log_is_ignored() {
+fn a_saved_commit_index_beyond_the_log_is_lowered_to_the_last_entry() {
     let hint = BatchFields { commit_index: Index(1 << 50), ..fields(1, 1, 1) };
     assert_eq!(
         open_log(&[(hint, vec![entry(1, b"")])]).expect("a hint is only a hint").commit_index,
@@ -263,7 +263,7 @@ fn any_fields_with_valid_checksums_are_opened_or_refused_without_a_panic() {
 }
 
 #[test]
-fn a_base_batch_restarts_the_log_and_nothing_may_go_below_it() {
+fn a_log_restarted_after_a_snapshot_refuses_batches_from_before_that_snapshot() {
     let old = of_terms(1, &[1, 2, 3]);
     let opened = survey_and_recover(&mut disk_with(
         1,
@@ -303,7 +303,7 @@ fn a_base_batch_without_its_snapshot_is_reported_as_missing_entries() {
 }
 
 #[test]
-fn a_log_that_continues_right_after_the_snapshot_has_its_last_entry_as_base() {
+fn a_log_that_begins_right_after_the_snapshot_is_recovered_with_all_its_entries() {
     let opened = open_rest(&[vec![of_terms(11, &[4, 5])]], Some(id(10, 3))).expect("it fits");
     assert_eq!((shape(&opened), opened.commit_index), ((id(10, 3), vec![4, 5]), Index(10)));
     // A batch without entries tells it, with no entry after it.
@@ -315,7 +315,7 @@ fn a_log_that_continues_right_after_the_snapshot_has_its_last_entry_as_base() {
 }
 
 #[test]
-fn a_compacted_log_whose_previous_term_is_unknown_uses_its_first_entry_as_base() {
+fn recovery_drops_the_first_entry_of_a_compacted_log_if_the_term_before_it_is_unknown() {
     let opened =
         open_rest(&[vec![of_terms(7, &[2, 3, 3, 3, 4])]], Some(id(10, 3))).expect("it fits");
     assert_eq!(shape(&opened), (id(7, 2), vec![3, 3, 3, 4]));
@@ -354,7 +354,7 @@ fn a_batch_that_starts_before_a_compacted_log_replaces_all_its_entries() {
 }
 
 #[test]
-fn a_log_that_starts_above_the_end_of_the_snapshot_has_a_hole() {
+fn recovery_refuses_a_gap_between_the_snapshot_and_the_first_log_entry() {
     for rest in [of_terms(12, &[4]), seal(12, 4), base(id(11, 4))] {
         assert_eq!(
             damage(open_rest(&[vec![rest]], Some(id(10, 3)))),

@@ -213,7 +213,7 @@ fn random_damage_is_refused_or_loses_nothing() {
 }
 
 #[test]
-fn damage_to_a_sealed_batch_is_detected_and_an_unsealed_one_looks_torn() {
+fn damage_to_the_last_batch_looks_like_a_torn_write_until_an_empty_batch_follows_it() {
     let mut log = Log::of_sole_voter();
     log.append(b"one");
     let before = log.content.clone();
@@ -249,7 +249,7 @@ fn a_zeroed_sealed_batch_is_detected() {
 }
 
 #[test]
-fn damage_to_the_last_batch_is_refused_once_its_sync_is_recorded() {
+fn recovery_refuses_a_damaged_last_batch_that_is_known_to_have_been_synced() {
     let mut log = Log::of_sole_voter();
     log.append(b"one");
     log.append(&[1; 100]);

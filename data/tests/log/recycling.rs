@@ -148,7 +148,7 @@ fn random_failures_of_a_recycled_log_lose_nothing_and_invent_nothing() {
 }
 
 #[test]
-fn a_torn_end_mark_is_written_again() {
+fn recovery_rewrites_the_end_of_log_marker_that_a_torn_write_has_lost() {
     let (disk, mut known) = recycled_log();
     let mut node = open(&disk, &mut known);
     append(&mut node, &[3000, 3000]).unwrap();
@@ -184,7 +184,7 @@ fn damage_before_the_last_batch_of_a_recycled_log_is_refused() {
 }
 
 #[test]
-fn a_lost_write_that_leaves_an_end_mark_before_later_batches_is_refused() {
+fn recovery_refuses_a_log_with_a_stale_end_marker_before_later_batches() {
     let (disk, mut known) = recycled_log();
     append(&mut open(&disk, &mut known), &[3000, 3000, 100, 100]).unwrap();
     for BatchSpan { path, offset, .. } in batches(&disk).into_iter().rev().skip(1).take(2) {
@@ -220,7 +220,7 @@ fn a_batch_forged_without_the_secret_salt_is_ignored() {
 }
 
 #[test]
-fn a_power_cut_brings_no_free_segment_back_into_the_log() {
+fn a_segment_set_aside_for_recycling_does_not_rejoin_the_log_after_a_power_cut() {
     let (disk, _) = recycled_log();
     let before = batches(&disk);
     disk.crash_losing_all();

@@ -114,7 +114,7 @@ fn no_damaged_block_makes_a_node_forget_its_vote_or_how_far_its_log_reached() {
 }
 
 #[test]
-fn a_power_cut_that_garbles_the_block_being_written_loses_nothing_and_needs_no_refill() {
+fn a_power_cut_that_garbles_the_block_being_written_loses_no_saved_entry() {
     let start = log_up_to(12);
     for (steps, seed) in (0..70).flat_map(|steps| (0..4).map(move |seed| (steps, 4 * steps + seed)))
     {
@@ -231,7 +231,7 @@ fn replaced_entries_do_not_come_back_when_their_replacement_is_lost() {
 }
 
 #[test]
-fn the_record_of_lost_entries_survives_crashes_and_damage_until_the_log_is_refilled() {
+fn a_node_remembers_through_crashes_that_it_lost_entries_until_it_has_them_again() {
     let log = log_up_to(9);
     damage(&log.disk, 4, Rot::FlippedBit);
     for steps in 0..40 {
@@ -284,7 +284,7 @@ fn a_sole_voter_skips_harmless_damage_and_refuses_a_loss_without_changing_files(
 }
 
 #[test]
-fn one_intact_promised_file_suffices_but_losing_both_copies_of_a_file_is_an_error() {
+fn a_metadata_file_survives_damage_to_one_copy_but_losing_both_is_an_error() {
     let mut log = log_up_to(3);
     log.store.record_start(None, Incarnation(1)).unwrap();
     for (path, count) in [("promised", 2), ("promised", 3), ("promised.copy", 4)] {
@@ -326,7 +326,7 @@ fn unsynced_entries_that_recovery_returns_survive_a_later_power_cut() {
 /// that finds one copy of the metadata file `promised` newer writes the other. If the newer one
 /// were only in the page cache, one power cut could tear both.
 #[test]
-fn a_power_cut_during_recovery_from_a_kill_leaves_one_promised_file_intact() {
+fn a_power_cut_during_recovery_from_a_kill_leaves_one_copy_of_the_vote_intact() {
     for (kill_at, cut_at) in (0..6).flat_map(|kill_at| (0..20).map(move |at| (kill_at, at))) {
         let mut log = log_up_to(3);
         log.disk.stop_after(kill_at);
@@ -360,7 +360,7 @@ fn a_flipped_bit_in_any_recorded_batch_is_noticed_and_forgets_no_entry() {
 }
 
 #[test]
-fn no_segment_is_deleted_while_a_promised_file_still_refers_to_it() {
+fn no_segment_is_deleted_while_a_copy_of_the_metadata_file_still_names_it() {
     let mut log = log_up_to(15);
     take_snapshot(&mut log.store, id(15, 1));
     log.store.compact(Index(15)).unwrap();
@@ -378,7 +378,7 @@ fn no_segment_is_deleted_while_a_promised_file_still_refers_to_it() {
 }
 
 #[test]
-fn losing_one_of_the_two_promised_files_loses_no_saved_entry() {
+fn losing_one_copy_of_the_metadata_file_loses_no_saved_entry() {
     for (index, path) in (2..20).flat_map(|index| [(index, "promised"), (index, "promised.copy")]) {
         let log = log_up_to(index);
         log.disk.delete(path);
@@ -387,7 +387,7 @@ fn losing_one_of_the_two_promised_files_loses_no_saved_entry() {
 }
 
 #[test]
-fn a_torn_write_of_a_promised_file_falls_back_to_the_previous_record() {
+fn a_torn_write_of_the_metadata_file_falls_back_to_its_previous_content() {
     let mut log = log_up_to(3);
     for index in 4..8 {
         log.store.record_step().unwrap();
@@ -489,7 +489,7 @@ fn a_snapshot_found_truncated_while_it_is_sent_is_marked_as_damaged() {
 }
 
 #[test]
-fn the_promised_file_matches_its_pinned_bytes() {
+fn the_encoding_of_the_metadata_file_promised_matches_its_pinned_bytes() {
     let mut log = log_up_to(3);
     log.save(vote(5, 2), 4, &[]);
     log.store.record_start(None, Incarnation(9)).unwrap();

@@ -44,7 +44,7 @@ fn a_save_that_needs_a_new_segment_waits_without_reporting_a_full_disk() {
 }
 
 #[test]
-fn the_log_needs_sealing_exactly_once_after_every_save() {
+fn after_each_save_the_log_asks_once_for_an_empty_batch_that_proves_the_sync() {
     let mut log = Log::new();
     assert!(log.store.needs_seal(), "of a new directory too");
     log.append(b"x");
@@ -150,7 +150,7 @@ fn an_entry_damaged_on_disk_is_not_returned_by_a_running_node() {
 }
 
 #[test]
-fn saves_after_the_first_segment_never_wait_for_zeroing() {
+fn saves_after_the_first_segment_never_wait_for_the_next_file_to_be_zero_filled() {
     let disk = new_disk();
     let (mut store, found) = open_with(&disk, Options { max_log_bytes: Some(8 << 20), ..SMALL })
         .expect("a new log opens");
@@ -172,7 +172,7 @@ fn saves_after_the_first_segment_never_wait_for_zeroing() {
 }
 
 #[test]
-fn saves_of_large_batches_never_wait_for_zeroing() {
+fn saves_of_large_batches_never_wait_for_the_next_segment_to_be_zero_filled() {
     let disk = new_disk();
     let (mut store, found) = open_with(&disk, Options { max_log_bytes: Some(64 << 20), ..SMALL })
         .expect("a new log opens");

@@ -444,7 +444,7 @@ fn space_freed_by_compaction_lets_a_waiting_save_continue() {
 }
 
 #[test]
-fn a_received_snapshot_is_not_renamed_without_space_to_install_it() {
+fn a_received_snapshot_is_aborted_if_the_disk_has_no_space_to_install_it() {
     let mut leader = Log::new();
     for _ in 0..40 {
         leader.append(b"value");

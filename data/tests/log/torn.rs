@@ -153,7 +153,7 @@ fn a_torn_batch_longer_than_a_segment_is_complete_or_absent() {
 }
 
 #[test]
-fn a_base_batch_torn_at_any_byte_is_written_again() {
+fn recovery_finishes_a_snapshot_installation_whose_log_write_was_torn_at_any_byte() {
     let mut leader = Log::new();
     leader.save(vote(3, 0), 2, &(2..=30).map(|_| entry(3, b"")).collect::<Vec<_>>());
     take(&mut leader.store, id(30, 3), b"state");

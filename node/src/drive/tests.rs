@@ -62,7 +62,7 @@ fn an_entry_is_acknowledged_only_after_its_save() {
 }
 
 #[test]
-fn the_commit_update_is_scheduled_while_an_entry_is_still_half_applied() {
+fn a_leader_schedules_sending_its_commit_index_even_while_an_entry_is_half_applied() {
     let Member { mut node, .. } = Member::leader();
     let mut outbox = Acknowledgements { sent: Vec::new() };
     for (seq, op) in (1..).zip([

@@ -51,7 +51,7 @@ fn a_pause_before_an_append_does_not_advance_the_cluster_time() {
 }
 
 #[test]
-fn a_new_leader_takes_no_write_while_a_user_may_have_become_the_first_admin() {
+fn a_new_leader_takes_no_write_if_users_exist_until_it_knows_if_access_control_is_on() {
     let Member { mut node, .. } = Member::elected();
     node.state.users.apply("", &wire::UserOp::Add { name: "ann" });
     request_write(&mut node);
@@ -62,7 +62,7 @@ fn a_new_leader_takes_no_write_while_a_user_may_have_become_the_first_admin() {
 }
 
 #[test]
-fn a_new_leader_takes_no_write_while_its_backlog_may_hold_the_first_admin() {
+fn a_new_leader_takes_no_write_while_unapplied_entries_may_turn_access_control_on() {
     let mut member = Member::elected();
     member.node.allow_work(0);
     member.both_accept();
@@ -85,7 +85,7 @@ fn a_leader_that_was_paused_says_that_no_majority_has_confirmed_it() {
 }
 
 #[test]
-fn a_new_member_answers_no_read_from_a_state_before_its_own_entry() {
+fn a_new_member_answers_no_read_until_it_has_applied_the_entry_that_added_it() {
     let Member { mut node, .. } = Member::new();
     node.replica.config.identity.node = NodeId(900);
     node.request(ClientId(1), 1, wire::Request::Read(Query::get_stale(b"k")), 0);
@@ -127,7 +127,7 @@ fn an_idle_leader_tells_the_others_what_is_committed_before_the_next_tick() {
 }
 
 #[test]
-fn an_append_with_a_falling_term_replaces_the_entries_after_it() {
+fn a_conflicting_entry_replaces_later_entries_even_if_their_terms_match() {
     let mut member = Member::new();
     // In a correct log the entry before an entry of term 3 cannot be both of a lower term and of
     // term 3.
@@ -174,7 +174,7 @@ fn a_fetch_beyond_the_end_of_a_snapshot_is_answered_with_its_length() {
 }
 
 #[test]
-fn a_term_that_no_cluster_reaches_is_refused_in_every_frame_and_changes_nothing() {
+fn an_implausibly_high_term_is_refused_in_every_kind_of_frame_and_changes_nothing() {
     let mut member = Member::leader();
     let own = member.node.raft().term();
     let zero = Index(0);
@@ -376,7 +376,7 @@ fn random_frames_during_slow_syncs_stop_no_node() {
 }
 
 #[test]
-fn a_node_that_lags_accepts_a_name_for_which_a_member_vouches() {
+fn an_unknown_certificate_name_is_accepted_once_a_known_member_lists_it_as_a_member() {
     let mut node = Member::leader().node;
     node.state.members.set(node.state.members.without(NodeId(3)).list());
     assert!(
@@ -398,7 +398,7 @@ fn a_node_that_lags_accepts_a_name_for_which_a_member_vouches() {
 }
 
 #[test]
-fn absurd_timings_count_only_if_the_peer_is_needed_and_only_up_to_the_maximum() {
+fn a_slow_peer_raises_the_election_timeout_up_to_its_cap_only_if_the_quorum_needs_it() {
     let absurd = Timings { recent_sync_ms: u16::MAX, next_sync_ms: u16::MAX, ..Timings::default() };
     for (third, timeout_us) in [(Timings::default(), 300_000), (absurd, TIMEOUT_US_MAX)] {
         let mut member = Member::leader();
@@ -411,7 +411,7 @@ fn absurd_timings_count_only_if_the_peer_is_needed_and_only_up_to_the_maximum() 
 }
 
 #[test]
-fn a_slow_leader_waits_for_eight_turns_before_it_hands_over() {
+fn a_slow_leader_transfers_leadership_only_after_eight_event_loop_turns() {
     let mut member = Member::leader();
     let hands_over_in_turn = (1..20).find(|_| {
         member.drive();
@@ -429,7 +429,7 @@ fn a_slow_leader_waits_for_eight_turns_before_it_hands_over() {
 }
 
 #[test]
-fn a_follower_of_version_0_3_gets_only_pongs_and_reasons_that_it_knows() {
+fn a_follower_of_version_0_3_is_sent_no_newer_pong_fields_or_busy_reasons() {
     use wire::BusyReason::{Applying, Uncommitted};
     for (is_new, reason) in [(true, Applying), (false, Uncommitted)] {
         let mut member = Member::elected();
@@ -459,7 +459,7 @@ fn the_wall_clock_in_a_long_delayed_pong_is_ignored() {
 }
 
 #[test]
-fn an_absurd_clock_of_one_peer_changes_nothing() {
+fn an_absurd_wall_clock_of_one_peer_does_not_affect_the_leaders_wall_time() {
     const WALL_MS: u64 = 1_800_000_000_000;
     for absurd_ms in [0, u64::MAX / 2, u64::MAX] {
         let Member { mut node, now_us, .. } = Member::leader();
@@ -474,7 +474,7 @@ fn an_absurd_clock_of_one_peer_changes_nothing() {
 }
 
 #[test]
-fn the_time_is_disputed_while_a_leader_of_version_0_3_has_a_wrong_clock() {
+fn a_follower_distrusts_timestamps_while_a_leader_of_version_0_3_has_a_wrong_clock() {
     let mut member = Member::new();
     member.node.replica.announcements.heard.get_mut(&NodeId(2)).expect("greeted").details = None;
     let timings = Timings { wall_ms: Some(60_000), ..Timings::default() };

@@ -608,7 +608,7 @@ mod tests {
     }
 
     #[test]
-    fn a_joining_member_never_advises_emptying_all_directories() {
+    fn a_joining_member_that_refuses_a_wiped_peer_advises_replacing_only_that_peer() {
         let joining = Announcements::new(PeerHello { origin: Some(7), ..hello(1, 11) });
         let mut members = three();
         members.announce(announce(2, 12));
@@ -711,7 +711,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_of_a_wiped_disk_does_not_hide_the_present_one() {
+    fn a_members_address_from_before_its_disk_was_wiped_does_not_replace_its_new_address() {
         let mut members = three();
         let mut announcements = Announcements::new(hello(1, 11));
         announcements.moved(&members, NodeId(3), at(99, 7, "wiped:7217"));

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_of_another_leaders_entry_is_always_adopted() {
+    fn the_cluster_clock_adopts_the_time_of_a_new_entry_even_if_it_is_earlier() {
         let mut clock = running();
         clock.read(2_400);
         for time_ms in [70, 40, u64::MAX] {

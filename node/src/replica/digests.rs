@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_continues_if_it_agrees_with_a_majority_or_if_there_is_none() {
+    fn no_divergence_is_reported_unless_a_majority_of_voters_agrees_on_another_digest() {
         let mut digests = Digests::default();
         digests.set_own(at(1), 7);
         digests.received(NodeId(2), at(1), 7);

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_refills_its_log_refuses_logins_and_stale_reads() {
+    fn a_node_that_is_refetching_lost_entries_refuses_logins_and_stale_reads() {
         let Member { mut node, .. } = Member::leader();
         let roster = Roster::decode(&Roster::encode(&node.state, node.replica.id())).unwrap();
         node.replica.begin_refill(EntryId::end_of(raft::Term(1)), roster);

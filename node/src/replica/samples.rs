@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn expired_samples_count_only_for_the_estimate_of_the_next_duration() {
+    fn old_samples_still_predict_the_next_duration_but_no_longer_count_as_recent() {
         assert_eq!(estimate(&[900; 4], RECENT_US - 1), [900, 900, 900]);
         assert_eq!(estimate(&[900; 4], RECENT_US), [0, 900, 0]);
     }

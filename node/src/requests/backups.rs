@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn backups_are_limited_read_in_order_and_closed_when_idle() {
+    fn backups_are_limited_in_number_must_be_read_in_order_and_close_when_idle() {
         let mut state = State::default();
         let mut backups = Backups::default();
         for key in [b"a", b"b", b"c"] {

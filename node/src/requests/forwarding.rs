@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forwarded_write_is_unknown_if_its_link_breaks_and_refused_without_a_link() {
+    fn losing_the_leader_link_leaves_a_forwarded_writes_outcome_unknown_and_refuses_the_next() {
         let mut node = follower();
         request_write(&mut node);
         node.link_closed(LEADER, Purpose::Entries);
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_unknown_at_once_if_the_link_for_its_reply_was_broken() {
+    fn a_forwarded_write_reports_an_unknown_outcome_at_once_when_the_leader_reconnects() {
         let mut node = follower();
         request_write(&mut node);
         node.link_accepted(LEADER, Purpose::Entries);
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forwarded_request_times_out_only_while_no_earlier_one_is_answered() {
+    fn the_timeout_of_a_forwarded_request_restarts_when_an_earlier_one_is_answered() {
         let mut node = follower();
         for _ in 0..4 {
             request_write(&mut node);

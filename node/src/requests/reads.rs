@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_waits_for_its_index() {
+    fn a_read_waits_until_its_read_index_is_confirmed_and_applied() {
         let mut waiting = WaitingReads::default();
         let [a, b] = [b"a", b"b"].map(|key| batch(&mut waiting, &[1], key));
         waiting.applied(Index(100));

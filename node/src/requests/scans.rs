@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_are_bounded_and_complete() {
+    fn a_scan_returns_all_keys_in_pages_of_bounded_size() {
         let mut keyspace = keyspace(1000, &[7; 1000]);
         let mut scans = Scans::new(PAGE_BYTES_MAX);
         let mut got = page(scans.open(
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_is_kept_across_pages_and_frees_the_view() {
+    fn a_scan_stops_at_its_key_limit_across_pages_and_is_then_closed() {
         let mut keyspace = keyspace(1000, &[7; 1000]);
         let mut scans = Scans::new(PAGE_BYTES_MAX);
         for limit in [0, 1, 300, 999, 1000, 1001] {
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_that_keeps_many_old_values_is_lost_only_if_it_stalls() {
+    fn a_scan_that_retains_many_deleted_values_is_closed_only_if_its_client_stalls() {
         let mut keyspace = keyspace(10, &[7; 1000]);
         let mut scans = Scans::new(1);
         let bounds = Bounds { view_bytes_max: 1000, ..Bounds::default() };
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_of_a_replaced_state_is_lost_and_not_confused_with_a_later_scan() {
+    fn a_scan_id_from_before_a_snapshot_install_is_refused_and_matches_no_later_scan() {
         let mut old = keyspace(1000, &[7; 1000]);
         let mut scans = Scans::new(PAGE_BYTES_MAX);
         let lost =

@@ -325,7 +325,7 @@ mod tests {
     use crate::work::REQUEST_WORK;
 
     #[test]
-    fn each_user_gets_half_of_what_is_left_and_admins_get_the_rest() {
+    fn each_user_may_take_half_of_what_is_left_of_a_resource_and_admins_the_rest() {
         let mut shares = Shares::default();
         let mut take_all = |name: &str| {
             let account = shares.account(name, name == "admin");

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_applied_entries_reduce_the_reported_age() {
+    fn staleness_falls_only_when_the_leaders_commit_index_is_applied_and_not_just_heard() {
         let mut age = Staleness::default();
         age.heard(Index(5), 1_000);
         age.applied(Index(4));

@@ -289,7 +289,7 @@ mod tests {
     const WAIT_US: u64 = 1_000_000;
 
     #[test]
-    fn a_watch_of_a_claim_is_not_answered_before_its_minimum_delay() {
+    fn a_lock_waiter_with_a_minimum_delay_is_not_answered_before_that_delay() {
         let mut watches = Watches::default();
         let claim = ClaimId::new(b"app/", Index(7));
         watches.wait_at_least(100, request(1), wait_for(claim.clone()), false, WAIT_US, 0);
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_waiter_is_answered_at_once_when_its_claim_changes() {
+    fn a_lock_waiter_is_answered_at_once_when_the_state_of_its_lock_request_changes() {
         let mut watches = Watches::default();
         let claim = |token| ClaimId::new(b"lock", Index(token));
         for (client, token) in [(1, 5), (2, 6), (3, 5)] {

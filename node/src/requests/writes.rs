@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_writer_is_answered_only_for_its_own_command() {
+    fn a_write_is_reported_as_replaced_if_another_entry_is_applied_at_its_index() {
         let mut waiting = WaitingWrites::default();
         waiting.wait(Index(5), RequestId::of(1), write_id(1), Cost::default());
         assert_eq!(applied(&mut waiting, Index(4), Some((write_id(1), done()))), []);

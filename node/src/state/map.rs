@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_map_is_loaded_only_in_order_and_freed_in_slices() {
+    fn loading_a_map_refuses_unsorted_keys_and_freeing_it_takes_several_steps() {
         let mut map = Map::default();
         for key in 1..=100 {
             assert_eq!(

@@ -346,7 +346,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_announcement_of_a_refused_start_is_ignored_and_a_later_one_clears_the_refusal() {
+    fn a_refused_process_cannot_announce_itself_but_a_later_start_of_its_member_can() {
         let start = |number| Start { number, incarnation: Incarnation(1) };
         let mut members = three();
         members.announce(Announce { refused_start: Some(start(2)), ..announce(1, 11) });

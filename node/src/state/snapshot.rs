@@ -532,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_before_the_head_or_after_a_greater_key_is_refused() {
+    fn a_snapshot_with_a_key_before_its_header_record_or_out_of_order_is_refused() {
         let content = state().take(1 << 20, |_| {});
         let mut key = Vec::new();
         SavedKey { generation: None, key: b"a", value: b"v", version: 1, modified: Index(1) }
@@ -586,7 +586,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_from_below_the_minimum_level_is_loaded_at_the_minimum_level() {
+    fn loading_a_backup_raises_an_obsolete_feature_level_to_the_supported_minimum() {
         let mut state = state();
         let mut content = Vec::new();
         state.level.level = 4;
@@ -599,7 +599,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_of_a_later_level_names_the_version_that_can_read_it() {
+    fn a_snapshot_that_is_too_new_is_refused_with_the_version_that_can_read_it() {
         let mut state = State::with_members();
         state.level = wire::ClusterLevel {
             level: wire::LEVEL_MAX + 1,

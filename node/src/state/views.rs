@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_skips_a_bounded_number_of_newer_keys_per_slice() {
+    fn one_read_of_a_frozen_view_skips_only_a_bounded_number_of_keys_written_later() {
         let mut keyspace = Keyspace::default();
         put(&mut keyspace, 1, b"a", b"old");
         put(&mut keyspace, 2, b"z", b"old");

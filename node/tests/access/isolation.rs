@@ -157,7 +157,7 @@ fn a_user_cannot_revoke_its_own_lease_with_a_key_or_lock_outside_its_roles() {
 }
 
 #[test]
-fn a_transaction_with_an_else_list_waits_for_the_cache_that_it_checks() {
+fn a_transaction_waits_for_its_clients_own_cache_if_its_else_branch_writes_a_cached_key() {
     let mut world = World::of_two_users();
     let cache = Op::Lock(LockOp::Cache { prefix: b"a", shared: true, ttl_ms: 60_000 });
     let condition = Condition::Locked(world.done(USER, cache).position);
@@ -170,7 +170,7 @@ fn a_transaction_with_an_else_list_waits_for_the_cache_that_it_checks() {
 }
 
 #[test]
-fn only_the_owner_of_a_cache_claim_may_write_under_it_or_release_it() {
+fn only_the_owner_of_a_cache_may_write_with_its_token_or_release_its_prefix() {
     let mut world = World::of_two_users();
     let token = world
         .done(OTHER, Op::Lock(LockOp::Cache { prefix: b"a", shared: true, ttl_ms: 60_000 }))
@@ -324,7 +324,7 @@ fn a_flood_of_changes_does_not_break_watches_of_other_keys() {
 }
 
 #[test]
-fn a_large_delete_drops_the_excess_scans_of_one_user() {
+fn a_large_delete_closes_all_but_eight_of_one_users_scans_of_those_keys() {
     let mut world = World::of_two_users();
     for number in 0..2_000 {
         world.done(USER, Op::put(format!("a{number}").as_bytes(), b""));
@@ -352,7 +352,7 @@ fn a_large_delete_drops_the_excess_scans_of_one_user() {
 }
 
 #[test]
-fn long_fields_and_requests_that_cause_much_work_are_rejected() {
+fn requests_with_overlong_keys_or_too_much_work_are_rejected() {
     let mut world = World::of_two_users();
     let long = vec![b'a'; LONG_VALUE_LEN];
     for request in [
@@ -539,7 +539,7 @@ fn a_lease_with_a_chosen_id_belongs_to_its_user_even_before_its_grant_is_applied
 }
 
 #[test]
-fn a_range_delete_waits_for_the_caches_within_it() {
+fn a_range_delete_waits_only_if_a_client_caches_keys_within_the_range() {
     let mut world = World::of_two_users();
     world.done(OTHER, Op::Lock(LockOp::Cache { prefix: b"am", shared: true, ttl_ms: 60_000 }));
     for (to, replies) in [(b"am", 1), (b"an", 0)] {

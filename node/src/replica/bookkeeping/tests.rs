@@ -87,7 +87,7 @@ fn segments_and_snapshots_advance_by_one_sync_per_turn_and_none_starves() {
 }
 
 #[test]
-fn a_single_write_updates_the_promised_file_once_and_its_copy_later() {
+fn after_a_single_write_the_synced_log_end_is_recorded_in_one_file_and_later_in_its_copy() {
     let mut leader = Leader::settled(1_000);
     leader.put(500);
     leader.idle(120_000);
@@ -100,7 +100,7 @@ fn a_single_write_updates_the_promised_file_once_and_its_copy_later() {
 }
 
 #[test]
-fn steady_writes_on_a_slow_disk_cause_one_extra_sync_in_twenty() {
+fn steady_writes_on_a_slow_disk_rarely_cause_a_background_sync() {
     let mut leader = Leader::settled(400_000);
     for _ in 0..10 {
         leader.put(1);

@@ -213,7 +213,7 @@ mod tests {
     /// A transfer can never finish if the sender has another file of the same name, for example
     /// from another version.
     #[test]
-    fn a_file_that_ends_before_the_received_bytes_is_refused() {
+    fn a_snapshot_transfer_fails_if_the_senders_file_is_shorter_than_what_was_received() {
         let mut receiver = receiving(3000);
         receiver.chunk(LAST, 1000, 1000, &[]);
         let chunk = receiver.chunk.take().expect("something to check");

@@ -247,7 +247,7 @@ mod tests {
 
     /// A node that is too old for a snapshot must stop, instead of fetching it again for ever.
     #[test]
-    fn a_snapshot_of_a_later_level_stops_the_node_and_names_the_version() {
+    fn a_received_snapshot_that_needs_a_newer_program_stops_the_node_and_names_the_version() {
         let error = with_later_snapshot(|_| {}).try_drive().expect_err("this program is too old");
         assert!(
             matches!(error, NodeError::TooOld(_))
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_that_waits_for_a_snapshot_logs_that_soon_and_then_seldom() {
+    fn a_follower_logs_its_wait_for_a_snapshot_after_one_second_and_then_every_ten() {
         let mut member = Member::new();
         let offer = Message::InstallSnapshot { term: LAST.term, last_included: LAST };
         let is_logged = |ms: &u64| {
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_is_repeated_at_once_when_the_sender_connects() {
+    fn a_snapshot_chunk_is_requested_again_at_once_when_its_sender_reconnects() {
         let mut member = Member::new();
         let offer = Message::InstallSnapshot { term: LAST.term, last_included: LAST };
         member.node.peer_message(NodeId(2), offer, &[]).expect("no entries");
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn the_level_in_a_damaged_chunk_does_not_stop_the_node() {
+    fn a_damaged_snapshot_that_seems_to_need_a_newer_program_does_not_stop_the_node() {
         let mut member = with_later_snapshot(|file| file[file.len() - 1] ^= 1);
         member.drive();
         assert_eq!(member.node.replica.snapshots.receiver.damaged, Some(LAST));

@@ -309,7 +309,7 @@ fn a_key_among_busy_neighbours_is_readable_back_to_its_own_last_dropped_change()
 }
 
 #[test]
-fn only_changes_past_the_age_limit_are_trimmed_and_over_many_entries() {
+fn trimming_drops_only_changes_past_the_age_limit_and_is_spread_over_many_entries() {
     let mut log = Log::with(Bounds { old_history_bytes: 1 << 20, ..Bounds::default() });
     let before = log.put("quiet", "1");
     log.put("quiet", "2");
@@ -361,7 +361,7 @@ fn earlier_deletes_do_not_count_towards_the_read_limit_of_a_transaction() {
 }
 
 #[test]
-fn a_transaction_that_overflows_the_history_gets_its_reads_but_a_forged_retry_does_not() {
+fn a_transaction_that_overflows_the_history_gets_read_results_but_an_altered_retry_gets_none() {
     let mut log = Log::new(10_000);
     log.fill("k", 100);
     let txn = |prefix| {
@@ -403,7 +403,7 @@ fn a_read_of_the_past_does_not_scan_every_later_delete_of_its_key() {
 }
 
 #[test]
-fn a_deep_prefix_tree_drops_many_changes_per_walk() {
+fn trimming_a_deep_prefix_tree_drops_many_changes_in_each_descent() {
     let mut tree = Branch::of_prefix(b"", None);
     for (len, byte) in (0..50).cartesian_product(1..=255) {
         let key = [vec![0; len], vec![byte]].concat();
@@ -417,7 +417,7 @@ fn a_deep_prefix_tree_drops_many_changes_per_walk() {
 }
 
 #[test]
-fn a_quiet_key_can_be_read_by_time_after_a_compaction_that_keeps_its_last_changes() {
+fn a_read_by_time_of_an_unchanged_key_resolves_to_the_position_of_the_last_compaction() {
     let mut log = Log::new(100_000);
     log.put("quiet", "1");
     let position = log.fill("k", 10);
@@ -443,7 +443,7 @@ fn revoking_a_lease_with_large_values_keeps_the_history_of_other_keys() {
 }
 
 #[test]
-fn absent_since_fails_for_a_key_that_was_created_and_deleted_meanwhile() {
+fn a_check_that_a_key_stayed_absent_fails_if_it_was_created_and_deleted_meanwhile() {
     let mut log = Log::new(1 << 20);
     let positions = [log.put("k", "v").prev(), log.write(Op::delete(b"k")).position];
     let outcomes = positions.map(|since| {
@@ -458,7 +458,7 @@ fn absent_since_fails_for_a_key_that_was_created_and_deleted_meanwhile() {
 }
 
 #[test]
-fn a_compacted_value_is_in_no_reply_and_no_snapshot_and_a_backup_never_has_old_values() {
+fn an_overwritten_value_is_in_no_backup_and_after_compaction_in_no_reply_or_snapshot() {
     let mut log = Log::new(1 << 20);
     let has_secret = |content: Vec<u8>| content.windows(6).any(|bytes| bytes == b"secret");
     log.fill("k", 300);
@@ -500,7 +500,7 @@ fn a_wall_time_resolves_to_the_last_change_up_to_it_or_is_reported_as_gone() {
 }
 
 #[test]
-fn wall_times_follow_a_clock_backwards_only_after_a_full_compaction() {
+fn timestamps_of_changes_never_decrease_unless_the_whole_history_is_compacted() {
     let mut log = Log::new(1 << 20);
     for wall_ms in [999_000, 0] {
         log.wall_ms = wall_ms;
@@ -514,7 +514,7 @@ fn wall_times_follow_a_clock_backwards_only_after_a_full_compaction() {
 }
 
 #[test]
-fn a_page_of_events_advances_to_a_position_only_once_it_has_all_its_changes() {
+fn a_watch_advances_past_a_log_entry_only_once_it_has_all_changes_of_that_entry() {
     let mut log = Log::new(64 << 20);
     let before = log.fill("k", 5);
     let deleted = log.write(OwnedOp::delete_prefix(b"k").borrow().unwrap()).position;
@@ -560,7 +560,7 @@ fn all_keys_of_a_lease_are_deleted_at_one_position_whose_events_span_several_pag
 }
 
 #[test]
-fn with_a_budget_of_0_watches_work_but_snapshots_and_digests_have_no_changes() {
+fn with_a_history_size_of_0_watches_work_but_snapshots_and_digests_omit_the_history() {
     let mut log = Log::new(1 << 20);
     let budget = |bytes| Op::History(HistoryOp::SetBudget { bytes });
     let since = log.write(budget(0)).position;
