@@ -24,8 +24,9 @@ use crate::users::Caller;
 /// The stream of requests or of responses of one gRPC call. An error is its last item.
 pub(crate) type Messages<T> = stream::BoxStream<'static, Result<T>>;
 
-/// Reads requests while earlier ones are served, as far as the stream's share of memory reaches.
-/// A Go client that cannot send on a watch stream does not read from it either.
+/// Reads a gRPC stream's requests into a queue while earlier ones are served, and pauses when the
+/// stream's memory quota is used up. A Go client that cannot send on a watch stream does not read
+/// from it either.
 fn read_ahead<Q: prost::Message + 'static>(
     caller: &Caller,
     mut requests: Messages<Q>,

@@ -20,19 +20,23 @@ use crate::limits::{CALL_BYTES, OVERSIZE_BYTES_MAX, SHORT_LEN_MAX};
 use crate::shares::{Account, Share};
 use crate::users::Peer;
 
-/// The state shared by all buffers of one kind: those of replies, or those of events.
+/// The state shared by the memory accounting of all responses of one kind: either replies or watch
+/// events.
 pub(crate) struct Buffers {
     wait_max: Duration,
     unread_max: Duration,
-    /// The single permit that lets a response exceed its quota.
+    /// A semaphore with one permit, whose holder is the only response that may exceed its memory
+    /// quota.
     oversize: Arc<Semaphore>,
-    /// The id of the connection whose complete response last kept the `oversize` permit.
+    /// The id of the connection that most recently had a finished response above its memory quota,
+    /// and thus held the `oversize` permit.
     oversize_peer: AtomicU64,
     /// The chunks that clients have not taken yet, the oldest first.
     unsent: Mutex<BTreeMap<u64, (Instant, Arc<Buffer>)>>,
     next_chunk: AtomicU64,
-    /// The least memory held by any connection that has waited for more since `close_unread` last
-    /// ran.
+    /// The smallest memory use, in bytes, among the connections that have had to wait for memory
+    /// since `close_unread` last ran. It is the yardstick for closing connections that hold much
+    /// more.
     smallest_waiter_bytes: AtomicUsize,
 }
 
@@ -43,7 +47,8 @@ pub(crate) struct Buffer {
     len: usize,
     share: Share,
     oversize: Option<OwnedSemaphorePermit>,
-    /// The number of bytes that the last `wait_for` asked for.
+    /// The bytes of memory that the last `wait_for` requested for this response. A retry requests
+    /// at least twice as many.
     reserved: usize,
 }
 
@@ -60,8 +65,9 @@ pub(crate) struct Unsent {
 }
 
 impl Buffers {
-    /// Creates the state for one kind of buffers. A response waits for memory for `wait_max`, and
-    /// may stay unread for `unread_max` meanwhile.
+    /// Creates the shared memory accounting for replies or for watch events. A response waits at
+    /// most `wait_max` for memory. While others wait, a client may leave a response unread for
+    /// `unread_max`.
     pub(crate) fn new(wait_max: Duration, unread_max: Duration) -> Arc<Buffers> {
         let oversize = Arc::new(Semaphore::new(1));
         let smallest_waiter_bytes = usize::MAX.into();
@@ -149,8 +155,8 @@ impl Buffer {
         Ok(())
     }
 
-    /// Attaches the buffer to its complete response. If it fits its share after all, another may
-    /// exceed the limit.
+    /// Attaches the buffer to its complete response. If the response fits its memory quota after
+    /// all, the permit to exceed the quota is released for another response.
     pub(crate) fn with<T>(mut self, response: T) -> Buffered<T> {
         if self.oversize.is_some() && self.share.grow_to(self.len).is_ok() {
             self.oversize = None;
@@ -161,7 +167,8 @@ impl Buffer {
         Buffered { value: response, buffer: Arc::new(self) }
     }
 
-    /// Notes that a chunk of its response waits for the client.
+    /// Registers a chunk of this buffer's response as not yet taken by the client, until the
+    /// returned guard is dropped.
     pub(crate) fn unsent(self: &Arc<Buffer>) -> Unsent {
         let id = self.all.next_chunk.fetch_add(1, Relaxed);
         self.all.unsent.lock().insert(id, (Instant::now(), self.clone()));

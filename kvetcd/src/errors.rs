@@ -7,7 +7,7 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Error {
-    /// The requested revision is compacted. Only the changes after this position are kept.
+    /// The requested revision is compacted. Only the changes after this log position are kept.
     Compacted(u64),
     FutureRevision,
     EmptyKey,

@@ -26,11 +26,12 @@ use crate::limits::{
 use crate::shares::Share;
 use crate::users::{Caller, User};
 
-/// The shortest wait of a feed's long poll at a node. A node that has fallen silent is left soon
-/// after the wait.
+/// The shortest time for which a node is asked to hold a long poll for watch events. If the node
+/// has not answered soon after that time, the gateway tries another.
 const WAIT_MS_MIN: u32 = 1_000;
-/// The longest wait of a feed's long poll. The wait is a millisecond per feed, so that many idle
-/// feeds send no more requests than a few.
+/// The longest time for which a node is asked to hold a long poll for watch events. The time grows
+/// by a millisecond for each shared watch (`Feed`), so that many idle ones send no more requests
+/// than a few.
 const WAIT_MS_MAX: u32 = 5_000;
 
 pub(crate) type Events = Buffered<Vec<KeyEvent>>;
@@ -48,14 +49,15 @@ pub(crate) struct Watcher {
     /// The id of the watcher within the stream that owns it.
     pub(crate) id: i64,
     feed: Arc<Feed>,
-    /// The position up to which the watcher has returned all events.
+    /// The log position up to which the watcher has returned all events.
     since: AtomicU64,
     caller: Caller,
     due: UnboundedSender<Weak<Watcher>>,
     _memory: Share,
 }
 
-/// The feeds of one user.
+/// One user's watches at the cluster, by topic. Each is shared by all of the user's watchers of
+/// that topic.
 pub(crate) type Feeds = Mutex<HashMap<Topic, Weak<Feed>>>;
 
 /// A watch at the cluster that all of a user's watchers of one topic share. It is owned by its
@@ -63,9 +65,9 @@ pub(crate) type Feeds = Mutex<HashMap<Topic, Weak<Feed>>>;
 pub(crate) struct Feed {
     topic: Topic,
     user: Arc<User>,
-    /// The last revision of the cluster that the feed has heard of.
+    /// The last revision of the cluster that this shared watch has seen in a reply.
     revision: AtomicU64,
-    /// The position and events of the feed, or `None` while its task is not running.
+    /// The log position and events of the feed, or `None` while its task is not running.
     state: Mutex<Option<Following>>,
     _memory: Share,
 }
@@ -112,8 +114,9 @@ impl Topic {
         EventsRead { from, to, since: Some(Index(since)), previous_values, ..Default::default() }
     }
 
-    /// Returns the present position, if there is no event after `since`. Fails if such events are
-    /// compacted, even if a feed still has them.
+    /// Returns the current log position if the watched keys have not changed after `since`. Fails
+    /// if the cluster has compacted that part of its history, even if the gateway still has the
+    /// events in memory.
     pub(crate) async fn quiet_until(&self, user: &User, since: u64) -> Result<Option<u64>> {
         let read = || user.clerk.events(EventsRead { keys_only: true, ..self.after(since) });
         match retry_without_leader(|| async { Ok(read().await?) }).await {
@@ -123,8 +126,9 @@ impl Topic {
         }
     }
 
-    /// Reads one page after `since`, or as many as its first revision needs. Returns the events,
-    /// which are complete only up to the position that comes with them.
+    /// Reads the watch events after the log position `since` from the cluster: one page, or as many
+    /// as are needed to complete the first revision. Returns the events, which are complete only up
+    /// to the position that comes with them.
     pub(crate) async fn read(
         &self,
         user: &User,
@@ -149,8 +153,8 @@ impl Watcher {
     /// Creates a watcher for the events after `since`, and queues it in `due`. Fails if the caller
     /// is out of memory quota.
     ///
-    /// Its feed runs at once, so that no compaction falls between the position `present` and the
-    /// first request.
+    /// The underlying watch at the cluster starts at once, so that no compaction falls between the
+    /// log position `present` and the first request.
     pub(crate) fn new(
         caller: &Caller,
         id: i64,
@@ -186,8 +190,8 @@ impl Watcher {
         let _ = self.due.send(Arc::downgrade(self)); // its owner may be ending
     }
 
-    /// Returns the next events of a watcher that was woken, if any. The watcher is then parked at
-    /// its feed, or queued again if it is still behind.
+    /// Returns the next events of a watcher that was woken, if any. The watcher then waits for new
+    /// events, or is queued again if it is still behind.
     pub(crate) async fn step(self: &Arc<Watcher>) -> Result<Events> {
         let events = match self.feed.position().await? {
             position if self.since() < position => self.read(u64::MAX).await?,
@@ -203,8 +207,8 @@ impl Watcher {
         Ok(events)
     }
 
-    /// Returns the watcher's next events up to the position `end`, in whole revisions. It does not
-    /// wait for new ones.
+    /// Returns the watcher's next events up to the log position `end`, in whole revisions. It does
+    /// not wait for new ones.
     pub(crate) async fn read(&self, end: u64) -> Result<Events> {
         let mut buffer = self.caller.event_buffer();
         loop {
@@ -241,7 +245,8 @@ impl Drop for Watcher {
 }
 
 impl Feed {
-    /// Returns the caller's feed for a topic, and creates it if there is none.
+    /// Returns the watch at the cluster that the caller's watchers of `topic` share, and creates it
+    /// if there is none.
     fn find(caller: &Caller, topic: Topic) -> Result<Arc<Feed>> {
         let mut feeds = caller.feeds.lock();
         if let Some(feed) = feeds.get(&topic).and_then(Weak::upgrade) {
@@ -262,8 +267,8 @@ impl Feed {
         Ok(feed)
     }
 
-    /// Returns the position of the feed. A feed that an error has stopped is restarted at the
-    /// present.
+    /// Returns the log position up to which this shared watch has received events. If an error has
+    /// stopped it, it is restarted at the cluster's current position.
     async fn position(self: &Arc<Feed>) -> Result<u64> {
         if let Some(feed) = &*self.state.lock() {
             return Ok(feed.position);
@@ -272,7 +277,8 @@ impl Feed {
         Ok(self.start(retry_without_leader(|| self.user.probe(&keys)).await?.position.0))
     }
 
-    /// Starts the feed's task at `position` unless it is running. Returns the position of the feed.
+    /// Starts the feed's task at `position` unless it is running. Returns the log position of the
+    /// feed.
     fn start(self: &Arc<Feed>, position: u64) -> u64 {
         let begin = || {
             tokio::spawn(self.clone().follow(position));
@@ -281,8 +287,9 @@ impl Feed {
         self.state.lock().get_or_insert_with(begin).position
     }
 
-    /// Polls the cluster for events for as long as the feed has watchers. After an error each
-    /// watcher finds out whether that concerns its own position.
+    /// Polls the cluster for events for as long as the feed has watchers. On any error but a
+    /// missing leader it stops and wakes the watchers, so that each can find out whether the error
+    /// affects it too.
     async fn follow(self: Arc<Feed>, mut since: u64) {
         let mut is_behind = false;
         while Arc::strong_count(&self) > 1 {
@@ -308,7 +315,7 @@ impl Feed {
         }
     }
 
-    /// Adds a page of events to the feed, wakes the watchers if needed, and returns the new
+    /// Adds a page of events to the feed, wakes the watchers if needed, and returns the new log
     /// position.
     fn push(self: &Arc<Feed>, page: EventsPage) -> u64 {
         self.revision.fetch_max(page.revision.0, Relaxed);
@@ -345,7 +352,7 @@ impl Feed {
         feed.position
     }
 
-    /// Copies the next events after `since` from the feed, with the position that they reach.
+    /// Copies the next events after `since` from the feed, with the log position that they reach.
     /// Returns `None` if the feed does not have them.
     fn copy_after(&self, since: u64, buffer: &mut Buffer) -> Option<Result<EventsUpTo>> {
         let state = self.state.lock();
@@ -370,7 +377,7 @@ impl Feed {
         Some(Ok(EventsUpTo { events, position }))
     }
 
-    /// Returns whether the feed has the events after this position, or is waiting for them.
+    /// Returns whether the feed has the events after this log position, or is waiting for them.
     fn will_cover(&self, since: u64) -> bool {
         let start = |feed: &Following| feed.batches.front().map_or(feed.position, |one| one.since);
         self.state.lock().as_ref().is_some_and(|feed| start(feed) <= since)

@@ -27,8 +27,8 @@ use crate::options::Options;
 
 /// How often the nodes are asked for their status.
 const POLL: Duration = Duration::from_secs(1);
-/// How long only nodes of another cluster may answer before the gateway takes its own cluster for
-/// replaced.
+/// The time after which the gateway concludes that its cluster was replaced, if all nodes that
+/// answered meanwhile belong to a different cluster.
 const GONE_AFTER: Duration = Duration::from_secs(10);
 /// The pause before a retry, which keeps an immediate failure from causing a busy loop.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -140,7 +140,8 @@ impl Gateway {
             .map_err(|error| Error::Other(tonic::Code::Unavailable, format!("kvetcd: {error:#}")))
     }
 
-    /// Returns whether the cluster answers.
+    /// Returns whether the cluster is believed to have a leader, judging by whether it answers the
+    /// gateway.
     pub(crate) fn has_leader(&self) -> bool {
         self.node.borrow().is_some() && !*self.is_cut_off.borrow()
     }
@@ -269,8 +270,8 @@ fn start_clerk(
     Ok(clerk)
 }
 
-/// Returns whether a request has met another cluster, and no node of its own, not even one that
-/// hangs.
+/// Returns whether a failed request reached a node of a different cluster and none of the gateway's
+/// own cluster. A node that hangs counts as one of its own.
 fn reached_only_other_clusters(error: &ClerkError) -> bool {
     let ClerkError::Refused { endpoints, .. } = error else { return false };
     endpoints.iter().any(|tried| tried.reason.is_other_cluster())

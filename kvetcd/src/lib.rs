@@ -58,7 +58,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Writes a log line to stderr. Clients cannot cause lines, so there is no rate limit.
+/// Writes a log line to stderr. Client requests cannot trigger log lines, so there is no rate
+/// limit.
 fn log(line: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "kvetcd: {line}");
 }

@@ -2,21 +2,23 @@
 
 use std::time::Duration;
 
-/// The highest `--max-request-bytes`. The nodes take no longer transaction.
+/// The highest allowed value of `--max-request-bytes`. The nodes refuse transactions that are
+/// longer than this.
 pub(crate) const REQUEST_LEN_MAX: usize = wire::limits::VALUE_LEN_MAX + wire::limits::KEY_LEN_MAX;
 /// Longest request as it arrives, in bytes. JSON needs a third more for its values.
 pub(crate) const MESSAGE_LEN_MAX: usize = 2 * REQUEST_LEN_MAX;
-/// Longest request that needs no credentials, in bytes. None has more than a name and a token.
+/// Longest request that needs no credentials, in bytes. Such a request contains at most a user name
+/// and a token.
 pub(crate) const OPEN_MESSAGE_LEN_MAX: usize = 4 << 10;
 /// The limit of values in a JSON request. Each takes up to 700 bytes when parsed. It is enough for
 /// the largest transaction with all its fields.
 pub(crate) const JSON_VALUES_MAX: usize = 16 * wire::limits::TXN_ITEMS_MAX;
 
-/// The limit of client connections, which also take no more than three quarters of the file
-/// descriptors. One address gets half.
+/// The maximum number of client connections. They are also limited to three quarters of the file
+/// descriptors, and a single IP address may use only half of the limit.
 pub(crate) const CONNECTIONS_MAX: usize = 32_768;
-/// The limit of connections that have made no call as a user. They are closed after
-/// `--client-timeout`.
+/// The maximum number of connections that have not yet made an authenticated call. They are closed
+/// after `--client-timeout`.
 pub(crate) const NEW_CONNECTIONS_MAX: usize = 4_096;
 /// The limit of connections that wait to be accepted. It equals Linux's default `somaxconn`.
 pub(crate) const LISTEN_BACKLOG: u32 = 4_096;
@@ -32,7 +34,7 @@ pub(crate) const STREAM_WINDOW_LEN: u32 = 65_535;
 /// with up to 256 bytes, and closes the connection when these reach half of this window. This size
 /// suffices for two streams whose windows are full of cancels or renewals, of about 10 bytes each.
 pub(crate) const CONNECTION_WINDOW_LEN: u32 = 2 * 2 * (STREAM_WINDOW_LEN / 10) * 256;
-/// Longest head of a request, in bytes.
+/// The maximum length of a request's HTTP headers, in bytes.
 pub(crate) const HEAD_LEN_MAX: u32 = 32 << 10;
 /// The time after which an HTTP/1 connection without a request is closed.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(600);
@@ -53,25 +55,29 @@ pub(crate) const OVERSIZE_BYTES_MAX: usize = 3 << 30;
 /// How long a client may leave events unread while others wait for memory. It is short, because a
 /// client resumes its watches without loss.
 pub(crate) const UNREAD_EVENTS_MAX: Duration = Duration::from_secs(1);
-/// The memory charged for each feed, in addition to its keys. So by default a token has fewer feeds
-/// than a node has places for watches.
+/// The memory charged for each watch that the gateway keeps at the cluster (a `Feed`), in addition
+/// to its keys. With the default quota, one access token can thus open fewer watches than a node
+/// allows.
 pub(crate) const FEED_BYTES: usize = 8 << 10;
 /// The memory charged for each watcher.
 pub(crate) const WATCHER_BYTES: usize = 1 << 10;
-/// Memory for all calls that need no credentials, in bytes. It is divided by address.
+/// Memory for all calls that need no credentials, in bytes. Each client IP address gets a share of
+/// it.
 pub(crate) const OPEN_BYTES_MAX: usize = 32 << 20;
-/// The limit of recent events that a feed keeps, in bytes. Watchers further behind read from the
-/// cluster.
+/// The maximum bytes of recent events that the gateway keeps in memory for each shared watch
+/// (`Feed`). Watchers further behind read from the cluster.
 pub(crate) const FEED_EVENTS_BYTES_MAX: usize = 1 << 20;
-/// The total size of the replies that all feeds together wait for, in bytes. They arrive whether
-/// clients read or not.
+/// The limit in bytes on the total size of the replies to all of the gateway's pending polls for
+/// watch events. They arrive whether clients read or not.
 pub(crate) const FEED_PAGES_BYTES_MAX: u32 = 128 << 20;
-/// The limit of paged lists per token whose number of remaining keys is remembered.
+/// The maximum number of cached key counts per access token. They save a paginated range read from
+/// counting all remaining keys again for each page.
 pub(crate) const COUNTS_MAX: usize = 64;
 /// The limit of snapshots that are sent at the same time. A node serves no more.
 pub(crate) const SNAPSHOTS_MAX: usize = 3;
 
-/// The limit of tokens in use at the same time. Each needs connections to the nodes.
+/// The maximum number of distinct access tokens that clients may use at the same time. Each needs
+/// connections to the nodes.
 pub(crate) const TOKENS_MAX: usize = 256;
 /// The limit of concurrent token checks for a connection whose last token was wrong.
 pub(crate) const GUESSES_MAX: usize = 4;

@@ -111,7 +111,7 @@ messages! {
         value: Vec<u8> = (bytes, tag = 5),
         lease: i64 = (int64, tag = 6),
     }
-    /// The response of every call that returns nothing else.
+    /// The response of every gRPC call that returns only a header.
     HeaderResponse {
         header: Option<ResponseHeader> = (message, tag = 1),
     }
@@ -241,7 +241,8 @@ messages! {
         ttl as "TTL": i64 = (int64, tag = 1),
         id as "ID": i64 = (int64, tag = 2),
     }
-    /// The request to revoke or renew a lease, and an item of the list.
+    /// A lease id. It serves as the request to revoke or renew a lease, and as an item in the list
+    /// of leases.
     Lease {
         id as "ID": i64 = (int64, tag = 1),
     }
@@ -249,7 +250,7 @@ messages! {
         id as "ID": i64 = (int64, tag = 1),
         keys: bool = (bool, tag = 2),
     }
-    /// The response to a grant or a renewal.
+    /// The response to a request that grants or renews a lease.
     LeaseResponse {
         header: Option<ResponseHeader> = (message, tag = 1),
         id as "ID": i64 = (int64, tag = 2),

@@ -43,7 +43,7 @@ struct Server {
     http: auto::Builder<TokioExecutor>,
     connections: Arc<Account>,
     new_connections: Arc<Account>,
-    /// The memory account of calls that need no credentials.
+    /// The memory quota shared by all calls that need no credentials.
     open_memory: Arc<Account>,
 }
 
@@ -55,7 +55,8 @@ struct Connection {
     gzip_lock: Arc<tokio::sync::Mutex<()>>,
     /// Whether the last token that was checked on this connection was wrong.
     is_suspect: AtomicBool,
-    /// The connection's share of `new_connections`, held until its first call as a user.
+    /// The slot that counts this connection against the limit of unauthenticated connections. It is
+    /// released at the first authenticated call.
     new_connection_slot: Mutex<Option<Share>>,
 }
 

@@ -25,7 +25,8 @@ enum Limit {
     PartOf { parent: Arc<Account>, name: u64 },
 }
 
-/// An amount that is charged to an account. Dropping it gives it back.
+/// An amount of a resource, such as memory, that is charged to a quota (`Account`). Dropping it
+/// gives it back.
 pub(crate) struct Share {
     pub(crate) account: Arc<Account>,
     amount: usize,
@@ -40,7 +41,7 @@ impl Account {
         Arc::new(Account { limit, held: 0.into(), children: Mutex::default() })
     }
 
-    /// Returns the child account with this name, which exists for as long as it is in use.
+    /// Returns the sub-quota with this name, which exists for as long as it is in use.
     pub(crate) fn child(self: &Arc<Account>, name: impl Hash) -> Arc<Account> {
         let mut children = self.children.lock();
         let name = children.hasher().hash_one(name);
@@ -55,7 +56,7 @@ impl Account {
         self.held.load(Relaxed)
     }
 
-    /// Returns how much more the account may take.
+    /// Returns how much more of the resource may be charged to this quota.
     pub(crate) fn available(&self) -> usize {
         match &self.limit {
             Limit::Total(total) => total.saturating_sub(self.held()),
@@ -68,7 +69,8 @@ impl Account {
         (amount <= self.available()).then(|| self.charge(amount)).ok_or(Error::TooManyRequests)
     }
 
-    /// Takes an amount even beyond the limit.
+    /// Charges `amount` to this quota, even if that exceeds its limit. Dropping the result releases
+    /// it.
     pub(crate) fn charge(self: &Arc<Account>, amount: usize) -> Share {
         for account in self.with_ancestors() {
             account.held.fetch_add(amount, Relaxed);

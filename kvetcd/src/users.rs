@@ -24,7 +24,7 @@ use crate::limits::{TOKEN_RECHECK, TOKENS_MAX};
 use crate::messages::{AuthenticateRequest, AuthenticateResponse};
 use crate::shares::Account;
 
-/// The other side of a connection.
+/// The client at the other end of a connection to the gateway.
 pub(crate) struct Peer {
     /// The number of the connection.
     pub(crate) id: u64,
@@ -38,7 +38,8 @@ pub(crate) struct Peer {
     pub(crate) name: Option<String>,
 }
 
-/// A user on one connection. Connections divide the memory of their user.
+/// The sender of a call: a user, and the connection that it uses. All connections of a user share
+/// that user's memory quota.
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) user: Arc<User>,
@@ -57,8 +58,8 @@ pub(crate) struct User {
     is_revoked: watch::Sender<bool>,
 }
 
-/// The memory accounts of a user. Each purpose has its own account, so that unread events, for
-/// example, keep out no write.
+/// The memory quotas of a user. Each purpose has its own, so that unread watch events, for example,
+/// cannot block writes.
 pub(crate) struct Memory {
     pub(crate) calls: Arc<Account>,
     pub(crate) watchers: Arc<Account>,
@@ -252,7 +253,7 @@ impl User {
         Ok(self.clerk.execute(requests::txn(txn)).await?)
     }
 
-    /// Makes a write that is no transaction, and returns its position.
+    /// Makes a write that is no transaction, and returns its log position.
     pub(crate) async fn apply(&self, op: Op<'_>) -> Result<u64> {
         let done = self.clerk.execute(op.into()).await?;
         Ok(clerk::internal::effective(done)?.position.0)
@@ -263,8 +264,8 @@ impl User {
         Ok(self.clerk.execute(request).await?)
     }
 
-    /// Reads a page without records to learn the present revision and position. Fails unless the
-    /// user may read the keys.
+    /// Reads a page without records to learn the present revision and log position. Fails unless
+    /// the user may read the keys.
     pub(crate) async fn probe(&self, keys: &RangeRead) -> Result<RangePage> {
         let read = RangeRead { limit: Some(0), ..keys.clone() };
         Ok(self.page(requests::range(read, false)).await?.page)

@@ -12,7 +12,8 @@ use crate::tiers::{append, mixed, register, torn, versions};
 use crate::verdict::{Anomaly, GaveUp, Verdict, Violation};
 use crate::{Judged, Limits, Refused};
 
-/// The lowest value to which the step limit falls after searches on other keys have exceeded it.
+/// The lower bound of the step limit for one key's search. The limit is reduced each time that the
+/// search on a key exceeds it.
 const REDUCED_STEPS_MIN: u64 = 10_000;
 
 /// Decides whether `recording` is linearizable. The verdict is [`Verdict::Unknown`] if a search
@@ -91,7 +92,7 @@ pub fn check(recording: &Recording, limits: &Limits) -> Verdict {
     }
 }
 
-/// Adjusts a violation for the case that the results are linearizable, and only the reported
+/// Adjusts a violation for the case that the results are linearizable, and only the reported log
 /// positions are wrong.
 fn blame_positions(mut violation: Box<Violation>, by_time: bool) -> Box<Violation> {
     // A cas or a delete that contradicts the order of the log keeps its own anomaly.
@@ -120,7 +121,8 @@ fn refused<'r>(prepared: &Prepared<'r>) -> Vec<Vec<Refused<'r>>> {
     refused
 }
 
-/// Checks the events of one key with the first tier that can decide, and otherwise searches.
+/// Checks whether the events of one key are linearizable. It tries the fast checks for special
+/// workloads first, and searches for a valid order only if none of them can decide.
 fn check_key(
     prepared: &Prepared<'_>,
     key: Key,

@@ -293,8 +293,8 @@ fn bytes(field: &'static str, text: Text<'_>, b64: Text<'_>) -> Result<Option<Ve
     }
 }
 
-/// Encodes bytes for JSON. Returns text in first place if they are UTF-8, and otherwise base 64 in
-/// second place.
+/// Encodes bytes for a pair of JSON fields: `(Some(text), None)` if they are UTF-8, and otherwise
+/// `(None, Some(base64))`.
 fn notation(bytes: &[u8]) -> (Text<'_>, Text<'static>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Some(Cow::Borrowed(text)), None),

@@ -57,10 +57,12 @@ pub use verdict::{Anomaly, GaveUp, OPS_MAX, Verdict, Violation};
 /// A write that had no effect, and the index of its operation.
 type Refused<'r> = (usize, &'r Call);
 
-/// The result of one tier's check of a single key.
+/// The result of a fast linearizability check of a single key. Each such check (a tier) handles
+/// only certain kinds of operations.
 enum Judged {
     Fits,
     Broken(Box<Violation>),
-    /// This tier cannot decide the key, so the next one must try.
+    /// This check can neither prove nor refute that the key is linearizable, so the next one must
+    /// try.
     Undecided,
 }

@@ -198,8 +198,8 @@ impl<'r> Prepared<'r> {
 
     /// Returns all events on a key, in order of the calls; a scan is a read of each key in its
     /// range. Computed for one key at a time, because all keys times all scans may not fit into
-    /// memory. Two kinds of checks are left out: those that did not hold, and those of transactions
-    /// without an answer.
+    /// memory. Two kinds of transaction conditions are left out: those that did not hold, and those
+    /// of transactions without an answer.
     pub(crate) fn of_key(&self, key: Key, own: &[usize]) -> Vec<Event<'r>> {
         let scans = self.scans.iter().copied().filter(|index| match &self.events[*index].action {
             Action::Scan { from, to, .. } => (*from..*to).contains(&key),

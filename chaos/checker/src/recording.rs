@@ -128,8 +128,8 @@ pub enum Answer {
     Flag(bool),
     /// The keys and values that a scan or a multi-key get found. Those of a scan are in byte order.
     List(Vec<(Vec<u8>, Vec<u8>)>),
-    /// The index of the first check of a transaction that did not hold, so that nothing was
-    /// written.
+    /// The transaction wrote nothing because a condition was false. This is the index of the first
+    /// such condition.
     CheckFailed(usize),
 }
 
@@ -203,7 +203,7 @@ impl Op {
         self
     }
 
-    /// Sets the position at which the call took effect.
+    /// Sets the log position at which the call took effect.
     #[must_use]
     pub fn at(mut self, position: u64) -> Op {
         self.position = Some(position);
@@ -327,7 +327,7 @@ impl Recording {
         &self.ops
     }
 
-    /// Removes all positions and versions.
+    /// Removes all log positions and versions.
     #[must_use]
     pub fn without_positions(mut self) -> Recording {
         for op in &mut self.ops {

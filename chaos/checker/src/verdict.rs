@@ -68,7 +68,7 @@ pub enum Anomaly {
     /// A cas swapped although the key had another value, or did not although the key had the
     /// expected one.
     WrongCas {
-        /// Whether the compare-and-swap reported that it swapped.
+        /// Whether the compare-and-swap told its client that it had written the new value.
         swapped: bool,
     },
     /// A read of several keys shows a part of a transaction.

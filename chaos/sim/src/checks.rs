@@ -42,9 +42,9 @@ pub(crate) struct Checker {
     members: Membership,
     /// The log index of `members`.
     members_index: Index,
-    /// The highest position in any reply to a client.
+    /// The highest log position in any reply to a client.
     acknowledged: Index,
-    /// Pending reads, each with the highest acknowledged position at the time of the request.
+    /// Pending reads, each with the highest acknowledged log position at the time of the request.
     reads: BTreeMap<(NodeId, ClientId, u64), Index>,
     pub(crate) leader_changes: u64,
     pub(crate) reached: Reached,
@@ -67,8 +67,8 @@ impl Checker {
         seen.is_some_and(|seen| seen.facts == node.raft().facts())
     }
 
-    /// Checks a node after a call of `drive`. Returns whether conflicting entries were removed from
-    /// its log.
+    /// Checks the Raft invariants on a node that has just handled its inputs (a call of `drive`).
+    /// Returns whether conflicting entries were removed from its log.
     pub(crate) fn check_node(&mut self, node: &mut Process, disk: &WatchedDisk) -> bool {
         node.take_coverage(&mut self.paths);
         disk.take_coverage(&mut self.paths);
@@ -165,8 +165,8 @@ impl Checker {
         must!(is_same, rule, "{id} has digest {digest:x} at {at}, others {known:x} in {term}");
     }
 
-    /// Forgets the in-memory state and the pending reads of a restarted node. Its promises still
-    /// hold.
+    /// Forgets the in-memory state and the pending reads of a restarted node. The votes that it has
+    /// sent still count.
     pub(crate) fn restarted(&mut self, id: NodeId) {
         if let Some(seen) = self.seen.get_mut(place(id)) {
             *seen = None;

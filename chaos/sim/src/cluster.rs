@@ -47,7 +47,8 @@ use crate::report::failure::{self, Violation};
 use crate::world::World;
 use crate::world::event::{Death, Event};
 
-/// The client id of requests by a script, which has no connection.
+/// The client id of the requests that a scripted test passes directly to a node, without a
+/// connection.
 pub(crate) const SCRIPT_CLIENT: ClientId = ClientId(u64::MAX >> 1);
 
 /// The log sizes above which a node takes a snapshot. `None` means no limit.
@@ -82,7 +83,8 @@ pub struct Cluster {
     side: Vec<usize>,
     /// Links that are cut in one direction.
     one_way: BTreeSet<(usize, usize)>,
-    /// The node that `propose_anywhere` tried first the last time.
+    /// The node at which the previous call of `propose_anywhere` began to look for a leader. The
+    /// next call begins one node further.
     asked_first: usize,
     /// The number of requests that the script has sent without a clerk.
     request_count: u64,
@@ -168,7 +170,8 @@ impl Cluster {
         Cluster::of_plan(plan, Some(conditions))
     }
 
-    /// Returns a plan without faults or clients, whose nodes never start by themselves.
+    /// Returns the simulation settings for a scripted test: no faults, no random clients, and nodes
+    /// that start only when the test says so.
     fn scripted_plan(seed: u64, node_count: usize) -> Plan {
         let mut plan = Plan::calm(seed, node_count);
         plan.starts_us.fill(process::NEVER_US);
@@ -259,13 +262,13 @@ impl Cluster {
 
     // The network.
 
-    /// Sets delays and losses from now on.
+    /// Sets the delays and loss rates of network messages from now on.
     pub fn set_conditions(&mut self, conditions: Conditions) {
         self.world.conditions = Some(conditions);
     }
 
-    /// Sets the round-trip time between this node and all others. Its messages, unlike its pings,
-    /// have the delays of the conditions on top of that.
+    /// Sets the round-trip time between this node and all others. The delays of the network's
+    /// `Conditions` are added to that for messages, but not for pings.
     pub fn set_round_trip_ms(&mut self, node: usize, ms: u64) {
         let quality = LinkQuality { base_us: 500 * ms, ..LinkQuality::GOOD };
         for peer in 0..self.size() {
@@ -282,7 +285,7 @@ impl Cluster {
         }
     }
 
-    /// Lets all further lookups of this node's name hang.
+    /// Makes all further DNS lookups of this node's host name hang.
     pub fn lose_name(&mut self, node: usize) {
         self.world.hosts[node].is_nameless = true;
     }
@@ -315,7 +318,7 @@ impl Cluster {
         self.cut();
     }
 
-    /// Ends all cuts.
+    /// Restores all network links that were cut.
     pub fn heal(&mut self) {
         self.connected.fill(true);
         self.side.fill(0);
@@ -493,8 +496,8 @@ impl Cluster {
 
     // The labs' helpers.
 
-    /// Waits for a leader among the connected nodes, and returns the one with the highest term.
-    /// This is the labs' ONE-LEADER.
+    /// Waits for a leader among the connected nodes, and returns the one with the highest term. The
+    /// Raft course labs have this as ONE-LEADER.
     ///
     /// # Panics
     ///
@@ -517,7 +520,7 @@ impl Cluster {
         panic!("no leader within ten rounds of half a second:\n{}", end::describe(&self.world));
     }
 
-    /// Asserts that no connected node is a leader. This is the labs' NO-LEADER.
+    /// Asserts that no connected node is a leader. The Raft course labs have this as NO-LEADER.
     ///
     /// # Panics
     ///
@@ -592,7 +595,8 @@ impl Cluster {
             .count()
     }
 
-    /// Waits until `nodes` nodes have applied `ordinal` commands. This is the labs' WAIT.
+    /// Waits until `nodes` nodes have applied `ordinal` commands. The Raft course labs have this as
+    /// WAIT.
     ///
     /// # Panics
     ///

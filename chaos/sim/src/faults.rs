@@ -139,17 +139,19 @@ pub enum Fault {
     /// majority.
     LoseMachine { node: usize, down_us: u64 },
     /// An operator removes a member, and adds a new one in its place. The removed node runs on for
-    /// `away_us`. Skipped like the loss of a machine.
+    /// `away_us`. Skipped during another membership change, or if the remaining disks would be no
+    /// majority.
     RemoveMember { node: usize, away_us: u64 },
     /// Node n1 loses its disk, and is initialised by mistake as a new single-node cluster with the
-    /// same cluster id. After `for_us` the operator replaces it. Skipped like the loss of a
-    /// machine.
+    /// same cluster id. After `for_us` the operator replaces it. Skipped under the same conditions
+    /// as `LoseMachine`.
     FoundAgain { for_us: u64 },
     /// The first machines of `order`, a majority, are lost for good. After `down_us` the operator
     /// makes a new cluster of the best disk that is left. With `come_back`, the lost machines then
-    /// return with their disks. Skipped like the loss of one machine.
+    /// return with their disks. Skipped under the same conditions as `LoseMachine`.
     LoseMajority { order: Vec<usize>, down_us: u64, come_back: bool },
-    /// An operator installs a server version that supports levels up to `level`, node by node.
+    /// An operator installs a server version that supports feature levels up to `level`, node by
+    /// node.
     Install {
         /// The indexes of the nodes, in the order of installation.
         order: Vec<usize>,
@@ -157,7 +159,8 @@ pub enum Fault {
         every_us: u64,
         down_us: u64,
     },
-    /// An operator pins the level of the cluster, or releases it.
+    /// An operator pins the cluster's feature level, so that it does not rise above `level`, or
+    /// with `None` removes the pin.
     PinLevel { level: Option<u16> },
     /// Machines are shut down, and come back on other addresses: on new ones, or on those of each
     /// other.

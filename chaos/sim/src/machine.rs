@@ -33,12 +33,12 @@ pub(crate) struct Host {
     /// The random number generator for the disk's sync times and crashes.
     pub(crate) disk_rng: Rng,
     /// The random number generator for the processes: it seeds their timeouts, and decides which
-    /// inputs share a turn.
+    /// inputs are handled in the same iteration of the event loop.
     pub(crate) rng: Rng,
     /// The number of process starts on this machine so far.
     pub(crate) incarnation: u64,
     pub(crate) process: Option<Process>,
-    /// The highest level that the installed program supports.
+    /// The highest feature level that the installed program supports.
     pub(crate) program: u16,
     pub(crate) address: Address,
     /// The process's state of name lookups for its peers.
@@ -54,7 +54,8 @@ pub(crate) struct Host {
     pub(crate) paused_until_us: u64,
     /// The events that arrived while the process was paused.
     pub(crate) inbox: Vec<Event>,
-    /// Whether the process has read the events of peers, and reads those of clients after its sync.
+    /// Whether the process handles the waiting events of clients next, because it last handled
+    /// those of peers. The two alternate, even across a sync.
     pub(crate) clients_are_next: bool,
     /// Whether a tick was due while the process was paused.
     pub(crate) tick_postponed: bool,
@@ -64,7 +65,8 @@ pub(crate) struct Host {
     pub(crate) late: LateTicks,
     /// The time until which the node refuses new connections from peers.
     pub(crate) refuses_until_us: u64,
-    /// How the process ends when its disk stops, and the downtime after that.
+    /// The kill or power cut that takes effect when the disk reaches the operation chosen by a
+    /// fault, with the downtime after it.
     pub(crate) planned_death: Option<PlannedDeath>,
     /// The downtime after a disk error.
     pub(crate) error_down_us: u64,
@@ -96,9 +98,11 @@ pub(crate) struct Host {
     pub(crate) first_incarnation_on_disk: u64,
     /// Whether a member of the formed cluster has refused this node's greeting.
     pub(crate) refused: bool,
-    /// The number of inputs since the last call of `drive`.
+    /// The number of messages and other inputs that the node has received since its event loop last
+    /// ran.
     pub(crate) inputs: u64,
-    /// The disk as it was at the last start; see `Plan::sabotage`.
+    /// A copy of the disk from the node's last start, to which `Plan::sabotage` rolls it back in
+    /// order to lose synced data on purpose.
     pub(crate) backup: Option<FakeDisk>,
     /// The newest snapshot of this node that was counted in the report.
     pub(crate) newest_snapshot: Option<EntryId>,

@@ -68,7 +68,8 @@ pub(crate) struct Connection {
     pub(crate) up: Option<u64>,
     /// The dialling node's unanswered ping, if any.
     pub(crate) ping: Option<Ping>,
-    /// The earliest time at which the peer sends another receipt for a part of a frame.
+    /// The earliest time at which the receiver next acknowledges that part of a long frame has
+    /// arrived.
     pub(crate) next_receipt_us: u64,
     /// The sequence number of the current connection or attempt, which rises with each close.
     pub(crate) number: u64,
@@ -140,7 +141,8 @@ pub(crate) enum Posted {
     QueueFull,
 }
 
-/// The maximum number of old messages that are kept for replays, per directed link.
+/// The maximum number of old messages that are kept so that a fault can deliver them again, per
+/// directed link.
 const OLD_MAX: usize = 48;
 /// The number of connections from one node to another: one for each [`Purpose`].
 const CONNECTIONS_PER_LINK: usize = 3;
@@ -164,11 +166,12 @@ pub(crate) struct Network {
     keeps_old: bool,
     rngs: Vec<Rng>,
     /// For each node, whether its faults are over. Links between two such nodes are good, whatever
-    /// the plan says.
+    /// delays and losses were drawn for the run.
     pub(crate) is_calm: Vec<bool>,
 }
 
-/// The quality that a link has instead of the planned one.
+/// The delays, losses and bandwidth that a link has for a while, instead of those drawn for the
+/// whole run.
 #[derive(Clone, Copy)]
 struct TemporaryQuality {
     /// The index of the planned fault that has set the quality, and will end it.
@@ -313,8 +316,8 @@ impl Network {
         self.is_calm[a] && self.is_calm[b]
     }
 
-    /// Stops the connections between nodes without faults from holding pings and later messages
-    /// back beyond `at_us`.
+    /// Clears the backlog on the connections between nodes whose faults are over: pending pings
+    /// arrive by `at_us`, and earlier traffic delays no new message beyond that time.
     pub(crate) fn hasten(&mut self, at_us: u64) {
         for link in 0..self.cuts.len() {
             if !self.is_calm_between(link / self.node_count, link % self.node_count) {
@@ -472,7 +475,8 @@ impl Network {
 
     // Old messages.
 
-    /// Keeps some messages for later replays.
+    /// Keeps a copy of about one message in six, so that a `Fault::Replay` can deliver it again
+    /// later.
     pub(crate) fn keep(&mut self, packet: &Packet) {
         if !self.keeps_old {
             return;

@@ -116,7 +116,8 @@ pub struct DiskPlan {
     pub speed: DiskSpeed,
 }
 
-/// The state of a node outside the majority while the majority must serve.
+/// The way in which a node stays impaired during the phase in which faults have ended only for a
+/// majority of other nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, VariantArray)]
 pub enum MinorityState {
     Down,
@@ -150,7 +151,7 @@ impl fmt::Display for MinorityState {
 const START_SPREAD_US: u64 = 20_000;
 
 impl Plan {
-    /// Draws the plan of a seed.
+    /// Derives all settings and faults of a run from `seed`.
     ///
     /// # Panics
     ///
@@ -359,8 +360,8 @@ impl Plan {
         };
     }
 
-    /// Draws limits of age and memory for the key history. One run in four gets a budget that is
-    /// large enough to keep the history of a rarely written prefix.
+    /// Draws limits of age and memory for the key history. One run in four gets a size limit that
+    /// is large enough to keep the history of a rarely written prefix.
     fn scale_history(&mut self, rng: &mut Rng) {
         let bounds = &mut self.workload.bounds;
         if rng.u32(..4) == 0 {
@@ -435,7 +436,7 @@ impl Plan {
         plan
     }
 
-    /// Draws a plan without faults.
+    /// Derives the settings of a run without faults from `seed`.
     pub fn calm(seed: u64, node_count: usize) -> Plan {
         Plan::draw(seed, node_count, Profile::Calm)
     }

@@ -45,9 +45,11 @@ pub struct Report {
     /// The number of watches and reads of the past that failed because the history no longer
     /// reached back far enough.
     pub positions_gone: u64,
-    /// Whether the history has dropped changes for its limits, beyond any compaction.
+    /// Whether the key history has dropped changes because of its size or age limit, beyond those
+    /// that clients had compacted.
     pub has_trimmed: bool,
-    /// The number of range reads that were served without a view, and compared with the model.
+    /// The number of range reads that were served from the key history instead of a frozen view of
+    /// the keys, and compared with the model.
     pub old_reads: u64,
     /// The number of backups and lists of leases or locks that were compared with the model.
     pub lists: u64,
@@ -65,13 +67,15 @@ pub struct Report {
     pub not_done: u64,
     /// The number of appends that were refused because the value would have exceeded its limit.
     pub too_long: u64,
-    /// The number of calls of unknown outcome that were resumed.
+    /// The number of writes of unknown outcome that were retried with their resume tokens.
     pub resumes: u64,
-    /// The number of resumed calls whose outcome became known.
+    /// The number of writes of unknown outcome whose retry with a resume token revealed the
+    /// outcome.
     pub settled: u64,
     /// The number of resumed calls whose outcome stays unknown, because their session was evicted.
     pub expired: u64,
-    /// The number of bulk loads that were resumed, with a fence after their earlier writes.
+    /// The number of bulk loads that were interrupted and resumed. Resuming fences off the load's
+    /// earlier writes, so that they can no longer take effect.
     pub fences: u64,
     /// The number of keys whose calls were proved linearizable without the help of log positions.
     pub keys_alone: u64,
@@ -98,15 +102,16 @@ pub struct Report {
     pub full_disks: u64,
     /// The number of syncs that took longer than an election timeout.
     pub slow_syncs: u64,
-    /// The number of receipts for parts of long frames.
+    /// The number of times that a node acknowledged the arrival of part of a long frame.
     pub receipts: u64,
     /// The number of connections between nodes that have ended.
     pub breaks: u64,
-    /// The number of turns that handled more than one message or request.
+    /// The number of event loop iterations that handled more than one message or request.
     pub batches: u64,
     /// The number of log truncations because of conflicting entries.
     pub truncations: u64,
-    /// The number of saves during whose sync the log was truncated.
+    /// The number of times that a node truncated its log while a write of that log was still being
+    /// synced.
     pub overtaken_saves: u64,
     /// How often nodes have taken each rare code path.
     pub reached: Reached,

@@ -12,7 +12,7 @@ use crate::report::playback::{self, Playback};
 use crate::report::trace::Keep;
 use crate::world::World;
 
-/// A run in progress. The number of slices does not affect the result.
+/// A simulation in progress. Its result is the same whether it is advanced in one step or in many.
 pub struct Run {
     world: World,
     phase: Phase,
@@ -31,7 +31,7 @@ enum Phase {
 /// The number of trace events that a failure report shows.
 const LAST_EVENTS: usize = 200;
 
-/// Runs a plan to its end.
+/// Runs the simulation that `plan` describes to its end.
 ///
 /// # Errors
 ///
@@ -145,12 +145,12 @@ impl Run {
         self.world.trace.keep(keep);
     }
 
-    /// Records the run for the player from now on. This does not affect the run.
+    /// Records the run for the HTML player from now on. This does not affect the run.
     pub fn record(&mut self) {
         self.world.playback = Some(Box::default());
     }
 
-    /// Stops recording for the player, and returns the playback.
+    /// Stops recording for the HTML player, and returns the playback.
     pub fn take_playback(&mut self) -> Playback {
         playback::finish(&mut self.world)
     }

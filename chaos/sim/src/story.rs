@@ -12,8 +12,8 @@ use self::stage::{Stage, Unmet};
 use crate::report::failure::{self, Violation};
 use crate::report::playback::{self, Playback};
 
-/// The number of seeds that are tried for a story. Timeouts are random, and a script may need some
-/// luck with them, such as who is elected.
+/// The number of seeds that are tried to find one with which a scripted Raft demonstration goes as
+/// written. Timeouts are random, and a script may need some luck with them, such as who is elected.
 const SEEDS_MAX: u64 = 100;
 
 pub const STORIES: [Story; 9] = [
@@ -31,23 +31,26 @@ pub const STORIES: [Story; 9] = [
 pub struct Story {
     pub name: &'static str,
     pub title: &'static str,
-    /// The section of the Raft paper that the story illustrates.
+    /// The section of the Raft paper that the scripted demonstration illustrates.
     pub section: &'static str,
-    /// The assumption of Raft that the story can break on request, in words.
+    /// A description of the assumption of Raft that this demonstration can break on request, to
+    /// show what then goes wrong.
     pub flaw: Option<&'static str>,
     node_count: usize,
     script: fn(&mut Stage) -> Result<(), Unmet>,
 }
 
-/// The result of playing a story to its end.
+/// The result of running a scripted Raft demonstration (a `Story`) to its end.
 pub struct Played {
     pub playback: Playback,
-    /// The simulator's rules that the flaw has violated.
+    /// The safety rules that were violated because the demonstration broke an assumption of Raft on
+    /// purpose.
     pub violated: Vec<String>,
 }
 
 impl Story {
-    /// Plays the story with the first seed that suits its script, and with its flaw if `is_broken`.
+    /// Runs this demonstration with the first seed under which its script succeeds. With
+    /// `is_broken`, it breaks the assumption of Raft that `flaw` describes.
     ///
     /// # Errors
     ///

@@ -46,7 +46,7 @@ pub(crate) struct World {
     pub(crate) hosts: Vec<Host>,
     pub(crate) addresses: Addresses,
     pub(crate) network: Network,
-    /// The network conditions that a script has set; otherwise those of the plan apply.
+    /// The network conditions that a script has set; otherwise those drawn for the run apply.
     pub(crate) conditions: Option<Conditions>,
     pub(crate) loses: Loses,
     /// The buffer in which received frames are decoded. All nodes share it, because only one runs
@@ -60,7 +60,7 @@ pub(crate) struct World {
     pub(crate) hostile: Option<Hostile>,
     pub(crate) checker: Checker,
     pub(crate) trace: Trace,
-    /// The data collected for the player, if the run is being recorded.
+    /// The data collected for the HTML player, if the run is being recorded.
     pub(crate) playback: Option<Box<Playback>>,
     pub(crate) report: Report,
     pub(crate) triggers: Triggers,
@@ -81,8 +81,8 @@ pub(crate) struct World {
     pub(crate) member_change: Option<PendingChange>,
     /// The machines that have yet to be replaced and join a recovered cluster.
     pub(crate) joins_due: Vec<usize>,
-    /// The checks of a second cluster: the one lost before the last recovery, or one founded by
-    /// mistake.
+    /// The state of the invariant checks for a second cluster: the one lost before the last
+    /// recovery, or one founded by mistake.
     pub(crate) former: Option<Box<LostCluster>>,
 }
 

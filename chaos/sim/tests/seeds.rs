@@ -27,7 +27,7 @@ fn first_seed() -> u64 {
     std::env::var("KVRAFT_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(drawn)
 }
 
-/// Rare paths that a hundred runs take many times.
+/// The names of the rare code paths that a hundred random runs are expected to take many times.
 const OFTEN_REACHED: [&str; 19] = [
     "a call below the eviction horizon is refused",
     "a call that is in the log twice runs once",
@@ -224,7 +224,7 @@ fn transfers_between_accounts_lose_nothing_under_random_faults() {
     );
 }
 
-/// A watcher's copy of the keys must match the state at every position that it reaches.
+/// A watcher's copy of the keys must match the state at every log position that it reaches.
 #[test]
 #[ignore = "full tier"]
 fn watchers_of_leased_keys_see_every_change_under_random_faults() {
@@ -376,7 +376,7 @@ fn a_cache_whose_clock_is_too_slow_is_caught_serving_stale_values() {
     assert!(failure.contains("a cache must never be stale"), "{failure}");
 }
 
-/// Returns a plan for three nodes with only these faults, at these times.
+/// Returns the settings of a three-node run with only these faults, at these times.
 fn plan_with(seed: u64, faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
     let planned =
         faults.into_iter().map(|(at_us, fault)| Planned { at_us, fault }).collect::<Vec<Planned>>();
@@ -401,8 +401,8 @@ fn a_planned_kill_happens_even_if_its_sync_returns_after_the_end_of_the_faults()
     assert!(killed > share(50), "{killed} were killed");
 }
 
-/// A node outside the final majority is paused even if a crash loop delays its start. Otherwise it
-/// could become a leader that no client reaches.
+/// A node outside the majority whose faults end first is paused even if a crash loop delays its
+/// start. Otherwise it could become a leader that no client reaches.
 #[test]
 fn a_node_outside_the_final_majority_stays_paused_even_if_it_starts_late() {
     for seed in 1..=share(20) {
@@ -611,8 +611,8 @@ fn the_final_write_of_a_run_is_retried_if_it_is_lost_with_a_removed_node() {
     println!("seed {seed}");
 }
 
-/// The final scan of a run is retried if it is lost, because the expiry of a single lease exceeds
-/// the tiny memory limit of views.
+/// The scan of all keys at the end of a run is retried if the node aborts it. Here the expiry of a
+/// single lease exceeds the tiny memory limit for keeping a scan's keys consistent.
 #[test]
 #[ignore = "full tier"]
 fn the_final_scan_of_a_run_is_retried_if_a_lease_expiry_aborts_it() {

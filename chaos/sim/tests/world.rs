@@ -43,7 +43,7 @@ fn every_fault_has_its_effect() {
     );
 }
 
-/// The kills and power cuts that a run keeps.
+/// Which kills and power cuts are left in a run's schedule of faults.
 #[derive(Clone, Copy, PartialEq)]
 enum Crashes {
     None,
@@ -140,7 +140,7 @@ fn excluding_one_kind_of_fault_does_not_change_the_others() {
     assert!(plan.faults.len() as f64 / seconds >= 1.0, "at least one fault per second");
 }
 
-/// Effects, and the only kinds of faults that have them.
+/// Pairs of fault kinds and the observable effects that only those kinds can cause.
 const CAUSES: [(&[FaultKind], &[Effect]); 23] = [
     (&[FaultKind::PowerCuts], &[Effect::AllPowerLost]),
     (

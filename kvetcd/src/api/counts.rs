@@ -13,10 +13,11 @@ use crate::errors::Result;
 use crate::limits::{COUNTS_MAX, SHORT_LEN_MAX};
 use crate::users::User;
 
-/// The ranges that a user has counted lately, each at its revision. The newest comes first.
+/// A user's cache of recent key counts: each item is a range at a fixed revision, and the number of
+/// keys in it. The newest comes first.
 pub(crate) type Counts = Mutex<VecDeque<(RangeRead, u64)>>;
 
-/// Returns the number of keys in a range at a fixed position.
+/// Returns the number of keys in a range at a fixed log position.
 pub(super) async fn count(user: &User, keys: RangeRead, stale: bool) -> Result<u64> {
     let known = {
         let mut counts = user.counts.lock();
@@ -38,7 +39,7 @@ pub(super) async fn count(user: &User, keys: RangeRead, stale: bool) -> Result<u
 }
 
 /// Returns the range that a paged list has read while it shrank from `wider` to `rest`. Returns
-/// `None` unless `rest` is the beginning or the end of `wider`, at the same position.
+/// `None` unless `rest` is the beginning or the end of `wider`, at the same log position.
 fn passed(wider: &RangeRead, rest: &RangeRead) -> Option<RangeRead> {
     if wider.at != rest.at {
         None

@@ -83,8 +83,8 @@ async fn run_candidate(
     Ok(CampaignResponse { header: result?, leader: Some(own) })
 }
 
-/// Waits until `own` is the oldest candidate of its election. Keeps in `still_behind` a compare
-/// that holds while the key ahead exists.
+/// Waits until `own` is the oldest candidate of its election. Meanwhile `still_behind` is set to a
+/// transaction condition that is true as long as the preceding candidate's key exists.
 async fn wait_for_turn(
     caller: &Caller,
     own: &LeaderKey,

@@ -23,8 +23,9 @@ use crate::users::{Caller, User};
 const TTL_MIN: i64 = 2;
 /// The longest TTL that may be requested, in seconds, as in etcd.
 const TTL_MAX: i64 = 9_000_000_000;
-/// The limit of renewals of one stream in flight. A client renews all its leases on one. The clerk
-/// can send this many at once, each with its read.
+/// The maximum number of lease renewals in flight for one keep-alive stream. An etcd client renews
+/// all its leases on a single stream. The cluster client can send this many renewals at once, each
+/// together with a read.
 const RENEWALS_MAX: usize = 1024;
 
 pub(crate) async fn grant(user: &User, request: LeaseGrantRequest) -> Result<LeaseResponse> {

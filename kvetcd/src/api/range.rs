@@ -17,8 +17,9 @@ use crate::users::{Caller, User};
 
 /// Handles `Range`, which reads a range of keys.
 ///
-/// It reads from the history, which costs the nodes nothing between pages and survives their
-/// failure. If the history moves past a read of the present, it is read again from a view.
+/// It reads from the nodes' key history, which costs the nodes nothing between pages and survives
+/// their failure. If a read of the current revision is overtaken by a compaction, it is repeated on
+/// a frozen view of the keys that one node keeps.
 pub(crate) async fn range(
     caller: &Caller,
     request: RangeRequest,
@@ -106,20 +107,21 @@ pub(super) fn overtaken(request: &RangeRequest, error: Error) -> Error {
     }
 }
 
-/// Returns the cluster's revision from `page`, or fails if the request names a later one. The log
-/// may be further, but for a client those positions are the future.
+/// Returns the cluster's revision from `page`, or fails if the request names a later one. The Raft
+/// log may extend beyond that revision, but etcd clients must see those log positions as future
+/// revisions.
 pub(super) fn checked_revision(request: &RangeRequest, page: &RangePage) -> Result<u64> {
     let is_future = page.revision.0.cast_signed() < request.revision;
     if is_future { Err(Error::FutureRevision) } else { Ok(page.revision.0) }
 }
 
-/// A range that is read page by page, all at the position of the first.
+/// A range that is read page by page, all at the log position of the first page.
 struct Pages {
     /// The part of the range that is still to be read, or `None` after the last page.
     rest: Option<RangeRead>,
     stale: bool,
     is_first: bool,
-    /// The position and revision of the first page, and the count so far.
+    /// The log position and revision of the first page, and the count so far.
     total: RangePage,
 }
 
@@ -174,8 +176,8 @@ pub(super) async fn read_all(
     Ok(RangePage { records, ..pages.total })
 }
 
-/// Reads the current keys of a range from a view that one node keeps, whatever is written or
-/// compacted meanwhile.
+/// Reads the current keys of a range from a frozen view of the store. One node keeps that view
+/// unchanged for the whole read, despite writes and compactions.
 async fn read_view(user: &User, read: RangeRead, buffer: &mut Buffer) -> Result<RangePage> {
     // It is too late to wait for memory once the node keeps the view.
     buffer.wait_for(usize::MAX).await?;
@@ -193,8 +195,8 @@ async fn read_view(user: &User, read: RangeRead, buffer: &mut Buffer) -> Result<
     }
 }
 
-/// Returns a read of the same range in ascending order and without a limit. `select` makes its
-/// result from them.
+/// Returns a read of the same range in ascending order and without a limit. `select` then applies
+/// the original order and limit to the result.
 pub(super) fn whole_range(read: &RangeRead) -> RangeRead {
     let keys_only = read.keys_only || read.limit == Some(0);
     RangeRead { keys_only, limit: None, descending: false, count: false, ..read.clone() }
@@ -253,7 +255,8 @@ fn has_filter(request: &RangeRequest) -> bool {
         || request.max_mod_revision != 0
 }
 
-/// Returns the response without its header, from the whole result of `read_for`.
+/// Builds etcd's range response, without its header. `page` is the complete result of the read that
+/// `read_for` made from `request`.
 pub(super) fn response(request: &RangeRequest, page: RangePage) -> RangeResponse {
     let is_cut = !request.count_only && (page.records.len() as u64) < page.count;
     let within = |min: i64, max: i64, revision| min <= revision && (max == 0 || revision <= max);

@@ -109,8 +109,8 @@ async fn read_together(
     Ok(TxnResponse { header, succeeded: true, responses })
 }
 
-/// Returns a copy of the transaction with reads that return nothing. They still check roles and
-/// revisions.
+/// Returns a copy of the transaction with reads that return nothing. The nodes still check the
+/// permissions and revisions of these reads.
 fn without_records<'a>(txn: &Txn<'a>) -> Txn<'a> {
     let emptied = |step: &Step<'a>| match step {
         Step::Read(read) => {
@@ -145,8 +145,9 @@ async fn reads_of(
     }
 }
 
-/// Reconstructs the results of the reads of the transaction at `position` from the history. A read
-/// has seen the keys after its transaction, except for what later steps have changed.
+/// Reconstructs the results of the reads of the transaction at `position` from the history. Each
+/// result is the state after the transaction, with the changes of the steps that follow the read
+/// undone.
 async fn read_from_history(
     user: &User,
     steps: &[&Step<'_>],
@@ -281,8 +282,9 @@ impl Checked {
         (self.compares.is_empty() && !self.then.is_empty()).then(|| reads.collect())?
     }
 
-    /// Translates the transaction to one of the cluster. If it has only one delete, that delete
-    /// needs no read for its count, and so may have any size.
+    /// Translates etcd's transaction to a kvraft transaction. A delete is normally preceded by a
+    /// read that counts its keys. With `has_one_delete` the reply already has that count, so the
+    /// delete needs no such read and may have any size.
     fn native(&self, has_one_delete: bool) -> Result<Txn<'_>> {
         let mut txn = Txn::default();
         for (compare, keys) in &self.compares {
@@ -408,7 +410,8 @@ fn conditions<'a>(compare: &'a Compare) -> Result<Vec<(Relation, Operand<'a>)>> 
 /// methods return `None` if the result of a read is missing.
 struct Outcome<'a> {
     gateway: &'a Gateway,
-    /// The result of the transaction. Its `branches` are shifted out as the responses are built.
+    /// The result of the transaction. Its `branches` has a bit for the branch that each transaction
+    /// or nested transaction took, and these bits are consumed as the responses are built.
     done: Transacted,
     pages: std::vec::IntoIter<RangePage>,
     has_one_delete: bool,

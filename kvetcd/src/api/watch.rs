@@ -25,7 +25,7 @@ use crate::users::Caller;
 
 /// The id of a response that belongs to no single watcher.
 const NO_ID: i64 = -1;
-/// The limit of watchers of one stream that ask the cluster at the same time.
+/// The maximum number of watchers on one stream that may read from the cluster concurrently.
 const CATCHING_UP_MAX: usize = 32;
 const STALLED: &str = "kvetcd: the client did not read its events: watch again after the last one";
 
@@ -52,12 +52,12 @@ struct Watch {
     is_idle: bool,
 }
 
-/// The answers of the cluster that decide at which position a new watcher starts.
+/// The answers of the cluster that decide at which log position a new watcher starts.
 struct Start {
     topic: Topic,
     now: RangePage,
-    /// The present position, if the keys have not changed since the requested start. An error
-    /// cancels the watcher once it is created.
+    /// The present log position, if the watched keys have not changed since the requested start
+    /// revision. An error cancels the watcher once it is created.
     quiet_until: Result<Option<u64>>,
 }
 
@@ -314,8 +314,8 @@ impl Stream {
         }
     }
 
-    /// Returns the present revision, by probing the range of a watcher. The cluster tells it only
-    /// with keys that the user may read.
+    /// Returns the present revision, by probing the range of a watcher. The cluster reports its
+    /// revision only in reply to a read of keys that the user may access.
     async fn present_revision(&mut self) -> Result<u64> {
         while let Some((&id, watch)) = self.watches.first_key_value() {
             let keys = watch.watcher.topic().keys();

@@ -90,7 +90,7 @@ impl Format {
 pub(crate) struct Chunks {
     format: Format,
     next: Vec<u8>,
-    /// The fields that were begun, the innermost last.
+    /// The stack of long fields whose items are still being encoded, the innermost last.
     open: Vec<LongField>,
 }
 
@@ -115,7 +115,8 @@ impl Chunks {
         self.open.is_empty()
     }
 
-    /// Encodes a short message, or a long one without its records. Fields may come in any order.
+    /// Starts to encode a message of `len` bytes. If it exceeds one chunk, its long field is held
+    /// back for later chunks, which is valid because fields may come in any order.
     fn begin(&mut self, message: &mut dyn Response, len: usize) {
         let long = if len > CHUNK_LEN { message.take_long_field() } else { None };
         message.encode(self.format, &mut self.next);

@@ -39,8 +39,8 @@ pub(super) struct Exchange<'a> {
     pub(super) call: Arc<Share>,
 }
 
-/// Charges the fixed memory of a call to its connection. A connection may always make one, whatever
-/// the others hold.
+/// Charges the fixed memory cost of a gRPC call to its connection's quota, or fails if that is used
+/// up. One call per connection is always admitted, however much memory other connections hold.
 pub(super) fn admit(connection: &Arc<Account>) -> Result<Share> {
     if connection.held() < CALL_BYTES {
         Ok(connection.charge(CALL_BYTES))
@@ -120,8 +120,8 @@ impl Exchange<'_> {
     }
 }
 
-/// A guard that keeps the request of a cancelled call charged until the timeout, because the clerk
-/// holds the request for that long.
+/// A guard that, if a call is cancelled, keeps its request charged to the memory quota until the
+/// timeout. The cluster client holds the request for that long.
 struct Unanswered<'a>(Option<(&'a Share, &'a Caller)>);
 
 impl Drop for Unanswered<'_> {
@@ -192,8 +192,8 @@ fn trailers(end: Result<(), Status>) -> Frame<Bytes> {
     Frame::trailers(fields)
 }
 
-/// Returns the buffer that accounts for a response. A response that was not read in pages takes its
-/// memory only now.
+/// Returns the `Buffer` that charges a response to the caller's memory quota. If the response has
+/// none yet, its memory is charged now.
 fn buffer_of(response: &dyn parts::Response, caller: &Caller) -> Result<Arc<Buffer>> {
     if let Some(buffer) = response.buffer() {
         return Ok(buffer);

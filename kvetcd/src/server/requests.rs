@@ -64,7 +64,8 @@ impl Requests {
         Ok(request)
     }
 
-    /// Charges `len` bytes for the request, less the part that the call's fixed charge covers.
+    /// Charges a request of `len` bytes to the memory quota, less the part that the fixed charge
+    /// for each call already covers.
     fn hold(&mut self, len: usize) -> Result<()> {
         self.memory.grow_to(len.saturating_sub(2 * SHORT_LEN_MAX))
     }

@@ -101,7 +101,8 @@ impl Client {
         tests::wait_until(&format!("{name} is {value}"), WAIT_MAX, || self.metric(name) == value);
     }
 
-    /// Waits until the gateway holds `count` requests of streams that it has not served.
+    /// Waits until the gateway has queued `count` requests from streaming calls without having
+    /// served them yet.
     pub(crate) fn wait_for_backlog(&self, count: u64) {
         let is_read = || self.metric("buffer_bytes") >= count * 4096;
         tests::wait_until("the requests are read", WAIT_MAX, is_read);

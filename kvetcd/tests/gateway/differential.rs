@@ -15,7 +15,7 @@ use crate::client::{Client, Reply, mapped, revision};
 use crate::server::{Server, start};
 
 /// The keys of the random requests. They are few, so that requests often touch the same key. etcd's
-/// sort keeps the order of equal ones only in short lists.
+/// sort keeps the order of records that compare equal only in short lists.
 const KEYS: [&str; 6] = ["a", "a\0", "ab", "b", "c", "z"];
 /// The lease ids of the random requests. The last is never granted.
 const LEASES: [i64; 4] = [-5, 1, i64::MAX, 9];

@@ -90,7 +90,8 @@ fn shuffled(rng: &mut Rng, choices: impl Iterator<Item = usize>) -> Vec<usize> {
     choices
 }
 
-/// A read, the last word of its value, and the write of that word, by their indexes.
+/// A read, the last written value (word) in its result, and the write of that value. `read` and
+/// `write` are indexes of operations.
 struct LastWord {
     read: usize,
     word: Vec<u8>,
@@ -110,8 +111,8 @@ impl Execution {
             .find(|op| self.ops[*op].call.key() == key && written(&self.ops[*op]) == value)
     }
 
-    /// Returns the reads in random order, each with the last word of its value and the write of
-    /// that word.
+    /// Returns the reads in random order, each with the last written value (word) in its result and
+    /// the operation that wrote it.
     fn last_words(&self, rng: &mut Rng) -> Vec<LastWord> {
         let reads = shuffled(rng, self.reads());
         let last = |read: usize| found(&self.ops[read]).and_then(|value| words(value).pop());
@@ -131,7 +132,8 @@ impl Execution {
                 .is_some_and(|value| words(value).iter().any(|other| other == word))
     }
 
-    /// Returns whether a read must show this append.
+    /// Returns whether the result of `read` must contain the value of `append`, because the append
+    /// had returned before the read and no put can have overwritten it.
     fn had_to_show(&self, read: usize, append: usize) -> bool {
         let ops = &self.ops;
         let key = self.ops[read].call.key();
@@ -232,8 +234,8 @@ fn fork(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> 
     Some(&[Fork])
 }
 
-/// Swaps two words in one read, like [`fork`]. If that moves an append before its put, the checker
-/// may also report reordered writes.
+/// Plants an anomaly by swapping two written values in the result of one read, like [`fork`]. If
+/// that moves an append before its put, the checker may also report reordered writes.
 fn fork_or_reordered(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
     fork(rng, execution).map(|_| &[Fork, ReorderedWrites][..])
 }
@@ -262,22 +264,24 @@ fn reordered(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anoma
     Some(&[ReorderedWrites])
 }
 
-/// The indexes of a read, of the put that it shows, and of the put before that.
+/// The indexes of three operations on one key: a read, the put whose value it returned, and the
+/// earlier put that this one overwrote.
 struct Overwrite {
     read: usize,
     new: usize,
     old: usize,
 }
 
-/// The puts of a key among which [`overwritten`] may choose the newer one.
+/// Whether [`overwritten`] may pick any put as the overwriting one, or only the last put of its
+/// key.
 #[derive(PartialEq)]
 enum NewPut {
     Any,
     LastOfKey,
 }
 
-/// Picks a read, the put that it shows, and the previous put, which had returned when the later one
-/// was called.
+/// Picks a random read, the put whose value it returned, and the put before that. The two puts do
+/// not overlap in time.
 fn overwritten(rng: &mut Rng, execution: &Execution, choice: NewPut) -> Option<Overwrite> {
     let ops = &execution.ops;
     shuffled(rng, execution.reads()).into_iter().find_map(|read| {
@@ -610,7 +614,7 @@ fn the_reported_operations_alone_prove_the_violation() {
     }
 }
 
-/// Changes one result in a recording in which every operation has a position. Only one order is
+/// Changes one result in a recording in which every operation has a log position. Only one order is
 /// possible then, so the checker must report a violation.
 #[test]
 fn with_positions_every_changed_result_is_a_violation() {

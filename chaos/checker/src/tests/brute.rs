@@ -311,7 +311,7 @@ fn the_per_key_search_agrees_with_brute_force() {
     }
 }
 
-/// A recording that is accepted is linearizable, even with invented positions.
+/// A recording that is accepted is linearizable, even with invented log positions.
 #[test]
 fn invented_positions_do_not_make_a_bad_recording_linearizable() {
     let mut passed = 0;
@@ -333,8 +333,8 @@ fn invented_positions_do_not_make_a_bad_recording_linearizable() {
     assert!(passed > share(3000), "{passed} pass: hardly anything is tested");
 }
 
-/// Compares the replay of positions with a brute-force search through all orders that agree with
-/// the positions, with writes of unknown outcome at every possible place.
+/// Compares the replay of log positions with a brute-force search through all orders that agree
+/// with the positions, with writes of unknown outcome at every possible place.
 #[test]
 fn recordings_with_positions_get_the_verdict_of_a_brute_force_search() {
     let mut fits = 0;
@@ -368,7 +368,7 @@ fn recordings_with_positions_get_the_verdict_of_a_brute_force_search() {
     );
 }
 
-/// Gives operations random versions, with and without positions. A recording that some order
+/// Gives operations random versions, with and without log positions. A recording that some order
 /// explains must not be rejected.
 #[test]
 fn versions_that_are_possible_are_not_rejected() {

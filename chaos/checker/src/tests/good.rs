@@ -101,8 +101,8 @@ fn positions_alone_prove_a_recording_linearizable() {
 }
 
 /// Checks a recording with hundreds of writes of unknown outcome on one key, which are too many for
-/// a search. With positions for those that happened there is only one order to replay; the others
-/// never happened, and have no positions.
+/// a search. With log positions for those that happened there is only one order to replay; the
+/// others never happened, and have no positions.
 #[test]
 fn unknown_writes_with_positions_need_no_search() {
     let shape =
@@ -123,8 +123,8 @@ fn unknown_writes_with_positions_need_no_search() {
     assert!(matches!(witness(&Prepared::new(&recording), &limits), Witness::Fits));
 }
 
-/// The search alone accepts each key of a correct recording, without relying on positions or unique
-/// values.
+/// The search alone accepts each key of a correct recording, without relying on log positions or
+/// unique values.
 #[test]
 fn the_search_alone_accepts_every_key_of_a_linearizable_recording() {
     for (seed, shape, execution) in executions(2000..2100) {

@@ -31,7 +31,7 @@ pub(super) const WORKLOADS: [Workload; 5] = [
     Workload::Transactions,
 ];
 
-/// An execution: operations in the order in which one copy did them.
+/// A generated sequence of operations, in the order in which an unreplicated store executed them.
 pub(super) struct Execution {
     pub(super) ops: Vec<Op>,
     /// The index and log position of each write that took effect although its outcome is unknown.
@@ -62,7 +62,8 @@ pub(super) struct Shape {
     pub(super) unknown: u64,
 }
 
-/// A single copy of the store, which shares no code with the checker's model.
+/// An unreplicated key/value store that produces correct answers for generated recordings. It
+/// shares no code with the checker's model.
 #[derive(Default)]
 struct SingleCopy {
     values: BTreeMap<Vec<u8>, (Vec<u8>, u64)>,
@@ -79,7 +80,7 @@ struct Executed {
 }
 
 impl SingleCopy {
-    /// Executes `call`, and returns its answer, its position and the key's version.
+    /// Executes `call`, and returns its answer, its log position and the key's version.
     fn run(&mut self, call: &Call) -> Executed {
         if !call.is_read() {
             self.position += 1;

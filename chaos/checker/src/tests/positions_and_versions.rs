@@ -80,7 +80,7 @@ fn a_key_with_all_positions_is_replayed_even_if_another_key_lacks_some() {
     assert_eq!(named(&recording), WrongPosition);
 }
 
-/// A linearizable recording is still accepted if positions or versions are left out.
+/// A linearizable recording is still accepted if log positions or versions are left out.
 #[test]
 fn a_linearizable_recording_is_accepted_with_any_subset_of_positions_and_versions() {
     let mut without_position = 0;

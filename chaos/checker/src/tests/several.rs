@@ -26,7 +26,8 @@ fn read(found: &[(&str, &str)]) -> (Call, Answer) {
 const BEGIN: [(&str, &str); 2] = [("a", "10 x"), ("b", "0 x")];
 const MOVED: [(&str, &str); 2] = [("a", "7 y"), ("b", "3 y")];
 
-/// Builds a recording that opens both accounts and then has `ops`, each from its own client.
+/// Builds a recording in which a transaction creates two bank accounts, followed by `ops`, each
+/// from its own client.
 fn recording(ops: &[Op]) -> Recording {
     let open = Op::new(0, transfer(&[], &BEGIN), 1).ok(2, Answer::Done).at(1);
     let mut recording = Recording::new();
@@ -42,7 +43,7 @@ fn of((call, answer): (Call, Answer), time: Range<u64>, position: u64) -> Op {
     Op::new(0, call, time.start).ok(time.end, answer).at(position)
 }
 
-/// Returns the violation that the checker finds with the positions, and the one without them.
+/// Returns the violation that the checker finds with the log positions, and the one without them.
 fn violations(recording: &Recording) -> [Box<Violation>; 2] {
     [recording.clone(), recording.clone().without_positions()].map(|recording| {
         match check(&recording, &Limits::default()) {

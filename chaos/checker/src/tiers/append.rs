@@ -78,7 +78,8 @@ struct Case<'a, 'r> {
     events: &'a [Event<'r>],
 }
 
-/// Decides a key that has only reads and appends of distinguishable values.
+/// Decides whether a key is linearizable, provided that it has only reads and appends of
+/// distinguishable values. Any other key is `Undecided`.
 pub(crate) fn judge(
     prepared: &Prepared<'_>,
     key: Key,
@@ -172,8 +173,8 @@ impl Case<'_, '_> {
         Some(self.order_violation(&order, &shown, behind, ahead))
     }
 
-    /// Returns the appends that a read shows, with their lengths; each must exist and occur only
-    /// once.
+    /// Splits the result of a read into the appends that made it, as pairs of event index and
+    /// length. Returns a violation if a part was never appended or occurs twice.
     fn split(&self, words: &Words, read: usize) -> Result<Vec<(usize, usize)>, Box<Violation>> {
         let id = self.events[read].id;
         let Some(split) = words.split(found(&self.events[read])) else {
@@ -312,7 +313,7 @@ impl Case<'_, '_> {
         self.violation(anomaly, &ops, &why)
     }
 
-    /// Returns the number of appends that a read shows.
+    /// Returns the number of appended values that make up the result of `read`.
     fn count(&self, order: &[(usize, usize)], read: &Event<'_>) -> usize {
         let mut end = 0;
         for (count, (_, word_len)) in order.iter().enumerate() {

@@ -97,7 +97,7 @@ impl<'a, 'r> Mixed<'a, 'r> {
             .filter(|index| matches!(self.events[*index].action, Action::Read { .. }))
     }
 
-    /// Returns the writes that a read shows, if they are unambiguous.
+    /// Returns the writes whose values make up the result of `read`, if they are unambiguous.
     fn shown(&self, read: usize) -> Option<Vec<usize>> {
         let by_event = |(by, _)| match by {
             Writer::Event(index) => Some(index),
@@ -106,7 +106,8 @@ impl<'a, 'r> Mixed<'a, 'r> {
         self.words.split(self.found(read))?.into_iter().map(by_event).collect()
     }
 
-    /// Returns the put with which the writes in `shown` begin, or `None` if they begin otherwise.
+    /// Returns the first write in `shown` if it is a put. `shown` lists the writes that make up the
+    /// result of a read.
     fn base(&self, shown: &[usize]) -> Option<usize> {
         shown.first().copied().filter(|first| self.is_put(*first))
     }
@@ -163,8 +164,9 @@ impl<'a, 'r> Mixed<'a, 'r> {
         Some(self.violation(Anomaly::Fork, &ops, &why))
     }
 
-    /// Returns the writes that a read shows: each must have been called before the read returned,
-    /// occur only once, and not come after a write that was called only after it had returned.
+    /// Splits the result of a read into the writes that made it. Returns a violation if one of them
+    /// was called only after the read returned, if it occurs twice, or if their order contradicts
+    /// real time.
     fn split(&self, read: usize, seen: &mut [usize]) -> Result<Vec<usize>, Box<Violation>> {
         let id = self.events[read].id;
         let Some(split) = self.words.split(self.found(read)) else {
@@ -222,8 +224,8 @@ impl<'a, 'r> Mixed<'a, 'r> {
         Ok(shown)
     }
 
-    /// Builds the violation for two reads that begin with the same put, or with none, and neither
-    /// of which is a prefix of the other.
+    /// Builds the violation for two reads whose results diverge: neither is a prefix of the other,
+    /// although both begin with the value of the same put, or both without a put.
     fn fork(&self, one: usize, other: usize) -> Box<Violation> {
         let orders = [one, other].map(|read| self.shown(read).unwrap_or_default());
         let common = orders[0].iter().zip(&orders[1]).take_while(|(a, b)| a == b).count();

@@ -28,9 +28,9 @@ pub(crate) fn conflicting_writes(sorted: &[Ranked]) -> Option<[Ranked; 2]> {
     Some([pair[0], pair[1]])
 }
 
-/// Finds two events whose order contradicts the clock: the first comes after the second in the
-/// order, but had returned before the second was called. Events of equal rank may stand in any
-/// order among themselves.
+/// Finds two events whose ranks contradict real time: the first is ranked after the second, but had
+/// returned before the second was called. Events of equal rank may stand in any order among
+/// themselves.
 pub(crate) fn contradiction(
     events: &[Event<'_>],
     mut ranked: Vec<Ranked>,
@@ -58,8 +58,8 @@ pub(crate) fn contradiction(
     None
 }
 
-/// Returns the anomaly if `behind` had returned before `ahead` was called, but comes after it in
-/// the order.
+/// Classifies the anomaly in which `behind` had returned before `ahead` was called, but took effect
+/// after it. The result depends on which of the two are reads.
 pub(crate) fn name(behind: &Event<'_>, ahead: &Event<'_>) -> Anomaly {
     match (behind.action.only_reads(), ahead.action.only_reads()) {
         (false, true) => Anomaly::StaleRead,

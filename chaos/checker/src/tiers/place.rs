@@ -13,13 +13,15 @@ use crate::tiers::search::previous_duplicates;
 
 pub(crate) enum Placed {
     Fits,
-    /// No placement explains all answers. This holds the index of the furthest event whose answer
-    /// was impossible, and the value of the key there.
+    /// Some answer stays impossible, wherever the writes of unknown outcome are inserted. This
+    /// holds the index of the furthest event whose answer was impossible, and the value of the key
+    /// there.
     Stuck(usize, Option<Vec<u8>>),
     GaveUp,
 }
 
-/// An event whose place in the order is fixed, with the limits on inserting a write before it.
+/// An event with a known place in the log order, and the conditions under which a write of unknown
+/// outcome may be inserted before it.
 pub(crate) struct OrderedEvent<'r> {
     pub(crate) event: Event<'r>,
     /// The time by which a write must have been called to be placed before this event. It is the
@@ -33,14 +35,14 @@ pub(crate) struct OrderedEvent<'r> {
 struct Frame {
     /// The index of the next event to replay in the fixed order.
     at: usize,
-    /// The next alternative to try: 0 is the next event of the order, and `n` is uncertain write `n
-    /// - 1`.
+    /// The next alternative that the search tries here: 0 applies the next event of the fixed
+    /// order, and `n` inserts the write of unknown outcome with index `n - 1`.
     choice: usize,
     done: Option<(Option<usize>, Undo)>,
 }
 
-/// Searches for places in `order` at which `uncertain_writes` explain all answers. All events are
-/// on `key`.
+/// Searches for a way to insert writes of unknown outcome into the fixed `order` so that all
+/// answers become possible. All events are on `key`.
 pub(crate) fn place(
     key: Key,
     order: &[OrderedEvent<'_>],
@@ -150,8 +152,8 @@ enum Lookahead<'r> {
     Unknown,
 }
 
-/// Returns, for every event, the later event that shows its effect, if there are only appends in
-/// between.
+/// Returns, for each event in `order`, what the next event other than an append reveals about the
+/// key's value.
 fn look_ahead<'r>(order: &[OrderedEvent<'r>]) -> Vec<Lookahead<'r>> {
     let mut ahead = vec![Lookahead::Unobserved; order.len()];
     for at in (1..order.len()).rev() {
@@ -188,7 +190,8 @@ fn helps(model: &Model, action: &Action<'_>, ahead: Lookahead<'_>) -> bool {
     }
 }
 
-/// Returns whether appends can still turn the value into the one that the event found.
+/// Returns whether the current value of `key` is a prefix of the value that `action` found or, if
+/// `action` is an append, that the next read found. Returns true if no such value is known.
 fn leads_to(model: &Model, key: Key, action: &Action<'_>, ahead: Lookahead<'_>) -> bool {
     let needs = match (action, ahead) {
         (Action::Read { found, .. }, _) => found,

@@ -28,7 +28,8 @@ struct Case<'a, 'r> {
     events: &'a [Event<'r>],
 }
 
-/// Decides a key that has only reads and puts of unique values.
+/// Decides whether a key is linearizable, provided that it has only reads and puts of unique
+/// values. Any other key is `Undecided`.
 pub(crate) fn judge(
     prepared: &Prepared<'_>,
     key: Key,
@@ -142,8 +143,8 @@ impl<'r> Case<'_, 'r> {
         Some(self.order_violation(zones, new, old.last_called, Some(old)))
     }
 
-    /// Builds the violation in which `read` found `old` (`None`: no such key), although an
-    /// operation on `new` had returned before it was called, and `old` came first.
+    /// Builds the violation for a `read` that returned the overwritten value `old` (`None`: no such
+    /// key), although a put or read of the later value `new` had already returned.
     fn order_violation(
         &self,
         zones: &[Zone],
@@ -181,7 +182,8 @@ impl<'r> Case<'_, 'r> {
         self.violation(anomaly, &ops, &why)
     }
 
-    /// Returns whether a value was read that may have replaced the one of `zone`.
+    /// Returns whether some read returned a different value whose put may have overwritten the
+    /// value of `zone`.
     fn is_overwritten(&self, zones: &[Zone], zone: &Zone) -> bool {
         zones.iter().any(|other| {
             other.is_read

@@ -43,8 +43,9 @@ struct Frame {
     /// The operations that certainly happened and may come next, ordered by their returns.
     candidates: Vec<usize>,
     next: usize,
-    /// The cursor in the ring of uncertain writes, which are tried after `candidates`. It is the
-    /// last one tried, at first the head of the ring, and `None` when all were tried.
+    /// This frame's cursor in the circular list of writes of unknown outcome, which are tried after
+    /// `candidates`. It starts at the list's head, then names the last write tried, and is `None`
+    /// when all were tried.
     maybe: Option<usize>,
     /// The earliest return of a remaining operation. The next operation must have been called by
     /// then.

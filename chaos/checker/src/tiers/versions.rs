@@ -45,7 +45,8 @@ fn effect(action: &Action<'_>) -> Effect {
     }
 }
 
-/// Returns the version in an answer; a delete has none.
+/// Returns the key version that the event's answer reported. Deletes, scans and unanswered
+/// operations have none.
 fn claimed(event: &Event<'_>) -> Option<u64> {
     event.version.filter(|_| {
         event.end != u64::MAX
@@ -96,7 +97,7 @@ impl Ceiling {
     }
 }
 
-/// A summary of the writes that have neither an answer nor a position, and that may have taken
+/// A summary of the writes that have neither an answer nor a log position, and that may have taken
 /// effect before some event.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Unplaced {
@@ -104,7 +105,8 @@ pub(crate) struct Unplaced {
     is_deleted: bool,
 }
 
-/// The possible versions of a key, updated with each event of an order.
+/// The range of versions that a key can have, which is updated while its events are replayed in log
+/// order.
 #[derive(Clone, Default)]
 pub(crate) struct VersionBounds {
     least: u64,
@@ -117,8 +119,8 @@ pub(crate) struct VersionBounds {
 }
 
 impl VersionBounds {
-    /// Updates the bounds with the next event. If the event's reported version is impossible,
-    /// returns the possible ones.
+    /// Advances the range of the key's possible versions past `event`. If the event's reported
+    /// version is impossible, returns the possible ones.
     pub(crate) fn misfit(
         &mut self,
         event: &Event<'_>,
@@ -153,8 +155,8 @@ impl VersionBounds {
     }
 }
 
-/// Returns the first event of an order, all on one key, whose version is impossible, and the
-/// possible versions.
+/// Finds the first event in `order` that reports an impossible key version, and returns its index
+/// with the range of possible versions. All events must be on one key.
 pub(crate) fn misfit(
     order: &[OrderedEvent<'_>],
     uncertain_writes: &[&Event<'_>],
@@ -183,7 +185,8 @@ pub(crate) fn misfit(
     })
 }
 
-/// Finds a contradiction between the versions of a key and the clock.
+/// Returns a violation if the versions that were reported for a key contradict the real-time order
+/// of its operations.
 pub(crate) fn contradiction(
     prepared: &Prepared<'_>,
     key: Key,

@@ -17,7 +17,7 @@ use crate::verdict::{Anomaly, Explanation, Violation, show_against, show_value};
 /// The result of replaying a recording in the order of its reported log positions.
 pub(crate) enum Witness {
     Fits,
-    /// The replay found no contradiction, but proves nothing, because some answers have no
+    /// The replay found no contradiction, but proves nothing, because some answers have no log
     /// position.
     MissingPositions,
     Broken {
@@ -25,8 +25,8 @@ pub(crate) enum Witness {
         key: Option<Key>,
         /// Whether the violation is proven, wherever the writes of unknown outcome are placed.
         certain: bool,
-        /// Whether the positions contradict real time, each other or the versions, as opposed to
-        /// the values that were read.
+        /// Whether the log positions contradict real time, each other or the versions, as opposed
+        /// to the values that were read.
         by_time: bool,
     },
 }
@@ -68,9 +68,9 @@ fn key_set<'e, 'r: 'e>(events: impl Iterator<Item = &'e Event<'r>>) -> Vec<Key> 
 
 struct Replay<'a, 'r> {
     prepared: &'a Prepared<'r>,
-    /// The rank and index of each event that has a position, sorted by rank.
+    /// The rank and index of each event that has a log position, sorted by rank.
     order: &'a [Ranked],
-    /// The keys that cannot be replayed, because an acknowledged write to them has no position.
+    /// The keys that cannot be replayed, because an acknowledged write to them has no log position.
     without_position: Vec<Key>,
 }
 
@@ -79,7 +79,7 @@ impl<'r> Replay<'_, 'r> {
         &self.prepared.events[self.order[place].index]
     }
 
-    /// Returns a violation, with its key, if two writes report the same position.
+    /// Returns a violation, with its key, if two writes report the same log position.
     fn shared_position(&self) -> Option<(Box<Violation>, Option<Key>)> {
         let [first, second] = order::conflicting_writes(self.order)?;
         let one = &self.prepared.events[first.index];
@@ -94,7 +94,7 @@ impl<'r> Replay<'_, 'r> {
         ))
     }
 
-    /// Returns a violation, with its key, if the order of the positions contradicts real time.
+    /// Returns a violation, with its key, if the order of the log positions contradicts real time.
     fn real_time_violation(&self) -> Option<(Box<Violation>, Option<Key>)> {
         let (behind, ahead) = order::contradiction(&self.prepared.events, self.order.to_vec())?;
         let behind = &self.prepared.events[behind];

@@ -23,7 +23,8 @@ use crate::world::World;
 /// The time limit for each of the final requests: a write, and a scan of all keys.
 const FINAL_REQUESTS_US: u64 = 10_000_000;
 
-/// The interval of the seeds whose recording is also checked without the help of log positions.
+/// The recording of one run in this many is also checked for linearizability without the help of
+/// log positions. The run's seed decides which.
 const WITHOUT_POSITIONS_EVERY: u64 = 16;
 
 /// The limits of a linearizability search without log positions, which allow some milliseconds per
@@ -144,8 +145,8 @@ fn make_final_requests(world: &mut World) {
     scan_at(world, nodes);
 }
 
-/// Scans all keys on these nodes. A scan may be lost if its limits are small and a lease expires
-/// meanwhile, and is then made again.
+/// Scans all keys on each of these nodes. The scan is retried if the node aborts it, which can
+/// happen when a lease expires meanwhile and the node's limits are small.
 fn scan_at(world: &mut World, mut nodes: Vec<usize>) {
     let end_us = world.now_us + FINAL_REQUESTS_US;
     while !nodes.is_empty() {
@@ -178,8 +179,8 @@ fn scan_at(world: &mut World, mut nodes: Vec<usize>) {
     }
 }
 
-/// Checks that the keys and level of every member match the ledger, and that its sessions stay
-/// within their limit.
+/// Checks that the keys and the feature level of every member match the reference model (`Ledger`),
+/// and that its sessions stay within their limit.
 fn compare_states(world: &World) {
     let ledger = &world.clerks.ledger;
     for host in members(world) {
@@ -219,8 +220,9 @@ fn compare_states(world: &World) {
     }
 }
 
-/// Checks that no write took effect after it was reported as not done, after its fence, or twice,
-/// even under different ids.
+/// Checks that no write took effect twice, even under different ids, or although its client was
+/// told that it was not done. Also checks that no write of an interrupted bulk load took effect
+/// after the load was resumed.
 pub(crate) fn judge_outcomes(world: &World) {
     for call in &world.clerks.calls {
         let effects: Vec<Index> = call
@@ -258,9 +260,9 @@ pub(crate) fn judge_outcomes(world: &World) {
     }
 }
 
-/// Checks that the recording is linearizable. With positions the order of the operations is known,
-/// and checking it is fast. For some seeds the checker must also find an order without positions,
-/// within its limits.
+/// Checks that the recording is linearizable. With log positions the order of the operations is
+/// known, and checking it is fast. For some seeds the checker must also find an order without
+/// positions, within its limits.
 pub(crate) fn judge_recording(world: &mut World) {
     let clerks = &world.clerks;
     let verdict =

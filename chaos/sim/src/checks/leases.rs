@@ -9,17 +9,19 @@ use wire::{
     Compare, Condition, KeyLease, LeaseId, LeaseOp, LeaseStatus, LockClaim, LockOp, NewLease, Op,
 };
 
-/// The model of all leases, leased keys and claims at one position.
+/// The expected leases at one log position, with the keys, lock requests and client caches that
+/// depend on them.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub(crate) struct Leases {
     known: BTreeMap<LeaseId, Lease>,
     /// The lease of each key that has one.
     pub(crate) keys: BTreeMap<Vec<u8>, LeaseId>,
-    /// The claims of locks and caches, by name and token.
+    /// The places in lock queues and the prefixes reserved by client caches, keyed by lock name or
+    /// prefix, and by fencing token.
     claims: BTreeMap<(Vec<u8>, Index), Claim>,
 }
 
-/// A claim of a lock, or of the keys with a prefix for a cache.
+/// A client's place in the queue of a lock, or a client cache's reservation of a key prefix.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Claim {
     lease: LeaseId,
@@ -39,7 +41,8 @@ struct Lease {
 pub(crate) enum Grant {
     /// A request granted the lease alone, so it lasts until it expires or is revoked.
     Explicit,
-    /// A write granted the lease for its own keys or claim, so it is removed with the last of them.
+    /// A write granted the lease for its own keys, lock or cache, so it is removed with the last of
+    /// them.
     Implicit,
 }
 
@@ -56,7 +59,8 @@ impl Leases {
         self.known.iter().filter(is_over).map(|(id, _)| *id)
     }
 
-    /// Advances to the cluster time of an entry. Returns the keys that expire.
+    /// Expires the leases that have run out before `time_ms`, the timestamp of a log entry, up to
+    /// the limit of work per entry. Returns the keys that this deletes.
     pub(crate) fn pass(&mut self, time_ms: u64) -> Vec<Vec<u8>> {
         let mut gone = Vec::new();
         let mut begun = None;
@@ -92,7 +96,8 @@ impl Leases {
         gone
     }
 
-    /// Returns whether the lease exists and has not expired at cluster time `time_ms`.
+    /// Returns whether the lease exists and has not expired at `time_ms`, on the cluster's clock
+    /// for leases.
     pub(crate) fn is_alive(&self, id: LeaseId, time_ms: u64) -> bool {
         self.known.get(&id).is_some_and(|lease| time_ms <= lease.end_ms)
     }
@@ -105,7 +110,7 @@ impl Leases {
         }
     }
 
-    /// Removes the implicitly granted leases that have no keys or claims left. Call it after
+    /// Removes the implicitly granted leases that have no keys, locks or caches left. Call it after
     /// `written` for all keys of a write.
     pub(crate) fn end_unused(&mut self) {
         let Leases { known, keys, claims, .. } = self;
@@ -141,7 +146,8 @@ impl Leases {
         Vec::new()
     }
 
-    /// Changes the claims of a lock.
+    /// Applies a lock operation to the model: queues a client for a lock, reserves a prefix for a
+    /// cache, or releases either.
     pub(crate) fn change_lock(&mut self, op: LockOp<'_>, index: Index, time_ms: u64) {
         match op {
             LockOp::Claim { lease: NewLease::Existing { lease }, .. }
@@ -168,20 +174,22 @@ impl Leases {
         }
     }
 
-    /// Removes all claims, as the recovery of a cluster does.
+    /// Empties all lock queues and drops the prefix reservations of all caches, as recovery from a
+    /// lost majority does.
     pub(crate) fn end_claims(&mut self) {
         self.claims.clear();
         self.end_unused();
     }
 
-    /// Removes the cache claim with this token.
+    /// Removes the client cache's reservation of a prefix that `token` identifies.
     pub(crate) fn end_cache(&mut self, token: Index) {
         self.claims.retain(|(_, known), claim| *known != token || !claim.cache);
         self.end_unused();
     }
 
-    /// Returns whether a claim holds its lock, or `None` if there is no such claim. A lock belongs
-    /// to its first claim, or to all in front of the first exclusive one.
+    /// Returns whether the client that queued for the lock `name` with `token` holds it, or `None`
+    /// if it is not in the queue. The holders are the first in the queue, or all in front of the
+    /// first exclusive request.
     pub(crate) fn holds(&self, name: &[u8], token: Index) -> Option<bool> {
         let claim = self.claims.get(&(name.to_vec(), token))?;
         let mut before = self.claims.range((name.to_vec(), Index(0))..(name.to_vec(), token));
@@ -191,8 +199,8 @@ impl Leases {
         )
     }
 
-    /// Returns whether a cache's claim forbids this operation, for example because it writes a
-    /// cached key.
+    /// Returns whether a client cache's reservation of a prefix forbids this operation, for example
+    /// because it writes a cached key.
     pub(crate) fn forbid(&self, op: &Op<'_>) -> bool {
         let overlap = |one: &[u8], other: &[u8]| one.starts_with(other) || other.starts_with(one);
         let txn = super::writes::as_txn(op).unwrap_or_default();
@@ -216,7 +224,8 @@ impl Leases {
         })
     }
 
-    /// Returns all claims as a node lists them, but with 0 as the remaining time of their leases.
+    /// Returns all claims (places in lock queues and prefixes reserved by caches) as a node lists
+    /// them, but with 0 as the remaining time of their leases.
     pub(crate) fn claims(&self) -> Vec<LockClaim> {
         let listed = |((name, token), claim): (&(Vec<u8>, Index), &Claim)| LockClaim {
             name: name.clone(),
@@ -229,7 +238,7 @@ impl Leases {
         self.claims.iter().map(listed).collect()
     }
 
-    /// Returns all leases as a node lists them at cluster time `time_ms`.
+    /// Returns all leases as a node lists them at `time_ms`, on the cluster's clock for leases.
     pub(crate) fn list(&self, time_ms: u64) -> Vec<LeaseStatus> {
         let status = |(id, lease): (&LeaseId, &Lease)| LeaseStatus {
             lease: *id,

@@ -19,8 +19,8 @@ use crate::clients::past::QUIET_HISTORY_BYTES;
 use crate::report::failure::must;
 use crate::report::words::{ShowOp, ShowWriteId, held, shown};
 
-/// An independent model of the keys and leases at every position, against which each applied entry
-/// is checked.
+/// An independent model of the keys and leases at every log position, against which each applied
+/// entry is checked.
 #[derive(Clone, Default)]
 pub(crate) struct Ledger {
     /// The applied entries from index 1 on, each with the digest of the state after it.
@@ -29,25 +29,25 @@ pub(crate) struct Ledger {
     keys: BTreeMap<Vec<u8>, Vec<(Index, Option<Value>)>>,
     /// The highest version of any deleted key: the next new key starts above it.
     pub(super) deleted_version: u64,
-    /// Cluster time of the last entry.
+    /// The timestamp of the last applied entry, on the cluster's clock by which leases expire.
     time_ms: u64,
-    /// The leases and claims after each entry that has changed them.
+    /// The state of leases, locks and cache reservations after each log entry that changed it.
     leases: Vec<(Index, Leases)>,
     /// The leases that have expired and have yet to be checked for early expiry.
     pub(crate) expired: Vec<LeaseId>,
-    /// The position of each write that took effect.
+    /// The log position of each write that took effect.
     effects: BTreeMap<SessionSeq, Index>,
-    /// Renewals of a lease in the same millisecond as another one. The state does not show whether
-    /// they had an effect or were refused.
+    /// The log positions of lease renewals that fell into the same millisecond as another renewal,
+    /// by write id. The state does not show whether they had an effect or were refused.
     unseen: BTreeMap<SessionSeq, Index>,
-    /// The positions at which recovered clusters have begun.
+    /// The log positions at which new clusters began after recoveries from a lost majority.
     pub(crate) renumbered_at: Vec<Index>,
     /// Whether any entry has compacted or trimmed the history.
     pub(crate) is_history_cut: bool,
-    /// The position up to which a compaction or a very small budget may have dropped even the
-    /// history of rarely written keys.
+    /// The log position up to which a compaction or a very small size limit may have dropped even
+    /// the history of rarely written keys.
     pub(crate) quiet_lost_until: Index,
-    /// The highest position that a client has tried to compact.
+    /// The highest log position up to which a client has tried to compact the key history.
     pub(crate) compacted: Index,
     /// For each write of keys in the log, the replies that would agree with its observed effect.
     pub(crate) expected: BTreeMap<Index, Vec<Expected>>,
@@ -249,8 +249,9 @@ impl Ledger {
         leases.end_unused();
     }
 
-    /// Compares the state with the model of a write, and keeps the replies that would be true.
-    /// Returns the changes of keys. A repeated or refused write has none.
+    /// Returns the key changes that `op` made in a node's `state`, and checks that the model
+    /// predicts them. Also records which replies would agree with these changes. A repeated or
+    /// refused write has none.
     fn shown_changes(
         &mut self,
         op: &Op<'_>,
@@ -291,8 +292,9 @@ impl Ledger {
 
     // After the loss of a majority.
 
-    /// Adds an entry that the survivor of a lost cluster replays. If the cluster had committed
-    /// another one in its place, that one and all later ones are lost.
+    /// Adds an entry that the surviving node applies during recovery from a lost majority. If the
+    /// old cluster had committed a different entry at that index, that entry and all later ones are
+    /// dropped.
     pub(crate) fn recovers(&mut self, id: NodeId, state: &State, entry: &[u8]) {
         let before = state.last_applied().index.prev();
         if self.entries.get(place(before.next())).is_some_and(|known| known.bytes != entry) {
@@ -315,7 +317,7 @@ impl Ledger {
     }
 
     /// Skips ahead to `position`, as a recovered cluster does: all keys get it as their version,
-    /// and all claims are removed.
+    /// and all locks and cache reservations are released.
     pub(crate) fn renumber(&mut self, position: Index) {
         let term = raft::Term(0);
         let time_ms = self.time_ms;
@@ -463,7 +465,7 @@ impl Ledger {
         keys.filter_map(move |(key, history)| Some((&key[..], at(history, position)?)))
     }
 
-    /// Returns the position and key of every change of the keys from `first` on, key by key.
+    /// Returns the log position and key of every change of the keys from `first` on, key by key.
     pub(crate) fn changes_from(&self, first: &[u8]) -> impl Iterator<Item = (Index, &[u8])> {
         let keys = self.keys.range::<[u8], _>((Bound::Included(first), Bound::Unbounded));
         keys.flat_map(|(key, history)| history.iter().map(|(at, _)| (*at, &key[..])))
@@ -485,13 +487,13 @@ impl Ledger {
         self.keys.keys()
     }
 
-    /// Returns the position at which this write took effect.
+    /// Returns the log position at which this write took effect.
     pub(crate) fn effect(&self, identity: &SessionSeq) -> Option<Index> {
         self.effects.get(identity).copied()
     }
 
-    /// Returns the position at which this write may have taken effect, even if the state does not
-    /// show it.
+    /// Returns the log position at which this write may have taken effect, even if the state does
+    /// not show it.
     pub(crate) fn possible_effect(&self, identity: &SessionSeq) -> Option<Index> {
         self.effect(identity).or_else(|| self.unseen.get(identity).copied())
     }
@@ -553,7 +555,7 @@ fn write_in(entry: &[u8]) -> Option<(SessionSeq, Op<'_>)> {
     }
 }
 
-/// Returns the tokens of the cache claims that this entry removes.
+/// Returns the tokens of the client caches whose prefix reservations this log entry removes.
 fn ended_caches(entry: &[u8]) -> Vec<Index> {
     match Command::decode(&entry[ENTRY_HEADER_LEN..]) {
         Ok(Command::EndCaches { tokens }) => tokens,
@@ -571,7 +573,7 @@ pub(crate) struct Value {
     pub(crate) lease: Option<KeyLease>,
 }
 
-/// Returns whether the state has these leases and claims of locks.
+/// Returns whether a node's `state` has exactly the leases and lock queues of the model `leases`.
 fn shows(state: &State, leases: &Leases) -> bool {
     let claims =
         state.claims().into_iter().map(|claim| LockClaim { lease: of(claim.lease.lease), ..claim });
@@ -607,7 +609,7 @@ fn of(lease: LeaseId) -> KeyLease {
     KeyLease { lease, remaining_ms: 0 }
 }
 
-/// Returns the TTL of the lease that this write grants implicitly, for its own keys or claim.
+/// Returns the TTL of the lease that this write grants implicitly, for its own keys, lock or cache.
 pub(crate) fn own_ttl_ms(op: &Op<'_>) -> Option<u64> {
     match op {
         Op::Lock(

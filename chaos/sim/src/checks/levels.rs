@@ -9,15 +9,17 @@ use wire::command::{Announce, ClusterLevel, Member};
 
 use crate::report::failure::must;
 
-/// The model of the cluster's level after the last applied entry.
+/// The expected feature level of the cluster after the last applied entry. The level says which
+/// operations and formats the cluster may use.
 #[derive(Clone)]
 pub(crate) struct Levels {
     pub(crate) level: u16,
     pub(crate) pinned: Option<u16>,
-    /// How often the level has risen above `wire::LEVEL_MAX`, which every new cluster gets at once.
+    /// How often the feature level has risen above `wire::LEVEL_MAX`, which every new cluster gets
+    /// at once.
     pub(crate) raised_count: u64,
-    /// For each member, its disk id and the highest level that it supports, or `None` if it has not
-    /// announced them yet.
+    /// For each member, its disk id and the highest feature level that it supports, or `None` if it
+    /// has not announced them yet.
     announced: BTreeMap<NodeId, Option<(DiskId, u16)>>,
 }
 
@@ -28,8 +30,8 @@ impl Default for Levels {
 }
 
 impl Levels {
-    /// Returns the model for a recovered cluster, which keeps the level of the lost one. `new`
-    /// names the only member.
+    /// Returns the model for a recovered cluster, which keeps the feature level of the lost one.
+    /// `new` names the only member.
     pub(crate) fn of_new_cluster(
         new: &Identity,
         level: &ClusterLevel,
@@ -55,7 +57,7 @@ impl Levels {
         }
     }
 
-    /// Checks and records the level that a node has after the entry at `index`.
+    /// Checks and records the feature level that a node has after the entry at `index`.
     pub(crate) fn is_now(&mut self, index: Index, now: &ClusterLevel) {
         let level = self.level;
         let raised = now.level;
@@ -86,7 +88,8 @@ impl Levels {
             .all(|announced| announced.is_some_and(|(_, supported)| level <= supported))
     }
 
-    /// Returns whether the leader must raise the level.
+    /// Returns whether the leader must raise the cluster's feature level, because all members
+    /// support the next one and no operator's pin forbids it.
     pub(crate) fn is_too_low(&self) -> bool {
         let next = self.level + 1;
         self.pinned.is_none_or(|pinned| next <= pinned) && self.is_supported(next)

@@ -153,7 +153,7 @@ impl Logs {
 
     /// Records that the entries up to `commit` were committed in `term` at the latest, as its
     /// leader reports. The first node that knew of the commit may have seen a later term in the
-    /// same turn.
+    /// same event loop turn.
     pub(super) fn committed_in(&mut self, term: Term, commit: Index) {
         let end = self.committed.len().min(position(commit) + 1);
         let later = |commit: &Commit| term < commit.known_in;

@@ -50,8 +50,8 @@ pub(crate) fn note_request(world: &mut World, request: &wire::Request<'_>) {
     }
 }
 
-/// Counts the outcome of a finished call, and checks it against the ledger. The call may still be
-/// resumed.
+/// Counts the outcome of a finished client request, and checks it against the reference model
+/// (`Ledger`). A write of unknown outcome may still be resumed afterwards.
 pub(crate) fn note_outcome(world: &mut World, call_index: usize) {
     note_resumed(world, call_index);
     check_forgotten(world, call_index);
@@ -80,7 +80,8 @@ pub(crate) fn note_outcome(world: &mut World, call_index: usize) {
     }
 }
 
-/// Records from where on a finished call's fence holds, and counts the call if it was resumed.
+/// Counts how a resumed write has ended. For any finished write it also sets `fenced_at`, the log
+/// position after which a resumed bulk load allows none of its earlier writes.
 fn note_resumed(world: &mut World, call_index: usize) {
     let call = &mut world.clerks.calls[call_index];
     call.fenced_at = match &call.outcome {
@@ -100,7 +101,8 @@ fn note_resumed(world: &mut World, call_index: usize) {
     }
 }
 
-/// Counts a call of unknown outcome, and retries the final write during a membership change.
+/// Counts a client request whose outcome is unknown. If it is the run's final write and a
+/// membership change is under way, schedules a retry.
 fn note_unknown(world: &mut World, call_index: usize) {
     world.report.unknown += 1;
     // The operator may switch off a removed node that has just taken the write. A session
@@ -111,7 +113,7 @@ fn note_unknown(world: &mut World, call_index: usize) {
     }
 }
 
-/// Counts a call that had no effect, and retries it if it is the final write.
+/// Counts a client request that had no effect. If it is the run's final write, schedules a retry.
 fn note_not_done(world: &mut World, call_index: usize) {
     world.report.not_done += 1;
     if world.last_write == Some(call_index) {
@@ -119,7 +121,8 @@ fn note_not_done(world: &mut World, call_index: usize) {
     }
 }
 
-/// A finished call, with the parts of the world that are needed to check and count its outcome.
+/// A finished client request, with the simulation state that is needed to check and count its
+/// outcome.
 struct Judge<'a> {
     call: &'a Call,
     ledger: &'a Ledger,
@@ -206,7 +209,8 @@ impl Judge<'_> {
             u64::from(matches!(written.outcome, WriteOutcome::CheckFailed { .. }));
     }
 
-    /// Passes the lease, claim and values of a write to the workload, and counts their lengths.
+    /// Tells the request generator about the lease, lock token and values that a write has created,
+    /// for use in later requests. Also updates the longest key and value in the report.
     fn remember_written(&mut self, written: &Written) {
         let Judge { call, ledger, .. } = *self;
         if granted_ttl_ms(&call.request).is_some() && clerk::internal::effective(*written).is_ok() {
@@ -394,8 +398,8 @@ fn ttl_ms(world: &World, lease: LeaseId) -> Option<u64> {
     })
 }
 
-/// Checks that a write is reported as unknown for good only if its session was evicted, or if a
-/// fence follows it.
+/// Checks that a write ends as unknown and not resumable only if its session was evicted, or
+/// belongs to a bulk load that was interrupted and resumed.
 fn check_forgotten(world: &World, call_index: usize) {
     let call = &world.clerks.calls[call_index];
     let Some(Err(ClerkError::Unknown { resume: None, endpoints })) = &call.outcome else { return };
@@ -492,9 +496,9 @@ fn check_write(
     );
 }
 
-/// Converts all calls to a recording for the linearizability checker. With a ledger, a write of
-/// unknown outcome gets the position at which it was applied, or counts as failed if it was not.
-/// Without one, the recording holds only what the clients know.
+/// Converts all calls to a recording for the linearizability checker. With a reference model
+/// (`Ledger`), a write of unknown outcome gets the log position at which it was applied, or counts
+/// as failed if it was not. Without one, the recording holds only what the clients know.
 pub(crate) fn recording(calls: &[Call], ledger: Option<&Ledger>) -> Recording {
     let mut recording = Recording::new();
     // The expiry of a lease deletes keys, and new keys begin above the versions of deleted ones.
@@ -510,8 +514,8 @@ pub(crate) fn recording(calls: &[Call], ledger: Option<&Ledger>) -> Recording {
     recording
 }
 
-/// Converts a call to an operation of the checker, or returns `None` if only the ledger can judge
-/// it.
+/// Converts a client request and its outcome to an operation for the linearizability checker.
+/// Returns `None` for a request that the checker cannot model, such as a write of leased keys.
 fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
     let effect =
         call.identities.iter().find_map(|identity| Some((*identity, ledger?.effect(identity)?)));
@@ -600,8 +604,9 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
     Some(op)
 }
 
-/// Converts a linearizable read to a call of the checker, with its records and its position.
-/// Returns `None` if only the ledger can judge the read.
+/// Converts a linearizable read to a call for the linearizability checker, and returns it with the
+/// records and the log position of the reply. Returns `None` for a read that the checker cannot
+/// model.
 fn read<'a>(query: &Query, answer: &'a Reply) -> Option<(RecordedCall, &'a [KeyRecord], Index)> {
     match (query, answer) {
         (Query::Get { stale: false, keys }, Reply::Records { position, records, .. }) => {
@@ -645,8 +650,9 @@ fn asked(request: &Request, swapped: bool, ledger: Option<&Ledger>) -> RecordedC
     RecordedCall::Cas { key: shorten(key), expect, value: shorten(value) }
 }
 
-/// Converts an unconditional write of one key to a call of the checker. The kinds that the checker
-/// lacks are drawn only for keys that it does not see.
+/// Converts an unconditional write of one key to a call for the linearizability checker. Panics on
+/// a kind of write that the checker cannot model; the workload uses those only on keys that are
+/// hidden from it.
 fn write_asked(key: &[u8], write: Write<'_>) -> RecordedCall {
     let key = shorten(key);
     match write {
@@ -658,9 +664,10 @@ fn write_asked(key: &[u8], write: Write<'_>) -> RecordedCall {
     }
 }
 
-/// Converts a transaction to a call of the checker, which only compares values, and does not see
-/// keys with leases. The ledger knows the value of a version; other conditions are left out.
-/// `failed` is the check that did not hold; it becomes the last one.
+/// Converts a transaction to a call for the linearizability checker, which only compares values and
+/// does not see leased keys. A condition on a version becomes one on that version's value, looked
+/// up in `ledger`; other unsupported conditions are left out. `failed` is the index of the
+/// condition that did not hold, after which the list is cut.
 fn transaction_asked(
     txn: &Txn<'_>,
     failed: Option<usize>,

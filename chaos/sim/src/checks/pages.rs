@@ -18,8 +18,8 @@ pub(crate) fn check_get(call: &Call, position: Index, found: &[KeyRecord], ledge
     check_records(call, position, found, &known);
 }
 
-/// Checks the result of a range read against the ledger. `all` has the records and the count of all
-/// pages.
+/// Checks the result of a range read against the reference model (`Ledger`). `all` has the records
+/// and the count of all pages.
 pub(crate) fn check_range(call: &Call, all: &RangePage, ledger: &Ledger) {
     let Some(Query::Range { read, .. }) = call.request.query() else {
         panic!("a range for {call}")
@@ -40,8 +40,8 @@ pub(crate) fn check_range(call: &Call, all: &RangePage, ledger: &Ledger) {
     );
 }
 
-/// Checks that a read at a wall time shows no later change. It must show every earlier one, unless
-/// a previous leader's clock was further ahead.
+/// Checks that a read of the keys as of the wall time `wall_ms` shows no change made after that
+/// time. It must show every earlier one, unless a previous leader's clock was further ahead.
 fn check_time(call: &Call, read: &RangeRead, wall_ms: u64, page: &RangePage, ledger: &Ledger) {
     let is_later = |at: &Index| wall_ms < ledger.wall_ms(*at);
     let first_later = (1..=page.revision.0).map(Index).find(is_later);

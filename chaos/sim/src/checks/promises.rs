@@ -41,7 +41,8 @@ pub(crate) fn leads(message: &Message) -> Option<(Term, Index)> {
     }
 }
 
-/// Checks that the promise in a message is durable on the sender's disk when the message is sent.
+/// Checks that a vote or an acknowledgement of entries is sent only after the vote or the entries
+/// are durable on the sender's disk.
 pub(crate) fn check_durable(id: NodeId, to: NodeId, message: &Message, disk: &WatchedDisk) {
     if let Message::AppendReply { outcome: AppendOutcome::Accepted { match_index }, .. } = message {
         let durable = disk.durable_index();
@@ -134,7 +135,7 @@ impl Checker {
         self.logs.committed_at(self.acknowledged).filter(|entry| Index(0) < entry.index)
     }
 
-    /// Notes the highest acknowledged position when a node receives a linearizable read, for
+    /// Notes the highest acknowledged log position when a node receives a linearizable read, for
     /// checking its reply.
     pub(crate) fn note_request(
         &mut self,
@@ -205,8 +206,8 @@ pub(crate) fn check_acknowledged(world: &World, node: usize) {
     }
 }
 
-/// Returns whether the disk of a member would hold an entry after a power cut. A member without its
-/// disk counts with the old one: it cannot vote any more.
+/// Returns whether the disk of a member would hold an entry after a power cut. For a member that
+/// has lost its disk, the lost disk counts, because that member cannot vote any more.
 fn is_held(hosts: &[Host], member: NodeId, entry: EntryId) -> bool {
     hosts.iter().any(|host| host.held(member, entry))
 }

@@ -13,7 +13,7 @@ use crate::checks::past::is_within;
 use crate::clients::clerks::Call;
 use crate::report::failure::must;
 
-/// A change as the ledger knows it: its position, and the records before and after it.
+/// An expected change of a key: its log position, and the key's records before and after it.
 type Known = (Index, Option<KeyRecord>, Option<KeyRecord>);
 
 /// Checks that a page of a watch has every change up to its position, once and in log order.

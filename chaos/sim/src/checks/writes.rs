@@ -32,7 +32,8 @@ pub(crate) struct Expected {
     /// The records and the count of each read.
     reads: Vec<(Vec<KeyRecord>, u64)>,
     pub(crate) changes_keys: bool,
-    /// Whether this reply is right only if the key history has dropped a delete.
+    /// Whether this reply is right only if the nodes have trimmed a delete from their key history,
+    /// so that an `AbsentSince` condition cannot see it.
     pub(crate) needs_cut_history: bool,
 }
 
@@ -82,8 +83,8 @@ pub(crate) fn as_txn<'a>(op: &Op<'a>) -> Option<Txn<'a>> {
 
 impl Model<'_> {
     /// Returns the replies and changes that `op` may have if it runs. There are several
-    /// possibilities only if `AbsentSince` asks for a delete, because the model does not know what
-    /// the history has dropped.
+    /// possibilities only if an `AbsentSince` condition depends on a past delete, because the model
+    /// does not know what the history has dropped.
     pub(crate) fn possibilities(&self, op: &Op<'_>) -> Vec<(Expected, Changes)> {
         let Some(txn) = as_txn(op) else { return Vec::new() };
         let in_doubt = txn.all_compares().filter_map(|compare| match *compare {
@@ -143,7 +144,7 @@ impl Model<'_> {
 /// The state of a transaction while the model executes it.
 struct Run<'a> {
     model: &'a Model<'a>,
-    /// The keys whose deletes the history has dropped.
+    /// The keys whose past deletes are assumed to have been trimmed from the nodes' key history.
     forgotten: Vec<&'a [u8]>,
     /// The working copy of the keys, on which range reads, compares and deletes operate.
     keys: Records,

@@ -27,12 +27,12 @@ const BYTES_MAX: usize = 2_000;
 /// A clerk's cache of keys, which runs the code of `Clerk::cached` on a clock of its own.
 pub(crate) struct Cache {
     pub(crate) prefix: &'static [u8],
-    /// Whether the claim is exclusive, so that no other clerk can cache the keys and writes are
-    /// buffered.
+    /// Whether this cache reserves its key prefix exclusively. If so, no other client can cache
+    /// these keys, and this client buffers its writes to them.
     pub(crate) is_exclusive: bool,
     upkeep: Upkeep,
     jobs: BTreeMap<RequestNumber, Job>,
-    /// The clerk's own pending writes, with the claim that each checks.
+    /// The client's own pending writes to cached keys, by request number.
     writes: BTreeMap<RequestNumber, OwnWrite>,
     rate_permille: u64,
     /// How far the clerk's clock has jumped ahead, like that of a machine that was suspended.
@@ -54,7 +54,8 @@ struct Buffer {
     written: BTreeMap<Vec<u8>, (Option<u64>, Vec<u8>)>,
 }
 
-/// A write that checks the claim of the clerk that makes it.
+/// A client's write to keys that it caches itself. It succeeds only if the cache still holds its
+/// reservation of the prefix, which `token` identifies.
 pub(crate) struct OwnWrite {
     token: Index,
     keys: Vec<Vec<u8>>,
@@ -165,8 +166,8 @@ impl Cache {
         true
     }
 
-    /// Empties the write buffer into a transaction, if another client waits for the keys or several
-    /// keys are buffered.
+    /// Empties the write buffer into a transaction if a flush is due: when another client waits for
+    /// the cached keys, or when more than one key is buffered.
     pub(crate) fn take_buffer(&mut self) -> Option<(Request, OwnWrite)> {
         let is_due = self.upkeep.is_unwanted() || self.buffer.written.len() > 1;
         if !is_due
@@ -250,7 +251,8 @@ impl Cache {
         self.upkeep.get(key, self.clock_us(now_us)).filter(|_| key.starts_with(self.prefix))
     }
 
-    /// Turns a write into a transaction that checks the claim, if there is one.
+    /// Turns a write of cached keys into a transaction that succeeds only while this cache holds
+    /// its reservation of the prefix. Returns `None` if the request is to be sent unchanged.
     pub(crate) fn check_claim(&mut self, request: &Request) -> Option<(Request, OwnWrite)> {
         if self.is_exclusive {
             return None; // it would overtake what is buffered
@@ -274,7 +276,8 @@ impl Cache {
         Some((OwnedOp::from(&txn).into(), OwnWrite { token, keys, found: Vec::new() }))
     }
 
-    /// Registers a write from `check_claim` or `take_buffer` as pending.
+    /// Registers the client's own write to cached keys as pending. `write` comes from `check_claim`
+    /// or `take_buffer`.
     pub(crate) fn submitted(&mut self, call: RequestNumber, write: OwnWrite) {
         self.writes.insert(call, write);
     }
@@ -399,7 +402,8 @@ fn read_memory(world: &mut World, number: u64, key: &[u8]) -> Option<Option<KeyR
     Some(value)
 }
 
-/// Checks that no clerk's cache holds a stale key. Call it whenever the ledger has grown.
+/// Checks that no clerk's cache holds a stale key. Call it whenever a new log entry has been
+/// applied.
 pub(crate) fn check_caches(world: &mut World) {
     let cached = |clerk: &Clerk| clerk.cache.as_ref().map(|cache| cache.prefix);
     let caches: Vec<(u64, &[u8])> = world

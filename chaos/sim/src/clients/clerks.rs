@@ -38,10 +38,11 @@ pub(crate) struct Clerks {
     /// The replies to the requests that a script has sent without a clerk, by request id.
     pub(crate) script_replies: BTreeMap<u64, Reply>,
     pub(crate) last_clerk: u64,
-    /// All calls, in the order in which they were made.
+    /// All requests that clients have made, with their outcomes, oldest first.
     pub(crate) calls: Vec<Call>,
     pub(crate) generator: RequestGenerator,
-    /// The number of writes that are scheduled to be resumed by their tokens.
+    /// The number of writes of unknown outcome that are scheduled to be retried with their resume
+    /// tokens.
     pub(crate) resumes_due: usize,
     /// The ids of the writes that any node has received, for counting retries.
     pub(crate) received_writes: BTreeSet<SessionSeq>,
@@ -90,7 +91,8 @@ pub(crate) struct Call {
     /// The id of this write, if it resumes a bulk load. No earlier write of its session may take
     /// effect after it.
     pub(crate) fence: Option<SessionSeq>,
-    /// The position after which `fence` forbids the earlier writes of its session.
+    /// The log position after which no earlier write of the session in `fence` may take effect. It
+    /// matters only if this write resumes an interrupted bulk load.
     pub(crate) fenced_at: Option<Index>,
 }
 
@@ -104,7 +106,8 @@ impl fmt::Display for Call {
 }
 
 impl Call {
-    /// Returns whether the call was resumed by its token.
+    /// Returns whether this write was sent with a resume token, after an unknown outcome or an
+    /// interrupted bulk load.
     pub(crate) fn resumed(&self) -> bool {
         self.resumes > 0 || self.fence.is_some()
     }
@@ -188,10 +191,11 @@ impl Clerks {
     }
 }
 
-/// The maximum number of times that a write is resumed.
+/// The maximum number of times that a write of unknown outcome is retried with its resume token.
 const RESUMES_MAX: u32 = 2;
 
-/// The longest timeout of a watcher's request. Its watches wait for half of it.
+/// The longest timeout of a watcher's request. A watch request waits for changes for half of its
+/// timeout.
 const WATCHER_TIMEOUT_US_MAX: u64 = 10_000_000;
 
 /// Creates the clerks of the workload.
@@ -287,7 +291,8 @@ pub(crate) fn submit(world: &mut World, number: u64, request: Request, timeout_u
 }
 
 /// Submits a request without consulting the cache, and returns its index in `clerks.calls`.
-/// `own_write` is set if the request checks the claim of the clerk's cache.
+/// `own_write` is set if the request requires the clerk's cache to still hold its reservation of a
+/// prefix.
 pub(crate) fn submit_checked(
     world: &mut World,
     number: u64,
@@ -334,7 +339,8 @@ pub(crate) fn pass_event(world: &mut World, number: u64, event: impl FnOnce(&mut
     }
 }
 
-/// Carries out the actions of a clerk.
+/// Carries out the actions that a client's state machine has queued, such as sending requests,
+/// until none is left.
 pub(crate) fn pump(world: &mut World, number: u64) {
     caches::keep_up(world, number);
     while let Some(clerk) = world.clerks.running.get_mut(&number) {

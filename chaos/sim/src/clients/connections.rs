@@ -161,7 +161,8 @@ pub(crate) fn dial(world: &mut World, clerk: u64, id: ConnectionId, address: &st
 }
 
 /// Draws the delay of a request or a reply. Returns `None` if the network conditions of a script
-/// have lost it. The connection ends too, so that the caller notices at once, as in the labs.
+/// have lost it. The connection is then reset, so that the client notices at once, as in the Raft
+/// course labs.
 fn client_delay_us(world: &mut World, number: u64, direction: Direction) -> Option<u64> {
     let Some(conditions) = &world.conditions else { return Some(wire_delay_us(world)) };
     let delay_us = conditions.client_delay_us(direction, &mut world.clerks.rng);
@@ -326,7 +327,8 @@ fn flow_down(world: &mut World, number: u64) {
     clerks::pass_event(world, clerk, |core, now_us| core.received(now_us, id, &bytes));
 }
 
-/// Schedules the arrival of the remaining data.
+/// Schedules `event` for the arrival of the next piece of data in one direction of a client
+/// connection, or marks that direction as idle if nothing is in transit.
 fn flow_on(
     world: &mut World,
     number: u64,
@@ -454,7 +456,8 @@ pub(crate) fn leave_connection(world: &mut World, number: u64, death: Death) {
     leave_if_empty(world, number);
 }
 
-/// Tells the node about the end of the connection when all data has arrived.
+/// Removes a connection that its client has closed and tells the node, but only once all of the
+/// client's data has arrived.
 fn leave_if_empty(world: &mut World, number: u64) {
     let Some(connection) = world.clerks.connections.get(number) else { return };
     if !connection.is_closed_by_clerk || !connection.up.pieces.is_empty() {
@@ -471,7 +474,8 @@ fn leave_if_empty(world: &mut World, number: u64) {
     }
 }
 
-/// Takes the next bytes, perhaps only a part of a piece.
+/// Removes and returns the next piece of data in transit. Unless `calm` is set, it sometimes
+/// returns only the beginning, and leaves the rest to arrive later.
 fn take_piece(pipe: &mut Pipe, rng: &mut fastrand::Rng, calm: bool) -> Vec<u8> {
     let (at_us, mut bytes) = pipe.pieces.pop_front().expect("a piece is due");
     if !calm && bytes.len() > 1 && rng.u32(0..8) == 0 {

@@ -26,7 +26,8 @@ const HEAD_LEN_MAX: usize = 64;
 /// The prefix of counter keys, which only increments write.
 pub const COUNTER: &str = "counter";
 
-/// The tally mark that stands for one increment of a counter in a recording.
+/// The byte that stands for one increment of a counter. The linearizability checker has no
+/// increments, so it sees each as an append of this byte.
 pub const STROKE: &[u8] = b"|";
 
 /// The number of bytes of a damaged value that are shown, from the first wrong one on.
@@ -116,7 +117,8 @@ pub fn lengthen(short: &[u8]) -> Vec<u8> {
 struct Split<'a> {
     head: &'a [u8],
     behind: &'a [u8],
-    /// The filler with which `behind` begins if it is intact.
+    /// The padding bytes that must follow the header, at the start of `behind`, if the value is
+    /// undamaged.
     filler: &'static [u8],
 }
 

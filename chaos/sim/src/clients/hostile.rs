@@ -60,7 +60,8 @@ pub(crate) struct Hostile {
     /// The log positions of the admin's operations that have succeeded so far.
     done: Vec<Index>,
     removal_us: u64,
-    /// The last request id. It is also the session of a write.
+    /// The id of the hostile user's latest request. A write also uses its request id as its session
+    /// id.
     last_id: u64,
     sent: BTreeMap<u64, Attempt>,
 }
@@ -83,7 +84,8 @@ struct Attempt {
     shown: String,
     /// Whether the request must be denied, because the user lacks the role or was removed.
     is_forbidden: bool,
-    /// The guessed id of the lease or claim that the request uses.
+    /// The lease id or lock token that the hostile user has guessed for this request, if it uses
+    /// one.
     guessed: Option<Index>,
 }
 

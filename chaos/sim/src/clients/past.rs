@@ -15,7 +15,8 @@ pub(crate) const QUIET: &[u8] = b"quiet/key";
 pub(crate) const QUIET_PREFIX: &[u8] = b"qu";
 /// The number of writes of [`QUIET`] in a run.
 pub(crate) const QUIET_WRITES: u32 = 2;
-/// The history budget from which on the changes of [`QUIET`] must never be dropped.
+/// The smallest size limit of the key history, in bytes, at which the changes of the rarely written
+/// key [`QUIET`] must never be dropped.
 pub(crate) const QUIET_HISTORY_BYTES: usize = 40_000;
 
 /// Draws one of two client-chosen lease ids, so that requests often collide on them.
@@ -25,7 +26,7 @@ pub(crate) fn chosen_lease(rng: &mut Rng) -> LeaseId {
 
 /// Draws a read of the past, a watch, a list, a change of the history's limits, or a lease grant.
 /// `last` is the last entry that any node has applied. Requests that need an admin are drawn only
-/// if calls `may_be_denied`.
+/// if `may_be_denied` is set.
 pub(crate) fn draw(range: Range, last: Dated, may_be_denied: bool, rng: &mut Rng) -> Request {
     let Range { mut from, mut to, limit, keys_only, .. } = range;
     let mut position = recent(last.position, rng);

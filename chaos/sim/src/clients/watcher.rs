@@ -13,14 +13,15 @@ use crate::checks::pages::{expected, first_difference};
 use crate::report::failure::must;
 use crate::report::words::ShowQuery;
 
-/// A client that watches a range, and checks its own copy of those keys against the ledger.
+/// A client that watches a range, and checks its own copy of those keys against the reference model
+/// (`Ledger`).
 pub(crate) struct Watcher {
     range: Range,
     follow: WatchState,
     pub(crate) call: Option<RequestNumber>,
     /// The version and value of each key.
     view: BTreeMap<Vec<u8>, (u64, Vec<u8>)>,
-    /// The last position at which the copy of the keys was checked.
+    /// The last log position at which the copy of the keys was checked.
     reached: Index,
 }
 
@@ -32,7 +33,7 @@ impl Watcher {
         Watcher { range, follow, call: None, view: BTreeMap::new(), reached: Index(0) }
     }
 
-    /// Returns a watcher for a new clerk, which continues from the position that this one has
+    /// Returns a watcher for a new clerk, which continues from the log position that this one has
     /// reached.
     pub(crate) fn continued(self) -> Watcher {
         let options = WatchOptions::new(self.range.clone())

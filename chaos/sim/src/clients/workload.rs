@@ -46,8 +46,8 @@ pub struct Workload {
     pub bursts: f64,
     /// The limits of the nodes: tiny ones, or the real ones.
     pub bounds: Bounds,
-    /// The timeouts of the clerks. Most wait longer between two rounds than by default: that hides
-    /// no bug, and saves much time.
+    /// The timeouts of the clerks. Most wait longer between two rounds of retries than by default:
+    /// that hides no bug, and saves much time.
     pub timeouts: Timeouts,
     /// The longest usual delay of data on a connection.
     pub delay_us_max: u64,
@@ -82,7 +82,7 @@ pub struct Weights {
     pub scan_stale: u32,
     pub status: u32,
     pub watch: u32,
-    /// The weight of transfers between accounts, and of reads of all accounts.
+    /// The relative frequency of transfers between bank accounts, and of reads of all accounts.
     pub bank: u32,
     /// The weight of requests for leases, locks and leased keys.
     pub lease: u32,
@@ -269,14 +269,14 @@ pub(crate) struct RequestGenerator {
     count: u64,
     short_lived_count: u64,
     seen: BTreeMap<Vec<u8>, (Vec<u8>, u64)>,
-    /// The last position that any node has applied.
+    /// The last log position that any node has applied.
     pub(crate) position: Index,
     /// The wall time of the entry at `position`.
     pub(crate) wall_ms: u64,
     quiet_writes: u32,
     /// The last leases that were granted.
     leases: VecDeque<LeaseId>,
-    /// The tokens of the last claims of the lock.
+    /// The fencing tokens of the most recent requests to acquire the workload's only lock.
     claims: VecDeque<Index>,
 }
 
@@ -287,7 +287,7 @@ const VALUE_LEN_ENOUGH: usize = 8 << 10;
 const TTLS_MS: [u64; 3] = [300, 1_000, 3_000];
 
 /// The prefix of the keys for leases, and for all other writes that the linearizability checker
-/// cannot model. Only the ledger judges these keys.
+/// cannot model. Only the reference model (`Ledger`) judges these keys.
 pub(crate) const LEASED: &[u8] = b"leased";
 
 /// The number of keys under [`LEASED`]. It is small, so that they change their leases often.
@@ -296,10 +296,11 @@ const LEASED_KEYS: u8 = 4;
 /// The name of the only lock.
 const LOCK: &[u8] = b"lock";
 
-/// The number of recent claims of the lock that requests refer to.
+/// The number of recent fencing tokens of the workload's lock that are remembered for use in later
+/// requests.
 const CLAIMS_USED: usize = 4;
 
-/// The number of recent leases that requests refer to.
+/// The number of recently granted leases that are remembered for use in later requests.
 const LEASES_USED: usize = 3;
 
 impl RequestGenerator {
@@ -324,7 +325,8 @@ impl RequestGenerator {
         self.leases.drain(..self.leases.len().saturating_sub(LEASES_USED));
     }
 
-    /// Remembers the token of a claim of the lock for later requests.
+    /// Remembers the fencing token that a request for the workload's lock has received, for use in
+    /// later requests.
     pub(crate) fn claimed(&mut self, token: Index) {
         self.claims.push_back(token);
         self.claims.drain(..self.claims.len().saturating_sub(CLAIMS_USED));
@@ -595,7 +597,8 @@ impl RequestGenerator {
     }
 }
 
-/// The prefix of the keys that exclusive caches claim for their buffered writes.
+/// The prefix of the keys that a client cache may reserve exclusively, in order to buffer its
+/// writes to them.
 pub(crate) const OWNED: &[u8] = b"own";
 
 pub(crate) fn owned_key(rng: &mut Rng) -> Vec<u8> {

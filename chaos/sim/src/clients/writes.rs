@@ -13,17 +13,18 @@ use super::past::{chosen_lease, recent};
 /// numbers.
 const VALUES: [&[u8]; 4] = [b"a", b"b", b"7", b"-1"];
 
-/// A generator of random writes, with the keys, versions and claim that they may refer to.
+/// A generator of random writes, with the keys, versions and lock token that they may refer to.
 pub(crate) struct Writes<'a> {
-    /// The keys to write, sorted, which only the ledger judges. The last one only ends ranges.
+    /// The keys to write, sorted. The linearizability checker does not see them. The last one
+    /// serves only as the exclusive end of ranges.
     pub(crate) keys: &'a [&'a [u8]],
     /// A function that returns the last seen version of a key.
     pub(crate) version_of: &'a dyn Fn(&[u8]) -> u64,
-    /// The name of the lock that conditions check.
+    /// The name of the lock that the generated `Locked` conditions refer to.
     pub(crate) lock: &'a [u8],
-    /// The token of the claim that conditions check.
+    /// The fencing token with which the generated `Locked` conditions expect the lock to be held.
     pub(crate) token: Index,
-    /// The last position that any node has applied.
+    /// The last log position that any node has applied.
     pub(crate) last: Index,
 }
 

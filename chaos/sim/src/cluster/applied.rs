@@ -14,7 +14,7 @@ pub(crate) struct Applied {
     /// The sequence number of each proposed command, by the session that was created for it.
     numbers: BTreeMap<SessionId, u32>,
     values: Vec<Vec<u8>>,
-    /// The last index that was read from the ledger.
+    /// The last index that was read from the reference model (`Ledger`).
     last: Index,
     /// Position and number of each command that took effect, in the order of the log.
     order: Vec<(Index, u32)>,
@@ -30,7 +30,8 @@ impl Applied {
         number
     }
 
-    /// Reads new entries of the ledger.
+    /// Records which proposed commands took effect in the log entries that were applied since the
+    /// last call. Panics if a command was applied twice or without effect.
     pub(super) fn read(&mut self, ledger: &Ledger) {
         while self.last < ledger.last_index() {
             self.last = self.last.next();
@@ -48,7 +49,7 @@ impl Applied {
         }
     }
 
-    /// Returns the number of commands up to this index.
+    /// Returns the number of proposed commands that took effect at or before this log index.
     pub(super) fn count(&self, index: Index) -> usize {
         self.order.partition_point(|(at, _)| *at <= index)
     }
@@ -58,7 +59,7 @@ impl Applied {
         self.ordinals.get(&number).copied()
     }
 
-    /// Returns the key and the value that the command at this position has written.
+    /// Returns the key and the value written by the `ordinal`-th applied command, counted from 1.
     pub(super) fn left_by(&self, ordinal: usize) -> Option<(Vec<u8>, &[u8])> {
         let (_, number) = *self.order.get(ordinal.checked_sub(1)?)?;
         Some((key(number), &self.values[number as usize]))

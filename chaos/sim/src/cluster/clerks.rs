@@ -82,7 +82,7 @@ impl Cluster {
         }
     }
 
-    /// Checks that all calls so far are linearizable. This is the labs' LIN-CHECK.
+    /// Checks that all calls so far are linearizable. The Raft course labs have this as LIN-CHECK.
     ///
     /// # Panics
     ///

@@ -86,8 +86,8 @@ impl Cluster {
         DiskCopy(self.world.hosts[node].disk.copy())
     }
 
-    /// Puts a copy in the place of the data directory of a node that is down. It may have forgotten
-    /// promises, so others may refuse it.
+    /// Replaces the data directory of a node that is down with an earlier copy. The copy may lack
+    /// votes and entries that the node has acknowledged, so its peers may refuse it.
     ///
     /// # Panics
     ///

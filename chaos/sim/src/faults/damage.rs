@@ -24,7 +24,8 @@ const CHECK_EVERY_US: u64 = 300_000;
 
 #[derive(Default)]
 pub(crate) struct Damage {
-    /// Whether `identity`, `promised` or one of their copies was damaged.
+    /// Whether the damage hit one of the metadata files `identity` and `promised`, or one of their
+    /// redundant copies.
     has_bad_copy: bool,
     check_at_us: u64,
 }
@@ -59,7 +60,8 @@ pub(crate) fn may_garble(world: &World, node: usize) -> bool {
     world.plan.kinds.contains(&FaultKind::Damage) && !has_bad_copy
 }
 
-/// Marks a damaged disk as intact again once its node has repaired the files and refilled its log.
+/// Marks a damaged disk as intact again once its node has repaired the files and fetched its lost
+/// log entries again.
 pub(crate) fn check_repaired(world: &mut World, node: usize) {
     let host = &mut world.hosts[node];
     let (Some(damage), Some(running)) = (&mut host.damage, &host.process) else { return };

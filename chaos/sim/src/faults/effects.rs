@@ -27,11 +27,12 @@ pub enum Effect {
     RecoveryDiskFull,
     /// A process was paused.
     Paused,
-    /// The time between two turns was longer than a heartbeat interval.
+    /// The time between two iterations of a node's event loop was longer than a heartbeat interval.
     LongGap,
-    /// A turn ended in the middle of a deletion of many keys.
+    /// An iteration of a node's event loop ended while an entry that deletes many keys was only
+    /// partly applied.
     HalfApplied,
-    /// A leader has waited for more writes before a save.
+    /// A leader delayed writing its log, in order to batch more client writes into one sync.
     Gathered,
     /// A tick was handled late.
     LateTick,
@@ -42,7 +43,7 @@ pub enum Effect {
     /// A message was lost, or had to be retransmitted.
     LostMessage,
     DuplicatedMessage,
-    /// A message was dropped because the queue was full.
+    /// A message was dropped because its connection's send queue was full.
     QueueFull,
     /// A message arrived after its connection had been closed.
     LateMessage,
@@ -92,11 +93,11 @@ pub enum Effect {
     OldMemberRefused,
     /// Another version of the server was installed on a node.
     ProgramChanged,
-    /// A server version was too old for the level of the cluster, and did not run.
+    /// A server version was too old for the feature level of the cluster, and did not run.
     ProgramTooOld,
-    /// The level of the cluster has risen.
+    /// The feature level of the cluster has risen.
     LevelRaised,
-    /// An operator has pinned the level of the cluster, or released it.
+    /// An operator has pinned the feature level of the cluster, or released it.
     LevelPinned,
     /// A machine came back on another address.
     AddressChanged,

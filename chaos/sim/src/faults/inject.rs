@@ -20,7 +20,7 @@ use crate::world::event::{Death, Event};
 /// The longest wait for the condition that triggers a crash. After that, the process ends anyway.
 const TRIGGER_WAIT_US_MAX: u64 = 1_000_000;
 
-/// Schedules every fault of the plan.
+/// Schedules an event for the beginning of each fault in `Plan::faults`.
 pub(crate) fn plan_faults(world: &mut World) {
     for index in 0..world.plan.faults.len() {
         world.after(world.plan.faults[index].at_us, Event::Fault { index });
@@ -67,7 +67,7 @@ fn pairs(world: &World, from: Target, to: Target) -> Vec<(usize, usize)> {
         .collect()
 }
 
-/// Injects the fault with this index in the plan, unless the fault phase is over.
+/// Injects the fault with this index in `Plan::faults`, unless the fault phase is over.
 pub(crate) fn fault(world: &mut World, index: usize) {
     if world.calm {
         return;
@@ -286,8 +286,8 @@ pub(crate) fn kill_later(world: &mut World, delay_us: u64, death: Death, victims
     }
 }
 
-/// Deletes a data directory and creates it again. At most a minority is wiped: what a majority has
-/// forgotten is lost by contract.
+/// Deletes a data directory and creates it again. At most a minority is wiped: Raft cannot keep
+/// data that a majority has lost.
 pub(crate) fn wipe(world: &mut World, node: usize, down_us: Option<u64>, number: usize) {
     if world.hosts[node].wiped || !may_lose_disk(world, node) {
         return;

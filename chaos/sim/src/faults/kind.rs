@@ -6,7 +6,8 @@ use strum::EnumIter;
 
 use super::names;
 
-/// A kind of fault. A seed draws which kinds it has; a reduced plan leaves some out.
+/// A kind of fault that the simulator can inject. Each run draws a random subset of the kinds, and
+/// shrinking a failed run leaves some of them out.
 ///
 /// Seeds draw the kinds in the order of the variants, so a new kind goes last.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, EnumIter)]

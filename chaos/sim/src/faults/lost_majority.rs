@@ -35,7 +35,8 @@ use crate::world::event::{Death, Event};
 /// them.
 const OVERLAP_US: u64 = 500_000;
 
-/// How far a new cluster begins above the last position of the old one.
+/// The number of log positions that a cluster recovered from a lost majority skips after the last
+/// one of the old cluster.
 const POSITION_GAP: u64 = 100;
 
 /// Loses the first machines of `order`, a majority. After `down_us` the operator makes a new
@@ -107,7 +108,8 @@ fn holds_data(world: &mut World, node: usize) -> bool {
     }
 }
 
-/// Judges the old cluster's calls, and then founds a new cluster from the disk of node `best`.
+/// Checks the results of all client requests to the old cluster, and then founds a new cluster from
+/// the disk of node `best`.
 fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
     let old = world.hosts[best].identity.clone();
     let program = world.hosts[best].program;
@@ -245,7 +247,8 @@ fn forget_calls(world: &mut World, common: Index) {
     }
 }
 
-/// Returns the checks of the cluster that this node belongs to.
+/// Returns the invariant checker of the cluster that this node belongs to: the current cluster, or
+/// one that was lost or founded by mistake.
 pub(crate) fn checker_of(world: &mut World, node: usize) -> &mut Checker {
     match &mut world.former {
         Some(former) if world.hosts[node].is_former => &mut former.checker,
@@ -253,7 +256,8 @@ pub(crate) fn checker_of(world: &mut World, node: usize) -> &mut Checker {
     }
 }
 
-/// The checks of a second cluster: one that was lost, or one that was founded by mistake.
+/// The state of the invariant checks for a second cluster: one that was lost, or one that was
+/// founded by mistake.
 #[derive(Default)]
 pub(crate) struct LostCluster {
     pub(crate) checker: Checker,

@@ -87,7 +87,8 @@ fn check_each_write(world: &World) {
     }
 }
 
-/// Ends the faults for a majority.
+/// Stops injecting faults on a majority of the nodes (`World::core`), which must then serve clients
+/// while the other nodes stay impaired.
 pub(crate) fn calm_core(world: &mut World) {
     world.calm = true;
     // A cluster cannot form without all members; and a plan without faults needs no phase with a
@@ -164,7 +165,8 @@ fn calm_node(world: &mut World, node: usize) {
     world.after(0, Event::Wake { node, incarnation });
 }
 
-/// Puts a node outside the majority into the state that the plan says. Its disk faults stay.
+/// Impairs a node outside the healthy majority as `Plan::minority_states` says, for example by
+/// killing, pausing or isolating it. Its disk faults stay.
 fn apply_minority_state(world: &mut World, node: usize) {
     let node_count = world.hosts.len();
     let minority = world.plan.minority_states[node];
@@ -197,16 +199,17 @@ fn apply_minority_state(world: &mut World, node: usize) {
     }
 }
 
-/// Returns whether a node must be paused as soon as it starts. It is outside the majority, and a
-/// fault of its disk may have delayed its start until now. Without the pause it could lead for
-/// ever, and no client would reach it.
+/// Returns whether a node must be paused as soon as it starts. It is outside the majority whose
+/// faults have ended, and a fault of its disk may have delayed its start until now. Without the
+/// pause it could lead for ever, and no client would reach it.
 pub(crate) fn starts_paused(world: &World, node: usize) -> bool {
     world.calm
         && !world.core.contains(&node)
         && world.plan.minority_states[node] == MinorityState::Paused
 }
 
-/// Returns whether this node may be restarted.
+/// Returns whether this node may be restarted. It may not if it is meant to stay down while only a
+/// majority is healthy.
 pub(crate) fn may_start(world: &World, node: usize) -> bool {
     world.core.contains(&node) || world.plan.minority_states[node] != MinorityState::Down
 }

@@ -13,8 +13,8 @@ pub(crate) struct Clock {
     rate_permille: u64,
     started_us: u64,
     ticks: Ticks,
-    /// Whether the last tick of an election timeout is withheld, so that a story can let another
-    /// node campaign first.
+    /// Whether the last tick of an election timeout is withheld, so that a scripted demonstration
+    /// can let another node campaign first.
     pub(crate) is_held: bool,
     /// By how much a script has set the wall clock forward.
     pub(crate) wall_offset_us: u64,

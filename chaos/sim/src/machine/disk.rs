@@ -49,7 +49,8 @@ struct Durability {
     snapshots: Vec<Snapshot>,
     /// The written batches that the check of log matching has not taken yet.
     written: Vec<Written>,
-    /// The encoded entries that the player has not taken yet, or `None` if it never asked for any.
+    /// The written log entries that have yet to be added to the run's HTML animation, or `None` if
+    /// they are not being collected.
     entries: Option<Vec<(Index, Vec<u8>)>>,
     /// Whether entries that were durable may have been lost since the last check.
     may_have_lost: bool,
@@ -57,8 +58,8 @@ struct Durability {
     /// survived.
     crashed: bool,
     has_started: bool,
-    /// The number of blocking syncs since the last `take_plain_syncs`. The syncs of saves do not
-    /// count.
+    /// The number of blocking syncs since the last `take_plain_syncs`. The syncs of log batches do
+    /// not count.
     plain_syncs: u32,
     has_failed_read: bool,
     speed: DiskSpeed,
@@ -216,7 +217,7 @@ impl WatchedDisk {
         self.durability.borrow_mut().speed = speed;
     }
 
-    /// Returns the number of syncs since the last call, apart from those of saves.
+    /// Returns the number of syncs since the last call, apart from those of log batches.
     pub(crate) fn take_plain_syncs(&self) -> u32 {
         std::mem::take(&mut self.durability.borrow_mut().plain_syncs)
     }
@@ -366,7 +367,8 @@ impl Durability {
         }
     }
 
-    /// Drops the entries of a removed segment from the model. The spare segment holds none.
+    /// Drops the entries of a removed segment from the model. A preallocated segment that was never
+    /// used holds none.
     fn segment_removed(&mut self, path: &str) {
         let segment = segment_number(path);
         let up_to =

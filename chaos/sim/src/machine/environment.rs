@@ -11,8 +11,9 @@ use crate::machine::outgoing::Outgoing;
 use crate::report::Report;
 use crate::report::failure::{self, FailureKind};
 
-/// The number of passes of `drive` after which a turn counts as endless. Real turns have far fewer,
-/// because their allowance of work runs out.
+/// The number of calls of `drive` within one iteration of a node's event loop after which the node
+/// counts as stuck in an endless loop. A healthy node makes far fewer, because the work per
+/// iteration is limited.
 const PASSES_MAX: u32 = 100_000;
 
 /// Where an input comes from.
@@ -22,7 +23,7 @@ pub(crate) enum Source {
     Client,
 }
 
-/// The reason for which a node gets a turn.
+/// The reason why the simulator runs an iteration (a turn) of a node's event loop.
 pub(crate) enum TurnKind<'a> {
     /// The node's process has just started.
     Start,
@@ -34,7 +35,7 @@ pub(crate) enum TurnKind<'a> {
     AfterSync,
 }
 
-/// The simulated environment of a node during one turn.
+/// The simulated environment of a node during one event loop turn.
 pub(crate) struct Simulated<'a, 'k> {
     pub(crate) process: &'a mut Process,
     pub(crate) kind: TurnKind<'k>,
@@ -49,7 +50,7 @@ pub(crate) struct Simulated<'a, 'k> {
     pub(crate) truncations: u64,
     /// Whether the node has had an input since the last check.
     pub(crate) is_unchecked: bool,
-    /// How often `drive` was called in this turn.
+    /// How often `drive` was called in this event loop turn.
     pub(crate) passes: u32,
 }
 
@@ -110,8 +111,9 @@ impl Environment for Simulated<'_, '_> {
         self.read(Source::Peer);
     }
 
-    /// Only counts the long gap, because the messages that arrived during a pause were already
-    /// passed in at its end.
+    /// Counts a long gap between two iterations of the event loop in the report. There is nothing
+    /// to catch up on, because the simulator delivers the messages that arrived during a pause as
+    /// soon as it ends.
     fn catch_up(&mut self) -> Result<(), NodeError> {
         self.report.effects[Effect::LongGap] += 1;
         Ok(())
@@ -139,7 +141,7 @@ impl Environment for Simulated<'_, '_> {
         driven
     }
 
-    /// Does nothing, because the simulator sends the collected messages after the turn.
+    /// Does nothing, because the simulator sends the collected messages after the event loop turn.
     fn send(&mut self) {}
 
     /// Does nothing, because simulated connections have their own events, between turns.

@@ -45,23 +45,25 @@ pub(crate) struct SentFrame {
     pub(crate) frame: Rc<[u8]>,
 }
 
-/// Collects the messages of a turn.
+/// The outbox that collects the messages which a node sends during one iteration of its event loop.
 pub(crate) struct Outgoing<'a> {
     node: NodeId,
     disk: &'a WatchedDisk,
-    /// The ledger that checks each entry that the node applies.
+    /// The reference model (`Ledger`) that checks each entry that the node applies.
     ledger: &'a mut Ledger,
     /// The buffer in which frames are encoded.
     bytes: &'a mut Vec<u8>,
     done: Done,
 }
 
-/// All messages of a turn.
+/// All messages that a node has sent in one iteration of its event loop.
 #[derive(Default)]
 pub(crate) struct Done {
-    /// The messages sent before the turn's save began.
+    /// The messages that the node sent before it began to write and sync its log, in this iteration
+    /// of its event loop.
     pub(crate) before_save: Sent,
-    /// The messages sent after the save began, or `None` if the turn had no save.
+    /// The messages that the node sent after it began to write and sync its log, or `None` if it
+    /// saved nothing in this iteration of its event loop.
     pub(crate) after_save: Option<Sent>,
 }
 

@@ -29,12 +29,12 @@ const DISK_FULL_RESTART_US: u64 = 300_000;
 const DAMAGE_RESTART_US: u64 = 50_000;
 /// A virtual time that no run reaches, but to which delays can still be added.
 pub(crate) const NEVER_US: u64 = u64::MAX / 2;
-/// The shortest time until a node with unfinished work gets its next turn.
+/// The shortest time until a node with unfinished work gets its next event loop turn.
 const TURN_US: u64 = 500;
-/// The speed of a processor, in the units of `node::work`.
+/// The simulated processor speed: the units of `node::work` that a node does per microsecond.
 const WORK_PER_US: usize = 1_000;
-/// The most disk reads that one turn may make. A turn may read its disk once to apply entries, and
-/// once for work in the background.
+/// The most disk reads that one event loop turn may make. A turn may read its disk once to apply
+/// entries, and once for work in the background.
 const TURN_READS_MAX: u64 = 2;
 
 /// Starts a process on a machine, unless the machine is lost.
@@ -214,8 +214,9 @@ pub(crate) fn kill(world: &mut World, node: usize, death: Death, down_us: Option
     links::close_connections(world, node, death);
 }
 
-/// Shuts a process down gracefully, as on SIGTERM. As in the server, it hands over between its
-/// turns, finishes its work, and seals its log.
+/// Shuts a process down gracefully, as on SIGTERM. As in the server, the node first hands over
+/// leadership, finishes its work, and ends its log with an empty batch which proves that the rest
+/// was synced.
 pub(crate) fn stop(world: &mut World, node: usize, incarnation: u64, down_us: u64) {
     let is_paused = is_paused(world, node);
     let host = &mut world.hosts[node];
@@ -344,8 +345,8 @@ fn next_tick(world: &mut World, node: usize, incarnation: u64) {
 
 // Turns.
 
-/// Passes an input to a running node, and drives the node now or with a later input: a turn of the
-/// real loop reads all that has arrived.
+/// Passes an input to a running node. At random, the node's event loop runs now or only after
+/// further inputs, because the real loop also handles all that has arrived at once.
 pub(crate) fn pass_input(
     world: &mut World,
     node: usize,
@@ -370,7 +371,7 @@ pub(crate) fn pass_input(
     }
 }
 
-/// Runs a turn of a node with this input.
+/// Passes `input` to a node, and runs one iteration of its event loop.
 pub(crate) fn with_node(
     world: &mut World,
     node: usize,
@@ -389,7 +390,7 @@ pub(crate) fn with_node(
     );
 }
 
-/// Runs the turn that a node has asked for, unless the node has restarted since.
+/// Runs the event loop iteration that a node has asked for, unless the node has restarted since.
 pub(crate) fn turn_due(world: &mut World, node: usize, incarnation: u64) {
     let host = &mut world.hosts[node];
     if host.incarnation == incarnation {
@@ -398,7 +399,7 @@ pub(crate) fn turn_due(world: &mut World, node: usize, incarnation: u64) {
     }
 }
 
-/// Runs a turn of a node, checks the node, and sends its messages.
+/// Runs one iteration of a node's event loop, checks the node's invariants, and sends its messages.
 fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     let now_us = world.now_us;
     let host = &mut world.hosts[node];
@@ -552,7 +553,7 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     }
 }
 
-/// Blocks a process for `work_us`, the time that the work of its last turn takes.
+/// Blocks a process for `work_us`, the time that the work of its last event loop turn takes.
 fn worked(world: &mut World, node: usize, work_us: u64) {
     let host = &mut world.hosts[node];
     host.paused_until_us = host.paused_until_us.max(world.now_us) + work_us;
@@ -630,10 +631,10 @@ fn sync_returned(world: &mut World, node: usize) {
     host.paused_until_us = host.paused_until_us.max(paused_until_us);
 }
 
-/// Ends a process whose turn returned `error`, and fails the run if nothing explains the error. A
-/// disk that was told to stop or to fail ends its process in the middle of its work; messages that
-/// were sent before are still delivered. A node also stops if its program is too old. It must not
-/// stop for any other reason, and least of all because its disk is full.
+/// Ends a process whose event loop turn returned `error`, and fails the run if nothing explains the
+/// error. A disk that was told to stop or to fail ends its process in the middle of its work;
+/// messages that were sent before are still delivered. A node also stops if its program is too old.
+/// It must not stop for any other reason, and least of all because its disk is full.
 fn exit_with_error(world: &mut World, node: usize, error: &NodeError) {
     if let Some(error) = too_old(error) {
         programs::is_too_old(world, node, error);

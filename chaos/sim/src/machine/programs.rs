@@ -13,7 +13,7 @@ use crate::world::event::{Death, Event};
 /// The downtime for the installation of a version that the cluster needs.
 const INSTALL_US: u64 = 50_000;
 
-/// Stops a node, and starts it with a program that supports this level.
+/// Stops a node, and starts it with a program that supports this feature level.
 pub(crate) fn install(world: &mut World, node: usize, level: u16, down_us: u64) {
     let host = &world.hosts[node];
     let is_needed = host.program < world.clerks.ledger.levels.level;

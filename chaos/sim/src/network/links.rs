@@ -40,8 +40,9 @@ pub(crate) fn start_links(world: &mut World, node: usize) {
     serve_links(world, node);
 }
 
-/// Carries out the actions of a node's links. The server polls them in every turn; here that
-/// happens at every tick and after every change.
+/// Dials, pings or disconnects a node's peers as its `Link` state machines request, unless the node
+/// is paused or still reading the events from a pause. The server polls the links in every
+/// iteration of its event loop; here that happens at every tick and after every change.
 pub(crate) fn serve_links(world: &mut World, node: usize) {
     // Otherwise this is called again when the waiting events have been read.
     if world.waking != Some(node) && !process::is_paused(world, node) {
@@ -49,8 +50,8 @@ pub(crate) fn serve_links(world: &mut World, node: usize) {
     }
 }
 
-/// Carries out the actions of a node's links, even if its last turn has left it waiting for its
-/// disk.
+/// Dials, pings or disconnects a node's peers as its `Link` state machines request, even while the
+/// node waits for its disk.
 pub(crate) fn poll_links(world: &mut World, node: usize) {
     let now = world.hosts[node].clock.instant(world.now_us);
     for peer in peers_of(world, node) {
@@ -394,7 +395,8 @@ fn link_ended(world: &mut World, node: usize, peer: usize, purpose: Purpose, end
     closed(world, node, peer, purpose, end, event);
 }
 
-/// Closes a connection whose `Link` already knows about the end.
+/// Closes a simulated connection between two nodes, and tells the dialling node. Its `Link` state
+/// machine must already know of the disconnect.
 fn closed(
     world: &mut World,
     node: usize,

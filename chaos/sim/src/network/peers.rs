@@ -25,7 +25,7 @@ pub(crate) fn place_of(world: &World, node: usize, member: NodeId) -> Option<usi
     world.hosts.iter().position(|host| host.identity.node == member && host.is_former == is_former)
 }
 
-/// Sends the messages of a turn.
+/// Sends the messages that a node has produced in one iteration of its event loop.
 pub(crate) fn send_all(world: &mut World, node: usize, part: Sent) {
     if part.is_empty() {
         return;
@@ -126,8 +126,8 @@ fn tell_progress(world: &mut World, packet: &Packet, delay_us: u64) {
     }
 }
 
-/// Handles the arrival of part of a frame. As in the server, its receiver sends a receipt, once per
-/// heartbeat interval.
+/// Handles the arrival of part of a frame. As in the server, its receiver acknowledges the
+/// progress, once per heartbeat interval.
 pub(crate) fn progress(world: &mut World, packet: Packet) {
     let Packet { from, to, purpose, number, .. } = packet;
     if process::is_paused(world, to) {
@@ -146,7 +146,7 @@ pub(crate) fn progress(world: &mut World, packet: Packet) {
     process::pass_input(world, to, Source::Peer, |node| node.part_arrived(peer, purpose));
 }
 
-/// Passes the receipt for part of a frame to the frame's sender.
+/// Tells the sender of a long frame that the receiver has acknowledged a part of it.
 pub(crate) fn receipt(world: &mut World, packet: Packet) {
     let Packet { from, to, purpose, number, .. } = packet;
     if process::is_paused(world, from) {

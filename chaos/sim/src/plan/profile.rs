@@ -7,7 +7,8 @@ use strum::{EnumIter, IntoEnumIterator, IntoStaticStr};
 
 use crate::faults::kind::FaultKind;
 
-/// A kind of run. Within it every seed still draws its own mix.
+/// A named family of simulation runs, which stresses certain faults and workloads. Each seed still
+/// draws its own mix within the family.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, EnumIter, IntoStaticStr)]
 #[strum(serialize_all = "kebab-case")]
 pub enum Profile {

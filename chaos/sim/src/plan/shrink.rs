@@ -10,7 +10,8 @@ use crate::plan::Plan;
 use crate::report::failure::Failure;
 use crate::run::Run;
 
-/// The parts that are left out of a plan.
+/// The faults, clients and running time that are removed from a failing run's `Plan` to make it
+/// smaller.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Omissions {
     /// Kinds of faults that are left out.
@@ -42,7 +43,7 @@ impl Omissions {
         smaller
     }
 
-    /// Returns the numbers of the faults that remain.
+    /// Returns the indexes in `plan.faults` of the faults that these omissions do not remove.
     pub fn happening(&self, plan: &Plan) -> impl Iterator<Item = usize> {
         let happens = |(number, planned): &(usize, &Planned)| {
             let is_kept = self.faults.as_ref().is_none_or(|kept| kept.contains(number));

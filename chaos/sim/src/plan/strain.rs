@@ -54,8 +54,9 @@ impl Plan {
         }
     }
 
-    /// Draws how long a sync or a round trip takes, and fits the run to that. In half of the runs
-    /// a node is killed in the middle.
+    /// Draws and returns the duration of a slow sync or round trip in microseconds, and scales the
+    /// run's length, request rate and deadlines to it. In half of the runs a node is killed in the
+    /// middle.
     fn make_slow(&mut self, rng: &mut Rng) -> u64 {
         let delay_us = (rng.u64(50_000..100_000) << rng.u32(0..5)).min(1_000_000);
         let gap_us = GAP_US + GAP_DELAYS * delay_us;

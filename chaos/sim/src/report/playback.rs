@@ -15,11 +15,13 @@ use crate::network::{Packet, peers};
 use crate::report::words::{ShowClerkRequest, ShowFrame, ShowReply, ShowRequest, decoded, shown};
 use crate::world::World;
 
-/// The maximum number of states and messages in a playback. Each takes some 150 bytes of the page.
+/// The maximum number of node states and messages in the animation of a run. Each takes some 150
+/// bytes of the HTML page.
 const EVENTS_MAX: usize = 30_000;
 /// The time for which a process must be blocked to be shown as paused. Most syncs are shorter.
 const PAUSE_US_MIN: u64 = 20_000;
-/// The key whose value is shown at each node. All stories are about it.
+/// The key whose value the animation of a run shows at each node. All scripted Raft demonstrations
+/// use this key.
 pub(crate) const KEY: &[u8] = b"x";
 
 /// The data from which the HTML player animates a run.
@@ -38,15 +40,15 @@ pub struct Playback {
     entries: BTreeMap<String, (String, String)>,
     flights: Vec<Flight>,
     calls: Vec<Call>,
-    /// The captions of a story.
+    /// The captions that explain the steps of a scripted Raft demonstration.
     pub(crate) steps: Vec<Step>,
     /// For each node, the ticks that its election timer had counted at the last update.
     #[serde(skip)]
     counted: BTreeMap<usize, u64>,
 }
 
-/// The state of a node as the player shows it. A node that is down keeps its last state, unless its
-/// disk is lost.
+/// The state of a node as the HTML player shows it. A node that is down keeps its last state,
+/// unless its disk is lost.
 #[derive(Clone, Default, PartialEq, Serialize)]
 struct State {
     role: &'static str,
@@ -67,7 +69,7 @@ struct State {
     paused: bool,
 }
 
-/// A message as the player shows it. Its sender and receiver have names such as `n1` and `c2`.
+/// A message as the HTML player shows it. Its sender and receiver have names such as `n1` and `c2`.
 #[derive(Serialize)]
 struct Flight {
     ends: [String; 2],
@@ -96,7 +98,7 @@ struct Call {
     outcome: Option<(&'static str, String)>,
 }
 
-/// A caption, which describes the run up to this time.
+/// A caption in the animation of a scripted run, which explains what has happened up to `at_us`.
 #[derive(Serialize)]
 pub(crate) struct Step {
     pub(crate) at_us: u64,
@@ -213,8 +215,8 @@ pub(crate) fn packet(world: &mut World, packet: &Packet, delivery: Delivery) {
     }));
 }
 
-/// Returns the delay with which a client's message is drawn: the shortest possible one. Clients
-/// send streams of bytes, so only the time at the node is known.
+/// Returns the delay with which the animation shows a client's message: the shortest possible one.
+/// Clients send streams of bytes, so only the time at the node is known.
 fn client_delay_us(world: &World) -> u64 {
     world.conditions.as_ref().map_or(50, |conditions| conditions.one_way_us.start)
 }

@@ -67,7 +67,7 @@ pub const RARE_PATHS: [&str; 54] = [
     "the lowest unanswered number drops kept replies",
 ];
 
-/// The number of turns that have taken each rare code path.
+/// The number of event loop iterations that have taken each rare code path.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Reached {
     counts: BTreeMap<&'static str, u64>,

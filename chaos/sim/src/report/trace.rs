@@ -68,7 +68,7 @@ impl Trace {
         self.lines.push_back(format!("{:>10} {what}", Seconds(now_us).to_string()));
     }
 
-    /// Records the state of a node after its turn, if it has changed.
+    /// Records the state of a node after its event loop turn, if it has changed.
     pub(crate) fn record_node(&mut self, now_us: u64, node: usize, now: &Process) {
         if !self.is_on() {
             return;

@@ -22,7 +22,7 @@ pub(super) const C2: ClerkId = ClerkId(2);
 
 /// The delay of every message.
 const ONE_WAY_US: u64 = 15_000;
-/// A timeout that is longer than anything in a story takes.
+/// A timeout that is longer than anything in a scripted demonstration takes.
 pub(super) const LONG_MS: u64 = 4_000;
 
 /// The error for a condition that a script expected, but that did not come true.
@@ -31,7 +31,7 @@ pub(super) struct Unmet(pub(super) String);
 pub(super) struct Stage {
     cluster: Cluster,
     pub(super) is_broken: bool,
-    /// The log index that the captions are about. They call it `{i}`.
+    /// The log index that the captions are about. It replaces the placeholder `{i}` in their text.
     pub(super) focus: Option<Index>,
 }
 
@@ -80,7 +80,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Sets `x` to `A`, and starts the visible part of the story.
+    /// Sets `x` to `A`, and starts the visible part of the scripted demonstration.
     pub(super) fn begin(&mut self) -> Result<(), Unmet> {
         self.write(C1, "A")?;
         self.read(C2, "A")?;
@@ -90,8 +90,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Ends a step of the story with a caption. `source` is a section of the paper or of the
-    /// dissertation.
+    /// Ends a step of the scripted demonstration with a caption. `source` is a section of the paper
+    /// or of the dissertation.
     pub(super) fn say(&mut self, source: &'static str, text: &str) -> &mut Step {
         // Messages that were just sent get out of their node.
         self.run_for_us(ONE_WAY_US / 2);
@@ -204,7 +204,8 @@ impl Stage {
         self.until_read(pending, value)
     }
 
-    /// Adds a client that knows only this node. `C1` and `C2` would spend a step on finding it.
+    /// Adds a client that knows only this node. The two default clients, `C1` and `C2`, would first
+    /// have to find the node.
     pub(super) fn client_of(&mut self, node: usize) -> ClerkId {
         ClerkId(clerks::add_clerk_of(&mut self.world, vec![node]))
     }

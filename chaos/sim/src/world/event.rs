@@ -12,7 +12,7 @@ pub(crate) enum Event {
         node: usize,
         incarnation: u64,
     },
-    /// A node has asked for a turn before its next tick.
+    /// A node's event loop runs at the time that the node has asked for, before its next tick.
     TurnDue {
         node: usize,
         incarnation: u64,
@@ -146,7 +146,7 @@ pub(crate) enum Due {
     Tick { clerk: u64, at_us: u64 },
     /// A random clerk of the workload sends a request, or a burst of them.
     Submit,
-    /// A write with an unknown outcome is resumed by its token.
+    /// A write with an unknown outcome is retried with its resume token.
     Resume { call: usize, token: Box<ResumeToken> },
     /// The final write, which proves that the cluster serves, has failed and is retried.
     LastWrite,
@@ -154,7 +154,8 @@ pub(crate) enum Due {
     Fault,
     /// A clerk can reach all nodes again.
     Heal { clerk: u64 },
-    /// A clerk's cache may need to send a request, for example to renew its claim.
+    /// A clerk's cache may need to send a request, for example to renew its reservation of a key
+    /// prefix.
     Cache { clerk: u64 },
 }
 

@@ -7,7 +7,7 @@ use clerk::internal::Request;
 use sim::{ClerkId, ClerkRequestId, Cluster, Conditions, Limits};
 use wire::{Op, Query, Reply};
 
-/// The behaviour of a client.
+/// The logic of a test client: which requests it sends, and how it checks the replies.
 pub(crate) trait Behaviour {
     /// Returns the client's next request.
     fn next(&mut self, cluster: &mut Cluster) -> Request;
@@ -233,8 +233,8 @@ pub(crate) fn limits(max_log_bytes: Option<u64>) -> Limits {
     Limits { max_log_bytes, ..Limits::default() }
 }
 
-/// The maximum length in bytes of a member's announcement in the log. Each member makes one at
-/// every start.
+/// The maximum length in bytes of the log entry in which a member announces its disk id. Each
+/// member makes one at every start.
 const ANNOUNCEMENT_LEN_MAX: u64 = 150;
 /// The maximum length in bytes of one write of these clients in the log.
 const WRITE_LEN_MAX: u64 = 100;

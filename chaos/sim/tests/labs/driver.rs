@@ -15,7 +15,7 @@ use crate::under_seeds;
 
 pub(crate) const LABS_MAX: Option<u64> = Some(1000);
 
-/// The parameters of a case with three rounds of load and faults.
+/// The parameters of a test with three rounds of load and faults.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Rounds {
     pub(crate) clients: usize,
@@ -26,7 +26,8 @@ pub(crate) struct Rounds {
     max_log: Option<u64>,
 }
 
-/// The length of a round, and the fewest requests per client that make it conclusive.
+/// The duration of one round of client load in a test, and the number of requests that each client
+/// must complete for the round to prove anything.
 pub(crate) struct Load {
     pub(crate) ms: u64,
     pub(crate) requests_min: usize,
@@ -110,7 +111,7 @@ impl Rounds {
     }
 }
 
-/// How a case writes a key.
+/// The kind of request with which a test writes a key.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Writes {
     Put,

@@ -4,8 +4,9 @@ use sim::{Cluster, Conditions, Limits};
 
 use crate::under_seeds;
 
-/// The number of commands between two snapshots in the labs' service. Ours depends on the length of
-/// the log: eight of these commands, and some twelve with the tail that is kept for slow followers.
+/// The number of commands between two snapshots in the Raft course labs. Our nodes take snapshots
+/// by log size instead, which amounts to eight of these commands, or about twelve with the entries
+/// kept for slow followers.
 const COMMANDS_PER_SNAPSHOT: u64 = 10;
 const SNAPSHOT_AT_LOG_BYTES: u64 = 600;
 const LOG_BYTES_MAX: u64 = 2000;

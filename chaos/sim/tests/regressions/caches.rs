@@ -24,7 +24,8 @@ fn written(cluster: &Cluster, request: RequestId) -> Option<Index> {
     }
 }
 
-/// Claims the keys under `PREFIX` for a client's cache. Returns the token.
+/// Reserves the keys under `PREFIX` for a client's cache, and returns the token that identifies the
+/// reservation.
 fn claim(cluster: &mut Cluster, leader: usize) -> Index {
     let claim = cluster.write(leader, &CACHE);
     cluster.run_for_ms(50);
@@ -38,7 +39,8 @@ enum Cache {
     Unused,
 }
 
-/// Sends a cache's request to wait for a change of its claim.
+/// Sends the long poll by which a client cache learns that its reservation of `PREFIX` has changed.
+/// `cache` tells the node whether the cache still serves reads.
 fn wait(cluster: &mut Cluster, node: usize, token: Index, cache: Cache) -> RequestId {
     let unused = cache == Cache::Unused;
     cluster.request(
@@ -140,8 +142,9 @@ fn the_lease_of_a_cache_is_not_revoked_while_its_client_reads() {
     );
 }
 
-/// A write that directly follows a cache's claim waits until the claim ends. Both are in the log
-/// before the claim is applied, so the leader cannot hold the write back beforehand.
+/// A write that directly follows a cache's claim (its reservation of a key prefix) waits until the
+/// claim is released. Both are in the log before the claim is applied, so the leader cannot hold
+/// the write back beforehand.
 #[test]
 fn a_write_logged_right_after_a_cache_claim_waits_for_its_release() {
     let mut cluster = cluster();

@@ -8,8 +8,8 @@ use crate::{cluster, get};
 
 const DISK_FULL: Reply = Reply::Busy { reason: BusyReason::NoSpace };
 
-/// Writes a value that no prepared part of the log can hold, so a full disk is noticed only when it
-/// is saved.
+/// Writes a value that is too large for the preallocated part of the log, so that a full disk is
+/// noticed only when the entry is saved.
 fn write_large(cluster: &mut Cluster, leader: usize) -> RequestId {
     cluster.write(leader, &Op::put(b"large", &[1; 200_000]))
 }

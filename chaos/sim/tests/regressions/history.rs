@@ -5,7 +5,8 @@ use wire::{At, HistoryLimit, Op, Query, RangeRead, Reply};
 
 use crate::cluster;
 
-/// Waits a second, and returns a node's history budget in MiB and what limits it.
+/// Waits a second, and returns the size limit of a node's key history in MiB, with the resource or
+/// setting that determines it.
 fn limit(cluster: &mut Cluster, node: usize) -> (u64, HistoryLimit) {
     cluster.run_for_ms(1_000);
     let history = cluster.status(node).setup.history;

@@ -96,8 +96,8 @@ fn electing_a_freshly_restarted_node_does_not_reset_the_ttl_of_a_lease() {
 }
 
 /// A renewal of a missing lease keeps its refusal, although the lease is granted before the retry.
-/// Others renew the lease all the time, so its deadline does not show the checks whether the retry
-/// ran. They must accept the refusal.
+/// Other clients renew the lease all the time, so the simulator's checks cannot tell from its
+/// deadline whether the retry ran. The checks must accept the refusal.
 #[test]
 #[ignore = "full tier"]
 fn a_refused_renewal_stays_refused_if_its_lease_is_granted_before_the_retry() {

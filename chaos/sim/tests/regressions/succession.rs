@@ -7,7 +7,7 @@ use wire::{BusyReason, Op, Reply, Request};
 use crate::troubles::longest_gap_ms;
 use crate::{health_findings, stopped};
 
-/// The member that avoids leading.
+/// The index of the node that runs with `--avoid-leading`, as one on a small machine would.
 const SMALL: usize = 2;
 
 /// Starts a cluster in which `SMALL` avoids leading, after `configure` has adjusted it.

@@ -15,7 +15,7 @@ enum Trouble {
     Paused,
     SlowDisk,
     ThinLink,
-    /// The follower was down, and starts just before the event.
+    /// The follower was down, and starts just before the test's second disturbance (`Event`).
     CatchingUp,
     /// The follower is down, and lookups of its name hang.
     NoName,
@@ -33,7 +33,8 @@ enum Event {
     Snapshot,
 }
 
-/// Each event, with the longest time without a write that it may cause among healthy members.
+/// Each disturbance, with the longest stall of writes in milliseconds that it may cause if all
+/// members are otherwise healthy.
 const EVENTS: [(Event, u64); 6] = [
     (Event::Nothing, 60),
     (Event::LeaderKilled, 200),
@@ -45,7 +46,8 @@ const EVENTS: [(Event, u64); 6] = [
 
 const SLOW_SYNC_MS: u64 = 1_000;
 const THIN_LINK_BYTES_PER_MS: u64 = 250;
-/// The length of a large value, which is still in transit on a thin link when the event happens.
+/// The length of a large value, which is still in transit on a low-bandwidth link when the test's
+/// `Event` hits the cluster.
 const UPLOAD_LEN: usize = 500_000;
 /// The time between two writes. Each is saved alone, and so takes a whole block of the log.
 const WRITE_EVERY_MS: u64 = 5;
@@ -67,8 +69,8 @@ struct Row {
 }
 
 impl Row {
-    /// Returns by how much a slow remaining majority may prolong the time without a write, or
-    /// `None` if no majority remains.
+    /// Returns how many milliseconds longer writes may stall in this case because the majority
+    /// needs the impaired follower, or `None` if no majority remains.
     fn extra_ms(self) -> Option<u64> {
         let loses_healthy_member = match self.event {
             Event::LeaderKilled | Event::LeaderPaused | Event::Restart => true,

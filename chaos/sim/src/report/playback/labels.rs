@@ -57,8 +57,8 @@ fn assignment(op: &Op<'_>) -> Option<String> {
     Some(format!("{}{sign}{}", shown(key), value.split([':', ';']).next()?))
 }
 
-/// Returns the player's label for a frame, which is empty for a routine message. Returns `None` for
-/// a frame that is not shown.
+/// Returns the HTML player's label for a frame, which is empty for a routine message. Returns
+/// `None` for a frame that is not shown.
 pub(super) fn frame(frame: &PeerFrame<'_>) -> Option<String> {
     let message = match frame {
         PeerFrame::Raft { message, .. } => message,
