@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_outcome_is_a_timeout_whatever_the_last_node_has_said() {
+    fn a_write_of_unknown_outcome_is_reported_as_a_timeout_whatever_its_last_error_was() {
         for (reason, if_not_done) in [
             (Reason::Busy(BusyReason::Full), Error::NoSpace),
             (Reason::Busy(BusyReason::Waiting), Error::TooManyRequests),

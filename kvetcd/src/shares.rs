@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_account_gets_half_of_what_the_others_leave() {
+    fn each_child_quota_may_take_half_of_what_its_siblings_leave_free() {
         let pool = Account::root(64);
         let greedy = |account: Arc<Account>| account.take(account.available()).unwrap();
         let users = ["a", "a", "b", "c"].map(|name| greedy(pool.child(name)));

@@ -233,7 +233,7 @@ fn watchers_of_leased_keys_see_every_change_under_random_faults() {
 
 #[test]
 #[ignore = "full tier"]
-fn old_reads_and_full_transactions_agree_with_the_model_under_random_faults() {
+fn reads_of_the_past_and_transactions_with_reads_match_the_model_under_random_faults() {
     let report = |seed| {
         let mut plan = Plan::draw(seed, 3, Profile::Registry);
         plan.workload.weights.past = 50;
@@ -404,7 +404,7 @@ fn a_planned_kill_happens_even_if_its_sync_returns_after_the_end_of_the_faults()
 /// A node outside the majority whose faults end first is paused even if a crash loop delays its
 /// start. Otherwise it could become a leader that no client reaches.
 #[test]
-fn a_node_outside_the_final_majority_stays_paused_even_if_it_starts_late() {
+fn a_node_meant_to_be_paused_while_a_majority_recovers_is_paused_even_if_it_starts_late() {
     for seed in 1..=share(20) {
         let cut = Fault::CrashLoop { target: Target::All, steps: vec![0, 0], down_us: 70_000 };
         let plan = plan_with(seed, [(7_920_000, cut)]);
@@ -490,7 +490,7 @@ fn a_new_member_gets_another_address_if_a_wiped_member_still_holds_its_address()
 }
 
 #[test]
-fn the_level_rises_after_a_rolling_upgrade_unless_it_is_pinned_to_allow_a_downgrade() {
+fn the_feature_level_rises_after_a_rolling_upgrade_unless_pinned_to_allow_a_downgrade() {
     let install =
         |level| Fault::Install { order: vec![1, 2, 0], level, every_us: 400_000, down_us: 50_000 };
     for seed in 1..=share(10) {

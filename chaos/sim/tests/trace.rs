@@ -24,7 +24,7 @@ fn a_trace_does_not_change_the_run() {
 }
 
 #[test]
-fn a_trace_uses_the_notation_of_the_logs() {
+fn a_trace_lists_events_in_time_order_and_formats_terms_and_indexes_like_the_server_logs() {
     let (events, _) = traced(&Plan::calm(1, 3), u64::MAX);
     let has = |words: &str| {
         assert!(

@@ -21,7 +21,7 @@ fn effects(profile: Profile, seeds: u64) -> Effects {
 
 #[test]
 #[ignore = "full tier"]
-fn every_fault_has_its_effect() {
+fn random_runs_produce_every_kind_of_fault_effect_except_the_known_rare_ones() {
     let mut sum = effects(Profile::Storm, 15);
     sum += &effects(Profile::Network, 40);
     sum += &effects(Profile::Disk, 100);

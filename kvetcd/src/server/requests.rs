@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn nested_items_are_counted_without_decoding_them() {
+    fn the_item_limit_of_an_encoded_transaction_also_counts_items_in_nested_transactions() {
         let check = |count: usize| {
             let inner =
                 TxnRequest { compare: vec![Compare::default(); count], ..Default::default() };

@@ -193,7 +193,7 @@ fn with_tls_a_caller_needs_a_token_or_a_certificate_listed_in_lend_to() {
 }
 
 #[test]
-fn a_user_who_takes_all_its_memory_leaves_some_for_others() {
+fn a_user_that_exhausts_its_memory_quota_does_not_block_the_writes_of_another_user() {
     let (cluster, gateway) = start("--max-buffer-bytes 16MiB");
     run(&cluster, USERS);
     let log_in = |user| log_in(&gateway, user, &token(&cluster, user)).unwrap();
@@ -205,7 +205,7 @@ fn a_user_who_takes_all_its_memory_leaves_some_for_others() {
 }
 
 #[test]
-fn a_silent_connection_and_half_a_request_time_out() {
+fn the_client_timeout_closes_a_silent_connection_and_fails_an_incomplete_request() {
     let (_cluster, gateway) = start("--client-timeout 1s");
     let mut silent = gateway.connect();
     tests::wait::repeat("the head arrives in time", || {

@@ -116,7 +116,7 @@ fn unusable_settings_name_the_option_and_a_fix() {
 }
 
 #[test]
-fn candidates_win_in_order_and_one_that_hangs_up_or_expires_does_not() {
+fn election_candidates_win_in_order_except_those_that_disconnect_or_lose_their_lease() {
     let (_cluster, gateway) = start("");
     let name = "ZQ==";
     let mut observer = gateway.begin("election/observe", json!({"name": name}));

@@ -32,7 +32,7 @@ fn no_call_fails_and_no_event_is_lost_when_the_leader_and_a_gateway_are_killed()
 }
 
 #[test]
-fn a_write_that_may_take_effect_times_out_and_only_streams_that_need_a_leader_end() {
+fn without_a_leader_a_sent_write_times_out_and_only_watches_that_require_a_leader_fail() {
     let (mut cluster, gateway) = start("--timeout 1s");
     let put = |key| wait_for("a put succeeds", WAIT_MAX, || gateway.put(key, ""));
     put("first");
@@ -57,7 +57,7 @@ fn a_write_that_may_take_effect_times_out_and_only_streams_that_need_a_leader_en
 }
 
 #[test]
-fn a_full_cluster_raises_the_alarm_until_keys_are_deleted() {
+fn a_cluster_at_its_data_limit_raises_the_nospace_alarm_until_keys_are_deleted() {
     let mut cluster = Cluster::prepare(1);
     cluster.run_args.extend(["--max-data-bytes", "16MiB"].map(String::from));
     cluster.start_all();

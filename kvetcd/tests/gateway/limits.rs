@@ -23,7 +23,7 @@ fn an_address_gets_half_of_the_connection_limit_at_most() {
 }
 
 #[test]
-fn connections_without_a_call_are_limited_and_disturb_no_established_one() {
+fn too_many_silent_connections_are_refused_while_an_established_watch_keeps_working() {
     tests::connections::allow_connections(3000);
     let (cluster, gateway) = start("--client-timeout 1h");
     let mut stream = gateway.watch(json!({"key": "k"}));
@@ -95,7 +95,7 @@ async fn the_limit_of_concurrent_http2_streams_is_advertised() {
 }
 
 #[tokio::test]
-async fn a_fourth_snapshot_is_refused_without_asking_the_cluster() {
+async fn a_fourth_concurrent_snapshot_download_is_refused_without_asking_the_cluster() {
     let (mut cluster, gateway) = start("");
     let streams = Streams::open(&gateway).await;
     gateway.put("k", "").unwrap(); // until it has found its cluster, all calls wait
@@ -104,7 +104,7 @@ async fn a_fourth_snapshot_is_refused_without_asking_the_cluster() {
 }
 
 #[tokio::test]
-async fn a_burst_of_tiny_requests_keeps_its_connection_and_waits_when_its_memory_is_full() {
+async fn a_flood_of_tiny_watch_requests_is_throttled_at_the_memory_quota_and_not_disconnected() {
     let (mut cluster, gateway) = start("--max-buffer-bytes 128MiB");
     gateway.put("k", "").unwrap();
     cluster.pause(0);
@@ -128,7 +128,7 @@ async fn a_burst_of_tiny_requests_keeps_its_connection_and_waits_when_its_memory
 }
 
 #[test]
-fn repeated_requests_for_a_lease_share_renewals_and_each_is_answered() {
+fn queued_keep_alives_for_one_lease_are_merged_into_fewer_renewals_but_all_answered() {
     let (mut cluster, gateway) = start("");
     gateway.call("lease/grant", json!({"ID": 1, "TTL": 1000})).unwrap();
     let before = gateway.put("k", "").unwrap();

@@ -18,7 +18,7 @@ fn a_snapshot_is_a_backup_with_a_length_that_etcdctl_accepts() {
 }
 
 #[test]
-fn defrag_and_the_health_service_answer() {
+fn defragment_succeeds_and_the_grpc_health_check_reports_serving() {
     let (_cluster, gateway) = start("");
     gateway.call("maintenance/defragment", json!({})).unwrap();
     let check = |service| {

@@ -47,7 +47,7 @@ fn a_range_read_at_the_current_revision_survives_concurrent_compactions() {
 }
 
 #[test]
-fn a_paged_list_counts_each_key_at_most_twice_at_each_gateway() {
+fn a_paginated_range_read_does_not_recount_all_remaining_keys_for_every_page() {
     for order in ["ASCEND", "DESCEND"] {
         let (cluster, one) = start("");
         let gateways = [one, Server::gateway(&cluster, "")];

@@ -95,7 +95,7 @@ fn a_notification_of_progress_follows_all_events_up_to_its_revision() {
 }
 
 #[test]
-fn an_idle_watcher_is_told_the_revision_if_it_has_asked() {
+fn an_idle_watcher_gets_progress_notifications_only_if_it_has_requested_them() {
     let (_cluster, gateway) = start("--progress-interval 50ms");
     let mut stream = gateway.watch(json!({"key": "silent"}));
     stream.send(json!({"create_request": {"key": "k", "progress_notify": true, "watch_id": 7}}));
@@ -111,7 +111,7 @@ fn an_idle_watcher_is_told_the_revision_if_it_has_asked() {
 }
 
 #[test]
-fn a_compacted_watcher_is_cancelled_and_its_response_ends() {
+fn a_watch_from_a_compacted_revision_is_cancelled_and_its_stream_ends() {
     let (_cluster, gateway) = start("");
     let _keeps_the_events_in_the_feed = gateway.watch(json!({"key": "k"}));
     let [old, new] = ["a", "b"].map(|value| gateway.put("k", value).unwrap());
@@ -158,7 +158,7 @@ fn a_revision_larger_than_the_memory_limit_is_sent_whole() {
 }
 
 #[test]
-fn an_event_larger_than_the_page_limit_of_its_feed_is_delivered_in_order() {
+fn a_watch_event_larger_than_the_reply_limit_of_a_poll_is_still_delivered_in_order() {
     let (cluster, gateway) = start("");
     let mut stream = gateway.watch(json!({"key": "k", "prev_kv": true}));
     let clerk = cluster.clerk();

@@ -600,7 +600,7 @@ pub(super) fn only(recording: &Recording, ops: &[usize]) -> Recording {
 }
 
 #[test]
-fn the_reported_operations_alone_prove_the_violation() {
+fn the_operations_listed_in_a_violation_are_not_linearizable_on_their_own() {
     for BadRecording { what, recording, .. } in bad(400..400 + effort::share(100)) {
         let recording = recording.without_positions();
         let Verdict::Violation(violation) = check(&recording, &Limits::default()) else {
@@ -668,7 +668,7 @@ fn every_anomaly_can_be_planted_in_at_least_a_tenth_of_the_executions() {
 }
 
 #[test]
-fn positions_alone_reveal_every_kind_of_violation() {
+fn replaying_in_log_order_accepts_no_recording_with_a_planted_anomaly() {
     for BadRecording { what, recording, .. } in bad(200..260) {
         assert!(
             !matches!(witness(&Prepared::new(&recording), &Limits::default()), Witness::Fits),
@@ -678,7 +678,7 @@ fn positions_alone_reveal_every_kind_of_violation() {
 }
 
 #[test]
-fn the_search_alone_finds_every_kind_of_violation() {
+fn the_search_for_a_valid_order_accepts_no_recording_with_a_planted_anomaly() {
     for BadRecording { what, recording, by_key, .. } in bad(300..330) {
         let prepared = Prepared::new(&recording);
         let limits = Limits { steps_max: 300_000, states_max: 300_000 };

@@ -271,7 +271,7 @@ fn short_recordings_get_the_verdict_of_a_brute_force_search() {
 }
 
 #[test]
-fn a_brute_force_search_confirms_the_reported_operations() {
+fn a_brute_force_search_confirms_that_the_operations_in_a_violation_are_not_linearizable() {
     let mut violations = 0;
     for seed in (400_000..).take(share(20_000)) {
         let mut rng = Rng::with_seed(seed);
@@ -371,7 +371,7 @@ fn recordings_with_positions_get_the_verdict_of_a_brute_force_search() {
 /// Gives operations random versions, with and without log positions. A recording that some order
 /// explains must not be rejected.
 #[test]
-fn versions_that_are_possible_are_not_rejected() {
+fn a_recording_is_accepted_if_some_order_explains_its_answers_and_key_versions() {
     let mut fits = 0;
     let mut wrong = 0;
     for seed in (500_000..).take(share(60_000)) {

@@ -72,7 +72,7 @@ fn rejected(seeds: std::ops::Range<u64>) -> Vec<String> {
 }
 
 #[test]
-fn recordings_of_a_single_copy_are_linearizable() {
+fn recordings_of_an_unreplicated_store_are_accepted_as_linearizable() {
     let rejected = rejected(0..effort::share(300));
     assert!(
         rejected.is_empty(),
@@ -84,7 +84,7 @@ fn recordings_of_a_single_copy_are_linearizable() {
 
 /// Replaying a correct recording in the order of its log positions accepts it without a search.
 #[test]
-fn positions_alone_prove_a_recording_linearizable() {
+fn replaying_in_log_order_accepts_a_correct_recording_without_a_search() {
     for (seed, shape, execution) in executions(1000..1000 + effort::share(300)) {
         let recording = execution.recording();
         match witness(&Prepared::new(&recording), &Limits::default()) {
@@ -104,7 +104,7 @@ fn positions_alone_prove_a_recording_linearizable() {
 /// a search. With log positions for those that happened there is only one order to replay; the
 /// others never happened, and have no positions.
 #[test]
-fn unknown_writes_with_positions_need_no_search() {
+fn writes_of_unknown_outcome_are_checked_without_a_search_if_they_have_log_positions() {
     let shape =
         Shape { workload: Workload::Scans, ops: 100_000, keys: 1, spread: 300, unknown: 300 };
     let Execution { mut ops, happened } = make(&mut Rng::with_seed(417), shape);

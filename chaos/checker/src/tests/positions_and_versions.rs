@@ -46,7 +46,7 @@ fn named(recording: &Recording) -> Anomaly {
 }
 
 #[test]
-fn two_writes_at_one_position_are_a_fork_even_if_other_writes_have_none() {
+fn two_writes_at_one_log_position_are_a_violation_even_if_another_write_has_no_position() {
     let other = |key: &[u8]| Call::Put { key: key.into(), value: b"v".into() };
     assert_eq!(
         named(&in_turn([done(other(b"a")).at(1), done(other(b"b")).at(1), done(other(b"c"))])),
@@ -55,7 +55,7 @@ fn two_writes_at_one_position_are_a_fork_even_if_other_writes_have_none() {
 }
 
 #[test]
-fn positions_must_match_the_real_time_order_even_if_some_are_missing() {
+fn log_positions_that_contradict_real_time_are_a_violation_even_if_some_are_missing() {
     let other = |key: &[u8]| Call::Put { key: key.into(), value: b"v".into() };
     assert_eq!(
         named(&in_turn([done(other(b"a")).at(2), done(other(b"b")).at(1), done(other(b"c"))])),
@@ -64,7 +64,7 @@ fn positions_must_match_the_real_time_order_even_if_some_are_missing() {
 }
 
 #[test]
-fn a_key_with_all_positions_is_replayed_even_if_another_key_lacks_some() {
+fn a_wrong_log_position_on_one_key_is_detected_even_if_another_key_has_no_positions() {
     let other = done(Call::Put { key: b"other".into(), value: b"v".into() });
     let overlapping = |op: Op| Op { call_ns: 10, return_ns: Some(50), ..op };
     let ops = [
@@ -136,7 +136,7 @@ fn after_unknown(unknown: Option<Call>, version: u64) -> Verdict {
 }
 
 #[test]
-fn an_unknown_write_explains_at_most_one_version() {
+fn a_write_of_unknown_outcome_may_raise_the_version_of_its_key_by_at_most_one() {
     let delete = || Some(Call::Delete { key: b"k".into() });
     for (unknown, version, fits) in [
         (None, 1, false),
@@ -162,7 +162,7 @@ fn an_unknown_write_explains_at_most_one_version() {
 }
 
 #[test]
-fn an_unknown_write_that_a_version_revealed_counts_once_in_later_versions() {
+fn a_write_of_unknown_outcome_seen_in_a_key_version_must_count_once_in_later_versions() {
     // Version 3 after two known puts shows that the unknown one was among them; a third known put
     // then makes version 4.
     let recording = |last| {
@@ -222,7 +222,7 @@ fn a_version_above_the_number_of_writes_is_detected_without_positions() {
 }
 
 #[test]
-fn versions_must_match_the_real_time_order_without_positions() {
+fn key_versions_that_contradict_real_time_are_detected_without_log_positions() {
     let three = |versions: [u64; 3]| {
         let values = ["a", "b", "c"].into_iter().zip(versions);
         without_any_position(values.map(|(value, version)| versioned(done(put(value)), version)))
@@ -250,7 +250,7 @@ fn versions_must_match_the_real_time_order_without_positions() {
 }
 
 #[test]
-fn a_deleted_key_repeats_no_version_without_positions() {
+fn a_key_version_reused_after_a_delete_is_detected_without_log_positions() {
     let delete = Op::new(7, Call::Delete { key: b"k".into() }, 10);
     let recording = |version| {
         without_any_position([
@@ -265,7 +265,7 @@ fn a_deleted_key_repeats_no_version_without_positions() {
 }
 
 #[test]
-fn the_deletion_of_another_key_may_raise_the_first_version() {
+fn a_new_key_may_start_above_version_one_only_after_some_key_was_deleted() {
     let other =
         |call: fn(Vec<u8>) -> Call, answer| Op::new(1, call(b"other".to_vec()), 10).ok(20, answer);
     let write = || other(|key| Call::Put { key, value: b"v".into() }, Answer::Done);
@@ -291,7 +291,7 @@ fn the_deletion_of_another_key_may_raise_the_first_version() {
 }
 
 #[test]
-fn a_long_value_is_shown_where_it_differs() {
+fn the_excerpt_of_a_long_value_includes_the_byte_where_it_differs_from_another_value() {
     for same in [0, 1, 23, 24, 25, 500, 999] {
         let value = [b"=".repeat(same), b"!".to_vec(), b"=".repeat(999 - same)].concat();
         let shown = show_against(&value, &b"=".repeat(1000));

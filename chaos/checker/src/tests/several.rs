@@ -108,7 +108,7 @@ fn a_transaction_that_fails_a_true_check_is_a_violation() {
 }
 
 #[test]
-fn a_transfer_that_happens_twice_is_found() {
+fn a_bank_transfer_that_is_applied_twice_is_reported_as_a_violation() {
     let add = |key: &str, value: &str| Call::Append { key: key.into(), value: value.into() };
     let log =
         Call::Transaction { checks: Vec::new(), writes: vec![add("c", "-3;"), add("d", "+3;")] };

@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_frame_tries_unknown_writes_without_storing_them() {
+    fn the_search_tries_each_write_of_unknown_outcome_without_storing_it_as_a_candidate() {
         let values: Vec<[u8; 2]> = (0..1000_u16).map(u16::to_be_bytes).collect();
         let mut events: Vec<Event<'_>> =
             values.iter().map(|value| put(1, u64::MAX, value)).collect();
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_and_stored_states_are_limited() {
+    fn the_search_gives_up_when_it_exceeds_its_limit_of_steps_or_of_stored_states() {
         // Any order fits, and the first is found with a step for each; 300, then 299 and so on are
         // looked at and held.
         let values: Vec<[u8; 2]> = (0..300_u16).map(u16::to_be_bytes).collect();

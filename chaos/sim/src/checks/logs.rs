@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn leader_completeness_is_checked_backwards_from_the_last_entry() {
+    fn the_leader_completeness_check_rejects_a_log_that_is_too_short_or_diverges() {
         let holds = |(last_index, last_term), index| {
             let last = EntryId { index: Index(last_index), term: Term(last_term) };
             catch(|| logs().must_hold(NodeId(1), Term(9), last, Index(index))).is_ok()

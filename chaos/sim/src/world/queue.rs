@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn events_that_are_moved_forward_keep_their_order_and_overtake_others() {
+    fn events_rescheduled_to_an_earlier_time_keep_their_order_and_overtake_other_events() {
         let mut queue = Queue::new();
         for (at_us, event) in [(9, 'B'), (2, 'A'), (9, 'C'), (5, 'x'), (20, 'D')] {
             queue.push(at_us, event);

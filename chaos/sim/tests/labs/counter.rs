@@ -125,7 +125,7 @@ fn m_r3_no_increment_is_lost_with_the_leader() {
 }
 
 #[test]
-fn m_r4_increments_sent_to_an_isolated_leader_never_happen_and_are_answered() {
+fn m_r4_writes_sent_to_an_isolated_leader_get_a_reply_but_never_take_effect() {
     under_seeds(10, |seed| {
         let mut cluster = cluster(seed, None);
         assert_eq!(inc(&mut cluster, 0), 1);
@@ -225,7 +225,7 @@ fn burst_and_power_cut(cluster: &mut Cluster) {
 }
 
 #[test]
-fn m_r6_all_waiting_clients_are_answered_when_all_nodes_are_gone() {
+fn m_r6_no_client_with_a_pending_write_hangs_when_all_nodes_lose_power() {
     under_seeds(5, |seed| {
         let mut cluster = cluster(seed, None);
         burst_and_power_cut(&mut cluster);

@@ -32,7 +32,7 @@ fn r_a1_a_quiet_cluster_has_one_leader_and_one_term() {
 }
 
 #[test]
-fn r_a2_leaders_are_replaced_and_step_down_and_need_a_majority() {
+fn r_a2_a_disconnected_leader_is_replaced_only_while_a_majority_is_connected() {
     under_seeds(20, |seed| {
         let mut cluster = cluster(seed, 3);
         let first = cluster.one_leader();

@@ -94,7 +94,7 @@ fn k_a1_appends_of_one_client_apply_once_without_faults() {
 
 #[test]
 #[ignore = "full tier"]
-fn k_a2_a_thousand_appends_run_at_three_per_heartbeat() {
+fn k_a2_sequential_appends_average_at_least_three_per_heartbeat_interval() {
     driver::a_thousand(Writes::Append, None);
 }
 
@@ -194,7 +194,7 @@ fn k_a14_fifteen_clients_on_shared_keys_are_linearizable_with_all_faults() {
 }
 
 #[test]
-fn k_b1_a_disconnected_node_gets_a_snapshot_and_the_majority_then_needs_it() {
+fn k_b1_a_reconnected_node_catches_up_by_snapshot_and_can_then_complete_a_majority() {
     driver::rejoin(Writes::Put);
 }
 
@@ -206,7 +206,7 @@ fn k_b2_snapshots_stay_small_when_one_key_is_overwritten() {
 
 #[test]
 #[ignore = "full tier"]
-fn k_b3_a_thousand_appends_run_at_three_per_heartbeat_with_snapshots() {
+fn k_b3_sequential_appends_average_at_least_three_per_heartbeat_interval_with_snapshots() {
     driver::a_thousand(Writes::Append, LABS_MAX);
 }
 

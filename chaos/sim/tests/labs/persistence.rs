@@ -126,7 +126,7 @@ fn offer_to_all(cluster: &mut Cluster, value: &[u8]) -> Option<(usize, Proposal)
 
 #[test]
 #[ignore = "full tier"]
-fn r_c4_entries_of_older_terms_are_not_committed_by_counting_while_leaders_crash() {
+fn r_c4_entries_of_older_terms_are_not_committed_by_counting_replicas_while_leaders_crash() {
     let cases = Cell::new(0);
     let lost_sectors = Cell::new(0);
     under_seeds(6, |seed| {

@@ -117,7 +117,7 @@ fn m_k1_puts_of_one_client_apply_once_without_faults() {
 
 #[test]
 #[ignore = "full tier"]
-fn m_k2_a_thousand_puts_run_at_three_per_heartbeat() {
+fn m_k2_sequential_puts_average_at_least_three_per_heartbeat_interval() {
     driver::a_thousand(Writes::Conditional, None);
 }
 
@@ -182,7 +182,7 @@ fn m_k13_puts_of_fifteen_clients_on_many_keys_apply_once_with_all_faults() {
 }
 
 #[test]
-fn m_k14_a_disconnected_node_gets_a_snapshot_and_the_majority_then_needs_it() {
+fn m_k14_a_reconnected_node_catches_up_by_snapshot_and_can_then_complete_a_majority() {
     driver::rejoin(Writes::Conditional);
 }
 
@@ -194,7 +194,7 @@ fn m_k15_snapshots_stay_small_when_one_key_is_overwritten() {
 
 #[test]
 #[ignore = "full tier"]
-fn m_k16_a_thousand_puts_run_at_three_per_heartbeat_with_snapshots() {
+fn m_k16_sequential_puts_average_at_least_three_per_heartbeat_interval_with_snapshots() {
     driver::a_thousand(Writes::Conditional, LABS_MAX);
 }
 

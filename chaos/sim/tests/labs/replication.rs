@@ -251,7 +251,7 @@ fn r_b9_long_conflicting_logs_are_repaired_quickly() {
 }
 
 #[test]
-fn r_b10_traffic_stays_within_the_budget_of_the_lab() {
+fn r_b10_the_number_of_requests_between_nodes_stays_within_the_limits_of_the_raft_lab() {
     under_seeds(10, |seed| {
         // Only requests count, not replies, because in the lab an RPC counts once.
         let requests = |cluster: &Cluster| cluster.traffic().requests;

@@ -312,7 +312,7 @@ fn t_b11_scans_of_five_clients_see_all_puts_with_restarts_partitions_and_loss() 
 }
 
 #[test]
-fn t_c1_a_disconnected_node_gets_new_keys_and_loses_deleted_ones() {
+fn t_c1_a_node_that_catches_up_by_snapshot_gets_new_keys_and_drops_deleted_ones() {
     const ENTRIES: u64 = 12; // a new cluster logs its members
     under_seeds(10, |seed| {
         let mut cluster = Cluster::new(seed, 3, reliable(), limits(Some(ENTRIES)));

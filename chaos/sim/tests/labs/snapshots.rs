@@ -79,7 +79,7 @@ fn thirty_rounds(seed: u64, fault: Fault, conditions: Conditions) {
 }
 
 #[test]
-fn r_d1_snapshots_keep_the_log_short_and_none_is_sent() {
+fn r_d1_without_faults_snapshots_keep_logs_short_and_no_follower_needs_to_be_sent_one() {
     under_seeds(5, |seed| thirty_rounds(seed, Fault::None, Conditions::reliable()));
 }
 

@@ -90,7 +90,7 @@ fn a_write_waits_until_no_client_cache_serves_the_old_value() {
 }
 
 #[test]
-fn an_unresponsive_cache_delays_a_write_until_its_claim_expires() {
+fn an_unresponsive_client_cache_delays_a_write_to_its_keys_until_its_lease_expires() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.run_for_ms(1_000);
@@ -120,7 +120,7 @@ fn an_unresponsive_cache_delays_a_write_until_its_claim_expires() {
 }
 
 #[test]
-fn the_lease_of_a_cache_is_not_revoked_while_its_client_reads() {
+fn revoking_the_lease_of_a_client_cache_waits_until_the_cache_stops_serving_reads() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.run_for_ms(1_000);
@@ -146,7 +146,7 @@ fn the_lease_of_a_cache_is_not_revoked_while_its_client_reads() {
 /// claim is released. Both are in the log before the claim is applied, so the leader cannot hold
 /// the write back beforehand.
 #[test]
-fn a_write_logged_right_after_a_cache_claim_waits_for_its_release() {
+fn a_write_logged_right_after_a_cache_reserves_its_key_waits_until_the_cache_releases_it() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.run_for_ms(1_000);
@@ -161,7 +161,7 @@ fn a_write_logged_right_after_a_cache_claim_waits_for_its_release() {
 }
 
 #[test]
-fn a_new_leader_asks_again_whether_a_cache_is_still_read() {
+fn a_new_leader_delays_a_write_until_client_caches_confirm_again_that_they_are_unused() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.run_for_ms(1_000);
@@ -198,7 +198,7 @@ fn a_new_leader_asks_again_whether_a_cache_is_still_read() {
 }
 
 #[test]
-fn exclusive_and_shared_cache_claims_wait_for_each_other() {
+fn exclusive_and_shared_client_caches_of_the_same_keys_wait_for_each_other() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.run_for_ms(1_000);

@@ -78,7 +78,7 @@ fn a_damaged_node_waits_for_an_intact_peer_and_reports_the_missing_entries() {
 }
 
 #[test]
-fn the_loss_of_the_last_batches_is_not_mistaken_for_a_torn_write() {
+fn damage_to_the_synced_end_of_the_log_is_reported_as_lost_entries_and_not_as_a_torn_write() {
     let (mut cluster, Nodes { holder, behind, .. }) = held_by_two();
     cluster.crash(holder);
     cluster.damage(holder, VALUE, Rot::ZeroedBlock, 4);

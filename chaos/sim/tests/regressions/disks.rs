@@ -104,7 +104,7 @@ fn while_all_disks_are_full_reads_are_answered_and_leaders_rarely_change() {
 /// without this leader there would be none.
 #[test]
 #[ignore = "full tier"]
-fn a_leader_stays_while_no_disk_can_save_its_last_write() {
+fn a_leader_keeps_leading_and_serving_reads_while_all_disks_are_too_full_for_a_write() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     for node in 0..3 {

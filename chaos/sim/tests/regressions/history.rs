@@ -15,7 +15,7 @@ fn limit(cluster: &mut Cluster, node: usize) -> (u64, HistoryLimit) {
 
 #[test]
 #[ignore = "full tier"]
-fn the_smallest_member_limits_the_history_also_while_it_is_down() {
+fn the_member_with_the_least_memory_or_disk_limits_the_key_history_even_while_it_is_down() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     let small = (leader + 1) % 3;
@@ -35,7 +35,7 @@ fn the_smallest_member_limits_the_history_also_while_it_is_down() {
 }
 
 #[test]
-fn free_space_limits_the_history_only_while_a_majority_lacks_it() {
+fn the_size_limit_of_the_key_history_falls_only_while_a_majority_is_low_on_disk_space() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.set_disk_bytes(leader, 150 << 20);

@@ -65,7 +65,7 @@ fn a_burst_of_writes_at_a_follower_is_queued_and_succeeds() {
 }
 
 #[test]
-fn a_forwarded_write_does_not_wait_for_all_direct_ones() {
+fn a_write_forwarded_by_a_follower_overtakes_a_backlog_of_writes_sent_to_the_leader() {
     let SlowCluster { mut cluster, leader, .. } = slow_cluster();
     let direct = upload(&mut cluster, leader, 16);
     let forwarded = upload(&mut cluster, (leader + 1) % 3, 1)[0];

@@ -92,7 +92,7 @@ fn an_interrupted_snapshot_transfer_resumes_at_its_offset() {
 }
 
 #[test]
-fn a_transfer_is_completed_although_newer_snapshots_are_offered_all_the_time() {
+fn a_snapshot_transfer_completes_although_the_leader_takes_newer_snapshots_meanwhile() {
     assert!(
         (0..8).any(|step| is_completed_beside_a_newer_snapshot(200 + 40 * step)),
         "nothing newer was offered"
@@ -164,7 +164,7 @@ fn at_most_two_snapshot_chunks_are_sent_per_tick() {
 }
 
 #[test]
-fn a_node_that_receives_a_snapshot_answers_reads_only_afterwards() {
+fn a_follower_delays_linearizable_reads_until_it_has_installed_the_snapshot_it_needs() {
     let (mut cluster, behind) = with_one_behind(8);
     let transfers = Transfers::watch(&mut cluster);
     transfers.lost_from.set(Some(0));

@@ -140,7 +140,7 @@ fn a_partition_does_not_raise_election_timeouts() {
 
 #[test]
 #[ignore = "full tier"]
-fn leaders_that_hang_again_and_again_are_replaced_as_quickly_as_the_first() {
+fn failover_stays_fast_when_one_leader_after_another_hangs() {
     let mut cluster = cluster();
     for _ in 0..8 {
         write_for_ms(&mut cluster, 5_500);
@@ -161,7 +161,7 @@ fn a_stall_of_all_nodes_at_once_causes_no_election() {
 }
 
 #[test]
-fn a_leader_that_was_paused_and_cut_off_tells_the_true_age_of_its_state() {
+fn a_stale_read_from_a_paused_and_isolated_leader_reports_an_age_that_includes_the_pause() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.disconnect(leader);

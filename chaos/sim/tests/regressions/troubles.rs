@@ -224,13 +224,13 @@ fn a_member_that_is_down_causes_no_write_stalls_or_idle_load() {
 
 #[test]
 #[ignore = "full tier"]
-fn three_members_write_at_the_speed_of_the_remaining_majority() {
+fn three_members_with_an_impaired_follower_write_as_fast_as_the_remaining_majority_allows() {
     check_rows(3, Trouble::VARIANTS, &EVENTS);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn five_members_write_at_the_speed_of_the_remaining_majority() {
+fn five_members_with_an_impaired_follower_write_as_fast_as_the_remaining_majority_allows() {
     check_rows(5, Trouble::VARIANTS, &EVENTS);
 }
 
@@ -420,7 +420,7 @@ fn medium_writes_are_throttled_too_when_a_lagging_member_keeps_falling_behind() 
 
 #[test]
 #[ignore = "full tier"]
-fn the_log_is_not_kept_for_a_member_that_even_light_writers_outrun() {
+fn the_leader_compacts_its_log_if_a_lagging_member_cannot_keep_up_even_with_a_light_load() {
     let Lagging { mut cluster, leader, behind } = with_transfer();
     cluster.set_bytes_per_ms(behind, 5);
     // These use up the credit of the follower.
