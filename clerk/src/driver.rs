@@ -249,10 +249,10 @@ impl Driver {
                         unasked.extend(Overview::known_addresses(&status).map(str::to_string));
                         Ok(status)
                     }
-                    Err(error @ ClerkError::Rejected { .. }) => Err(Some(Reason::Refused(
-                        wire::RefusedReason::WrongVersion,
-                        error.to_string(),
-                    ))),
+                    Err(error @ ClerkError::Rejected { .. }) => Err(Some(Reason::Refused {
+                        reason: wire::RefusedReason::WrongVersion,
+                        message: error.to_string(),
+                    })),
                     Err(error) => Err(error.endpoints().last().map(|tried| tried.reason.clone())),
                 };
                 in_flight.remove(&address);

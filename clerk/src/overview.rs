@@ -107,8 +107,8 @@ impl Row {
     pub fn role(&self) -> &'static str {
         match &self.answer {
             Ok(status) => role_name(status.role),
-            Err(Some(Reason::Refused(RefusedReason::Loading, _))) => "loading",
-            Err(Some(Reason::Refused(RefusedReason::Fresh, _))) => "empty",
+            Err(Some(Reason::Refused { reason: RefusedReason::Loading, .. })) => "loading",
+            Err(Some(Reason::Refused { reason: RefusedReason::Fresh, .. })) => "empty",
             Err(_) => "-",
         }
     }
@@ -215,7 +215,9 @@ impl Overview {
         }
         let tried = self.rows.iter().filter_map(|row| {
             let reason = match &row.answer {
-                Ok(status) => Reason::NotReady(format!("belongs to {}", clusters::name_of(status))),
+                Ok(status) => Reason::NotReady {
+                    message: format!("belongs to {}", clusters::name_of(status)),
+                },
                 Err(reason) => reason.clone()?,
             };
             Some(Tried { address: row.address.clone(), reason })
@@ -330,7 +332,7 @@ impl Overview {
         let tried = self.rows.iter().filter_map(|row| {
             let reason = match row.problem.as_ref()? {
                 Problem::NoAnswer(Some(reason)) => reason.clone(),
-                problem => Reason::NotReady(problem.to_string()),
+                problem => Reason::NotReady { message: problem.to_string() },
             };
             let address = if row.address.is_empty() { row.name() } else { &row.address };
             Some(Tried { address: address.into(), reason })
@@ -344,7 +346,7 @@ impl Overview {
         self.rows.iter().filter(|_| self.verdict == Verdict::Unreachable).find_map(|row| match &row
             .answer
         {
-            Err(Some(reason @ Reason::Refused(_, message))) if reason.is_refusal() => {
+            Err(Some(reason @ Reason::Refused { message, .. })) if reason.is_refusal() => {
                 Some(message.as_str())
             }
             _ => None,

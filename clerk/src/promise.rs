@@ -9,6 +9,7 @@
 //! read.count = true;
 //! let clerk::Stored { version, position, .. } = Default::default();
 //! let _ = |error| matches!(error, clerk::ClerkError::NotSwapped { version: 1, .. });
+//! let _ = |reason| matches!(reason, clerk::Reason::NotLeader { leader: None, .. });
 //! let _ = |kind| {
 //!     use clerk::ChangeKind::*;
 //!     match kind { Put | Append | Delete | Expire => {} _ => {} }
@@ -31,6 +32,10 @@
 //!
 //! ```compile_fail
 //! let _ = |error| matches!(error, clerk::ClerkError::NotSwapped { version: 1 });
+//! ```
+//!
+//! ```compile_fail
+//! let _ = |reason| matches!(reason, clerk::Reason::NotLeader { leader: None });
 //! ```
 //!
 //! ```compile_fail

@@ -313,7 +313,7 @@ impl Transport {
         self.sockets.insert(token, socket);
         self.clients[at].sockets.push((connection, token));
         match found {
-            None => self.lose(token, Reason::Connect("it is excluded".into())),
+            None => self.lose(token, Reason::Connect { message: "it is excluded".into() }),
             Some(Lookup::Found(addresses)) => self.connect(token, addresses, None),
             Some(_) => {}
         }
@@ -328,7 +328,7 @@ impl Transport {
                 };
                 match &resolved.addresses {
                     Ok(addresses) => self.connect(token, addresses.clone(), None),
-                    Err(why) => self.lose(token, Reason::Unresolvable(why.clone())),
+                    Err(why) => self.lose(token, Reason::Unresolvable { message: why.clone() }),
                 }
                 self.act(at, self.now_us(), finished);
             }
@@ -364,8 +364,10 @@ impl Transport {
             }
         }
         let reason = match failure {
-            None => Reason::Connect("no address".into()),
-            Some(error) => refusal(&error).unwrap_or_else(|| Reason::Connect(without_code(&error))),
+            None => Reason::Connect { message: "no address".into() },
+            Some(error) => {
+                refusal(&error).unwrap_or_else(|| Reason::Connect { message: without_code(&error) })
+            }
         };
         self.lose(token, reason);
     }
@@ -407,7 +409,9 @@ impl Transport {
             let Some(socket) = self.sockets.get_mut(&token) else { return };
             let Some(stream) = &mut socket.stream else { return };
             match stream.read(&mut self.read_buffer) {
-                Ok(0) => return self.lose(token, Reason::Closed("ended by the node".into())),
+                Ok(0) => {
+                    return self.lose(token, Reason::Closed { message: "ended by the node".into() });
+                }
                 Ok(count) => {
                     self.clients[socket.client].core.received(
                         now_us,
@@ -466,13 +470,14 @@ fn secure(
 }
 
 fn lost(error: &io::Error) -> Reason {
-    refusal(error).unwrap_or_else(|| Reason::Closed(without_code(error)))
+    refusal(error).unwrap_or_else(|| Reason::Closed { message: without_code(error) })
 }
 
 /// Returns the reason if one side has refused the other in the TLS handshake. Trying again will not
 /// help.
 fn refusal(error: &io::Error) -> Option<Reason> {
-    Refusal::of(error).map(|Refusal(why)| Reason::Refused(RefusedReason::Other, why.clone()))
+    Refusal::of(error)
+        .map(|Refusal(why)| Reason::Refused { reason: RefusedReason::Other, message: why.clone() })
 }
 
 impl std::fmt::Debug for Transport {

@@ -132,7 +132,7 @@ fn waiting_message(clerk: &Driver, request_number: RequestNumber, settings: &Set
 /// Returns the advice to list more endpoints, if only one was given and it cannot be reached.
 pub(crate) fn hint(error: &ClerkError, settings: &Settings) -> Option<String> {
     let [Tried { reason, .. }] = error.endpoints() else { return None };
-    let is_up = !reason.is_before_greeting() || matches!(reason, clerk::Reason::Refused(..));
+    let is_up = !reason.is_before_greeting() || matches!(reason, clerk::Reason::Refused { .. });
     if is_up || settings.endpoints.len() > 1 {
         return None;
     }
@@ -181,7 +181,7 @@ mod tests {
         let not_done = |reason| ClerkError::NotDone {
             endpoints: vec![Tried { address: "127.0.0.1:7117".into(), reason }],
         };
-        let nobody = not_done(Reason::Connect("connection refused".into()));
+        let nobody = not_done(Reason::Connect { message: "connection refused".into() });
         let text = hint(&nobody, &settings(1, true)).unwrap();
         assert!(text.contains("kvnode dev") && text.contains("KVCLI_ENDPOINTS"), "{text}");
         let text = hint(&nobody, &settings(1, false)).unwrap();
@@ -193,7 +193,7 @@ mod tests {
         );
         assert_eq!(hint(&nobody, &settings(3, false)), None, "they are named");
         assert_eq!(
-            hint(&not_done(Reason::NotLeader(None)), &settings(1, true)),
+            hint(&not_done(Reason::NotLeader { leader: None }), &settings(1, true)),
             None,
             "somebody is there"
         );

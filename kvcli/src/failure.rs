@@ -116,7 +116,7 @@ impl Failure {
         };
         for tried in error.endpoints() {
             let line = match (error, &tried.reason) {
-                (ClerkError::Refused { message, .. }, Reason::Refused(_, said))
+                (ClerkError::Refused { message, .. }, Reason::Refused { message: said, .. })
                     if said == message =>
                 {
                     format!("{}: refused", tried.address)

@@ -792,7 +792,7 @@ pub(crate) mod tests {
     }
 
     fn degraded() -> Overview {
-        seen(Err(Some(Reason::Connect("connection refused".into()))))
+        seen(Err(Some(Reason::Connect { message: "connection refused".into() })))
     }
 
     const SCREEN: Terminal = Terminal { width: 80, height: None, has_colours: false };
@@ -805,7 +805,8 @@ pub(crate) mod tests {
             seen(Ok(third))
         };
         assert_eq!(third(|_| {}).summary(), "healthy: 3/3 voters, leader n2, term 7, can lose 1");
-        let refused = |reason| seen(Err(Some(Reason::Refused(reason, "n3 says so".into()))));
+        let refused =
+            |reason| seen(Err(Some(Reason::Refused { reason, message: "n3 says so".into() })));
         for (overview, problem) in [
             // The other members refuse a wiped node, so it answers clients but has no leader.
             (third(|status| status.leader = None), "knows no leader"),

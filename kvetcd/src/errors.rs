@@ -87,10 +87,12 @@ impl From<ClerkError> for Error {
     fn from(error: ClerkError) -> Error {
         use RejectedReason as Why;
         let any = |is: fn(&Reason) -> bool| error.endpoints().iter().any(|tried| is(&tried.reason));
-        let is_full =
-            any(|why| matches!(why, Reason::Busy(BusyReason::Full | BusyReason::NoSpace)));
-        let is_busy = any(|why| matches!(why, Reason::Busy(_)));
-        let is_no_user = any(|why| matches!(why, Reason::Refused(RefusedReason::NoUser, _)));
+        let is_full = any(|why| {
+            matches!(why, Reason::Busy { reason: BusyReason::Full | BusyReason::NoSpace })
+        });
+        let is_busy = any(|why| matches!(why, Reason::Busy { .. }));
+        let is_no_user =
+            any(|why| matches!(why, Reason::Refused { reason: RefusedReason::NoUser, .. }));
         match error {
             ClerkError::NotDone { .. } if is_full => Error::NoSpace,
             ClerkError::NotDone { .. } if is_busy => Error::TooManyRequests,
@@ -141,9 +143,9 @@ mod tests {
     #[test]
     fn a_write_of_unknown_outcome_is_reported_as_a_timeout_whatever_its_last_error_was() {
         for (reason, if_not_done) in [
-            (Reason::Busy(BusyReason::Full), Error::NoSpace),
-            (Reason::Busy(BusyReason::Waiting), Error::TooManyRequests),
-            (Reason::NotLeader(None), Error::NoLeader),
+            (Reason::Busy { reason: BusyReason::Full }, Error::NoSpace),
+            (Reason::Busy { reason: BusyReason::Waiting }, Error::TooManyRequests),
+            (Reason::NotLeader { leader: None }, Error::NoLeader),
         ] {
             let endpoints = vec![clerk::Tried { address: "n1:1".into(), reason }];
             let unknown = ClerkError::Unknown { resume: None, endpoints: endpoints.clone() };

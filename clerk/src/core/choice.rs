@@ -129,8 +129,10 @@ fn choose(
     // Followers forward writes, so wait for the leader only if that is quick or necessary.
     let is_worth_waiting = |leader: ServerId| {
         let leader = servers.get(leader);
-        let is_redirected =
-            pending.reasons.values().any(|reason| matches!(reason, Reason::NotLeader(Some(_))));
+        let is_redirected = pending
+            .reasons
+            .values()
+            .any(|reason| matches!(reason, Reason::NotLeader { leader: Some(_) }));
         let is_slow =
             leader.link.awaited().is_some() && leader.dialled_us + LEADER_WAIT_US <= now_us;
         let has_other =

@@ -109,7 +109,8 @@ impl Core {
         let ours = ClusterName { id: cluster_id, origin: self.origin.or(theirs.origin) };
         if theirs != ours {
             let message = format!("it belongs to another cluster: {theirs}, not {ours}");
-            return self.drop_server(id, Reason::Refused(RefusedReason::WrongCluster, message));
+            return self
+                .drop_server(id, Reason::Refused { reason: RefusedReason::WrongCluster, message });
         }
         self.origin = ours.origin;
         self.sessions.learn(welcome.applied_index);
@@ -136,7 +137,7 @@ impl Core {
             let welcome = self.welcome(id)?;
             let names: Vec<&str> = welcome.members.iter().map(|member| &*member.name).collect();
             let text = format!("belongs to {} of {}", ClusterName::of(welcome), names.join(", "));
-            let reason = Reason::Refused(RefusedReason::WrongCluster, text);
+            let reason = Reason::Refused { reason: RefusedReason::WrongCluster, message: text };
             Some(Tried { address: self.servers.get(id).address.clone(), reason })
         };
         ClerkError::two_clusters(self.servers.ids().filter_map(tried).collect())

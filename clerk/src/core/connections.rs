@@ -33,7 +33,10 @@ impl Core {
         let Some(id) = self.servers.advanced(connection) else { return };
         self.servers.heard(id, now_us);
         if !self.servers.get(id).link.is_ready() && bytes.starts_with(b"HTTP/") {
-            self.drop_server(id, Reason::Refused(RefusedReason::NotHello, HTTP_PORT.into()));
+            self.drop_server(
+                id,
+                Reason::Refused { reason: RefusedReason::NotHello, message: HTTP_PORT.into() },
+            );
             return self.proceed();
         }
         let Some(buffer) = self.servers.get_mut(id).link.buffer() else { return };
@@ -90,12 +93,16 @@ impl Core {
             let frame = match buffer.next() {
                 Ok(None) => return,
                 Ok(Some(frame)) => frame,
-                Err(error) => return self.drop_server(id, Reason::Garbled(error.to_string())),
+                Err(error) => {
+                    return self.drop_server(id, Reason::Garbled { message: error.to_string() });
+                }
             };
             if is_ready && frame.kind != Kind::Refused {
                 match wire::decode_reply(frame) {
                     Ok((attempt_id, reply)) => self.replied(id, AttemptId(attempt_id), reply),
-                    Err(error) => self.drop_server(id, Reason::Garbled(error.to_string())),
+                    Err(error) => {
+                        self.drop_server(id, Reason::Garbled { message: error.to_string() })
+                    }
                 }
             } else {
                 match wire::decode_welcome(frame) {
@@ -106,9 +113,11 @@ impl Core {
                         self.drop_server(id, Reason::OldToken)
                     }
                     Ok(Err(Refused { reason, message })) => {
-                        self.drop_server(id, Reason::Refused(reason, message))
+                        self.drop_server(id, Reason::Refused { reason, message })
                     }
-                    Err(error) => self.drop_server(id, Reason::Garbled(error.to_string())),
+                    Err(error) => {
+                        self.drop_server(id, Reason::Garbled { message: error.to_string() })
+                    }
                 }
             }
         }
@@ -127,8 +136,8 @@ impl Core {
         let server = self.servers.get_mut(id);
         server.unformed = match welcome.origin.clone() {
             Origin::Known(_) => None,
-            Origin::Forming { missing } => Some(Reason::Forming(missing)),
-            Origin::Unavailable { message } => Some(Reason::NotReady(message)),
+            Origin::Forming { missing } => Some(Reason::Forming { missing }),
+            Origin::Unavailable { message } => Some(Reason::NotReady { message }),
         };
         server.failed = None;
         server.node = Some(welcome.node);
@@ -225,8 +234,14 @@ impl Core {
     /// tokens, so a refused access token is not repeated with every pass over the servers.
     pub(super) fn redial_us(&mut self, id: ServerId) -> u64 {
         match self.servers.get(id).failed {
-            Some(Failure { reason: Reason::Refused(RefusedReason::NoUser, _), .. }) => {
-                if self.has_new_token(id) { 0 } else { self.timeouts.avoid_us }
+            Some(Failure {
+                reason: Reason::Refused { reason: RefusedReason::NoUser, .. }, ..
+            }) => {
+                if self.has_new_token(id) {
+                    0
+                } else {
+                    self.timeouts.avoid_us
+                }
             }
             _ => self.timeouts.redial_us,
         }

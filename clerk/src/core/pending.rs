@@ -148,7 +148,7 @@ impl PendingRequest {
         self.reasons
             .values()
             .filter_map(|reason| {
-                if let Reason::PositionGone(oldest) = reason { Some(*oldest) } else { None }
+                if let Reason::PositionGone { oldest } = reason { Some(*oldest) } else { None }
             })
             .min()
     }

@@ -110,7 +110,9 @@ impl Core {
                 && server.dialled_us + self.timeouts.reply_us <= self.now_us
                 && matches!(
                     reason,
-                    Reason::NotLeader(_) | Reason::NotReady(_) | Reason::PositionGone(_)
+                    Reason::NotLeader { .. }
+                        | Reason::NotReady { .. }
+                        | Reason::PositionGone { .. }
                 );
             // The outcome of an unanswered write would become unknown.
             if is_stuck

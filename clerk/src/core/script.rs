@@ -163,7 +163,11 @@ impl Script {
     /// Refuses the connection to this address.
     pub(super) fn refuse(&mut self, address: &str) {
         let connection = self.take_dial(address);
-        self.core.closed(self.now_us, connection, Reason::Connect("connection refused".into()));
+        self.core.closed(
+            self.now_us,
+            connection,
+            Reason::Connect { message: "connection refused".into() },
+        );
         self.pump();
     }
 
@@ -220,7 +224,7 @@ impl Script {
     /// Closes a connection from the node's side.
     pub(super) fn end(&mut self, connection: ConnectionId) {
         self.open.remove(&connection);
-        self.core.closed(self.now_us, connection, Reason::Closed("reset".into()));
+        self.core.closed(self.now_us, connection, Reason::Closed { message: "reset".into() });
         self.pump();
     }
 

@@ -68,14 +68,14 @@ impl Core {
             (
                 Request::Read(Query::Events(_) | Query::Range { .. }),
                 Reply::PositionGone { oldest, .. },
-            ) => self.try_next_server(number, attempt_id, id, Reason::PositionGone(oldest)),
+            ) => self.try_next_server(number, attempt_id, id, Reason::PositionGone { oldest }),
             // Other nodes may have capacity for another watch.
             (Request::Read(Query::Events(_) | Query::WaitLock { .. }), Reply::Busy { reason }) => {
-                self.try_next_server(number, attempt_id, id, Reason::Busy(reason))
+                self.try_next_server(number, attempt_id, id, Reason::Busy { reason })
             }
             (Request::ChangeMembers(_), Reply::PositionGone { oldest, .. }) => {
                 self.sessions.learn(oldest);
-                pending.reasons.insert(id, Reason::Busy(BusyReason::Changing));
+                pending.reasons.insert(id, Reason::Busy { reason: BusyReason::Changing });
                 if pending.waits_for(attempt_id) {
                     self.pause(number, 1);
                 }
@@ -93,7 +93,7 @@ impl Core {
                     false if denied => self.finish(number, Err(ClerkError::Denied { message })),
                     false => self.finish(number, Err(ClerkError::Declined { message })),
                     true => {
-                        pending.reasons.insert(id, Reason::NotReady(message));
+                        pending.reasons.insert(id, Reason::NotReady { message });
                         let resume = self.token(number);
                         self.finish_unknown(number, resume);
                     }
@@ -109,7 +109,7 @@ impl Core {
                     self.servers.leader = hint;
                 }
                 let name = hint.map(|hint| self.servers.get(hint).address.clone());
-                self.try_next_server(number, attempt_id, id, Reason::NotLeader(name));
+                self.try_next_server(number, attempt_id, id, Reason::NotLeader { leader: name });
             }
             (_, Reply::LeadershipLost) => {
                 pending.lost |= pending.request.is_write();
@@ -121,13 +121,13 @@ impl Core {
                 self.try_next_server(number, attempt_id, id, Reason::Replaced);
             }
             (_, Reply::Forming { missing }) => {
-                self.try_next_server(number, attempt_id, id, Reason::Forming(missing))
+                self.try_next_server(number, attempt_id, id, Reason::Forming { missing })
             }
             (_, Reply::Unavailable { message }) => {
-                self.try_next_server(number, attempt_id, id, Reason::NotReady(message))
+                self.try_next_server(number, attempt_id, id, Reason::NotReady { message })
             }
             (_, Reply::Busy { reason }) => {
-                pending.reasons.insert(id, Reason::Busy(reason));
+                pending.reasons.insert(id, Reason::Busy { reason });
                 if matches!(reason, BusyReason::Full | BusyReason::NoSpace)
                     && !pending.may_take_effect()
                 {
@@ -167,7 +167,9 @@ impl Core {
                 self.attempts.insert(attempt_id, number);
                 self.drop_server(
                     id,
-                    Reason::Garbled(format!("an unexpected reply: {}", name_of(&other))),
+                    Reason::Garbled {
+                        message: format!("an unexpected reply: {}", name_of(&other)),
+                    },
                 );
             }
         }
@@ -204,7 +206,7 @@ impl Core {
     /// otherwise pauses.
     pub(super) fn end_sweep(&mut self, number: RequestNumber) {
         let Some(pending) = self.requests.get(&number) else { return };
-        let is_gone = |reason: &Reason| matches!(reason, Reason::PositionGone(_));
+        let is_gone = |reason: &Reason| matches!(reason, Reason::PositionGone { .. });
         let is_over = match pending.request {
             Request::Status { .. } => !pending.reasons.values().any(Reason::is_silence),
             _ => {
@@ -251,12 +253,12 @@ impl Core {
                 && (pending.resumed.is_some() || !pending.may_take_effect())
         });
         let outcome = match refusal.map(|tried| tried.reason.clone()) {
-            Some(Reason::Refused(wire::RefusedReason::WrongVersion, _))
+            Some(Reason::Refused { reason: wire::RefusedReason::WrongVersion, .. })
                 if !pending.may_take_effect() =>
             {
                 Err(ClerkError::Rejected { reason: RejectedReason::Version })
             }
-            Some(Reason::Refused(_, message)) => {
+            Some(Reason::Refused { message, .. }) => {
                 let resume = if pending.resumed.is_some() { self.token(number) } else { None };
                 Err(ClerkError::Refused { message, resume, endpoints })
             }
@@ -413,9 +415,10 @@ impl Core {
                     self.pause(number, 1);
                 }
             }
-            other => {
-                self.drop_server(id, Reason::Garbled(format!("no status: {}", name_of(&other))))
-            }
+            other => self.drop_server(
+                id,
+                Reason::Garbled { message: format!("no status: {}", name_of(&other)) },
+            ),
         }
     }
 

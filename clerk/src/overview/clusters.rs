@@ -40,10 +40,11 @@ pub(super) fn keep_one(answers: &mut Answers, endpoints: &[String]) {
             let members = members.join(", ");
             let keys = status.keys;
             let text = format!("belongs to another cluster: {name} of {members}; keys: {keys}");
-            *answer = Err(Some(Reason::Refused(RefusedReason::WrongCluster, text)));
+            *answer =
+                Err(Some(Reason::Refused { reason: RefusedReason::WrongCluster, message: text }));
         } else if name.id != chosen.id {
             let text = format!("it has no data, and was initialised for {name}");
-            *answer = Err(Some(Reason::Refused(RefusedReason::Fresh, text)));
+            *answer = Err(Some(Reason::Refused { reason: RefusedReason::Fresh, message: text }));
         }
     }
 }

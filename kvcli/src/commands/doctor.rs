@@ -168,11 +168,11 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
     let peer_addr = row.member.as_ref().map_or("HOST:PORT", |member| &member.peer_addr);
     let replace = format!("kvcli member replace {name} {name}={peer_addr}");
     let next = match problem {
-        Problem::NoAnswer(Some(Reason::Refused(RefusedReason::Loading, _))) => {
+        Problem::NoAnswer(Some(Reason::Refused { reason: RefusedReason::Loading, .. })) => {
             vec!["wait for it: kvcli wait --all".to_owned()]
         }
         Problem::NoAnswer(Some(reason)) if reason.is_other_cluster() => steps(row, &OTHER_CLUSTER),
-        Problem::NoAnswer(Some(Reason::Refused(RefusedReason::Fresh, _))) => {
+        Problem::NoAnswer(Some(Reason::Refused { reason: RefusedReason::Fresh, .. })) => {
             vec![match (&row.member, voters / 2 < up) {
                 (_, false) => "leave it running: it can join once a majority serves".to_owned(),
                 (Some(member), true) if member.announced => format!("admit it again: {replace}"),
@@ -188,7 +188,7 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
         Problem::NoAnswer(_) if row.member.as_ref().is_some_and(|member| !member.announced) => {
             vec![format!("on its machine: {}", start_line(overview, name, peer_addr, has_tls))]
         }
-        Problem::NoAnswer(Some(Reason::Refused(RefusedReason::Other, _))) => {
+        Problem::NoAnswer(Some(Reason::Refused { reason: RefusedReason::Other, .. })) => {
             let node = format!(
                 "if its certificate is wrong or too old, make one where the CA is kept: kvnode \
                  certs node {name} HOST"

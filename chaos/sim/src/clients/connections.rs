@@ -432,8 +432,8 @@ fn end_connection(world: &mut World, number: u64, why: &'static str) {
 fn tell_closed(world: &mut World, number: u64) {
     let Some(connection) = world.clerks.connections.remove(number) else { return };
     let reason = match connection.close_reason {
-        "" => Reason::Connect("refused".into()),
-        why => Reason::Closed(why.into()),
+        "" => Reason::Connect { message: "refused".into() },
+        why => Reason::Closed { message: why.into() },
     };
     world.clerks.forget(connection.clerk, connection.id);
     clerks::pass_event(world, connection.clerk, |core, now_us| {
