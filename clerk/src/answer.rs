@@ -157,7 +157,7 @@ impl FromAnswer for Written {
     fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
         match answer.reply {
             Reply::Written(written) | Reply::Transacted { written, .. } => Ok(written),
-            _ => Err(ClerkError::unknown_for_good()),
+            _ => Err(ClerkError::unknown(None)),
         }
     }
 }
@@ -167,7 +167,7 @@ impl FromAnswer for Transacted {
         match answer.reply {
             Reply::Written(written) => written.try_into(),
             Reply::Transacted { written, reads } => Ok(Transacted { reads, ..written.try_into()? }),
-            _ => Err(ClerkError::unknown_for_good()),
+            _ => Err(ClerkError::unknown(None)),
         }
     }
 }

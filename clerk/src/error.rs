@@ -142,13 +142,72 @@ pub enum ClerkError {
     },
 }
 
+/// Constructors for the variants with fields, which cannot be written as literals because they may
+/// get more fields. Use them to test how your program handles an error.
 impl ClerkError {
-    /// Returns the error for a write whose outcome is unknown, and that cannot be retried safely
-    /// with a resume token.
-    pub(crate) fn unknown_for_good() -> ClerkError {
-        ClerkError::Unknown { resume: None, endpoints: Vec::new() }
+    /// Creates [`ClerkError::NotDone`], without endpoints.
+    pub fn not_done() -> ClerkError {
+        ClerkError::NotDone { endpoints: Vec::new() }
     }
 
+    /// Creates [`ClerkError::Unknown`], without endpoints. Without a token, the write cannot be
+    /// retried safely.
+    pub fn unknown(resume: Option<ResumeToken>) -> ClerkError {
+        ClerkError::Unknown { resume: resume.map(Box::new), endpoints: Vec::new() }
+    }
+
+    /// Creates [`ClerkError::ScanLost`], without endpoints.
+    pub fn scan_lost() -> ClerkError {
+        ClerkError::ScanLost { endpoints: Vec::new() }
+    }
+
+    /// Creates [`ClerkError::PositionGone`].
+    pub fn position_gone(oldest: Index) -> ClerkError {
+        ClerkError::PositionGone { oldest }
+    }
+
+    /// Creates [`ClerkError::Refused`], without endpoints or a resume token.
+    pub fn refused(message: impl Into<String>) -> ClerkError {
+        ClerkError::Refused { message: message.into(), resume: None, endpoints: Vec::new() }
+    }
+
+    /// Creates [`ClerkError::Declined`].
+    pub fn declined(message: impl Into<String>) -> ClerkError {
+        ClerkError::Declined { message: message.into() }
+    }
+
+    /// Creates [`ClerkError::Denied`].
+    pub fn denied(message: impl Into<String>) -> ClerkError {
+        ClerkError::Denied { message: message.into() }
+    }
+
+    /// Creates [`ClerkError::Rejected`].
+    pub fn rejected(reason: RejectedReason) -> ClerkError {
+        ClerkError::Rejected { reason }
+    }
+
+    /// Creates [`ClerkError::Conflict`].
+    pub fn conflict(attempts: u32) -> ClerkError {
+        ClerkError::Conflict { attempts }
+    }
+
+    /// Creates [`ClerkError::BufferLost`].
+    pub fn buffer_lost(unknown: bool) -> ClerkError {
+        ClerkError::BufferLost { unknown }
+    }
+
+    /// Creates [`ClerkError::NotSwapped`].
+    pub fn not_swapped(version: u64) -> ClerkError {
+        ClerkError::NotSwapped { version }
+    }
+
+    /// Creates [`ClerkError::Local`].
+    pub fn local(doing: &'static str, source: io::Error) -> ClerkError {
+        ClerkError::Local { doing, source }
+    }
+}
+
+impl ClerkError {
     /// Returns the error for endpoints of two different clusters. Their reasons say which belongs
     /// to which.
     pub(crate) fn two_clusters(endpoints: Vec<Tried>) -> ClerkError {
@@ -192,7 +251,7 @@ pub fn local(doing: &'static str) -> impl FnOnce(std::io::Error) -> ClerkError {
 /// changed.
 pub fn effective(written: Written) -> Result<Written, ClerkError> {
     use WriteOutcome as W;
-    let rejected = |reason| ClerkError::Rejected { reason };
+    let rejected = ClerkError::rejected;
     Err(match written.outcome {
         W::Done
         | W::Stored { .. }

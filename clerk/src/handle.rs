@@ -427,7 +427,7 @@ impl AsyncClerk {
             Written { outcome: WriteOutcome::Incremented { sum: value, version }, position } => {
                 Ok(Incremented { value, version, position })
             }
-            _ => Err(ClerkError::unknown_for_good()),
+            _ => Err(ClerkError::unknown(None)),
         }
     }
 
@@ -501,7 +501,7 @@ impl AsyncClerk {
     /// As for [`Clerk::settle`].
     pub async fn settle(&self, token: &ResumeToken) -> Result<Settled, ClerkError> {
         let kept = self.unsettled.lock().iter().find(|(kept, _)| kept == token).cloned();
-        let (token, request) = kept.ok_or_else(ClerkError::unknown_for_good)?;
+        let (token, request) = kept.ok_or_else(|| ClerkError::unknown(None))?;
         let written = self.start(request, Some(token), self.timeout).await?.decode()?;
         self.unsettled.lock().retain(|(kept, _)| *kept != token);
         effective(written).map(Settled::of)

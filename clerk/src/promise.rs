@@ -16,6 +16,13 @@
 //! };
 //! ```
 //!
+//! Errors have constructors, for the tests of callers:
+//!
+//! ```
+//! let error = clerk::ClerkError::not_swapped(7);
+//! assert!(matches!(error, clerk::ClerkError::NotSwapped { version: 7, .. }));
+//! ```
+//!
 //! Code that a new field or variant would break does not compile:
 //!
 //! ```compile_fail

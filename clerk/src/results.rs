@@ -122,7 +122,7 @@ impl TryFrom<Written> for Transacted {
                 deleted: 0,
                 reads: Some(Vec::new()),
             }),
-            _ => Err(effective(written).err().unwrap_or_else(ClerkError::unknown_for_good)),
+            _ => Err(effective(written).err().unwrap_or_else(|| ClerkError::unknown(None))),
         }
     }
 }
