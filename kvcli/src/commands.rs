@@ -288,7 +288,7 @@ fn bench(args: &BenchArgs, settings: &Settings) -> Result<(), Failure> {
         &settings.endpoints,
         &options,
         &settings.namespace,
-        settings.timeout,
+        settings.request_timeout(),
         interrupts.as_fd(),
     ) {
         Ok(report) => report,

@@ -15,7 +15,7 @@ use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::time::Duration;
 
 use clerk::internal::{Core, Finished, Transport, local, new_core};
-use clerk::{ClerkError, Namespace, Options};
+use clerk::{ClerkError, Namespace, Options, Timeout};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 pub(crate) use self::args::{BenchArgs, BenchOp};
@@ -46,7 +46,7 @@ pub(crate) fn run(
     endpoints: &[String],
     options: &Options,
     namespace: &Namespace,
-    timeout: Duration,
+    timeout: Timeout,
     interrupt: BorrowedFd<'_>,
 ) -> Result<Report, BenchError> {
     raise_open_files_limit();

@@ -1,9 +1,7 @@
 //! Generates the requests of a benchmark. It first writes every key that will be read, and then
 //! keeps a fixed number of requests in flight for each client.
 
-use std::time::Duration;
-
-use clerk::internal::{Core, Finished, Request, RequestNumber, Transport, adaptive_if_default};
+use clerk::internal::{Core, Finished, Request, RequestNumber, Transport};
 use clerk::{ClerkError, Namespace, ResumeToken, Timeout};
 use wire::{Condition, Op, Query, Reply, TxnBuilder, Write, WriteOutcome, Written};
 
@@ -86,7 +84,7 @@ enum Kind {
 }
 
 impl Load {
-    pub(super) fn new(args: &BenchArgs, namespace: &Namespace, timeout: Duration) -> Load {
+    pub(super) fn new(args: &BenchArgs, namespace: &Namespace, timeout: Timeout) -> Load {
         let clients = u64::from(args.clients);
         // a fixed seed, so that results are comparable
         let mut random = fastrand::Rng::with_seed(0x6265_6e63_6800);
@@ -104,7 +102,7 @@ impl Load {
             keys: args.keys,
             in_flight: args.in_flight as usize,
             failover: args.failover,
-            timeout: adaptive_if_default(timeout),
+            timeout,
             warmup_us: u64::from(args.warmup) * 1_000_000,
             measured_us: u64::from(args.seconds) * 1_000_000,
             clients: (0..clients)
