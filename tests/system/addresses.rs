@@ -42,6 +42,20 @@ fn a_node_waits_until_its_link_local_address_is_configured() {
 }
 
 #[test]
+fn one_sigterm_stops_a_node_that_lacks_both_of_its_addresses() {
+    let mut cluster = Cluster::prepare(1);
+    // RFC 5737 reserves these addresses for documentation, so this machine should not have them.
+    cluster.nodes[0].client_addr = "203.0.113.1:7117".to_owned();
+    cluster.nodes[0].run_args =
+        ["--listen-peer", "203.0.113.1:7118", "--insecure"].map(String::from).into();
+    cluster.start_node(0);
+    wait_until("the node waits for its address", WAIT_MAX, || {
+        cluster.log(0).contains("not an address of this machine")
+    });
+    assert_eq!(cluster.terminate(0).code(), Some(0), "{}", cluster.log(0));
+}
+
+#[test]
 fn members_that_have_all_moved_reconnect_through_one_bootstrap_address() {
     let mut cluster = Cluster::start(3);
     let other = Cluster::start(1);

@@ -295,8 +295,8 @@ fn open_ports(
 ) -> Result<Option<Ports>, Failure> {
     let open = |kind, address, advertise| listen(kind, address, advertise, signals, log);
     let client = open("client", &addresses.listen_client, addresses.advertise_client.as_ref())?;
-    let peer = open("peer", &addresses.listen_peer, addresses.advertise_peer.as_ref())?;
     let Some(client) = client else { return Ok(None) };
+    let peer = open("peer", &addresses.listen_peer, addresses.advertise_peer.as_ref())?;
     let Some(peer) = peer else { return Ok(None) };
     let mut ports = Ports { client, peer, http: None };
     if let Some(address) = &addresses.listen_http {
