@@ -74,10 +74,12 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// Opens the journal in this directory, or creates it.
+    /// Opens the journal in this directory, or creates it. A torn last line is cut off, because the
+    /// next line would otherwise continue it.
     pub(crate) fn open(dir: &Path) -> io::Result<Journal> {
         let path = dir.join(FILE);
-        let last_id = lines(&path)?
+        let bytes = read(&path)?;
+        let last_id = parse(&bytes)?
             .iter()
             .map(|line| match line {
                 Line::Begin { id, .. } | Line::End { id } => *id,
@@ -88,6 +90,10 @@ impl Journal {
         let file = OpenOptions::new().create(true).append(true).open(&path)?;
         if is_new {
             File::open(dir)?.sync_all()?;
+        }
+        let whole_len = whole_lines(&bytes).len();
+        if whole_len < bytes.len() {
+            file.set_len(whole_len as u64)?;
         }
         Ok(Journal { file, last_id })
     }
@@ -155,14 +161,26 @@ pub(crate) fn pending_steps(dir: &Path) -> io::Result<Vec<(u64, Undo)>> {
 }
 
 fn lines(path: &Path) -> io::Result<Vec<Line>> {
-    let text = match std::fs::read_to_string(path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(error),
-    };
-    // A torn last line describes a change that was never made.
-    let whole = text.rfind('\n').map_or("", |end| &text[..end]);
-    whole.lines().map(|line| serde_json::from_str(line).map_err(io::Error::from)).collect()
+    parse(&read(path)?)
+}
+
+/// Returns the bytes of a journal, which are empty if its file does not exist.
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    match std::fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        result => result,
+    }
+}
+
+fn parse(bytes: &[u8]) -> io::Result<Vec<Line>> {
+    let lines = whole_lines(bytes).split_inclusive(|byte| *byte == b'\n');
+    lines.map(|line| serde_json::from_slice(line).map_err(io::Error::from)).collect()
+}
+
+/// Returns a journal without its torn last line, which describes a change that was never made.
+fn whole_lines(bytes: &[u8]) -> &[u8] {
+    let last_newline = bytes.iter().rposition(|byte| *byte == b'\n');
+    last_newline.map_or(&[], |end| &bytes[..=end])
 }
 
 impl Undo {
@@ -221,6 +239,21 @@ mod tests {
         let mut file = OpenOptions::new().append(true).open(dir.path().join(FILE)).unwrap();
         file.write_all(b"{\"begin\":{\"id\":5,").unwrap();
         assert_eq!(pending_steps(dir.path()).unwrap().len(), 3);
+    }
+
+    #[test]
+    fn a_journal_with_a_torn_last_line_stays_readable_after_further_steps() {
+        let undo = |mark: &str| Undo::EndMarked(mark.to_owned());
+        // The second line is torn in the middle of a character.
+        for torn in [&b"{\"begin\":{\"id\":2,"[..], b"{\"begin\":\"\xc3"] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut killed = Journal::open(dir.path()).unwrap();
+            killed.begin(undo("a")).unwrap();
+            killed.file.write_all(torn).unwrap();
+
+            Journal::open(dir.path()).unwrap().begin(undo("b")).unwrap();
+            assert_eq!(pending_steps(dir.path()).unwrap(), [(2, undo("b")), (1, undo("a"))]);
+        }
     }
 
     #[test]
