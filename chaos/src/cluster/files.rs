@@ -269,12 +269,14 @@ impl Cluster {
         let deadline = Instant::now() + self.slowdown.extend(START_WAIT);
         while Instant::now() < deadline {
             let status = self.clerk()?.status(&self.nodes[at].client_addr);
-            if let Ok(status) = status
-                && let is_whole = !status.setup.refilling
-                && status.setup.damage.is_empty()
-                && (status.leader.is_some() && is_whole || !status.refused.is_empty())
-            {
-                return Ok(!status.refused.is_empty());
+            if let Ok(status) = status {
+                if !status.refused.is_empty() {
+                    return Ok(true);
+                }
+                let is_repaired = !status.setup.refilling && status.setup.damage.is_empty();
+                if status.leader.is_some() && is_repaired {
+                    return Ok(false);
+                }
             }
             // sleeps because nothing tells when a node is greeted
             std::thread::sleep(POLL_INTERVAL);
