@@ -318,8 +318,10 @@ fn a_batch_longer_than_the_next_segment_waits_for_space_like_any_other() {
 #[test]
 fn a_failed_sync_is_reported_once_and_nothing_is_retried() {
     let mut log = Log::new();
+    // This entry is too long for the cache, so reading it below would need the disk.
+    log.append(&[7; 2 * SMALL.cache_bytes]);
     log.disk.fail_sync_after(0);
-    let first = save(&mut log.store, vote(1, 1), 1, 2, &[entry(1, b"x")]);
+    let first = save(&mut log.store, vote(1, 1), 1, 3, &[entry(1, b"x")]);
     assert!(
         matches!(
             &first,
@@ -329,16 +331,14 @@ fn a_failed_sync_is_reported_once_and_nothing_is_retried() {
     );
     let steps = log.disk.steps();
     assert!(matches!(
-        save(&mut log.store, vote(1, 1), 1, 2, &[entry(1, b"x")]),
+        save(&mut log.store, vote(1, 1), 1, 3, &[entry(1, b"x")]),
         Err(StoreError::Poisoned)
     ));
     assert!(matches!(log.store.seal(), Err(StoreError::Poisoned)));
     assert!(matches!(log.store.prepare_slice(), Err(StoreError::Poisoned)));
     assert!(matches!(log.store.poll_saved(), Err(StoreError::Poisoned)));
-    assert!(
-        matches!(log.store.read(Index(1), Index(1), &mut Vec::new()), Err(StoreError::Poisoned))
-            || log.store.last_index() > Index(0)
-    );
+    let read = log.store.read(Index(2), Index(2), &mut Vec::new());
+    assert!(matches!(read, Err(StoreError::Poisoned)), "{read:?}");
     assert_eq!(log.disk.steps(), steps, "the disk was touched again");
 }
 
