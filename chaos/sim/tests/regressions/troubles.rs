@@ -401,6 +401,28 @@ fn only_heavy_writers_are_throttled_while_a_member_catches_up() {
 
 #[test]
 #[ignore = "full tier"]
+fn light_writers_are_not_throttled_even_when_a_lagging_member_has_no_credit_left() {
+    let Lagging { mut cluster, leader, behind } = with_transfer();
+    cluster.set_bytes_per_ms(behind, 30);
+    // Uploads are refused once the credit is less than twice their length.
+    let mut last_upload = None;
+    for _ in 0..12 {
+        last_upload = Some(cluster.write(leader, &Op::put(b"upload", &vec![1; UPLOAD_LEN])));
+        cluster.run_for_ms(50);
+    }
+    let busy = Reply::Busy { reason: BusyReason::CatchingUp };
+    assert_eq!(cluster.reply(last_upload.expect("there were uploads")), Some(&busy));
+    // Together these writes are longer than the rest of the credit.
+    let write_len = 10_000;
+    for number in 0..3 * UPLOAD_LEN / write_len {
+        let write = cluster.write(leader, &Op::put(b"k", &vec![1; write_len]));
+        cluster.run_for_ms(100);
+        assert!(matches!(cluster.reply(write), Some(Reply::Written(_))), "write {number}");
+    }
+}
+
+#[test]
+#[ignore = "full tier"]
 fn medium_writes_are_throttled_too_when_a_lagging_member_keeps_falling_behind() {
     let Lagging { mut cluster, leader, behind } = with_transfer();
     cluster.set_bytes_per_ms(behind, 30);
