@@ -6,8 +6,8 @@ use tests::{CommandOutput, host, programs, unique};
 use crate::up::{chaos, lacks};
 
 #[test]
-fn doctor_prints_every_feature_and_what_is_missing_without_it() {
-    if lacks("doctor_prints_every_feature_and_what_is_missing_without_it") {
+fn doctor_lists_each_facility_of_the_host_and_the_faults_that_need_it() {
+    if lacks("doctor_lists_each_facility_of_the_host_and_the_faults_that_need_it") {
         return;
     }
     let kvnode = format!("--kvnode={}", programs::kvnode().display());
