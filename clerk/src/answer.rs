@@ -148,8 +148,8 @@ pub trait FromAnswer: Sized {
     ///
     /// # Errors
     /// If the answer belongs to another kind of request: [`ClerkError::Unknown`] for the result of
-    /// a write, and otherwise [`ClerkError::Local`]. [`Transacted`] also fails with the error of an
-    /// impossible step.
+    /// a write, and otherwise [`ClerkError::Local`]. [`Transacted`] also fails if a step of the
+    /// transaction did, for example an `incr` of a value that is not a number.
     fn from_answer(answer: Answer) -> Result<Self, ClerkError>;
 }
 

@@ -27,8 +27,8 @@ mod reason; // why a server did not help
 mod request; // requests and their limits
 mod requests; // requests that know the type of their result
 mod results; // what the methods of a clerk return
-mod resume_token;
-mod timeout; // how long a request may take // settles a write of unknown outcome
+mod resume_token; // settles a write of unknown outcome
+mod timeout; // how long a request may take
 
 // Sockets and threads.
 mod driver; // a core on the caller's thread

@@ -410,7 +410,8 @@ impl Transport {
             let Some(stream) = &mut socket.stream else { return };
             match stream.read(&mut self.read_buffer) {
                 Ok(0) => {
-                    return self.lose(token, Reason::Closed { message: "ended by the node".into() });
+                    return self
+                        .lose(token, Reason::Closed { message: "ended by the node".into() });
                 }
                 Ok(count) => {
                     self.clients[socket.client].core.received(

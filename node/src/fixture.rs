@@ -141,7 +141,8 @@ impl Member {
         self.node.tick(ticks, self.now_us);
     }
 
-    /// Drives the node until it has no work left.
+    /// Drives the node until it has no work left. Returns the encoded frames that it has sent to
+    /// its peers, apart from Raft's messages.
     pub(crate) fn drive(&mut self) -> Vec<Vec<u8>> {
         self.try_drive().expect("nothing stops it")
     }

@@ -30,7 +30,7 @@ pub enum Target {
     Node(usize),
     /// The current leader, or node 0 if there is none.
     Leader,
-    /// The node whose index is this much above the leader's, wrapping around.
+    /// The node that comes this many places after the leader in the list of nodes, wrapping around.
     BehindLeader(usize),
     All,
 }

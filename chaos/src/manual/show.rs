@@ -65,7 +65,8 @@ pub(super) fn healed(fault: &Value) -> String {
     )
 }
 
-/// Formats a fault of external nodes as active, healed or done.
+/// Formats a fault of nodes that chaos did not start. It is *active* until it is undone, and then
+/// *healed*. A fault that needs no undoing, such as a restart, is *done*.
 pub(super) fn external(line: &Value) -> String {
     let whom = if list(&line["targets"]).is_empty() {
         String::new()

@@ -228,7 +228,7 @@ impl Script {
         self.pump();
     }
 
-    /// Takes the only pending request.
+    /// Takes the request that the client has sent. Panics unless there is exactly one.
     pub(super) fn take(&mut self) -> Seen {
         assert_eq!(self.asked.len(), 1, "requests: {:?}; dialling {:?}", self.asked, self.dialling);
         self.asked.remove(0)

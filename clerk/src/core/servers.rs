@@ -219,7 +219,7 @@ impl Servers {
     }
 
     /// Returns whether the member list is known, and the predicate `holds` is true for at least one
-    /// address of every member. Other endpoints may be machines that were lost.
+    /// address of every member. Endpoints of no member are ignored, as their machines may be gone.
     pub(super) fn all_members(&self, holds: impl Fn(ServerId) -> bool) -> bool {
         !self.members.is_empty()
             && self

@@ -167,8 +167,8 @@ fn list(settings: &Settings) -> Result<(), Failure> {
 }
 
 /// Returns the shell command that initialises and starts the member `name`, with settings copied
-/// from another member. If no member reports its settings, the TLS file is named as `kvnode certs`
-/// names it.
+/// from another member. If no member reports its settings, the command assumes that the new
+/// member's certificate is in a file with the name that `kvnode certs` gives it.
 pub(crate) fn start_line(
     overview: &Overview,
     name: &str,

@@ -84,7 +84,8 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
     Ok(())
 }
 
-/// Returns the `--prefix` or `--all` option that selects these keys.
+/// Returns the text of the option that selects the keys with `prefix`, or all keys, for a suggested
+/// command.
 ///
 /// # Errors
 ///

@@ -34,8 +34,8 @@ impl CommandOutput {
         serde_json::from_str(&self.stderr).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// Returns the arguments of the resume command that `kvcli` has printed, and panics if there is
-    /// none.
+    /// Returns the arguments of the command that `kvcli` has suggested for safely finishing a write
+    /// of unknown outcome. Panics if there is none.
     pub(crate) fn finish(&self) -> String {
         let line =
             self.stderr.lines().find_map(|line| line.strip_prefix("finish safely with: kvcli "));

@@ -15,7 +15,7 @@ const PARTS: u64 = 4;
 
 /// The memory limits of a node. Each is `None` if it cannot be determined.
 pub(crate) struct Limits {
-    /// The limit for keys and values.
+    /// The limit for the memory of all keys and values together.
     pub(crate) max_data_bytes: Option<u64>,
     /// The memory that the whole process may use.
     pub(crate) memory_bytes: Option<u64>,

@@ -155,8 +155,8 @@ impl Server {
     }
 
     /// Closes the connections with the oldest incomplete requests of a user who is over the quota
-    /// of memory for such requests. It frees a quarter of the limit, so that the next request
-    /// causes no further search.
+    /// of memory for such requests. It frees a quarter of the quota, so that the connections need
+    /// not be searched again for the very next request.
     fn close_incomplete_requests(&mut self, account: &Account, now: Instant) {
         let mut unfinished: Vec<(Instant, ConnectionKey)> = self
             .network

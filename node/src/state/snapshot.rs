@@ -136,7 +136,7 @@ impl StateEncoder {
         self.keys.map_or(0, |view| state.keyspace.views().kept_bytes(view))
     }
 
-    /// The size of the changes that are not encoded yet.
+    /// Returns the bytes of the key history that remain to be encoded.
     pub(crate) fn history_bytes(&self) -> u64 {
         self.history.bytes()
     }

@@ -190,7 +190,7 @@ pub(crate) fn server_name(name: &str) -> Result<ServerName<'static>, Refusal> {
 }
 
 impl<S: Read + Write> Socket<S> {
-    /// Tells the other side that nothing follows. Then shut the TCP socket down.
+    /// Tells the other side that nothing follows. The caller then shuts the TCP socket down.
     pub fn finish(&mut self) {
         if let Socket::Tls(secured) = self
             && secured.state == State::Secured

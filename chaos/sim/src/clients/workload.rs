@@ -227,8 +227,8 @@ impl Workload {
         }
     }
 
-    /// Turns this workload into steady overwrites of a state that is many times larger than each
-    /// limit of a node.
+    /// Turns this workload into steady overwrites of 200 long values. Together they far exceed the
+    /// memory that the nodes get for the key history and for scans, so those limits are reached.
     pub(crate) fn large(self, rng: &mut Rng) -> Workload {
         Workload {
             watcher_count: 0,

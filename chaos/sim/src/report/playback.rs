@@ -54,7 +54,8 @@ struct State {
     role: &'static str,
     term: u64,
     vote: Option<usize>,
-    /// The machines of the voters that this node knows, with `None` for one that is lost.
+    /// The voters that this node knows, each as its place in the list of simulated machines. A
+    /// voter is `None` if no machine has its identity any more, as after its disk was replaced.
     voters: Vec<Option<usize>>,
     commit: u64,
     /// The index up to which entries are only in a snapshot.

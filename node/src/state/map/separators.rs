@@ -38,7 +38,7 @@ impl RangeId {
 }
 
 impl<V> Separators<V> {
-    /// Creates an index with a single range, which covers all keys.
+    /// Creates a single range that covers all keys, and maps it to `value`.
     pub(crate) fn new(value: V) -> Separators<V> {
         Separators { groups: Group::new(Group::new(value)) }
     }
