@@ -20,6 +20,8 @@ pub(crate) mod request_id; // where to send a reply
 pub(crate) mod scans; // open scans
 pub mod shares; // each user's share of memory and time
 pub(crate) mod staleness; // how old a stale read may be
+#[cfg(test)]
+mod tests;
 mod watches; // watches that wait for a change
 mod write_path; // from a write to its entry
 pub(crate) mod writes; // pending writes
@@ -316,17 +318,4 @@ fn is_renewal(command: &[u8]) -> bool {
             Command::decode(command),
             Ok(Command::Write { op: Op::Lease(LeaseOp::Keep { .. }), .. })
         )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn reading_the_ttl_of_a_lease_counts_against_the_separate_quota_for_renewals() {
-        let lease = wire::LeaseId::granted_at(raft::Index(3));
-        let resource = |from| memory_of(&Request::Read(Query::LeaseKeys { lease, from })).0;
-        assert_eq!(resource(None), Resource::Renewals);
-        assert_eq!(resource(Some(Vec::new())), Resource::Requests);
-    }
 }

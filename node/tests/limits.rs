@@ -15,7 +15,7 @@ use raft::{Index, Message, NodeId};
 use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX};
 use wire::{
     BusyReason, LeaseId, LeaseOp, NewLease, Op, OwnedOp, PeerFrame, Query, RangeRead, Reply,
-    Request, SessionId, Step, Txn, Write, WriteId,
+    Request, SessionId, Step, Txn, TxnBuilder, Write, WriteId,
 };
 
 const LONG_VALUE_LEN: usize = 1 << 20;
@@ -223,6 +223,47 @@ fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values(
     node.drive();
     assert_eq!(node.replies.sent.drain(..).collect::<Vec<_>>(), [(1008, full)]);
     assert!(node.node.status().data_bytes <= 1 << 20);
+}
+
+#[test]
+fn each_key_of_a_transaction_that_is_not_applied_yet_counts_towards_the_memory() {
+    let disk = FakeDisk::new();
+    let mut node = SingleNode::with(&disk, |config| config.max_data_bytes = Some(300_000));
+    disk.hold_syncs(true);
+    // The entry of a transaction is short, but its keys take about 200 kB of memory.
+    for number in [1000, 1001] {
+        let mut transaction = TxnBuilder::default();
+        for key in 0..1000 {
+            transaction.write(format!("{number}/{key}").as_bytes(), Write::put(b""));
+        }
+        node.write(number, &transaction.build().borrow().unwrap());
+    }
+    node.drive();
+    assert_eq!(node.replies.sent, [(1001, Reply::Busy { reason: BusyReason::Full })]);
+}
+
+#[test]
+fn a_node_at_its_memory_limit_accepts_only_writes_that_store_nothing() {
+    let mut node = SingleNode::with(&FakeDisk::new(), |config| config.max_data_bytes = Some(9_000));
+    // Any write of this key would exceed the limit, if it counted.
+    let key = &[b'k'; 10_000];
+    for (number, (write, is_accepted)) in
+        (1000..).step_by(2).zip([(Write::Delete, true), (Write::put(b""), false)])
+    {
+        let mut transaction = TxnBuilder::default();
+        transaction.write(key, write);
+        node.write(number, &Op::Key { key, only_if: None, write });
+        node.write(number + 1, &transaction.build().borrow().unwrap());
+        node.drive();
+        assert_eq!(node.replies.sent.len(), 2);
+        for (_, reply) in node.replies.sent.drain(..) {
+            match reply {
+                Reply::Written(_) => assert!(is_accepted, "{write:?}"),
+                Reply::Busy { reason: BusyReason::Full } => assert!(!is_accepted, "{write:?}"),
+                other => panic!("{other:?}"),
+            }
+        }
+    }
 }
 
 #[test]

@@ -338,6 +338,18 @@ mod tests {
     }
 
     #[test]
+    fn restarting_the_limits_of_a_turn_lets_a_user_work_as_much_again() {
+        let mut shares = Shares::default();
+        let user = shares.account("user", false);
+        shares.charge(&user, TURN_WORK_MAX);
+        assert!(!user.may_work());
+        shares.restart_turn_limits();
+        assert!(user.may_work());
+        shares.charge(&user, TURN_WORK_MAX);
+        assert!(!user.may_work());
+    }
+
+    #[test]
     fn a_heavy_user_is_throttled_only_while_another_user_is_active() {
         let mut shares = Shares::default();
         let [heavy, light] = ["heavy", "light"].map(|name| shares.account(name, false));

@@ -536,6 +536,30 @@ mod tests {
     }
 
     #[test]
+    fn every_replicated_field_of_a_lease_changes_its_digest() {
+        let id = LeaseId::granted_at(Index(5));
+        let lease = Lease {
+            ttl_ms: 100,
+            end_ms: 200,
+            renewed: Index(5),
+            is_own: false,
+            key_count: 0,
+            holder: Rc::default(),
+        };
+        let holder = Rc::new(Holder { user: "ann".to_owned(), ..Holder::default() });
+        let digests = [
+            lease_digest(id, &lease),
+            lease_digest(LeaseId::granted_at(Index(6)), &lease),
+            lease_digest(id, &Lease { ttl_ms: 101, ..lease.clone() }),
+            lease_digest(id, &Lease { end_ms: 201, ..lease.clone() }),
+            lease_digest(id, &Lease { renewed: Index(6), ..lease.clone() }),
+            lease_digest(id, &Lease { is_own: true, ..lease.clone() }),
+            lease_digest(id, &Lease { holder, ..lease.clone() }),
+        ];
+        assert_eq!(BTreeSet::from(digests).len(), digests.len());
+    }
+
+    #[test]
     fn leases_are_listed_in_pages() {
         let mut log = Log::default();
         let all: Vec<LeaseId> = (0..5).map(|_| log.grant(0, 100)).collect();

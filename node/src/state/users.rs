@@ -259,6 +259,21 @@ mod tests {
     }
 
     #[test]
+    fn the_admin_of_a_prefix_cannot_grant_roles_once_the_table_is_half_full() {
+        let mut users = Users::default();
+        for op in [ADD, grant(Role::Admin, b"a")] {
+            assert_eq!(users.change("", &op), Ok(()));
+        }
+        let long = vec![b'z'; USERS_LEN_MAX / 20 + 1000];
+        for len in 1..=10 {
+            assert_eq!(users.change("ann", &grant(Role::Read, b"a")), Ok(()));
+            assert_eq!(users.change("", &grant(Role::Read, &long[len..])), Ok(()));
+        }
+        assert_eq!(users.change("ann", &grant(Role::Write, b"a")), Err(UserError::TooMany));
+        assert_eq!(users.change("", &grant(Role::Write, b"a")), Ok(()));
+    }
+
+    #[test]
     fn the_memory_of_all_users_is_limited() {
         let mut users = Users::default();
         assert_eq!(users.change("", &ADD), Ok(()));

@@ -86,6 +86,21 @@ fn using_a_lease_whose_grant_is_not_yet_applied_gets_busy_instead_of_denied() {
 }
 
 #[test]
+fn releasing_a_lock_whose_claim_is_not_yet_applied_gets_busy_instead_of_denied() {
+    let mut world = World::of_two_users();
+    let birth_index = world.position();
+    let mut command = Vec::new();
+    let write_id = WriteId { session: SessionId(999), birth_index, seq: 1, first_unanswered: 1 };
+    let claim = Op::Lock(LockOp::Claim { name: b"a", shared: false, lease: MINUTE });
+    wire::encode_write(&write_id, &claim, &mut command);
+    world.node.request(USER, 0, Request::Write { command: &command }, world.now_us);
+    let release = Op::Lock(LockOp::Release { name: b"a", token: birth_index.next() });
+    let replies = world.write(USER, &release);
+    assert!(replies.iter().any(|(.., reply)| matches!(reply, Reply::Busy { .. })), "{replies:?}");
+    assert_eq!(world.done(USER, release).outcome, WriteOutcome::Done);
+}
+
+#[test]
 fn only_the_owner_or_an_admin_may_use_a_lease_or_release_a_claim() {
     let mut world = World::of_two_users();
     let lease = LeaseId::granted_at(
@@ -573,4 +588,56 @@ fn a_delayed_duplicate_removal_does_not_remove_a_new_member_of_the_same_name() {
     let added_again = ask(&add, removed).expect("done");
     assert_eq!(ask(&remove, added), None);
     assert!(ask(&remove, added_again).is_some());
+}
+
+#[test]
+fn a_denial_names_the_missing_role_and_the_command_that_grants_it() {
+    let mut world = World::of_two_users();
+    let stranger = ClientId(9);
+    world.connect(stranger, "stranger");
+    let add_user = Op::User(UserOp::Add { name: "new" });
+    for (client, op, expected) in [
+        (
+            USER,
+            Op::delete(b"b"),
+            "user may not write b. An admin can allow it: kvcli user grant user write PREFIX",
+        ),
+        (
+            USER,
+            add_user,
+            "user may not administer all keys. An admin can allow it: kvcli user grant user admin \
+             --all",
+        ),
+        (
+            stranger,
+            Op::delete(b"b"),
+            "only users may write b, and this client is not a user: it needs the token of a user, \
+             or its certificate",
+        ),
+    ] {
+        let denial = Reply::Refused { message: expected.to_owned(), denied: true };
+        assert_eq!(world.answer(client, op), denial);
+    }
+}
+
+#[test]
+fn a_reader_may_run_a_transaction_of_checks_but_not_an_empty_one() {
+    let mut world = World::new();
+    world.done(ADMIN, Op::User(UserOp::Grant { name: "user", role: Role::Read, prefix: b"a" }));
+    let mut transaction = TxnBuilder::default();
+    assert!(is_denied(&world.answer(USER, transaction.build().borrow().unwrap())));
+    transaction.check(b"a", Condition::Value(b"a"));
+    world.done(USER, transaction.build().borrow().unwrap());
+}
+
+#[test]
+fn a_transaction_may_check_that_another_user_holds_a_lock() {
+    let mut world = World::of_two_users();
+    let claim = Op::Lock(LockOp::Claim { name: b"a", shared: false, lease: MINUTE });
+    let token = world.done(OTHER, claim).position;
+    let mut transaction = TxnBuilder::default();
+    transaction.check(b"a", Condition::Locked(token));
+    transaction.write(b"ab", Write::Delete);
+    let outcome = world.done(USER, transaction.build().borrow().unwrap()).outcome;
+    assert!(matches!(outcome, WriteOutcome::Decided { .. }), "{outcome:?}");
 }

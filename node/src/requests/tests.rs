@@ -1,0 +1,191 @@
+//! Tests of the checks that a request passes on a member of a cluster of three.
+
+use raft::{Index, NodeId};
+use wire::{
+    AccessToken, BusyReason, Credentials, LEVEL_MIN, Op, Query, RejectedReason, Reply, Request,
+    Role, SessionId, TokenHash, UserOp, WriteId,
+};
+
+use super::memory_of;
+use super::shares::Resource;
+use crate::fixture::Member;
+use crate::{ClientId, Node};
+
+const CLIENT: ClientId = ClientId(1);
+const ADMIN_TOKEN: TokenHash = TokenHash([1; 32]);
+
+/// Sends a write, and returns its reply if the node gives one at once instead of proposing it.
+fn write(node: &mut Node, op: &Op<'_>) -> Option<Reply> {
+    let session = SessionId(node.raft().log().last_index().0.into());
+    let write_id = WriteId { session, birth_index: Index(1), seq: 1, first_unanswered: 1 };
+    let mut command = Vec::new();
+    wire::encode_write(&write_id, op, &mut command);
+    node.request(CLIENT, 1, Request::Write { command: &command }, 0);
+    node.requests.take_replies().pop().map(|(_, reply)| reply)
+}
+
+fn busy(reason: BusyReason) -> Option<Reply> {
+    Some(Reply::Busy { reason })
+}
+
+/// Turns access control on, and identifies `CLIENT` as the user ann, who may write all keys.
+fn log_in_as_ann(node: &mut Node) {
+    node.state.users.add_admin(ADMIN_TOKEN);
+    node.state.users.apply("", &UserOp::Add { name: "ann" });
+    node.state.users.apply("", &UserOp::Grant { name: "ann", role: Role::Write, prefix: b"" });
+    let credentials = Credentials { certificate: Some("ann".into()), ..Credentials::default() };
+    node.identify(CLIENT, credentials).expect("a certificate is never refused");
+}
+
+#[test]
+fn a_write_above_the_clusters_level_is_rejected_only_by_a_leader_that_will_not_raise_it() {
+    let reply_of = |Member { mut node, .. }, pinned| {
+        node.state.level.level = LEVEL_MIN - 1;
+        node.state.level.pinned = pinned;
+        write(&mut node, &Op::delete(b"k"))
+    };
+    let pinned = Some(LEVEL_MIN - 1);
+    assert!(matches!(reply_of(Member::new(), pinned), Some(Reply::NotLeader { .. })));
+    assert_eq!(reply_of(Member::elected(), pinned), busy(BusyReason::Applying));
+    assert_eq!(reply_of(Member::leader(), None), busy(BusyReason::RaisingLevel));
+    let rejected = Reply::Rejected { reason: RejectedReason::Level };
+    assert_eq!(reply_of(Member::leader(), pinned), Some(rejected));
+}
+
+#[test]
+fn a_new_leader_without_users_does_not_wait_to_learn_whether_access_control_is_on() {
+    let Member { mut node, .. } = Member::elected();
+    let reply = write(&mut node, &Op::delete(b"k"));
+    assert!(matches!(reply, Some(Reply::Forming { .. })), "{reply:?}");
+}
+
+#[test]
+fn the_first_admin_role_is_granted_only_if_some_client_can_log_in_as_that_user() {
+    let grant = Op::User(UserOp::Grant { name: "ann", role: Role::Admin, prefix: b"" });
+    let is_proposed = |certificate: Option<&str>, token: Option<TokenHash>| {
+        let Member { mut node, .. } = Member::leader();
+        node.state.users.apply("", &UserOp::Add { name: "ann" });
+        if let Some(token) = token {
+            node.state.users.apply("", &UserOp::SetToken { name: "ann", token });
+        }
+        let certificate = certificate.map(str::to_owned);
+        node.identify(CLIENT, Credentials { certificate, ..Credentials::default() }).unwrap();
+        match write(&mut node, &grant) {
+            None => true,
+            Some(Reply::Refused { denied: false, .. }) => false,
+            Some(other) => panic!("{other:?}"),
+        }
+    };
+    assert!(!is_proposed(None, None));
+    assert!(!is_proposed(Some("bob"), None));
+    assert!(is_proposed(Some("ann"), None));
+    assert!(is_proposed(None, Some(ADMIN_TOKEN)));
+}
+
+#[test]
+fn a_node_awaits_the_first_admin_only_while_it_has_a_token_for_one_and_no_admin() {
+    let Member { mut node, .. } = Member::new();
+    assert!(!node.awaits_first_admin());
+    node.replica.config.first_admin = Some(ADMIN_TOKEN);
+    assert!(node.awaits_first_admin());
+    node.state.users.add_admin(ADMIN_TOKEN);
+    assert!(!node.awaits_first_admin());
+}
+
+#[test]
+fn only_a_node_that_may_be_behind_suspects_that_an_unknown_token_is_valid() {
+    let known = AccessToken("known".to_owned());
+    let unknown = AccessToken("unknown".to_owned());
+    let Member { node: mut behind, .. } = Member::elected();
+    assert!(!behind.may_lack_token(&unknown), "there are no users");
+    behind.state.users.add_admin(known.hash());
+    assert!(behind.may_lack_token(&unknown));
+    assert!(!behind.may_lack_token(&known));
+
+    let Member { node: mut leader, .. } = Member::leader();
+    leader.state.users.add_admin(known.hash());
+    assert!(!leader.may_lack_token(&unknown));
+}
+
+#[test]
+fn a_joining_node_takes_tokens_although_it_knows_no_users_yet() {
+    let Member { mut node, .. } = Member::new();
+    assert!(!node.takes_tokens());
+    node.replica.config.identity.node = NodeId(900);
+    assert!(node.takes_tokens());
+}
+
+#[test]
+fn a_write_that_causes_much_work_uses_up_its_users_turn() {
+    let mut leader = Member::leader();
+    log_in_as_ann(&mut leader.node);
+    write(&mut leader.node, &Op::put(b"k", &vec![0; 1 << 20]));
+    leader.drive();
+    leader.both_accept();
+    let node = &mut leader.node;
+    node.end_turn(0, 0);
+    assert!(node.account(CLIENT).is_limited() && node.account(CLIENT).may_work());
+    // The request is short, but the append copies the long value.
+    assert_eq!(write(node, &Op::append(b"k", b"!")), None);
+    assert!(!node.account(CLIENT).may_work());
+}
+
+#[test]
+fn a_change_of_a_user_counts_as_work_in_proportion_to_the_table_of_users() {
+    let Member { mut node, .. } = Member::leader();
+    log_in_as_ann(&mut node);
+    node.state.users.apply("", &UserOp::Grant { name: "ann", role: Role::Admin, prefix: b"a" });
+    for byte in [b'x', b'y'] {
+        let prefix = &[byte; 40_000];
+        node.state.users.apply("", &UserOp::Grant { name: "ann", role: Role::Read, prefix });
+    }
+    let grant = UserOp::Grant { name: "ann", role: Role::Read, prefix: b"a" };
+    assert_eq!(write(&mut node, &Op::User(grant)), None);
+    assert!(!node.account(CLIENT).may_work());
+}
+
+#[test]
+fn a_read_beyond_its_users_turn_is_answered_in_the_next_unless_the_client_is_gone() {
+    for is_connected in [true, false] {
+        let Member { mut node, .. } = Member::leader();
+        log_in_as_ann(&mut node);
+        node.request(CLIENT, 1, Request::Read(Query::get_stale(b"k")), 0);
+        let account = node.account(CLIENT);
+        node.requests.shares.charge(&account, 1 << 20);
+        let read = node.requests.reads.pop_ready().expect("a stale read needs no leader");
+        assert!(node.answer(read, |_| usize::MAX).is_none());
+        if !is_connected {
+            node.requests.callers.remove(CLIENT);
+        }
+        node.end_turn(0, 0);
+        assert_eq!(node.requests.reads.pop_ready().is_some(), is_connected);
+    }
+}
+
+/// An ordinary user is refused once seven eighths of the memory are used.
+#[test]
+fn a_full_leader_hands_over_for_a_users_write_only_if_the_others_would_accept_it() {
+    for (others_bytes, reason) in
+        [(1_100_000, BusyReason::Full), (1_200_000, BusyReason::HandingOver)]
+    {
+        let mut leader = Member::leader();
+        // The followers count as caught up from the next tick on.
+        leader.tick(1);
+        leader.both_accept();
+        let mut node = leader.node;
+        log_in_as_ann(&mut node);
+        node.replica.config.max_data_bytes = Some(500_000);
+        for hello in node.replica.announcements.heard.values_mut() {
+            hello.max_data_bytes = others_bytes;
+        }
+        assert_eq!(write(&mut node, &Op::put(b"k", &vec![0; 1_000_000])), busy(reason));
+    }
+}
+
+#[test]
+fn reading_the_ttl_of_a_lease_counts_against_the_separate_quota_for_renewals() {
+    let lease = wire::LeaseId::granted_at(Index(3));
+    let resource = |from| memory_of(&Request::Read(Query::LeaseKeys { lease, from })).0;
+    assert_eq!(resource(None), Resource::Renewals);
+    assert_eq!(resource(Some(Vec::new())), Resource::Requests);
+}
