@@ -329,7 +329,7 @@ impl Clerk {
         /// # Errors
         /// The write's own error, such as [`ClerkError::NotSwapped`], if it has changed nothing.
         /// [`ClerkError::Unknown`] without a token if it is not among this clerk's last 512 unknown
-        /// writes.
+        /// writes, or has been settled already.
         pub fn settle(&self, token: &ResumeToken) -> Result<Settled, ClerkError>;
     }
 }
