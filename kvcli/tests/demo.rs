@@ -29,7 +29,9 @@ impl DemoDirs {
     }
 
     fn demo(&self) -> Command {
-        let mut command = Command::new(programs::kvcli());
+        // If the tests run under `nohup`, the demo would inherit that SIGHUP is ignored.
+        let mut command = Command::new("env");
+        command.arg("--default-signal=HUP").arg(programs::kvcli());
         command.arg("demo").env("TMPDIR", self.dir.path()).stdin(Stdio::null());
         command
     }
