@@ -95,10 +95,8 @@ impl Reason {
     /// Returns whether the server refuses this client permanently, so that a retry cannot help.
     pub fn is_refusal(&self) -> bool {
         use RefusedReason::{Fresh, Loading, TooManyConnections};
-        matches!(
-            self,
-            Reason::Refused { reason, .. } if !matches!(reason, TooManyConnections | Loading | Fresh)
-        )
+        let Reason::Refused { reason, .. } = self else { return false };
+        !matches!(reason, TooManyConnections | Loading | Fresh)
     }
 
     /// Returns whether the server belongs to another cluster.
