@@ -3,18 +3,21 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use launcher::Node;
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 use tempfile::TempDir;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::load::{Figures, Plan};
 use crate::options::Options;
 use crate::point::Point;
-use crate::process::{WAIT_MAX, output, proc_mib, wait_for, wait_in_steps};
+use crate::process::{
+    WAIT_MAX, output, proc_field, proc_mib, processor_seconds, wait_for, wait_in_steps,
+};
+use crate::watchers::{Audience, median_delay_ms};
 use crate::{etcd, kvraft, redis};
 
 /// The interval between the requests that test whether a store serves again. It is the resolution
@@ -38,6 +41,15 @@ impl Store {
             Store::Redis => "Redis",
         }
     }
+}
+
+/// What the servers of a cluster have used since their start.
+#[derive(Clone, Copy)]
+pub(crate) struct Usage {
+    /// The processor time of all nodes and the gateway together.
+    pub(crate) processor_seconds: f64,
+    /// The bytes that a node has written to its disk, on average.
+    pub(crate) disk_bytes: f64,
 }
 
 pub(crate) struct Cluster {
@@ -95,7 +107,11 @@ impl Cluster {
     }
 
     pub(crate) async fn run(&self, point: Point, plan: Plan) -> Result<Figures> {
-        let address = self.address(self.leader().await?);
+        self.run_at(self.entrance().await?, point, plan).await
+    }
+
+    /// Runs a measurement whose clients connect to `address`.
+    pub(crate) async fn run_at(&self, address: &str, point: Point, plan: Plan) -> Result<Figures> {
         match self.store {
             Store::Kvraft => kvraft::run(address, point, plan).await,
             Store::Kvetcd | Store::Etcd => etcd::run(address, point, plan).await,
@@ -103,17 +119,57 @@ impl Cluster {
         }
     }
 
+    /// Reads all keys of the data set, and returns how long that took. Fails unless there are
+    /// `key_count`.
+    pub(crate) async fn list(&self, key_count: u32) -> Result<Duration> {
+        let address = self.entrance().await?.to_owned();
+        let began = Instant::now();
+        let (count, time) = match self.store {
+            // On a thread, because the generator of other load seldom yields.
+            Store::Kvraft => {
+                spawn_blocking(move || (kvraft::list(&address), began.elapsed())).await?
+            }
+            _ => (etcd::list(&address).await, began.elapsed()),
+        };
+        let count = count?;
+        ensure!(count == key_count as usize, "a list has {count} keys instead of {key_count}");
+        Ok(time)
+    }
+
+    /// Returns the median time from a put until a watcher has its event, in milliseconds.
+    pub(crate) async fn event_delay_ms(&self, audience: Audience, seconds: f64) -> Result<f64> {
+        let address = self.entrance().await?;
+        match self.store {
+            Store::Kvraft => median_delay_ms::<kvraft::Client>(address, audience, seconds).await,
+            _ => median_delay_ms::<etcd::Client>(address, audience, seconds).await,
+        }
+    }
+
+    /// Returns the address of the leading kvnode, or `None` if the store is not kvraft.
+    pub(crate) async fn kvraft_leader(&self) -> Result<Option<&str>> {
+        let is_kvraft = matches!(self.store, Store::Kvraft | Store::Kvetcd);
+        Ok(is_kvraft.then_some(&self.nodes[self.leader().await?].client_addr))
+    }
+
+    /// Returns the address to which clients send their load: the leader's, or the gateway's.
+    pub(crate) async fn entrance(&self) -> Result<&str> {
+        Ok(self.address(self.leader().await?))
+    }
+
     /// Returns the address at which clients reach node `number`: its own, or that of the gateway.
     fn address(&self, number: usize) -> &str {
         &self.gateway.as_ref().unwrap_or(&self.nodes[number]).client_addr
     }
 
-    /// Returns the index of the leader, once all nodes are ready. A missing follower would make the
-    /// leader look faster.
+    /// Returns the index of the leader, once all running nodes are ready. A missing follower would
+    /// make the leader look faster.
     pub(crate) async fn leader(&self) -> Result<usize> {
         wait_for(async || {
             let mut leader = None;
             for (number, node) in self.nodes.iter().enumerate() {
+                if node.pid().is_none() {
+                    continue;
+                }
                 let leads = match self.store {
                     Store::Kvraft | Store::Kvetcd => kvraft::leads(&node.client_addr),
                     Store::Etcd => etcd::leads(&node.client_addr).await,
@@ -141,12 +197,16 @@ impl Cluster {
         wait_in_steps(ATTEMPT_EVERY, get).await.with_context(|| format!("{name} does not serve"))
     }
 
-    /// Kills a follower. Returns the time from its next start until it has answered a get.
-    pub(crate) async fn restart_follower(&mut self) -> Result<Duration> {
-        self.restart((self.leader().await? + 1) % self.nodes.len()).await
+    /// Kills a follower, and returns its index.
+    pub(crate) async fn kill_follower(&mut self) -> Result<usize> {
+        let follower = (self.leader().await? + 1) % self.nodes.len();
+        self.nodes[follower].kill()?;
+        Ok(follower)
     }
 
-    async fn restart(&mut self, number: usize) -> Result<Duration> {
+    /// Kills node `number` if it runs. Returns the time from its next start until it has answered a
+    /// get.
+    pub(crate) async fn restart(&mut self, number: usize) -> Result<Duration> {
         self.nodes[number].kill()?;
         let started = Instant::now();
         self.start_node(number)?;
@@ -167,7 +227,7 @@ impl Cluster {
         waitid(Id::Pid(pid(&self.nodes[leader])?), has_effect)?;
         let mut ticks = tokio::time::interval(ATTEMPT_EVERY);
         let gap = loop {
-            anyhow::ensure!(failed.elapsed() < WAIT_MAX, "no put has succeeded");
+            ensure!(failed.elapsed() < WAIT_MAX, "no put has succeeded");
             tokio::select! {
                 Some(put) = puts.join_next() => if let Ok(()) = put? {
                     break failed.elapsed();
@@ -191,6 +251,19 @@ impl Cluster {
     pub(crate) fn memory_mib(&self, field: &str) -> Result<f64> {
         let of = |node: &Node| proc_mib(&format!("{}/status", pid(node)?), field);
         Ok(self.largest(of)? + self.gateway.as_ref().map_or(Ok(0.0), of)?)
+    }
+
+    pub(crate) fn usage(&self) -> Result<Usage> {
+        let nodes = Vec::from_iter(self.nodes.iter().flat_map(pid));
+        let mut usage = Usage { processor_seconds: 0.0, disk_bytes: 0.0 };
+        for &node in &nodes {
+            let written: f64 = proc_field(&format!("{node}/io"), "write_bytes")?.parse()?;
+            usage.disk_bytes += written / nodes.len() as f64;
+        }
+        for server in nodes.into_iter().chain(self.gateway.iter().flat_map(pid)) {
+            usage.processor_seconds += processor_seconds(server)?;
+        }
+        Ok(usage)
     }
 
     pub(crate) fn disk_mib(&self) -> Result<f64> {

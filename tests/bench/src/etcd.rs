@@ -5,13 +5,14 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes, BytesMut};
 use launcher::Node;
 use prost::Message;
 use tokio::net::TcpStream;
 
-use crate::load::{Figures, Load, Plan, RequestArgs};
+use crate::load::{Figures, KEY_PREFIX, Load, Plan, RequestArgs};
 use crate::point::{Operation, Point};
+use crate::watchers::{self, Delays, WATCHERS_PER_CONNECTION};
 
 pub(crate) const HOW_TO_INSTALL: &str = "put etcd 3.5 or newer into PATH, or on Debian run \
     `tests/judges/install.sh target/compat etcd`";
@@ -62,7 +63,16 @@ pub(crate) async fn put(address: &str) -> Result<()> {
 }
 
 pub(crate) async fn get(address: &str) -> Result<()> {
-    request(&connect(address).await?, "KV/Range", RangeRequest { key: b"key".into() }).await
+    request(&connect(address).await?, "KV/Range", RangeRequest::of(b"key")).await
+}
+
+/// Reads all keys of the data set in one request, as `etcdctl get --prefix` does. Returns their
+/// number.
+pub(crate) async fn list(address: &str) -> Result<usize> {
+    let range_end = wire::prefix_end(KEY_PREFIX).unwrap_or_default();
+    let range = RangeRequest { key: KEY_PREFIX.into(), range_end };
+    let response: ListResponse = request(&connect(address).await?, "KV/Range", range).await?;
+    Ok(response.kvs.len())
 }
 
 async fn connect(address: &str) -> Result<Channel> {
@@ -95,7 +105,7 @@ async fn execute(channel: &Channel, operation: Operation, args: &RequestArgs<'_>
         Operation::Put => request(channel, "KV/Put", put(0)).await?,
         Operation::Get => {
             let response: RangeResponse =
-                request(channel, "KV/Range", RangeRequest { key: args.key(0).into() }).await?;
+                request(channel, "KV/Range", RangeRequest::of(&args.key(0))).await?;
             ensure!(response.count == 1, "no value");
         }
         Operation::Transaction => {
@@ -111,29 +121,114 @@ async fn execute(channel: &Channel, operation: Operation, args: &RequestArgs<'_>
     Ok(())
 }
 
+/// A connection for watchers, or for their writer.
+pub(crate) struct Client(Channel);
+
+impl watchers::Client for Client {
+    async fn connect(address: &str) -> Result<Client> {
+        connect(address).await.map(Client)
+    }
+
+    async fn put(&mut self, value: &[u8]) -> Result<()> {
+        let put = PutRequest { key: watchers::KEY.into(), value: value.into() };
+        request(&self.0, "KV/Put", put).await
+    }
+
+    async fn watch(self, delays: Rc<Delays>) -> Result<impl Future<Output = Result<()>> + 'static> {
+        let create = encode(&WatchRequest { create_request: RangeRequest::of(watchers::KEY) })?;
+        let (response, mut requests) = begin(&self.0, "Watch/Watch").await?;
+        requests.send_data(create.repeat(WATCHERS_PER_CONNECTION).into(), false)?;
+        let mut responses = Responses::new(response.await?.into_body());
+        let mut next = async move || {
+            let response: WatchResponse = responses.next().await?.context("the watch has ended")?;
+            ensure!(!response.canceled, "the watch is cancelled");
+            Ok(response)
+        };
+        for _created in 0..WATCHERS_PER_CONNECTION {
+            next().await?;
+        }
+        Ok(async move {
+            let _keep_open = requests;
+            loop {
+                for event in next().await?.events {
+                    delays.received(&event.kv.value)?;
+                }
+            }
+        })
+    }
+}
+
 async fn request<R: Message + Default>(
     channel: &Channel,
     method: &str,
     message: impl Message,
 ) -> Result<R> {
+    let (response, mut requests) = begin(channel, method).await?;
+    requests.send_data(encode(&message)?.into(), true)?;
+
+    let (head, body) = response.await?.into_parts();
+    let mut responses = Responses::new(body);
+    let response = responses.next().await?;
+    let trailers = responses.body.trailers().await?.unwrap_or(head.headers);
+    ensure!(trailers.get("grpc-status").is_some_and(|status| status == "0"), "{trailers:?}");
+    response.context("no message")
+}
+
+/// Begins a gRPC call. Returns its future response, and the stream for its requests.
+async fn begin(
+    channel: &Channel,
+    method: &str,
+) -> Result<(h2::client::ResponseFuture, h2::SendStream<Bytes>)> {
+    let head = http::Request::post(format!("http://localhost/etcdserverpb.{method}"));
+    let head = head.header("content-type", "application/grpc").header("te", "trailers").body(())?;
+    Ok(channel.clone().ready().await?.send_request(head, false)?)
+}
+
+fn encode(message: &impl Message) -> Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(GRPC_HEADER_LEN + message.encoded_len());
     bytes.push(0);
     bytes.extend(u32::try_from(message.encoded_len())?.to_be_bytes());
     message.encode(&mut bytes)?;
-    let head = http::Request::post(format!("http://localhost/etcdserverpb.{method}"));
-    let head = head.header("content-type", "application/grpc").header("te", "trailers").body(())?;
-    let (response, mut stream) = channel.clone().ready().await?.send_request(head, false)?;
-    stream.send_data(bytes.into(), true)?;
+    Ok(bytes)
+}
 
-    let (head, mut body) = response.await?.into_parts();
-    let mut bytes = Vec::new();
-    while let Some(chunk) = body.data().await.transpose()? {
-        body.flow_control().release_capacity(chunk.len())?;
-        bytes.extend_from_slice(&chunk);
+/// The messages in the response to a gRPC call.
+struct Responses {
+    body: h2::RecvStream,
+    unread: BytesMut,
+}
+
+impl Responses {
+    fn new(body: h2::RecvStream) -> Responses {
+        Responses { body, unread: BytesMut::new() }
     }
-    let trailers = body.trailers().await?.unwrap_or(head.headers);
-    ensure!(trailers.get("grpc-status").is_some_and(|status| status == "0"), "{trailers:?}");
-    Ok(R::decode(bytes.get(GRPC_HEADER_LEN..).context("no message")?)?)
+
+    async fn next<R: Message + Default>(&mut self) -> Result<Option<R>> {
+        if !self.receive(GRPC_HEADER_LEN).await? {
+            return Ok(None);
+        }
+        let _is_compressed = self.unread.get_u8();
+        let len = self.unread.get_u32() as usize;
+        ensure!(self.receive(len).await?, "a message is cut off");
+        Ok(Some(R::decode(self.unread.split_to(len).freeze())?))
+    }
+
+    /// Waits until `len` bytes are unread. Returns false if the body ends before that.
+    async fn receive(&mut self, len: usize) -> Result<bool> {
+        self.unread.reserve(len.saturating_sub(self.unread.len()));
+        while self.unread.len() < len {
+            let Some(chunk) = self.body.data().await.transpose()? else { return Ok(false) };
+            self.body.flow_control().release_capacity(chunk.len())?;
+            self.unread.extend_from_slice(&chunk);
+        }
+        Ok(true)
+    }
+}
+
+impl RangeRequest {
+    fn of(key: &[u8]) -> RangeRequest {
+        RangeRequest { key: key.into(), range_end: Vec::new() }
+    }
 }
 
 /// The code for "greater than" in `Compare::result`. A key exists if its version is greater than 0.
@@ -147,7 +242,14 @@ macro_rules! messages {
 
 messages! {
     PutRequest { key: Vec<u8> = (bytes, tag = 1), value: Vec<u8> = (bytes, tag = 2) }
-    RangeRequest { key: Vec<u8> = (bytes, tag = 1) }
+    RangeRequest { key: Vec<u8> = (bytes, tag = 1), range_end: Vec<u8> = (bytes, tag = 2) }
+    KeyValue { value: Bytes = (bytes = "bytes", tag = 5) }
+    ListResponse { kvs: Vec<KeyValue> = (message, repeated, tag = 2) }
+    WatchRequest { create_request: RangeRequest = (message, required, tag = 1) }
+    Event { kv: KeyValue = (message, required, tag = 2) }
+    WatchResponse {
+        canceled: bool = (bool, tag = 4), events: Vec<Event> = (message, repeated, tag = 11)
+    }
     RangeResponse { count: i64 = (int64, tag = 4) }
     Compare {
         result: i32 = (int32, tag = 1),

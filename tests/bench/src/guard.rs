@@ -2,14 +2,15 @@
 //! not depend on the load of the machine.
 //!
 //! One client sends the same batches to a cluster of one node, each after the last is answered.
-//! Ticks are long and snapshots are off. A run without these requests is subtracted. Replication,
-//! snapshots and the kernel's work are not counted.
+//! Ticks are long, snapshots are off, and the key history is full. A run without these requests is
+//! subtracted. Replication, snapshots and the kernel's work are not counted.
 
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
 use crate::cluster::{Cluster, Store};
+use crate::kvraft;
 use crate::load::Plan;
 use crate::options::Options;
 use crate::point::{Operation, Point};
@@ -20,6 +21,8 @@ use crate::report::in_repository;
 /// N`.
 const RECORD: &str = "tests/bench/instructions.txt";
 const REQUESTS: u32 = 64_000;
+/// The size of the key history. It is small enough to be filled under valgrind.
+const HISTORY_BYTES: u64 = 32 << 20;
 /// The largest accepted change from the recorded counts. It also applies downwards, because an
 /// improvement that is not recorded could be lost unnoticed.
 const CHANGE_PERCENT_MAX: f64 = 5.0;
@@ -60,8 +63,8 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Counts all instructions of a node that starts, is loaded with keys, answers `requests` requests,
-/// and stops.
+/// Counts all instructions of a node that starts, fills its key history, answers `requests`
+/// requests, and stops.
 async fn instructions(options: &Options, operation: Operation, requests: u32) -> Result<f64> {
     let profile = tempfile::NamedTempFile::new()?;
     let out = format!("--callgrind-out-file={}", profile.path().display());
@@ -74,7 +77,10 @@ async fn instructions(options: &Options, operation: Operation, requests: u32) ->
     })?;
     // A batch of 32 fits into one read of the node.
     let puts = Point::new(Operation::Put, 1, 32);
-    cluster.run(puts, Plan::Requests(0..puts.keys)).await?;
+    let address = cluster.entrance().await?;
+    kvraft::limit_history(address, HISTORY_BYTES)?;
+    cluster.run(puts, Plan::Requests(0..kvraft::puts_to_fill_history(HISTORY_BYTES, puts))).await?;
+    kvraft::ensure_full_history(address)?;
     cluster.run(Point { operation, ..puts }, Plan::Requests(0..requests)).await?;
     let node = &mut cluster.nodes[0];
     node.terminate()?;

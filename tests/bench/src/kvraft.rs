@@ -1,17 +1,23 @@
 //! The benchmark's client for kvraft. This uses `wire`, not `clerk`: the generator shares the
 //! processor with the nodes, so it must be cheap.
 
+use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail, ensure};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use wire::{
-    Condition, FrameBuffer, Hello, NodeStatus, Op, Query, Reply, Request, RoleName, SessionId,
-    TxnBuilder, Write, WriteId, WriteOutcome, Written,
+    Condition, EventsRead, FrameBuffer, Hello, HistoryOp, NodeStatus, Op, Query, RangeRead, Reply,
+    Request, RoleName, SessionId, TxnBuilder, Write, WriteId, WriteOutcome, Written,
 };
 
-use crate::load::{Figures, Plan, RequestArgs};
+use crate::load::{Figures, KEY_LEN, KEY_PREFIX, Plan, RequestArgs};
 use crate::pipeline::{self, Connection, Protocol};
 use crate::point::{Operation, Point};
+use crate::watchers::{self, Delays, WATCHERS_PER_CONNECTION};
+
+/// How long a node may hold a watch without a change.
+const WATCH_WAIT_MS: u32 = 30_000;
 
 pub(crate) async fn run(address: &str, point: Point, plan: Plan) -> Result<Figures> {
     let status = status(address)?;
@@ -28,12 +34,56 @@ pub(crate) fn leads(address: &str) -> Result<bool> {
 }
 
 pub(crate) fn put(address: &str) -> Result<()> {
+    write(address, &Op::put(b"key", b"value"))
+}
+
+/// Sets the size of the cluster's key history.
+pub(crate) fn limit_history(address: &str, bytes: u64) -> Result<()> {
+    write(address, &Op::History(HistoryOp::SetBudget { bytes }))
+}
+
+/// Returns a number of `puts` after which a key history of `bytes` is full, and drops changes as it
+/// will from then on.
+pub(crate) fn puts_to_fill_history(bytes: u64, puts: Point) -> u32 {
+    let change_bytes = wire::HistoryStatus::change_bytes(&[0; KEY_LEN], &vec![0; puts.value_len]);
+    puts.keys + (5 * bytes / 4 / change_bytes) as u32
+}
+
+/// Fails unless the key history has dropped changes for lack of space.
+pub(crate) fn ensure_full_history(address: &str) -> Result<()> {
+    let history = status(address)?.setup.history;
+    ensure!(history.is_short, "the history is not full: {history:?}");
+    Ok(())
+}
+
+fn write(address: &str, op: &Op<'_>) -> Result<()> {
     let mut command = Vec::new();
-    wire::encode_write(&first_write(&status(address)?), &Op::put(b"key", b"value"), &mut command);
-    match send_request(address, &Request::Write { command: &command })? {
-        Reply::Written(Written { outcome: WriteOutcome::Stored { .. }, .. }) => Ok(()),
+    wire::encode_write(&first_write(&status(address)?), op, &mut command);
+    ensure_written(send_request(address, &Request::Write { command: &command })?)
+}
+
+fn ensure_written(reply: Reply) -> Result<()> {
+    use WriteOutcome::{Decided, Done, Stored};
+    match reply {
+        Reply::Written(Written { outcome: Stored { .. } | Decided { .. } | Done, .. }) => Ok(()),
         other => bail!("{other:?}"),
     }
+}
+
+/// Reads all keys of the data set as `kvcli scan` does, and returns their number.
+pub(crate) fn list(address: &str) -> Result<usize> {
+    let mut connection = connect(address)?;
+    let mut next = Some(Query::scan(RangeRead::prefix(KEY_PREFIX), false));
+    let mut count = 0;
+    while let Some(query) = next {
+        let page = match exchange(&mut connection, &Request::Read(query))? {
+            Reply::Range(page) => page,
+            other => bail!("{other:?}"),
+        };
+        count += page.records.len();
+        next = page.scan.map(|scan| Query::ScanNext { scan });
+    }
+    Ok(count)
 }
 
 pub(crate) fn get(address: &str) -> Result<()> {
@@ -70,7 +120,10 @@ fn connect(address: &str) -> Result<Connection> {
 
 /// Sends one request on a new connection, and waits for the reply.
 fn send_request(address: &str, request: &Request<'_>) -> Result<Reply> {
-    let mut connection = connect(address)?;
+    exchange(&mut connect(address)?, request)
+}
+
+fn exchange(connection: &mut Connection, request: &Request<'_>) -> Result<Reply> {
     wire::encode_request(1, request, &mut connection.output);
     loop {
         connection.exchange()?;
@@ -80,7 +133,7 @@ fn send_request(address: &str, request: &Request<'_>) -> Result<Reply> {
     }
 }
 
-fn status(address: &str) -> Result<NodeStatus> {
+pub(crate) fn status(address: &str) -> Result<NodeStatus> {
     match send_request(address, &Request::Status)? {
         Reply::Status(status) => Ok(*status),
         other => bail!("{other:?}"),
@@ -136,15 +189,79 @@ impl Protocol for Session {
         if let Some((id, [2, _, _, _, _, _, _, _, _, 0, 1, ..])) = frame.body.split_first_chunk() {
             return Ok(Some((u64::from_le_bytes(*id), Ok(()))));
         }
-        Ok(Some(match wire::decode_reply(frame)? {
-            (
-                id,
-                Reply::Written(Written {
-                    outcome: WriteOutcome::Stored { .. } | WriteOutcome::Decided { .. },
-                    ..
-                }),
-            ) => (id, Ok(())),
-            (id, other) => (id, Err(anyhow!("{other:?}"))),
-        }))
+        let (id, reply) = wire::decode_reply(frame)?;
+        Ok(Some((id, ensure_written(reply))))
+    }
+}
+
+/// A connection that is served by a task, for watchers and their writer.
+pub(crate) struct Client {
+    stream: tokio::net::TcpStream,
+    input: FrameBuffer,
+    output: Vec<u8>,
+    /// The node's status from just before the connection was made.
+    status: NodeStatus,
+    next_write: WriteId,
+}
+
+impl Client {
+    /// Returns the next reply with the id of its request. Sends the output before it waits.
+    async fn reply(&mut self) -> Result<(u64, Reply)> {
+        loop {
+            if let Some(frame) = self.input.next()? {
+                return Ok(wire::decode_reply(frame)?);
+            }
+            self.stream.write_all(&std::mem::take(&mut self.output)).await?;
+            let len = self.stream.read(self.input.space()).await?;
+            ensure!(len > 0, "the server closed the connection");
+            self.input.filled(len);
+        }
+    }
+
+    fn ask_for_events(&mut self, watcher: u64, read: EventsRead) {
+        wire::encode_request(watcher, &Request::Read(Query::Events(read)), &mut self.output);
+    }
+}
+
+impl watchers::Client for Client {
+    async fn connect(address: &str) -> Result<Client> {
+        let status = status(address)?;
+        let Connection { stream, input, output } = connect(address)?;
+        stream.set_nonblocking(true)?;
+        let stream = tokio::net::TcpStream::from_std(stream)?;
+        Ok(Client { stream, input, output, next_write: first_write(&status), status })
+    }
+
+    async fn put(&mut self, value: &[u8]) -> Result<()> {
+        let mut command = Vec::new();
+        wire::encode_write(&self.next_write, &Op::put(watchers::KEY, value), &mut command);
+        wire::encode_request(1, &Request::Write { command: &command }, &mut self.output);
+        self.next_write.seq += 1;
+        self.next_write.first_unanswered += 1;
+        let (_, reply) = self.reply().await?;
+        ensure_written(reply)
+    }
+
+    async fn watch(
+        mut self,
+        delays: Rc<Delays>,
+    ) -> Result<impl Future<Output = Result<()>> + 'static> {
+        let since = self.status.applied_index;
+        let read = EventsRead::watch(RangeRead::key(watchers::KEY), since, WATCH_WAIT_MS);
+        for watcher in 1..=WATCHERS_PER_CONNECTION as u64 {
+            self.ask_for_events(watcher, read.clone());
+        }
+        Ok(async move {
+            loop {
+                let (watcher, page) = match self.reply().await? {
+                    (watcher, Reply::Events(page)) => (watcher, page),
+                    (_, other) => bail!("{other:?}"),
+                };
+                for record in page.events.iter().flat_map(|event| &event.record) {
+                    delays.received(&record.value)?;
+                }
+                self.ask_for_events(watcher, read.clone().after(&page));
+            }
+        })
     }
 }

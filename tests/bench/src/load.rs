@@ -12,8 +12,13 @@ use tokio::task::JoinSet;
 
 use crate::point::Point;
 
+/// The beginning of all keys of a data set. Eight digits follow.
+pub(crate) const KEY_PREFIX: &[u8] = b"key/";
+pub(crate) const KEY_LEN: usize = KEY_PREFIX.len() + 8;
 /// The time without any reply after which a run is aborted.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// The longest warm-up. That of a short measurement takes a quarter of its length.
+const WARM_UP_MAX: Duration = Duration::from_secs(1);
 /// The number of distinct values. Each is a slice of the same random bytes, at its own offset.
 const VALUE_OFFSETS: usize = 4096;
 /// The longest latency that the histogram can tell apart, ten minutes.
@@ -35,10 +40,10 @@ pub(crate) struct RequestArgs<'a> {
 impl RequestArgs<'_> {
     /// Returns the request's key if `which` is 0, or a transaction's second key if it is 1. The
     /// digits are written by hand, because `format!` would allocate.
-    pub(crate) fn key(&self, which: u32) -> [u8; 12] {
+    pub(crate) fn key(&self, which: u32) -> [u8; KEY_LEN] {
         let mut key = *b"key/00000000";
         let mut number = (self.number + which) % self.keys;
-        for digit in key[4..].iter_mut().rev() {
+        for digit in key[KEY_PREFIX.len()..].iter_mut().rev() {
             *digit += (number % 10) as u8;
             number /= 10;
         }
@@ -49,6 +54,10 @@ impl RequestArgs<'_> {
 pub(crate) struct Figures {
     pub(crate) per_second: f64,
     pub(crate) latency_us: Histogram<u64>,
+    /// The longest time after the warm-up in which no request succeeded.
+    pub(crate) stall: Duration,
+    /// The number of successful requests, including those of the warm-up.
+    pub(crate) successes: u64,
     pub(crate) errors: u64,
 }
 
@@ -69,6 +78,10 @@ pub(crate) struct Load {
     window: Range<Instant>,
     latency_us: RefCell<Histogram<u64>>,
     last_answer: Cell<Instant>,
+    last_success: Cell<Instant>,
+    stall: Cell<Duration>,
+    successes: Cell<u64>,
+    /// The number of requests that have succeeded within `window`.
     done: Cell<u64>,
     errors: Cell<u64>,
 }
@@ -92,7 +105,7 @@ impl Load {
             Duration::ZERO
         };
         let random_bytes = (0..point.value_len + VALUE_OFFSETS).map(|_| fastrand::u8(..)).collect();
-        let start = Instant::now() + length / 4;
+        let start = Instant::now() + WARM_UP_MAX.min(length / 4);
         let load = Rc::new(Load {
             point,
             plan: RefCell::new(plan),
@@ -100,6 +113,9 @@ impl Load {
             window: start..start + length,
             latency_us: RefCell::new(Histogram::new_with_max(LATENCY_US_MAX, 3)?),
             last_answer: Cell::new(start),
+            last_success: Cell::new(start),
+            stall: Cell::default(),
+            successes: Cell::new(0),
             done: Cell::new(0),
             errors: Cell::new(0),
         });
@@ -125,6 +141,8 @@ impl Load {
         Ok(Figures {
             per_second: load.done.get() as f64 / length.as_secs_f64(),
             latency_us,
+            stall: load.stall.get(),
+            successes: load.successes.get(),
             errors,
         })
     }
@@ -152,11 +170,15 @@ impl Load {
     pub(crate) fn answered(&self, sent: Instant, now: Instant, outcome: Result<()>) {
         self.last_answer.set(now);
         if let Err(error) = outcome {
-            self.failed(error);
-        } else if now >= self.window.start {
+            return self.failed(error);
+        }
+        self.successes.update(|count| count + 1);
+        if now >= self.window.start {
             // Also after the window: otherwise a stall at its end would be missing from the
             // latencies.
             self.latency_us.borrow_mut().saturating_record((now - sent).as_micros() as u64);
+            let pause = now - self.last_success.replace(now);
+            self.stall.update(|stall| stall.max(pause));
             self.done.update(|done| done + u64::from(now < self.window.end));
         }
     }

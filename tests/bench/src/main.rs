@@ -17,8 +17,10 @@ mod point; // an operation, its size, and the requests in flight
 mod probe; // the machine, and the speed of its disk and loopback
 mod process; // asking other programs, and waiting for them
 mod redis; // its settings and its protocol
+mod relay; // a long distance between client and server
 mod report; // what is printed, and written to the documentation
 mod table; // figures as Markdown, and where kvraft loses
+mod watchers; // the delay of events
 
 use anyhow::{Result, bail};
 use clap::Parser;

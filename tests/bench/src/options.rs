@@ -27,7 +27,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", default_value_t = 3)]
     #[arg(value_parser = value_parser!(u32).range(1..))]
     pub(crate) rounds: u32,
-    /// The length of a measurement, after a warm-up of a quarter of it
+    /// The length of a short measurement. Those of the steady state take 15 times as long
     #[arg(long, value_name = "S", default_value_t = 2.0)]
     pub(crate) seconds: f64,
     /// The keys of the largest data set. All other data sets grow and shrink with it
@@ -38,6 +38,11 @@ pub(crate) struct Options {
         value_parser = value_parser!(u32).range(1_000..=100_000_000)
     )]
     pub(crate) keys: u32,
+    /// The size of kvraft's key history in the part steady-state. Raise --seconds with it, so that
+    /// each measurement still includes a snapshot
+    #[arg(long, value_name = "MIB", default_value_t = 128)]
+    #[arg(value_parser = value_parser!(u32).range(4..=1024))]
+    pub(crate) history_mib: u32,
     /// Measure the kvnode and kvetcd in DIR; without this, xtask builds them
     #[arg(long, value_name = "DIR")]
     pub(crate) programs: Option<PathBuf>,

@@ -1,7 +1,9 @@
 //! The measurements that make up the benchmark. Each trial has a new cluster, and no other store
 //! runs beside it.
 
-use anyhow::{Context, Result, ensure};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 use launcher::Node;
 use nix::sys::signal::Signal::{SIGKILL, SIGSTOP};
@@ -11,9 +13,11 @@ use crate::load::{Figures, Plan};
 use crate::options::Options;
 use crate::point::Operation::{Get, Put, Transaction};
 use crate::point::Point;
-use crate::probe;
+use crate::process::WAIT_MAX;
 use crate::report::Report;
 use crate::table::{ChartPlace, Curve, Row, Section, Unit, bytes, whole};
+use crate::watchers::Audience;
+use crate::{kvraft, probe, relay};
 
 /// The maximum total size of the values in a throughput measurement, so that large values load
 /// quickly.
@@ -25,11 +29,20 @@ const FILL_BYTES_MAX: usize = 64 << 10;
 /// backlog would otherwise count as memory of the primary.
 const FILL_STEP_BYTES: usize = 8 << 20;
 const FILL_RETRIES: usize = 5;
+/// The length of a measurement of the steady state, as a multiple of `--seconds`. By default that
+/// is long enough for a snapshot, even through the gateway.
+const SUSTAINED_FACTOR: f64 = 15.0;
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
 pub(crate) enum Part {
-    /// Requests per second, and their latency
+    /// Sustained puts with a full key history and snapshots, also with a node down
+    SteadyState,
+    /// Short bursts of requests, and their latency
     Throughput,
+    /// A long list, a put from far away, and many watchers
+    Applications,
+    /// The time in which a follower fetches what it has missed
+    CatchUp,
     /// The time without writes when the leader is killed or paused
     Failover,
     /// Puts when every sync is delayed
@@ -42,13 +55,16 @@ pub(crate) enum Part {
 
 pub(crate) async fn run(options: &Options) -> Result<()> {
     let parts = if options.parts.is_empty() { Part::value_variants() } else { &options.parts };
-    if parts.contains(&Part::SlowDisks) {
-        launcher::find_in_path("strace").context("slow-disks needs the package strace")?;
+    if parts.contains(&Part::SlowDisks) || parts.contains(&Part::Applications) {
+        launcher::find_in_path("strace").context("delaying syncs needs the package strace")?;
     }
     let mut run = Run { options, report: Report::begin(options)? };
     for part in parts {
         match part {
+            Part::SteadyState => run.steady_state().await?,
             Part::Throughput => run.throughput().await?,
+            Part::Applications => run.applications().await?,
+            Part::CatchUp => run.catch_up().await?,
             Part::Failover => run.failover().await?,
             Part::SlowDisks => run.slow_disks().await?,
             Part::Growth => run.growth().await?,
@@ -64,6 +80,36 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
+    async fn steady_state(&mut self) -> Result<()> {
+        let puts = self.puts(64, 256);
+        let large = self.puts(16, 64 << 10);
+        let rounds = self.options.rounds;
+        let history_bytes = u64::from(self.options.history_mib) << 20;
+        let measure = async |trial: &mut Trial| {
+            trial.fill_history(history_bytes, puts).await?;
+            let figures = trial.measure("puts, 1 client", Point { connections: 1, ..puts }).await?;
+            let name = "puts, 1 client, full history: median latency".into();
+            let row = Row::new(Section::SteadyState, name, Unit::Ms).in_readme(true);
+            trial.record(row, figures.latency_ms(0.5));
+
+            trial.seconds *= SUSTAINED_FACTOR;
+            let row = |name: &str| rate(Section::SteadyState, format!("sustained {name}"));
+            trial.sustain(row("puts, 64 clients").in_readme(true), puts).await?;
+            let pipelined = Point { connections: 8, depth: 32, ..puts };
+            trial.sustain(row("puts, pipelined"), pipelined).await?;
+            let name = "restart after sustained puts".into();
+            trial.restart(Row::new(Section::Restart, name, Unit::Ms), rounds).await?;
+
+            let follower = trial.cluster.kill_follower().await?;
+            trial.sustain(row("puts, 64 clients, one node down"), puts).await?;
+            trial.cluster.restart(follower).await?;
+            // Last and shorter, because etcd keeps all these values.
+            trial.seconds /= 3.0;
+            trial.sustain(row("puts of 64 KiB, 16 clients").in_readme(true), large).await
+        };
+        self.each_store(Section::SteadyState, 3, |_| (), measure).await
+    }
+
     async fn throughput(&mut self) -> Result<()> {
         let usual = self.puts(1, 256);
         let large = self.puts(16, 64 << 10);
@@ -86,6 +132,71 @@ impl Run<'_> {
             self.each_store(Section::Throughput, 3, |_| (), &measure).await?;
         }
         Ok(())
+    }
+
+    async fn applications(&mut self) -> Result<()> {
+        const SYNC_DELAY_MS: u32 = 10;
+        const ROUND_TRIP: Duration = Duration::from_millis(80);
+        let Options { keys, rounds, .. } = *self.options;
+        let row = |name| Row::new(Section::Applications, name, Unit::Ms);
+
+        let listed = Point { keys: keys / 100, value_len: 10_000, ..self.puts(1, 256) };
+        let writers = Point { keys: 1, ..self.puts(4, 256) };
+        let list = async |trial: &mut Trial| {
+            trial.fill(listed, listed.keys).await?;
+            let size = whole(u64::from(listed.keys) / 100);
+            let name =
+                format!("list of {size} MB beside 4 writers, fsync {SYNC_DELAY_MS} ms slower");
+            for _ in 0..rounds {
+                let time = trial.list_beside(writers, listed.keys).await?;
+                trial.record(row(name.clone()), time.as_secs_f64() * 1e3);
+            }
+            let figures = trial.write_beside_lists(writers, listed.keys).await?;
+            let name =
+                format!("puts, 4 clients beside such lists, fsync {SYNC_DELAY_MS} ms slower");
+            trial.record(rate(Section::Applications, name), figures.per_second);
+            Ok(())
+        };
+        self.each_store(Section::Applications, 3, |node| delay_syncs(node, SYNC_DELAY_MS), list)
+            .await?;
+
+        let upload = self.puts(1, 1 << 20);
+        let measure = async |trial: &mut Trial| {
+            for (watchers, puts_per_second) in [(1_000, 20), (10_000, 5)] {
+                let count = whole(watchers as u64);
+                let name = format!("delay of an event, {count} watchers, {puts_per_second} puts/s");
+                for _ in 0..rounds {
+                    let audience = Audience { watchers, puts_per_second };
+                    let delay_ms = trial.cluster.event_delay_ms(audience, trial.seconds).await?;
+                    trial.record(row(name.clone()), delay_ms);
+                }
+            }
+            let far = relay::start(trial.cluster.entrance().await?, ROUND_TRIP)?;
+            let plan = Plan::Seconds(2.0 * trial.seconds.max(2.0));
+            let figures = trial.cluster.run_at(&far, upload, plan).await?;
+            ensure!(figures.errors == 0, "a put from far away has failed");
+            let name = format!("put of 1 MiB from {} ms away", ROUND_TRIP.as_millis());
+            trial.record(row(name), figures.latency_ms(0.5));
+            Ok(())
+        };
+        self.each_store(Section::Applications, 3, |_| (), measure).await
+    }
+
+    async fn catch_up(&mut self) -> Result<()> {
+        let missed = Point { keys: self.options.keys / 5, ..self.puts(64, 1 << 10) };
+        let measure = async |trial: &mut Trial| {
+            // This shows that the cluster has formed. It spares the first key, by which a replica
+            // of Redis shows that it has caught up.
+            trial.cluster.run(missed, Plan::Requests(1..2)).await?;
+            let follower = trial.cluster.kill_follower().await?;
+            trial.fill(missed, missed.keys).await?;
+            probe::wait_for_idle_disk().await;
+            let time = trial.cluster.restart(follower).await?;
+            let name = format!("catching up on {} keys of 1 KiB", whole(missed.keys.into()));
+            trial.record(Row::new(Section::Restart, name, Unit::Ms), time.as_secs_f64() * 1e3);
+            Ok(())
+        };
+        self.each_store(Section::Restart, 3, |_| (), measure).await
     }
 
     async fn failover(&mut self) -> Result<()> {
@@ -173,13 +284,8 @@ impl Run<'_> {
                 trial.record(size("memory").in_readme(in_readme), own);
                 trial.record(size("peak RSS"), trial.cluster.memory_mib("VmHWM")?);
                 trial.record(size("disk space"), trial.cluster.disk_mib()?);
-                if Section::Restart.excludes(trial.cluster.store).is_none() {
-                    for _ in 0..rounds {
-                        let time = trial.cluster.restart_follower().await?;
-                        let row = row(Section::Restart, "restart", Unit::Ms).in_readme(in_readme);
-                        trial.record(row, time.as_secs_f64() * 1e3);
-                    }
-                }
+                let restart = row(Section::Restart, "restart", Unit::Ms).in_readme(in_readme);
+                trial.restart(restart, rounds).await?;
                 // This curve is measured here, because loading its keys takes minutes.
                 if value_len == 256 {
                     trial.place_on_curve(Curve::Keys, keys, puts).await?;
@@ -268,25 +374,114 @@ impl Trial<'_, '_> {
         Ok(())
     }
 
-    async fn rate(&mut self, row: Row, point: Point) -> Result<Figures> {
-        probe::wait_for_idle_disk().await;
-        let figures = self.cluster.run(point, Plan::Seconds(self.seconds)).await?;
-        if figures.errors > 0 {
-            self.cluster.show_logs();
-            let text = format!("{} requests failed in \"{}\"", figures.errors, row.name);
+    /// Makes as many puts as fill a key history of `bytes`. kvraft's is set to that size first.
+    async fn fill_history(&mut self, bytes: u64, puts: Point) -> Result<()> {
+        if let Some(leader) = self.cluster.kvraft_leader().await? {
+            kvraft::limit_history(leader, bytes)?;
+        }
+        self.fill(puts, kvraft::puts_to_fill_history(bytes, puts)).await?;
+        self.cluster.kvraft_leader().await?.map_or(Ok(()), kvraft::ensure_full_history)
+    }
+
+    /// Measures the rate of `puts`, what each costs the servers, and the longest stall.
+    async fn sustain(&mut self, row: Row, puts: Point) -> Result<()> {
+        let name = row.name.clone();
+        let snapshot = self.snapshot_index().await?;
+        let before = self.cluster.usage()?;
+        let figures = self.rate(row, puts).await?;
+        let after = self.cluster.usage()?;
+        if snapshot.is_some() && snapshot == self.snapshot_index().await? {
+            let text = format!("the leader finished no snapshot during \"{name}\"");
             self.report.note(self.cluster.store, &text);
         }
-        ensure!(!figures.latency_us.is_empty(), "no request succeeded in \"{}\"", row.name);
+        let count = figures.successes as f64;
+        let processor_us = (after.processor_seconds - before.processor_seconds) * 1e6;
+        for (what, unit, value) in [
+            ("processor time per put", Unit::Us, processor_us / count),
+            ("disk writes per put", Unit::Bytes, (after.disk_bytes - before.disk_bytes) / count),
+            ("longest stall", Unit::Ms, figures.stall.as_secs_f64() * 1e3),
+        ] {
+            self.record(Row::new(Section::SteadyState, format!("{name}: {what}"), unit), value);
+        }
+        Ok(())
+    }
+
+    /// Returns the last entry in the snapshot of kvraft's leader, or `None` for other stores.
+    async fn snapshot_index(&self) -> Result<Option<u64>> {
+        let status = self.cluster.kvraft_leader().await?.map(kvraft::status).transpose()?;
+        Ok(status.map(|status| status.snapshot_index.0))
+    }
+
+    /// Kills and restarts a follower `rounds` times, and records how long it takes to serve again.
+    async fn restart(&mut self, row: Row, rounds: u32) -> Result<()> {
+        if Section::Restart.excludes(self.cluster.store).is_some() {
+            return Ok(());
+        }
+        for _ in 0..rounds {
+            let follower = self.cluster.kill_follower().await?;
+            let time = self.cluster.restart(follower).await?;
+            self.record(row.clone(), time.as_secs_f64() * 1e3);
+        }
+        Ok(())
+    }
+
+    /// Returns how long it takes to read all of `key_count` keys while `writers` run.
+    async fn list_beside(&self, writers: Point, key_count: u32) -> Result<Duration> {
+        let list = async {
+            tokio::time::sleep(Duration::from_secs_f64(self.seconds / 4.0)).await;
+            self.cluster.list(key_count).await
+        };
+        tokio::select! {
+            time = list => time,
+            ended = self.cluster.run(writers, Plan::Seconds(WAIT_MAX.as_secs_f64())) => {
+                ended?;
+                bail!("the writers have ended before the list")
+            }
+        }
+    }
+
+    /// Measures `writers` while all of `key_count` keys are read again and again.
+    async fn write_beside_lists(&self, writers: Point, key_count: u32) -> Result<Figures> {
+        let lists = async {
+            loop {
+                self.cluster.list(key_count).await?;
+            }
+        };
+        let figures = tokio::select! {
+            failed = lists => failed,
+            figures = self.cluster.run(writers, Plan::Seconds(2.0 * self.seconds)) => figures,
+        }?;
+        ensure!(figures.errors == 0, "a put beside a list has failed");
+        Ok(figures)
+    }
+
+    async fn rate(&mut self, row: Row, point: Point) -> Result<Figures> {
+        let figures = self.measure(&row.name, point).await?;
         self.record(row, figures.per_second);
         Ok(figures)
     }
 
+    /// Runs one measurement for the usual time. `name` identifies it in remarks and errors.
+    async fn measure(&mut self, name: &str, point: Point) -> Result<Figures> {
+        probe::wait_for_idle_disk().await;
+        let figures = self.cluster.run(point, Plan::Seconds(self.seconds)).await?;
+        if figures.errors > 0 {
+            self.cluster.show_logs();
+            let text = format!("{} requests failed in \"{name}\"", figures.errors);
+            self.report.note(self.cluster.store, &text);
+        }
+        ensure!(!figures.latency_us.is_empty(), "no request succeeded in \"{name}\"");
+        Ok(figures)
+    }
+
     async fn rate_and_latency(&mut self, name: &str, point: Point) -> Result<()> {
-        let row = rate(Section::Throughput, name.into()).in_readme(point.connections > 1);
+        // The puts in the README are those of the steady state.
+        let is_get = point.operation == Get;
+        let row = rate(Section::Throughput, name.into()).in_readme(is_get && point.connections > 1);
         let figures = self.rate(row, point).await?;
         for (quantile, what) in [(0.5, "median latency"), (0.99, "p99 latency"), (1.0, "slowest")] {
             let row = Row::new(Section::Latency, format!("{name}: {what}"), Unit::Ms);
-            let row = row.in_readme(point.connections == 1 && quantile == 0.5);
+            let row = row.in_readme(is_get && point.connections == 1 && quantile == 0.5);
             self.record(row, figures.latency_ms(quantile));
         }
         Ok(())

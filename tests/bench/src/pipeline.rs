@@ -39,7 +39,7 @@ pub(crate) trait Protocol {
 
 /// A TCP connection with its buffers. The socket blocks until [`run`] takes it over.
 pub(crate) struct Connection {
-    stream: TcpStream,
+    pub(crate) stream: TcpStream,
     pub(crate) input: FrameBuffer,
     pub(crate) output: Vec<u8>,
 }

@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use nix::unistd::{Pid, SysconfVar, sysconf};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The timeout of every wait. It is long enough for a node under valgrind, or for a restart with
@@ -34,6 +35,17 @@ pub(crate) fn proc_field(file: &str, name: &str) -> Result<String> {
 
 pub(crate) fn proc_mib(file: &str, name: &str) -> Result<f64> {
     Ok(proc_field(file, name)?.trim_end_matches(" kB").parse::<f64>()? / 1024.0)
+}
+
+/// Returns the processor time of a process and of its finished children, in seconds.
+pub(crate) fn processor_seconds(pid: Pid) -> Result<f64> {
+    // proc_pid_stat(5): utime, stime, cutime and cstime are the fields 14 to 17. The name of the
+    // program is the second, and may contain spaces.
+    let text = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
+    let (_, from_third) = text.rsplit_once(") ").context("no name of a program")?;
+    let times = from_third.split(' ').skip(11).take(4).map(str::parse::<f64>);
+    let ticks_per_second = sysconf(SysconfVar::CLK_TCK)?.context("no length of a tick")?;
+    Ok(times.sum::<Result<f64, _>>()? / ticks_per_second as f64)
 }
 
 /// Repeats `attempt` until it succeeds.

@@ -13,8 +13,10 @@ const LOSS_FACTOR_MIN: f64 = 1.1;
 /// A table of docs/performance.md.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, clap::ValueEnum)]
 pub(crate) enum Section {
+    SteadyState,
     Throughput,
     Latency,
+    Applications,
     Memory,
     Restart,
     Failover,
@@ -27,6 +29,7 @@ impl Section {
     pub(crate) fn excludes(self, store: Store) -> Option<&'static str> {
         match (self, store) {
             (Section::Failover, Store::Redis) => Some("needs Sentinel"),
+            (Section::Applications, Store::Redis) => Some("not measured"),
             (Section::Restart, Store::Kvetcd) => Some("as kvraft"),
             _ => None,
         }
@@ -61,7 +64,9 @@ impl fmt::Display for Curve {
 #[derive(Clone, Copy)]
 pub(crate) enum Unit {
     PerSecond,
+    Us,
     Ms,
+    Bytes,
     Mib,
 }
 
@@ -69,7 +74,9 @@ impl Unit {
     pub(crate) fn show(self, value: f64) -> String {
         match self {
             Unit::PerSecond => number(value) + "/s",
+            Unit::Us => number(value) + " µs",
             Unit::Ms => number(value) + " ms",
+            Unit::Bytes => number(value) + " B",
             Unit::Mib => number(value) + " MiB",
         }
     }
@@ -84,6 +91,7 @@ pub(crate) struct ChartPlace {
     pub(crate) x: u32,
 }
 
+#[derive(Clone)]
 pub(crate) struct Row {
     pub(crate) section: Section,
     /// The label of the row. It must make sense without its table's heading, because summaries such
@@ -133,7 +141,7 @@ impl Row {
         let factor = match (self.median(ours), self.median(theirs)?, self.unit) {
             (None, ..) => return self.section.excludes(ours).is_none().then(String::new),
             (Some(ours), theirs, Unit::PerSecond) => theirs / ours,
-            (Some(ours), theirs, Unit::Ms | Unit::Mib) => ours / theirs,
+            (Some(ours), theirs, Unit::Us | Unit::Ms | Unit::Bytes | Unit::Mib) => ours / theirs,
         };
         (factor >= LOSS_FACTOR_MIN).then(|| format!("{factor:.1}"))
     }
