@@ -96,6 +96,7 @@ pub use log::batch::{BATCH_HEADER_LEN, BatchHeader, BatchKind, written_len};
 pub use log::salt::Salt;
 pub use log::segment::{SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
 pub use recovery::{Recovered, verify};
+pub use snapshot::files::{SnapshotLoader, newest_snapshot_len};
 pub use snapshot::{
     SnapshotDamage, SnapshotDecoder, SnapshotEncoder, SnapshotFault, SnapshotInfo, SnapshotMeta,
     snapshot_path,

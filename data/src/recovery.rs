@@ -52,13 +52,14 @@ use crate::error::{BatchDamage, Damage, Missing, OpenError};
 use crate::limits::{BLOCK_LEN, SEGMENT_LEN_MAX};
 use crate::log::batch::{self, BatchFields, BatchHeader, SegmentBatches, read_batches};
 use crate::log::free_segments::{FreeSegments, without_suffix};
+use crate::log::replay_cache::ReplayCache;
 use crate::log::salt::Salt;
 use crate::log::segment::{
     HeaderError, LOG_DIR, Place, SEGMENT_HEADER_LEN, Segment, SegmentHeader, SegmentName,
     list_segments,
 };
 use crate::log::spare::Spare;
-use crate::snapshot::files::{self, DAMAGED, SnapshotFiles, Snapshots, open_error};
+use crate::snapshot::files::{self, DAMAGED, SnapshotFiles, SnapshotLoader, Snapshots, open_error};
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotInfo, snapshot_path};
 use crate::store::{Notice, Repairs};
 
@@ -103,6 +104,7 @@ impl Recovered {
 pub(crate) struct Recovery {
     pub(crate) recovered: Recovered,
     pub(crate) places: VecDeque<Place>,
+    pub(crate) replay_cache: ReplayCache,
     pub(crate) sealed: bool,
     /// The first existing segment.
     pub(crate) oldest: SegmentName,
@@ -129,7 +131,7 @@ pub(crate) struct Recovery {
 /// damaged, if a file has an unknown format version, or if the disk fails.
 pub fn verify(disk: &mut dyn Disk, identity: &Identity) -> Result<Recovered, OpenError> {
     let promised = &Promised::read(disk, identity)?;
-    let Survey { log, found, holds_snapshot, loss, .. } = survey(disk, promised)?;
+    let Survey { log, found, holds_snapshot, loss, .. } = survey(disk, promised, 0, &mut ())?;
     let (recovered, _) = log.replay.into_recovered(found.newest);
     let meta = found.newest.unwrap_or_default().meta;
     let recovered =
@@ -150,10 +152,13 @@ pub fn verify(disk: &mut dyn Disk, identity: &Identity) -> Result<Recovered, Ope
 }
 
 /// Repairs the end of the log and makes it durable. New segments get the length `segment_len`.
+/// The snapshot goes to `loader`, and up to `replay_bytes` of the log after it stay in memory.
 pub(crate) fn recover(
     disk: &mut dyn Disk,
     identity: &Identity,
     segment_len: u64,
+    replay_bytes: u64,
+    loader: &mut dyn SnapshotLoader,
 ) -> Result<Recovery, OpenError> {
     // What is read must stay, even if the last process ended before its syncs.
     for path in PROMISED {
@@ -162,7 +167,7 @@ pub(crate) fn recover(
     let mut promised = Promised::read(disk, identity)?;
     sync(disk, &promised.segment.name.path())?;
     let Survey { mut log, found, bad_snapshots, mut holds_snapshot, loss } =
-        survey(disk, &promised)?;
+        survey(disk, &promised, replay_bytes, loader)?;
     let base = found.newest.unwrap_or_default().meta.last;
     if let Some(loss) = loss.as_ref().filter(|_| promised.roster.is_sole_voter) {
         loss.check(base)?;
@@ -191,7 +196,7 @@ pub(crate) fn recover(
         coverage.mark("a damaged log is set aside");
         repairs.found(damage);
         start_empty_log(disk, identity, &mut promised, base, floor)?;
-        log = LogReader::read(disk, &promised)?;
+        log = LogReader::read(disk, &promised, ReplayCache::default())?;
         holds_snapshot = true;
     }
     for (segment, damage) in log.skipped {
@@ -229,6 +234,7 @@ pub(crate) fn recover(
     Ok(Recovery {
         recovered,
         places,
+        replay_cache: log.replay_cache,
         sealed,
         oldest,
         current,
@@ -342,10 +348,16 @@ impl Loss {
     }
 }
 
-fn survey(disk: &mut dyn Disk, promised: &Promised) -> Result<Survey, OpenError> {
-    let (found, bad_snapshots) = files::survey(disk, promised.segment.cluster_id)?;
-    let mut log = LogReader::read(disk, promised)?;
+fn survey(
+    disk: &mut dyn Disk,
+    promised: &Promised,
+    replay_bytes: u64,
+    loader: &mut dyn SnapshotLoader,
+) -> Result<Survey, OpenError> {
+    let (found, bad_snapshots) = files::survey(disk, promised.segment.cluster_id, loader)?;
     let snapshot = found.newest.map(|newest| newest.meta.last);
+    let replay_cache = ReplayCache::new(snapshot.unwrap_or_default().index, replay_bytes);
+    let mut log = LogReader::read(disk, promised, replay_cache)?;
     // Entries after a gap follow the snapshot only if the one before them was committed.
     let is_loose = log.broken_by.is_some()
         && matches!(
@@ -382,6 +394,7 @@ struct LogPart {
 /// Reads all intact batches. After a gap, the log begins with the next one.
 struct LogReader {
     replay: Replay,
+    replay_cache: ReplayCache,
     oldest: SegmentName,
     /// The first damage after the last intact batch.
     gap: Option<String>,
@@ -407,7 +420,11 @@ struct LogReader {
 }
 
 impl LogReader {
-    fn read(disk: &mut dyn Disk, promised: &Promised) -> Result<LogReader, OpenError> {
+    fn read(
+        disk: &mut dyn Disk,
+        promised: &Promised,
+        replay_cache: ReplayCache,
+    ) -> Result<LogReader, OpenError> {
         let last = promised.segment.name;
         let mut names = list_segments(disk).map_err(open_error(LOG_DIR))?;
         let is_last_missing = !names.contains(&last);
@@ -419,6 +436,7 @@ impl LogReader {
         };
         let mut log = LogReader {
             replay: Replay::new(begin),
+            replay_cache,
             oldest: names[0],
             gap: None,
             is_gap_synced: false,
@@ -441,6 +459,9 @@ impl LogReader {
             expected = name.next();
             salvage(disk, &name.path(), 0, SEGMENT_LEN_MAX, &mut bytes).map_err(io_error(name))?;
             log.segment(name, &mut bytes, promised)?;
+            // Later batches will overwrite the rest of the last segment.
+            bytes.truncate(to_usize(log.end));
+            log.replay_cache.offer(name, log.replay.log_end().last_index, &mut bytes);
         }
         Ok(log)
     }

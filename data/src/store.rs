@@ -29,16 +29,17 @@ use crate::disk::{Disk, File, SyncStatus, is_lost, salvage_file};
 use crate::error::{OpenError, StoreError};
 use crate::limits::{
     BATCH_BODY_LEN_MAX, BLOCK_LEN, CACHE_BYTES_DEFAULT, HUGE_BATCH_LEN, LOG_BYTES_DEFAULT,
-    READ_AHEAD_LEN_MAX, READ_LEN_MAX, SEGMENT_LEN_MAX,
+    READ_AHEAD_LEN_MAX, READ_LEN_MAX, REPLAY_BYTES_DEFAULT, SEGMENT_LEN_MAX,
 };
 use crate::log::batch::{self, BatchFields, BatchKind, LogEnd};
 use crate::log::cache::Cache;
 use crate::log::free_segments::FreeSegments;
+use crate::log::replay_cache::ReplayCache;
 use crate::log::salt::Salt;
 use crate::log::segment::{Place, Segment, SegmentName, segment_len};
 use crate::log::spare::Spare;
 use crate::recovery::{Recovered, Recovery, recover};
-use crate::snapshot::files::{Snapshots, is_no_space};
+use crate::snapshot::files::{SnapshotLoader, Snapshots, is_no_space};
 use crate::snapshot::{SnapshotInfo, SnapshotMeta};
 
 /// Encoded length of term and vote, as counted by `log_bytes`.
@@ -57,11 +58,18 @@ pub struct Options {
     pub max_log_bytes: Option<u64>,
     /// Bytes of written entries kept in memory. Their buffer may be twice as long.
     pub cache_bytes: usize,
+    /// The bytes of the log after the snapshot that stay in memory from the start until they are
+    /// applied. The rest is read a second time.
+    pub replay_bytes: u64,
 }
 
 impl Default for Options {
     fn default() -> Options {
-        Options { max_log_bytes: None, cache_bytes: CACHE_BYTES_DEFAULT }
+        Options {
+            max_log_bytes: None,
+            cache_bytes: CACHE_BYTES_DEFAULT,
+            replay_bytes: REPLAY_BYTES_DEFAULT,
+        }
     }
 }
 
@@ -119,6 +127,7 @@ pub struct Store {
     cache_bytes: usize,
     /// The entries that were last read from disk.
     loaded: Cache,
+    replay_cache: ReplayCache,
     /// The index of the first entry that is only in memory, and not yet written to a segment. From
     /// here on `places` is outdated.
     unsaved: Option<Index>,
@@ -159,14 +168,30 @@ impl Store {
     /// instead. It also fails if both files of `promised` are damaged, if a file has an unknown
     /// format version, or if the disk fails.
     pub fn open(
+        disk: impl Disk + 'static,
+        identity: &Identity,
+        options: Options,
+    ) -> Result<(Store, Recovered), OpenError> {
+        Store::open_loading(disk, identity, options, &mut ())
+    }
+
+    /// Opens a log like [`Store::open`], and passes the content of its snapshot to `loader`. If
+    /// `Recovered::snapshot` is `None`, whatever the loader has got was part of a damaged file.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Store::open`].
+    pub fn open_loading(
         mut disk: impl Disk + 'static,
         identity: &Identity,
         options: Options,
+        loader: &mut dyn SnapshotLoader,
     ) -> Result<(Store, Recovered), OpenError> {
         let segment_len = segment_len(options.max_log_bytes.unwrap_or(LOG_BYTES_DEFAULT));
         let Recovery {
             mut recovered,
             places,
+            replay_cache,
             sealed,
             oldest,
             current,
@@ -178,7 +203,7 @@ impl Store {
             mut coverage,
             promised,
             repairs,
-        } = recover(&mut disk, identity, segment_len)?;
+        } = recover(&mut disk, identity, segment_len, options.replay_bytes, loader)?;
         if recovered.snapshot.is_some() && !holds_snapshot {
             coverage.mark("an interrupted installation is finished at start");
         }
@@ -215,6 +240,7 @@ impl Store {
             cache: Cache::default(),
             cache_bytes: options.cache_bytes,
             loaded: Cache::default(),
+            replay_cache,
             unsaved: None,
             pending: None,
             waiting: None,
@@ -282,6 +308,7 @@ impl Store {
     /// still in the processor's cache.
     pub fn evict(&mut self, last: Index) {
         self.cache.shrink(0, last.next().min(self.first_unsaved()));
+        self.replay_cache.evict(last);
     }
 
     /// Writes a save as one batch and starts its sync. Its entries must be staged. After `Pending`,
@@ -912,21 +939,11 @@ impl Store {
         self.loaded.clear();
         let segment = places[0].segment();
         let offset = places[0].offset();
-        let io = io_error(segment, "read");
-        let file = match self.reader.take() {
-            _ if segment == self.current.header.name => &self.current.file,
-            Some(reader) if reader.segment == segment => &self.reader.insert(reader).file,
-            _ => match self.disk.open(&segment.path()) {
-                Err(error) if is_lost(&error) => return Ok(()),
-                file => {
-                    &self.reader.insert(SegmentReader { segment, file: file.map_err(&io)? }).file
-                }
-            },
-        };
-        let mut bytes = Vec::new();
         let len = places[places.len() - 1].range_from(&places[0]).end;
-        salvage_file(&**file, offset, len as u64, &mut bytes).map_err(io)?;
-        bytes.resize(len, 0); // as at the start: a cut that took only zeros has lost nothing
+        let bytes = match self.replay_cache.get(segment, offset, len) {
+            Some(bytes) => bytes,
+            None => &self.read_segment(segment, offset, len).map_err(io_error(segment, "read"))?,
+        };
         for (place, index) in places.iter().zip(first.0..) {
             match bytes.get(place.range_from(&places[0])) {
                 Some(encoded) if crc32c::crc32c(encoded) == place.crc => {
@@ -936,6 +953,28 @@ impl Store {
             }
         }
         Ok(())
+    }
+
+    /// Reads `len` bytes of a segment from the disk itself. Bytes that are lost become zeros, as
+    /// they do at the start: a cut that took only zeros has lost nothing.
+    fn read_segment(
+        &mut self,
+        segment: SegmentName,
+        offset: u64,
+        len: usize,
+    ) -> io::Result<Vec<u8>> {
+        let file = match self.reader.take() {
+            _ if segment == self.current.header.name => &self.current.file,
+            Some(reader) if reader.segment == segment => &self.reader.insert(reader).file,
+            _ => match self.disk.open(&segment.path()) {
+                Err(error) if is_lost(&error) => return Ok(vec![0; len]),
+                file => &self.reader.insert(SegmentReader { segment, file: file? }).file,
+            },
+        };
+        let mut bytes = Vec::new();
+        salvage_file(&**file, offset, len as u64, &mut bytes)?;
+        bytes.resize(len, 0);
+        Ok(bytes)
     }
 
     /// Notes a damaged entry for the repair, and returns its error.

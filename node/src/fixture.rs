@@ -1,13 +1,13 @@
 //! For tests: one node on a fake disk.
 
-use data::{FakeDisk, Identity, InitialMember, Options, Store};
+use data::{FakeDisk, Identity, InitialMember, Options};
 use raft::{
     AppendOutcome, ClusterId, DiskId, EntryHeader, EntryId, EntryKind, EntryMeta, Incarnation,
     Index, Message, NodeId, Term,
 };
 use wire::{PeerFrame, PeerHello, Reply};
 
-use crate::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, NodeError, Outbox};
+use crate::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, NodeError, Outbox, Stored};
 
 pub(crate) const INCARNATION: Incarnation = Incarnation(11);
 
@@ -55,12 +55,9 @@ impl Member {
         };
         let mut disk = FakeDisk::new();
         data::init(&mut disk, &identity, &first_entry).expect("an empty disk");
-        let (store, recovered) = Store::open(
-            disk.clone(),
-            &identity,
-            Options { max_log_bytes: Some(100), ..Options::default() },
-        )
-        .expect("a good disk");
+        let options = Options { max_log_bytes: Some(100), ..Options::default() };
+        let stored =
+            Stored::open(disk.clone(), &identity, options, wire::LEVEL_MAX).expect("a good disk");
         let config = NodeConfig {
             identity,
             incarnation: INCARNATION,
@@ -82,11 +79,8 @@ impl Member {
             first_admin: None,
             bounds: Bounds::default(),
         };
-        let mut member = Member {
-            node: Node::new(config, recovered, store, 0).expect("a good log"),
-            disk,
-            now_us: 0,
-        };
+        let mut member =
+            Member { node: Node::new(config, stored, 0).expect("a good log"), disk, now_us: 0 };
         member.drive();
         for id in [2, 3] {
             let hello = PeerHello {

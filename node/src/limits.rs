@@ -193,6 +193,14 @@ pub(crate) const HISTORY_BYTES_ON_FULL_DISK: u64 = 256 << 10;
 /// again while a snapshot is written or received.
 pub(crate) const HISTORY_MEMORY_PARTS: u64 = 8;
 
+/// Returns how many bytes of its log a starting node keeps in memory until it has applied them,
+/// given its memory. It uses what is reserved for a second copy of the key history, because it writes
+/// no snapshot yet. The log after a snapshot is rarely longer than a full history.
+pub fn replay_bytes(memory_bytes: Option<u64>) -> u64 {
+    let share = |bytes: u64| (bytes / HISTORY_MEMORY_PARTS).min(HISTORY_BYTES_DEFAULT as u64);
+    memory_bytes.map_or(data::limits::REPLAY_BYTES_DEFAULT, share)
+}
+
 /// The maximum number of items that are examined for one page of keys or changes, at some 20 ns
 /// each.
 pub(crate) const PAGE_STEPS_MAX: usize = 65_536;

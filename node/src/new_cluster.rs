@@ -8,16 +8,16 @@
 
 use std::io::Read;
 
-use data::{Disk, Identity, InitError, Options, SnapshotMeta, Store};
+use data::{Disk, Identity, InitError, Options, SnapshotMeta};
 use raft::{EntryId, HardState, Index};
 use wire::{Announce, LEVEL_MAX, Member, MemberRole};
 
 use crate::error::{NodeError, TooOld};
 use crate::limits::{Bounds, SLICE_BYTES_MAX};
-use crate::node::load;
 use crate::state::members::Members;
 use crate::state::snapshot::{Loading, SliceStatus, StateEncoder};
 use crate::state::{Applied, State};
+use crate::stored::Stored;
 
 /// The remaining state of a lost cluster, read from one member's directory or from a backup.
 pub struct Survivor {
@@ -41,8 +41,9 @@ impl Survivor {
     ) -> Result<Survivor, NodeError> {
         // a log that has lost entries must not pass for complete
         data::verify(&mut disk, identity)?;
-        let (mut store, recovered) = Store::open(disk, identity, Options::default())?;
-        let mut state = load(&mut store, level_max)?.bounded(bounds);
+        let Stored { mut store, recovered, state } =
+            Stored::open(disk, identity, Options::default(), level_max)?;
+        let mut state = state?.bounded(bounds);
         for index in state.last_applied().index.0 + 1..=store.last_index().0 {
             let entry = store.entry(Index(index))?;
             let change = loop {

@@ -2,7 +2,7 @@
 //! pending requests. Inputs are methods; `drive` sends, saves and replies. It has no socket and no
 //! clock: the caller passes monotonic time.
 
-use data::{OpenError, Recovered, Store};
+use data::{OpenError, Store};
 use raft::{EntryKind, HardState, Index, NodeId, Raft, RoleName, Term};
 use wire::Reply;
 use wire::command::{ClusterLevel, Member};
@@ -19,9 +19,9 @@ use crate::replica::roster::Roster;
 use crate::requests::pending::Requests;
 use crate::state::hash::mix;
 use crate::state::members::{Members, membership_of};
-use crate::state::snapshot::Loading;
 use crate::state::{State, payload};
 use crate::status::ProcessStatus;
+use crate::stored::Stored;
 use crate::work::WorkMeter;
 
 /// One replica of the store, without sockets or a clock. It joins the replicated `State`, the
@@ -65,19 +65,15 @@ struct Report {
 }
 
 impl Node {
-    /// Creates a node from the result of `Store::open`. The first turn applies the entries that are
-    /// known to be committed.
+    /// Creates a node from its data directory. The first turn applies the entries that are known to
+    /// be committed.
     ///
     /// # Errors
     ///
     /// Fails if the snapshot, the roster or an entry cannot be read, if the cluster's level is too
     /// high for this program, or if the disk fails.
-    pub fn new(
-        config: NodeConfig,
-        mut recovered: Recovered,
-        mut store: Store,
-        now_us: u64,
-    ) -> Result<Node, NodeError> {
+    pub fn new(config: NodeConfig, stored: Stored, now_us: u64) -> Result<Node, NodeError> {
+        let Stored { mut store, mut recovered, state } = stored;
         let floor = store.promised().floor;
         let roster = Roster::decode(&store.promised().roster).ok_or(OpenError::Promised)?;
         TooOld::check(&roster.level, config.level_max)?;
@@ -85,7 +81,7 @@ impl Node {
             // The roster was made from an applied state, so its entries are committed.
             recovered.commit_index = recovered.commit_index.max(roster.index);
         }
-        let mut state = load(&mut store, config.level_max)?.bounded(config.bounds);
+        let mut state = state?.bounded(config.bounds);
         let applied = state.last_applied().index;
         // Memberships and announced disks count as soon as they are in the log, so collect those
         // that the snapshot lacks.
@@ -571,19 +567,4 @@ impl Node {
     pub fn count_peer_bytes(&mut self, bytes: u64) {
         self.counters.peer_bytes += bytes;
     }
-}
-
-/// Loads the state from the node's own snapshot, if there is one.
-pub(crate) fn load(store: &mut Store, level_max: u16) -> Result<State, NodeError> {
-    let mut loading = Loading::new(level_max);
-    let mut loaded = Ok(());
-    let meta = store.load_snapshot(|content| {
-        if loaded.is_ok() {
-            loaded = loading.push(content);
-        }
-    })?;
-    let Some(meta) = meta else { return Ok(State::default()) };
-    loaded
-        .and_then(|()| loading.finish(meta))
-        .map_err(|error| NodeError::SnapshotContent { file: data::snapshot_path(meta.last), error })
 }

@@ -8,8 +8,8 @@
 mod common;
 
 use common::TICK_US;
-use data::{FakeDisk, Options, Store};
-use node::{ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
+use data::{FakeDisk, Options};
+use node::{ClientId, MaxLogBytes, Node, NodeConfig, Outbox, Stored};
 use raft::{Incarnation, Index, Message, NodeId, RoleName};
 use wire::{
     Op, PeerFrame, Query, RangePage, RangeRead, Reply, Request, SessionId, WriteId, WriteOutcome,
@@ -155,15 +155,15 @@ impl SingleNode {
 
 fn start(config: &NodeConfig, disk: &FakeDisk, incarnation: u64, now_us: u64) -> Node {
     let options = Options { max_log_bytes: Some(4 << 20), ..Options::default() };
-    let (store, recovered) =
-        Store::open(disk.clone(), &config.identity, options).expect("an intact disk");
+    let stored = Stored::open(disk.clone(), &config.identity, options, config.level_max)
+        .expect("an intact disk");
     let config = NodeConfig {
         incarnation: Incarnation(incarnation),
         seed: incarnation,
         max_log_bytes: MaxLogBytes::Default,
         ..config.clone()
     };
-    Node::new(config, recovered, store, now_us).expect("a recovered log can be read")
+    Node::new(config, stored, now_us).expect("a recovered log can be read")
 }
 
 fn page(reply: Reply) -> RangePage {

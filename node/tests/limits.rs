@@ -5,12 +5,12 @@ mod common;
 
 use common::TICK_US;
 use data::limits::BATCH_BODY_LEN_MAX;
-use data::{FakeDisk, Options, Store};
+use data::{FakeDisk, Options};
 use node::limits::{
     LOG_ENTRIES_DEFAULT, PROPOSED_BYTES_MAX, TURN_WORK_MAX, UNSAVED_BYTES_MAX, WAITING_BYTES_MAX,
 };
 use node::work::CHANGE_WORK;
-use node::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
+use node::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox, Stored};
 use raft::{Index, Message, NodeId};
 use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX};
 use wire::{
@@ -64,10 +64,11 @@ impl SingleNode {
 
     fn with(disk: &FakeDisk, configure: impl FnOnce(&mut NodeConfig)) -> SingleNode {
         let mut config = common::init(disk);
-        let (store, recovered) = Store::open(disk.clone(), &config.identity, Options::default())
-            .expect("an intact disk");
+        let stored =
+            Stored::open(disk.clone(), &config.identity, Options::default(), config.level_max)
+                .expect("an intact disk");
         configure(&mut config);
-        let node = Node::new(config, recovered, store, 0).expect("a recovered log can be read");
+        let node = Node::new(config, stored, 0).expect("a recovered log can be read");
         let mut single = SingleNode { node, now_us: 0, replies: Replies::default() };
         for number in 0.. {
             single.now_us += TICK_US;

@@ -267,11 +267,10 @@ mod tests {
         let found = read_identity(&mut disk.clone())
             .unwrap_or_else(|error| panic!("{what}: {error}"))
             .expect("there is one");
-        let opened = Store::open(disk.clone(), &found, Options::default());
+        let mut content = Vec::new();
+        let opened = Store::open_loading(disk.clone(), &found, Options::default(), &mut content);
         let (mut store, recovered) = opened.unwrap_or_else(|error| panic!("{what}: {error}"));
         assert_eq!(store.take_notices(), [], "{what}");
-        let mut content = Vec::new();
-        store.load_snapshot(|piece| content.extend_from_slice(piece)).expect("undamaged data");
         if found == identity(1) {
             assert_eq!((recovered.entries.len(), content.len()), (1, 0), "{what}");
         } else {

@@ -48,33 +48,50 @@ impl DirectWriter {
     }
 }
 
-/// Reads into the beginning of `buf` without the page cache. Returns the number of bytes read,
-/// which is 0 at the end of the file.
-pub(crate) fn read_some(file: &File, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-    let start = offset - offset % BLOCK_LEN as u64;
-    let skipped = usize::try_from(offset - start).expect("less than a block");
-    let len = (skipped + buf.len()).next_multiple_of(BLOCK_LEN).min(READ_LEN_MAX);
-    let mut memory = vec![0; len + BLOCK_LEN];
-    let aligned = memory.as_ptr().align_offset(BLOCK_LEN);
-    let blocks = &mut memory[aligned..][..len];
-    let direct =
-        reopen(file, OpenOptions::new().read(true)).map(|direct| direct.read_at(blocks, start));
-    let Some(read) = direct.filter(|read| {
-        !read.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL))
-    }) else {
-        // Without direct reads, the next best is to drop the cached pages.
-        let _ = posix_fadvise(
-            file,
-            start.cast_signed(),
-            (len as u64).cast_signed(),
-            PosixFadviseAdvice::POSIX_FADV_DONTNEED,
-        );
-        let wanted = buf.len().min(len - skipped);
-        return file.read_at(&mut buf[..wanted], offset);
-    };
-    let count = read?.saturating_sub(skipped).min(buf.len());
-    buf[..count].copy_from_slice(&blocks[skipped..][..count]);
-    Ok(count)
+/// Turns reads at any offset into direct reads of whole blocks, into aligned memory.
+pub(crate) struct DirectReader {
+    /// The file, opened again for direct reads. `None`: the system does not support them.
+    direct: Option<File>,
+    memory: Vec<u8>,
+}
+
+impl DirectReader {
+    pub(crate) fn new(file: &File) -> DirectReader {
+        DirectReader { direct: reopen(file, OpenOptions::new().read(true)), memory: Vec::new() }
+    }
+
+    /// Reads into the beginning of `buf` without the page cache. Returns the number of bytes read,
+    /// which is 0 at the end of the file.
+    pub(crate) fn read_some(
+        &mut self,
+        file: &File,
+        offset: u64,
+        buf: &mut [u8],
+    ) -> io::Result<usize> {
+        let start = offset - offset % BLOCK_LEN as u64;
+        let skipped = usize::try_from(offset - start).expect("less than a block");
+        let len = (skipped + buf.len()).next_multiple_of(BLOCK_LEN).min(READ_LEN_MAX);
+        self.memory.resize(len + BLOCK_LEN, 0);
+        let aligned = self.memory.as_ptr().align_offset(BLOCK_LEN);
+        let blocks = &mut self.memory[aligned..][..len];
+        let direct = self.direct.as_ref().map(|direct| direct.read_at(blocks, start));
+        let Some(read) = direct.filter(|read| {
+            !read.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL))
+        }) else {
+            // Without direct reads, the next best is to drop the cached pages.
+            let _ = posix_fadvise(
+                file,
+                start.cast_signed(),
+                (len as u64).cast_signed(),
+                PosixFadviseAdvice::POSIX_FADV_DONTNEED,
+            );
+            let wanted = buf.len().min(len - skipped);
+            return file.read_at(&mut buf[..wanted], offset);
+        };
+        let count = read?.saturating_sub(skipped).min(buf.len());
+        buf[..count].copy_from_slice(&blocks[skipped..][..count]);
+        Ok(count)
+    }
 }
 
 /// Opens a file again for direct I/O, through its descriptor, since its path may name another file

@@ -18,7 +18,7 @@ use nix::sys::statvfs::statvfs;
 use crate::directory::identity::{IDENTITY, IDENTITY_COPY};
 use crate::directory::lock::LOCK;
 use crate::directory::promised::PROMISED;
-use crate::disk::direct::{self, DirectWriter};
+use crate::disk::direct::{DirectReader, DirectWriter};
 use crate::disk::usage::{DiskCall, DiskUsage};
 use crate::disk::write_buffer::WriteBuffer;
 use crate::disk::{Disk, File, write_zeros};
@@ -260,7 +260,7 @@ impl RealFile {
         &self,
         offset: u64,
         buf: &mut [u8],
-        read_some: fn(&fs::File, u64, &mut [u8]) -> io::Result<usize>,
+        mut read_some: impl FnMut(&fs::File, u64, &mut [u8]) -> io::Result<usize>,
     ) -> io::Result<usize> {
         let mut read = 0;
         while read < buf.len() {
@@ -298,7 +298,10 @@ impl File for RealFile {
     }
 
     fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        self.shared.timed(DiskCall::Read, buf.len(), || self.fill(offset, buf, direct::read_some))
+        self.shared.timed(DiskCall::Read, buf.len(), || {
+            let mut reader = DirectReader::new(&self.file);
+            self.fill(offset, buf, |file, offset, buf| reader.read_some(file, offset, buf))
+        })
     }
 
     fn size(&self) -> io::Result<u64> {

@@ -154,7 +154,7 @@ fn fields(first_index: u64, last_entry_term: u64, term: u64) -> BatchFields {
 }
 
 fn survey_and_recover(disk: &mut dyn Disk) -> Result<Recovery, OpenError> {
-    recover(disk, &identity(), 1 << 16)
+    recover(disk, &identity(), 1 << 16, 0, &mut ())
 }
 
 /// Returns the description of the damage for which opening a log has failed.

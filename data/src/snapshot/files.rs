@@ -68,6 +68,32 @@ struct IncomingFile {
     header: Vec<u8>,
 }
 
+/// Receives the content of a node's snapshot while recovery checks its file, so that a start reads
+/// the file only once.
+pub trait SnapshotLoader {
+    /// Announces a snapshot. Any earlier one has turned out to be damaged, and must be forgotten.
+    fn begin(&mut self);
+    /// Adds the next piece of content, whose checksum is right.
+    fn push(&mut self, content: &[u8]);
+}
+
+/// The loader that ignores the content.
+impl SnapshotLoader for () {
+    fn begin(&mut self) {}
+    fn push(&mut self, _: &[u8]) {}
+}
+
+/// The loader that collects the content.
+impl SnapshotLoader for Vec<u8> {
+    fn begin(&mut self) {
+        self.clear();
+    }
+
+    fn push(&mut self, content: &[u8]) {
+        self.extend_from_slice(content);
+    }
+}
+
 /// The snapshot files that recovery has found, before it changes any.
 #[derive(Debug)]
 pub(crate) struct SnapshotFiles {
@@ -92,17 +118,29 @@ impl SnapshotFiles {
     }
 }
 
-/// Finds the newest snapshot that is intact. Also returns the damaged ones after it, newest first.
+/// Returns the length in bytes of the newest snapshot file, without reading it. Returns `None` if
+/// there is none, or it cannot be opened.
+pub fn newest_snapshot_len(disk: &mut dyn Disk) -> Option<u64> {
+    let last = list(disk).ok()??.iter().filter_map(|name| parse_snapshot_name(name)).max()?;
+    disk.open(&snapshot_path(last)).and_then(|file| file.size()).ok()
+}
+
+/// Finds the newest snapshot that is intact, and passes its content to `loader`. Also returns the
+/// damaged ones after it, newest first.
 pub(crate) fn survey(
     disk: &mut dyn Disk,
     cluster_id: ClusterId,
+    loader: &mut dyn SnapshotLoader,
 ) -> Result<(SnapshotFiles, Vec<(EntryId, OpenError)>), OpenError> {
     let mut names = list(disk)?;
     let mut damaged = Vec::new();
     while let Some(names) = &mut names
         && let Some(last) = names.iter().filter_map(|name| parse_snapshot_name(name)).max()
-        && let Err(error) = load(disk, cluster_id, last, |_, _| {})
     {
+        loader.begin();
+        let Err(error) = load(disk, cluster_id, last, |_, content| loader.push(content)) else {
+            break;
+        };
         match &error {
             OpenError::Snapshot { damage, .. }
                 if !matches!(damage.what, SnapshotFault::Version(_)) => {}
@@ -592,7 +630,7 @@ mod tests {
     fn a_large_aborted_snapshot_is_freed_in_slices() {
         let mut disk = FakeDisk::new();
         let cluster_id = ClusterId(5);
-        let (found, _) = survey(&mut disk, cluster_id).unwrap();
+        let (found, _) = survey(&mut disk, cluster_id, &mut ()).unwrap();
         let mut snapshots = Snapshots::open(&mut disk, cluster_id, found).unwrap();
         snapshots.begin_incoming(&mut disk, EntryId::default()).unwrap();
         snapshots.write_incoming(&mut disk, &vec![1; 3 << 20]).unwrap();
@@ -611,7 +649,7 @@ mod tests {
     fn a_received_snapshot_whose_index_or_term_is_at_the_limit_is_refused() {
         let mut disk = FakeDisk::new();
         let cluster_id = ClusterId(5);
-        let (found, _) = survey(&mut disk, cluster_id).expect("it is healthy");
+        let (found, _) = survey(&mut disk, cluster_id, &mut ()).expect("it is healthy");
         let mut snapshots = Snapshots::open(&mut disk, cluster_id, found).expect("it is healthy");
         let limit = TERM_AND_INDEX_LIMIT;
         for (index, term, is_taken_in) in [

@@ -19,11 +19,11 @@ use raft::{EntryId, HardState, Index, Terms};
 
 use crate::disk::garbage::Garbage;
 use crate::disk::is_lost;
-use crate::error::{OpenError, StoreError};
+use crate::error::StoreError;
 use crate::limits::{TRIM_LATE_SEGMENTS, TRIM_LATE_SNAPSHOTS, TRIM_PACE, TRIM_SLICE_LEN};
 use crate::log::batch::{self, BatchFields};
 use crate::log::segment::{LOG_DIR, SegmentName};
-use crate::snapshot::{SNAPSHOT_DIR, SnapshotInfo, SnapshotMeta, files, snapshot_path};
+use crate::snapshot::{SNAPSHOT_DIR, SnapshotInfo, SnapshotMeta, snapshot_path};
 use crate::store::{HARD_STATE_LEN, Store, io_error};
 
 impl Store {
@@ -511,24 +511,6 @@ impl Store {
         )
     }
 
-    /// Passes the verified content of the newest snapshot to `each`. Returns its position; `None`:
-    /// there is none.
-    ///
-    /// # Errors
-    ///
-    /// [`OpenError::Snapshot`] if the file is damaged, and [`OpenError::Io`] if it cannot be read.
-    /// `each` may have received a part of the content by then.
-    pub fn load_snapshot(
-        &mut self,
-        mut each: impl FnMut(&[u8]),
-    ) -> Result<Option<SnapshotMeta>, OpenError> {
-        let Some(SnapshotInfo { meta, .. }) = self.snapshot() else { return Ok(None) };
-        files::load(&mut *self.disk, self.identity.cluster_id, meta.last, |_, content| {
-            each(content)
-        })
-        .map(|()| Some(meta))
-    }
-
     fn snapshot_index(&self) -> Index {
         self.snapshot().map_or(Index(0), |newest| newest.meta.last.index)
     }
@@ -551,6 +533,7 @@ impl Store {
         self.below_snapshot_bytes = 0;
         self.cache.clear();
         self.loaded.clear();
+        self.replay_cache.evict(Index(u64::MAX));
         self.unsaved = None;
     }
 }

@@ -8,7 +8,8 @@ use raft::{DiskId, EntryHeader, EntryKind, HardState, Index, NodeId, Save, SaveI
 pub(crate) const FIRST_SEGMENT: &str = "log/0000000000000001.seg";
 
 /// Store options with the smallest segments, of 64 KiB, and a tiny cache.
-pub(crate) const SMALL: Options = Options { max_log_bytes: Some(16 << 10), cache_bytes: 2 << 10 };
+pub(crate) const SMALL: Options =
+    Options { max_log_bytes: Some(16 << 10), cache_bytes: 2 << 10, replay_bytes: 100 << 10 };
 
 pub(crate) fn identity() -> Identity {
     let cluster_id = cluster_id("", &[("n1", "h1:7217"), ("n2", "h2:7217"), ("n3", "h3:7217")]);

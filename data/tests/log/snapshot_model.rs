@@ -190,7 +190,9 @@ impl Known {
     /// Opens the disk, asserts that its state is one of the possible ones, and adopts that state as
     /// acknowledged.
     pub(crate) fn open(&mut self, disk: &FakeDisk) -> Result<Store, OpenError> {
-        let (mut store, recovered) = Store::open(disk.clone(), &identity(), SMALL)?;
+        let mut loaded = Vec::new();
+        let (mut store, recovered) =
+            Store::open_loading(disk.clone(), &identity(), SMALL, &mut loaded)?;
         assert_undamaged(&mut store);
         let mut entries = Vec::new();
         let mut bytes = Vec::new();
@@ -235,10 +237,6 @@ impl Known {
         };
         self.check(&store);
         if let Some(last) = snapshot {
-            let mut loaded = Vec::new();
-            store
-                .load_snapshot(|piece| loaded.extend_from_slice(piece))
-                .expect("a snapshot that has a name is whole");
             assert!(loaded == state_at(last), "the content of {last}");
             assert_eq!(recovered.snapshot.map(|info| info.meta.time_ms), Some(covered * 10));
         }

@@ -39,9 +39,12 @@ pub(crate) fn take(store: &mut Store, last: EntryId, content: &[u8]) -> Snapshot
 
 /// Returns all content of the newest snapshot.
 pub(crate) fn loaded(store: &mut Store) -> Vec<u8> {
-    let mut content = Vec::new();
-    store.load_snapshot(|piece| content.extend_from_slice(piece)).expect("undamaged data");
-    content
+    let Some(SnapshotInfo { meta, .. }) = store.snapshot() else { return Vec::new() };
+    let mut file = Vec::new();
+    store.read_snapshot(meta.last, 0, usize::MAX, &mut file).expect("the disk is healthy");
+    let mut decoder = SnapshotDecoder::new(identity().cluster_id);
+    assert_eq!(decoder.push(&file).and_then(|()| decoder.end()), Ok(meta));
+    decoder.take_content()
 }
 
 /// Sends the newest snapshot of one node to another, in pieces of `piece_len`, verified on the way.
@@ -570,6 +573,52 @@ fn a_damaged_newest_snapshot_stops_the_start_before_other_files_are_changed() {
     log.disk.flip(&snapshot_path(newest.meta.last), newest.len / 2, 1);
     assert!(refused(&log.disk).starts_with(&snapshot_path(newest.meta.last)));
     assert!(log.disk.files().contains(&snapshot_path(older.meta.last)));
+}
+
+#[test]
+fn a_loader_gets_only_the_older_snapshot_if_the_newest_is_damaged_halfway() {
+    let mut log = Log::new();
+    for _ in 0..9 {
+        log.append(b"value");
+    }
+    take(&mut log.store, id(4, 1), b"older");
+    let newest = take(&mut log.store, id(10, 1), &content(300_000));
+    log.disk.crash_losing_all();
+    log.disk.flip(&snapshot_path(newest.meta.last), newest.len - 1, 1);
+    let mut loaded = Vec::new();
+    let (_, recovered) = Store::open_loading(log.disk, &identity(), SMALL, &mut loaded).unwrap();
+    assert_eq!(recovered.snapshot.map(|info| info.meta.last), Some(id(4, 1)));
+    assert!(loaded == b"older");
+}
+
+#[test]
+fn a_start_reads_its_snapshot_once_and_as_much_of_its_log_as_may_stay_in_memory() {
+    const SNAPSHOT_LEN: usize = 4 << 20;
+    let root = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let mut disk = RealDisk::create(root.path()).unwrap();
+    data::init(&mut disk, &identity(), &crate::common::first_entry()).unwrap();
+    let (mut store, _) = Store::open(disk, &identity(), SMALL).unwrap();
+    append(&mut store, vote(1, 1), 99);
+    take(&mut store, id(40, 1), &content(SNAPSHOT_LEN));
+    drop(store);
+
+    let read_bytes = |store: &Store| store.disk_usage().of(data::DiskCall::Read).bytes;
+    // Returns the bytes that are read from disk to get the entries after the snapshot.
+    let read_again = |replay_bytes, applied| {
+        let options = data::Options { replay_bytes, ..SMALL };
+        let disk = RealDisk::open(root.path()).unwrap();
+        let mut loaded = Vec::new();
+        let (mut store, _) = Store::open_loading(disk, &identity(), options, &mut loaded).unwrap();
+        let at_start = read_bytes(&store);
+        assert!(loaded == content(SNAPSHOT_LEN) && at_start < SNAPSHOT_LEN as u64 * 3 / 2);
+        store.evict(Index(applied));
+        store.read(Index(41), Index(100), &mut Vec::new()).unwrap();
+        read_bytes(&store) - at_start
+    };
+    let all = read_again(0, 40);
+    assert!((1..all).contains(&read_again(all / 2, 40)));
+    assert_eq!(read_again(3 * all / 2, 40), 0, "covered segments take none of the memory");
+    assert_eq!(read_again(u64::MAX, 100), all, "applied segments are freed");
 }
 
 #[test]

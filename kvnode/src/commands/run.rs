@@ -12,12 +12,10 @@ use std::process::Command;
 use std::time::Instant;
 
 use cli::Service;
-use data::{
-    Identity, OpenError, Options, Promised, RealDisk, SnapshotDamage, SnapshotFault, Store,
-};
+use data::{Identity, OpenError, Options, Promised, RealDisk, SnapshotDamage, SnapshotFault};
 use loading::Loading;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use node::{Bounds, MaxLogBytes, Node, NodeConfig, NodeError, SnapshotContentError};
+use node::{Bounds, MaxLogBytes, Node, NodeConfig, NodeError, SnapshotContentError, Stored};
 use raft::Incarnation;
 use wire::address::Address;
 use wire::{DecodeError, LEVEL_MAX, SessionId, TokenHash};
@@ -389,27 +387,38 @@ fn store_options(config: &NodeConfig) -> Options {
         MaxLogBytes::Default | MaxLogBytes::Never => data::limits::LOG_BYTES_DEFAULT,
     };
     let disk_share = config.disk_bytes.map_or(u64::MAX, |total| total / node::limits::DISK_PARTS);
-    Options { max_log_bytes: Some(configured.min(disk_share)), ..Options::default() }
+    Options {
+        max_log_bytes: Some(configured.min(disk_share)),
+        replay_bytes: node::limits::replay_bytes(config.memory_bytes),
+        ..Options::default()
+    }
 }
 
 /// Recovers the log, loads the snapshot, and logs what was found.
-fn load_node(dir: &Path, disk: RealDisk, config: NodeConfig, log: &Log) -> Result<Node, Failure> {
+fn load_node(
+    dir: &Path,
+    mut disk: RealDisk,
+    config: NodeConfig,
+    log: &Log,
+) -> Result<Node, Failure> {
     let identity = config.identity.clone();
-    let opened = Store::open(disk, &identity, store_options(&config));
-    let (store, recovered) = opened.map_err(|error| open_failure(dir, &error))?;
-    let first = recovered.base.index.next();
-    let last = recovered.entries.last().map_or(recovered.base, |meta| meta.id());
-    if let Some((snapshot, memory)) = store.snapshot().zip(config.memory_bytes)
-        && memory / 2 < snapshot.len
+    if let Some((snapshot_len, memory)) =
+        data::newest_snapshot_len(&mut disk).zip(config.memory_bytes)
+        && memory / 2 < snapshot_len
     {
         tracing::warn!(
             "its snapshot has {}, and may not fit into its memory. If the start fails, give it its \
              former memory, and first delete keys or shrink the history: kvcli cluster \
              history 32MiB",
-            bytesize::ByteSize(snapshot.len)
+            bytesize::ByteSize(snapshot_len)
         );
     }
-    let node = Node::new(config, recovered, store, 0).map_err(|error| load_failure(dir, &error))?;
+    let stored = Stored::open(disk, &identity, store_options(&config), config.level_max);
+    let stored = stored.map_err(|error| open_failure(dir, &error))?;
+    let recovered = stored.recovered();
+    let first = recovered.base.index.next();
+    let last = recovered.entries.last().map_or(recovered.base, |meta| meta.id());
+    let node = Node::new(config, stored, 0).map_err(|error| load_failure(dir, &error))?;
     log.set_fields(&identity.name, node.raft().role(), node.raft().term());
     tracing::info!(
         "node {} of cluster {}, data in {}, log {first} to {last}",

@@ -8,8 +8,8 @@ mod isolation; // what one user can do to another
 use std::num::NonZeroU64;
 
 use common::TICK_US;
-use data::{FakeDisk, Options, Store};
-use node::{Bounds, ClientId, Credentials, Node, NodeConfig, Outbox};
+use data::{FakeDisk, Options};
+use node::{Bounds, ClientId, Credentials, Node, NodeConfig, Outbox, Stored};
 use proptest::prelude::*;
 use raft::{Index, Message, NodeId};
 use wire::{
@@ -67,8 +67,8 @@ impl World {
     fn new() -> World {
         let disk = FakeDisk::new();
         let config = common::init(&disk);
-        let (store, recovered) =
-            Store::open(disk, &config.identity, Options::default()).expect("an intact disk");
+        let stored = Stored::open(disk, &config.identity, Options::default(), config.level_max)
+            .expect("an intact disk");
         let token = AccessToken("of the admin".to_owned()).hash();
         let config = NodeConfig {
             first_admin: Some(token),
@@ -84,7 +84,7 @@ impl World {
             },
             ..config
         };
-        let node = Node::new(config, recovered, store, 0).expect("a recovered log can be read");
+        let node = Node::new(config, stored, 0).expect("a recovered log can be read");
         let mut world = World {
             node,
             now_us: 0,

@@ -1,8 +1,8 @@
 //! Starts, drives and kills the processes of the machines.
 
-use data::{Disk, DiskCall, FakeDisk, OpenError, Options, Store, StoreError};
+use data::{Disk, DiskCall, FakeDisk, OpenError, Options, StoreError};
 use node::names::Names;
-use node::{Event as NodeEvent, Node, NodeConfig, NodeError, SnapshotContentError, TooOld};
+use node::{Event as NodeEvent, Node, NodeConfig, NodeError, SnapshotContentError, Stored, TooOld};
 use raft::Incarnation;
 use wire::RefusedReason;
 
@@ -72,18 +72,22 @@ pub(crate) fn start(world: &mut World, node: usize) {
         host.planned_death =
             Some(PlannedDeath { death: Death::Power, down_us: host.crash_loop.down_us });
     }
-    let options = Options { max_log_bytes: Some(world.plan.segments_for), ..Options::default() };
+    let options = Options {
+        max_log_bytes: Some(world.plan.segments_for),
+        replay_bytes: node::limits::replay_bytes(world.plan.memory_bytes[node]),
+        ..Options::default()
+    };
     if host.damage.is_some() {
         host.former_disks.push((host.identity.node, host.disk.copy()));
     }
-    let (store, recovered) = match Store::open(host.disk.clone(), &host.identity, options) {
-        Ok(opened) => opened,
+    let stored = match Stored::open(host.disk.clone(), &host.identity, options, host.program) {
+        Ok(stored) => stored,
         Err(error) => return recovery_failed(world, node, &NodeError::Snapshot(error)),
     };
     if host.damage.is_some() {
-        host.disk.recovered_from_damage(&recovered);
+        host.disk.recovered_from_damage(stored.recovered());
     }
-    host.disk.recovered(host.identity.node, &recovered);
+    host.disk.recovered(host.identity.node, stored.recovered());
     let config = NodeConfig {
         identity: host.identity.clone(),
         incarnation: Incarnation(host.incarnation),
@@ -105,7 +109,7 @@ pub(crate) fn start(world: &mut World, node: usize) {
         max_log_entries: world.plan.max_log_entries,
         bounds: world.plan.workload.bounds,
     };
-    let started = match Node::new(config, recovered, store, host.clock.micros(now_us)) {
+    let started = match Node::new(config, stored, host.clock.micros(now_us)) {
         Ok(started) => started,
         Err(error) => return recovery_failed(world, node, &error),
     };
