@@ -287,14 +287,24 @@ pub const LONG_SLICE_SLICES: usize = 16;
 /// Pause before the next snapshot, after one that found the disk full.
 pub const SNAPSHOT_PAUSE_US: u64 = 1_000_000;
 
-/// The maximum number of snapshot chunks in flight to a slow peer. Other peers get one at a time.
+/// The maximum number of snapshot chunks in flight to one peer. That is enough for 50 MB/s over a
+/// round trip of 80 ms.
 pub(crate) const SNAPSHOT_WINDOW_CHUNKS_MAX: usize = 16;
 pub(crate) const SNAPSHOT_WINDOW_BYTES_MAX: usize =
     SNAPSHOT_WINDOW_CHUNKS_MAX * SNAPSHOT_CHUNK_LEN_MAX;
 
-/// Snapshot chunks sent per tick to all peers together: 50 MB/s with ticks of 10 ms, which does not
-/// delay entries.
+/// Snapshot chunks sent per tick to all peers together while clients use the cluster: 50 MB/s with
+/// ticks of 10 ms, which does not delay entries.
 pub const CHUNKS_PER_TICK_MAX: u32 = 2;
+
+/// The time without a client's request after which a snapshot transfer may fill the link. It then
+/// keeps as many bytes in flight as its receiver has got within this time, so the link is free again
+/// just as soon when clients return.
+pub(crate) const LINK_IDLE_US: u64 = 100_000;
+
+/// The unsynced bytes of an incoming snapshot at which its receiver waits for a sync. So a transfer
+/// cannot run far ahead of a slow disk, whose last sync would then take longer than the leader waits.
+pub(crate) const INCOMING_UNSYNCED_BYTES_MAX: u64 = 64 << 20;
 
 /// The least time without progress after which a leader stops keeping a snapshot and entries for a
 /// follower. An installation takes about ten syncs, which may take a second each.

@@ -173,7 +173,7 @@ impl Replica {
         self.adapt_timeouts(ticks);
         self.run_clock_if_serving();
         self.raft.tick(ticks);
-        self.snapshots.tick();
+        self.snapshots.tick(self.may_fill_links());
         // The first ticks after a save may have passed during its sync.
         self.idle_ticks = Some(self.idle_ticks.map_or(0, |idle| idle.saturating_add(ticks)));
         self.ticks_without_leader = if self.raft.leader().is_some() {

@@ -182,6 +182,11 @@ impl Store {
         self.snapshots.incoming_len()
     }
 
+    /// Returns how many bytes of the snapshot that is being received are not synced yet.
+    pub fn incoming_unsynced_len(&self) -> u64 {
+        self.snapshots.incoming_unsynced_len()
+    }
+
     /// Aborts the snapshot that is being received, if there is one.
     ///
     /// # Errors

@@ -11,8 +11,8 @@ mod tests;
 use data::StoreError;
 
 use crate::limits::{
-    BOOKKEEPING_TIME_PARTS, IDLE_SYNCS, IDLE_US, PACING_SYNC_US_MAX, RECORD_BUSY_SYNCS,
-    RECORD_BUSY_US,
+    BOOKKEEPING_TIME_PARTS, IDLE_SYNCS, IDLE_US, INCOMING_UNSYNCED_BYTES_MAX, PACING_SYNC_US_MAX,
+    RECORD_BUSY_SYNCS, RECORD_BUSY_US,
 };
 use crate::replica::Replica;
 use crate::state::State;
@@ -101,9 +101,11 @@ impl Replica {
         }
         // A repair ends only when the damaged files are gone.
         let must_trim = self.store.trim_is_urgent() || self.store.damage().is_some();
+        let must_sync_incoming = self.snapshots.receiver.is_complete()
+            || INCOMING_UNSYNCED_BYTES_MAX <= self.store.incoming_unsynced_len();
         Ok(must_trim && self.trim_step()?
             || self.snapshot_handler().finish_snapshot_step()?
-            || self.snapshots.receiver.is_complete() && self.store.sync_incoming()?
+            || must_sync_incoming && self.store.sync_incoming()?
             || self.store.segment_step()?)
     }
 

@@ -9,7 +9,7 @@ use raft::{Index, NodeId};
 
 use crate::config::MaxLogBytes;
 use crate::limits::{
-    BOOKKEEPING_TIME_PARTS, CATCH_UP_PACE, CLIENTS_ACTIVE_US, HURRIED_TIME_PARTS,
+    BOOKKEEPING_TIME_PARTS, CATCH_UP_PACE, CLIENTS_ACTIVE_US, HURRIED_TIME_PARTS, LINK_IDLE_US,
     OWED_READ_BYTES_MAX, PACING_SYNC_US_MAX,
 };
 use crate::replica::Replica;
@@ -20,6 +20,8 @@ use crate::state::State;
 pub(crate) struct PeerReads {
     /// The time until which clients count as active.
     clients_until_us: u64,
+    /// The time from which the links to peers count as idle.
+    link_idle_from_us: u64,
     /// The end of the pause after the last read.
     pause_until_us: u64,
     /// The bytes that the leader must still read from disk for lagging followers, so that they
@@ -33,6 +35,7 @@ impl PeerReads {
     /// Notes a request of a client, at this node or at a follower.
     pub(crate) fn client_asked(&mut self, now_us: u64) {
         self.clients_until_us = now_us + CLIENTS_ACTIVE_US;
+        self.link_idle_from_us = now_us + LINK_IDLE_US;
     }
 
     fn pause_after(&mut self, read: CallTotals, now_us: u64) {
@@ -78,6 +81,17 @@ impl Replica {
         let follower_count = self.awaited_reads().count().max(1) as u64;
         let bytes = follower_count * CATCH_UP_PACE * self.store.last_batch_len();
         self.peer_reads.owed_bytes = (self.peer_reads.owed_bytes + bytes).min(OWED_READ_BYTES_MAX);
+    }
+
+    /// Returns whether snapshot transfers may fill the links to peers, because no client needs
+    /// them, or because nothing can be committed before the transfer ends.
+    pub(super) fn may_fill_links(&self) -> bool {
+        let is_idle = self.peer_reads.link_idle_from_us <= self.clock.now_us
+            && self.raft.commit_index() == self.raft.log().last_index();
+        // Version 0.3.0 does not slow a transfer down to the speed of its disk.
+        let can_keep_up = |peer| self.announcements.has_details(peer);
+        (is_idle || self.raft.commits_await_catch_up())
+            && self.snapshots.receivers().all(can_keep_up)
     }
 
     /// Returns the time at which the next disk read for a lagging follower is due, if any follower

@@ -80,10 +80,15 @@ impl Snapshots {
     }
 
     /// Renews the per-tick allowances for writing this node's snapshot and for sending snapshot
-    /// chunks to peers.
-    pub(super) fn tick(&mut self) {
+    /// chunks to peers. `is_link_idle` lifts the limit on those chunks.
+    pub(super) fn tick(&mut self, is_link_idle: bool) {
         self.own.tick();
-        self.sender.tick();
+        self.sender.tick(is_link_idle);
+    }
+
+    /// Returns the peers that are offered a snapshot.
+    pub(super) fn receivers(&self) -> impl Iterator<Item = NodeId> {
+        self.catch_ups.keys().copied().filter(|peer| self.snapshot_for(*peer).is_some())
     }
 
     /// Returns the peers that wait for a snapshot chunk which may be read from disk now.

@@ -100,6 +100,20 @@ fn after_a_single_write_the_synced_log_end_is_recorded_in_one_file_and_later_in_
 }
 
 #[test]
+fn a_long_incoming_snapshot_is_synced_even_while_other_syncs_must_pause() {
+    let mut leader = Leader::settled(1_000);
+    let replica = &mut leader.member.node.replica;
+    replica.bookkeeping.pause_until_us = u64::MAX;
+    replica.store.begin_incoming(raft::EntryId::default()).unwrap();
+    let slice = vec![0; (crate::limits::INCOMING_UNSYNCED_BYTES_MAX / 2).try_into().unwrap()];
+    for unsynced_len in [slice.len() as u64, 0] {
+        leader.member.node.replica.store.write_incoming(&slice).unwrap();
+        leader.member.node.maintain().unwrap();
+        assert_eq!(leader.member.node.store().incoming_unsynced_len(), unsynced_len);
+    }
+}
+
+#[test]
 fn steady_writes_on_a_slow_disk_rarely_cause_a_background_sync() {
     let mut leader = Leader::settled(400_000);
     for _ in 0..10 {

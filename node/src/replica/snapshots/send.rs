@@ -1,8 +1,10 @@
 //! Sends snapshots to peers that need older entries than the log has. The peer asks for its first
-//! missing byte after each chunk, which is the flow control and lets it resume after any break. A
-//! slow peer is sent some chunks ahead.
+//! missing byte after each chunk, which is the flow control and lets it resume after any break.
+//!
+//! While clients use the cluster, a transfer has a limited rate and one chunk in flight, or a few
+//! for a slow peer. Otherwise it has no limit but its window, which grows until the link is full.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use data::StoreError;
 use raft::{EntryId, NodeId};
@@ -10,7 +12,9 @@ use wire::PeerFrame;
 
 use super::SnapshotHandler;
 use super::take::exceeds_history;
-use crate::limits::{CHUNKS_PER_TICK_MAX, SNAPSHOT_TRUSTED_US};
+use crate::limits::{
+    CHUNKS_PER_TICK_MAX, LINK_IDLE_US, SNAPSHOT_TRUSTED_US, SNAPSHOT_WINDOW_CHUNKS_MAX,
+};
 use crate::outbox::Outbox;
 use crate::state::State;
 
@@ -25,8 +29,9 @@ pub(crate) struct SnapshotSender {
     /// The time until which reports of damage are ignored, because the snapshot has just been
     /// retaken.
     trusted_until_us: u64,
-    /// Chunks that may still be sent in this tick.
-    chunks_left: u32,
+    /// The number of chunks that may still be sent in this tick, or `None` if no client needs the
+    /// link.
+    chunks_left: Option<u32>,
 }
 
 /// The fields of a `PeerFrame::SnapshotChunk`, and its receiver.
@@ -40,19 +45,49 @@ struct Chunk {
 
 struct Transfer {
     last: EntryId,
-    /// The offset in the peer's last request.
-    asked_offset: u64,
-    /// The offset of the next chunk to read, which is never below `asked_offset`.
+    fetches: Fetches,
+    /// The offset of the next chunk to read, which is never below that of the last fetch.
     next_offset: u64,
     is_at_end: bool,
-    /// The number of bytes of the snapshot that may be sent beyond the offset that the peer last
-    /// requested.
-    window_bytes: u64,
+    /// The number of bytes that may be in flight while clients use the cluster.
+    shared_window_bytes: u64,
+    /// The number of bytes that may be in flight while the link is otherwise idle.
+    idle_window_bytes: u64,
 }
 
 impl Transfer {
-    fn is_due(&self) -> bool {
-        !self.is_at_end && self.next_offset - self.asked_offset < self.window_bytes
+    fn is_due(&self, is_link_idle: bool) -> bool {
+        let window_bytes =
+            if is_link_idle { self.idle_window_bytes } else { self.shared_window_bytes };
+        !self.is_at_end && self.next_offset - self.fetches.last_offset() < window_bytes
+    }
+}
+
+/// A peer's latest requests for chunks, the oldest first. They show how fast it receives.
+#[derive(Default)]
+struct Fetches(VecDeque<Fetch>);
+
+struct Fetch {
+    at_us: u64,
+    offset: u64,
+}
+
+impl Fetches {
+    /// Adds a request for the bytes from `offset` on, and returns how many the peer has received
+    /// within the last `LINK_IDLE_US`.
+    fn add(&mut self, offset: u64, now_us: u64) -> u64 {
+        self.0.push_back(Fetch { at_us: now_us, offset });
+        // The first fetch is the last one before that time.
+        while self.0.get(1).is_some_and(|second| second.at_us + LINK_IDLE_US <= now_us)
+            || self.0.len() > SNAPSHOT_WINDOW_CHUNKS_MAX
+        {
+            self.0.pop_front();
+        }
+        offset - self.0[0].offset
+    }
+
+    fn last_offset(&self) -> u64 {
+        self.0.back().map_or(0, |fetch| fetch.offset)
     }
 }
 
@@ -69,13 +104,25 @@ impl SnapshotHandler<'_> {
         let now_us = self.clock.now_us;
         // A request that is no further than the last one means that chunks were lost.
         let earlier = sender.transfers.remove(&peer);
-        let (next_offset, is_at_end) = earlier
-            .filter(|one| one.last == last && one.asked_offset < offset && offset < one.next_offset)
+        let earlier = earlier.filter(|one| one.last == last && one.fetches.last_offset() < offset);
+        let (next_offset, is_at_end) = (earlier.as_ref())
+            .filter(|earlier| offset < earlier.next_offset)
             .map_or((offset, false), |earlier| (earlier.next_offset, earlier.is_at_end));
-        let chunk_count = u64::from(self.raft.peer_slowness(peer).pow(2));
-        let window_bytes = chunk_count * self.config.bounds.chunk_bytes_max as u64;
-        let transfer =
-            Transfer { last, asked_offset: offset, next_offset, is_at_end, window_bytes };
+        let mut fetches = earlier.map(|earlier| earlier.fetches).unwrap_or_default();
+        let received_bytes = fetches.add(offset, now_us);
+
+        let chunk_bytes = self.config.bounds.chunk_bytes_max as u64;
+        let shared_window_bytes = u64::from(self.raft.peer_slowness(peer).pow(2)) * chunk_bytes;
+        let idle_window_bytes = (shared_window_bytes.saturating_add(received_bytes))
+            .min(SNAPSHOT_WINDOW_CHUNKS_MAX as u64 * chunk_bytes);
+        let transfer = Transfer {
+            last,
+            fetches,
+            next_offset,
+            is_at_end,
+            shared_window_bytes,
+            idle_window_bytes,
+        };
         sender.transfers.insert(peer, transfer);
         if damaged && sender.trusted_until_us <= now_us {
             sender.suspect = Some(last);
@@ -130,7 +177,9 @@ impl SnapshotHandler<'_> {
             self.snapshots.withdraw_snapshot(last);
             return Ok(());
         };
-        self.snapshots.sender.chunks_left -= 1;
+        if let Some(chunks_left) = &mut self.snapshots.sender.chunks_left {
+            *chunks_left -= 1;
+        }
         let next_offset = offset + bytes.len() as u64;
         let is_at_end = bytes.is_empty() || file_len <= next_offset;
         self.snapshots
@@ -161,8 +210,8 @@ impl SnapshotSender {
         self.suspect == Some(last)
     }
 
-    pub(crate) fn tick(&mut self) {
-        self.chunks_left = CHUNKS_PER_TICK_MAX;
+    pub(crate) fn tick(&mut self, is_link_idle: bool) {
+        self.chunks_left = (!is_link_idle).then_some(CHUNKS_PER_TICK_MAX);
     }
 
     pub(crate) fn has_work(&self) -> bool {
@@ -171,8 +220,111 @@ impl SnapshotSender {
 
     /// Returns the peers that wait for a snapshot chunk which may be read from disk now.
     pub(super) fn waiting_peers(&self) -> impl Iterator<Item = NodeId> {
-        let may_read = self.chunks_left > 0 && self.unsent.is_none();
-        let due = self.transfers.iter().filter(move |(_, transfer)| may_read && transfer.is_due());
+        let may_read = self.chunks_left != Some(0) && self.unsent.is_none();
+        let is_link_idle = self.chunks_left.is_none();
+        let due = self
+            .transfers
+            .iter()
+            .filter(move |(_, transfer)| may_read && transfer.is_due(is_link_idle));
         due.map(|(peer, _)| *peer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::{Op, SessionId, WriteId};
+
+    use super::*;
+    use crate::fixture::Member;
+
+    const CHUNK_LEN: u64 = 16;
+    const TICK_COUNT: u64 = 300;
+
+    /// What a leader has sent during a transfer of three seconds.
+    struct Sent {
+        chunk_count: u64,
+        in_flight_max: usize,
+    }
+
+    /// The link to a follower, and whether clients use the cluster.
+    #[derive(Clone, Copy, Default)]
+    struct Scene {
+        round_trip_ticks: u64,
+        /// The time for which each chunk occupies the link.
+        chunk_ticks: u64,
+        has_clients: bool,
+    }
+
+    /// Returns a leader, and the last entry of its snapshot of 2,000 chunks.
+    fn with_snapshot() -> (Member, EntryId) {
+        let mut leader = Member::leader();
+        let birth_index = raft::Index(1);
+        let write_id = WriteId { session: SessionId(1), birth_index, seq: 1, first_unanswered: 1 };
+        let mut command = Vec::new();
+        wire::encode_write(&write_id, &Op::put(b"k", &[0; 32_000]), &mut command);
+        let last = leader.node.replica.append(&command).unwrap();
+        while leader.node.raft().snapshot() != last {
+            leader.tick(1);
+            leader.both_accept();
+        }
+        leader.node.replica.config.bounds.chunk_bytes_max = CHUNK_LEN.try_into().unwrap();
+        (leader, last)
+    }
+
+    fn transfer(scene: Scene) -> Sent {
+        let (mut leader, last) = with_snapshot();
+        let mut sent = Sent { chunk_count: 0, in_flight_max: 0 };
+        // The tick at which each request will arrive, and its offset.
+        let mut fetches = VecDeque::from([(0, 0)]);
+        let mut link_free_at = 0;
+        for tick in 0..TICK_COUNT {
+            if scene.has_clients {
+                leader.node.replica.peer_reads.client_asked(leader.now_us);
+            }
+            leader.tick(0);
+            loop {
+                for _chunk in leader.drive() {
+                    sent.chunk_count += 1;
+                    link_free_at = link_free_at.max(tick) + scene.chunk_ticks;
+                    let due = link_free_at + scene.round_trip_ticks;
+                    fetches.push_back((due, sent.chunk_count * CHUNK_LEN));
+                }
+                sent.in_flight_max = sent.in_flight_max.max(fetches.len());
+                let is_due = |(due, offset): &mut (u64, u64)| *due <= tick && *offset < 30_000;
+                let Some((_, offset)) = fetches.pop_front_if(is_due) else { break };
+                leader.node.replica.snapshot_handler().chunk_requested(
+                    NodeId(2),
+                    last,
+                    offset,
+                    false,
+                );
+            }
+        }
+        sent
+    }
+
+    #[test]
+    fn the_rate_of_a_transfer_is_limited_only_while_clients_use_the_cluster() {
+        let limit = TICK_COUNT * u64::from(CHUNKS_PER_TICK_MAX);
+        assert_eq!(transfer(Scene { has_clients: true, ..Scene::default() }).chunk_count, limit);
+        assert!(transfer(Scene::default()).chunk_count > 3 * limit);
+    }
+
+    #[test]
+    fn the_links_are_not_idle_while_a_write_waits_for_its_commit() {
+        let (mut leader, _) = with_snapshot();
+        assert!(leader.node.replica.may_fill_links());
+        let mut command = Vec::new();
+        wire::Command::Expire.encode(&mut command);
+        leader.node.replica.append(&command).unwrap();
+        assert!(!leader.node.replica.may_fill_links());
+    }
+
+    #[test]
+    fn the_window_of_a_transfer_grows_only_on_an_idle_link_that_can_carry_more() {
+        let distant = Scene { round_trip_ticks: 8, ..Scene::default() };
+        assert_eq!(transfer(distant).in_flight_max, SNAPSHOT_WINDOW_CHUNKS_MAX);
+        assert_eq!(transfer(Scene { has_clients: true, ..distant }).in_flight_max, 1);
+        assert_eq!(transfer(Scene { chunk_ticks: 20, ..distant }).in_flight_max, 2);
     }
 }
