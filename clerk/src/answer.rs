@@ -31,8 +31,8 @@ impl Answer {
             (_, Reply::Range(RangePage { scan: Some(scan), .. })) => {
                 next_here(Query::ScanNext { scan: *scan })
             }
-            (Some(Query::Range { read, stale, .. }), Reply::Range(page)) => {
-                read.after(page).map(|rest| Request::Read(Query::range(rest, *stale)))
+            (Some(Query::Range { read, .. }), Reply::Range(page)) => {
+                read.after(page).map(Query::later_page).map(Request::Read)
             }
             (Some(Query::Backup { part }), Reply::Backup(BackupPart { last: false, .. })) => {
                 next_here(Query::Backup { part: part + 1 })

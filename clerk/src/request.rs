@@ -81,9 +81,13 @@ impl Request {
     }
 
     /// Returns whether the request should go to the leader. Any node can answer a stale read or a
-    /// watch.
+    /// watch, but for the later pages of a list another node might have to catch up first.
     pub(crate) fn prefers_leader(&self) -> bool {
-        !self.query().is_some_and(|query| query.is_stale() || matches!(query, Query::Events(_)))
+        match self.query() {
+            Some(Query::Range { read, .. }) if matches!(read.at, wire::At::Position(_)) => true,
+            Some(query) => !query.is_stale() && !matches!(query, Query::Events(_)),
+            None => true,
+        }
     }
 
     /// Returns whether only one particular node can answer the request.

@@ -29,6 +29,7 @@ impl Node {
             || requests.reads.has_ready() && !self.answering.is_spent()
             || replica.must_check_disk_space(state)
             || replica.store.can_resume_save()
+            || replica.raft.has_postponed_save() && replica.saves_postponed_until_us().is_none()
             || requests.has_work(replica.clock.now_us)
             || self.is_transfer_over()
             || replica.announcements.has_new_addresses()
@@ -106,6 +107,7 @@ impl Node {
         self.resume_after_transfer();
         self.start_reads();
         self.replica.raft.set_in_memory(self.replica.store.in_memory());
+        self.replica.raft.postpone_saves(self.replica.saves_postponed_until_us().is_some());
         Ok(self.replica.raft.take_ready())
     }
 

@@ -243,6 +243,14 @@ pub const WATCH_COUNTED_US: u64 = 100_000;
 /// be read within a turn of the event loop.
 pub const PAGE_BYTES_MAX: usize = 256 << 10;
 
+/// The longest time for which a node postpones a save in order to answer the next page of a long
+/// read. A client that needs longer to ask for it would only keep the writers waiting.
+pub(crate) const NEXT_PAGE_WAIT_US: u64 = 10_000;
+
+/// The longest time for which one save is postponed for long reads. It bounds what they add to the
+/// renewal of a lease, however slow the disk is.
+pub(crate) const SAVE_POSTPONED_US_MAX: u64 = 200_000;
+
 /// Backups that are read at the same time. Each may keep as many old values as the node has data.
 pub const BACKUPS_MAX: usize = 3;
 

@@ -207,6 +207,9 @@ impl Node {
                 self.replica.tell_commit_at_us,
                 self.requests.shares.next_us(),
                 self.replica.next_read_us(),
+                self.replica
+                    .saves_postponed_until_us()
+                    .filter(|_| self.raft().has_postponed_save()),
             ];
             times_us.into_iter().flatten().min()
         }
@@ -215,7 +218,9 @@ impl Node {
     /// Returns how long to wait for more writes before the next `drive`, so that they share one
     /// sync (group commit). Returns `None` if no more are expected.
     pub fn gather_us(&self) -> Option<u64> {
-        self.replica.expects_more_writes().then(|| self.replica.gather_us())
+        // A postponed save gathers them anyway, and a page must not wait meanwhile.
+        let is_postponed = self.replica.saves_postponed_until_us().is_some();
+        (self.replica.expects_more_writes() && !is_postponed).then(|| self.replica.gather_us())
     }
 
     /// Accepts the greeting of a peer, whichever side dialled. Call it only after the first turn

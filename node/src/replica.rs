@@ -9,6 +9,7 @@ pub(crate) mod digests; // comparing the states of replicas
 mod disk_space; // reactions to a full disk
 mod history_limit; // fits the history to the machines
 mod level; // the level of the cluster
+mod long_reads; // postpones saves for the pages of a list
 mod read_for_peers; // paces the reads for followers that are behind
 pub(crate) mod repair; // scrubs, repairs and refills
 pub(crate) mod roster; // the members, for a node without its log
@@ -25,6 +26,7 @@ use data::{Recovered, Store, StoreError};
 use digests::Digests;
 use disk_space::Space;
 use history_limit::HistoryFit;
+use long_reads::LongReads;
 use raft::{
     CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError,
     Raft, SaveId,
@@ -62,6 +64,7 @@ pub struct Replica {
     pub(crate) repairs: Repairs,
     pub(crate) bookkeeping: Bookkeeping,
     pub(crate) peer_reads: PeerReads,
+    pub(crate) long_reads: LongReads,
     pub(crate) snapshots: Snapshots,
     /// The last measurement of a nearly full disk. `None` if there is plenty of space, or it is
     /// unknown.
@@ -139,6 +142,7 @@ impl Replica {
             repairs: Repairs::default(),
             bookkeeping: Bookkeeping::default(),
             peer_reads: PeerReads::default(),
+            long_reads: LongReads::default(),
             snapshots: Snapshots::new(now_us),
             space: None,
             files_measured_us: 0,
@@ -418,6 +422,7 @@ impl Replica {
         self.raft.saved(id);
         self.last_save_us = self.store.last_sync_us();
         self.timing.synced(self.last_save_us, self.clock.now_us);
+        self.long_reads.saved(self.last_save_us, self.clock.now_us);
     }
 
     pub(crate) fn saving(&mut self, entry_count: u64) {

@@ -76,7 +76,11 @@ pub fn turn<E: Environment>(environment: &mut E) -> Result<(), E::Error> {
 pub fn finish_work(environment: &mut impl Environment) -> Result<(), NodeError> {
     read_wall_clock(environment);
     environment.node().allow_work(usize::MAX);
-    while environment.has_work() {
+    loop {
+        environment.node().replica.long_reads.stop_waiting(); // no further request will be read
+        if !environment.has_work() {
+            break;
+        }
         drive_and_send(environment)?;
     }
     let node = environment.node();

@@ -107,6 +107,8 @@ pub struct Raft {
     pub(crate) snapshot: EntryId,
     pub(crate) role: Role,
     pub(crate) saves: Saves,
+    /// Whether the caller wants no save of entries for now.
+    pub(crate) postpones_saves: bool,
     /// The messages for the next `take_ready`, with their receivers.
     pub(crate) outbox: Vec<(NodeId, Message)>,
     /// The counter that numbers the messages with which this process confirms reads: rounds of
@@ -175,6 +177,7 @@ impl Raft {
             snapshot,
             log,
             in_memory: InMemory::default(),
+            postpones_saves: false,
             membership,
             membership_index: applied_index,
             replaced: Replaced::default(),
@@ -315,7 +318,7 @@ impl Raft {
     /// entries, which `take_ready` or `take_released` would return.
     pub fn has_ready(&self) -> bool {
         !self.outbox.is_empty()
-            || (self.is_dirty() && !self.saves.is_outstanding())
+            || self.is_save_due()
             || self.has_leader_messages()
             || self.can_start_reads()
             || self.saves.has_released()
@@ -330,7 +333,7 @@ impl Raft {
         self.push_leader_messages();
         let question = self.ask_for_read_index();
         self.outbox.extend(question);
-        let save = if self.is_dirty() && !self.saves.is_outstanding() {
+        let save = if self.is_save_due() {
             Some(Save {
                 id: self.saves.issue(self.hard_state),
                 hard_state: self.hard_state,
@@ -341,6 +344,22 @@ impl Raft {
             None
         };
         Ready { appends: core::mem::take(&mut self.outbox), save }
+    }
+
+    /// Makes `take_ready` leave new entries unsaved, or save them again. Like a slow disk, that
+    /// only delays their acknowledgement. A new term or vote is never postponed.
+    pub fn postpone_saves(&mut self, postpones_saves: bool) {
+        self.postpones_saves = postpones_saves;
+    }
+
+    /// Returns whether there would be a save, were it not for [`Raft::postpone_saves`].
+    pub fn has_postponed_save(&self) -> bool {
+        self.is_dirty() && !self.saves.is_outstanding() && !self.is_save_due()
+    }
+
+    fn is_save_due(&self) -> bool {
+        let may_save = !self.postpones_saves || self.saves.is_unsaved(self.hard_state);
+        self.is_dirty() && !self.saves.is_outstanding() && may_save
     }
 
     /// Reports that the save `id` is on disk. Now this node's own vote and entries count.

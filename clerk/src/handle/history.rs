@@ -10,6 +10,7 @@ use wire::{
 
 use super::blocking::blocking_methods;
 use super::{AsyncClerk, Clerk};
+use crate::answer::Page;
 use crate::{ClerkError, Transacted, requests};
 
 /// How often `history` starts again because its oldest changes were dropped during the read.
@@ -109,9 +110,10 @@ impl AsyncClerk {
     /// # Errors
     /// As for [`Clerk::range`].
     pub async fn range(&self, read: RangeRead) -> Result<RangePage, ClerkError> {
-        let mut all = self.range_page(read.clone()).await?;
-        while let Some(next) = read.after(&all) {
-            let page = self.range_page(next).await?;
+        let Page { page: mut all, mut next } = self.send(requests::range(read, false)).await?;
+        while let Some(request) = next {
+            let page;
+            Page { page, next } = self.send(request).await?;
             all.records.extend(page.records);
             all.count += page.count;
             all.rest = page.rest;
@@ -161,7 +163,7 @@ impl AsyncClerk {
                 }
                 Err(error) => return Err(error),
                 Ok(page) => {
-                    read = read.after(&page);
+                    read = read.later_page(&page);
                     events.extend(page.events);
                     // Stop at the revision of the first page, or a busy key would never finish.
                     if *end.get_or_insert(page.revision) <= page.position {

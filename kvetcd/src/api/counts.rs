@@ -18,7 +18,7 @@ use crate::users::User;
 pub(crate) type Counts = Mutex<VecDeque<(RangeRead, u64)>>;
 
 /// Returns the number of keys in a range at a fixed log position.
-pub(super) async fn count(user: &User, keys: RangeRead, stale: bool) -> Result<u64> {
+pub(super) async fn count(user: &User, keys: RangeRead) -> Result<u64> {
     let known = {
         let mut counts = user.counts.lock();
         let place = counts.iter().position(|(wider, _)| passed(wider, &keys).is_some());
@@ -27,8 +27,8 @@ pub(super) async fn count(user: &User, keys: RangeRead, stale: bool) -> Result<u
     };
     let count = match known {
         // The keys that were passed may have left the history, or the user's roles.
-        Some((passed, all)) if let Ok(passed) = walk(user, &passed, stale).await => all - passed,
-        _ => walk(user, &keys, stale).await?,
+        Some((passed, all)) if let Ok(passed) = walk(user, &passed).await => all - passed,
+        _ => walk(user, &keys).await?,
     };
     if keys.from.len() + keys.to.as_ref().map_or(0, Vec::len) <= SHORT_LEN_MAX {
         let mut counts = user.counts.lock();
@@ -53,8 +53,9 @@ fn passed(wider: &RangeRead, rest: &RangeRead) -> Option<RangeRead> {
 }
 
 /// Counts the keys in a range by asking the cluster, page by page.
-async fn walk(user: &User, keys: &RangeRead, stale: bool) -> Result<u64> {
+async fn walk(user: &User, keys: &RangeRead) -> Result<u64> {
     let read = RangeRead { limit: Some(0), count: true, ..keys.clone() };
+    let stale = true; // the position is fixed, as for every later page of a list
     let mut next = Some(requests::range(read, stale));
     let mut count = 0;
     while let Some(request) = next {

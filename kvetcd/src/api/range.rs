@@ -137,7 +137,9 @@ impl Pages {
         let Some(read) = &self.rest else { return Ok(Vec::new()) };
         let ask = |stale| user.page(requests::range(read.clone(), stale));
         let told = user.gateway.revision();
-        let mut page = ask(self.stale).await?.page;
+        // Later pages name the position of the first, so they need no majority:
+        // `Query::later_page`.
+        let mut page = ask(self.stale || !self.is_first).await?.page;
         // A member of etcd never goes back in time, so its clients read their own writes.
         if self.is_first && self.stale && page.revision.0 < told {
             page = ask(false).await?.page;
@@ -153,7 +155,7 @@ impl Pages {
             Some(rest) if rest.limit == Some(0) => {
                 // Later pages of the list will name the revision, not the position.
                 let rest = rest.at(self.total.position.min(self.total.revision));
-                self.total.count += Box::pin(counts::count(user, rest, self.stale)).await?;
+                self.total.count += Box::pin(counts::count(user, rest)).await?;
             }
             rest => self.rest = rest.map(|rest| RangeRead { count: false, ..rest }),
         }

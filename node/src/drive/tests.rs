@@ -61,6 +61,50 @@ fn an_entry_is_acknowledged_only_after_its_save() {
     assert!(follower.disk.sync_is_held());
 }
 
+/// Returns a follower that has postponed the save of an entry for the next page of a list.
+fn postponing_follower() -> Member {
+    let mut follower = Member::new();
+    follower.disk.set_sync_us(20_000);
+    receive(&mut follower, 1);
+    follower.drive();
+    follower.node.replica.long_reads.page_sent(ClientId(1), true, 0);
+    receive(&mut follower, 1);
+    follower.drive();
+    assert!(follower.node.raft().has_postponed_save());
+    follower
+}
+
+#[test]
+fn a_postponed_save_is_made_when_its_own_list_ends() {
+    let mut follower = postponing_follower();
+    let mut outbox = Acknowledgements { sent: Vec::new() };
+    for (client, acknowledged) in [(2, &[][..]), (1, &[Index(3)])] {
+        follower.node.replica.long_reads.page_sent(ClientId(client), false, 0);
+        while follower.node.has_work() {
+            follower.node.drive(&mut outbox).unwrap();
+        }
+        assert_eq!(outbox.sent, acknowledged);
+    }
+}
+
+#[test]
+fn a_postponed_save_has_a_deadline_at_which_the_node_wakes_up() {
+    let mut follower = postponing_follower();
+    let due_us = follower.node.next_turn_us().expect("a save waits");
+    assert_eq!(due_us, 20_000 + crate::limits::NEXT_PAGE_WAIT_US);
+    follower.node.pass_time(due_us);
+    assert!(follower.node.has_work());
+}
+
+#[test]
+fn a_new_term_is_never_postponed() {
+    let mut follower = postponing_follower();
+    let (message, _) = append(Term(6), follower.node.raft().log().last(), 0, &[]);
+    follower.node.peer_message(NodeId(3), message, &[]).expect("no entries");
+    follower.drive();
+    assert_eq!(follower.node.store().promised().hard_state.term, Term(6));
+}
+
 #[test]
 fn a_leader_schedules_sending_its_commit_index_even_while_an_entry_is_half_applied() {
     let Member { mut node, .. } = Member::leader();

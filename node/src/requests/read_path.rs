@@ -4,8 +4,8 @@
 use raft::{Index, ReadError};
 use wire::limits::{LEASES_PER_PAGE_MAX, USERS_LEN_MAX, VALUES_LEN_MAX};
 use wire::{
-    At, BusyReason, ClaimState, KeyRecord, Keys, LeaseStatus, LockClaim, Query, RangeRead,
-    RejectedReason, Reply, Role,
+    At, BusyReason, ClaimState, EventsRead, KeyRecord, Keys, LeaseStatus, LockClaim, Query,
+    RangeRead, RejectedReason, Reply, Role,
 };
 
 use super::reads::{WaitingRead, Wanted};
@@ -39,6 +39,12 @@ impl Node {
         let is_local = match query {
             Query::WaitLock { ref name, token, wait_ms, unused } if may_watch(token) => {
                 return self.wait_lock(request, ClaimId::new(name, token), wait_ms, unused);
+            }
+            // The rest of a list of changes. This node has all changes of the entry after `since`.
+            Query::Events(EventsRead { since: Some(since), wait_ms: Some(0), .. })
+                if may_watch(since.next()) =>
+            {
+                true
             }
             Query::Events(ref read)
                 if let (Some(since), Some(wait_ms), None) =
@@ -149,7 +155,17 @@ impl Node {
             return None;
         }
         let reply = match &read.wanted {
-            Wanted::Query(query) => self.reply_to_query(&read.request, query),
+            Wanted::Query(query) => {
+                let reply = self.reply_to_query(&read.request, query);
+                if let Some(has_next) = has_next_local_page(query, &reply) {
+                    self.replica.long_reads.page_sent(
+                        read.request.client,
+                        has_next,
+                        self.replica.clock.now_us,
+                    );
+                }
+                reply
+            }
             Wanted::TxnReads(command, written) => self.transacted(&read.request, command, *written),
             Wanted::Denial(reply, term) if *term == self.replica.raft.term() => (**reply).clone(),
             Wanted::Denial(..) => self.not_leader(),
@@ -336,5 +352,26 @@ impl Node {
             }
             Query::Users => USERS_LEN_MAX,
         }
+    }
+}
+
+/// Returns whether another page follows `reply`, or `None` if `query` is no part of a list that a
+/// node can answer without its peers. Postponing a save would only delay the pages of other lists.
+/// Short pages do not count either, or a client could keep the writers waiting at no cost to
+/// itself.
+fn has_next_local_page(query: &Query, reply: &Reply) -> Option<bool> {
+    match (query, reply) {
+        (Query::ScanNext { .. }, Reply::Range(page)) => Some(page.scan.is_some()),
+        (Query::Range { stale: true, read, .. }, Reply::Range(page))
+            if matches!(read.at, At::Position(_)) =>
+        {
+            Some(read.after(page).is_some())
+        }
+        (
+            Query::Events(EventsRead { wait_ms: Some(0), bytes_max: None, .. }),
+            Reply::Events(page),
+        ) => Some(!page.is_last()),
+        (Query::Backup { .. }, Reply::Backup(part)) => Some(!part.last),
+        _ => None,
     }
 }

@@ -142,6 +142,17 @@ impl Query {
         Query::Range { stale, view: false, read }
     }
 
+    /// Returns the read of a later page of a range, as [`RangeRead::after`] has made it.
+    ///
+    /// The first page has fixed the log position, and every node that has applied it has the same
+    /// keys there. So even a linearizable list reads its later pages as stale ones, which wait for
+    /// no peer. A node that is further behind first catches up.
+    pub fn later_page(rest: RangeRead) -> Query {
+        debug_assert!(matches!(rest.at, crate::At::Position(_)));
+        let stale = true;
+        Query::range(rest, stale)
+    }
+
     /// Returns a range read for which the answering node keeps a frozen view of the keys. Only that
     /// node can serve the later pages.
     pub fn scan(read: RangeRead, stale: bool) -> Query {

@@ -135,6 +135,15 @@ impl EventsRead {
     pub fn after(self, page: &EventsPage) -> EventsRead {
         EventsRead { since: Some(page.position), cursor: page.cursor, ..self }
     }
+
+    /// Returns the request for the page after `page` in a list that ends at the `revision` of its
+    /// first page. That end is fixed, so any node can answer without asking its peers.
+    #[doc(hidden)]
+    pub fn later_page(self, page: &EventsPage) -> EventsRead {
+        // A node that had nothing new is behind. A linearizable read waits until it has caught up.
+        let has_advanced = self.since != Some(page.position) || self.cursor != page.cursor;
+        EventsRead { wait_ms: has_advanced.then_some(0), ..self.after(page) }
+    }
 }
 
 impl EventsPage {

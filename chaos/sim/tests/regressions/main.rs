@@ -9,6 +9,7 @@ mod disks; // slow and full disks
 mod formation; // first elections, and wiped disks
 mod history; // the limit and timestamps of the key history
 mod leases; // outages and elections
+mod lists; // long lists beside writers
 mod overload; // more writes than a cluster can take at once
 mod requests; // writes and reads that wait
 mod snapshots; // interrupted transfers, and logs that grow too long

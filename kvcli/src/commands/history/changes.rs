@@ -94,7 +94,7 @@ fn print(
         }
         // Stop at the revision of the first page, or constant writes would keep this going.
         let end = *end.get_or_insert(page.revision);
-        read = read.after(&page);
+        read = read.later_page(&page);
         for mut event in page.events {
             settings.namespace.strip(event.previous.as_mut_slice());
             settings.namespace.strip(event.record.as_mut_slice());

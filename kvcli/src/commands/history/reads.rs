@@ -44,9 +44,14 @@ pub(super) fn page(
     stale: bool,
     settings: &Settings,
 ) -> Result<RangePage, Failure> {
-    let Page { mut page, .. } = ask(requests::range(read, stale), settings)?;
-    settings.namespace.strip(&mut page.records);
-    Ok(page)
+    Ok(ask_for_page(requests::range(read, stale), settings)?.page)
+}
+
+/// Runs the request for any page of a range, and strips the namespace from its keys.
+fn ask_for_page(request: TypedRequest<Page>, settings: &Settings) -> Result<Page, Failure> {
+    let mut answer = ask(request, settings)?;
+    settings.namespace.strip(&mut answer.page.records);
+    Ok(answer)
 }
 
 /// Asks the cluster at which log position it would serve `read`, for example to resolve an age.
@@ -62,23 +67,25 @@ pub(super) fn position_of(
 pub(super) struct Records<'a> {
     pub(super) position: Index,
     page: std::vec::IntoIter<KeyRecord>,
-    rest: Option<RangeRead>,
+    next: Option<TypedRequest<Page>>,
     settings: &'a Settings,
 }
 
 impl<'a> Records<'a> {
     pub(super) fn open(read: RangeRead, settings: &'a Settings) -> Result<Records<'a>, Failure> {
-        let first = page(read.clone(), false, settings)?;
-        let rest = read.after(&first);
-        let RangePage { position, records, .. } = first;
-        Ok(Records { position, page: records.into_iter(), rest, settings })
+        Records::fetch(requests::range(read, false), settings)
+    }
+
+    fn fetch(request: TypedRequest<Page>, settings: &'a Settings) -> Result<Records<'a>, Failure> {
+        let Page { page, next } = ask_for_page(request, settings)?;
+        Ok(Records { position: page.position, page: page.records.into_iter(), next, settings })
     }
 
     /// Returns the unread records of the current page, and first fetches the next page if there are
     /// none. The result is empty only at the end of the range.
     pub(super) fn fill(&mut self) -> Result<&[KeyRecord], Failure> {
-        while let Some(read) = self.rest.take_if(|_| self.page.as_slice().is_empty()) {
-            *self = Records::open(read, self.settings)?;
+        while let Some(request) = self.next.take_if(|_| self.page.as_slice().is_empty()) {
+            *self = Records::fetch(request, self.settings)?;
         }
         Ok(self.page.as_slice())
     }

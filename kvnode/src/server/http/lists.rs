@@ -27,11 +27,11 @@ impl List {
     pub(crate) fn write(&self, reply: &Reply, out: &mut Vec<u8>) -> Option<(Index, Option<List>)> {
         let List { cut, mut end, .. } = *self;
         let (position, next) = match (&self.query, reply) {
-            (Query::Range { view: false, read, stale }, Reply::Range(page)) => {
+            (Query::Range { view: false, read, .. }, Reply::Range(page)) => {
                 for record in &page.records {
                     lines::record(record, cut, out);
                 }
-                (page.position, read.after(page).map(|read| Query::range(read, *stale)))
+                (page.position, read.after(page).map(Query::later_page))
             }
             (_, Reply::Range(page)) => {
                 for record in &page.records {
@@ -40,7 +40,7 @@ impl List {
                 (page.position, page.scan.map(|scan| Query::ScanNext { scan }))
             }
             (Query::Events(read), Reply::Events(page)) => {
-                let mut read = read.clone().after(page);
+                let mut read = read.clone().later_page(page);
                 let end = *end.get_or_insert(page.revision);
                 for event in &page.events {
                     // Only the first change has replaced a value that no other line shows.
