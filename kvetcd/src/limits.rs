@@ -27,13 +27,20 @@ pub(crate) const LISTEN_BACKLOG: u32 = 4_096;
 pub(crate) const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// The limit of gRPC calls in progress on one connection. A Go client makes all its calls on one.
 pub(crate) const STREAMS_MAX: u32 = 10_000;
-/// The HTTP/2 flow-control window of one stream, in bytes. It is the protocol's default, which
-/// clients use anyway until they hear of another.
-pub(crate) const STREAM_WINDOW_LEN: u32 = 65_535;
-/// The HTTP/2 flow-control window of a connection, in bytes. `h2` counts each unread short frame
-/// with up to 256 bytes, and closes the connection when these reach half of this window. This size
-/// suffices for two streams whose windows are full of cancels or renewals, of about 10 bytes each.
-pub(crate) const CONNECTION_WINDOW_LEN: u32 = 2 * 2 * (STREAM_WINDOW_LEN / 10) * 256;
+/// The HTTP/2 flow-control window of one stream, in bytes. It holds the longest request, so that no
+/// upload waits for a round trip. `server::unread` bounds the memory instead.
+pub(crate) const STREAM_WINDOW_LEN: u32 = 4 << 20;
+const _: () = assert!(REQUEST_LEN_MAX < STREAM_WINDOW_LEN as usize);
+/// The HTTP/2 flow-control window of a connection, in bytes. It allows 200 MB/s over a round trip of
+/// 80 ms.
+pub(crate) const CONNECTION_WINDOW_LEN: u32 = 4 * STREAM_WINDOW_LEN;
+/// The bytes that a connection reads from its socket before its calls get a turn to take them.
+pub(crate) const READ_BURST_LEN: usize = 16 << 10;
+/// The memory for unread frames that each connection gets even if the quota is used up. That is
+/// enough for an upload of any length, because its call keeps up with the bursts.
+pub(crate) const UNREAD_GRANTED_BYTES: usize = 4 * READ_BURST_LEN;
+/// The memory charged for each chunk of unread frames, in addition to its content.
+pub(crate) const UNREAD_CHUNK_BYTES: usize = 128;
 /// The maximum length of a request's HTTP headers, in bytes.
 pub(crate) const HEAD_LEN_MAX: u32 = 32 << 10;
 /// The time after which an HTTP/1 connection without a request is closed.

@@ -4,6 +4,7 @@ mod certificates; // TLS, from files that may change
 mod exchange; // the messages of one call, as gRPC or JSON
 mod requests; // frames, gzip and JSON
 mod routes; // which path does what
+mod unread; // the memory of frames that no call has read yet
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -26,6 +27,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Duration, sleep, timeout};
 
 use self::certificates::Certificates;
+use self::unread::{Burst, Limited};
 use crate::gateway::{Gateway, RETRY_PAUSE, Replaced, WithoutLeader};
 use crate::limits::{
     CONNECTION_WINDOW_LEN, CONNECTIONS_MAX, HANDSHAKE_MAX, HEAD_LEN_MAX, IDLE_MAX, LISTEN_BACKLOG,
@@ -203,7 +205,21 @@ trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
 impl Connection {
+    /// Returns this connection's part of the memory for unread frames. Until a user has made a call
+    /// on it, that is a part of the memory for calls without credentials.
+    fn unread_memory(&self) -> Arc<Account> {
+        let Server { open_memory, users, .. } = &*self.server;
+        let is_new = self.new_connection_slot.lock().is_some();
+        let all = if is_new { open_memory } else { &users.memory };
+        all.child(("unread", self.peer.ip)).child(self.peer.id)
+    }
+
     async fn serve(self: Arc<Connection>, socket: Box<dyn Socket>) {
+        let burst = Burst::default();
+        burst.run(pin!(self.serve_http(burst.limit(socket)))).await;
+    }
+
+    async fn serve_http(self: Arc<Connection>, socket: Limited<Box<dyn Socket>>) {
         let Server { gateway, http, .. } = &*self.server;
         let connection = self.clone();
         let service = service_fn(move |request| {

@@ -92,7 +92,9 @@ impl Exchange<'_> {
         let Exchange { caller, requests, without_leader, call, timer } = self;
         let format = requests.format;
         let requests = stream::try_unfold(requests, |mut requests| async {
-            Ok(requests.next().await?.map(|request| (request, requests)))
+            let request = requests.next().await?;
+            requests.skip_rest_unless_stream();
+            Ok(request.map(|request| (request, requests)))
         });
         let running = Some((handle(requests.boxed()), caller.clone(), call, timer.clone()));
         let frames = stream::unfold(running, move |running| async move {

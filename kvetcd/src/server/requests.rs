@@ -6,13 +6,14 @@ use std::io::Read as _;
 use std::sync::Arc;
 
 use flate2::bufread::MultiGzDecoder;
-use http_body_util::BodyExt as _;
-use hyper::body::{Bytes, Incoming};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hyper::body::Bytes;
 use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 use tokio::sync::Mutex;
 use tonic::Code;
 use wire::limits::TXN_ITEMS_MAX;
 
+use crate::api::Messages;
 use crate::errors::{Error, Result};
 use crate::limits::{JSON_VALUES_MAX, SHORT_LEN_MAX};
 use crate::messages::json::Splitter;
@@ -24,7 +25,9 @@ pub(super) trait Request: prost::Message + Json + 'static {}
 impl<T: prost::Message + Json + 'static> Request for T {}
 
 pub(super) struct Requests {
-    pub(super) body: Incoming,
+    pub(super) body: Messages<Bytes>,
+    /// Whether the method takes a stream of requests, and not just one.
+    pub(super) has_many: bool,
     pub(super) format: Format,
     /// Longest request as it arrives, and after decompression, in bytes.
     pub(super) len_max: usize,
@@ -59,9 +62,18 @@ impl Requests {
         let request = self.next().await?.unwrap_or_default();
         // HTTP/1 can use the connection again only after the end of the body.
         while self.has_more().await? {
-            self.unread.clear();
+            self.unread = Bytes::new(); // `clear` would keep its memory
         }
         Ok(request)
+    }
+
+    /// Drops the rest of the body if the method takes no further request. Otherwise a client could
+    /// fill the memory for unread frames through a call that needs no credentials.
+    pub(super) fn skip_rest_unless_stream(&mut self) {
+        if !self.has_many {
+            self.body = stream::empty().boxed();
+            self.unread = Bytes::new();
+        }
     }
 
     /// Charges a request of `len` bytes to the memory quota, less the part that the fixed charge
@@ -73,9 +85,8 @@ impl Requests {
     /// Waits until `unread` has bytes, or the body has ended.
     async fn has_more(&mut self) -> Result<bool> {
         while self.unread.is_empty() {
-            let Some(frame) = self.body.frame().await else { return Ok(false) };
-            let frame = frame.map_err(|error| Error::Other(Code::Cancelled, error.to_string()))?;
-            self.unread = frame.into_data().unwrap_or_default();
+            let Some(bytes) = self.body.try_next().await? else { return Ok(false) };
+            self.unread = bytes;
         }
         Ok(true)
     }

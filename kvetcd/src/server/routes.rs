@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::FutureExt as _;
-use hyper::body::Incoming;
+use hyper::body::{Bytes, Incoming};
 use hyper::http::request::Parts;
-use hyper::{Request, StatusCode};
+use hyper::{Request, StatusCode, Version};
 use serde_json::json;
 use tonic::{Code, Status};
 
 use super::exchange::{Exchange, GRPC, JSON, Response, admit, failure, holding, whole_response};
 use super::requests::Requests;
-use super::{Connection, Server};
-use crate::api::{cluster, election, lease, range, snapshot, txn, watch};
+use super::{Connection, Server, unread};
+use crate::api::{Messages, cluster, election, lease, range, snapshot, txn, watch};
 use crate::errors::{Error, Result};
 use crate::gateway::WithoutLeader;
 use crate::limits::{CALL_BYTES, GUESSES_MAX, MESSAGE_LEN_MAX, OPEN_MESSAGE_LEN_MAX};
@@ -100,8 +100,15 @@ const REPLACEMENTS: [(&str, &str); 4] = [
     ("leader", "use `kvcli transfer-leader`"),
 ];
 
-pub(super) async fn respond(connection: &Connection, request: Request<Incoming>) -> Response {
+pub(super) async fn respond(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
     let (head, body) = request.into_parts();
+    let body = match head.version {
+        Version::HTTP_2 => {
+            let connection = connection.clone();
+            unread::queued(body, move || connection.unread_memory())
+        }
+        _ => unread::on_demand(body),
+    };
     let path = head.uri.path();
     let versioned = ["/v3/", "/v3beta/", "/v3alpha/"].iter().find_map(|v3| path.strip_prefix(v3));
     let method = Method::at(versioned.unwrap_or(path));
@@ -114,7 +121,10 @@ pub(super) async fn respond(connection: &Connection, request: Request<Incoming>)
         Some(_) if head.method != hyper::Method::POST => Err(Error::unimplemented("use POST")),
         Some((method, _)) => call(connection, method, &head, body, &timer).await,
         None if is_grpc(&head) || versioned.is_some() => Err(unimplemented(path)),
-        None => page(connection, &head).boxed().await,
+        None => {
+            drop(body);
+            page(connection, &head).boxed().await
+        }
     };
     let result = result.map_err(Status::from);
     if result.is_err() || name.is_none_or(MethodName::is_unary) {
@@ -155,7 +165,7 @@ async fn call(
     connection: &Connection,
     method: Method,
     head: &Parts,
-    body: Incoming,
+    body: Messages<Bytes>,
     timer: &Arc<CallTimer>,
 ) -> Result<Response> {
     use Method as M;
@@ -201,6 +211,7 @@ async fn call(
     }
     let requests = Requests {
         body,
+        has_many: matches!(method, M::Watch | M::LeaseKeepAlive),
         format: if is_grpc(head) { Format::Grpc } else { Format::Json },
         len_max,
         encoded_len_max: gateway.options.max_request_bytes,
@@ -248,7 +259,7 @@ async fn call(
     response.await.map_err(|error| caller.explain(error))
 }
 
-/// Authenticates a call by its token or certificate, before any byte of its body is read.
+/// Authenticates a call by its token or certificate, before any byte of its body is decoded.
 async fn identify(connection: &Connection, head: &Parts) -> Result<Arc<User>> {
     let Connection { server, peer, new_connection_slot, open_memory, .. } = connection;
     // Credentials of another scheme, such as Basic, are meant for a proxy.

@@ -2,6 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 
+use hyper::body::Bytes;
 use serde_json::json;
 use tests::{Cluster, unique};
 use tonic::Code;
@@ -108,10 +109,8 @@ async fn a_flood_of_tiny_watch_requests_is_throttled_at_the_memory_quota_and_not
     let (mut cluster, gateway) = start("--max-buffer-bytes 128MiB");
     gateway.put("k", "").unwrap();
     cluster.pause(0);
-    let mut sender = Streams::open(&gateway).await.0.ready().await.unwrap();
-    let head = hyper::Request::post("http://h/etcdserverpb.Watch/Watch");
-    let head = head.header("content-type", "application/grpc").body(()).unwrap();
-    let (response, mut requests) = sender.send_request(head, false).unwrap();
+    let streams = Streams::open(&gateway).await;
+    let (response, mut requests) = begin(&streams, "etcdserverpb.Watch/Watch").await;
     let create = b"\x0a\x03\x0a\x01k";
     let cancel = b"\x12\x02\x08\x00";
     requests.send_data(frame(PLAIN, create).into(), false).unwrap();
@@ -125,6 +124,79 @@ async fn a_flood_of_tiny_watch_requests_is_throttled_at_the_memory_quota_and_not
     let mut body = response.await.unwrap().into_body();
     while body.data().await.transpose().unwrap().is_some() {}
     assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "0");
+}
+
+/// Begins a gRPC call whose requests the test sends by hand.
+async fn begin(
+    streams: &Streams,
+    path: &str,
+) -> (h2::client::ResponseFuture, h2::SendStream<Bytes>) {
+    let head = hyper::Request::post(format!("http://h/{path}"));
+    let head = head.header("content-type", "application/grpc").body(()).unwrap();
+    streams.0.clone().ready().await.unwrap().send_request(head, false).unwrap()
+}
+
+/// Sends `bytes` as flow control allows, and returns when the connection has taken all of them.
+async fn send_all(requests: &mut h2::SendStream<Bytes>, mut bytes: Bytes) {
+    while !bytes.is_empty() {
+        requests.reserve_capacity(bytes.len());
+        let len = std::future::poll_fn(|context| requests.poll_capacity(context)).await;
+        requests.send_data(bytes.split_to(len.unwrap().unwrap().min(bytes.len())), false).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn the_longest_request_can_be_sent_without_waiting_for_a_window_update() {
+    let (_cluster, gateway) = start("");
+    let tcp = tokio::net::TcpStream::connect(&gateway.address).await.unwrap();
+    let mut client = h2::client::Builder::new();
+    let (sender, connection) = client.max_send_buffer_size(8 << 20).handshake(tcp).await.unwrap();
+    tokio::spawn(connection);
+    let streams = Streams(sender);
+    assert_eq!(streams.first_of(1, "Maintenance/Defragment", None).await, Code::Ok);
+    let (_response, mut request) = begin(&streams, "etcdserverpb.KV/Put").await;
+    request.reserve_capacity(wire::limits::VALUE_LEN_MAX);
+    let capacity = std::future::poll_fn(|context| request.poll_capacity(context)).await;
+    assert_eq!(capacity.unwrap().unwrap(), wire::limits::VALUE_LEN_MAX);
+}
+
+#[tokio::test]
+async fn unread_frames_count_as_memory_and_end_their_call_at_the_quota() {
+    const FLOOD_LEN: usize = 3 << 20;
+    let (mut cluster, gateway) = start("--max-buffer-bytes 16MiB");
+    gateway.put("k", "").unwrap();
+    cluster.pause(0);
+    let streams = Streams::open(&gateway).await;
+    let (response, mut requests) = begin(&streams, "etcdserverpb.Watch/Watch").await;
+    // The watcher waits for the paused node. The cancels have an unknown field of 1,000 bytes.
+    let create = frame(PLAIN, b"\x0a\x03\x0a\x01k");
+    let cancel = frame(PLAIN, &[&b"\x12\x02\x08\x07\x7a\xe8\x07"[..], &[0; 1_000]].concat());
+    send_all(&mut requests, [create, cancel.repeat(FLOOD_LEN / cancel.len())].concat().into())
+        .await;
+    // More short frames than `h2` tolerates on a stream that nobody reads.
+    for _ in 0..40_000 {
+        send_all(&mut requests, frame(PLAIN, b"").into()).await;
+    }
+    // This call comes after the flood.
+    assert_eq!(streams.first_of(1, "Maintenance/Defragment", None).await, Code::Ok);
+    assert!((2 << 20..4 << 20).contains(&gateway.metric("buffer_bytes")));
+    cluster.resume(0);
+    let mut body = response.await.unwrap().into_body();
+    while body.data().await.transpose().unwrap().is_some() {}
+    assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "8");
+}
+
+#[tokio::test]
+async fn bytes_after_the_only_request_of_a_call_take_no_memory() {
+    let (_cluster, gateway) = start("");
+    let streams = Streams::open(&gateway).await;
+    let (response, mut requests) = begin(&streams, "grpc.health.v1.Health/Watch").await;
+    requests.send_data(frame(PLAIN, b"").into(), false).unwrap();
+    let mut responses = response.await.unwrap().into_body();
+    responses.data().await.unwrap().unwrap();
+    send_all(&mut requests, vec![0; 2 << 20].into()).await;
+    assert_eq!(streams.first_of(1, "Maintenance/Defragment", None).await, Code::Ok);
+    assert!(gateway.metric("buffer_bytes") < 100_000);
 }
 
 #[test]
