@@ -194,8 +194,8 @@ pub(crate) const HISTORY_BYTES_ON_FULL_DISK: u64 = 256 << 10;
 pub(crate) const HISTORY_MEMORY_PARTS: u64 = 8;
 
 /// Returns how many bytes of its log a starting node keeps in memory until it has applied them,
-/// given its memory. It uses what is reserved for a second copy of the key history, because it writes
-/// no snapshot yet. The log after a snapshot is rarely longer than a full history.
+/// given its memory. It uses what is reserved for a second copy of the key history, because it
+/// writes no snapshot yet. The log after a snapshot is rarely longer than a full history.
 pub fn replay_bytes(memory_bytes: Option<u64>) -> u64 {
     let share = |bytes: u64| (bytes / HISTORY_MEMORY_PARTS).min(HISTORY_BYTES_DEFAULT as u64);
     memory_bytes.map_or(data::limits::REPLAY_BYTES_DEFAULT, share)
@@ -227,8 +227,12 @@ pub(crate) const BEHIND_LOGGED_AFTER_US: u64 = 1_000_000;
 /// The interval at which a follower logs again that it is behind.
 pub(crate) const BEHIND_LOGGED_EVERY_US: u64 = 10_000_000;
 
-/// The least time between the arrival of a watch and its reply. So a client that watches a busy key
-/// gets several changes in one reply.
+/// The time that a node needs for the reply to a watch and for the client's next request. No reply
+/// is delayed if the writers pause for so long.
+pub(crate) const WATCH_REPLY_US: u64 = 10;
+
+/// The least time between the arrival of a watch and its reply while writers keep the node busy. So
+/// a client that watches a busy key gets several changes in one reply.
 pub const WATCH_PACE_US: u64 = 2_000;
 
 /// The time by which a reply to a watch is delayed for each reply with changes that the same user
@@ -306,12 +310,13 @@ pub(crate) const SNAPSHOT_WINDOW_BYTES_MAX: usize =
 pub const CHUNKS_PER_TICK_MAX: u32 = 2;
 
 /// The time without a client's request after which a snapshot transfer may fill the link. It then
-/// keeps as many bytes in flight as its receiver has got within this time, so the link is free again
-/// just as soon when clients return.
+/// keeps as many bytes in flight as its receiver has got within this time, so the link is free
+/// again just as soon when clients return.
 pub(crate) const LINK_IDLE_US: u64 = 100_000;
 
 /// The unsynced bytes of an incoming snapshot at which its receiver waits for a sync. So a transfer
-/// cannot run far ahead of a slow disk, whose last sync would then take longer than the leader waits.
+/// cannot run far ahead of a slow disk, whose last sync would then take longer than the leader
+/// waits.
 pub(crate) const INCOMING_UNSYNCED_BYTES_MAX: u64 = 64 << 20;
 
 /// The least time without progress after which a leader stops keeping a snapshot and entries for a

@@ -196,6 +196,7 @@ impl Node {
     /// Updates the node's monotonic time, for timers that are shorter than a tick.
     pub(crate) fn pass_time(&mut self, now_us: u64) {
         self.replica.pass_time(now_us);
+        self.requests.watches.pauses.wake(now_us);
     }
 
     /// Returns the time at which the next turn is due, apart from ticks. It may be in the past.
@@ -206,6 +207,7 @@ impl Node {
             let times_us = [
                 self.replica.tell_commit_at_us,
                 self.requests.shares.next_us(),
+                self.requests.watches.release_us(),
                 self.replica.next_read_us(),
                 self.replica
                     .saves_postponed_until_us()

@@ -202,6 +202,8 @@ impl Node {
             }
         }
         self.start_queued_writes();
+        let is_quiet = self.raft().log().last_index() == self.state.last_applied().index;
+        self.requests.watches.pauses.sleep(is_quiet, now_us);
     }
 
     /// Returns whether this node has no leader, or has lagged behind the leader's commits for a

@@ -3,9 +3,16 @@
 //! becomes a ready read, and its reply is made from the state.
 //!
 //! The node keeps nothing for a client between two requests.
+//!
+//! Answering many watches after every write would leave the writers little of the node's time. So
+//! replies are delayed, and each then reports several changes. But that helps only while writes
+//! follow each other closely: replies that fit into a pause of the writers are sent at once.
+
+mod pauses; // the time that writers leave for watches
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pauses::Pauses;
 use raft::Index;
 use wire::Query;
 
@@ -33,6 +40,9 @@ pub(crate) struct Watches {
     claims: BTreeSet<(ClaimId, u64)>,
     /// The time at which each watch is answered, with its id.
     timers: BTreeSet<(u64, u64)>,
+    /// The watches of keys that have a change to report.
+    delayed: BTreeSet<u64>,
+    pub(crate) pauses: Pauses,
     by_client: BTreeSet<(ClientId, u64)>,
     /// The log position up to which changes have been matched against the watches.
     seen: Index,
@@ -70,7 +80,7 @@ struct Watch {
     /// from which `Events` reads advances while its keys do not change.
     wanted: Query,
     is_changed: bool,
-    /// The earliest time at which a change is reported.
+    /// The earliest time at which a change is reported, unless the writers pause.
     paced_us: u64,
     due_us: u64,
 }
@@ -121,6 +131,9 @@ impl Watches {
         let paced_us = now_us + wait_us.min(pace_us);
         let due_us = if is_changed { paced_us } else { now_us + wait_us };
         match &wanted {
+            Query::Events(_) if is_changed => {
+                self.delayed.insert(id);
+            }
             _ if is_changed => {}
             Query::WaitLock { name, token, .. } => {
                 self.claims.insert((ClaimId::new(name, *token), id));
@@ -135,7 +148,11 @@ impl Watches {
     /// Finds the watches whose keys have changed, after the state has advanced to `applied`.
     pub(crate) fn applied(&mut self, history: &History, applied: Index) {
         let seen = std::mem::replace(&mut self.seen, applied);
-        if self.waiting.is_empty() || seen == applied {
+        if seen == applied {
+            return;
+        }
+        self.pauses.written();
+        if self.waiting.is_empty() {
             return;
         }
         let is_lost = |range: KeyRange<'_>| seen < history.oldest(range).position;
@@ -211,18 +228,34 @@ impl Watches {
         self.timers.remove(&(watch.due_us, id));
         watch.due_us = watch.paced_us;
         self.timers.insert((watch.due_us, id));
+        if matches!(watch.wanted, Query::Events(_)) {
+            self.delayed.insert(id);
+        }
     }
 
     pub(crate) fn is_due(&self, now_us: u64) -> bool {
-        self.timers.first().is_some_and(|(due_us, _)| *due_us <= now_us)
+        self.first_due(now_us).is_some()
+    }
+
+    /// Returns the id of a watch whose time is over, or for whose reply the writers have left time.
+    fn first_due(&self, now_us: u64) -> Option<u64> {
+        let timer = self.timers.first().filter(|(due_us, _)| *due_us <= now_us);
+        let released = || self.delayed.first().filter(|_| self.pauses.fit(self.delayed.len()));
+        timer.map(|(_, id)| id).or_else(released).copied()
+    }
+
+    /// Returns the time at which the delayed replies become due if the writers go on pausing.
+    pub(crate) fn release_us(&self) -> Option<u64> {
+        self.pauses.fit_at_us(self.delayed.len()).filter(|_| !self.delayed.is_empty())
     }
 
     /// The next watch to answer now.
     pub(crate) fn pop_due(&mut self, now_us: u64) -> Option<WaitingRead> {
-        let (_, id) = *self.timers.first().filter(|(due_us, _)| *due_us <= now_us)?;
+        let id = self.first_due(now_us)?;
         let Watch { request, mut wanted, is_changed, .. } = self.remove(id)?;
-        if matches!(wanted, Query::Events(_)) {
-            self.replies.entry(request.account().id).or_default().count += u64::from(is_changed);
+        if is_changed && matches!(wanted, Query::Events(_)) {
+            self.replies.entry(request.account().id).or_default().count += 1;
+            self.pauses.replied();
         }
         if !is_changed {
             skip_to(&mut wanted, self.seen);
@@ -243,6 +276,7 @@ impl Watches {
             remove_unchanged(&mut self.unchanged, &mut self.claims, &watch.wanted, id);
         }
         self.timers.remove(&(watch.due_us, id));
+        self.delayed.remove(&id);
         self.by_client.remove(&(watch.request.client, id));
         Some(watch)
     }
@@ -322,8 +356,12 @@ mod tests {
     }
 
     fn is_empty(watches: &Watches) -> bool {
-        let Watches { waiting, claims, timers, by_client, .. } = watches;
-        waiting.is_empty() && claims.is_empty() && timers.is_empty() && by_client.is_empty()
+        let Watches { waiting, claims, timers, delayed, by_client, .. } = watches;
+        waiting.is_empty()
+            && delayed.is_empty()
+            && claims.is_empty()
+            && timers.is_empty()
+            && by_client.is_empty()
     }
 
     #[test]
@@ -361,6 +399,45 @@ mod tests {
         assert_eq!(due(&mut watches, 99 + WATCH_PACE_US), []);
         assert_eq!(due(&mut watches, 100 + WATCH_PACE_US), [(1, 0)]);
         assert_eq!(due(&mut watches, 200 + WATCH_PACE_US), [(2, 0)]);
+    }
+
+    /// Returns 100 watches of one key, which changes after the writers have paused for `pause_us`.
+    fn changed_after_a_pause(pause_us: u64) -> Watches {
+        let mut watches = Watches::default();
+        let mut history = History::default();
+        for client in 0..100 {
+            watches.wait(request(client), keys(b"", b"z", 0), false, WAIT_US, 0);
+        }
+        watches.pauses.sleep(true, 0);
+        watches.pauses.wake(pause_us);
+        history.push(at(1), ChangeKind::Put, b"k", None);
+        watches.applied(&history, Index(1));
+        watches
+    }
+
+    #[test]
+    fn replies_are_not_delayed_if_they_fit_into_the_pause_before_the_write() {
+        let needed_us = 100 * crate::limits::WATCH_REPLY_US;
+        assert!(needed_us < WATCH_PACE_US);
+        assert_eq!(due(&mut changed_after_a_pause(needed_us), needed_us).len(), 100);
+        assert_eq!(due(&mut changed_after_a_pause(needed_us - 1), needed_us), []);
+    }
+
+    #[test]
+    fn delayed_replies_are_sent_as_soon_as_the_writers_have_paused_long_enough() {
+        let needed_us = 100 * crate::limits::WATCH_REPLY_US;
+        let mut watches = changed_after_a_pause(0);
+        watches.pauses.sleep(false, 0);
+        assert_eq!(watches.release_us(), None, "the node waits for its followers");
+        watches.pauses.wake(500);
+        watches.pauses.sleep(true, 500);
+        assert_eq!(watches.release_us(), Some(500 + needed_us));
+        watches.pauses.wake(500 + needed_us);
+        assert_eq!(due(&mut watches, 500 + needed_us).len(), 100);
+        assert!(is_empty(&watches));
+
+        watches.wait(request(1), keys(b"", b"z", 0), true, WAIT_US, 500 + needed_us);
+        assert!(!watches.is_due(500 + needed_us), "those replies have used up the pause");
     }
 
     #[test]
