@@ -31,8 +31,8 @@ pub(crate) const STREAMS_MAX: u32 = 10_000;
 /// upload waits for a round trip. `server::unread` bounds the memory instead.
 pub(crate) const STREAM_WINDOW_LEN: u32 = 4 << 20;
 const _: () = assert!(REQUEST_LEN_MAX < STREAM_WINDOW_LEN as usize);
-/// The HTTP/2 flow-control window of a connection, in bytes. It allows 200 MB/s over a round trip of
-/// 80 ms.
+/// The HTTP/2 flow-control window of a connection, in bytes. It allows 200 MB/s over a round trip
+/// of 80 ms.
 pub(crate) const CONNECTION_WINDOW_LEN: u32 = 4 * STREAM_WINDOW_LEN;
 /// The bytes that a connection reads from its socket before its calls get a turn to take them.
 pub(crate) const READ_BURST_LEN: usize = 16 << 10;
@@ -54,6 +54,13 @@ pub(crate) const CALL_BYTES: usize = 16 << 10;
 pub(crate) const SHORT_LEN_MAX: usize = 4 << 10;
 /// The memory charged for each queued request of a stream, in addition to its content.
 pub(crate) const BACKLOG_REQUEST_BYTES: usize = 4 << 10;
+/// The memory of a short response that waits to be encoded, in addition to its content.
+pub(crate) const QUEUED_RESPONSE_BYTES: usize = 512;
+/// The memory of the short responses that one watch stream may queue.
+pub(crate) const QUEUED_RESPONSES_BYTES_MAX: usize = 8 << 10;
+/// The memory charged for each watch stream in addition to `CALL_BYTES`. It covers the short
+/// responses in its queue, and those in the two frames that may wait to be written.
+pub(crate) const WATCH_STREAM_BYTES: usize = 3 * QUEUED_RESPONSES_BYTES_MAX;
 /// The approximate length of the chunks in which a long response is encoded as its client reads it.
 pub(crate) const CHUNK_LEN: usize = 64 << 10;
 /// The memory limit of the one response that may exceed `--max-buffer-bytes`. etcd sends 2 GiB at

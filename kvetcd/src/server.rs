@@ -137,6 +137,9 @@ fn http() -> auto::Builder<TokioExecutor> {
         .max_concurrent_streams(STREAMS_MAX)
         .initial_stream_window_size(STREAM_WINDOW_LEN)
         .initial_connection_window_size(CONNECTION_WINDOW_LEN)
+        // A call gets to send its next chunk only when the last one is written. By default, each
+        // call of a client that does not read could leave thousands of short responses there.
+        .max_send_buf_size(1)
         // A client may cancel many calls at once. By default 20 end its connection.
         .max_pending_accept_reset_streams(1024);
     http

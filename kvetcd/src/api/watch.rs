@@ -9,14 +9,15 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
-use tokio::sync::mpsc;
-use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tonic::{Code, Status};
 
 use super::{Messages, keys_of, read_ahead};
 use crate::buffers::Buffered;
 use crate::errors::{Error, Result};
 use crate::feed::{Events, Topic, Watcher, retry_without_leader};
+use crate::limits::{QUEUED_RESPONSE_BYTES, QUEUED_RESPONSES_BYTES_MAX, WATCH_STREAM_BYTES};
 use crate::messages::{
     Event, EventKind, Filter, KeyValue, WatchCreateRequest, WatchRequest, WatchResponse,
 };
@@ -31,10 +32,29 @@ const STALLED: &str = "kvetcd: the client did not read its events: watch again a
 
 struct Stream {
     caller: Caller,
-    responses: mpsc::Sender<Result<Buffered<WatchResponse>>>,
+    responses: Responses,
     watches: BTreeMap<i64, Watch>,
     next_id: i64,
     due: mpsc::UnboundedSender<Weak<Watcher>>,
+}
+
+/// The queue of a stream's responses. It takes one long response, or several short ones that are
+/// then sent together.
+struct Responses {
+    queue: mpsc::UnboundedSender<(Result<Buffered<WatchResponse>>, OwnedSemaphorePermit)>,
+    /// The free space of the queue, with a permit for each byte.
+    room: Arc<Semaphore>,
+}
+
+impl Responses {
+    /// Adds a response or the final error, as soon as there is room for it.
+    async fn send(&self, response: Result<Buffered<WatchResponse>>) {
+        let len = response.as_ref().map_or(0, |response| response.value.encoded_len());
+        let bytes = (QUEUED_RESPONSE_BYTES + len).min(QUEUED_RESPONSES_BYTES_MAX);
+        let permits = u32::try_from(bytes).expect("the queue is short");
+        let room = self.room.clone().acquire_many_owned(permits).await.expect("it stays open");
+        let _ = self.queue.send((response, room)); // the stream ends when its client has gone
+    }
 }
 
 /// A watcher with the options that its client has chosen.
@@ -65,10 +85,13 @@ pub(crate) fn watch(
     caller: Caller,
     requests: Messages<WatchRequest>,
 ) -> Messages<Buffered<WatchResponse>> {
-    let (responses, mut sent) = mpsc::channel(1);
+    let (queue, mut sent) = mpsc::unbounded_channel();
+    let responses = Responses { queue, room: Arc::new(Semaphore::new(QUEUED_RESPONSES_BYTES_MAX)) };
+    let memory = caller.memory.watchers.child(caller.peer.id).charge(WATCH_STREAM_BYTES);
     tokio::spawn(async move {
+        let _memory = memory;
         let (due, woken) = mpsc::unbounded_channel();
-        let client = responses.clone();
+        let client = responses.queue.clone();
         let mut stream = Stream { caller, responses, watches: BTreeMap::new(), next_id: 0, due };
         let result = tokio::select! {
             result = stream.run(requests, woken) => result,
@@ -78,7 +101,7 @@ pub(crate) fn watch(
             stream.end(error).await;
         }
     });
-    stream::poll_fn(move |context| sent.poll_recv(context)).boxed()
+    stream::poll_fn(move |context| sent.poll_recv(context)).map(|(response, _)| response).boxed()
 }
 
 impl Stream {
@@ -119,10 +142,10 @@ impl Stream {
             self.caller.gateway.metrics.stalled.inc();
             for (id, sent) in ended {
                 let response = self.canceled(id, sent, STALLED.into());
-                let _ = self.responses.send(Ok(self.caller.event_buffer().with(response))).await;
+                self.responses.send(Ok(self.caller.event_buffer().with(response))).await;
             }
         }
-        let _ = self.responses.send(Err(error)).await;
+        self.responses.send(Err(error)).await;
     }
 
     /// Reads and sends the next events of the watchers in `due`, before the stream does anything
@@ -349,8 +372,8 @@ impl Stream {
     }
 
     async fn send_buffered(&self, response: Buffered<WatchResponse>) -> Result<()> {
-        let timeout = self.caller.gateway.options.client_timeout;
-        self.responses.send_timeout(Ok(response), timeout).await.map_err(|_| stalled())
+        let time_max = self.caller.gateway.options.client_timeout;
+        timeout(time_max, self.responses.send(Ok(response))).await.map_err(|_| stalled())
     }
 
     fn response(&self, watch_id: i64, revision: u64) -> WatchResponse {

@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use futures_util::{Stream, StreamExt as _, stream};
+use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
 use http_body_util::{Full, StreamBody};
 use hyper::body::{Bytes, Frame};
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
@@ -115,11 +115,33 @@ impl Exchange<'_> {
                 }
             })
         });
-        Ok(streamed(
-            if format == Format::Grpc { GRPC } else { JSON },
-            frames.flat_map(stream::iter),
-        ))
+        let frames = frames.flat_map(stream::iter);
+        Ok(match format {
+            Format::Grpc => streamed(GRPC, joined(frames)),
+            Format::Json => streamed(JSON, frames),
+        })
     }
+}
+
+/// Joins short frames that are ready at the same time. So the events of many watchers on one stream
+/// share a system call.
+fn joined(frames: impl Stream<Item = Frame<Bytes>>) -> impl Stream<Item = Frame<Bytes>> {
+    let is_short =
+        |frame: &Frame<Bytes>| frame.data_ref().is_some_and(|data| data.len() < SHORT_LEN_MAX);
+    stream::unfold(Box::pin(frames.peekable()), move |mut frames| async move {
+        let first = frames.next().await?;
+        if !is_short(&first) {
+            return Some((first, frames));
+        }
+        let mut bytes = first.data_ref()?.to_vec();
+        while bytes.len() < SHORT_LEN_MAX
+            && let Some(next) = frames.as_mut().next_if(is_short).now_or_never().flatten()
+        {
+            bytes.extend_from_slice(next.data_ref()?);
+        }
+        // The first frame holds the memory of the call, and tells since when bytes are unsent.
+        Some((Frame::data(holding(bytes, first)), frames))
+    })
 }
 
 /// A guard that, if a call is cancelled, keeps its request charged to the memory quota until the

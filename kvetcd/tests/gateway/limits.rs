@@ -199,6 +199,34 @@ async fn bytes_after_the_only_request_of_a_call_take_no_memory() {
     assert!(gateway.metric("buffer_bytes") < 100_000);
 }
 
+#[tokio::test]
+async fn the_events_of_many_watchers_on_one_stream_share_their_frames() {
+    const WATCHER_COUNT: usize = 100;
+    let (_cluster, gateway) = start("");
+    let streams = Streams::open(&gateway).await;
+    let (response, mut requests) = begin(&streams, "etcdserverpb.Watch/Watch").await;
+    let creates = frame(PLAIN, b"\x0a\x03\x0a\x01k").repeat(WATCHER_COUNT);
+    requests.send_data(creates.into(), false).unwrap();
+    let mut body = response.await.unwrap().into_body();
+    // Reads one response for each watcher, and returns the number of frames that they came in.
+    let mut count_frames = async || {
+        let mut unread = Vec::new();
+        let mut frame_count = 0;
+        for _ in 0..WATCHER_COUNT {
+            // Each is shorter than 256 bytes, so the fifth byte is its length.
+            while unread.get(4).is_none_or(|len| unread.len() < 5 + usize::from(*len)) {
+                unread.extend(body.data().await.unwrap().unwrap());
+                frame_count += 1;
+            }
+            unread.drain(..5 + usize::from(unread[4]));
+        }
+        frame_count
+    };
+    count_frames().await;
+    gateway.put("k", "v").unwrap();
+    assert!(count_frames().await < WATCHER_COUNT / 4);
+}
+
 #[test]
 fn queued_keep_alives_for_one_lease_are_merged_into_fewer_renewals_but_all_answered() {
     let (mut cluster, gateway) = start("");
