@@ -15,7 +15,7 @@ use crate::{bench, cargo, labs, mutants, release, root, shell, simulate, target_
 const JOBS: [&str; 6] = ["upgrade", "simulate", "explore", "labs", "guard", "mutants"];
 /// The names of the load tests of the program `soak`, which puts real nodes under load on a real
 /// disk.
-const LOADS: [&str; 10] = [
+const LOADS: [&str; 11] = [
     "small",
     "large",
     "dumps",
@@ -26,6 +26,7 @@ const LOADS: [&str; 10] = [
     "floods",
     "one-node",
     "three-nodes",
+    "mixed",
 ];
 
 pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
@@ -56,7 +57,7 @@ pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
 /// Returns the named jobs and load tests of `cargo xtask soak`, or all if none is named. Fails if a
 /// name is unknown.
 fn chosen(names: Vec<&str>) -> Result<Vec<&str>> {
-    let is_load = |part: &str| LOADS.contains(&part.split_once('=').map_or(part, |(name, _)| name));
+    let is_load = |part: &str| LOADS.contains(&name_of(part));
     if let Some(unknown) = names.iter().find(|part| !JOBS.contains(part) && !is_load(part)) {
         bail!(
             "no part {unknown}: there are {}; and, with an optional =N for seconds, rounds or GiB, {}",
@@ -70,8 +71,8 @@ fn chosen(names: Vec<&str>) -> Result<Vec<&str>> {
 /// Returns the reason if this machine or this git clone cannot run the named job of `cargo xtask
 /// soak`.
 fn obstacle(part: &str) -> Option<String> {
-    match part {
-        "upgrade" => release::obstacle(&root()),
+    match name_of(part) {
+        "upgrade" | "mixed" => release::obstacle(&root()),
         "guard" => shell::missing_program("valgrind"),
         "mutants" => shell::missing_program("git"),
         _ => None,
@@ -79,18 +80,23 @@ fn obstacle(part: &str) -> Option<String> {
 }
 
 fn run_part(part: &str, seed: u64) -> Result<()> {
-    match part {
+    match name_of(part) {
         "simulate" => simulate::run("release", seed, simulate::SECONDS),
         "explore" => crate::explore(None, &[]),
         "labs" => labs::run(seed, &[]),
         "guard" => shell::run(&mut bench::build(&["--guard".into()])?),
         "mutants" => mutants::run(seed, None, &[]),
-        "upgrade" => {
+        "upgrade" | "mixed" => {
             let old_programs = release::build()?;
-            shell::run(build_soak(seed)?.args(["upgrade", "--release"]).arg(old_programs))
+            shell::run(build_soak(seed)?.args(part.split('=')).arg("--release").arg(old_programs))
         }
-        load => shell::run(build_soak(seed)?.args(load.split('='))),
+        _ => shell::run(build_soak(seed)?.args(part.split('='))),
     }
+}
+
+/// Returns the name of a part without its `=N`.
+fn name_of(part: &str) -> &str {
+    part.split_once('=').map_or(part, |(name, _)| name)
 }
 
 /// Builds the program `soak` and those that it starts, and returns its command.

@@ -25,7 +25,7 @@ struct Args {
     /// Seconds, rounds or GiB
     length: Option<NonZeroU64>,
     /// The directory with kvnode and kvcli of the release to upgrade from
-    #[arg(long, required_if_eq("part", "upgrade"))]
+    #[arg(long, required_if_eq_any([("part", "upgrade"), ("part", "mixed")]))]
     release: Option<PathBuf>,
 }
 
@@ -42,6 +42,7 @@ enum Part {
     OneNode,
     ThreeNodes,
     Upgrade,
+    Mixed,
 }
 
 fn main() -> ExitCode {
@@ -73,6 +74,7 @@ fn main() -> ExitCode {
         Part::OneNode => volume::run(1, gib(8)),
         Part::ThreeNodes => volume::run(3, gib(2)),
         Part::Upgrade => upgrade::run(&release.expect("clap requires it")),
+        Part::Mixed => upgrade::mixed::run(&release.expect("clap requires it"), seconds(600)),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -1,6 +1,7 @@
 //! A rolling upgrade from a release to this version, a rollback, and the upgrade again, as in
 //! docs/operate/upgrade.md. Clients of both versions work all the time, and must see no error.
 
+pub(crate) mod mixed; // two versions with a full key history
 mod version; // the programs of one version
 mod workload; // the clients, and what they check
 
@@ -65,8 +66,8 @@ pub(crate) fn run(release_dir: &Path) -> bool {
     true
 }
 
-/// Starts a cluster with the programs of one version, and gives it the users `root` and `app`.
-fn found(version: &Version) -> Cluster {
+/// Starts a cluster with the programs of one version.
+fn found_without_users(version: &Version) -> Cluster {
     let mut cluster = Cluster::prepare(NODES);
     println!("after a failure, the nodes' files and logs stay in {}", cluster.path().display());
     for node in &mut cluster.nodes {
@@ -76,6 +77,12 @@ fn found(version: &Version) -> Cluster {
     cluster.init_all().expect("kvnode init");
     cluster.start_all();
     cluster.wait_healthy();
+    cluster
+}
+
+/// Starts a cluster with the programs of one version, and gives it the users `root` and `app`.
+fn found(version: &Version) -> Cluster {
+    let cluster = found_without_users(version);
     let root = Kvcli::new(version, &cluster, "root");
     let anybody = root.without_user();
     anybody.add_user("app");
