@@ -220,6 +220,39 @@ fn compare_with_copies(bounds: Bounds) {
     }
 }
 
+/// Nodes of different versions compare their digests and exchange snapshots, so the choice of the
+/// changes that are dropped is part of the format.
+#[test]
+fn the_digests_and_the_snapshot_of_a_full_history_match_their_pinned_values() {
+    let bounds = Bounds { history_age_ms: 1_500, old_history_bytes: 300_000, ..Bounds::default() };
+    let mut log = Log::with(Bounds { history_bytes_max: 1 << 20, ..bounds });
+    let mut digest = 0;
+    for round in 0..12_000 {
+        let draw = |purpose: u64, end: u64| mix(8 * round + purpose) % end;
+        let key = format!("{:x}/{}", draw(0, 1 << draw(1, 7)), draw(2, 1 << draw(3, 8)));
+        let value = &vec![b'v'; draw(4, 1 << draw(5, 13)).try_into().unwrap()][..];
+        let delete_prefix = OwnedOp::delete_prefix(&key.as_bytes()[..2]);
+        let position = log.last().0.saturating_sub(2_000);
+        log.write(match draw(6, 500) {
+            _ if round == 7_000 => {
+                Op::History(HistoryOp::Compact { position, keep_changes: false })
+            }
+            0 => delete_prefix.borrow().unwrap(),
+            1..60 => Op::delete(key.as_bytes()),
+            60..160 => Op::append(key.as_bytes(), value),
+            160..200 => Op::put_leased(key.as_bytes(), value, NewLease::Ttl { ttl_ms: 50 }),
+            _ => Op::put(key.as_bytes(), value),
+        });
+        log.trim();
+        digest = mix(digest ^ log.history().digest());
+    }
+    let mut encoder = snapshot::HistoryEncoder::begin(log.history());
+    let mut content = Vec::new();
+    assert!(encoder.slice(usize::MAX, &mut content));
+    assert_eq!(digest, 2_187_576_551_990_082_064);
+    assert_eq!((content.len(), crc32c::crc32c(&content)), (527_885, 3_885_887_544));
+}
+
 #[test]
 fn a_full_history_drops_its_oldest_changes_and_reports_them_as_gone() {
     let mut log = Log::new(10_000);
