@@ -309,10 +309,12 @@ pub(crate) const SNAPSHOT_WINDOW_BYTES_MAX: usize =
 /// ticks of 10 ms, which does not delay entries.
 pub const CHUNKS_PER_TICK_MAX: u32 = 2;
 
-/// The time without a client's request after which a snapshot transfer may fill the link. It then
-/// keeps as many bytes in flight as its receiver has got within this time, so the link is free
-/// again just as soon when clients return.
+/// The time without a client's request after which a snapshot transfer may fill the link.
 pub(crate) const LINK_IDLE_US: u64 = 100_000;
+
+/// The longest time for which a snapshot chunk may have queued, on the link or at its receiver, if
+/// the window of its transfer is to grow. The request of a client waits about that much longer.
+pub(crate) const CHUNK_QUEUED_US_MAX: u64 = 10_000;
 
 /// The unsynced bytes of an incoming snapshot at which its receiver waits for a sync. So a transfer
 /// cannot run far ahead of a slow disk, whose last sync would then take longer than the leader

@@ -166,7 +166,7 @@ fn at_most_two_snapshot_chunks_are_sent_per_tick_while_clients_are_active() {
         is_installed(cluster)
     }));
     let chunks = transfers.chunks.get();
-    let ticks = (cluster.now_ms() - start_ms) / 10 + 1;
+    let ticks = (cluster.now_ms() - start_ms).div_ceil(10) + 1;
     assert!(
         chunks > 30 && (ticks..=2 * ticks).contains(&chunks),
         "{chunks} chunks in {ticks} ticks"

@@ -4,7 +4,7 @@
 //! While clients use the cluster, a transfer has a limited rate and one chunk in flight, or a few
 //! for a slow peer. Otherwise it has no limit but its window, which grows until the link is full.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use data::StoreError;
 use raft::{EntryId, NodeId};
@@ -13,7 +13,7 @@ use wire::PeerFrame;
 use super::SnapshotHandler;
 use super::take::exceeds_history;
 use crate::limits::{
-    CHUNKS_PER_TICK_MAX, LINK_IDLE_US, SNAPSHOT_TRUSTED_US, SNAPSHOT_WINDOW_CHUNKS_MAX,
+    CHUNK_QUEUED_US_MAX, CHUNKS_PER_TICK_MAX, SNAPSHOT_TRUSTED_US, SNAPSHOT_WINDOW_CHUNKS_MAX,
 };
 use crate::outbox::Outbox;
 use crate::state::State;
@@ -45,49 +45,57 @@ struct Chunk {
 
 struct Transfer {
     last: EntryId,
-    fetches: Fetches,
-    /// The offset of the next chunk to read, which is never below that of the last fetch.
+    /// The offset of the first byte that the peer has not confirmed.
+    fetched_offset: u64,
+    /// The offset of the next chunk to read, which is never below `fetched_offset`.
     next_offset: u64,
     is_at_end: bool,
     /// The number of bytes that may be in flight while clients use the cluster.
     shared_window_bytes: u64,
-    /// The number of bytes that may be in flight while the link is otherwise idle.
-    idle_window_bytes: u64,
+    idle_window: IdleWindow,
 }
 
 impl Transfer {
     fn is_due(&self, is_link_idle: bool) -> bool {
-        let window_bytes =
-            if is_link_idle { self.idle_window_bytes } else { self.shared_window_bytes };
-        !self.is_at_end && self.next_offset - self.fetches.last_offset() < window_bytes
+        let idle_window_bytes = if is_link_idle { self.idle_window.bytes } else { 0 };
+        let window_bytes = self.shared_window_bytes.max(idle_window_bytes);
+        !self.is_at_end && self.next_offset - self.fetched_offset < window_bytes
     }
 }
 
-/// A peer's latest requests for chunks, the oldest first. They show how fast it receives.
+/// The window of a transfer on an otherwise idle link. It grows until chunks begin to queue, so a
+/// client that returns finds little in its way.
 #[derive(Default)]
-struct Fetches(VecDeque<Fetch>);
-
-struct Fetch {
-    at_us: u64,
-    offset: u64,
+struct IdleWindow {
+    bytes: u64,
+    /// The chunks in flight, by the offset of their end.
+    sent: BTreeMap<u64, SentChunk>,
+    /// The shortest time that the peer has needed to confirm a chunk.
+    round_trip_us_min: Option<u64>,
 }
 
-impl Fetches {
-    /// Adds a request for the bytes from `offset` on, and returns how many the peer has received
-    /// within the last `LINK_IDLE_US`.
-    fn add(&mut self, offset: u64, now_us: u64) -> u64 {
-        self.0.push_back(Fetch { at_us: now_us, offset });
-        // The first fetch is the last one before that time.
-        while self.0.get(1).is_some_and(|second| second.at_us + LINK_IDLE_US <= now_us)
-            || self.0.len() > SNAPSHOT_WINDOW_CHUNKS_MAX
-        {
-            self.0.pop_front();
-        }
-        offset - self.0[0].offset
-    }
+struct SentChunk {
+    at_us: u64,
+    /// The bytes that were in flight then, including this chunk.
+    in_flight_bytes: u64,
+}
 
-    fn last_offset(&self) -> u64 {
-        self.0.back().map_or(0, |fetch| fetch.offset)
+impl IdleWindow {
+    /// Notes that the peer has the bytes before `offset`. If their last chunk has hardly queued,
+    /// the link has room for one more than were in flight with it. Otherwise these were too many.
+    fn confirm(&mut self, offset: u64, chunk_bytes: u64, now_us: u64) {
+        let confirmed = self.sent.remove(&offset);
+        self.sent.retain(|end, _| offset < *end);
+        let Some(SentChunk { at_us, in_flight_bytes }) = confirmed else { return };
+        let round_trip_us = now_us - at_us;
+        let shortest_us = self.round_trip_us_min.map_or(round_trip_us, |us| us.min(round_trip_us));
+        self.round_trip_us_min = Some(shortest_us);
+        let bytes = if round_trip_us - shortest_us <= CHUNK_QUEUED_US_MAX {
+            self.bytes.max(in_flight_bytes + chunk_bytes)
+        } else {
+            self.bytes.min(in_flight_bytes.saturating_sub(chunk_bytes))
+        };
+        self.bytes = bytes.min(SNAPSHOT_WINDOW_CHUNKS_MAX as u64 * chunk_bytes);
     }
 }
 
@@ -104,24 +112,22 @@ impl SnapshotHandler<'_> {
         let now_us = self.clock.now_us;
         // A request that is no further than the last one means that chunks were lost.
         let earlier = sender.transfers.remove(&peer);
-        let earlier = earlier.filter(|one| one.last == last && one.fetches.last_offset() < offset);
+        let earlier = earlier.filter(|one| one.last == last && one.fetched_offset < offset);
         let (next_offset, is_at_end) = (earlier.as_ref())
             .filter(|earlier| offset < earlier.next_offset)
             .map_or((offset, false), |earlier| (earlier.next_offset, earlier.is_at_end));
-        let mut fetches = earlier.map(|earlier| earlier.fetches).unwrap_or_default();
-        let received_bytes = fetches.add(offset, now_us);
 
         let chunk_bytes = self.config.bounds.chunk_bytes_max as u64;
         let shared_window_bytes = u64::from(self.raft.peer_slowness(peer).pow(2)) * chunk_bytes;
-        let idle_window_bytes = (shared_window_bytes.saturating_add(received_bytes))
-            .min(SNAPSHOT_WINDOW_CHUNKS_MAX as u64 * chunk_bytes);
+        let mut idle_window = earlier.map(|earlier| earlier.idle_window).unwrap_or_default();
+        idle_window.confirm(offset, chunk_bytes, now_us);
         let transfer = Transfer {
             last,
-            fetches,
+            fetched_offset: offset,
             next_offset,
             is_at_end,
             shared_window_bytes,
-            idle_window_bytes,
+            idle_window,
         };
         sender.transfers.insert(peer, transfer);
         if damaged && sender.trusted_until_us <= now_us {
@@ -164,7 +170,9 @@ impl SnapshotHandler<'_> {
         history_bytes_max: Option<u64>,
         state: &State,
     ) -> Result<(), StoreError> {
-        let Some(transfer) = self.snapshots.sender.transfers.remove(&peer) else { return Ok(()) };
+        let Some(mut transfer) = self.snapshots.sender.transfers.remove(&peer) else {
+            return Ok(());
+        };
         let Transfer { last, next_offset: offset, .. } = transfer;
         let mut bytes = Vec::new();
         let len_max = self.config.bounds.chunk_bytes_max;
@@ -182,6 +190,9 @@ impl SnapshotHandler<'_> {
         }
         let next_offset = offset + bytes.len() as u64;
         let is_at_end = bytes.is_empty() || file_len <= next_offset;
+        let in_flight_bytes = next_offset - transfer.fetched_offset;
+        let sent = SentChunk { at_us: self.clock.now_us, in_flight_bytes };
+        transfer.idle_window.sent.insert(next_offset, sent);
         self.snapshots
             .sender
             .transfers
@@ -232,6 +243,8 @@ impl SnapshotSender {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::VecDeque;
+
     use wire::{Op, SessionId, WriteId};
 
     use super::*;
@@ -326,5 +339,14 @@ mod tests {
         assert_eq!(transfer(distant).in_flight_max, SNAPSHOT_WINDOW_CHUNKS_MAX);
         assert_eq!(transfer(Scene { has_clients: true, ..distant }).in_flight_max, 1);
         assert_eq!(transfer(Scene { chunk_ticks: 20, ..distant }).in_flight_max, 2);
+    }
+
+    #[test]
+    fn a_transfer_builds_no_long_queue_on_an_idle_thin_link() {
+        // A chunk takes 20 ms, as with 100 Mbit/s.
+        let thin = Scene { chunk_ticks: 2, ..Scene::default() };
+        let sent = transfer(thin);
+        assert_eq!(sent.in_flight_max, 2);
+        assert!(sent.chunk_count >= TICK_COUNT / thin.chunk_ticks);
     }
 }
