@@ -81,13 +81,15 @@ impl Request {
     }
 
     /// Returns whether the request should go to the leader. Any node can answer a stale read or a
-    /// watch, but for the later pages of a list another node might have to catch up first.
+    /// watch.
     pub(crate) fn prefers_leader(&self) -> bool {
-        match self.query() {
-            Some(Query::Range { read, .. }) if matches!(read.at, wire::At::Position(_)) => true,
-            Some(query) => !query.is_stale() && !matches!(query, Query::Events(_)),
-            None => true,
-        }
+        !self.query().is_some_and(|query| query.is_stale() || matches!(query, Query::Events(_)))
+    }
+
+    /// Returns whether the request has the form of [`Query::later_page`].
+    pub(crate) fn is_later_page(&self) -> bool {
+        let Some(Query::Range { read, stale, .. }) = self.query() else { return false };
+        *stale && matches!(read.at, wire::At::Position(_))
     }
 
     /// Returns whether only one particular node can answer the request.

@@ -123,6 +123,7 @@ fn choose(
     }
     let preferred = match &pending.request {
         Request::Read(Query::Events(_)) => servers.watched,
+        request if request.is_later_page() => servers.listing,
         request if request.prefers_leader() => servers.leader,
         _ => None,
     };

@@ -172,6 +172,9 @@ pub(super) struct Servers {
     members: Vec<NodeId>,
     /// The server that last replied to a watch. The next watch goes there, too.
     pub(super) watched: Option<ServerId>,
+    /// The server that last sent a page of an unfinished list. The next page comes from there, too,
+    /// because another server might have to catch up first.
+    pub(super) listing: Option<ServerId>,
 }
 
 impl Servers {

@@ -46,6 +46,30 @@ fn a_scan_stays_on_its_node_until_the_last_page() {
 }
 
 #[test]
+fn the_later_pages_of_a_list_come_from_the_node_that_has_sent_its_first() {
+    for (stale, address) in [(true, "n1:1"), (false, "n2:1")] {
+        let mut script = Script::new(&["n1:1", "n2:1"]);
+        let write = script.submit(put("a"));
+        script.welcome("n1:1", Some(2));
+        script.welcome("n2:1", Some(2));
+        let seen = script.take();
+        script.reply(&seen, &written(20));
+        script.outcome(write).unwrap();
+
+        let mut first_page = wire::RangePage::default();
+        first_page.position = Index(20);
+        first_page.rest = Some(b"a2".to_vec());
+        let first = script.submit(Request::Read(Query::range(RangeRead::prefix("a"), stale)));
+        let seen = script.take();
+        assert_eq!(seen.address, address);
+        script.reply(&seen, &Reply::Range(first_page));
+        let next = script.outcome(first).unwrap().next.unwrap();
+        script.submit(next);
+        assert_eq!(script.take().address, address);
+    }
+}
+
+#[test]
 fn a_missing_first_page_is_requested_from_another_node() {
     let (mut script, n1) = with_leader();
     let number = script.submit(scan(false));
