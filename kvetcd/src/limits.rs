@@ -58,8 +58,8 @@ pub(crate) const BACKLOG_REQUEST_BYTES: usize = 4 << 10;
 pub(crate) const QUEUED_RESPONSE_BYTES: usize = 512;
 /// The memory of the short responses that one watch stream may queue.
 pub(crate) const QUEUED_RESPONSES_BYTES_MAX: usize = 8 << 10;
-/// The memory charged for each watch stream in addition to `CALL_BYTES`. It covers the short
-/// responses in its queue, and those in the two frames that may wait to be written.
+/// The memory charged for a stream with several watchers, in addition to `CALL_BYTES`. It covers
+/// the short responses in its queue, and those in the two frames that may wait to be written.
 pub(crate) const WATCH_STREAM_BYTES: usize = 3 * QUEUED_RESPONSES_BYTES_MAX;
 /// The approximate length of the chunks in which a long response is encoded as its client reads it.
 pub(crate) const CHUNK_LEN: usize = 64 << 10;

@@ -184,7 +184,7 @@ fn time(text: &str) -> Result<Duration> {
 
 fn size(text: &str) -> Result<usize> {
     let size: ByteSize = text.parse().map_err(anyhow::Error::msg)?;
-    ensure!(ByteSize::mib(16) <= size, "the largest request needs 16MiB");
+    ensure!(ByteSize::mib(16) <= size, "choose a size of at least 16MiB");
     Ok(size.0.try_into()?)
 }
 

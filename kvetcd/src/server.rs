@@ -27,7 +27,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Duration, sleep, timeout};
 
 use self::certificates::Certificates;
-use self::unread::{Burst, Limited};
+use self::unread::{Limited, Unread};
 use crate::gateway::{Gateway, RETRY_PAUSE, Replaced, WithoutLeader};
 use crate::limits::{
     CONNECTION_WINDOW_LEN, CONNECTIONS_MAX, HANDSHAKE_MAX, HEAD_LEN_MAX, IDLE_MAX, LISTEN_BACKLOG,
@@ -54,6 +54,7 @@ struct Connection {
     peer: Arc<Peer>,
     /// This connection's part of the memory for calls that need no credentials.
     open_memory: Arc<Account>,
+    unread: Arc<Unread>,
     gzip_lock: Arc<tokio::sync::Mutex<()>>,
     /// Whether the last token that was checked on this connection was wrong.
     is_suspect: AtomicBool,
@@ -180,6 +181,7 @@ impl Server {
                 server: self.clone(),
                 peer,
                 open_memory,
+                unread: Unread::new(self.open_memory.child(("unread", ip)).child(id)),
                 gzip_lock: Arc::default(),
                 is_suspect: AtomicBool::new(false),
                 new_connection_slot,
@@ -208,18 +210,9 @@ trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
 impl Connection {
-    /// Returns this connection's part of the memory for unread frames. Until a user has made a call
-    /// on it, that is a part of the memory for calls without credentials.
-    fn unread_memory(&self) -> Arc<Account> {
-        let Server { open_memory, users, .. } = &*self.server;
-        let is_new = self.new_connection_slot.lock().is_some();
-        let all = if is_new { open_memory } else { &users.memory };
-        all.child(("unread", self.peer.ip)).child(self.peer.id)
-    }
-
     async fn serve(self: Arc<Connection>, socket: Box<dyn Socket>) {
-        let burst = Burst::default();
-        burst.run(pin!(self.serve_http(burst.limit(socket)))).await;
+        let unread = self.unread.clone();
+        unread.run(pin!(self.serve_http(unread.limit(socket)))).await;
     }
 
     async fn serve_http(self: Arc<Connection>, socket: Limited<Box<dyn Socket>>) {

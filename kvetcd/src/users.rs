@@ -66,6 +66,8 @@ pub(crate) struct Memory {
     pub(crate) backlog: Arc<Account>,
     replies: Arc<Account>,
     pub(crate) events: Arc<Account>,
+    /// The memory for frames that have arrived, and that their call has not read yet.
+    pub(crate) unread: Arc<Account>,
 }
 
 pub(crate) struct Users {
@@ -221,9 +223,9 @@ impl User {
     ) -> Arc<User> {
         // By token, so that what a revoked one still holds does not count for its successor.
         let token = settings.token.as_ref().map(|token| &token.0);
-        let [calls, watchers, backlog, replies, events] =
+        let [calls, watchers, backlog, replies, events, unread] =
             std::array::from_fn(|purpose| all_memory.child((token, purpose)));
-        let memory = Memory { calls, watchers, backlog, replies, events };
+        let memory = Memory { calls, watchers, backlog, replies, events, unread };
         Arc::new(User {
             gateway: gateway.clone(),
             settings,

@@ -38,19 +38,24 @@ struct Stream {
     due: mpsc::UnboundedSender<Weak<Watcher>>,
 }
 
-/// The queue of a stream's responses. It takes one long response, or several short ones that are
-/// then sent together.
+/// The queue of a stream's responses. It takes one response, or with `extra_memory` several short
+/// ones that are then sent together.
 struct Responses {
     queue: mpsc::UnboundedSender<(Result<Buffered<WatchResponse>>, OwnedSemaphorePermit)>,
     /// The free space of the queue, with a permit for each byte.
     room: Arc<Semaphore>,
+    /// The memory for more than one response. Only a stream with several watchers asks for it.
+    extra_memory: Option<Share>,
 }
 
 impl Responses {
     /// Adds a response or the final error, as soon as there is room for it.
     async fn send(&self, response: Result<Buffered<WatchResponse>>) {
         let len = response.as_ref().map_or(0, |response| response.value.encoded_len());
-        let bytes = (QUEUED_RESPONSE_BYTES + len).min(QUEUED_RESPONSES_BYTES_MAX);
+        let bytes = match self.extra_memory {
+            Some(_) => (QUEUED_RESPONSE_BYTES + len).min(QUEUED_RESPONSES_BYTES_MAX),
+            None => QUEUED_RESPONSES_BYTES_MAX,
+        };
         let permits = u32::try_from(bytes).expect("the queue is short");
         let room = self.room.clone().acquire_many_owned(permits).await.expect("it stays open");
         let _ = self.queue.send((response, room)); // the stream ends when its client has gone
@@ -86,10 +91,9 @@ pub(crate) fn watch(
     requests: Messages<WatchRequest>,
 ) -> Messages<Buffered<WatchResponse>> {
     let (queue, mut sent) = mpsc::unbounded_channel();
-    let responses = Responses { queue, room: Arc::new(Semaphore::new(QUEUED_RESPONSES_BYTES_MAX)) };
-    let memory = caller.memory.watchers.child(caller.peer.id).charge(WATCH_STREAM_BYTES);
+    let room = Arc::new(Semaphore::new(QUEUED_RESPONSES_BYTES_MAX));
+    let responses = Responses { queue, room, extra_memory: None };
     tokio::spawn(async move {
-        let _memory = memory;
         let (due, woken) = mpsc::unbounded_channel();
         let client = responses.queue.clone();
         let mut stream = Stream { caller, responses, watches: BTreeMap::new(), next_id: 0, due };
@@ -233,6 +237,10 @@ impl Stream {
         let watcher = watch.watcher.clone();
         let revision = start.now.revision.0;
         self.watches.insert(watcher.id, watch);
+        if self.watches.len() > 1 && self.responses.extra_memory.is_none() {
+            let memory = self.caller.memory.watchers.child(self.caller.peer.id);
+            self.responses.extra_memory = memory.take(WATCH_STREAM_BYTES).ok();
+        }
         self.send(WatchResponse { created: true, ..self.response(watcher.id, revision) }).await?;
         if watcher.since() < revision
             && let Err(error) = start.quiet_until

@@ -100,13 +100,10 @@ const REPLACEMENTS: [(&str, &str); 4] = [
     ("leader", "use `kvcli transfer-leader`"),
 ];
 
-pub(super) async fn respond(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
+pub(super) async fn respond(connection: &Connection, request: Request<Incoming>) -> Response {
     let (head, body) = request.into_parts();
     let body = match head.version {
-        Version::HTTP_2 => {
-            let connection = connection.clone();
-            unread::queued(body, move || connection.unread_memory())
-        }
+        Version::HTTP_2 => connection.unread.clone().queued(body),
         _ => unread::on_demand(body),
     };
     let path = head.uri.path();
@@ -280,6 +277,7 @@ async fn identify(connection: &Connection, head: &Parts) -> Result<Arc<User>> {
         }
     };
     *new_connection_slot.lock() = None;
+    connection.unread.charge_to(user.memory.unread.child(peer.id));
     Ok(user)
 }
 

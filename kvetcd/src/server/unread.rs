@@ -4,6 +4,10 @@
 //! TCP allows. That rules them out as a limit on memory. Instead, the frames of every call are
 //! moved into a queue as they arrive, and count there against `--max-buffer-bytes`. A connection
 //! reads its socket in short bursts, between which its calls can empty their queues.
+//!
+//! A connection that has no user yet gets little memory, and is not read while that is full. Its
+//! calls wait at most for the check of a token, which needs nothing more from the client. A user's
+//! connection must always be read, because its streams may be waiting for a window update.
 
 use std::hash::Hash;
 use std::io;
@@ -13,9 +17,11 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 
+use futures_util::task::AtomicWaker;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::BodyExt as _;
 use hyper::body::{Bytes, Incoming};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tonic::Code;
@@ -30,50 +36,120 @@ use crate::shares::{Account, Share};
 const JOINED_FRAMES_MAX: usize = 1024;
 
 /// Returns the bytes of a request body as its reader asks for them. That suits HTTP/1, where the
-/// rest waits in the socket.
+/// rest waits in the socket. They end with the first error, which a broken body repeats for ever.
 pub(super) fn on_demand(body: Incoming) -> Messages<Bytes> {
-    body.into_data_stream()
-        .map_err(|error| Error::Other(Code::Cancelled, error.to_string()))
-        .boxed()
-}
-
-/// Returns the bytes of a request body from a queue, which a task fills as they arrive. Each chunk
-/// is charged to the account that `connection_memory` then returns, and the bytes end with
-/// `Error::TooManyRequests` if there is no room for one.
-pub(super) fn queued(
-    body: Incoming,
-    connection_memory: impl Fn() -> Arc<Account> + Send + Sync + 'static,
-) -> Messages<Bytes> {
-    let (queue, mut chunks) = mpsc::unbounded_channel();
-    tokio::spawn(async move {
-        let mut arrived = on_demand(body).ready_chunks(JOINED_FRAMES_MAX);
-        let fill = async {
-            while let Some(frames) = arrived.next().await {
-                let chunk = join(frames, &connection_memory(), tokio::task::id());
-                let has_failed = chunk.is_err();
-                let _ = queue.send(chunk);
-                if has_failed {
-                    // `h2` would close the whole connection over many frames that nobody takes.
-                    while arrived.next().await.is_some() {}
-                    break;
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            () = queue.closed() => {}
-            () = fill => {}
-        }
+    let chunks = stream::try_unfold(body.into_data_stream(), async |mut body| {
+        body.try_next().await.map(|bytes| Some((bytes?, body)))
     });
-    stream::poll_fn(move |context| chunks.poll_recv(context)).boxed()
+    chunks.map_err(|error| Error::Other(Code::Cancelled, error.to_string())).boxed()
 }
 
-/// Copies frames of a call into one chunk, which is charged to the memory of its `connection`. A
-/// frame by itself would keep all of the buffer into which it was read.
-fn join(frames: Vec<Result<Bytes>>, connection: &Arc<Account>, call: impl Hash) -> Result<Bytes> {
-    let bytes = frames.into_iter().collect::<Result<Vec<Bytes>>>()?.concat();
-    let share = charge(connection, call, UNREAD_CHUNK_BYTES + bytes.len())?;
-    Ok(holding(bytes, share))
+/// The unread frames of one connection, and the pace at which its socket is read.
+pub(super) struct Unread {
+    /// The memory for the frames, until a user has made a call.
+    open_memory: Arc<Account>,
+    /// The memory for the frames, from the quota of the user that has made the latest call.
+    user_memory: Mutex<Option<Arc<Account>>>,
+    /// The number of bytes that may still be read before the other tasks get their turn.
+    burst_left: AtomicUsize,
+    pause_count: AtomicUsize,
+    /// The task that reads the socket, while it is paused.
+    reader: AtomicWaker,
+}
+
+/// Bytes of a call that wait in its queue.
+struct Chunk {
+    bytes: Bytes,
+    _pause: Option<Pause>,
+}
+
+/// A guard that keeps a connection from reading its socket.
+struct Pause(Arc<Unread>);
+
+impl Unread {
+    pub(super) fn new(open_memory: Arc<Account>) -> Arc<Unread> {
+        Arc::new(Unread {
+            open_memory,
+            user_memory: Mutex::default(),
+            burst_left: AtomicUsize::default(),
+            pause_count: AtomicUsize::default(),
+            reader: AtomicWaker::new(),
+        })
+    }
+
+    /// Charges the frames that arrive from now on to `memory`, which is part of a user's quota.
+    pub(super) fn charge_to(&self, memory: Arc<Account>) {
+        *self.user_memory.lock() = Some(memory);
+    }
+
+    /// Returns the bytes of a request body from a queue, which a task fills as they arrive. They
+    /// end with `Error::TooManyRequests` if there is no room for more.
+    pub(super) fn queued(self: Arc<Unread>, body: Incoming) -> Messages<Bytes> {
+        let (queue, mut chunks) = mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            let mut arrived = on_demand(body).ready_chunks(JOINED_FRAMES_MAX);
+            let fill = async {
+                while let Some(frames) = arrived.next().await {
+                    let chunk = self.join(frames, tokio::task::id());
+                    let has_failed = chunk.is_err();
+                    let _ = queue.send(chunk);
+                    if has_failed {
+                        // `h2` would close the whole connection over many frames that nobody takes.
+                        while arrived.next().await.is_some() {}
+                        break;
+                    }
+                }
+            };
+            tokio::select! {
+                biased;
+                () = queue.closed() => {}
+                () = fill => {}
+            }
+        });
+        stream::poll_fn(move |context| chunks.poll_recv(context))
+            .map_ok(|chunk| chunk.bytes)
+            .boxed()
+    }
+
+    /// Copies frames of a call into one chunk, and charges its memory. A frame by itself would keep
+    /// all of the buffer into which it was read.
+    fn join(self: &Arc<Unread>, frames: Vec<Result<Bytes>>, call: impl Hash) -> Result<Chunk> {
+        let bytes = frames.into_iter().collect::<Result<Vec<Bytes>>>()?.concat();
+        let amount = UNREAD_CHUNK_BYTES + bytes.len();
+        if let Some(memory) = &*self.user_memory.lock() {
+            let share = charge(memory, call, amount)?;
+            return Ok(Chunk { bytes: holding(bytes, share), _pause: None });
+        }
+        let share = self.open_memory.charge(amount);
+        let is_full = UNREAD_GRANTED_BYTES < self.open_memory.held();
+        Ok(Chunk { bytes: holding(bytes, share), _pause: is_full.then(|| self.pause()) })
+    }
+
+    fn pause(self: &Arc<Unread>) -> Pause {
+        self.pause_count.fetch_add(1, Relaxed);
+        Pause(self.clone())
+    }
+
+    /// Returns `socket`, with its reads limited to the bursts and pauses of this connection.
+    pub(super) fn limit<S>(self: &Arc<Unread>, socket: S) -> Limited<S> {
+        Limited { socket, unread: self.clone() }
+    }
+
+    /// Runs the future that reads the socket, and begins a new burst whenever it is resumed.
+    pub(super) async fn run(&self, mut serving: Pin<&mut (dyn Future<Output = ()> + Send)>) {
+        let resume = |context: &mut Context<'_>| {
+            self.burst_left.store(READ_BURST_LEN, Relaxed);
+            serving.as_mut().poll(context)
+        };
+        std::future::poll_fn(resume).await;
+    }
+}
+
+impl Drop for Pause {
+    fn drop(&mut self) {
+        self.0.pause_count.fetch_sub(1, Relaxed);
+        self.0.reader.wake();
+    }
 }
 
 /// Charges unread bytes to a call, which may take half of what the other calls of its `connection`
@@ -84,30 +160,10 @@ fn charge(connection: &Arc<Account>, call: impl Hash, bytes: usize) -> Result<Sh
     if is_granted { Ok(call.charge(bytes)) } else { call.take(bytes) }
 }
 
-/// The number of bytes that a connection may still read before it must let the other tasks run.
-#[derive(Clone, Default)]
-pub(super) struct Burst(Arc<AtomicUsize>);
-
-impl Burst {
-    /// Returns `socket`, with its reads limited by this burst.
-    pub(super) fn limit<S>(&self, socket: S) -> Limited<S> {
-        Limited { socket, burst: self.clone() }
-    }
-
-    /// Runs the future that reads the socket, and begins a new burst whenever it is resumed.
-    pub(super) async fn run(&self, mut serving: Pin<&mut (dyn Future<Output = ()> + Send)>) {
-        let resume = |context: &mut Context<'_>| {
-            self.0.store(READ_BURST_LEN, Relaxed);
-            serving.as_mut().poll(context)
-        };
-        std::future::poll_fn(resume).await;
-    }
-}
-
 /// A socket that is read in bursts.
 pub(super) struct Limited<S> {
     socket: S,
-    burst: Burst,
+    unread: Arc<Unread>,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Limited<S> {
@@ -116,7 +172,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for Limited<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let left = self.burst.0.load(Relaxed);
+        // All tasks run on one thread, so no pause can end between these two steps.
+        if self.unread.pause_count.load(Relaxed) > 0 {
+            self.unread.reader.register(context.waker());
+            return Poll::Pending;
+        }
+        let left = self.unread.burst_left.load(Relaxed);
         if left == 0 {
             context.waker().wake_by_ref();
             return Poll::Pending;
@@ -124,7 +185,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Limited<S> {
         // The last read may exceed the burst by the length of the caller's buffer.
         let len_before = buffer.filled().len();
         ready!(Pin::new(&mut self.socket).poll_read(context, buffer))?;
-        self.burst.0.store(left.saturating_sub(buffer.filled().len() - len_before), Relaxed);
+        let len = buffer.filled().len() - len_before;
+        self.unread.burst_left.store(left.saturating_sub(len), Relaxed);
         Poll::Ready(Ok(()))
     }
 }
@@ -182,9 +244,27 @@ mod tests {
     }
 
     #[test]
+    fn a_connection_without_a_user_is_not_read_while_its_memory_is_full() {
+        let unread = Unread::new(Account::root(usize::MAX));
+        unread.burst_left.store(READ_BURST_LEN, Relaxed);
+        let mut socket = unread.limit(tokio::io::repeat(0));
+        let mut can_read = || socket.read(&mut [0]).now_or_never().is_some();
+        let arrive = |len| unread.join(vec![Ok(vec![0; len].into())], "call").unwrap();
+        let _short = arrive(UNREAD_GRANTED_BYTES / 2);
+        assert!(can_read());
+        let long = arrive(UNREAD_GRANTED_BYTES);
+        assert!(!can_read());
+        drop(long);
+        assert!(can_read());
+        unread.charge_to(Account::root(usize::MAX));
+        let _long = arrive(UNREAD_GRANTED_BYTES);
+        assert!(can_read());
+    }
+
+    #[test]
     fn a_socket_that_never_runs_dry_gives_one_burst_each_time_its_task_is_resumed() {
-        let burst = Burst::default();
-        let mut socket = burst.limit(tokio::io::repeat(0));
+        let unread = Unread::new(Account::root(0));
+        let mut socket = unread.limit(tokio::io::repeat(0));
         for _ in 0..2 {
             // Like hyper, this reader tries again after a read that was not ready.
             let mut read_count = 0;
@@ -193,7 +273,7 @@ mod tests {
                     read_count += usize::from(socket.read(&mut [0; 1024]).now_or_never().is_some());
                 }
             };
-            burst.run(std::pin::pin!(read)).now_or_never();
+            unread.run(std::pin::pin!(read)).now_or_never();
             assert_eq!(read_count, READ_BURST_LEN / 1024);
         }
     }

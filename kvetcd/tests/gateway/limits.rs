@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 
 use hyper::body::Bytes;
 use serde_json::json;
+use tests::wait::WAIT_MAX;
 use tests::{Cluster, unique};
 use tonic::Code;
 
@@ -187,6 +188,21 @@ async fn unread_frames_count_as_memory_and_end_their_call_at_the_quota() {
 }
 
 #[tokio::test]
+async fn the_gateway_goes_on_after_a_client_has_reset_its_stream_with_an_error() {
+    let (_cluster, gateway) = start("");
+    let streams = Streams::open(&gateway).await;
+    for _ in 0..10 {
+        let (response, mut requests) = begin(&streams, "etcdserverpb.Watch/Watch").await;
+        requests.send_data(frame(PLAIN, b"\x0a\x03\x0a\x01k").into(), false).unwrap();
+        let mut responses = response.await.unwrap().into_body();
+        responses.data().await.unwrap().unwrap();
+        requests.send_reset(h2::Reason::INTERNAL_ERROR);
+        let next_call = streams.first_of(1, "Maintenance/Defragment", None);
+        assert_eq!(tokio::time::timeout(WAIT_MAX, next_call).await, Ok(Code::Ok));
+    }
+}
+
+#[tokio::test]
 async fn bytes_after_the_only_request_of_a_call_take_no_memory() {
     let (_cluster, gateway) = start("");
     let streams = Streams::open(&gateway).await;
@@ -197,6 +213,22 @@ async fn bytes_after_the_only_request_of_a_call_take_no_memory() {
     send_all(&mut requests, vec![0; 2 << 20].into()).await;
     assert_eq!(streams.first_of(1, "Maintenance/Defragment", None).await, Code::Ok);
     assert!(gateway.metric("buffer_bytes") < 100_000);
+}
+
+#[tokio::test]
+async fn a_stream_is_charged_for_a_queue_of_responses_only_if_it_has_several_watchers() {
+    let (_cluster, gateway) = start("");
+    let streams = Streams::open(&gateway).await;
+    let (response, mut requests) = begin(&streams, "etcdserverpb.Watch/Watch").await;
+    let mut responses = response.await.unwrap().into_body();
+    let mut growths = Vec::new();
+    for _ in 0..3 {
+        let before = gateway.metric("buffer_bytes");
+        requests.send_data(frame(PLAIN, b"\x0a\x03\x0a\x01k").into(), false).unwrap();
+        responses.data().await.unwrap().unwrap();
+        growths.push(gateway.metric("buffer_bytes").saturating_sub(before) > 20_000);
+    }
+    assert_eq!(growths, [false, true, false]);
 }
 
 #[tokio::test]
