@@ -169,6 +169,7 @@ fn a_watch_from_a_compacted_position_fails_or_restarts_with_the_full_state() {
 
     let clerk = clerk(&cluster.endpoints());
     clerk.compact(Index(30)).expect("a compaction");
+    cluster.wait_equal(); // any node may answer a watch, also one that has yet to compact
     match clerk.watch(watched(Some(9), false)).next() {
         Some(Err(ClerkError::PositionGone { oldest })) => assert!(Index(20) < oldest, "{oldest}"),
         other => panic!("{other:?}"),
