@@ -25,6 +25,7 @@ use crate::commands::history::changes::HistoryArgs;
 use crate::commands::history::diff::DiffArgs;
 use crate::commands::history::revert::RevertArgs;
 use crate::commands::load::LoadArgs;
+use crate::commands::usage::UsageArgs;
 use crate::commands::users::UserArgs;
 
 const TEMPLATE: &str = "\
@@ -43,6 +44,7 @@ Data:
   lock NAME ...        run a command while holding a lock
   txn [FILE]           write several keys: all or nothing
   scan [PREFIX]        print keys and values in order (also: ls)
+  du [PREFIX]          show which keys take the most memory
   watch [PREFIX]       report changes as they happen, or keep files equal to keys
   dump                 print everything, for load
   load [FILE]          write many keys and values
@@ -300,6 +302,10 @@ pub(crate) enum Command {
                       --limit 10"
     )]
     Scan(ScanArgs),
+    /// Show which keys take the most memory, grouped by the next part of their names. Waits for a
+    /// majority, and then reads all these keys and values.
+    #[command(after_help = "Examples:\n  kvcli du\n  kvcli du sessions/ --limit 5")]
+    Du(UsageArgs),
     /// Print every change of keys as it happens, in order and without gaps, until Ctrl-C. Then
     /// print the position to resume from.
     ///

@@ -12,6 +12,7 @@ pub(crate) mod members; // `kvcli member` and `transfer-leader`
 pub(crate) mod prefixes; // `delete --prefix`
 pub(crate) mod scans; // `scan` and `dump`
 pub(crate) mod transactions; // `kvcli txn`
+pub(crate) mod usage; // `kvcli du`
 pub(crate) mod users; // `kvcli user`
 pub(crate) mod watch; // `kvcli watch`
 pub(crate) mod watch_status; // `status --watch`
@@ -68,6 +69,7 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
         Command::Lock(args) => locks::run(&args, settings),
         Command::Txn { file } => transactions::run(file.as_deref(), settings),
         Command::Scan(args) => scans::scan(args, settings),
+        Command::Du(args) => usage::run(&args, settings),
         Command::Watch(args) => watch::run(args, settings),
         Command::Dump { stale, at } => scans::dump(stale, at, settings),
         Command::History(args) => history::changes::run(&args, settings),

@@ -101,6 +101,10 @@ pub const INFLIGHT_BYTES_MAX: usize = 2 << 20;
 /// memory below them.
 pub const QUEUE_CAPACITY_KEPT: usize = 1024;
 
+/// The memory that all locks together get however full the store is, so that the consumers of a
+/// queue can empty it. It is enough for some 250 locks with short names.
+pub const GRANTED_LOCK_BYTES: u64 = 64 << 10;
+
 /// The cluster time (the clock by which leases expire) without a write after which a session may be
 /// evicted: an hour.
 pub const SESSION_IDLE_MS_MAX: u64 = 3_600_000;

@@ -17,6 +17,7 @@ mod ranges; // ranges of keys, found by a key in them
 mod read_path; // what a read waits for, and its reply
 pub(crate) mod reads; // pending reads
 pub(crate) mod request_id; // where to send a reply
+mod reserve; // what a full store still accepts
 pub(crate) mod scans; // open scans
 pub mod shares; // each user's share of memory and time
 pub(crate) mod staleness; // how old a stale read may be

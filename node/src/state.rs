@@ -324,7 +324,7 @@ impl State {
     pub(crate) fn snapshot_len_max(&self) -> u64 {
         const KEY_RECORD_BYTES: u64 = 48;
         self.keyspace.data_bytes()
-            - (keyspace::KEY_BYTES - KEY_RECORD_BYTES) * self.keyspace.key_count()
+            - (wire::limits::KEY_BYTES - KEY_RECORD_BYTES) * self.keyspace.key_count()
             + self.sessions.snapshot_len_max()
             + self.history_bytes()
     }

@@ -14,8 +14,8 @@ use node::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox, Stored};
 use raft::{Index, Message, NodeId};
 use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX};
 use wire::{
-    BusyReason, LeaseId, LeaseOp, NewLease, Op, OwnedOp, PeerFrame, Query, RangeRead, Reply,
-    Request, SessionId, Step, Txn, TxnBuilder, Write, WriteId,
+    BusyReason, LeaseId, LeaseOp, LockOp, NewLease, Op, OwnedOp, PeerFrame, Query, RangeRead,
+    Reply, Request, SessionId, Step, Txn, TxnBuilder, Write, WriteId,
 };
 
 const LONG_VALUE_LEN: usize = 1 << 20;
@@ -265,6 +265,106 @@ fn a_node_at_its_memory_limit_accepts_only_writes_that_store_nothing() {
             }
         }
     }
+}
+
+const FULL_BYTES: u64 = 1 << 20;
+const HOUR: NewLease = NewLease::Ttl { ttl_ms: 3_600_000 };
+
+impl SingleNode {
+    /// Starts a node whose memory is full of keys from `job/0` on, which have 1,000 bytes each. It
+    /// also has the counter `done`, and the key `alive` with a TTL.
+    fn full() -> SingleNode {
+        let mut node =
+            SingleNode::with(&FakeDisk::new(), |config| config.max_data_bytes = Some(FULL_BYTES));
+        assert!(node.accepts(Op::put(b"done", b"9")));
+        assert!(node.accepts(Op::put_leased(b"alive", b"yes", HOUR)));
+        for (prefix, value) in [("job", &[0; 1000][..]), ("crumb", b"")] {
+            let mut number = 0;
+            while node.accepts(Op::put(format!("{prefix}/{number}").as_bytes(), value)) {
+                number += 1;
+            }
+        }
+        node
+    }
+
+    /// Runs a write, and returns false if it is refused because the memory is full.
+    fn accepts(&mut self, op: impl Into<OwnedOp>) -> bool {
+        let number = 1000 + self.node.state().last_applied().index.0;
+        self.write(number, &op.into().borrow().expect("a valid write"));
+        self.drive();
+        match self.replies.sent.pop().expect("a reply").1 {
+            Reply::Written(_) => true,
+            Reply::Busy { reason: BusyReason::Full } => false,
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+/// Returns a transaction that takes the steps `deletes`, and stores `len` bytes under `key`.
+fn exchange(deletes: &[Step<'_>], key: &str, len: usize) -> OwnedOp {
+    let value = vec![0; len];
+    let put = Step::Write { key: key.as_bytes(), write: Write::put(&value) };
+    (&Txn { then: [deletes, &[put]].concat(), ..Txn::default() }).into()
+}
+
+fn delete(key: &str) -> Step<'_> {
+    Step::Write { key: key.as_bytes(), write: Write::Delete }
+}
+
+#[test]
+fn a_full_store_accepts_writes_that_free_memory_or_keep_something_alive() {
+    let mut node = SingleNode::full();
+    assert!(node.accepts(Op::Lock(LockOp::Claim { name: b"job/0", shared: false, lease: HOUR })));
+    assert!(node.accepts(Op::put(b"job/0", &[1; 1000])));
+    assert!(node.accepts(Op::put_leased(b"job/1", &[0; 1000], HOUR)));
+    assert!(node.accepts(Op::put_leased(b"alive", b"yes", HOUR)));
+    assert!(node.accepts(Op::incr(b"done", 1)));
+    assert!(node.accepts(Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 })));
+    let lease = LeaseId::granted_at(node.node.state().last_applied().index);
+    assert!(node.accepts(Op::put_leased(b"etcd's lock", b"", lease.into())));
+    assert!(node.accepts(exchange(&[delete("job/2")], "old/2", 1000)));
+    let range = Step::DeleteRange { from: b"job/3", to: Some(b"job/4") };
+    assert!(node.accepts(exchange(&[range], "summary", 50_000)));
+}
+
+#[test]
+fn a_full_store_refuses_writes_that_store_more_than_they_free() {
+    let mut node = SingleNode::full();
+    assert!(!node.accepts(Op::put(b"job/0", &[1; 1001])));
+    assert!(!node.accepts(Op::append(b"job/0", &[1; 100])));
+    assert!(!node.accepts(Op::put_leased(b"another key", b"", HOUR)));
+    assert!(!node.accepts(Op::incr(b"another counter", 1)));
+    assert!(!node.accepts(exchange(&[delete("missing")], "new", 100)));
+    assert!(!node.accepts(exchange(&[delete("job/0"), delete("job/0")], "new", 1500)));
+    let then = vec![Step::Write { key: b"new", write: Write::put(b"v") }];
+    assert!(!node.accepts(&Txn { then, otherwise: vec![delete("job/0")], ..Txn::default() }));
+}
+
+#[test]
+fn the_reserve_of_a_full_store_is_bounded_even_if_many_writes_promise_to_free_the_same_key() {
+    let mut node = SingleNode::full();
+    for number in 1_000_000..1_001_000 {
+        let op = exchange(&[delete("job/0")], &number.to_string(), 900);
+        node.write(number, &op.borrow().unwrap());
+    }
+    node.drive();
+    let excess = node.node.status().data_bytes - FULL_BYTES;
+    assert!((1..FULL_BYTES / 8 + 2_000).contains(&excess), "{excess}");
+    let later = Reply::Busy { reason: BusyReason::Applying };
+    assert!(node.replies.sent.iter().any(|(_, reply)| *reply == later));
+}
+
+#[test]
+fn overwrites_moves_and_a_few_locks_still_work_after_a_flood_of_leases() {
+    let mut node = SingleNode::full();
+    assert!((0..1000).any(|_| !node.accepts(Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 }))));
+    assert!(node.accepts(Op::put(b"job/0", &[1; 1000])));
+    assert!(node.accepts(Op::put_leased(b"alive", b"yes", HOUR)));
+    assert!(node.accepts(Op::put_leased(b"job/1", &[1; 1000], HOUR)));
+    assert!(node.accepts(exchange(&[delete("job/2")], "old/2", 1000)));
+    let lock = Op::Lock(LockOp::Claim { name: b"job/0", shared: true, lease: HOUR });
+    let lock_count = (0..1000).take_while(|_| node.accepts(lock)).count();
+    assert!((250..400).contains(&lock_count), "{lock_count}");
 }
 
 #[test]

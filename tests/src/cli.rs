@@ -57,6 +57,19 @@ impl CommandOutput {
         CommandOutput { line, code, stdout: output.stdout, stderr, took: start.elapsed() }
     }
 
+    /// Checks that standard output contains all these words.
+    ///
+    /// # Panics
+    ///
+    /// Panics if one is missing.
+    #[track_caller]
+    pub fn expect_stdout(self, words: &[&str]) -> CommandOutput {
+        for word in words {
+            assert!(String::from_utf8_lossy(&self.stdout).contains(word), "no {word:?} in\n{self}");
+        }
+        self
+    }
+
     /// Runs `kvnode` with `args`, and waits for it to exit.
     ///
     /// # Panics

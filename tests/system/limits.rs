@@ -42,6 +42,29 @@ fn expect_all(client: &mut Client, prefix: &str, count: usize, len: usize) {
     }
 }
 
+/// The keys to restore sort before those to remove, and are too many for one transaction.
+#[test]
+fn du_shows_what_has_filled_a_store_and_a_large_revert_empties_it() {
+    let mut cluster = Cluster::prepare(1);
+    cluster.run_args.extend(["--max-data-bytes", "1MiB"].map(String::from));
+    cluster.start_all();
+    let lines: String = (1000..2100).map(|number| format!("app/{number}\tv\n")).collect();
+    cluster.kvcli_reading(lines.as_bytes(), ["load"]).expect_code(0);
+    let before = cluster.clerk().get("any").expect("a reply").position.0.to_string();
+    cluster.kvcli(["delete", "--prefix", "app/"]).expect_code(0);
+    let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
+    let (count, _) = put_until_refused(&mut client, "junk/", 100_000);
+
+    cluster.kvcli(["doctor"]).expect_code(1).expect_stdout(&["kvcli du"]);
+    let bytes = cluster.status().number("n1", "data_bytes").expect("it answers");
+    cluster.kvcli(["du"]).expect_code(0).expect_stdout(&[&format!("{bytes}\t{count}\tjunk/\n")]);
+    let mut revert =
+        cluster.kvcli_command(&cluster.endpoints(), ["revert", "--all", "--yes", "--to", &before]);
+    revert.env("XDG_STATE_HOME", cluster.path());
+    tests::CommandOutput::run(revert, b"").expect_code(0);
+    assert_eq!(cluster.kvcli(["dump"]).expect_code(0).stdout, lines.as_bytes());
+}
+
 #[test]
 fn at_max_data_bytes_deletes_free_memory_and_a_restart_loses_nothing() {
     const LEN: usize = 100_000;
@@ -60,7 +83,7 @@ fn at_max_data_bytes_deletes_free_memory_and_a_restart_loses_nothing() {
     cluster.kvcli(["append", "k00000", ""]).expect_code(0);
     let more = "more".repeat(LEN / 4);
     for command in [
-        &["put", "k00000", &more][..],
+        &["put", "new", &more][..],
         &["append", "k00000", &more],
         &["cas", "new", "--absent", &more],
     ] {

@@ -5,6 +5,12 @@
 pub const KEY_LEN_MAX: usize = 64 << 10;
 /// Longest value, in bytes, also after appends.
 pub const VALUE_LEN_MAX: usize = 3 << 19;
+/// The memory that is counted for each key besides its own bytes and its value. It suffices for a
+/// key that is alone in its leaf of the map. Most keys need a sixth of this. The separator of a
+/// leaf is not counted: keys of many KiB that differ only at their ends take twice their length.
+pub const KEY_BYTES: u64 = 192;
+/// The extra memory that is counted for a key with a lease, besides a second copy of the key.
+pub const LEASED_KEY_BYTES: u64 = 64;
 /// The maximum number of sessions that the state machine keeps. Beyond it, the longest idle one is
 /// evicted.
 pub const SESSIONS_MAX: usize = 65_536;

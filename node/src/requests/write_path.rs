@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::ops::ControlFlow::{Break, Continue};
 
 use raft::{EntryId, ProposeError};
-use wire::limits::CHANGED_VALUES_LEN_MAX;
+use wire::limits::{CHANGED_VALUES_LEN_MAX, KEY_BYTES};
 use wire::{
     Author, BusyReason, Command, DecodedOp, LeaseOp, LockOp, Op, RejectedReason, Reply, Step,
     WriteId, WriteOutcome, Written,
@@ -16,11 +16,11 @@ use super::cached::Since;
 use super::queued::QueuedWrite;
 use super::reads::{WaitingRead, Wanted};
 use super::request_id::{Caller, RequestId};
+use super::reserve::Reserve;
 use super::shares::{Account, Resource};
 use super::writes::Cost;
 use super::{audit, pending};
 use crate::node::Node;
-use crate::state::keyspace::KEY_BYTES;
 use crate::state::sessions::Admission;
 use crate::work::{REQUEST_WORK, STEP_WORK};
 
@@ -184,10 +184,11 @@ impl Node {
         write.work += work;
         let work = work + self.charge_examined(account, op);
         if !account.has_quota(Resource::Audit) {
-            Stop::busy(BusyReason::Audit)
-        } else if let Some(reason) = self.lacks_space_or_memory(account, op, bytes) {
-            Stop::busy(reason)
-        } else if self.replica.log_is_full() && !write.request.is_renewal() {
+            return Stop::busy(BusyReason::Audit);
+        }
+        self.check_disk_space(op)?;
+        let reserve_bytes = self.check_memory(account, op, bytes)?;
+        if self.replica.log_is_full() && !write.request.is_renewal() {
             Stop::busy(BusyReason::Log)
         } else if !only_deletes(op)
             && self
@@ -198,7 +199,7 @@ impl Node {
             Stop::busy(BusyReason::CatchingUp)
         } else {
             let transaction_keys = if key_count > 1 { key_count } else { 0 };
-            Continue(Cost { bytes, work, transaction_keys })
+            Continue(Cost { bytes, work, transaction_keys, reserve_bytes })
         }
     }
 
@@ -259,47 +260,55 @@ impl Node {
         None
     }
 
-    /// Returns a reason for *busy* if this leader lacks the disk space or memory for a write. If it
-    /// is about to hand over to a node that has enough, the reason makes clients try again.
-    fn lacks_space_or_memory(
+    /// Stops a write for which this leader lacks the disk space. If it is about to hand over to a
+    /// node that has enough, the reason makes clients try again.
+    fn check_disk_space(&self, op: &DecodedOp<'_>) -> ControlFlow<Stop> {
+        let replica = &self.replica;
+        let majority_has_space = replica.raft.majority_has_space();
+        let has_space = if only_deletes(op) {
+            replica.has_space_for_deletes()
+        } else {
+            majority_has_space && !replica.is_disk_full()
+        };
+        if has_space {
+            Continue(())
+        } else if majority_has_space {
+            Stop::busy(BusyReason::HandingOver)
+        } else {
+            Stop::busy(BusyReason::NoSpace)
+        }
+    }
+
+    /// Stops a write for which this leader lacks the memory, and hands over if another member has
+    /// enough. Otherwise returns the bytes that the write may take from the reserve.
+    fn check_memory(
         &mut self,
         account: &Account,
         op: &DecodedOp<'_>,
         command_len: usize,
-    ) -> Option<BusyReason> {
+    ) -> ControlFlow<Stop, u64> {
+        let Some(max) = self.replica.config.max_data_bytes else { return Continue(0) };
         let data_bytes = self.data_bytes_after(op, command_len);
-        let adds_data = !only_deletes(op);
-        let replica = &mut self.replica;
-        let majority_has_space = replica.raft.majority_has_space();
-        let has_space = if adds_data {
-            majority_has_space && !replica.is_disk_full()
+        if only_deletes(op) || pending::may_grow(account, data_bytes, max) {
+            return Continue(0);
+        }
+        let reserve = Reserve { keyspace: &self.state.keyspace, account, max };
+        let growth = self.state.keyspace.growth(op);
+        if reserve.admits(op.op(), growth, self.requests.writes.cost().reserve_bytes) {
+            return Continue(growth.bytes_max);
+        }
+        // The proposed writes usually take much less than they might.
+        if reserve.admits(op.op(), growth, 0) {
+            return Stop::busy(BusyReason::Applying);
+        }
+        // A user is refused before memory is full, so only a leader with clearly more would help.
+        let data_bytes =
+            if account.is_limited() { data_bytes + data_bytes / 6 } else { data_bytes };
+        Stop::busy(if self.replica.hand_over_for_memory(data_bytes) {
+            BusyReason::HandingOver
         } else {
-            replica.has_space_for_deletes()
-        };
-        if !has_space {
-            return Some(if majority_has_space {
-                BusyReason::HandingOver
-            } else {
-                BusyReason::NoSpace
-            });
-        }
-        if adds_data
-            && replica
-                .config
-                .max_data_bytes
-                .is_some_and(|max| !pending::may_grow(account, data_bytes, max))
-        {
-            // A user is refused before memory is full, so only a leader with clearly more would
-            // help.
-            let data_bytes =
-                if account.is_limited() { data_bytes + data_bytes / 6 } else { data_bytes };
-            return Some(if replica.hand_over_for_memory(data_bytes) {
-                BusyReason::HandingOver
-            } else {
-                BusyReason::Full
-            });
-        }
-        None
+            BusyReason::Full
+        })
     }
 
     /// Memory of keys and values once this command and all proposed ones are applied.

@@ -43,6 +43,8 @@ pub(crate) struct Cost {
     pub(crate) work: usize,
     /// The number of written keys if there are several, and otherwise 0.
     pub(crate) transaction_keys: usize,
+    /// The bytes that the write may take from the reserve of a full store.
+    pub(crate) reserve_bytes: u64,
 }
 
 impl WaitingWrites {
@@ -61,6 +63,7 @@ impl WaitingWrites {
         self.cost.bytes += cost.bytes;
         self.cost.work += cost.work;
         self.cost.transaction_keys += cost.transaction_keys;
+        self.cost.reserve_bytes += cost.reserve_bytes;
         if cost.bytes >= LONG_COMMAND_LEN {
             self.long.insert((account, write_id.session, write_id.seq), index);
         }
@@ -115,6 +118,7 @@ impl WaitingWrites {
         self.cost.bytes -= cost.bytes;
         self.cost.work -= cost.work;
         self.cost.transaction_keys -= cost.transaction_keys;
+        self.cost.reserve_bytes -= cost.reserve_bytes;
         let reply = match written {
             Some((written, reply))
                 if (written.session, written.seq) == (write_id.session, write_id.seq) =>

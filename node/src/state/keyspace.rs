@@ -2,6 +2,7 @@
 //! lost cas is a reply, the same on every node. It knows nothing of raft, sessions or sockets.
 
 mod effect; // what each write does to its key
+pub(crate) mod growth; // what a write adds to the memory
 pub(crate) mod past; // reads at any position
 mod removal; // removing many keys in slices
 mod txn; // transactions
@@ -15,7 +16,7 @@ use crc32c::{crc32c, crc32c_append};
 use effect::{Effect, effect};
 use raft::Index;
 use wire::client::{WriteError, WriteOutcome, Written};
-use wire::limits::VALUE_LEN_MAX;
+use wire::limits::{KEY_BYTES, VALUE_LEN_MAX};
 use wire::snapshot::{Generation, SavedKey};
 use wire::{
     ChangeKind, ClaimState, Condition, DecodedOp, Holder, KeyRecord, LeaseId, LeaseOp, LockClaim,
@@ -33,11 +34,6 @@ use crate::state::map::key::Key;
 use crate::state::map::slot::{KeySums, NewValue, Slot};
 use crate::state::views::{Slice, ViewId, Views};
 use crate::work::{CHANGE_WORK, STEP_WORK, WorkMeter};
-
-/// The memory that is counted for each key besides its own bytes and its value. It suffices for a
-/// key that is alone in its leaf of the map. Most keys need a sixth of this. The separator of a
-/// leaf is not counted: keys of many KiB that differ only at their ends take twice their length.
-pub(crate) const KEY_BYTES: u64 = 192;
 
 #[derive(Default)]
 pub(crate) struct Keyspace {

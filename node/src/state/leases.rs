@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use raft::Index;
+use wire::limits::LEASED_KEY_BYTES;
 use wire::snapshot::SavedLease;
 use wire::{Holder, KeyLease, LeaseId, LeaseStatus, NewLease};
 
@@ -13,9 +14,7 @@ use crate::state::hash::{mix, mix_name};
 use crate::state::snapshot::{Table, encoded};
 
 /// The memory that is counted for each lease.
-const LEASE_BYTES: u64 = 256;
-/// The extra memory that is counted for a key with a lease, besides a second copy of the key.
-const LEASED_KEY_BYTES: u64 = 64;
+pub(super) const LEASE_BYTES: u64 = 256;
 
 #[derive(Default)]
 pub(crate) struct Leases {
@@ -196,6 +195,11 @@ impl Leases {
             self.keys_bytes -= bytes;
             self.drop_reference(id);
         }
+    }
+
+    /// Returns whether the lease has a single key or lock claim, and is removed together with it.
+    pub(crate) fn ends_with_its_only_key(&self, id: LeaseId) -> bool {
+        self.table.get(&id).is_some_and(|lease| lease.is_own && lease.key_count == 1)
     }
 
     /// Counts one more key or lock claim for the lease.

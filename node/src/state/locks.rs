@@ -96,7 +96,7 @@ impl Locks {
     fn insert(&mut self, id: ClaimId, claim: Claim) {
         let ClaimId { name, token } = &id;
         self.digest = self.digest.wrapping_add(claim_digest(name, &claim));
-        self.data_bytes += data_bytes(&id);
+        self.data_bytes += claim_bytes(name);
         self.by_lease.insert((claim.lease, id.clone()));
         if claim.cache {
             self.caches.insert(name, *token, claim.shared, &claim.holder.user);
@@ -147,7 +147,7 @@ impl Locks {
         let ClaimId { name, token } = id;
         let claim = self.claims.remove(id)?;
         self.digest = self.digest.wrapping_sub(claim_digest(name, &claim));
-        self.data_bytes -= data_bytes(id);
+        self.data_bytes -= claim_bytes(name);
         self.by_lease.remove(&(claim.lease, id.clone()));
         self.exclusive.remove(id);
         self.shared.remove(id);
@@ -283,7 +283,8 @@ impl Locks {
     }
 }
 
-fn data_bytes(ClaimId { name, .. }: &ClaimId) -> u64 {
+/// Returns the memory that is counted for a claim of the lock `name`.
+pub(super) fn claim_bytes(name: &[u8]) -> u64 {
     CLAIM_BYTES + 2 * name.len() as u64
 }
 

@@ -299,6 +299,11 @@ fn a_user_at_its_memory_quota_does_not_block_others_and_can_be_removed() {
         }
     };
     fill(&mut world, USER);
+    // The reserve of a full store gives the user some locks, but not the memory of the others.
+    let lease = wire::NewLease::Ttl { ttl_ms: 3_600_000 };
+    let lock = Op::Lock(wire::LockOp::Claim { name: &[b'a'; 50_000], shared: true, lease });
+    let is_taken = |_: &u32| matches!(world.answer(USER, lock), Reply::Written(_));
+    assert!((0..1_000).take_while(is_taken).count() > 1);
     world.done(OTHER, Op::put(b"b", &value));
     fill(&mut world, ADMIN);
     world.done(

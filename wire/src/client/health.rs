@@ -138,6 +138,7 @@ const FREE_DISK: &[&str] = &[
     "or, unless it is behind, delete keys: kvcli delete --prefix P",
 ];
 const FREE_MEMORY: &[&str] = &[
+    "see which keys fill it: kvcli du",
     "delete keys: kvcli delete --prefix P",
     "or restart all members with a higher limit, up to a quarter of the smallest one's memory: \
      kvnode run --max-data-bytes SIZE",
@@ -214,6 +215,7 @@ const MEMORY_TOO_SMALL: Rule = Rule {
     severity: Severity::AtRisk,
     summary: "it has less memory than the data needs",
     next: &[
+        "see which keys fill it: kvcli du",
         "give it more memory, or delete keys: kvcli delete --prefix P",
         "then limit all members to a quarter of the smallest memory, so that writes are refused in \
          time: kvnode run --max-data-bytes SIZE",
@@ -505,8 +507,8 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
             rule,
             Some(format!(
                 "keys and values take {}MiB of {}MiB; {effect}",
-                node.data_bytes >> 20,
-                max >> 20
+                node.data_bytes.div_ceil(1 << 20),
+                max.div_ceil(1 << 20)
             )),
         );
     } else if let Some(memory) = details.memory_bytes.filter(|bytes| bytes / 3 < node.data_bytes) {

@@ -186,6 +186,8 @@ fn make_plan(
             &settings.namespace,
         ));
     }
+    // A full store takes the steps that grow only after the others have made room.
+    steps.sort_by_key(|step| step.grows);
     if steps.len() > shown_max {
         writeln!(out, "and {} more; --dry-run prints all", steps.len() - shown_max)?;
     }

@@ -113,6 +113,12 @@ impl Keyspace {
         spent_work(left)
     }
 
+    /// Returns the steps that a transaction would take if it were applied now.
+    pub(super) fn chosen_steps<'t, 'a>(&self, txn: &'t Txn<'a>) -> Vec<&'t Step<'a>> {
+        let mut left = ALLOWANCE;
+        txn.choose(&mut |txn| txn.compares.iter().all(|compare| self.compare(compare, &mut left)))
+    }
+
     /// Evaluates a transaction's compares to choose its steps, and checks that all are possible. An
     /// error has the number of the first impossible step.
     fn plan<'t, 'a>(

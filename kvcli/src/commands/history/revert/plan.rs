@@ -39,6 +39,9 @@ pub(super) struct Step {
     seen_at: u64,
     /// The value to restore, or `None` to delete the key.
     put: Option<Put>,
+    /// Whether the step creates its key or makes the value longer. It only orders a new plan.
+    #[serde(skip)]
+    pub(super) grows: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -57,7 +60,9 @@ impl Step {
         ttl: Option<Duration>,
         namespace: &Namespace,
     ) -> Step {
+        let values = difference.values();
         Step {
+            grows: values.before.map(<[u8]>::len) < values.after.map(<[u8]>::len),
             key: namespace.key(difference.key()),
             seen: difference.before.map(|record| record.version),
             seen_at: seen_at.0,
@@ -241,7 +246,7 @@ mod tests {
 
     fn step(key: u8, value_len: usize) -> Step {
         let put = Put { value: vec![0xff; value_len], lease: Some(NonZeroU64::MAX), ttl: None };
-        Step { key: vec![key], seen: Some(u64::MAX), seen_at: 1, put: Some(put) }
+        Step { key: vec![key], seen: Some(u64::MAX), seen_at: 1, put: Some(put), grows: true }
     }
 
     #[test]
