@@ -162,6 +162,25 @@ impl FromAnswer for Written {
     }
 }
 
+/// The outcome of a write, whatever it is, with the results of a transaction's reads.
+#[derive(Debug)]
+pub struct WriteReply {
+    /// The outcome and the position of the write.
+    pub written: Written,
+    /// A page for each read, or `None` if there were no reads or their results are gone.
+    pub reads: Option<Vec<RangePage>>,
+}
+
+impl FromAnswer for WriteReply {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Written(written) => Ok(WriteReply { written, reads: None }),
+            Reply::Transacted { written, reads } => Ok(WriteReply { written, reads }),
+            _ => Err(ClerkError::unknown(None)),
+        }
+    }
+}
+
 impl FromAnswer for Transacted {
     fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
         match answer.reply {

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 pub use crate::answer::{
-    Answer, BackupPage, Cursor, FromAnswer, Identity, ListPage, Page, Records,
+    Answer, BackupPage, Cursor, FromAnswer, Identity, ListPage, Page, Records, WriteReply,
 };
 #[cfg(feature = "cache")]
 pub use crate::cache::{DueRequest, Job, Upkeep};

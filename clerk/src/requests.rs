@@ -5,10 +5,10 @@
 use raft::{Index, NodeId};
 use wire::{
     EventsPage, EventsRead, LeaseId, LeaseKeys, LeaseStatus, LockClaim, MemberChange, NodeStatus,
-    Query, RangeRead, TokenHash, Txn, User,
+    OwnedOp, Query, RangeRead, TokenHash, Txn, User,
 };
 
-use crate::answer::{BackupPage, Identity, ListPage, Page, Records};
+use crate::answer::{BackupPage, Identity, ListPage, Page, Records, WriteReply};
 use crate::request::{Request, TypedRequest};
 use crate::results::{Reading, StaleReading, Transacted};
 
@@ -90,6 +90,11 @@ pub fn backup() -> TypedRequest<BackupPage> {
 /// Builds a request that runs a transaction.
 pub fn txn(txn: &Txn<'_>) -> TypedRequest<Transacted> {
     TypedRequest::new(Request::Write(txn.into()))
+}
+
+/// Builds a write whose result has both its exact outcome and the reads of a transaction.
+pub fn write_with_reads(op: OwnedOp) -> TypedRequest<WriteReply> {
+    TypedRequest::new(Request::Write(op))
 }
 
 /// Builds a request for the status of the node at `address`.

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use clerk::internal::{Driver, FromAnswer, Overview, RequestNumber, TypedRequest};
 use clerk::{ClerkError, ResumeToken, Tried};
 use interrupts::Interrupts;
-use wire::Written;
 
 use crate::command_line::settings::{Settings, clerk, resume_command};
 use crate::failure::Failure;
@@ -98,12 +97,12 @@ pub(crate) fn run_write<T: FromAnswer>(
 /// # Errors
 ///
 /// `Failure::Usage` if the resume token belongs to another write. Otherwise like [`run_write`].
-pub(crate) fn settle(
+pub(crate) fn settle<T: FromAnswer>(
     settings: &Settings,
-    op: impl Into<TypedRequest<Written>>,
+    op: impl Into<TypedRequest<T>>,
     name: &str,
     arguments: &str,
-) -> Result<Written, Failure> {
+) -> Result<T, Failure> {
     let request = op.into();
     if let Some(token) = settings.resume
         && !token.is_of(request.untyped())

@@ -288,7 +288,8 @@ pub(crate) enum Command {
     /// A line of FILE is `check KEY CONDITION`, `check-lock NAME TOKEN`,
     /// `put KEY VALUE [ttl TIME | lease ID]`, `append KEY VALUE`, `delete KEY` or `incr KEY [N]`,
     /// its words quoted as in a shell. CONDITION is `absent`, `exists`, `version N`, `value V` or
-    /// `unchanged-since POSITION`. FILE may also be a JSON document.
+    /// `unchanged-since POSITION`. FILE may also be a JSON document, as for `POST /txn`, which can
+    /// have reads and an `else` list too.
     #[command(after_help = "Examples:\n  kvcli txn transfer.txt\n  printf 'check alice \
                             exists\\nincr alice -5\\nincr bob 5\\n' | kvcli txn")]
     Txn {

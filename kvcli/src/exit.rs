@@ -26,7 +26,7 @@ const REFUSED: u8 = 5;
 /// The exit code for an invalid request, such as one with an empty key.
 const REJECTED: u8 = 6;
 /// The exit code for a log position that the key history no longer keeps.
-const POSITION_GONE: u8 = 7;
+pub(crate) const POSITION_GONE: u8 = 7;
 /// The exit code for an I/O error on this machine: `EX_IOERR` of sysexits.h.
 pub(crate) const LOCAL_IO: u8 = 74;
 /// The number that is added to a signal's number to form an exit code, as shells do.

@@ -41,6 +41,7 @@ pub(crate) fn written(out: &mut impl Write, mode: Mode, written: &Written) -> io
             _,
             WriteOutcome::NotSwapped { .. }
             | WriteOutcome::CheckFailed { .. }
+            | WriteOutcome::Decided { branches: 0, .. }
             | WriteOutcome::Failed { .. },
         ) => Ok(()),
         (Mode::Table, _) => writeln!(out, "OK"),

@@ -116,3 +116,19 @@ fn a_transaction_may_read_more_than_fits_into_one_reply() {
     });
     assert_eq!(len.expect("nothing changes"), 2_400_000);
 }
+
+#[test]
+fn kvcli_txn_prints_its_reads_and_exits_1_if_the_else_list_has_run() {
+    let cluster = Cluster::start(1);
+    let input = br#"{"checks": [{"key": "k", "absent": true}],
+        "writes": [{"op": "put", "key": "k", "value": "1"}, {"op": "scan", "prefix": ""}],
+        "else": [{"op": "incr", "key": "k"}, {"op": "get", "key": "x"}, {"op": "get", "key": "k"}]
+    }"#;
+    let run = |mode| cluster.kvcli_reading(input, ["--namespace=app", "txn", "-o", mode]);
+    cluster.kvcli(["put", "outside", "v"]).expect_code(0);
+    assert_eq!(run("plain").expect_code(0).stdout, b"k\t1\n");
+    run("json").expect_code(1).expect_output(&["`else` has run"]).expect_stdout(&[
+        r#"{"committed":false,"position":"#,
+        r#""reads":[[],[{"key":"k","value":"2","version":2,"#,
+    ]);
+}

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clerk::ClerkError;
 use clerk::internal::{KeepAlive, ListPage, requests, since_boot};
+use documents::LeaseFields;
 use serde::Serialize;
 use wire::{LeaseId, LeaseOp, LeaseStatus, Op, WriteError};
 
@@ -27,9 +28,12 @@ pub(crate) fn run(command: LeaseCommand, settings: &Settings) -> Result<(), Fail
             let op = LeaseOp::Grant { ttl_ms: ms(ttl) };
             let written =
                 client::settle(settings, Op::Lease(op), "lease grant", &compact_duration(ttl))?;
-            let lease = written.position.0;
+            let lease = LeaseId::granted_at(written.position);
+            let position = written.position.0;
             say(|out| match settings.mode {
-                Mode::Json | Mode::Jsonl => document(out, &Granted { lease, position: lease }),
+                Mode::Json | Mode::Jsonl => {
+                    document(out, &Granted { lease: lease.into(), position })
+                }
                 _ => writeln!(out, "{lease}"),
             })
         }
@@ -160,13 +164,15 @@ fn list(settings: &Settings) -> Result<(), Failure> {
 
 #[derive(Serialize)]
 struct Granted {
-    lease: u64,
+    #[serde(flatten)]
+    lease: LeaseFields,
     position: u64,
 }
 
 #[derive(Serialize)]
 struct Listed {
-    lease: u64,
+    #[serde(flatten)]
+    lease: LeaseFields,
     ttl_ms: u64,
     remaining_ms: u64,
     keys: u64,
@@ -178,7 +184,7 @@ impl Listed {
     fn new(status: &clerk::Listed<LeaseStatus>) -> Listed {
         let LeaseStatus { lease, ttl_ms, remaining_ms, key_count } = status.item;
         Listed {
-            lease: lease.0.get(),
+            lease: lease.into(),
             ttl_ms,
             remaining_ms,
             keys: key_count,

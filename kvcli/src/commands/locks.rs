@@ -306,7 +306,8 @@ struct Listed<'a> {
     shared: bool,
     cache: bool,
     remaining_ms: u64,
-    lease: u64,
+    #[serde(flatten)]
+    lease: documents::LeaseFields,
     #[serde(flatten)]
     holder: holder::Holder,
 }
@@ -322,7 +323,7 @@ impl Listed<'_> {
             shared: *shared,
             cache: *cache,
             remaining_ms: lease.remaining_ms,
-            lease: lease.lease.0.get(),
+            lease: lease.lease.into(),
             holder: holder::Holder::of(claim),
         }
     }

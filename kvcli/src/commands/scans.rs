@@ -57,11 +57,14 @@ pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(
     let mut leased = 0;
     let dumped = stream(request, settings, |out, page| {
         leased += page.iter().filter(|item| omits_leases && item.lease.is_some()).count();
-        match is_plain {
-            true => {
+        match settings.mode {
+            Mode::Plain | Mode::Raw => {
                 page.iter().try_for_each(|item| lines::write(out, &item.key, &item.value, None))
             }
-            false => items.write(out, page),
+            Mode::Json | Mode::Jsonl => {
+                page.iter().try_for_each(|item| document(out, &json::Item::dumped(item)))
+            }
+            Mode::Table => items.write(out, page),
         }
     })?;
     if leased > 0 {

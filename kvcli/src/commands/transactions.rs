@@ -3,24 +3,25 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
-use std::num::NonZeroU64;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::Path;
 
 use anyhow::Context as _;
+use clerk::internal::{WriteReply, requests};
 use clerk::{ClerkError, Namespace};
 use cli::words;
+use documents::{TxnError, TxnRequest, TxnResult, explain};
 use raft::Index;
-use serde::Deserialize;
-use wire::{Condition, LeaseId, NewLease, TxnBuilder, Write, WriteError, WriteOutcome};
+use wire::{Condition, OwnedOp, TxnBuilder, Write, WriteOutcome};
 
 use crate::client::settle;
 use crate::command_line::settings::Settings;
-use crate::command_line::{parse_lease, parse_ttl};
+use crate::command_line::{Mode, parse_lease, parse_ttl};
+use crate::exit::POSITION_GONE;
 use crate::failure::Failure;
 use crate::input::byte_order_mark;
 use crate::output::escape::escape;
-use crate::output::{self, json, say};
+use crate::output::{self, Items, document, say};
 
 /// The maximum length of the input, in bytes. JSON may write each byte of a transaction as
 /// `\u0000`.
@@ -29,8 +30,17 @@ const INPUT_LEN_MAX: u64 = 12 << 20;
 const KEY_SHOWN_MAX: usize = 80;
 
 /// A parsed transaction, with a label for each check and write, for error messages.
-#[derive(Default, Debug)]
+#[derive(Debug)]
 struct Parsed {
+    op: OwnedOp,
+    checks: Vec<String>,
+    /// Empty if there is an `else` list, because a failure does not tell which list was taken.
+    writes: Vec<String>,
+}
+
+/// The lines of a transaction that have been parsed so far.
+#[derive(Default)]
+struct Lines {
     transaction: TxnBuilder,
     checks: Vec<String>,
     writes: Vec<String>,
@@ -45,38 +55,50 @@ struct Parsed {
 pub(crate) fn run(file: Option<&Path>, settings: &Settings) -> Result<(), Failure> {
     let file = file.filter(|file| file.as_os_str() != "-");
     let input = read(file)?;
-    let Parsed { transaction, checks, writes } =
-        parse(&input, &settings.namespace).map_err(Failure::Usage)?;
-    if checks.is_empty() && writes.is_empty() {
-        return Err(Failure::Usage(
-            "the transaction is empty: it has neither checks nor writes".to_owned(),
-        ));
-    }
+    let Parsed { op, checks, writes } = parse(&input, &settings.namespace)?;
     let again = match file {
         Some(file) => format!("-- {}", words::quote(file.as_os_str().as_bytes())),
         None => "# with the same standard input".to_owned(),
     };
-    let written = settle(settings, transaction.build(), "txn", &again)?;
-    say(|out| output::written(out, settings.mode, &written))?;
-    let name =
-        |names: &[String], number: u16| names.get(usize::from(number)).cloned().unwrap_or_default();
-    match written.outcome {
-        WriteOutcome::CheckFailed { check, .. } => {
-            Err(Failure::No(format!("not committed: {} does not hold", name(&checks, check))))
-        }
-        WriteOutcome::Failed { step, error } => {
-            let why = match error {
-                WriteError::ValueTooLong => "the value would become too long",
-                WriteError::NotANumber => "the key does not hold a 64-bit number",
-                WriteError::Overflow => "the sum would not fit in 64 bits",
-                WriteError::LeaseNotFound => "there is no such lease, or it has ended",
-                _ => "it is not possible",
-            };
-            let place = step.map_or(String::new(), |step| name(&writes, step) + ": ");
-            Err(Failure::No(format!("not committed: {place}{why}")))
-        }
-        _ => Ok(()),
+    let mut reply = settle(settings, requests::write_with_reads(op), "txn", &again)?;
+    for page in reply.reads.iter_mut().flatten() {
+        settings.namespace.strip(&mut page.records);
     }
+    print(&reply, settings.mode)?;
+    let label = |labels: &[String], number: u16| labels.get(usize::from(number)).cloned();
+    let why = match reply.written.outcome {
+        WriteOutcome::CheckFailed { check, .. } => {
+            format!("{} does not hold", label(&checks, check).unwrap_or_default())
+        }
+        WriteOutcome::Failed { step: None, error } => explain(error).to_owned(),
+        WriteOutcome::Failed { step: Some(step), error } => {
+            let either = || format!("writes[{step}] or else[{step}]");
+            format!("{}: {}", label(&writes, step).unwrap_or_else(either), explain(error))
+        }
+        WriteOutcome::Decided { branches: 0, .. } => {
+            "a check does not hold, so the list `else` has run".to_owned()
+        }
+        WriteOutcome::Decided { has_reads: true, .. } if reply.reads.is_none() => {
+            return Err(Failure::Exited(POSITION_GONE));
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::No(format!("not committed: {why}")))
+}
+
+/// Prints the result of a transaction. Unless it is JSON, the keys that were read look like a scan.
+fn print(WriteReply { written, reads }: &WriteReply, mode: Mode) -> Result<(), Failure> {
+    if reads.is_none() && matches!(written.outcome, WriteOutcome::Decided { has_reads: true, .. }) {
+        output::warn(mode, "the transaction has run, but the history no longer has its reads");
+    }
+    say(|out| match (mode, reads) {
+        (Mode::Json | Mode::Jsonl, _) => document(out, &TxnResult::new(written, reads.as_deref())),
+        (_, Some(pages)) => {
+            let mut items = Items::new(mode);
+            pages.iter().try_for_each(|page| items.write(out, &page.records))
+        }
+        (_, None) => output::written(out, mode, written),
+    })
 }
 
 fn read(file: Option<&Path>) -> Result<Vec<u8>, Failure> {
@@ -110,11 +132,16 @@ fn read(file: Option<&Path>) -> Result<Vec<u8>, Failure> {
     Ok(input)
 }
 
-fn parse(input: &[u8], namespace: &Namespace) -> Result<Parsed, String> {
+fn parse(input: &[u8], namespace: &Namespace) -> Result<Parsed, Failure> {
     if input.trim_ascii_start().starts_with(b"{") {
-        return parse_document(input, namespace);
+        parse_document(input, namespace)
+    } else {
+        parse_lines(input, namespace).map_err(Failure::Usage)
     }
-    let mut parsed = Parsed::default();
+}
+
+fn parse_lines(input: &[u8], namespace: &Namespace) -> Result<Parsed, String> {
+    let mut parsed = Lines::default();
     for (number, line) in (1..).zip(input.split(|byte| *byte == b'\n')) {
         let at = |why: String| format!("line {number}: {why}");
         if line.trim_ascii_start().starts_with(b"#") {
@@ -137,10 +164,14 @@ fn parse(input: &[u8], namespace: &Namespace) -> Result<Parsed, String> {
                 .map_err(at)?;
         }
     }
-    Ok(parsed)
+    let Lines { transaction, checks, writes } = parsed;
+    if checks.is_empty() && writes.is_empty() {
+        return Err("the transaction is empty: it has neither checks nor writes".to_owned());
+    }
+    Ok(Parsed { op: transaction.build(), checks, writes })
 }
 
-impl Parsed {
+impl Lines {
     fn add_line(
         &mut self,
         words: &[&[u8]],
@@ -232,117 +263,22 @@ fn number<T: std::str::FromStr>(word: &[u8]) -> Result<T, String> {
     parsed.ok_or_else(|| format!("`{}` is not a number, or is too large", escape(word)))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Document {
-    #[serde(default)]
-    checks: Vec<CheckDocument>,
-    #[serde(default)]
-    writes: Vec<WriteDocument>,
-}
-
-/// A check of a transaction in JSON: a key and exactly one condition.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct CheckDocument {
-    key: Option<String>,
-    key_b64: Option<String>,
-    /// If `true`, the key must not exist. `false` is ignored.
-    absent: Option<bool>,
-    /// If `true`, the key must exist. `false` is ignored.
-    exists: Option<bool>,
-    version: Option<u64>,
-    value: Option<String>,
-    value_b64: Option<String>,
-    unchanged_since: Option<u64>,
-    /// The fencing token that a current holder of the lock must have. The check's key is the name
-    /// of the lock.
-    locked_by: Option<u64>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct WriteDocument {
-    op: Operation,
-    key: Option<String>,
-    key_b64: Option<String>,
-    value: Option<String>,
-    value_b64: Option<String>,
-    amount: Option<i64>,
-    ttl_ms: Option<u64>,
-    lease: Option<NonZeroU64>,
-}
-
-#[derive(Deserialize, PartialEq, Eq, Clone, Copy)]
-#[serde(rename_all = "lowercase")]
-enum Operation {
-    Put,
-    Append,
-    Delete,
-    Incr,
-}
-
-fn parse_document(input: &[u8], namespace: &Namespace) -> Result<Parsed, String> {
-    let document: Document = serde_json::from_slice(input).map_err(|error| error.to_string())?;
-    let mut parsed = Parsed::default();
-    for (number, check) in document.checks.into_iter().enumerate() {
-        let at = |why: String| format!("checks[{number}]: {why}");
-        let key = json::bytes("key", check.key, check.key_b64).map_err(at)?;
-        let name = format!("checks[{number}] (key {})", shown(&key));
-        let value = match (&check.value, &check.value_b64) {
-            (None, None) => None,
-            _ => Some(json::bytes("value", check.value, check.value_b64).map_err(at)?),
-        };
-        let conditions = [
-            check.absent.filter(|absent| *absent).map(|_| Condition::Absent),
-            check.exists.filter(|exists| *exists).map(|_| Condition::Present),
-            check.version.map(Condition::Version),
-            value.as_deref().map(Condition::Value),
-            check.unchanged_since.map(|position| Condition::UnchangedSince(Index(position))),
-            check.locked_by.map(|token| Condition::Locked(Index(token))),
-        ];
-        let mut given = conditions.into_iter().flatten();
-        let (Some(condition), None) = (given.next(), given.next()) else {
-            return Err(at("expected one condition: absent or exists, which are true, version, \
-                           value, unchanged_since or locked_by"
-                .to_owned()));
-        };
-        parsed.add_check(&stored_key(namespace, &key).map_err(at)?, condition, name);
-    }
-    for (number, write) in document.writes.into_iter().enumerate() {
-        let at = |why: String| format!("writes[{number}]: {why}");
-        let key = json::bytes("key", write.key, write.key_b64).map_err(at)?;
-        let name = format!("writes[{number}] (key {})", shown(&key));
-        let has_value = write.value.is_some() || write.value_b64.is_some();
-        let stored = stored_key(namespace, &key).map_err(at)?;
-        let takes_value = matches!(write.op, Operation::Put | Operation::Append);
-        if has_value && !takes_value || write.amount.is_some() && write.op != Operation::Incr {
-            return Err(at("put and append have a value, and incr has an amount".to_owned()));
-        }
-        let lease = match (write.ttl_ms, write.lease.map(LeaseId)) {
-            (None, None) => None,
-            (Some(ttl_ms), None) if write.op == Operation::Put => Some(NewLease::Ttl { ttl_ms }),
-            (None, Some(lease)) if write.op == Operation::Put => Some(NewLease::Existing { lease }),
-            _ => {
-                return Err(at("only put has a lease, and then either ttl_ms or lease".to_owned()));
-            }
-        };
-        let value = if takes_value {
-            json::bytes("value", write.value, write.value_b64).map_err(at)?
-        } else {
-            Vec::new()
-        };
-        let key = stored.as_slice();
-        let value = value.as_slice();
-        let write = match write.op {
-            Operation::Put => Write::Put { lease, value },
-            Operation::Append => Write::Append { value },
-            Operation::Delete => Write::Delete,
-            Operation::Incr => Write::Incr { amount: write.amount.unwrap_or(1) },
-        };
-        parsed.add_write(key, write, name);
-    }
-    Ok(parsed)
+fn parse_document(input: &[u8], namespace: &Namespace) -> Result<Parsed, Failure> {
+    let request = TxnRequest::parse(input, namespace.prefix()).map_err(|error| match error {
+        TxnError::Malformed(why) => Failure::Usage(why),
+        TxnError::Rejected { place, reason } => Failure::Clerk {
+            error: ClerkError::Rejected { reason },
+            finish: None,
+            hint: Some(format!("see {place}")),
+        },
+    })?;
+    let labels = |list: &str, keys: &[Vec<u8>]| {
+        let keys = keys.iter().enumerate();
+        keys.map(|(number, key)| format!("{list}[{number}] (key {})", shown(key))).collect()
+    };
+    let checks = labels("checks", &request.check_keys);
+    let writes = if request.has_else { Vec::new() } else { labels("writes", &request.write_keys) };
+    Ok(Parsed { op: request.op, checks, writes })
 }
 
 #[cfg(test)]
@@ -362,9 +298,9 @@ mod tests {
         let namespace = Namespace::new("n");
         let lines = parse(lines, &namespace).expect("it is valid");
         let document = parse(document, &namespace).expect("it is valid");
-        assert_eq!(lines.transaction, document.transaction);
+        assert_eq!(lines.op, document.op);
         assert_eq!(
-            lines.transaction.build().borrow().unwrap().decode_txn().unwrap().compares[0],
+            lines.op.borrow().unwrap().decode_txn().unwrap().compares[0],
             wire::Compare::Key { key: b"n/a", condition: Condition::Absent }
         );
         assert_eq!(
@@ -422,7 +358,7 @@ mod tests {
                 "writes[0]: only put has a lease",
             ),
         ] {
-            let said = parse(input.as_bytes(), &Namespace::default()).expect_err(input);
+            let said = parse(input.as_bytes(), &Namespace::default()).expect_err(input).text();
             assert!(said.contains(why), "{input}: {said}");
         }
     }

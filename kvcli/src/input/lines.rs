@@ -118,14 +118,16 @@ struct Document {
     _created: Option<u64>,
     #[serde(rename = "writes")]
     _writes: Option<u64>,
+    #[serde(rename = "lease_id")]
+    _lease_id: Option<String>,
 }
 
 fn parse_document(line: &[u8]) -> Result<Pair, String> {
     // serde_json adds "at line 1 column N", but this is not line 1.
     let document: Document = serde_json::from_slice(line)
         .map_err(|error| error.to_string().replace(" at line 1 column ", " at byte "))?;
-    let key = json::bytes("key", document.key, document.key_b64)?;
-    let value = json::bytes("value", document.value, document.value_b64)?;
+    let key = documents::bytes("key", document.key, document.key_b64)?;
+    let value = documents::bytes("value", document.value, document.value_b64)?;
     if document.lease.is_some() && document.remaining_ms.is_none() {
         return Err("it has a lease, but no remaining_ms".into());
     }

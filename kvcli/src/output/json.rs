@@ -3,8 +3,8 @@
 
 use clerk::Tried;
 use clerk::internal::{Overview, role_name};
-use cli::text_or_base64;
-use data_encoding::BASE64_NOPAD;
+use documents::LeaseFields;
+pub(crate) use documents::{Pair, Record};
 use serde::Serialize;
 use wire::{HistoryStatus, MemberRole, NodeStatus, WriteOutcome};
 
@@ -15,14 +15,6 @@ pub(crate) struct Written {
     existed: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     swapped: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    committed: Option<bool>,
-    /// The index of the transaction's check that did not hold, counted from 0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    failed_check: Option<u16>,
-    /// The index of the transaction's write that failed, counted from 0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    failed_write: Option<u16>,
     /// The sum after an increment.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<i64>,
@@ -47,18 +39,6 @@ impl Written {
             },
             WriteOutcome::Swapped { .. } => Written { swapped: Some(true), ..document },
             WriteOutcome::NotSwapped { .. } => Written { swapped: Some(false), ..document },
-            WriteOutcome::Decided { .. } => {
-                Written { committed: Some(true), version: None, ..document }
-            }
-            WriteOutcome::CheckFailed { check, .. } => Written {
-                committed: Some(false),
-                failed_check: Some(check),
-                version: None,
-                ..document
-            },
-            WriteOutcome::Failed { step, .. } => {
-                Written { committed: Some(false), failed_write: step, version: None, ..document }
-            }
             WriteOutcome::Incremented { sum, .. } => Written { value: Some(sum), ..document },
             _ => document,
         }
@@ -80,13 +60,14 @@ pub(crate) struct Found<'a> {
 /// The lease of a key.
 #[derive(Serialize)]
 struct Lease {
-    lease: u64,
+    #[serde(flatten)]
+    id: LeaseFields,
     remaining_ms: u64,
 }
 
 impl Lease {
     fn of(record: &wire::KeyRecord) -> Option<Lease> {
-        Some(Lease { lease: record.lease?.0.get(), remaining_ms: record.remaining_ms? })
+        Some(Lease { id: record.lease?.into(), remaining_ms: record.remaining_ms? })
     }
 }
 
@@ -125,38 +106,12 @@ impl<'a> Item<'a> {
         let pair = Pair::new(&item.key, (!keys_only).then_some(&item.value));
         Item { pair, version: item.version, modified: item.modified.0, lease: Lease::of(item) }
     }
-}
 
-/// A key with its value and full metadata, as read from the key history.
-#[derive(Serialize)]
-pub(crate) struct Record<'a> {
-    #[serde(flatten)]
-    pair: Pair<'a>,
-    version: u64,
-    modified: u64,
-    created: u64,
-    writes: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    position: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lease: Option<u64>,
-}
-
-impl<'a> Record<'a> {
-    pub(crate) fn new(
-        record: &'a wire::KeyRecord,
-        keys_only: bool,
-        position: Option<raft::Index>,
-    ) -> Record<'a> {
-        Record {
-            pair: Pair::new(&record.key, (!keys_only).then_some(&record.value)),
-            version: record.version,
-            modified: record.modified.0,
-            created: record.created.0,
-            writes: record.writes,
-            position: position.map(|position| position.0),
-            lease: record.lease.map(|lease| lease.0.get()),
-        }
+    /// Returns the line of a dump. It has no `lease_id`, because `kvcli load` of 0.3.0 refuses
+    /// fields that it does not know.
+    pub(crate) fn dumped(item: &'a wire::KeyRecord) -> Item<'a> {
+        let lease = Lease::of(item).map(|lease| Lease { id: lease.id.only_number(), ..lease });
+        Item { lease, ..Item::new(item, false) }
     }
 }
 
@@ -184,27 +139,6 @@ impl From<HistoryStatus> for History {
 pub(crate) struct Compacted {
     pub(crate) compacted: u64,
     pub(crate) position: u64,
-}
-
-/// A key and optionally its value, each as text or, if it is not UTF-8, in base 64.
-#[derive(Serialize)]
-pub(crate) struct Pair<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_b64: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_b64: Option<String>,
-}
-
-impl<'a> Pair<'a> {
-    pub(crate) fn new(key: &'a [u8], value: Option<&'a [u8]>) -> Pair<'a> {
-        let (key, key_b64) = text_or_base64(key);
-        let (value, value_b64) = value.map_or((None, None), text_or_base64);
-        Pair { key, key_b64, value, value_b64 }
-    }
 }
 
 /// An event of `watch` or `history`. Events without a key mark the start and end of the list of
@@ -421,55 +355,6 @@ impl<'a> Node<'a> {
             certificate_until_s: status.and_then(|status| status.setup.certificate_until_s),
             election_timeout_ms: super::election_timeout_ms(row),
             avoids_leading: super::avoids_leading(row),
-        }
-    }
-}
-
-/// Returns the bytes of the field `name`, which is given either as text or in base 64 as
-/// `name_b64`.
-///
-/// # Errors
-///
-/// Fails with a message if neither or both are given, or if the base 64 is invalid.
-pub(crate) fn bytes(
-    name: &str,
-    text: Option<String>,
-    base64: Option<String>,
-) -> Result<Vec<u8>, String> {
-    match (text, base64) {
-        (Some(text), None) => Ok(text.into_bytes()),
-        (None, Some(base64)) => {
-            from_base64(&base64).ok_or_else(|| format!("{name}_b64 is not base 64"))
-        }
-        (None, None) => Err(format!("neither {name} nor {name}_b64")),
-        (Some(_), Some(_)) => Err(format!("both {name} and {name}_b64")),
-    }
-}
-
-/// Decodes standard base 64, with or without padding.
-pub(crate) fn from_base64(text: &str) -> Option<Vec<u8>> {
-    BASE64_NOPAD.decode(text.trim_end_matches('=').as_bytes()).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    #[test]
-    fn only_canonical_base64_is_accepted() {
-        for text in ["Z", "Zh", "Zm9", "Zm9vY", "Zg!", "Zm 8", "Zg==Zg"] {
-            assert_eq!(from_base64(text), None, "{text}");
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn encoded_base64_is_decoded_to_the_same_bytes(bytes: Vec<u8>) {
-            let text = data_encoding::BASE64.encode(&bytes);
-            prop_assert_eq!(from_base64(&text), Some(bytes.clone()));
-            prop_assert_eq!(from_base64(text.trim_end_matches('=')), Some(bytes));
         }
     }
 }

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
-use cli::text_or_base64;
+use documents::text_or_base64;
 use node::audit::{AuditRecord, Operation};
 use node::shares::Hold;
 use parking_lot::{Condvar, Mutex};

@@ -1,6 +1,5 @@
 //! Command-line helpers that all programs share, such as tables, progress bars and shell quoting.
 
-mod json; // bytes as JSON
 mod pages; // manual pages and completions
 mod panics; // the exit code of a bug
 mod progress; // the progress of a long command
@@ -9,7 +8,6 @@ mod table; // aligns columns
 mod variables; // misspelt environment variables
 pub mod words; // splits a line into words, and joins words
 
-pub use json::text_or_base64;
 pub use pages::write_pages_if_asked;
 pub use panics::exit_70_on_panic;
 pub use progress::Progress;

@@ -8,12 +8,13 @@ use crate::codec::Field;
 use crate::limits::KEYS_MAX;
 use crate::{Compare, Condition, Op, OwnedOp, RejectedReason, Step, Write};
 
-/// Collects the checks and writes of a [`Txn`](crate::Txn) without an `otherwise` list. It copies
-/// keys and values, so they need not outlive it.
+/// Collects the checks and writes of a [`Txn`](crate::Txn). It copies keys and values, so they need
+/// not outlive it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct TxnBuilder {
     checks: EncodedList,
     writes: EncodedList,
+    otherwise: EncodedList,
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -39,7 +40,23 @@ impl TxnBuilder {
 
     /// Adds a write of `key` to the transaction.
     pub fn write(&mut self, key: &[u8], write: Write<'_>) {
-        self.writes.push(&Step::Write { key, write });
+        self.then(&Step::Write { key, write });
+    }
+
+    /// Adds any step to those that are taken if all checks hold.
+    #[doc(hidden)]
+    pub fn then(&mut self, step: &Step<'_>) {
+        self.writes.push(step);
+    }
+
+    /// Adds a step that is taken if a check fails.
+    #[doc(hidden)]
+    pub fn otherwise(&mut self, step: &Step<'_>) {
+        self.otherwise.push(step);
+    }
+
+    fn lists(&self) -> [&EncodedList; 3] {
+        [&self.checks, &self.writes, &self.otherwise]
     }
 
     /// Returns the number of checks so far.
@@ -50,28 +67,33 @@ impl TxnBuilder {
     /// Returns the encoded length of the transaction in bytes, which `TRANSACTION_LEN_MAX` limits.
     pub fn encoded_len(&self) -> usize {
         // Each of the three lists begins with its count.
-        3 * size_of::<u16>() + self.checks.bytes.len() + self.writes.bytes.len()
+        self.lists().iter().map(|list| size_of::<u16>() + list.bytes.len()).sum()
     }
 
     /// Returns the transaction as an operation. It is invalid with more than `KEYS_MAX` checks or
     /// writes, or if a key is written twice.
     pub fn build(&self) -> OwnedOp {
-        if usize::from(self.checks.count.max(self.writes.count)) > KEYS_MAX {
+        if self.lists().iter().any(|list| usize::from(list.count) > KEYS_MAX) {
             return OwnedOp::invalid(RejectedReason::TooLarge);
         }
         let mut encoded = Vec::with_capacity(self.encoded_len());
-        for list in [&self.checks, &self.writes, &EncodedList::default()] {
+        for list in self.lists() {
             u16::write(&list.count, &mut encoded);
             encoded.extend_from_slice(&list.bytes);
         }
         let op = Op::Txn { encoded: &encoded };
-        let mut written = BTreeSet::new();
-        if op.keys().into_iter().all(|key| written.insert(key)) {
+        let txn = op.decode_txn().unwrap_or_default();
+        if writes_each_key_once(&txn.then) && writes_each_key_once(&txn.otherwise) {
             op.into()
         } else {
             OwnedOp::invalid(RejectedReason::KeyWrittenTwice)
         }
     }
+}
+
+fn writes_each_key_once(steps: &[Step<'_>]) -> bool {
+    let mut written = BTreeSet::new();
+    steps.iter().filter_map(Step::key).all(|key| written.insert(key))
 }
 
 impl EncodedList {

@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use clap::Args;
 use clap::builder::styling::AnsiColor;
 use clerk::{At, Index, KeyRecord, RangeRead};
-use cli::text_or_base64;
+use documents::text_or_base64;
 use serde::Serialize;
 
 use super::reads::Records;
@@ -162,6 +162,10 @@ struct Line<'a> {
     lease: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     previous_lease: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    previous_lease_id: Option<String>,
 }
 
 pub(crate) struct Printer {
@@ -188,7 +192,17 @@ impl Printer {
                 let (previous, previous_b64) = values.before.map_or((None, None), text_or_base64);
                 let pair = json::Pair::new(key, values.after);
                 let Sides { before: previous_lease, after: lease } = difference.leases();
-                document(out, &Line { change, pair, previous, previous_b64, lease, previous_lease })
+                let line = Line {
+                    change,
+                    pair,
+                    previous,
+                    previous_b64,
+                    lease,
+                    previous_lease,
+                    lease_id: lease.map(|id| id.to_string()),
+                    previous_lease_id: previous_lease.map(|id| id.to_string()),
+                };
+                document(out, &line)
             }
             Mode::Plain | Mode::Raw => {
                 let before = escape(values.before.unwrap_or_default());

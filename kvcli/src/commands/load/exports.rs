@@ -11,7 +11,6 @@ use super::LoadArgs;
 use super::converted::invalid;
 use crate::input::lines::Pair;
 use crate::output::escape::escape;
-use crate::output::json;
 
 /// A key with its value and attributes, in an export of etcd or Consul. The names with capitals are
 /// those of Consul's HTTP API.
@@ -69,7 +68,7 @@ pub(super) fn etcd(
         )));
     }
     let lacks_values = found > 0 && kvs.iter().all(|entry| entry.value.is_none());
-    let pairs = pairs(kvs, |key| json::from_base64(&key), args, warnings)?;
+    let pairs = pairs(kvs, |key| documents::from_base64(&key), args, warnings)?;
     if lacks_values {
         return Err(invalid(r#"the export has no values. Export without --keys-only, or load empty ones: jq '.kvs[].value = ""'"#.into()));
     }
@@ -122,7 +121,7 @@ fn pairs(
         if !key.starts_with(args.prefix()) {
             continue;
         }
-        let value = json::from_base64(&value.unwrap_or_default())
+        let value = documents::from_base64(&value.unwrap_or_default())
             .ok_or_else(|| wrong("the value is not base 64"))?;
         let is_leased = !(lease.is_null() || lease == 0 || lease == "0" || lease == "");
         let ttl = args.lease_ttl.filter(|_| is_leased);

@@ -1,9 +1,11 @@
 //! Keys, changes, leases and locks as JSON, with the fields that `kvcli -o jsonl` prints.
 
-use cli::text_or_base64;
+use documents::text_or_base64;
 use raft::Index;
 use serde::Serialize;
-use wire::{Change, ChangeKind, Holder, KeyEvent, KeyRecord, LeaseStatus, LockClaim, User};
+use wire::{
+    Change, ChangeKind, Holder, KeyEvent, KeyRecord, LeaseId, LeaseStatus, LockClaim, User,
+};
 
 /// A JSON object that is being written. Its fields keep their order.
 struct Line<'a> {
@@ -50,6 +52,12 @@ impl<'a> Line<'a> {
         line.field("version", version)
     }
 
+    /// Adds the id of a lease, with the fields of [`documents::LeaseFields`].
+    fn lease(self, lease: Option<LeaseId>) -> Self {
+        self.optional("lease", lease.map(|lease| lease.0))
+            .optional("lease_id", lease.map(|lease| lease.to_string()))
+    }
+
     fn change(self, change: &Change, cut: usize) -> Self {
         let has_value = matches!(change.kind, ChangeKind::Put | ChangeKind::Append);
         self.field("event", change.kind.name())
@@ -78,7 +86,7 @@ pub(crate) fn item(item: &KeyRecord, cut: usize, out: &mut Vec<u8>) {
     Line::new(out)
         .pair(&item.key, Some(&item.value), item.version, cut)
         .field("modified", item.modified.0)
-        .optional("lease", item.lease.map(|lease| lease.0))
+        .lease(item.lease)
         .optional("remaining_ms", item.remaining_ms)
         .end();
 }
@@ -89,7 +97,7 @@ pub(crate) fn record(record: &KeyRecord, cut: usize, out: &mut Vec<u8>) {
         .field("modified", record.modified.0)
         .field("created", record.created.0)
         .field("writes", record.writes)
-        .optional("lease", record.lease.map(|lease| lease.0))
+        .lease(record.lease)
         .end();
 }
 
@@ -114,7 +122,7 @@ pub(crate) fn exists(record: &KeyRecord, oldest: Index, cut: usize, out: &mut Ve
 
 pub(crate) fn lease(lease: &LeaseStatus, holder: &Holder, now_ms: u64, out: &mut Vec<u8>) {
     Line::new(out)
-        .field("lease", lease.lease.0)
+        .lease(Some(lease.lease))
         .field("ttl_ms", lease.ttl_ms)
         .field("remaining_ms", lease.remaining_ms)
         .field("keys", lease.key_count)
@@ -130,7 +138,7 @@ pub(crate) fn claim(claim: &LockClaim, holder: &Holder, now_ms: u64, out: &mut V
         .field("shared", claim.shared)
         .field("cache", claim.cache)
         .field("remaining_ms", claim.lease.remaining_ms)
-        .field("lease", claim.lease.lease.0)
+        .lease(Some(claim.lease.lease))
         .holder(holder, now_ms)
         .end();
 }

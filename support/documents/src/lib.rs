@@ -1,0 +1,14 @@
+//! The JSON that `kvcli` and the HTTP API have in common. Scripts rely on it, so fields may be
+//! added, but none removed.
+
+mod bytes; // keys and values as text or base 64
+mod lease; // the ids of leases
+mod record; // a key with its value
+mod txn_request; // parses a transaction
+mod txn_result; // the outcome and the reads of a transaction
+
+pub use bytes::{bytes, from_base64, text_or_base64};
+pub use lease::LeaseFields;
+pub use record::{Pair, Record};
+pub use txn_request::{TxnError, TxnRequest};
+pub use txn_result::{TxnResult, explain};

@@ -1,0 +1,68 @@
+//! The outcome and the reads of a transaction.
+
+use serde::Serialize;
+use wire::{RangePage, WriteError, WriteOutcome, Written};
+
+use crate::Record;
+
+/// The result of a transaction, as `kvcli -o json txn` and `POST /txn` report it.
+#[derive(Default, Serialize)]
+pub struct TxnResult<'a> {
+    /// Whether all checks held, and the list `writes` has taken effect.
+    committed: bool,
+    /// The check that did not hold, counted from 0. Unknown if there is an `else` list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failed_check: Option<u16>,
+    /// The impossible step in the list that the checks chose, counted from 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failed_write: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<&'static str>,
+    position: u64,
+    /// The records that each read has found.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reads: Option<Vec<Vec<Record<'a>>>>,
+    /// Whether the transaction had reads whose results the history no longer has.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    reads_gone: bool,
+}
+
+impl<'a> TxnResult<'a> {
+    /// Describes a transaction's outcome. `reads` are the pages of its reply, if that has any.
+    pub fn new(written: &Written, reads: Option<&'a [RangePage]>) -> TxnResult<'a> {
+        let mut result = TxnResult { position: written.position.0, ..TxnResult::default() };
+        match written.outcome {
+            WriteOutcome::Decided { branches, has_reads, .. } => {
+                result.committed = branches & 1 == 1;
+                result.reads = reads.map(|pages| pages.iter().map(records_of).collect());
+                result.reads_gone = has_reads && reads.is_none();
+            }
+            WriteOutcome::CheckFailed { check, .. } => result.failed_check = Some(check),
+            WriteOutcome::Failed { step, error } => {
+                result.failed_write = step;
+                result.error = Some(explain(error));
+            }
+            _ => {}
+        }
+        result
+    }
+}
+
+fn records_of(page: &RangePage) -> Vec<Record<'_>> {
+    page.records.iter().map(|record| Record::new(record, false, None)).collect()
+}
+
+/// Says why a step of a transaction is impossible.
+pub fn explain(error: WriteError) -> &'static str {
+    match error {
+        WriteError::ValueTooLong => "the value would become too long",
+        WriteError::NotANumber => "the key does not hold a 64-bit number",
+        WriteError::Overflow => "the sum would not fit in 64 bits",
+        WriteError::LeaseNotFound => "there is no such lease, or it has ended",
+        WriteError::KeyWrittenTwice => "a key is written and also deleted with its prefix",
+        WriteError::TooLarge => "the reads find too much: give each scan a lower limit",
+        WriteError::KeyNotFound | WriteError::PositionGone { .. } | WriteError::NoSuchPosition => {
+            "it is not possible"
+        }
+    }
+}
