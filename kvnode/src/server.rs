@@ -157,8 +157,7 @@ pub(crate) struct Server {
     releaser: Releaser,
     /// Whether the role that was logged last is that of leader.
     leads: bool,
-    /// The counter for session ids of HTTP writes. Every such write has a session of its own.
-    next_session: SessionId,
+    http_sessions: http::sessions::SessionPool,
     /// Request bytes read in this event-loop turn.
     request_bytes: usize,
     slow_turns: SlowTurns,
@@ -246,7 +245,7 @@ impl Server {
             node_names,
             http_hosts,
             leads: false,
-            next_session: first_session,
+            http_sessions: http::sessions::SessionPool::new(first_session),
             request_bytes: 0,
             slow_turns: SlowTurns::default(),
             next_check: start,

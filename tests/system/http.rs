@@ -78,6 +78,33 @@ fn a_node_without_a_majority_fails_readyz_but_passes_livez() {
 }
 
 #[test]
+fn a_node_without_a_majority_confirms_no_lock_and_a_retry_survives_a_restart_of_all() {
+    if host::lacks("curl", "a_node_without_a_majority_confirms_no_lock") {
+        return;
+    }
+    let mut cluster = start(3);
+    let lock = |cluster: &Cluster, number| {
+        wait_for("a definite answer", WAIT_MAX, || {
+            let args = ["-XPOST", "-HIdempotency-Key: k"];
+            let response = curl(cluster, number, "/locks/job?ttl=1h", &args);
+            if response.status.starts_with('2') { Ok(response) } else { Err(response.body) }
+        })
+    };
+    let first = lock(&cluster, 0);
+    let token = first.body.parse::<serde_json::Value>().expect("JSON")["token"].take();
+    cluster.wait_equal();
+    cluster.kill(1);
+    cluster.kill(2);
+    assert_eq!(get(&cluster, 0, &format!("/locks/job?token={token}")).status, "503");
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.wait_healthy();
+    for number in 0..3 {
+        assert_eq!(lock(&cluster, number), first);
+    }
+}
+
+#[test]
 fn an_http_read_of_compacted_history_gets_410_and_the_oldest_position() {
     if host::lacks("curl", "an_http_read_of_compacted_history_gets_410_and_the_oldest_position") {
         return;
@@ -160,7 +187,7 @@ fn without_positions(text: &str) -> String {
 
 #[test]
 fn the_examples_of_the_http_guide_print_the_documented_output() {
-    if host::lacks("curl", "the_examples_of_the_http_guide_print_the_documented_output") {
+    if host::lacks("jq", "the_examples_of_the_http_guide_print_the_documented_output") {
         return;
     }
     let address = unique::loopback().to_string();

@@ -440,3 +440,80 @@ fn a_lagging_follower_does_not_reject_a_new_access_token_as_invalid() {
         "{refused:?}"
     );
 }
+
+/// Sends an HTTP request with a fixed idempotency key to a node, as the user with this token.
+fn http_as(address: &str, token: &Path, line: &str, body: &str) -> String {
+    let token = std::fs::read_to_string(token).expect("the token");
+    let fields = format!("Authorization: Bearer {}\r\nIdempotency-Key: same", token.trim());
+    let mut socket = TcpStream::connect(address).expect("it listens");
+    let request =
+        format!("{line} HTTP/1.0\r\n{fields}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    socket.write_all(request.as_bytes()).expect("it reads");
+    std::io::read_to_string(socket).expect("a response")
+}
+
+#[test]
+fn roles_and_the_audit_log_cover_each_http_write_and_users_share_no_idempotency_keys() {
+    let mut cluster = Cluster::prepare(1);
+    let audit = cluster.path().join("audit");
+    cluster.run_args.push(format!("--audit-log={}", audit.display()));
+    cluster.serve_http();
+    cluster.start_all();
+    let [reader, app, other, admin] = [
+        ["reader", "read", "public/"],
+        ["app", "write", "app/"],
+        ["other", "write", "app/"],
+        ["admin", "admin", "--all"],
+    ]
+    .map(|[name, role, keys]| {
+        cluster.kvcli(["user", "add", name]).expect_code(0);
+        let file = token(&cluster, None, name);
+        cluster.kvcli(["user", "grant", name, role, keys]).expect_code(0);
+        file
+    });
+    let ask = |token: &Path, line: &str, body: &str, status: &str| {
+        let response = http_as(&cluster.http_addr(0), token, line, body);
+        assert_eq!(&response[9..12], status, "{line}: {response}");
+        response.split_once("\r\n\r\n").expect("a body").1.to_owned()
+    };
+    let count = |token: &Path| ask(token, "POST /kv/app/n?incr", "", "200");
+    assert_eq!([count(&app), count(&other)], ["1\n", "2\n"]);
+    assert_eq!(count(&token(&cluster, Some(&admin), "app")), "1\n", "a retry with a new token");
+
+    let field = |line, name| {
+        ask(&reader, line, "", "403");
+        ask(&app, line, "", "200").parse::<serde_json::Value>().expect("JSON")[name].take()
+    };
+    let lease = field("POST /leases?ttl=1h", "lease");
+    let claim = field("POST /locks/app/job?ttl=1h", "token");
+    let txn =
+        r#"{"checks":[{"key":"public/k","exists":true}],"else":[{"op":"get","key":"app/n"}]}"#;
+    ask(&reader, "POST /txn", txn, "403");
+    ask(&reader, "GET /watch?key=app/n", "", "403");
+    ask(&reader, "GET /position", "", "200");
+    ask(&app, "DELETE /kv/?all=true", "", "403");
+    for (denied, line, body, status) in [
+        (&reader, "POST /txn", r#"{"writes":[{"op":"append","key":"app/k","value":""}]}"#, "200"),
+        (&reader, &format!("GET /locks/app/job?token={claim}"), "", "200"),
+        (&other, &format!("DELETE /locks/app/job?token={claim}"), "", "204"),
+        (&other, &format!("PUT /kv/app/k?lease={lease}"), "", "204"),
+        (&other, &format!("POST /leases/{lease}"), "", "204"),
+        (&other, &format!("DELETE /leases/{lease}"), "", "204"),
+        (&reader, "DELETE /kv/?prefix=app/", "", "200"),
+    ] {
+        ask(denied, line, body, "403");
+        ask(&app, line, body, status);
+    }
+
+    cluster.terminate(0);
+    let audit = std::fs::read_to_string(audit).expect("the audit log");
+    let lines = audit.lines().map(|line| line.parse::<serde_json::Value>().expect("JSON"));
+    let done = lines.filter(|line| line["user"] == "app" && line["outcome"] != "denied");
+    let ops = Vec::from_iter(done.map(|line| line["op"].as_str().expect("text").to_owned()));
+    assert_eq!(
+        ops.join(", "),
+        "incr, retry, lease grant, lock, append, unlock, put, lease keep, lease revoke, \
+         delete prefix"
+    );
+    assert_eq!(audit.matches("\"denied\"").count(), 10, "{audit}");
+}

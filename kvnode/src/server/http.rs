@@ -6,15 +6,20 @@ mod body; // bodies of requests
 mod browsers; // keeps foreign web pages out
 pub(crate) mod exchange; // one request and its response
 mod head; // request line and header fields
-mod keys; // requests for keys
 mod lines; // keys and changes as JSON
 mod lists; // the past, leases and locks
+mod outcomes; // responses to writes
 mod page; // the status page
+mod parameters; // the parameters in a URL
+mod reads; // requests that read
 mod refusal; // error responses
 pub(crate) mod response; // writing responses
+mod routes; // paths and methods
 mod scrape; // `/metrics`
+pub(crate) mod sessions; // how retries are recognised
 #[cfg(test)]
 mod tests;
+mod writes; // requests that write
 
 use std::time::Instant;
 
@@ -26,7 +31,7 @@ use node::work::REQUEST_WORK;
 use raft::Index;
 use refusal::unavailable;
 use response::Response;
-use wire::{AccessToken, Refused, RefusedReason, SessionId, WriteId};
+use wire::{AccessToken, Op, Refused, RefusedReason, encode_write};
 
 use super::Server;
 use super::connection::{
@@ -39,6 +44,9 @@ use super::network::client_id;
 /// among users.
 const SCRAPE_WORK: usize = 256 * REQUEST_WORK;
 
+/// The cost of parsing or hashing a byte, as a multiple of the cost of reading it.
+const EXAMINED_BYTE_WORK: usize = 4;
+
 /// The action with which the server handles an HTTP request.
 enum Task {
     Respond(Response<'static>),
@@ -46,22 +54,13 @@ enum Task {
     /// Responds with the metrics. Holds the request's `Origin` header, if it has one.
     Scrape(Option<String>),
     Request(HttpRequestKind),
-    /// Writes a key. This is the only task that needs the body of the request.
-    Write(keys::Write),
-}
-
-fn task(head: &Head<'_>, now: Index) -> Task {
-    match (head.path, head.method) {
-        ("/livez", "GET" | "HEAD") => Task::Respond(Response::text("200 OK", "alive")),
-        ("/readyz", "GET" | "HEAD") => Task::Request(HttpRequestKind::IsReady),
-        ("/metrics", "GET" | "HEAD") => Task::Scrape(head.origin.map(str::to_owned)),
-        ("/", "GET" | "HEAD") => Task::Respond(page::page()),
-        ("/members", "GET" | "HEAD") => Task::Members,
-        ("/" | "/livez" | "/readyz" | "/members" | "/metrics", _) => {
-            Task::Respond(Response::not_allowed("GET, HEAD"))
-        }
-        _ => keys::task(head, now).unwrap_or_else(Task::Respond),
-    }
+    /// Makes a request once the node is up to date, and has seen that `position` exists.
+    CatchUp {
+        position: Index,
+        then: HttpRequestKind,
+    },
+    /// Makes a write. This is the only task that needs the body of the request.
+    Write(Box<writes::Write>),
 }
 
 impl Server {
@@ -141,8 +140,11 @@ impl Server {
             }
         };
         let refusal = self.refuse_web_page(&head, stream.socket.is_encrypted());
-        let mut task = refusal
-            .map_or_else(|| task(&head, self.node.state().last_applied().index), Task::Respond);
+        let applied = self.node.state().last_applied().index;
+        let mut task = match refusal {
+            Some(refusal) => Task::Respond(refusal),
+            None => routes::task(&head, applied).unwrap_or_else(Task::Respond),
+        };
         let mut exchange = Exchange::of(&head, stream.received);
         let token = head.token.map(|token| AccessToken(token.to_owned()));
         let Head { len, body, awaits_continue, .. } = head;
@@ -240,12 +242,47 @@ impl Server {
         }
         let Upload { write, value, .. } =
             exchange.upload.take_if(|upload| upload.framing == Framing::END)?;
-        self.next_session = SessionId(self.next_session.0.wrapping_add(1));
-        let birth_index = self.node.state().last_applied().index;
-        Some(write.with_value(
-            &value,
-            WriteId { session: self.next_session, birth_index, seq: 1, first_unanswered: 1 },
-        ))
+        if write.examines_body() {
+            // Otherwise many clients could complete long bodies in the same turn with a byte each.
+            self.request_bytes += value.len();
+            let account = self.node.account(client_id(key));
+            self.node.requests.shares.charge(&account, EXAMINED_BYTE_WORK * value.len());
+        }
+        let task = write.with_op(&value, |op| self.identify_write(key, &write, op));
+        Some(task.unwrap_or_else(Task::Respond))
+    }
+
+    /// Gives a complete write its session, and encodes it as a request to the node.
+    fn identify_write(
+        &mut self,
+        key: ConnectionKey,
+        write: &writes::Write,
+        op: &Op<'_>,
+    ) -> Result<Task, Response<'static>> {
+        let client = client_id(key);
+        let applied = self.node.state().last_applied().index;
+        let unidentified = || unavailable("this node is behind, and may not know all users yet");
+        let mut pooled = None;
+        let write_id = match &write.idempotency {
+            Some(idempotency) => {
+                let user = self.node.user_name(client).ok_or_else(unidentified)?;
+                idempotency.write_id(user, op, applied)
+            }
+            None => {
+                let credentials = self.node.credentials(client).ok_or_else(unidentified)?;
+                pooled.insert(self.http_sessions.take(credentials)).write_id(applied)
+            }
+        };
+        let mut command = Vec::new();
+        encode_write(&write_id, op, &mut command);
+        let since = write.idempotency.as_ref().and_then(|idempotency| idempotency.since);
+        let has_since = since.is_some();
+        let request = HttpRequestKind::Write { command, subject: write.subject, has_since, pooled };
+        Ok(match since {
+            // A position in the future would not stop a late retry, but this node may be behind.
+            Some(position) if applied < position => Task::CatchUp { position, then: request },
+            _ => Task::Request(request),
+        })
     }
 
     fn carry_out(&mut self, key: ConnectionKey, task: Task, received: Instant) {
@@ -259,6 +296,12 @@ impl Server {
                 }
                 return self.ask_node(key, received);
             }
+            Task::CatchUp { position, then } => {
+                if let Some((exchange, _)) = self.network.exchange(key) {
+                    exchange.unconfirmed = Some(position);
+                }
+                return self.carry_out(key, Task::Request(then), received);
+            }
             Task::Write(_) => unreachable!("with its body it becomes a request to the node"),
         };
         if let Some((exchange, output)) = self.network.exchange(key) {
@@ -271,7 +314,7 @@ impl Server {
             *in_flight = 1;
             exchange.since = now;
             exchange.has_next_part = false;
-            self.node.request(client_id(key), 0, exchange.ask.request(), self.clock.micros(now));
+            self.node.request(client_id(key), 0, exchange.request(), self.clock.micros(now));
         }
     }
 
@@ -285,12 +328,7 @@ impl Server {
                     self.network.retries.push(key);
                     continue;
                 }
-                self.node.request(
-                    client_id(key),
-                    0,
-                    exchange.ask.request(),
-                    self.clock.micros(now),
-                );
+                self.node.request(client_id(key), 0, exchange.request(), self.clock.micros(now));
             }
         }
     }

@@ -108,6 +108,17 @@ pub(crate) const HTTP_RETRY_BYTES_PER_MS: u64 = 8 << 10;
 /// for a leader.
 pub(crate) const HTTP_WATCH_RETRY_MAX: Duration = Duration::from_secs(1);
 
+/// The longest time that one HTTP request waits for a lock. Proxies often give up after a minute.
+pub(crate) const HTTP_LOCK_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// The most sessions that a node keeps for later HTTP writes. More are in use only while more
+/// writes are pending at once. The pools of seven nodes leave half of the cluster's table to
+/// others.
+pub(crate) const HTTP_IDLE_SESSIONS_MAX: usize = 4096;
+
+/// Longest `Idempotency-Key`, in bytes.
+pub(crate) const IDEMPOTENCY_KEY_LEN_MAX: usize = 255;
+
 /// The interval of keep-alive lines on an idle HTTP watch. They detect disconnected clients.
 pub(crate) const HTTP_WATCH_MS: u32 = 15_000;
 

@@ -91,6 +91,19 @@ impl Node {
         Ok(())
     }
 
+    /// Returns the credentials that [`Node::identify`] has last accepted for a client.
+    pub fn credentials(&self, client: ClientId) -> Option<&Credentials> {
+        Some(&self.requests.callers.by_client.get(&client)?.credentials)
+    }
+
+    /// Returns the name that a client's credentials prove, which is empty for an anonymous client.
+    /// Returns `None` if other nodes may know a name that this one has not heard of yet.
+    pub fn user_name(&self, client: ClientId) -> Option<&str> {
+        let caller = self.requests.callers.by_client.get(&client)?;
+        let is_anonymous = caller.credentials.token.is_none() || !self.is_behind();
+        caller.name.as_deref().or(is_anonymous.then_some(""))
+    }
+
     /// Returns whether this node does not know an access token, but may only be too far behind to
     /// know it. After a linearizable read it would know.
     pub fn may_lack_token(&self, token: &wire::AccessToken) -> bool {

@@ -108,6 +108,15 @@ fn only_a_node_that_may_be_behind_suspects_that_an_unknown_token_is_valid() {
 }
 
 #[test]
+fn a_node_that_is_behind_does_not_take_a_client_with_a_token_for_anonymous() {
+    let Member { mut node, .. } = Member::new();
+    for (token, name) in [(None, Some("")), (Some(ADMIN_TOKEN), None)] {
+        node.identify(CLIENT, Credentials { token, ..Credentials::default() }).unwrap();
+        assert_eq!(node.user_name(CLIENT), name);
+    }
+}
+
+#[test]
 fn a_joining_node_takes_tokens_although_it_knows_no_users_yet() {
     let Member { mut node, .. } = Member::new();
     assert!(!node.takes_tokens());

@@ -1,22 +1,21 @@
 //! A request and its response. The response may need several replies of the node: the pages of a
 //! list, or the changes of a watch.
 
-use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
 use raft::Index;
-use wire::{
-    BusyReason, EventsPage, EventsRead, KeyRecord, Query, Reply, Request, WriteError, WriteOutcome,
-    Written,
-};
+use wire::{BusyReason, EventsPage, EventsRead, KeyRecord, Query, Reply, Request};
 
 use super::body::Framing;
 use super::head::Head;
-use super::keys::Write;
 use super::lines;
 use super::lists::List;
-use super::refusal::{refusal, too_long, unavailable, unknown};
-use super::response::{self, Delivery, Response};
+use super::outcomes::{self, Subject};
+use super::parameters::bad;
+use super::refusal::{forgotten, no_such_key, refusal, unavailable, unknown};
+use super::response::{self, Delivery, POSITION, Response};
+use super::sessions::BusySession;
+use super::writes::Write;
 use crate::server::limits::{
     HTTP_ANSWER_MAX, HTTP_RETRY_BYTES_PER_MS, HTTP_RETRY_MAX, HTTP_WATCH_MS, HTTP_WATCH_RETRY_MAX,
 };
@@ -28,6 +27,9 @@ pub(crate) struct Exchange {
     /// When the request was passed to the node or, before that, when the exchange began.
     pub(crate) since: Instant,
     pub(crate) ask: HttpRequestKind,
+    /// A log position that the client has named. If it is set, a linearizable read comes before
+    /// `ask`, and must show that the log has reached this position.
+    pub(super) unconfirmed: Option<Index>,
     /// Whether the connection has yet to send the complete head of its first request.
     pub(crate) is_new: bool,
     /// A write whose body is arriving, and the value so far.
@@ -53,7 +55,7 @@ pub(crate) struct Exchange {
 /// An HTTP write whose body is still arriving.
 #[derive(Debug)]
 pub(crate) struct Upload {
-    pub(crate) write: Write,
+    pub(crate) write: Box<Write>,
     pub(crate) framing: Framing,
     pub(crate) value: Vec<u8>,
 }
@@ -63,6 +65,8 @@ pub(crate) struct Upload {
 pub(crate) enum HttpRequestKind {
     /// A readiness probe, which checks that the node can answer a linearizable read.
     IsReady,
+    /// A request for the present log position.
+    Position,
     /// A read of one key, now or in the past.
     Get {
         query: Query,
@@ -71,7 +75,17 @@ pub(crate) enum HttpRequestKind {
     },
     Write {
         command: Vec<u8>,
-        has_condition: bool,
+        subject: Subject,
+        /// Whether the client has named a position from before its first attempt.
+        has_since: bool,
+        /// The session of a write without an idempotency key.
+        pooled: Option<BusySession>,
+    },
+    /// Asks whether the client with `token` holds a lock, and waits up to `wait_ms` until it does.
+    Lock {
+        name: Vec<u8>,
+        token: Index,
+        wait_ms: u32,
     },
     /// A `/whoami` request, which asks for the client's user and that user's roles.
     Caller,
@@ -80,13 +94,17 @@ pub(crate) enum HttpRequestKind {
 }
 
 impl HttpRequestKind {
-    pub(crate) fn request(&self) -> Request<'_> {
+    fn request(&self) -> Request<'_> {
         match self {
             HttpRequestKind::IsReady | HttpRequestKind::Caller => Request::Read(Query::WhoAmI),
+            HttpRequestKind::Position => Request::Read(Query::position(false)),
             HttpRequestKind::Get { query, .. } | HttpRequestKind::Lines(List { query, .. }) => {
                 Request::Read(query.clone())
             }
             HttpRequestKind::Watch(read) => Request::Read(Query::Events(read.clone())),
+            &HttpRequestKind::Lock { ref name, token, wait_ms } => {
+                Request::Read(Query::WaitLock { name: name.clone(), token, wait_ms, unused: false })
+            }
             HttpRequestKind::Write { command, .. } => Request::Write { command },
         }
     }
@@ -98,6 +116,7 @@ impl Exchange {
             since: now,
             retry_at: now,
             ask: HttpRequestKind::IsReady,
+            unconfirmed: None,
             is_new: true,
             upload: None,
             failing_since: None,
@@ -118,6 +137,14 @@ impl Exchange {
             is_head: head.method == "HEAD",
             closes: head.closes,
             ..Exchange::new(now)
+        }
+    }
+
+    /// Returns what to ask the node next.
+    pub(crate) fn request(&self) -> Request<'_> {
+        match self.unconfirmed {
+            Some(_) => Request::Read(Query::position(false)),
+            None => self.ask.request(),
         }
     }
 
@@ -153,6 +180,8 @@ impl Exchange {
             now + Duration::from_millis(self.body_len() as u64 / HTTP_RETRY_BYTES_PER_MS);
         let max = match self.ask {
             HttpRequestKind::IsReady => Duration::ZERO,
+            // The wait may be over already, and would begin again.
+            HttpRequestKind::Lock { .. } if self.unconfirmed.is_none() => Duration::ZERO,
             HttpRequestKind::Watch(_) => HTTP_WATCH_RETRY_MAX + extra,
             _ => HTTP_RETRY_MAX + extra,
         };
@@ -166,12 +195,27 @@ impl Exchange {
 
     /// Responds with the reply of the node.
     pub(crate) fn reply(&mut self, reply: &Reply, out: &mut Vec<u8>) {
-        if let HttpRequestKind::Write { command, .. } = &mut self.ask {
+        let unconfirmed = self.unconfirmed.take();
+        if let Reply::Records { position, .. } = reply
+            && unconfirmed.is_some_and(|named| named <= *position)
+        {
+            self.has_next_part = true;
+            return;
+        }
+        if let HttpRequestKind::Write { command, pooled, .. } = &mut self.ask {
             *command = Vec::new();
+            *pooled = None;
         }
         let mut body = Vec::new();
         let response = match (&self.ask, reply) {
+            (_, Reply::Records { position, .. }) if let Some(named) = unconfirmed => bad(&format!(
+                "{} is no position or token of this cluster, whose log has only reached {}",
+                named.0, position.0
+            )),
             (HttpRequestKind::IsReady, Reply::Caller { .. }) => Response::text("200 OK", "ready"),
+            (HttpRequestKind::Position, Reply::Records { position, .. }) => {
+                Response::text("200 OK", position.0.to_string()).with_position(*position)
+            }
             (
                 HttpRequestKind::Get { query, known },
                 Reply::Records { position, age_ms, records },
@@ -186,13 +230,19 @@ impl Exchange {
             (HttpRequestKind::Get { known, .. }, Reply::Range(page)) => {
                 found(page.records.first(), page.position, known)
             }
-            (HttpRequestKind::Write { has_condition, .. }, Reply::Written(written)) => {
-                done(written, *has_condition)
+            (HttpRequestKind::Write { subject, .. }, Reply::Written(written)) => {
+                outcomes::written(*subject, written, None)
+            }
+            (HttpRequestKind::Write { subject, .. }, Reply::Transacted { written, reads }) => {
+                outcomes::written(*subject, written, reads.as_deref())
+            }
+            (HttpRequestKind::Write { has_since: true, .. }, Reply::SessionExpired) => forgotten(),
+            (HttpRequestKind::Lock { token, .. }, Reply::Claim { position, state }) => {
+                outcomes::claim(*token, *state).with_position(*position)
             }
             (HttpRequestKind::Caller, Reply::Caller { user, enforced }) => {
                 lines::caller(user.as_ref(), *enforced, &mut body);
-                Response { status: "200 OK", fields: String::new(), body: body.into() }
-                    .with(&format!("Content-Type: {JSON_LINES}"))
+                Response::new("200 OK", body).with(&format!("Content-Type: {JSON_LINES}"))
             }
             (HttpRequestKind::Lines(list), _)
                 if let Some((position, rest)) = list.write(reply, &mut body) =>
@@ -284,6 +334,7 @@ impl Exchange {
     pub(crate) fn has_timed_out(&self, now: Instant) -> bool {
         let wait_ms = match &self.ask {
             HttpRequestKind::Watch(read) => read.wait_ms.unwrap_or(0),
+            HttpRequestKind::Lock { wait_ms, .. } => *wait_ms,
             _ => 0,
         };
         now.duration_since(self.since) >= HTTP_ANSWER_MAX + Duration::from_millis(wait_ms.into())
@@ -294,7 +345,9 @@ impl Exchange {
         self.closes = true;
         match &self.ask {
             _ if self.is_begun => self.abort(&unavailable("no answer in time"), out),
-            HttpRequestKind::Write { .. } => self.respond(&unknown(), out),
+            HttpRequestKind::Write { .. } if self.unconfirmed.is_none() => {
+                self.respond(&unknown(), out)
+            }
             _ => {
                 let why = "no answer in time: this node is far behind, or reaches no majority";
                 self.respond(&unavailable(why), out);
@@ -304,60 +357,28 @@ impl Exchange {
 }
 
 const JSON_LINES: &str = "application/x-ndjson";
-/// The response header with the log index at which a write took effect, or whose state a response
-/// shows.
-const POSITION: &str = "Kvraft-Position";
 /// The response header that says how old the state of a stale read may be, in milliseconds.
 const AGE: &str = "Kvraft-Age-Ms";
 
 fn found<'a>(value: Option<&'a KeyRecord>, position: Index, known: &str) -> Response<'a> {
-    let position = format!("{POSITION}: {}", position.0);
-    let Some(value) = value else { return no_such_key().with(&position) };
+    let Some(value) = value else { return no_such_key().with_position(position) };
     let tag = format!("\"{}\"", value.version);
     let is_known = known
         .split(',')
         .any(|known| known.trim().trim_start_matches("W/") == tag || known.trim() == "*");
     let (status, body) =
         if is_known { ("304 Not Modified", &[][..]) } else { ("200 OK", &value.value[..]) };
-    let mut response = Response { status, fields: String::new(), body: Cow::Borrowed(body) };
+    let mut response = Response::new(status, body);
+    if let Some(lease) = value.lease {
+        response = response.with(&format!("Kvraft-Lease: {lease}"));
+    }
     if let Some(ms) = value.remaining_ms {
         response = response.with(&format!("Kvraft-Ttl-Ms: {ms}"));
     }
     response
         .with("Content-Type: application/octet-stream")
         .with(&format!("ETag: {tag}"))
-        .with(&position)
-}
-
-fn done(written: &Written, has_condition: bool) -> Response<'static> {
-    let version = written.version().unwrap_or(0);
-    let response = match written.outcome {
-        WriteOutcome::NotFound if !has_condition => return no_such_key(),
-        WriteOutcome::NotSwapped { version } => return precondition_failed(version),
-        WriteOutcome::Failed { error: WriteError::NotANumber, .. } => {
-            return Response::text("409 Conflict", "the value is not a number");
-        }
-        WriteOutcome::Failed { error: WriteError::Overflow, .. } => {
-            return Response::text("409 Conflict", "the sum does not fit into 64 bits");
-        }
-        WriteOutcome::Failed { .. } => return too_long(),
-        WriteOutcome::Incremented { sum, .. } => Response::text("200 OK", sum.to_string()),
-        _ => Response { status: "204 No Content", fields: String::new(), body: Cow::Borrowed(&[]) },
-    };
-    response.with_version(version).with(&format!("{POSITION}: {}", written.position.0))
-}
-
-fn precondition_failed(version: u64) -> Response<'static> {
-    let line = if version > 0 {
-        format!("the version is {version}")
-    } else {
-        "there is no such key".to_owned()
-    };
-    Response::text("412 Precondition Failed", line).with_version(version)
-}
-
-fn no_such_key() -> Response<'static> {
-    Response::text("404 Not Found", "no such key")
+        .with_position(position)
 }
 
 #[cfg(test)]
@@ -367,10 +388,14 @@ mod tests {
 
     use super::*;
 
+    fn write(command: Vec<u8>) -> HttpRequestKind {
+        HttpRequestKind::Write { command, subject: Subject::Other, has_since: false, pooled: None }
+    }
+
     /// Returns the HTTP response to a write that gets `reply`, after an attempt that got `earlier`.
     fn response(reply: &Reply, earlier: Option<Reply>) -> String {
         let mut exchange = Exchange::new(Instant::now());
-        exchange.ask = HttpRequestKind::Write { command: Vec::new(), has_condition: false };
+        exchange.ask = write(Vec::new());
         assert!(earlier.is_none_or(|earlier| exchange.retries(
             &earlier,
             Duration::ZERO,
@@ -382,11 +407,24 @@ mod tests {
     }
 
     #[test]
+    fn a_write_whose_since_is_ahead_of_its_node_is_sent_once_the_node_has_caught_up() {
+        let mut exchange = Exchange::new(Instant::now());
+        exchange.ask = write(vec![1]);
+        exchange.unconfirmed = Some(Index(9));
+        assert_eq!(exchange.request(), Request::Read(Query::position(false)));
+        let mut out = Vec::new();
+        let caught_up = Reply::Records { position: Index(9), age_ms: None, records: Vec::new() };
+        exchange.reply(&caught_up, &mut out);
+        assert!(out.is_empty() && exchange.has_next_part);
+        assert_eq!(exchange.request(), Request::Write { command: &[1] });
+    }
+
+    #[test]
     fn a_failed_http_write_is_retried_for_longer_in_a_slow_cluster() {
         let start = Instant::now();
         let extra = Duration::from_secs(3);
         let mut exchange = Exchange::new(start);
-        exchange.ask = HttpRequestKind::Write { command: Vec::new(), has_condition: false };
+        exchange.ask = write(Vec::new());
         let times = [start, start + HTTP_RETRY_MAX, start + HTTP_RETRY_MAX + extra];
         let retries = times.map(|now| exchange.retries(&Reply::Replaced, extra, now));
         assert_eq!(retries, [true, true, false]);
@@ -397,7 +435,7 @@ mod tests {
         use BusyReason::{Applying, CatchingUp, Full, HandingOver, RaisingLevel, Unconfirmed};
         let now = Instant::now();
         let mut exchange = Exchange::new(now);
-        exchange.ask = HttpRequestKind::Write { command: vec![0; 1 << 20], has_condition: false };
+        exchange.ask = write(vec![0; 1 << 20]);
         for reason in [Unconfirmed, Applying, RaisingLevel, HandingOver, CatchingUp] {
             assert!(exchange.retries(&Reply::Busy { reason }, Duration::ZERO, now), "{reason:?}");
         }

@@ -3,6 +3,7 @@
 use httparse::{EMPTY_HEADER, Error, Header, Request, Status};
 
 use super::body::Framing;
+use super::refusal::too_long;
 use super::response::Response;
 use crate::server::limits::{HTTP_BODY_LEN_MAX, HTTP_HEAD_LEN_MAX, HTTP_HEADERS_MAX};
 
@@ -15,6 +16,7 @@ pub(crate) struct Head<'a> {
     pub(crate) query: &'a str,
     pub(crate) if_match: Option<&'a str>,
     pub(crate) if_none_match: Option<&'a str>,
+    pub(crate) idempotency_key: Option<&'a str>,
     pub(crate) last_event_id: Option<&'a str>,
     /// The `Host` header.
     pub(crate) host: Option<&'a str>,
@@ -88,6 +90,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
         query,
         if_match: field(request.headers, "if-match"),
         if_none_match: field(request.headers, "if-none-match"),
+        idempotency_key: field(request.headers, "idempotency-key"),
         last_event_id: field(request.headers, "last-event-id"),
         host: field(request.headers, "host"),
         origin: field(request.headers, "origin"),
@@ -132,10 +135,7 @@ fn body_len(headers: &[Header<'_>]) -> Result<usize, Response<'static>> {
         .filter(|digits| !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit()));
     match digits.filter(|_| lengths.next().is_none()).map(str::parse) {
         Some(Ok(len)) if len <= HTTP_BODY_LEN_MAX => Ok(len),
-        Some(_) => Err(Response::text(
-            "413 Content Too Large",
-            format!("a value has at most {HTTP_BODY_LEN_MAX} bytes"),
-        )),
+        Some(_) => Err(too_long()),
         None => Err(Response::text("400 Bad Request", "Content-Length is not a number".to_owned())),
     }
 }

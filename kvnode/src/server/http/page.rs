@@ -1,8 +1,6 @@
 //! The status page: one file without resources from elsewhere. Its script reads `/members` of this
 //! node, and `/metrics` of all. Its key browser is an ordinary client.
 
-use std::borrow::Cow;
-
 use serde::Serialize;
 
 use super::response::Response;
@@ -26,7 +24,7 @@ struct Member<'a> {
 }
 
 pub(crate) fn page() -> Response<'static> {
-    let response = Response { status: "200 OK", fields: String::new(), body: Cow::Borrowed(PAGE) };
+    let response = Response::new("200 OK", PAGE);
     // Only the page's own inline script may run, and it cannot turn a string into markup.
     let policy = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; \
                   img-src data:; connect-src http: https:; form-action 'none'; require-trusted-types-for 'script'";
@@ -48,8 +46,6 @@ impl Server {
         };
         let members: Vec<Member<'_>> =
             state.members.iter().map(|member| (member.id, member.name)).map(member).collect();
-        let body = Cow::Owned(serde_json::to_vec(&members).expect("text can be written as JSON"));
-        Response { status: "200 OK", fields: String::new(), body }
-            .with("Content-Type: application/json")
+        Response::json("200 OK", &members)
     }
 }

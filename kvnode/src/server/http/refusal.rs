@@ -1,5 +1,6 @@
 //! Error responses.
 
+use wire::limits::{CHANGED_VALUES_LEN_MAX, KEYS_MAX, TRANSACTION_LEN_MAX, TXN_ITEMS_MAX};
 use wire::{BusyReason, RejectedReason, Reply};
 
 use super::response::Response;
@@ -33,7 +34,7 @@ pub(crate) fn refusal(reply: &Reply) -> Response<'static> {
             format!("the history goes back only to position {}", oldest.0),
         )
         .with(&format!("Kvraft-Oldest: {}", oldest.0)),
-        Reply::LeaseKeys(_) => Response::text("404 Not Found", "no such lease, or it has ended"),
+        Reply::LeaseKeys(_) => no_such_lease(),
         Reply::Rejected { reason } => rejected(*reason),
         Reply::Refused { message, .. } => Response::text("403 Forbidden", message.clone()),
         _ => unavailable("not done: try again"),
@@ -54,9 +55,28 @@ fn short_delay(reason: BusyReason) -> &'static str {
     }
 }
 
-fn rejected(reason: RejectedReason) -> Response<'static> {
+/// Returns the response for a transaction whose part at `place` is invalid.
+pub(super) fn rejected_at(place: &str, reason: RejectedReason) -> Response<'static> {
+    let response = rejected(reason);
+    Response { body: [place.as_bytes(), b": ", &response.body].concat().into(), ..response }
+}
+
+pub(super) fn rejected(reason: RejectedReason) -> Response<'static> {
     match reason {
-        RejectedReason::ValueTooLong | RejectedReason::TooLarge => too_long(),
+        RejectedReason::ValueTooLong => too_long(),
+        RejectedReason::TooLarge => Response::text(
+            "413 Content Too Large",
+            format!(
+                "a transaction has at most {KEYS_MAX} items in a list, {TXN_ITEMS_MAX} in all, and \
+                 {TRANSACTION_LEN_MAX} bytes, and appends to at most {CHANGED_VALUES_LEN_MAX}"
+            ),
+        ),
+        RejectedReason::KeyWrittenTwice => {
+            Response::text("400 Bad Request", "a list may write each key only once")
+        }
+        RejectedReason::TtlsDiffer => {
+            Response::text("400 Bad Request", "all ttl_ms must be equal, since they share a lease")
+        }
         RejectedReason::NoSuchPosition => {
             Response::text("400 Bad Request", "the log has not reached this position")
         }
@@ -78,7 +98,7 @@ fn rejected(reason: RejectedReason) -> Response<'static> {
 pub(crate) fn too_long() -> Response<'static> {
     Response::text(
         "413 Content Too Large",
-        format!("a value has at most {HTTP_BODY_LEN_MAX} bytes"),
+        format!("a body or a value has at most {HTTP_BODY_LEN_MAX} bytes"),
     )
 }
 
@@ -89,6 +109,21 @@ pub(crate) fn too_many() -> Response<'static> {
 /// Returns the 504 response for a write whose outcome is unknown.
 pub(crate) fn unknown() -> Response<'static> {
     Response::text("504 Gateway Timeout", "unknown: it may have happened")
+}
+
+/// Returns the response for a retry that comes too late to learn the outcome of its write.
+pub(super) fn forgotten() -> Response<'static> {
+    let why = "unknown: since is too old, so the cluster may have forgotten an earlier attempt. \
+               This request will never run: read the keys to find out what has happened";
+    Response::text("504 Gateway Timeout", why).with("Kvraft-Retry: never")
+}
+
+pub(super) fn no_such_key() -> Response<'static> {
+    Response::text("404 Not Found", "no such key")
+}
+
+pub(super) fn no_such_lease() -> Response<'static> {
+    Response::text("404 Not Found", "no such lease, or it has ended")
 }
 
 pub(crate) fn unavailable(why: &str) -> Response<'static> {

@@ -3,6 +3,13 @@
 use std::borrow::Cow;
 use std::io::Write;
 
+use raft::Index;
+use serde::Serialize;
+
+/// The response header with the log index at which a write took effect, or whose state a response
+/// shows.
+pub(super) const POSITION: &str = "Kvraft-Position";
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Response<'a> {
     /// Status code and reason phrase.
@@ -29,9 +36,15 @@ impl Delivery {
 impl Response<'static> {
     /// Returns a response whose body is one line of plain text.
     pub(crate) fn text(status: &'static str, line: impl Into<String>) -> Response<'static> {
-        let body = Cow::Owned((line.into() + "\n").into_bytes());
-        Response { status, fields: String::new(), body }
+        Response::new(status, (line.into() + "\n").into_bytes())
             .with("Content-Type: text/plain; charset=utf-8")
+    }
+
+    /// Returns a response whose body is one line of JSON.
+    pub(crate) fn json(status: &'static str, document: &impl Serialize) -> Response<'static> {
+        let mut body = serde_json::to_vec(document).expect("memory does not fail");
+        body.push(b'\n');
+        Response::new(status, body).with("Content-Type: application/json")
     }
 
     pub(crate) fn not_allowed(methods: &str) -> Response<'static> {
@@ -40,7 +53,11 @@ impl Response<'static> {
     }
 }
 
-impl Response<'_> {
+impl<'a> Response<'a> {
+    pub(crate) fn new(status: &'static str, body: impl Into<Cow<'a, [u8]>>) -> Response<'a> {
+        Response { status, fields: String::new(), body: body.into() }
+    }
+
     /// Adds a header field.
     pub(crate) fn with(mut self, field: &str) -> Self {
         self.fields += field;
@@ -52,6 +69,10 @@ impl Response<'_> {
     /// exist.
     pub(crate) fn with_version(self, version: u64) -> Self {
         if version == 0 { self } else { self.with(&format!("ETag: \"{version}\"")) }
+    }
+
+    pub(crate) fn with_position(self, position: Index) -> Self {
+        self.with(&format!("{POSITION}: {}", position.0))
     }
 
     pub(crate) fn write(&self, Delivery { has_body, closes }: Delivery, out: &mut Vec<u8>) {

@@ -1,5 +1,7 @@
 //! Tests of HTTP requests of every kind, valid or not, on real sockets.
 
+mod applications; // retries, transactions, leases and locks
+
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
@@ -429,6 +431,10 @@ fn part() -> impl Strategy<Value = Vec<u8>> {
         "/kv/%",
         "/kv/k?append",
         "/watch?since=1",
+        "/txn",
+        "/locks/a?ttl=1s",
+        "/leases/1?since=9",
+        "Idempotency-Key: k\r\n",
         "prefix=%fe+",
         "POST ",
         "DELETE ",

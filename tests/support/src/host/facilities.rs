@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use super::succeeds;
 
 /// The external programs that some tests need, each with the Debian package that provides it.
-const PACKAGES: [(&str, &str); 20] = [
+const PACKAGES: [(&str, &str); 21] = [
     ("chromium", "chromium"),
     ("curl", "curl"),
     ("etcd", "etcd-server"),
@@ -17,6 +17,7 @@ const PACKAGES: [(&str, &str); 20] = [
     ("haproxy", "haproxy"),
     ("ip", "iproute2"),
     ("iptables", "iptables"),
+    ("jq", "jq"),
     ("nats-server", "nats-server"),
     ("nginx", "nginx-light"),
     ("node", "nodejs"),
@@ -70,6 +71,7 @@ fn probe(facility: &str) -> Option<&'static str> {
         "git" => ("git and tar", succeeds("git --version; tar --version")),
         "iptables" => ("root and iptables", succeeds("iptables -w -S")),
         "ipv6" => ("IPv6 on loopback", TcpListener::bind("[::1]:0").is_ok()),
+        "jq" => ("jq and curl", succeeds("jq --version; curl --version")),
         "mount" => (
             "root, util-linux and mount namespaces",
             succeeds("unshare --mount mount -t tmpfs probe /mnt"),

@@ -1,0 +1,126 @@
+//! The responses to writes that the cluster has executed, and to questions about a lock.
+
+use documents::{LeaseFields, TxnResult};
+use raft::Index;
+use serde::Serialize;
+use wire::{ClaimState, LeaseId, NewLease, RangePage, WriteError, WriteOutcome, Written};
+
+use super::refusal::{no_such_key, no_such_lease, too_long};
+use super::response::Response;
+
+/// What a write is about, as far as its response depends on that.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Subject {
+    Key {
+        has_condition: bool,
+    },
+    Prefix,
+    Txn,
+    NewLease,
+    NewClaim(NewLease),
+    /// A renewal, a revocation or a release, whose success needs no body.
+    Other,
+}
+
+#[derive(Serialize)]
+struct Deleted {
+    deleted: u32,
+    position: u64,
+}
+
+#[derive(Serialize)]
+struct Granted {
+    #[serde(flatten)]
+    lease: LeaseFields,
+    position: u64,
+}
+
+#[derive(Serialize)]
+struct Claim {
+    held: bool,
+    token: u64,
+    #[serde(flatten)]
+    lease: Option<LeaseFields>,
+}
+
+/// Returns the response to a write. It depends only on the arguments, so a retry gets the same.
+pub(super) fn written(
+    subject: Subject,
+    written: &Written,
+    reads: Option<&[RangePage]>,
+) -> Response<'static> {
+    let Written { outcome, position } = *written;
+    let response = match (subject, outcome) {
+        (Subject::Txn, _) => Response::json(txn_status(outcome), &TxnResult::new(written, reads)),
+        (_, WriteOutcome::Failed { error, .. }) => failed(error),
+        (_, WriteOutcome::ClaimNotFound) => no_such_claim(),
+        (_, WriteOutcome::NotSwapped { version }) => precondition_failed(version),
+        (_, WriteOutcome::Incremented { sum, .. }) => Response::text("200 OK", sum.to_string()),
+        (Subject::Key { has_condition: false }, WriteOutcome::NotFound) => no_such_key(),
+        (Subject::Prefix, WriteOutcome::Decided { deleted, .. }) => {
+            Response::json("200 OK", &Deleted { deleted, position: position.0 })
+        }
+        (Subject::NewLease, _) => {
+            let lease = LeaseId::granted_at(position).into();
+            Response::json("200 OK", &Granted { lease, position: position.0 })
+        }
+        (Subject::NewClaim(lease), _) => {
+            let lease = lease.existing().unwrap_or(LeaseId::granted_at(position));
+            let held = outcome == WriteOutcome::Done;
+            Claim { held, token: position.0, lease: Some(lease.into()) }.response()
+        }
+        _ => Response::new("204 No Content", Vec::new()),
+    };
+    response.with_version(written.version().unwrap_or(0)).with_position(position)
+}
+
+/// Returns the response that tells the client with `token` whether it holds its lock.
+pub(super) fn claim(token: Index, state: ClaimState) -> Response<'static> {
+    let held = match state {
+        ClaimState::Held | ClaimState::Unwanted => true,
+        ClaimState::Waiting => false,
+        ClaimState::Ended => return no_such_claim(),
+    };
+    Claim { held, token: token.0, lease: None }.response()
+}
+
+impl Claim {
+    fn response(&self) -> Response<'static> {
+        Response::json(if self.held { "200 OK" } else { "202 Accepted" }, self)
+    }
+}
+
+/// Returns the status for a transaction. An `else` list gets 200, because it may have written, and
+/// a status from 400 to 499 promises that nothing has changed.
+fn txn_status(outcome: WriteOutcome) -> &'static str {
+    match outcome {
+        WriteOutcome::Decided { .. } => "200 OK",
+        WriteOutcome::CheckFailed { .. } => "412 Precondition Failed",
+        _ => "409 Conflict",
+    }
+}
+
+fn failed(error: WriteError) -> Response<'static> {
+    match error {
+        WriteError::NotANumber => Response::text("409 Conflict", "the value is not a number"),
+        WriteError::Overflow => Response::text("409 Conflict", "the sum does not fit into 64 bits"),
+        WriteError::LeaseNotFound => no_such_lease(),
+        _ => too_long(),
+    }
+}
+
+fn precondition_failed(version: u64) -> Response<'static> {
+    let line = if version > 0 {
+        format!("the version is {version}")
+    } else {
+        "there is no such key".to_owned()
+    };
+    Response::text("412 Precondition Failed", line)
+}
+
+fn no_such_claim() -> Response<'static> {
+    Response::text(
+        "404 Not Found",
+        "this token neither holds nor awaits the lock: it was released, or its lease has ended",
+    )
+}

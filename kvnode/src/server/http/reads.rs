@@ -1,0 +1,110 @@
+//! Translates HTTP requests that read to queries. Each function fails with the response to send.
+
+use raft::Index;
+use wire::{At, EventsRead, Query, RangeRead};
+
+use super::Task;
+use super::exchange::HttpRequestKind;
+use super::head::Head;
+use super::lists::List;
+use super::parameters::{bad, duration, fencing_token, flag, lease_id, number, parameters};
+use super::response::Response;
+use crate::server::limits::HTTP_LOCK_WAIT_MAX;
+
+/// Handles `GET /kv/?prefix=P`, which lists keys.
+pub(super) fn list(query: &str) -> Result<Task, Response<'static>> {
+    let [prefix, after, limit, stale, from, at, cut] =
+        parameters(query, ["prefix", "after", "limit", "stale", "from", "at", "cut"])?;
+    let limit = limit
+        .map(|limit| number(&limit).ok_or_else(|| bad("limit is a number of keys")))
+        .transpose()?;
+    // Appending a zero byte gives the smallest key after `key`.
+    let from = from.max(after.map(|key| [&key[..], &[0]].concat()));
+    let keys = RangeRead::prefix(prefix.unwrap_or_default());
+    let stale = flag("stale", stale)?;
+    let view = at.is_none();
+    let at = at.map_or(Ok(At::Now), |at| moment(&at))?;
+    let read = RangeRead { from: from.unwrap_or_default().max(keys.from), limit, at, ..keys };
+    lines(Query::Range { stale, view, read }, cut)
+}
+
+/// Handles `GET /history?key=KEY`, which lists the changes of a key.
+pub(super) fn history(query: &str) -> Result<Task, Response<'static>> {
+    let [key, cut] = parameters(query, ["key", "cut"])?;
+    let key =
+        key.filter(|key| !key.is_empty()).ok_or_else(|| bad("name a key: /history?key=KEY"))?;
+    let RangeRead { from, to, .. } = RangeRead::key(key);
+    let read = EventsRead { from, to, previous_values: true, ..EventsRead::default() };
+    lines(Query::Events(read), cut)
+}
+
+/// Handles `GET /leases`, or `GET /leases?id=ID` for the keys of one.
+pub(super) fn leases(query: &str) -> Result<Task, Response<'static>> {
+    let [Some(id)] = parameters(query, ["id"])? else {
+        return lines(Query::Leases { after: 0 }, None);
+    };
+    let lease = lease_id(&id)?;
+    lines(Query::LeaseKeys { lease, from: Some(Vec::new()) }, None)
+}
+
+/// Handles `GET /locks`.
+pub(super) fn locks() -> Result<Task, Response<'static>> {
+    lines(Query::Locks { from: Vec::new(), after: Index(0) }, None)
+}
+
+fn lines(query: Query, cut: Option<Vec<u8>>) -> Result<Task, Response<'static>> {
+    Ok(Task::Request(HttpRequestKind::Lines(List::new(query, value_len_max(cut)?))))
+}
+
+fn value_len_max(cut: Option<Vec<u8>>) -> Result<usize, Response<'static>> {
+    cut.map_or(Some(usize::MAX), |cut| number(&cut)).ok_or_else(|| bad("cut is a number of bytes"))
+}
+
+fn moment(at: &[u8]) -> Result<At, Response<'static>> {
+    let parse_time = |text: &str| {
+        let age = humantime::parse_duration(text).map(At::from).ok();
+        age.or_else(|| humantime::parse_rfc3339(text).map(At::from).ok())
+    };
+    At::parse(&String::from_utf8_lossy(at), parse_time).ok_or_else(|| {
+        bad("at: expected a position such as 4711, an age such as 10m, a time such as \
+             2027-01-31T14:30:00Z, or `now`")
+    })
+}
+
+/// Handles `GET /watch?prefix=P&since=N`, or `key=K` for one key. Without N it begins at `now`.
+pub(super) fn watch(head: &Head<'_>, now: Index) -> Result<HttpRequestKind, Response<'static>> {
+    let [prefix, key, since] = parameters(head.query, ["prefix", "key", "since"])?;
+    let keys = match (prefix, key) {
+        (prefix, None) => RangeRead::prefix(prefix.unwrap_or_default()),
+        (None, Some(key)) if !key.is_empty() => RangeRead::key(key),
+        _ => return Err(bad("give either a prefix, or a key that is not empty")),
+    };
+    // A client that has lost its connection repeats the URL, and adds the last id that it has seen.
+    let since = head.last_event_id.map_or(since.unwrap_or_default(), |id| id.as_bytes().to_vec());
+    let since = if since.is_empty() { Some(now) } else { number(&since).map(Index) };
+    let since = since.ok_or_else(|| bad("since is a position, which is a number"))?;
+    // The first reply comes at once, and decides the status.
+    Ok(HttpRequestKind::Watch(EventsRead::watch(keys, since, 0)))
+}
+
+/// Handles `GET /kv/KEY`.
+pub(super) fn get(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
+    let [stale, at] = parameters(head.query, ["stale", "at"])?;
+    let stale = flag("stale", stale)?;
+    let known = head.if_none_match.unwrap_or_default().to_owned();
+    let query = match at {
+        None => Query::get_many([key], stale),
+        Some(at) => Query::range(RangeRead::key(key).at(moment(&at)?), stale),
+    };
+    Ok(Task::Request(HttpRequestKind::Get { query, known }))
+}
+
+/// Handles `GET /locks/NAME?token=N`, which tells whether a client holds its lock, or waits for that.
+pub(super) fn lock(query: &str, name: Vec<u8>) -> Result<Task, Response<'static>> {
+    let [token, wait] = parameters(query, ["token", "wait"])?;
+    let token = fencing_token(token)?;
+    let wait = wait.map(|wait| duration("wait", &wait)).transpose()?.unwrap_or_default();
+    let wait_ms = u32::try_from(wait.min(HTTP_LOCK_WAIT_MAX).as_millis()).expect("it is short");
+    // A node answers this query from its own state, in which a lost lock may still be held.
+    Ok(Task::CatchUp { position: token, then: HttpRequestKind::Lock { name, token, wait_ms } })
+}

@@ -1,0 +1,172 @@
+//! Gives each HTTP write the id by which the cluster recognises its retries. docs/design/clients.md
+//! explains why this is safe.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use raft::Index;
+use sha2::{Digest as _, Sha256};
+use wire::{Credentials, Op, SessionId, TokenHash, WriteId};
+
+use super::parameters::{Parameter, bad, position};
+use super::response::Response;
+use crate::server::limits::{HTTP_IDLE_SESSIONS_MAX, IDEMPOTENCY_KEY_LEN_MAX};
+
+/// What a client has sent so that it can repeat a write.
+#[derive(Debug)]
+pub(super) struct Idempotency {
+    key: String,
+    /// A log position from before the client's first attempt.
+    pub(super) since: Option<Index>,
+}
+
+impl Idempotency {
+    /// Checks the header `Idempotency-Key` and the parameter `since`, or fails with the response.
+    pub(super) fn parse(
+        key: Option<&str>,
+        since: Parameter,
+    ) -> Result<Option<Idempotency>, Response<'static>> {
+        let why = "since is a number that GET /position has returned before the first attempt";
+        let since = since.map(|since| position(&since).ok_or_else(|| bad(why))).transpose()?;
+        // The IETF draft puts the key in quotes, and most clients do not.
+        match key.map(|key| key.trim_matches('"')) {
+            None if since.is_some() => Err(bad("since needs the header Idempotency-Key")),
+            None => Ok(None),
+            Some(key) if (1..=IDEMPOTENCY_KEY_LEN_MAX).contains(&key.len()) => {
+                Ok(Some(Idempotency { key: key.to_owned(), since }))
+            }
+            Some(_) => Err(bad(&format!(
+                "send one Idempotency-Key with 1 to {IDEMPOTENCY_KEY_LEN_MAX} bytes of text, such \
+                 as a UUID"
+            ))),
+        }
+    }
+
+    /// Returns the id of this user's write, which is the same at every node and in every version.
+    /// `applied` is the node's present log position.
+    pub(super) fn write_id(&self, user: &str, op: &Op<'_>, applied: Index) -> WriteId {
+        // Neither a name nor a header has a line feed.
+        let mut identity = format!("{user}\n{}\n", self.key).into_bytes();
+        op.encode(&mut identity);
+        let hash: [u8; 32] = Sha256::digest(identity).into();
+        let session = SessionId(u128::from_le_bytes(*hash.first_chunk().expect("it is longer")));
+        only_write(session, 1, self.since.unwrap_or(applied))
+    }
+}
+
+/// Returns the id of a write that is alone in its session, and whose first attempt comes after the
+/// log position `before`.
+fn only_write(session: SessionId, seq: u64, before: Index) -> WriteId {
+    // With `before` itself, the write would be refused once the session that wrote there is
+    // evicted, as happens when an idle hour ends.
+    WriteId { session, birth_index: before.next(), seq, first_unanswered: seq }
+}
+
+/// The sessions for writes without an idempotency key. Each carries one write at a time. A new
+/// session for every write would evict those of all other clients within seconds.
+pub(crate) struct SessionPool {
+    last_id: SessionId,
+    idle: IdleSessions,
+}
+
+/// The sessions without a write, with the most recently used one last.
+type IdleSessions = Rc<RefCell<VecDeque<Session>>>;
+
+/// A session with the credentials of its clients. The cluster refuses it to other users.
+#[derive(Clone, Debug)]
+struct Session {
+    id: SessionId,
+    last_seq: u64,
+    token: Option<TokenHash>,
+    certificate: Option<String>,
+}
+
+/// A session that carries a write. It returns to the pool when it is dropped, even if the outcome
+/// is unknown: the next write then makes sure that a late copy of this one no longer runs.
+#[derive(Debug)]
+pub(crate) struct BusySession {
+    session: Session,
+    idle: IdleSessions,
+}
+
+impl SessionPool {
+    /// Creates an empty pool. Its sessions get the ids after `random`.
+    pub(crate) fn new(random: SessionId) -> SessionPool {
+        SessionPool { last_id: random, idle: IdleSessions::default() }
+    }
+
+    /// Takes a session for the next write of a client with these credentials.
+    pub(super) fn take(&mut self, credentials: &Credentials) -> BusySession {
+        let Credentials { token, certificate, .. } = credentials;
+        let mut idle = self.idle.borrow_mut();
+        let is_own = |idle: &Session| idle.token == *token && idle.certificate == *certificate;
+        let place = idle.iter().rposition(is_own);
+        let mut session = place.and_then(|place| idle.remove(place)).unwrap_or_else(|| {
+            self.last_id = SessionId(self.last_id.0.wrapping_add(1));
+            Session {
+                id: self.last_id,
+                last_seq: 0,
+                token: *token,
+                certificate: certificate.clone(),
+            }
+        });
+        session.last_seq += 1;
+        BusySession { session, idle: Rc::clone(&self.idle) }
+    }
+}
+
+impl BusySession {
+    /// Returns the id of the write, given the node's present log position. That position is new for
+    /// each write, so a session that the cluster has evicted simply opens again.
+    pub(super) fn write_id(&self, applied: Index) -> WriteId {
+        only_write(self.session.id, self.session.last_seq, applied)
+    }
+}
+
+impl Drop for BusySession {
+    fn drop(&mut self) {
+        let mut idle = self.idle.borrow_mut();
+        if idle.len() == HTTP_IDLE_SESSIONS_MAX {
+            idle.pop_front();
+        }
+        idle.push_back(self.session.clone());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A retry may reach a node of a later version.
+    #[test]
+    fn the_session_of_an_idempotency_key_matches_its_pinned_value() {
+        let idempotency = Idempotency::parse(Some("key"), None).unwrap().unwrap();
+        let write_id = idempotency.write_id("ann", &Op::incr(b"k", 1), Index(7));
+        assert_eq!(write_id.session, SessionId(0x8851affea88e5a3e5cbc378faa020d29));
+        assert_eq!(write_id.birth_index, Index(8));
+    }
+
+    #[test]
+    fn a_pooled_session_is_reused_only_when_it_is_idle_and_only_with_the_same_credentials() {
+        let mut pool = SessionPool::new(SessionId(0));
+        let id_of = |busy: &BusySession| (busy.session.id.0, busy.session.last_seq);
+        let anonymous = Credentials::default();
+        let first = pool.take(&anonymous);
+        assert_eq!(id_of(&pool.take(&anonymous)), (2, 1));
+        drop(first);
+        let with_token = Credentials { token: Some(TokenHash([1; 32])), ..Credentials::default() };
+        let with_name = Credentials { certificate: Some("ann".into()), ..Credentials::default() };
+        assert_eq!(id_of(&pool.take(&with_token)), (3, 1));
+        assert_eq!(id_of(&pool.take(&with_name)), (4, 1));
+        assert_eq!(id_of(&pool.take(&anonymous)), (1, 2));
+    }
+
+    #[test]
+    fn the_pool_keeps_a_bounded_number_of_sessions_after_a_burst() {
+        let mut pool = SessionPool::new(SessionId(0));
+        let burst = (0..=HTTP_IDLE_SESSIONS_MAX).map(|_| pool.take(&Credentials::default()));
+        drop(Vec::from_iter(burst));
+        assert_eq!(pool.idle.borrow().len(), HTTP_IDLE_SESSIONS_MAX);
+    }
+}
