@@ -27,6 +27,11 @@ install_python() {
     usr/bin/pip install --quiet 'etcd3gw==2.8.*' testtools oslotest
 }
 
+install_schemathesis() {
+    /usr/bin/python3 -m venv usr
+    usr/bin/pip install --quiet 'schemathesis==4.*'
+}
+
 # By default, npm waits for many minutes if a firewall drops its packets.
 install_node() { timeout 90 npm install --loglevel error --fetch-retries 1 --prefix . etcd3@1.1.2; }
 

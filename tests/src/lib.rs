@@ -26,6 +26,7 @@ pub mod lossy; // proxies that lose replies and delay requests
 pub mod machine; // a machine with its own systemd
 pub mod process; // child processes that end with the test
 pub mod programs; // the binaries under test
+pub mod proxied; // Python clients behind nginx, under faults
 pub mod raw; // a bare connection
 pub mod status; // `kvcli status -o json`, read
 pub mod strace; // system calls of a node, and delays in them

@@ -1,17 +1,29 @@
-//! Runs the scripts of docs/guide/recipes.md.
+//! Runs the scripts of docs/guide/recipes.md and docs/guide/python.md.
 
 use tests::cli::{CommandOutput, LONG_TIMEOUT};
-use tests::{Cluster, programs, unique};
+use tests::{host, programs, unique};
+
+const SHELL: &str = include_str!("../../docs/guide/recipes.md");
+const PYTHON: &str = include_str!("../../docs/guide/python.md");
 
 /// Runs the recipe under `heading`, followed by the commands `then`, and returns their output.
 /// Those commands can read the output so far from the file `output`.
 fn run(heading: &str, then: &str) -> String {
-    let page = include_str!("../../docs/guide/recipes.md");
+    run_from(SHELL, heading, then)
+}
+
+/// Runs the recipe under `heading` in the shell and, if that is installed, in Python.
+fn run_both(heading: &str, then: &str) -> Vec<String> {
+    let python = (!host::lacks("python", heading)).then(|| run_from(PYTHON, heading, then));
+    python.into_iter().chain([run(heading, then)]).collect()
+}
+
+fn run_from(page: &str, heading: &str, then: &str) -> String {
     let section =
         page.split("\n## ").find(|section| section.starts_with(heading)).expect("the section");
     let script = section.split("```").nth(1).expect("its script").trim_start_matches("sh\n");
     assert!(script.lines().count() <= 10, "a recipe is short");
-    let cluster = Cluster::start(1);
+    let cluster = crate::http::start(1);
     let dir = unique::directory();
     let bin = programs::kvcli().parent().expect("a directory").to_owned();
     let mut command = programs::command("bash");
@@ -19,8 +31,8 @@ fn run(heading: &str, then: &str) -> String {
         .args([
             "-c",
             &format!(
-                "set -eu\nexec > output\ntrap 'kill $(jobs -p) 2> /dev/null || true' \
-                 EXIT\n{script}\n{then}"
+                "set -eu\ncp \"$RECIPES\"/*.py .\nexec > output\n\
+                 trap 'kill $(jobs -p) 2> /dev/null || true' EXIT\n{script}\n{then}"
             ),
         ])
         .current_dir(dir.path());
@@ -29,6 +41,8 @@ fn run(heading: &str, then: &str) -> String {
         std::env::join_paths([bin, "/usr/bin".into(), "/bin".into()]).expect("a path"),
     );
     command.env("KVCLI_TIMEOUT", LONG_TIMEOUT).env("KVCLI_ENDPOINTS", cluster.endpoints());
+    command.env("RECIPES", tests::proxied::RECIPES).env("no_proxy", "*");
+    command.env("KVRAFT_URLS", format!("http://{}", cluster.http_addr(0)));
     CommandOutput::run(command, b"").expect_code(0);
     std::fs::read_to_string(dir.path().join("output")).expect("text")
 }
@@ -48,14 +62,71 @@ fn the_import_recipe_loads_external_data_as_keys() {
 
 #[test]
 fn the_queue_recipe_gives_each_job_to_exactly_one_consumer() {
-    let text = run(
-        "A queue with several consumers",
-        "until [ -z \"$(kvcli scan queue/)\" ]; do sleep 0.01; done",
-    );
-    let mut jobs: Vec<&str> =
-        text.lines().filter_map(|line| Some(line.split_once(" does ")?.1)).collect();
-    jobs.sort_unstable();
-    assert_eq!(jobs, ["job 1", "job 2", "job 3", "job 4", "job 5", "job 6"], "{text}");
+    for text in run_both("A queue with several consumers", AWAIT_EMPTY_QUEUE) {
+        let mut jobs: Vec<&str> =
+            text.lines().filter_map(|line| Some(line.split_once(" does ")?.1)).collect();
+        jobs.sort_unstable();
+        assert_eq!(jobs, ["job 1", "job 2", "job 3", "job 4", "job 5", "job 6"], "{text}");
+    }
+}
+
+const AWAIT_EMPTY_QUEUE: &str = "until [ -z \"$(kvcli scan queue/)\" ]; do sleep 0.01; done";
+
+/// The first attempt of the job kills the process that holds its lock. No key changes after that.
+#[test]
+#[ignore = "full tier"]
+fn an_idle_consumer_of_the_queue_recipe_takes_over_the_job_of_a_dead_one() {
+    let work = r#"cat > work.sh <<'END'
+        mkdir died 2> /dev/null || exec echo taken over
+        pid=$PPID
+        until grep -qaE '^(python3|kvcli.lock)' /proc/$pid/cmdline
+        do pid=$(cut -d ' ' -f 4 /proc/$pid/stat); done
+        kill -9 $pid; exit 1"#;
+    let then =
+        format!("{AWAIT_EMPTY_QUEUE}\n{work}\nEND\nkvcli put queue/last job\n{AWAIT_EMPTY_QUEUE}");
+    for text in run_both("A queue with several consumers", &then) {
+        assert!(text.ends_with("taken over\n"), "{text}");
+    }
+}
+
+#[test]
+fn the_transfer_recipe_does_not_overdraw_an_account() {
+    for text in run_both("A transfer", "true") {
+        assert_eq!(text, "alice\t30\nbob\t70\n");
+    }
+}
+
+#[test]
+fn the_rendering_recipe_repeats_a_failed_reload_without_another_change() {
+    let then = "until grep -q db1:80 output; do sleep 0.01; done
+        echo '! mkdir failed && cat app.conf' > reload.sh
+        kvcli put app/host db2
+        until grep -q db2 output; do sleep 0.01; done";
+    for text in run_both("A rendered configuration", then) {
+        assert_eq!(text, "server db1:80\nserver db2:80\n");
+    }
+}
+
+#[test]
+fn the_python_counter_recipe_counts_up_from_1() {
+    if !host::lacks("python", "the_python_counter_recipe_counts_up_from_1") {
+        assert_eq!(run_from(PYTHON, "An exact counter", "true"), "1\n2\n");
+    }
+}
+
+#[test]
+fn a_leader_of_the_python_election_recipe_stops_when_its_lock_passes_on() {
+    if host::lacks("python", "a_leader_of_the_python_election_recipe_stops") {
+        return;
+    }
+    let then = "until [ $(kvcli lock --list | wc -l) = 2 -a -s output ]; do sleep 0.01; done
+        kvcli lease revoke $(kvcli lock --list | grep held | cut -f 2)
+        until [ $(wc -l < output) = 3 ]; do sleep 0.01; done";
+    let text = run_from(PYTHON, "One leader at a time", then);
+    let (first, _) = text.split_once(' ').expect("a leader");
+    for line in ["alice leads", "bob leads", &format!("{first} was deposed")] {
+        assert!(text.contains(line), "{text}");
+    }
 }
 
 #[test]

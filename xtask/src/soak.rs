@@ -1,6 +1,7 @@
 //! `cargo xtask soak`: runs the tests that take too long for CI. A failure does not stop the later
 //! parts.
 
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
 
@@ -12,10 +13,10 @@ use crate::{bench, cargo, labs, mutants, release, root, shell, simulate, target_
 
 /// The names of the jobs of `cargo xtask soak` that, unlike its load tests, accept no `=N` suffix
 /// for a duration or size.
-const JOBS: [&str; 6] = ["upgrade", "simulate", "explore", "labs", "guard", "mutants"];
+const JOBS: [&str; 7] = ["upgrade", "openapi", "simulate", "explore", "labs", "guard", "mutants"];
 /// The names of the load tests of the program `soak`, which puts real nodes under load on a real
 /// disk.
-const LOADS: [&str; 11] = [
+const LOADS: [&str; 12] = [
     "small",
     "large",
     "dumps",
@@ -23,6 +24,7 @@ const LOADS: [&str; 11] = [
     "outage",
     "bursts",
     "kills",
+    "http",
     "floods",
     "one-node",
     "three-nodes",
@@ -33,6 +35,11 @@ pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
     let parts = chosen(parts.iter().map(String::as_str).collect())?;
     if install {
         shell::install(host::missing_packages().into_iter().chain(bench::missing_package()))?;
+    }
+    if install && parts.contains(&"openapi") {
+        shell::install(["python3-venv"])?;
+        let mut script = Command::new(root().join("tests/judges/install.sh"));
+        shell::run(script.arg(target_dir().join("compat")).arg("schemathesis"))?;
     }
     let mut summary = String::new();
     let mut failed = Vec::new();
@@ -73,6 +80,10 @@ fn chosen(names: Vec<&str>) -> Result<Vec<&str>> {
 fn obstacle(part: &str) -> Option<String> {
     match name_of(part) {
         "upgrade" | "mixed" => release::obstacle(&root()),
+        "http" => host::unmet_need("nginx").map(|need| format!("needs {need}")),
+        "openapi" if !schemathesis().exists() => {
+            Some("needs Schemathesis, which --install gets".to_owned())
+        }
         "guard" => shell::missing_program("valgrind"),
         "mutants" => shell::missing_program("git"),
         _ => None,
@@ -83,6 +94,12 @@ fn run_part(part: &str, seed: u64) -> Result<()> {
     match name_of(part) {
         "simulate" => simulate::run("release", seed, simulate::SECONDS),
         "explore" => crate::explore(None, &[]),
+        "openapi" => {
+            shell::run(cargo().args(["build", "--release", "--bins"]))?;
+            let mut script = Command::new(root().join("tests/judges/openapi.sh"));
+            script.arg(target_dir().join("release")).arg(schemathesis());
+            shell::run(script.arg(seed.to_string()))
+        }
         "labs" => labs::run(seed, &[]),
         "guard" => shell::run(&mut bench::build(&["--guard".into()])?),
         "mutants" => mutants::run(seed, None, &[]),
@@ -92,6 +109,11 @@ fn run_part(part: &str, seed: u64) -> Result<()> {
         }
         _ => shell::run(build_soak(seed)?.args(part.split('='))),
     }
+}
+
+/// Returns the path at which `tests/judges/install.sh` puts Schemathesis.
+fn schemathesis() -> PathBuf {
+    target_dir().join("compat/schemathesis/usr/bin/schemathesis")
 }
 
 /// Returns the name of a part without its `=N`.

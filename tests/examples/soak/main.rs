@@ -38,6 +38,7 @@ enum Part {
     Outage,
     Bursts,
     Kills,
+    Http,
     Floods,
     OneNode,
     ThreeNodes,
@@ -70,6 +71,10 @@ fn main() -> ExitCode {
         Part::Outage => outage::run(seconds(600)),
         Part::Bursts => bursts::run(rounds(4)),
         Part::Kills => kills::run(rounds(100)),
+        Part::Http => {
+            tests::proxied::check(prepared_cluster(), rounds(100));
+            true
+        }
         Part::Floods => floods::run(rounds(5)),
         Part::OneNode => volume::run(1, gib(8)),
         Part::ThreeNodes => volume::run(3, gib(2)),
@@ -79,10 +84,16 @@ fn main() -> ExitCode {
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Starts three nodes with their default settings.
-fn cluster() -> Cluster {
+/// Prepares three nodes with their default settings.
+fn prepared_cluster() -> Cluster {
     let mut cluster = Cluster::prepare(3);
     cluster.run_args.clear();
+    cluster
+}
+
+/// Starts three nodes with their default settings.
+fn cluster() -> Cluster {
+    let mut cluster = prepared_cluster();
     cluster.start_all();
     cluster.wait_healthy();
     cluster

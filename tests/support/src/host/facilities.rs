@@ -80,6 +80,7 @@ fn probe(facility: &str) -> Option<&'static str> {
         "netns" => {
             ("root, iproute2 and network namespaces", succeeds("unshare --net ip link set lo up"))
         }
+        "nginx" => ("nginx and python3", succeeds("nginx -v; /usr/bin/python3 -V")),
         "prometheus" => ("prometheus and curl", succeeds("prometheus --version; curl --version")),
         "openssl" => ("openssl", succeeds("openssl version")),
         "proxies" => (
@@ -88,6 +89,7 @@ fn probe(facility: &str) -> Option<&'static str> {
         ),
         "promtool" => ("promtool", succeeds("promtool --version")),
         "ptrace" => ("strace and the permission to attach it", succeeds(PTRACE)),
+        "python" => ("python3", succeeds("/usr/bin/python3 -V")),
         "redis" => ("Redis and python3", succeeds("redis-server -v; redis-cli -v; python3 -V")),
         "setuid" => ("root and util-linux", succeeds("setpriv --reuid=65534 --clear-groups true")),
         "static" => ("user namespaces and a static glibc 2.34 or newer", succeeds(STATIC)),

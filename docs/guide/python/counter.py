@@ -1,0 +1,12 @@
+"""counter.py KEY: prints the next number. None is skipped or repeated, even if replies are lost."""
+import sys
+
+import kvraft
+
+
+def next_number(kv, key):
+    return int(kv.write("POST", f"/kv/{key}", incr=1))
+
+
+if __name__ == "__main__":
+    print(next_number(kvraft.Client(), sys.argv[1]))
