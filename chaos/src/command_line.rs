@@ -126,7 +126,7 @@ pub(crate) struct SimArgs {
     #[arg(
         long = "for",
         value_name = "TIME",
-        value_parser = humantime::parse_duration,
+        value_parser = cli::parse_duration,
         conflicts_with = "seed"
     )]
     pub(crate) time: Option<Duration>,
@@ -177,7 +177,7 @@ pub(crate) struct OmissionArgs {
     #[arg(
         long,
         value_name = "TIME",
-        value_parser = humantime::parse_duration,
+        value_parser = cli::parse_duration,
         requires = "seed",
         conflicts_with = "seeds"
     )]

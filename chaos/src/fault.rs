@@ -378,8 +378,8 @@ fn fraction(text: &str) -> Result<f64, String> {
 
 /// Parses the delay of a packet. Longer delays than an hour are refused: a cut does the same.
 pub(crate) fn time(text: &str) -> Result<Duration, String> {
-    let time = humantime::parse_duration(text)
-        .map_err(|error| format!("{text} is not a duration: {error}"))?;
+    let time =
+        cli::parse_duration(text).map_err(|error| format!("{text} is not a duration: {error}"))?;
     if !time.is_zero() && time <= TIME_MAX {
         Ok(time)
     } else {

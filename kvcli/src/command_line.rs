@@ -515,7 +515,7 @@ pub(crate) struct LockArgs {
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = parse_lock_ttl)]
     pub(crate) ttl: Duration,
     /// Exit with 1 if it is not free within this time; 0s: at once. By default, wait indefinitely.
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = cli::parse_duration)]
     pub(crate) wait: Option<Duration>,
     /// The time between SIGTERM and SIGKILL for processes that must end. It is shorter if the lock
     /// expires sooner.
@@ -523,7 +523,7 @@ pub(crate) struct LockArgs {
         long,
         value_name = "TIME",
         default_value = "10s",
-        value_parser = humantime::parse_duration,
+        value_parser = cli::parse_duration,
         requires = "command"
     )]
     pub(crate) grace: Duration,
@@ -587,7 +587,7 @@ pub(crate) enum ClusterCommand {
         #[arg(value_parser = parse_budget)]
         bytes: Option<u64>,
         /// For how long all changes are kept if they fit. A new cluster keeps them for 10m.
-        #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+        #[arg(long, value_name = "TIME", value_parser = cli::parse_duration)]
         age: Option<Duration>,
     },
 }
@@ -879,7 +879,7 @@ pub(crate) fn parse_lease(text: &str) -> Result<LeaseId, String> {
 /// Parses a duration such as `300ms`, `5s` or `1m 30s`. Fails with a message if it is malformed or
 /// zero.
 pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
-    match humantime::parse_duration(text) {
+    match cli::parse_duration(text) {
         Ok(timeout) if timeout.is_zero() => {
             Err(format!("{text:?} is not a valid timeout (expected 300ms, 5s, 1m)"))
         }

@@ -177,7 +177,7 @@ fn url(text: &str) -> Result<String> {
 }
 
 fn time(text: &str) -> Result<Duration> {
-    let time = humantime::parse_duration(text)?;
+    let time = cli::parse_duration(text)?;
     ensure!((10..=86_400_000).contains(&time.as_millis()), "choose a time from 10ms to 24h");
     Ok(time)
 }

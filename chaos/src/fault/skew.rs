@@ -20,7 +20,7 @@ impl FromStr for Skew {
 
     fn from_str(text: &str) -> Result<Skew, String> {
         let offset = |sign: i64, time| {
-            let ms = i64::try_from(humantime::parse_duration(time).ok()?.as_millis()).ok()?;
+            let ms = i64::try_from(cli::parse_duration(time).ok()?.as_millis()).ok()?;
             (1..=OFFSET_MS_MAX).contains(&ms).then_some(Skew::Offset { ms: sign * ms })
         };
         let is_rate = |rate: &f64| (0.01..=100.0).contains(rate) && *rate != 1.0;

@@ -204,7 +204,7 @@ fn count(text: &str) -> Result<usize, String> {
 /// Parses the duration of `--for` or `--wait`. It is bounded, so that adding it to a clock cannot
 /// overflow.
 fn bounded_duration(text: &str) -> Result<Duration, String> {
-    let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let time = cli::parse_duration(text).map_err(|error| error.to_string())?;
     if !time.is_zero() && time <= DURATION_MAX {
         Ok(time)
     } else {

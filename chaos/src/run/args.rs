@@ -18,8 +18,8 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) nodes: Option<usize>,
     /// How long to run the workload and inject faults [default: 60s]
-    #[arg(long)]
-    pub(crate) time: Option<humantime::Duration>,
+    #[arg(long, value_parser = cli::parse_duration)]
+    pub(crate) time: Option<std::time::Duration>,
     /// Kinds of faults to draw from, or `all` [default:
     /// kill,restart,crash-loop,pause,partition,one-way,loss,reset]
     #[arg(long, value_delimiter = ',')]
@@ -36,7 +36,8 @@ pub(crate) struct RunArgs {
     /// Fail the run if no write succeeds for this long although a majority is up and connected
     /// [default: no limit]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
-    pub(crate) max_gap: Option<humantime::Duration>,
+    #[arg(value_parser = cli::parse_duration)]
+    pub(crate) max_gap: Option<std::time::Duration>,
     /// Give every node a slow disk for the whole run: cloud, which means
     /// sync=1ms,read=1ms,rate=125MiB,ops=3000, or some of these with other values
     #[arg(long, value_name = "SPEED")]

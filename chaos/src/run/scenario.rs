@@ -185,10 +185,7 @@ impl Scenario {
             about: file.about.unwrap_or_default(),
             has_leader: system.is_none_or(|system| system.leader.is_some()),
             nodes,
-            time: args.time.map_or_else(
-                || given(&file.time, Duration::from_secs(60)),
-                |time| Ok(time.into()),
-            )?,
+            time: args.time.map_or_else(|| given(&file.time, Duration::from_secs(60)), Ok)?,
             workload,
             clients: args.clients.or(file.clients).unwrap_or(16),
             keys: file.keys.unwrap_or(SLOTS),
@@ -196,7 +193,7 @@ impl Scenario {
             max_bytes: file.max_bytes.unwrap_or_default(),
             rate: args.rate.or(file.rate).unwrap_or(2000),
             timeout: given(&file.timeout, timeout)?,
-            max_gap: args.max_gap.map(Into::into).or(max_gap),
+            max_gap: args.max_gap.or(max_gap),
             drawn: file.drawn.unwrap_or(!faults.is_empty()),
             faults,
             fault: steps,
@@ -426,7 +423,7 @@ fn step(step: &FileStep) -> Result<Step, Failure> {
 }
 
 fn time(words: &str) -> Result<Duration, Failure> {
-    humantime::parse_duration(words).map_err(|error| {
+    cli::parse_duration(words).map_err(|error| {
         Exit::Usage.with_message(format!("{words}: not a duration such as 300ms or 5s: {error}"))
     })
 }

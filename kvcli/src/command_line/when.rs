@@ -8,7 +8,7 @@ use wire::At;
 /// Parses the argument of an option such as `--at`. Fails with a message that lists the accepted
 /// forms.
 pub(crate) fn parse_at(text: &str) -> Result<At, &'static str> {
-    let parse_time = |text: &str| match humantime::parse_duration(text) {
+    let parse_time = |text: &str| match cli::parse_duration(text) {
         Ok(age) => Some(age.into()),
         Err(_) => time(text, &ZonedDateTime::now())
             .map(|time| At::WallMs(time.as_millisecond().try_into().unwrap_or(0))),

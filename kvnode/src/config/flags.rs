@@ -608,7 +608,7 @@ fn parse_cluster(text: &str) -> Result<Cluster, String> {
 }
 
 fn parse_tick(text: &str) -> Result<Duration, String> {
-    let tick = humantime::parse_duration(text).map_err(|error| format!("{error}; write 10ms"))?;
+    let tick = cli::parse_duration(text).map_err(|error| format!("{error}; write 10ms"))?;
     if (Duration::from_millis(1)..=Duration::from_secs(1)).contains(&tick) {
         Ok(tick)
     } else {

@@ -1,5 +1,6 @@
 //! Command-line helpers that all programs share, such as tables, progress bars and shell quoting.
 
+mod duration; // times with a unit
 mod pages; // manual pages and completions
 mod panics; // the exit code of a bug
 mod progress; // the progress of a long command
@@ -8,6 +9,7 @@ mod table; // aligns columns
 mod variables; // misspelt environment variables
 pub mod words; // splits a line into words, and joins words
 
+pub use duration::parse_duration;
 pub use pages::write_pages_if_asked;
 pub use panics::exit_70_on_panic;
 pub use progress::Progress;

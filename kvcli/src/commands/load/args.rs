@@ -43,7 +43,7 @@ pub(crate) struct LoadArgs {
     pub(crate) dry_run: bool,
     /// Keys with a lease of etcd or a session of Consul expire after this time. Otherwise they
     /// never do: exports have no TTLs.
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = cli::parse_duration)]
     pub(crate) lease_ttl: Option<Duration>,
 }
 

@@ -46,7 +46,7 @@ pub(super) fn flag(name: &str, value: Parameter) -> Result<bool, Response<'stati
 }
 
 pub(super) fn duration(name: &str, value: &[u8]) -> Result<Duration, Response<'static>> {
-    let parsed = number::<humantime::Duration>(value).map(Duration::from);
+    let parsed = cli::parse_duration(&String::from_utf8_lossy(value)).ok();
     parsed.ok_or_else(|| bad(&format!("{name} is a time with a unit, such as 30s")))
 }
 

@@ -62,7 +62,7 @@ fn value_len_max(cut: Option<Vec<u8>>) -> Result<usize, Response<'static>> {
 
 fn moment(at: &[u8]) -> Result<At, Response<'static>> {
     let parse_time = |text: &str| {
-        let age = humantime::parse_duration(text).map(At::from).ok();
+        let age = cli::parse_duration(text).map(At::from).ok();
         age.or_else(|| humantime::parse_rfc3339(text).map(At::from).ok())
     };
     At::parse(&String::from_utf8_lossy(at), parse_time).ok_or_else(|| {
@@ -99,7 +99,8 @@ pub(super) fn get(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'stati
     Ok(Task::Request(HttpRequestKind::Get { query, known }))
 }
 
-/// Handles `GET /locks/NAME?token=N`, which tells whether a client holds its lock, or waits for that.
+/// Handles `GET /locks/NAME?token=N`, which tells whether a client holds its lock, or waits for
+/// that.
 pub(super) fn lock(query: &str, name: Vec<u8>) -> Result<Task, Response<'static>> {
     let [token, wait] = parameters(query, ["token", "wait"])?;
     let token = fencing_token(token)?;

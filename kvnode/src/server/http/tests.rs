@@ -274,6 +274,8 @@ fn an_invalid_key_request_gets_an_error_status_and_writes_nothing() {
         ("GET /kv/?prefx=a HTTP/1.1\r\n", "400 "),
         ("GET /kv/?limit=x HTTP/1.1\r\n", "400 "),
         ("PUT /kv/k?ttl=5 HTTP/1.1\r\n", "400 "),
+        ("PUT /kv/k?ttl=18446744073709551615s1000ms HTTP/1.1\r\n", "400 "),
+        ("GET /kv/k?at=18446744073709551615s1000ms HTTP/1.1\r\n", "400 "),
         ("PUT /kv/k?ttl=1ms HTTP/1.1\r\n", "400 "),
         ("POST /kv/k?incr=1.5 HTTP/1.1\r\n", "400 "),
         ("GET /kvs HTTP/1.1\r\n", "404 "),
