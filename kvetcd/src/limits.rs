@@ -84,6 +84,11 @@ pub(crate) const FEED_EVENTS_BYTES_MAX: usize = 1 << 20;
 /// The limit in bytes on the total size of the replies to all of the gateway's pending polls for
 /// watch events. They arrive whether clients read or not.
 pub(crate) const FEED_PAGES_BYTES_MAX: u32 = 128 << 20;
+/// How long a compaction waits for the watchers of all gateways. A busy node delays each reply to a
+/// watch by up to 100 ms.
+pub(crate) const COMPACTION_DELAY: Duration = Duration::from_millis(250);
+/// How much longer a compaction waits, in durations of a read, for the sake of slow disks and links.
+pub(crate) const COMPACTION_DELAY_READS: u32 = 4;
 /// The maximum number of cached key counts per access token. They save a paginated range read from
 /// counting all remaining keys again for each page.
 pub(crate) const COUNTS_MAX: usize = 64;

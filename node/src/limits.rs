@@ -101,6 +101,10 @@ pub const INFLIGHT_BYTES_MAX: usize = 2 << 20;
 /// memory below them.
 pub const QUEUE_CAPACITY_KEPT: usize = 1024;
 
+/// The most keys that a leader lets clients write between two entries that expire leases, while any
+/// are due. Such an entry removes about four times as many, so expiry keeps up with any writer.
+pub(crate) const KEYS_PER_EXPIRY_MAX: usize = wire::limits::ENDED_PER_ENTRY_MAX / 4;
+
 /// The memory that all locks together get however full the store is, so that the consumers of a
 /// queue can empty it. It is enough for some 250 locks with short names.
 pub const GRANTED_LOCK_BYTES: u64 = 64 << 10;

@@ -82,6 +82,10 @@ pub struct Replica {
     /// The last entry in which this leader has raised the cluster level (the version of operations
     /// and formats).
     level_raised: EntryId,
+    /// The last entry that this leader has logged only to expire leases.
+    last_expiry: EntryId,
+    /// The number of keys in the writes that were proposed after `last_expiry`.
+    pub(crate) keys_since_expiry: usize,
     pub(crate) history: HistoryFit,
     /// The commit index that this leader has last seen.
     committed: Index,
@@ -153,6 +157,8 @@ impl Replica {
             last_save_us: 0,
             ticks_without_leader: 0,
             level_raised: EntryId::default(),
+            last_expiry: EntryId::default(),
+            keys_since_expiry: 0,
             history: HistoryFit::default(),
             committed: Index(0),
             committed_us: 0,
@@ -208,24 +214,27 @@ impl Replica {
 
     // The log.
 
-    /// Appends an otherwise empty entry if a lease is due to expire and no other entry is on its
-    /// way. Leases expire only when an entry is applied.
+    /// Appends an otherwise empty entry if a lease is due to expire, unless such an entry is on its
+    /// way and few keys were written since. Leases expire only when an entry is applied.
     pub(crate) fn expire_leases(&mut self, state: &State) {
         let leases = &state.keyspace.leases;
+        if leases.count() == 0 {
+            return;
+        }
         let now_ms = self.clock.now_ms();
         let is_due = leases.has_expired(now_ms);
         // If all nodes fail, the time of leases goes on from the last entry.
-        let idle_ms = now_ms.saturating_sub(self.clock.last_entry_ms);
-        let is_old = leases.count() > 0 && idle_ms >= limits::LEASE_CLOCK_MS;
-        if (is_due || is_old)
-            && self.accepts_renewals()
-            && self.raft.is_leader()
-            && self.raft.log().last_index() == state.last_applied().index
-        {
+        let is_old = now_ms.saturating_sub(self.clock.last_entry_ms) >= limits::LEASE_CLOCK_MS;
+        let is_under_way = self.is_pending(self.last_expiry, state)
+            && self.keys_since_expiry < limits::KEYS_PER_EXPIRY_MAX;
+        if (is_due || is_old) && !is_under_way && self.accepts_renewals() && self.raft.is_leader() {
             let mut payload = Vec::new();
             Command::Expire.encode(&mut payload);
-            // If the log is busy, the lease ends with an entry that is in it.
-            if self.append(&payload).is_ok() && is_due {
+            // If the log is busy, the next tick tries again.
+            let Ok(entry) = self.append(&payload) else { return };
+            self.last_expiry = entry;
+            self.keys_since_expiry = 0;
+            if is_due && entry.index == state.last_applied().index.next() {
                 self.coverage.mark("a lease ends although nobody writes");
             }
         }

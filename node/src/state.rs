@@ -175,7 +175,7 @@ impl State {
         if !self.is_partial() {
             self.keyspace.work.add(CHANGE_WORK + entry.len());
             self.keyspace.history.begin_entry(header.wall_ms);
-            self.keyspace.expire_leases(index, header.time_ms);
+            self.begin_expiry(index, &header, payload(entry));
         }
         if matches!(self.keyspace.partial.get_or_insert(Partial::Begun), Partial::Begun)
             && !self.keyspace.remove_some()
@@ -239,6 +239,22 @@ impl State {
         let entry = EntryId { index, term: header.term };
         self.position = SnapshotMeta { last: entry, time_ms: header.time_ms };
         Ok(Some(Applied { entry, change }))
+    }
+
+    /// Begins an entry by removing expired leases. From level 6 on, an entry that may change keys
+    /// leaves them to the next, so that no key changes twice at one position.
+    fn begin_expiry(&mut self, index: Index, header: &EntryHeader, payload: &[u8]) {
+        let may_change_keys = || {
+            let write = Command::decode(payload).ok().and_then(Command::into_write);
+            header.kind == EntryKind::Command && write.is_some_and(|(.., op)| op.may_change_keys())
+        };
+        self.keyspace.separates_expiries = wire::LEVEL_0_4 <= self.level.level;
+        let is_due = self.keyspace.leases.has_expired(header.time_ms);
+        if !is_due || self.keyspace.separates_expiries && may_change_keys() {
+            self.keyspace.begin_without_expiry(index, header.time_ms);
+        } else {
+            self.keyspace.expire_leases(index, header.time_ms);
+        }
     }
 
     /// Returns whether a write that would otherwise run is blocked by the cache of a client.

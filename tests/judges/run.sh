@@ -160,7 +160,33 @@ judge_guide() {
         eval "$(block 'TLS and users')"
         grep 'permission denied' <(etcdctl --user "app:$(cat app.token)" get other 2>&1)
     }
+    # Keys expire and are taken over, and the history is compacted right behind busy writers.
+    try_mirror() {
+        local standby=127.0.0.2:12379 ours=(etcdctl --endpoints 127.0.0.2:2379)
+        cd "$(mktemp -d)"
+        etcd --{listen,advertise}-client-urls=http://$standby 2> standby.log &
+        store 127.0.0.2
+        soon get $standby/health
+        "${ours[@]}" make-mirror $standby & mirror=$!
+        arrives() { ! kill -0 $mirror || [ "$(etcdctl --endpoints $standby get "$1")" ]; }
+        kvcli put begun yes
+        soon arrives begun
+        for n in 1 2 3; do
+            while kvcli incr "busy/$n"; do
+                kvcli cas --absent --ttl 100ms leader "$n" || true
+            done &> /dev/null &
+        done
+        for n in $(seq 20); do
+            seq -f $'burst/%g\tv' 200 | kvcli load &
+            "${ours[@]}" compact "$(kvcli -o json incr count | jq .position)"
+        done
+        kvcli put ended yes
+        soon arrives ended
+        kill -0 $mirror
+        kill $(jobs -pr)
+    }
     check moving
+    check mirror
     check users
 }
 

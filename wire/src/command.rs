@@ -16,7 +16,7 @@ pub mod write; // writes of one key, and conditions
 
 pub use key::validate_key;
 use lease::{LeaseOp, NewLease};
-pub use level::{ClusterLevel, LEVEL_MAX, LEVEL_MIN};
+pub use level::{ClusterLevel, LEVEL_0_4, LEVEL_MAX, LEVEL_MIN};
 use lock::LockOp;
 pub use member::{Announce, Member, MemberRole};
 use raft::{Index, NodeId};
@@ -74,7 +74,7 @@ encoded! {
         /// it.
         SetLevel(ClusterLevel) = 3,
         /// Advances cluster time (the replicated clock by which leases expire), and does nothing
-        /// else. An idle leader logs it when a lease is due to expire.
+        /// else. A leader logs it when a lease is due to expire.
         Expire = 4,
         /// Releases the reservations of key prefixes for client caches that are no longer used.
         EndCaches {
@@ -171,6 +171,11 @@ impl<'a> Op<'a> {
     /// Returns the key of an `Op::Key`, or `None` for other operations.
     pub fn key(&self) -> Option<&'a [u8]> {
         if let Op::Key { key, .. } = self { Some(key) } else { None }
+    }
+
+    /// Returns whether the operation is of a kind that can write or delete keys.
+    pub fn may_change_keys(&self) -> bool {
+        matches!(self, Op::Key { .. } | Op::Txn { .. } | Op::Lease(LeaseOp::Revoke { .. }))
     }
 
     /// Decodes the transaction of an `Op::Txn`, which allocates. Returns `None` for other

@@ -4,11 +4,13 @@
 use clerk::internal::{Page, requests};
 use clerk::{At, KeyRecord, RangePage, RangeRead};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::time::{Instant, sleep};
 use wire::{HistoryOp, Op};
 
 use super::{Messages, counts, keys_of};
 use crate::buffers::{Buffer, Buffered};
 use crate::errors::{Error, Result};
+use crate::limits::{COMPACTION_DELAY, COMPACTION_DELAY_READS};
 use crate::messages::{
     CompactionRequest, HeaderResponse, KeyValue, RangeRequest, RangeResponse, RangeStreamResponse,
     SortOrder, SortTarget,
@@ -290,13 +292,17 @@ pub(super) fn response(request: &RangeRequest, page: RangePage) -> RangeResponse
     RangeResponse { header: None, kvs, more, count: page.count.cast_signed() }
 }
 
+/// Handles `Compact`. In etcd that cancels no watcher who keeps up. Gateways poll for events, so
+/// they first get the time to fetch those up to the revision.
 pub(crate) async fn compact(user: &User, request: CompactionRequest) -> Result<HeaderResponse> {
     let position = u64::try_from(request.revision).map_err(|_| Error::Compacted(0))?;
+    let began = Instant::now();
     // The log may be further. A compaction up to there would end reads at the present revision.
     let revision = user.revision().await?;
     if revision < position {
         return Err(Error::FutureRevision);
     }
+    sleep(COMPACTION_DELAY + COMPACTION_DELAY_READS * began.elapsed()).await;
     match user.apply(Op::History(HistoryOp::Compact { position, keep_changes: true })).await {
         // Until the first compaction, one at 0 succeeds.
         Ok(_) | Err(Error::Compacted(0)) => {

@@ -1,6 +1,10 @@
 //! Tests of watch streams.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use clerk::internal::Request;
 use serde_json::json;
+use wire::{Condition, NewLease, Op, OwnedOp, TxnBuilder, Write, WriteOutcome};
 
 use crate::client::revision;
 use crate::server::{Server, all_keys, fill, start};
@@ -200,4 +204,45 @@ fn watchers_that_resume_together_are_created_in_order_and_get_what_they_have_mis
     assert_eq!(stream.next().unwrap()["watch_id"], -1);
     let written = gateway.put("k79", "").unwrap();
     assert_eq!(stream.events()[0]["kv"]["mod_revision"], written);
+}
+
+/// `etcdctl make-mirror` copies each revision in one transaction, which may have 128 operations and
+/// no key twice.
+#[test]
+fn each_revision_fits_into_a_transaction_of_etcd_despite_expiries_and_takeovers() {
+    let (cluster, gateway) = start("");
+    let clerk = cluster.clerk();
+    tests::wait_until("the level has risen", tests::wait::WAIT_MAX, || {
+        cluster.status().number("n1", "level") == Some(wire::LEVEL_MAX.into())
+    });
+    let mut mirror = gateway.watch(all_keys(json!({})));
+    let put = Write::Put { lease: Some(NewLease::Ttl { ttl_ms: 100 }), value: b"" };
+    let submit = |op: OwnedOp| clerk.submit(Request::Write(op), tests::wait::WAIT_MAX);
+    // Writes that arrive together get the same deadline.
+    let groups = Vec::from_iter((0..12).map(|group| {
+        let mut txn = TxnBuilder::default();
+        for key in 0..50 {
+            txn.write(format!("k/{group}/{key}").as_bytes(), put);
+        }
+        txn.build()
+    }));
+    for pending in Vec::from_iter(groups.into_iter().map(submit)) {
+        pending.wait().unwrap();
+    }
+    let takeover = Op::Key { key: b"k", only_if: Some(Condition::Absent), write: put };
+    let mut takeovers = 0;
+    while takeovers < 5 {
+        let written: wire::Written = submit(takeover.into()).wait().unwrap().decode().unwrap();
+        takeovers += u32::from(matches!(written.outcome, WriteOutcome::Swapped { .. }));
+    }
+    let end = gateway.put("k end", "").unwrap();
+
+    let mut revisions = BTreeMap::<i64, BTreeSet<String>>::new();
+    while !revisions.contains_key(&end) {
+        for event in mirror.events() {
+            let keys = revisions.entry(event["kv"]["mod_revision"].as_i64().unwrap()).or_default();
+            assert!(keys.insert(event["kv"]["key"].to_string()), "twice in a revision: {event}");
+            assert!(keys.len() <= 128, "too many in a revision: {event}");
+        }
+    }
 }

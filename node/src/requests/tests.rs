@@ -117,6 +117,21 @@ fn a_node_that_is_behind_does_not_take_a_client_with_a_token_for_anonymous() {
 }
 
 #[test]
+fn a_leader_logs_an_expiry_before_a_write_and_more_of_them_among_many_writes() {
+    let mut leader = Member::leader();
+    leader.tick(1);
+    let Member { mut node, .. } = leader;
+    let leases = &mut node.state.keyspace.leases;
+    leases.grant(Index(1), 0, 0, crate::state::leases::LeaseKind::Explicit);
+    let first = node.raft().log().last_index();
+    let write_count = 2 * crate::limits::KEYS_PER_EXPIRY_MAX as u64 + 1;
+    for _ in 0..write_count {
+        assert_eq!(write(&mut node, &Op::put(b"k", b"")), None);
+    }
+    assert_eq!(node.raft().log().last_index().0 - first.0, write_count + 3);
+}
+
+#[test]
 fn a_joining_node_takes_tokens_although_it_knows_no_users_yet() {
     let Member { mut node, .. } = Member::new();
     assert!(!node.takes_tokens());

@@ -205,6 +205,8 @@ impl Node {
 
     fn propose(&mut self, write: &NewWrite<'_>) -> ControlFlow<Stop, EntryId> {
         let NewWrite { ref request, command, write_id, ref op, .. } = *write;
+        self.replica.expire_leases(&self.state);
+        self.replica.keys_since_expiry += op.key_count();
         let authored = self.with_author(&request.caller, write_id, op);
         self.append_command(authored.as_deref().unwrap_or(command))
     }

@@ -43,6 +43,9 @@ pub(crate) struct Keyspace {
     /// The log index and the cluster time (the clock by which leases expire) of the entry that is
     /// being applied.
     now: Moment,
+    /// Whether the cluster's level keeps expiries apart from writes, and lets only a single lease
+    /// exceed `ENDED_PER_ENTRY_MAX`. It is set at the start of each entry.
+    pub(super) separates_expiries: bool,
     /// The number of keys that the entry's command has deleted so far.
     deleted: u64,
     /// The deletions of keys, leases or old changes that the log entry being applied has yet to

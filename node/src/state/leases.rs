@@ -1,5 +1,5 @@
 //! Leases, and which keys belong to them. They are part of the replicated state: a lease expires
-//! with the first entry whose cluster time is past its deadline, the same entry on every node. So
+//! with an entry whose cluster time is past its deadline, the same entry on every node. So
 //! an election delays the expiry of a lease, but never advances it, and never restarts its TTL.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -195,6 +195,11 @@ impl Leases {
             self.keys_bytes -= bytes;
             self.drop_reference(id);
         }
+    }
+
+    /// Returns the number of keys and lock claims of a lease.
+    pub(crate) fn key_count(&self, id: LeaseId) -> u64 {
+        self.table.get(&id).map_or(0, |lease| lease.key_count)
     }
 
     /// Returns whether the lease has a single key or lock claim, and is removed together with it.

@@ -7,9 +7,13 @@ use crate::codec::Version;
 /// use. Lower numbers belong to builds from before the first release.
 pub const LEVEL_MIN: u16 = 5;
 
+/// The level of version 0.4.0. From here on, keys never expire at the position of a write, and
+/// leases can be imported.
+pub const LEVEL_0_4: u16 = 6;
+
 /// The highest cluster feature level that this program supports. A release gets a new one if it
 /// adds operations or formats that the release before it does not know.
-pub const LEVEL_MAX: u16 = LEVEL_MIN + cfg!(feature = "next-level") as u16;
+pub const LEVEL_MAX: u16 = LEVEL_0_4 + cfg!(feature = "next-level") as u16;
 
 encoded! {
     /// The feature level of a cluster, which selects the operations, formats and state digest that

@@ -61,10 +61,10 @@ impl Leases {
 
     /// Expires the leases that have run out before `time_ms`, the timestamp of a log entry, up to
     /// the limit of work per entry. Returns the keys that this deletes.
-    pub(crate) fn pass(&mut self, time_ms: u64) -> Vec<Vec<u8>> {
+    pub(crate) fn pass(&mut self, time_ms: u64, level: u16) -> Vec<Vec<u8>> {
         let mut gone = Vec::new();
         let mut begun = None;
-        for _ in 0..ENDED_PER_ENTRY_MAX {
+        for step in 0..ENDED_PER_ENTRY_MAX {
             let over = self
                 .known
                 .iter()
@@ -74,6 +74,11 @@ impl Leases {
             if let Some(key) =
                 self.keys.iter().find(|(_, of)| **of == id).map(|(key, _)| key.clone())
             {
+                // From level 6 on, only the first lease with keys may exceed the limit.
+                let exceeds = step + self.key_count(id) > ENDED_PER_ENTRY_MAX;
+                if 6 <= level && exceeds && begun.is_some_and(|begun| begun != id) {
+                    break;
+                }
                 self.written(&key, None);
                 self.end_unused();
                 gone.push(key);
@@ -125,7 +130,13 @@ impl Leases {
     }
 
     /// Grants, renews or revokes a lease. Returns the keys that are deleted at once.
-    pub(crate) fn change(&mut self, op: LeaseOp, granted: LeaseId, time_ms: u64) -> Vec<Vec<u8>> {
+    pub(crate) fn change(
+        &mut self,
+        op: LeaseOp,
+        granted: LeaseId,
+        time_ms: u64,
+        level: u16,
+    ) -> Vec<Vec<u8>> {
         match op {
             LeaseOp::Grant { ttl_ms } => self.grant(granted, ttl_ms, time_ms, Grant::Explicit),
             LeaseOp::GrantAs { lease, .. } if self.known.contains_key(&lease) => {}
@@ -140,7 +151,7 @@ impl Leases {
             }
             LeaseOp::Revoke { lease } => {
                 self.known.get_mut(&lease).expect("it is alive").end_ms = 0;
-                return self.pass(time_ms.max(1)); // a deadline of 0 has not passed at 0
+                return self.pass(time_ms.max(1), level); // a deadline of 0 has not passed at 0
             }
         }
         Vec::new()
@@ -238,18 +249,19 @@ impl Leases {
         self.claims.iter().map(listed).collect()
     }
 
+    /// Returns the number of keys and claims of a lease.
+    fn key_count(&self, id: LeaseId) -> usize {
+        let leases = self.keys.values().chain(self.claims.values().map(|claim| &claim.lease));
+        leases.filter(|of| **of == id).count()
+    }
+
     /// Returns all leases as a node lists them at `time_ms`, on the cluster's clock for leases.
     pub(crate) fn list(&self, time_ms: u64) -> Vec<LeaseStatus> {
         let status = |(id, lease): (&LeaseId, &Lease)| LeaseStatus {
             lease: *id,
             ttl_ms: lease.ttl_ms,
             remaining_ms: lease.end_ms.saturating_sub(time_ms),
-            key_count: self
-                .keys
-                .values()
-                .chain(self.claims.values().map(|claim| &claim.lease))
-                .filter(|of| *of == id)
-                .count() as u64,
+            key_count: self.key_count(*id) as u64,
         };
         self.known.iter().map(status).collect()
     }
@@ -264,7 +276,7 @@ mod tests {
         let mut leases = Leases::default();
         let lease = LeaseId::granted_at(Index(6));
         leases.grant(lease, 300, 0, Grant::Explicit);
-        leases.change(LeaseOp::Revoke { lease }, lease, 0);
+        leases.change(LeaseOp::Revoke { lease }, lease, 0, wire::LEVEL_MAX);
         assert_eq!(leases.list(0), []);
     }
 }

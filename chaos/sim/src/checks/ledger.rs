@@ -104,7 +104,13 @@ impl Ledger {
             "cluster time must not go back",
             "on {id}, it fell from {earlier_ms} to {time_ms} ms at {index}"
         );
-        let mut ended = leases.pass(time_ms);
+        let level = self.levels.level;
+        let changes_keys = matches!(
+            write_in(entry),
+            Some((_, Op::Key { .. } | Op::Txn { .. } | Op::Lease(LeaseOp::Revoke { .. })))
+        );
+        let mut ended =
+            if 6 <= level && changes_keys { Vec::new() } else { leases.pass(time_ms, level) };
         self.expired.extend(before.expired(&leases, time_ms));
         for key in &ended {
             self.set(key, index, None);
@@ -210,7 +216,8 @@ impl Ledger {
         }
         if let Op::Lease(change) = op {
             let mut changed = leases.clone();
-            let gone = changed.change(*change, LeaseId::granted_at(index), time_ms);
+            let gone =
+                changed.change(*change, LeaseId::granted_at(index), time_ms, self.levels.level);
             let is_kept =
                 matches!(change, LeaseOp::Keep { lease } if leases.is_alive(*lease, time_ms));
             if changed == *leases && is_kept {

@@ -271,6 +271,8 @@ mod tests {
     /// Returns a leader, and the last entry of its snapshot of 2,000 chunks.
     fn with_snapshot() -> (Member, EntryId) {
         let mut leader = Member::leader();
+        // The first tick logs the cluster's level.
+        leader.tick(0);
         let birth_index = raft::Index(1);
         let write_id = WriteId { session: SessionId(1), birth_index, seq: 1, first_unanswered: 1 };
         let mut command = Vec::new();

@@ -699,3 +699,46 @@ fn the_result_of_an_entry_does_not_depend_on_the_work_limit_per_turn() {
     });
     assert!(results.iter().all_equal());
 }
+
+/// Returns a log at `level` with leases of these numbers of keys, which are all due at its next
+/// entry. The first key is `0/0`.
+fn with_due_leases(level: u16, key_counts: &[usize]) -> Log {
+    const DEADLINE_MS: u64 = 1_000;
+    let mut log = Log::new(10 << 20);
+    log.state.level.level = level;
+    for (number, count) in key_counts.iter().enumerate() {
+        let ttl_ms = DEADLINE_MS - log.state.time_ms() - 1;
+        let lease = LeaseId::granted_at(log.write(Op::Lease(LeaseOp::Grant { ttl_ms })).position);
+        for key in 0..*count {
+            log.write(Op::put_leased(format!("{number}/{key}").as_bytes(), b"", lease.into()));
+        }
+    }
+    while log.state.time_ms() < DEADLINE_MS {
+        log.apply(&Command::Expire);
+    }
+    log
+}
+
+#[test]
+fn a_key_expires_at_the_position_of_a_write_only_at_the_level_of_version_0_3() {
+    for (level, writes) in [(wire::LEVEL_MIN, 1), (wire::LEVEL_0_4, 2)] {
+        let mut log = with_due_leases(level, &[1]);
+        log.put("0/0", "taken over");
+        assert_eq!(log.state.get(b"0/0").unwrap().writes, writes, "level {level}");
+    }
+}
+
+#[test]
+fn several_leases_exceed_the_limit_of_a_position_only_at_the_level_of_version_0_3() {
+    for (level, expected) in
+        [(wire::LEVEL_MIN, [150, 200, 1, 0]), (wire::LEVEL_0_4, [100, 50, 200, 1])]
+    {
+        let mut log = with_due_leases(level, &[50, 50, 50, 200, 1]);
+        let expired = expected.map(|_| {
+            let before = log.state.keyspace.key_count();
+            log.apply(&Command::Expire);
+            before - log.state.keyspace.key_count()
+        });
+        assert_eq!(expired, expected, "level {level}");
+    }
+}

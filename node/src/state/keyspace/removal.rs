@@ -29,11 +29,16 @@ pub(super) enum Removal {
 }
 
 impl Keyspace {
+    /// Begins an entry that leaves expired leases to later ones.
+    pub(crate) fn begin_without_expiry(&mut self, index: Index, time_ms: u64) {
+        self.now = Moment { position: index, time_ms };
+        self.deleted = 0;
+    }
+
     /// Begins an entry by removing the leases that have expired by `time_ms`, each after its keys
     /// and lock claims. Leases beyond `ENDED_PER_ENTRY_MAX` are left to the next entries.
     pub(crate) fn expire_leases(&mut self, index: Index, time_ms: u64) {
-        self.now = Moment { position: index, time_ms };
-        self.deleted = 0;
+        self.begin_without_expiry(index, time_ms);
         if self.leases.has_expired(time_ms) {
             self.removals
                 .push_back(Removal::ExpiredLeases { steps_left: ENDED_PER_ENTRY_MAX, begun: None });
@@ -42,11 +47,19 @@ impl Keyspace {
     }
 
     /// Removes one key of an expired lease, or one of its locks or cached prefixes, or else the
-    /// lease itself. Returns false if there is none.
-    fn remove_expired(&mut self, begun: &mut Option<LeaseId>) -> bool {
+    /// lease itself. Returns false if there is none, or if the next lease needs more than
+    /// `steps_left` and must wait for a later entry. `begun` is the lease of the last removed key.
+    fn remove_expired(&mut self, begun: &mut Option<LeaseId>, steps_left: usize) -> bool {
         match self.leases.next_expired(self.now.time_ms) {
             None => return false,
             Some(Expired::Key(lease, key)) => {
+                let is_another = begun.is_some_and(|begun| begun != lease);
+                if self.separates_expiries
+                    && is_another
+                    && self.leases.key_count(lease) > steps_left as u64
+                {
+                    return false;
+                }
                 *begun = Some(lease);
                 self.remove(&key, ChangeKind::Expire);
             }
@@ -122,8 +135,9 @@ impl Keyspace {
                 begun.is_none_or(|lease| self.expire_some(lease))
             }
             Removal::ExpiredLeases { steps_left, begun } => {
+                let has_removed = self.remove_expired(begun, *steps_left);
                 *steps_left -= 1;
-                !self.remove_expired(begun)
+                !has_removed
             }
             Removal::Keys { from, to } => self.delete_some(KeyRange { from, to: to.as_deref() }),
             Removal::KeysOf(lease) => self.expire_some(*lease),
