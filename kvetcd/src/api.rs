@@ -76,11 +76,11 @@ fn flip(id: u64) -> u64 {
     if id << 1 == 0 { id } else { id ^ 1 << 63 }
 }
 
-fn native_lease(id: i64) -> Option<LeaseId> {
+pub(crate) fn native_lease(id: i64) -> Option<LeaseId> {
     NonZeroU64::new(flip(id.cast_unsigned())).map(LeaseId)
 }
 
-fn etcd_lease(lease: LeaseId) -> i64 {
+pub(crate) fn etcd_lease(lease: LeaseId) -> i64 {
     flip(lease.0.get()).cast_signed()
 }
 

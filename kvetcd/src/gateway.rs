@@ -77,7 +77,7 @@ impl Gateway {
     pub(crate) fn new(options: Options) -> anyhow::Result<Gateway> {
         let name = options.advertise.first().cloned().unwrap_or(options.listen.to_string());
         Ok(Gateway {
-            clerk: start_clerk(&options.endpoints, options.clerk()?)?,
+            clerk: start_clerk(&options.cluster.endpoints, options.clerk()?)?,
             // Unread replies give way early enough for those that wait behind them.
             replies: Buffers::new(options.client_timeout, options.client_timeout / 3),
             events: Buffers::new(options.client_timeout, UNREAD_EVENTS_MAX),
@@ -129,7 +129,11 @@ impl Gateway {
     pub(crate) fn addresses(&self) -> BTreeSet<String> {
         let node = self.node.borrow();
         let members = node.iter().flat_map(|node| &node.members).map(|one| &one.client_addr);
-        members.chain(&self.options.endpoints).filter(|one| !one.is_empty()).cloned().collect()
+        members
+            .chain(&self.options.cluster.endpoints)
+            .filter(|one| !one.is_empty())
+            .cloned()
+            .collect()
     }
 
     /// Creates another client of the same cluster, with connections of its own.
@@ -180,7 +184,7 @@ impl Gateway {
             }
             // The gateway may have started while only a lone copy ran. The next start sees both
             // clusters.
-            let endpoints = &self.options.endpoints;
+            let endpoints = &self.options.cluster.endpoints;
             if endpoints.len() < 2 * endpoints.iter().filter(|one| foreign.contains(*one)).count() {
                 self.replaced.notify_one();
             }

@@ -14,6 +14,7 @@ mod buffers; // memory for replies and events
 mod errors; // etcd's codes and messages
 mod feed; // one watch at the cluster for all watchers of the same keys
 mod gateway; // what all connections share
+mod import; // `kvetcd import`
 mod limits; // limits, with their reasons
 pub mod messages; // requests and responses
 mod metrics; // what Prometheus reads
@@ -32,13 +33,14 @@ const USAGE: u8 = 64;
 const TRY_AGAIN: u8 = 75;
 const CONFIG: u8 = 78;
 
-/// Runs the program until it gets SIGTERM or SIGINT.
+/// Runs an import, or else the gateway until it gets SIGTERM or SIGINT.
 pub fn main() -> ExitCode {
     if let Some(exit) = cli::write_pages_if_asked(options::Options::command, USAGE) {
         return exit;
     }
     let flags = options::Options::command();
-    let known: Vec<_> = flags.get_arguments().filter_map(|flag| flag.get_env()?.to_str()).collect();
+    let flags = flags.get_subcommands().chain([&flags]).flat_map(clap::Command::get_arguments);
+    let known: Vec<_> = flags.filter_map(|flag| flag.get_env()?.to_str()).collect();
     for warning in cli::unknown_variables("KVETCD_", &known) {
         log(warning);
     }
@@ -49,6 +51,11 @@ pub fn main() -> ExitCode {
             return if error.use_stderr() { USAGE.into() } else { ExitCode::SUCCESS };
         }
     };
+    if let Some(options::Command::Import(options)) = options.command {
+        let Err(error) = import::run(&options) else { return ExitCode::SUCCESS };
+        log(format_args!("{error:#}"));
+        return ExitCode::FAILURE;
+    }
     let Err(error) = server::run(options) else { return ExitCode::SUCCESS };
     log(format_args!("{error:#}"));
     match error.downcast_ref().map(std::io::Error::kind) {

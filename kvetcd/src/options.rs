@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
-use clap::{ArgGroup, Parser};
+use clap::{ArgGroup, Args, Parser, Subcommand};
 use clerk::internal::adaptive_if_default;
 use hyper::Uri;
 use wire::address::{Address, AddressError};
@@ -29,18 +29,15 @@ Exit codes: 0 stopped by a signal, 64 wrong usage, 75 address in use or cluster 
 #[derive(Parser, Debug)]
 #[command(name = "kvetcd", version, after_help = EXAMPLES)]
 #[command(group(ArgGroup::new("served").args(["tls", "tls_cert"])))]
-#[command(group(
-    ArgGroup::new("own").args(["cluster_tls", "cluster_cert", "token_file"]).multiple(true)
-))]
+#[command(args_conflicts_with_subcommands = true, disable_help_subcommand = true)]
 pub(crate) struct Options {
+    #[command(subcommand)]
+    pub(crate) command: Option<Command>,
+
     /// Where to serve etcd's clients, /health and /metrics
     #[arg(long, env = "KVETCD_LISTEN", value_name = "HOST:PORT", value_parser = listen)]
     #[arg(default_value = "127.0.0.1:2379")]
     pub(crate) listen: Address,
-    /// Some nodes of the cluster
-    #[arg(long, env = "KVETCD_ENDPOINTS", value_name = "HOST:PORT,...", value_delimiter = ',')]
-    #[arg(value_parser = clerk::parse_endpoint, default_value = "127.0.0.1:7117")]
-    pub(crate) endpoints: Vec<String>,
     /// The member list: the URL of this gateway, then those of the others [default: the address
     /// that the client has reached]
     #[arg(long, env = "KVETCD_ADVERTISE", value_name = "URL,...", value_delimiter = ',')]
@@ -65,24 +62,8 @@ pub(crate) struct Options {
     #[arg(long, env = "KVETCD_INSECURE")]
     insecure: bool,
 
-    /// Reach the nodes with TLS. FILE has the gateway's own certificate, its key, and the CA of the
-    /// nodes: `kvnode certs client` makes it
-    #[arg(long, env = "KVETCD_CLUSTER_TLS", value_name = "FILE")]
-    #[arg(conflicts_with_all = ["cluster_ca", "cluster_cert", "cluster_key"])]
-    cluster_tls: Option<PathBuf>,
-    /// Instead of --cluster-tls: the CA of the nodes
-    #[arg(long, env = "KVETCD_CLUSTER_CA", value_name = "FILE", requires = "own")]
-    cluster_ca: Option<PathBuf>,
-    /// With --cluster-ca: the gateway's own certificate
-    #[arg(long, env = "KVETCD_CLUSTER_CERT", value_name = "FILE")]
-    #[arg(requires_all = ["cluster_ca", "cluster_key"])]
-    cluster_cert: Option<PathBuf>,
-    /// The private key of --cluster-cert
-    #[arg(long, env = "KVETCD_CLUSTER_KEY", value_name = "FILE", requires = "cluster_cert")]
-    cluster_key: Option<PathBuf>,
-    /// The gateway's own token. Its user needs no role, unless its rights are lent
-    #[arg(long, env = "KVETCD_TOKEN_FILE", value_name = "FILE")]
-    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) cluster: ClusterOptions,
     /// Clients whose certificate has one of these names act as the gateway's own user
     #[arg(long, env = "KVETCD_LEND_TO", value_name = "NAME,...", value_delimiter = ',')]
     #[arg(requires = "served")]
@@ -122,6 +103,42 @@ pub(crate) struct Options {
     pub(crate) etcd_version: String,
 }
 
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Copy all keys and leases from a running etcd, whose writers have stopped, into the cluster
+    Import(crate::import::Options),
+}
+
+// How to reach the nodes. A doc comment would replace the summary in `--help`.
+#[derive(Args, Debug)]
+#[command(group(
+    ArgGroup::new("own").args(["cluster_tls", "cluster_cert", "token_file"]).multiple(true)
+))]
+pub(crate) struct ClusterOptions {
+    /// Some nodes of the cluster
+    #[arg(long, env = "KVETCD_ENDPOINTS", value_name = "HOST:PORT,...", value_delimiter = ',')]
+    #[arg(value_parser = clerk::parse_endpoint, default_value = "127.0.0.1:7117")]
+    pub(crate) endpoints: Vec<String>,
+    /// Reach the nodes with TLS. FILE has this program's certificate, its key, and the CA of the
+    /// nodes: `kvnode certs client` makes it
+    #[arg(long, env = "KVETCD_CLUSTER_TLS", value_name = "FILE")]
+    #[arg(conflicts_with_all = ["cluster_ca", "cluster_cert", "cluster_key"])]
+    cluster_tls: Option<PathBuf>,
+    /// Instead of --cluster-tls: the CA of the nodes
+    #[arg(long, env = "KVETCD_CLUSTER_CA", value_name = "FILE", requires = "own")]
+    cluster_ca: Option<PathBuf>,
+    /// With --cluster-ca: this program's certificate
+    #[arg(long, env = "KVETCD_CLUSTER_CERT", value_name = "FILE")]
+    #[arg(requires_all = ["cluster_ca", "cluster_key"])]
+    cluster_cert: Option<PathBuf>,
+    /// The private key of --cluster-cert
+    #[arg(long, env = "KVETCD_CLUSTER_KEY", value_name = "FILE", requires = "cluster_cert")]
+    cluster_key: Option<PathBuf>,
+    /// This program's token. The user of a gateway needs no role, unless its rights are lent
+    #[arg(long, env = "KVETCD_TOKEN_FILE", value_name = "FILE")]
+    token_file: Option<PathBuf>,
+}
+
 impl Options {
     /// Fails if other machines could reach the gateway without TLS or with `--lend-to-loopback`.
     /// `--insecure` permits the former.
@@ -149,17 +166,23 @@ impl Options {
         })
     }
 
+    /// Returns the settings of the gateway's own client.
+    pub(crate) fn clerk(&self) -> Result<clerk::Options> {
+        Ok(self.cluster.clerk()?.with_timeout(adaptive_if_default(self.timeout)))
+    }
+}
+
+impl ClusterOptions {
     /// Returns whether the gateway identifies itself to the nodes.
     pub(crate) fn has_credentials(&self) -> bool {
         self.cluster_tls.is_some() || self.cluster_cert.is_some() || self.token_file.is_some()
     }
 
-    /// Returns the settings of the gateway's own client.
+    /// Returns the settings of a client with these credentials.
     pub(crate) fn clerk(&self) -> Result<clerk::Options> {
         let [ca, cert, key] = [&self.cluster_ca, &self.cluster_cert, &self.cluster_key]
             .map(|file| file.as_deref().or(self.cluster_tls.as_deref()));
         Ok(clerk::Options::default()
-            .with_timeout(adaptive_if_default(self.timeout))
             .with_tls(ca.map(|ca| tls::Client::load(ca, cert.zip(key))).transpose()?)
             .with_token_file(self.token_file.clone()))
     }
@@ -169,14 +192,14 @@ fn listen(text: &str) -> Result<Address, AddressError> {
     Address::with_default_port(text, 2379)
 }
 
-fn url(text: &str) -> Result<String> {
+pub(crate) fn url(text: &str) -> Result<String> {
     let is_valid =
         |url: Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.path() == "/";
     ensure!(text.parse().is_ok_and(is_valid), "write a URL such as https://db1:2379");
     Ok(text.trim_end_matches('/').to_owned())
 }
 
-fn time(text: &str) -> Result<Duration> {
+pub(crate) fn time(text: &str) -> Result<Duration> {
     let time = cli::parse_duration(text)?;
     ensure!((10..=86_400_000).contains(&time.as_millis()), "choose a time from 10ms to 24h");
     Ok(time)

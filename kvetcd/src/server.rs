@@ -85,7 +85,10 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     let listener =
         listen(address).with_context(|| format!("cannot listen on --listen {address}"))?;
     let scheme = if server.certificates.is_some() { "https" } else { "http" };
-    log(format_args!("serving {scheme}://{address} for {}", gateway.options.endpoints.join(",")));
+    log(format_args!(
+        "serving {scheme}://{address} for {}",
+        gateway.options.cluster.endpoints.join(",")
+    ));
     let _ = sd_notify::notify(&[NotifyState::Ready]);
     tokio::spawn(server.clone().run_background_tasks());
 

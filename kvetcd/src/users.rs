@@ -110,7 +110,7 @@ impl Users {
         let is_lent = options.lend_to_loopback
             || peer.name.as_ref().is_some_and(|name| options.lend_to.contains(name));
         // Then the nodes see a client that is no user. With TLS they would require a certificate.
-        let is_anonymous = !options.has_credentials()
+        let is_anonymous = !options.cluster.has_credentials()
             && options.lend_to.is_empty()
             && (peer.name.is_some() || !peer.is_encrypted);
         if is_lent || is_anonymous { Ok(self.own.clone()) } else { Err(Error::NoUser) }
@@ -245,7 +245,8 @@ impl User {
 
     /// Replaces `Denied` by `NoUser` for an anonymous caller, to say that credentials are needed.
     pub(crate) fn explain(&self, error: Error) -> Error {
-        let is_anonymous = self.settings.token.is_none() && !self.gateway.options.has_credentials();
+        let is_anonymous =
+            self.settings.token.is_none() && !self.gateway.options.cluster.has_credentials();
         if is_anonymous && error == Error::Denied { Error::NoUser } else { error }
     }
 

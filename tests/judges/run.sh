@@ -141,7 +141,6 @@ judge_guide() {
         id=$("${old[@]}" lease grant 600 | cut -d ' ' -f 2)
         "${old[@]}" put leased $'\xff\n' --lease "$id"
         for n in 1 2 3; do printf '\n%s\n\n\n' "$(seq -f "put k$n-%g v" 100)" | "${old[@]}" txn > /dev/null; done
-        cp "$examples/copy_from_etcd.py" .
         eval "$(block 'Move the data')"
         cmp <("${old[@]}" get '' --prefix) <(etcdctl get '' --prefix)
         says '[leased]' etcdctl lease timetolive --keys "$id"

@@ -60,8 +60,8 @@ const JUDGES: [Judge; 13] = [
     },
     Judge {
         name: "guide",
-        title: "the guide: moving data; TLS and users",
-        checks: 2,
+        title: "the guide: moving in and out; TLS and users",
+        checks: 3,
         is_quick: true,
         packages: &["etcd-client", "etcd-server", "python3"],
         download: None,

@@ -68,7 +68,6 @@ fn collect(programs: &Path, usr: &Path) -> Result<()> {
         ("packaging/systemd/kvraft-backup.timer", "lib/systemd/system/kvraft-backup.timer"),
         ("packaging/systemd/kvnode.sysusers.conf", "lib/sysusers.d/kvnode.conf"),
         ("packaging/systemd/chaos.conf", "share/kvraft/chaos.conf"),
-        ("kvetcd/examples/copy_from_etcd.py", "share/kvraft/copy_from_etcd.py"),
         ("packaging/kvnode.toml", "share/kvraft/kvnode.toml"),
         ("packaging/monitoring/alerts.yml", "share/kvraft/monitoring/alerts.yml"),
         ("packaging/monitoring/dashboard.json", "share/kvraft/monitoring/dashboard.json"),

@@ -29,6 +29,12 @@ const MARK: u8 = 0;
 const PREAMBLE_LEN: usize = 1 + size_of::<u64>();
 const READ_LEN: u64 = 256 << 10;
 
+/// The offset and the bytes of the magic number in a snapshot of etcd, which is a file of bbolt.
+pub const ETCD_MAGIC: (usize, &[u8]) = (16, b"\xed\xda\x0c\xed");
+/// The advice for somebody who has given us a snapshot of etcd.
+pub const ETCD_ADVICE: &str = "it is a snapshot of etcd. Restore it with etcd's own tools, start \
+                               that etcd, and copy its keys and leases with: kvetcd import URL";
+
 /// Whether a file that begins with these bytes is a backup, perhaps a damaged one.
 pub fn is_backup(beginning: &[u8]) -> bool {
     // Two bytes may differ, so that a damaged header is reported as damage.
@@ -67,6 +73,8 @@ pub enum Error {
     /// offset is unexpected.
     #[error("it is not a backup: unexpected content at offset {offset}")]
     NotABackup { offset: u64 },
+    #[error("{ETCD_ADVICE}")]
+    OfEtcd,
     #[error("its format has version {0}, which this program does not know: use a later one")]
     Version(u32),
     #[error(
@@ -170,7 +178,9 @@ impl<R: Read> Reader<R> {
         let mut bytes = Vec::new();
         file.by_ref().take(HEADER_LEN).read_to_end(&mut bytes)?;
         if !is_backup(&bytes) && !BEGINNING.starts_with(&bytes) {
-            return Err(Error::NotABackup { offset: 0 });
+            let (offset, magic) = ETCD_MAGIC;
+            let is_of_etcd = bytes.get(offset..).is_some_and(|rest| rest.starts_with(magic));
+            return Err(if is_of_etcd { Error::OfEtcd } else { Error::NotABackup { offset: 0 } });
         }
         decoder.push(&bytes)?;
         let (cluster_id, meta) = decoder

@@ -11,19 +11,19 @@ use tonic::Code;
 use crate::client::{Client, Streams};
 use crate::server::{Server, start};
 
-const DENIED: &str = "7 etcdserver: permission denied";
+pub(crate) const DENIED: &str = "7 etcdserver: permission denied";
 const NO_USER: &str = "3 etcdserver: user name is empty";
 const INVALID: &str = "16 etcdserver: invalid auth token";
 const FAILED: &str = "3 etcdserver: authentication failed, invalid user ID or password";
 
 /// A script that creates two users. `app` may write under `app/`, and `admin` may do everything.
-const USERS: &str = "for user in app admin; do
+pub(crate) const USERS: &str = "for user in app admin; do
         kvcli user add $user; kvcli user token $user $user.token
     done
     kvcli user grant app write app/; kvcli user grant admin admin --all";
 
 /// Runs commands in the directory of the cluster.
-fn run(cluster: &Cluster, script: &str) {
+pub(crate) fn run(cluster: &Cluster, script: &str) {
     let programs = programs::kvcli().with_file_name("");
     let mut shell = programs::command("sh");
     shell
@@ -36,12 +36,12 @@ fn run(cluster: &Cluster, script: &str) {
     CommandOutput::run(shell, b"").expect_code(0);
 }
 
-fn log_in(client: &Client, name: &str, password: &str) -> Result<Client, String> {
+pub(crate) fn log_in(client: &Client, name: &str, password: &str) -> Result<Client, String> {
     let response = client.call("auth/authenticate", json!({"name": name, "password": password}))?;
     Ok(client.with(&format!("Authorization: {}", response["token"].as_str().unwrap())))
 }
 
-fn token(cluster: &Cluster, user: &str) -> String {
+pub(crate) fn token(cluster: &Cluster, user: &str) -> String {
     clerk::read_token(&cluster.path().join(format!("{user}.token"))).unwrap().0
 }
 

@@ -52,14 +52,18 @@ impl Server {
 
     /// Starts a real etcd. Its data is in the directory of the cluster.
     pub(crate) fn etcd(beside: &Cluster) -> Server {
-        let host = unique::loopback().to_string();
+        Server::etcd_with(beside, &unique::loopback().to_string(), "")
+    }
+
+    /// Starts a real etcd at `host`, with further arguments that override the usual ones.
+    pub(crate) fn etcd_with(beside: &Cluster, host: &str, args: &str) -> Server {
         let mut command = Command::new("etcd");
         command.args(
             ["listen", "advertise"].map(|verb| format!("--{verb}-client-urls=http://{host}:7379")),
         );
-        command.arg(format!("--listen-peer-urls=http://{host}:7380"));
+        command.arg(format!("--listen-peer-urls=http://{host}:7380")).args(args.split_whitespace());
         command.env("NO_PROXY", "*"); // its JSON API is a client of its gRPC
-        let etcd = Server::start(command, &host, beside);
+        let etcd = Server::start(command, host, beside);
         wait_until("etcd serves", WAIT_MAX, || etcd.get("k").is_ok());
         etcd
     }

@@ -460,6 +460,9 @@ fn operation(op: &Op<'_>) -> String {
         Op::Lease(LeaseOp::GrantAs { lease, ttl_ms }) => {
             format!("grant lease {lease} of {ttl_ms} ms")
         }
+        Op::Lease(LeaseOp::Import { lease, ttl_ms }) => {
+            format!("import lease {lease} of {ttl_ms} ms")
+        }
         Op::History(HistoryOp::Compact { position, .. }) => {
             format!("compact the history before i{position}")
         }

@@ -177,7 +177,7 @@ impl<'a> Access<'a> {
                 self.need_lease(user, lease)
             }
             Op::User(change) => need(user, Role::Admin, change.prefix()),
-            Op::History(_) => need(user, Role::Admin, b""),
+            Op::History(_) | Op::Lease(LeaseOp::Import { .. }) => need(user, Role::Admin, b""),
             Op::Txn { .. } => {
                 let empty = Txn::default();
                 let txn = op.txn().unwrap_or(&empty);

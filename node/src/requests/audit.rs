@@ -313,6 +313,9 @@ fn operation(op: &Op<'_>) -> Operation {
         Op::Lease(LeaseOp::GrantAs { lease, ttl_ms }) => {
             of("lease grant", format!("{ttl_ms} ms as {lease}"))
         }
+        Op::Lease(LeaseOp::Import { lease, ttl_ms }) => {
+            of("lease import", format!("{ttl_ms} ms as {lease}"))
+        }
         Op::History(HistoryOp::Compact { position, .. }) => of("compact", position.to_string()),
         Op::History(HistoryOp::SetBudget { bytes }) => of("cluster history", bytes.to_string()),
         Op::History(HistoryOp::SetAge { age_ms }) => of("cluster history", format!("{age_ms}ms")),

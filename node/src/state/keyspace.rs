@@ -501,10 +501,12 @@ impl Keyspace {
                 self.leases.grant(index, time_ms, ttl_ms, LeaseKind::Explicit);
                 true
             }
-            LeaseOp::GrantAs { lease, .. } if self.leases.contains(lease) => {
+            LeaseOp::GrantAs { lease, .. } | LeaseOp::Import { lease, .. }
+                if self.leases.contains(lease) =>
+            {
                 return WriteOutcome::LeaseExists;
             }
-            LeaseOp::GrantAs { lease, ttl_ms } => {
+            LeaseOp::GrantAs { lease, ttl_ms } | LeaseOp::Import { lease, ttl_ms } => {
                 self.leases.grant_as(lease, index, time_ms, ttl_ms, LeaseKind::Explicit);
                 true
             }

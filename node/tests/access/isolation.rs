@@ -533,6 +533,21 @@ fn current_roles_govern_reads_of_the_past_and_both_branches_of_a_transaction() {
 }
 
 #[test]
+fn only_an_admin_may_import_a_lease_and_only_the_writers_of_its_keys_may_use_it() {
+    let mut world = World::of_two_users();
+    let lease = LeaseId(std::num::NonZeroU64::MAX);
+    let import = Op::Lease(LeaseOp::Import { lease, ttl_ms: 60_000 });
+    assert_eq!(import.decoded().level(), wire::LEVEL_0_4);
+    assert!(is_denied(&world.answer(USER, import)));
+    world.done(ADMIN, import);
+    world.done(ADMIN, Op::put_leased(b"b", b"", lease.into()));
+    for op in [LeaseOp::Keep { lease }, LeaseOp::Revoke { lease }].map(Op::Lease) {
+        assert!(is_denied(&world.answer(USER, op)));
+        assert_eq!(world.done(OTHER, op).outcome, WriteOutcome::Done);
+    }
+}
+
+#[test]
 fn a_lease_with_a_chosen_id_belongs_to_its_user_even_before_its_grant_is_applied() {
     let mut world = World::of_two_users();
     let lease = LeaseId(std::num::NonZeroU64::MAX);

@@ -94,19 +94,28 @@ impl Loaded {
             .allow_unknown_revocation_status()
             .build()
             .map_err(|_| FileError::bad_list(&files.ca))?;
-        let builder = ClientConfig::builder_with_provider(provider())
-            .with_protocol_versions(&[&TLS13])
-            .expect("ring has TLS 1.3");
-        let builder = builder.with_webpki_verifier(Arc::clone(&verifier));
-        let mut config = match &own {
-            None => builder.with_no_client_auth(),
-            Some(own) => {
-                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))))
-            }
-        };
-        config.resumption = Resumption::disabled();
+        let config = client_config(&verifier, own.as_ref(), &[&TLS13]);
         Ok(Loaded { own, trust, verifier, config: Arc::new(config) })
     }
+}
+
+fn client_config(
+    verifier: &Arc<WebPkiServerVerifier>,
+    own: Option<&Arc<CertifiedKey>>,
+    versions: &[&'static SupportedProtocolVersion],
+) -> ClientConfig {
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(versions)
+        .expect("ring has these versions");
+    let builder = builder.with_webpki_verifier(Arc::clone(verifier));
+    let mut config = match own {
+        None => builder.with_no_client_auth(),
+        Some(own) => {
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))))
+        }
+    };
+    config.resumption = Resumption::disabled();
+    config
 }
 
 /// The TLS configuration for outgoing connections. A clone costs nothing. It reads its PEM files
@@ -133,6 +142,14 @@ impl Client {
         let versions = Versions::of(&files);
         let loaded = Arc::new(Loaded::new(&files, own.is_some())?);
         Ok(Client(Arc::new(Mutex::new(Dialler { source: Some((files, versions)), loaded }))))
+    }
+
+    /// Returns the configuration for a client of HTTPS that does not use this crate's `Socket`. It
+    /// also allows TLS 1.2.
+    #[doc(hidden)]
+    pub fn http_config(&self) -> ClientConfig {
+        let loaded = &self.0.lock().unwrap_or_else(PoisonError::into_inner).loaded;
+        client_config(&loaded.verifier, loaded.own.as_ref(), &[&TLS13, &TLS12])
     }
 
     /// Starts TLS on an outgoing connection. The other side must have a certificate that names

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::{LEVEL_MIN, LeaseId, LeaseOp, LockOp, NewLease, Op, RejectedReason, Step, Txn, Write};
+use crate::{
+    LEVEL_0_4, LEVEL_MIN, LeaseId, LeaseOp, LockOp, NewLease, Op, RejectedReason, Step, Txn, Write,
+};
 
 /// An operation whose transaction, if it has one, is decoded.
 ///
@@ -63,7 +65,8 @@ impl<'a> DecodedOp<'a> {
 
     /// Returns the lowest feature level at which a cluster may use the operation.
     pub fn level(&self) -> u16 {
-        let mut level = LEVEL_MIN;
+        let mut level =
+            if let Op::Lease(LeaseOp::Import { .. }) = self.op { LEVEL_0_4 } else { LEVEL_MIN };
         self.for_each_write(|_, write| level = write.traits().level.max(level));
         level
     }

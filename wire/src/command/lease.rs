@@ -82,6 +82,14 @@ encoded! {
             /// cluster has a leader counts.
             ttl_ms: u64,
         } = 4,
+        /// Grants a lease like `GrantAs`, but without an owner, so that any user who may write all
+        /// its keys can use it. It needs an admin of all keys, and level 6.
+        Import {
+            /// The lease's id: 2^56 or more.
+            lease: LeaseId,
+            /// How long the lease lasts without a renewal, in milliseconds.
+            ttl_ms: u64,
+        } = 5,
     }
 
     /// The lease for a key that is written.
@@ -157,10 +165,14 @@ impl From<Duration> for NewLease {
 impl LeaseOp {
     pub(crate) fn validate(&self) -> Result<(), RejectedReason> {
         match *self {
-            LeaseOp::GrantAs { lease, .. } if lease.position().is_some() => {
+            LeaseOp::GrantAs { lease, .. } | LeaseOp::Import { lease, .. }
+                if lease.position().is_some() =>
+            {
                 Err(RejectedReason::LeaseId)
             }
-            LeaseOp::Grant { ttl_ms } | LeaseOp::GrantAs { ttl_ms, .. } => validate_ttl(ttl_ms),
+            LeaseOp::Grant { ttl_ms }
+            | LeaseOp::GrantAs { ttl_ms, .. }
+            | LeaseOp::Import { ttl_ms, .. } => validate_ttl(ttl_ms),
             LeaseOp::Keep { .. } | LeaseOp::Revoke { .. } => Ok(()),
         }
     }

@@ -676,6 +676,7 @@ fn op() -> impl Strategy<Value = Op<'static>> {
             LeaseOp::Keep { lease },
             LeaseOp::Revoke { lease },
             LeaseOp::GrantAs { lease, ttl_ms },
+            LeaseOp::Import { lease, ttl_ms },
         ])
     });
     let lock = (slice(), any::<bool>(), new_lease(), index(), any::<u64>()).prop_flat_map(

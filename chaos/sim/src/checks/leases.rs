@@ -139,8 +139,9 @@ impl Leases {
     ) -> Vec<Vec<u8>> {
         match op {
             LeaseOp::Grant { ttl_ms } => self.grant(granted, ttl_ms, time_ms, Grant::Explicit),
-            LeaseOp::GrantAs { lease, .. } if self.known.contains_key(&lease) => {}
-            LeaseOp::GrantAs { lease, ttl_ms } => {
+            LeaseOp::GrantAs { lease, .. } | LeaseOp::Import { lease, .. }
+                if self.known.contains_key(&lease) => {}
+            LeaseOp::GrantAs { lease, ttl_ms } | LeaseOp::Import { lease, ttl_ms } => {
                 self.grant(lease, ttl_ms, time_ms, Grant::Explicit)
             }
             LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }

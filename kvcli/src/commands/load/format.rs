@@ -26,11 +26,7 @@ const FOREIGN: [(usize, &[u8], &str); 9] = [
     (0, b"\xfd7zXZ", "it is compressed: xz -dc FILE | kvcli load"),
     (0, b"PK\x03\x04", "it is a zip archive: unpack it"),
     (257, b"ustar", "it is a tar archive: unpack it"),
-    (
-        16,
-        b"\xed\xda\x0c\xed",
-        "it is a snapshot of etcd. Export the keys instead: etcdctl get --prefix '' -w json",
-    ),
+    (backup::ETCD_MAGIC.0, backup::ETCD_MAGIC.1, backup::ETCD_ADVICE),
     (
         0,
         b"REDIS0",

@@ -45,7 +45,8 @@ impl Keyspace {
     pub(crate) fn growth(&self, op: &DecodedOp<'_>) -> Growth {
         let mut bytes_max = match op.op() {
             Op::Lock(lock) => LEASE_BYTES + claim_bytes(lock.name()),
-            Op::Lease(LeaseOp::Grant { .. } | LeaseOp::GrantAs { .. }) => LEASE_BYTES,
+            Op::Lease(LeaseOp::Keep { .. } | LeaseOp::Revoke { .. }) => 0,
+            Op::Lease(_) => LEASE_BYTES,
             _ => 0,
         };
         op.for_each_write(|key, write| {

@@ -1,0 +1,153 @@
+//! `kvetcd import`: copies the keys and leases of a running etcd into the cluster.
+//!
+//! It reads everything into memory, as each node will hold it, and checks the target before its
+//! first write. It keeps no state: a repeated import finds out from the target what is left to do.
+
+mod grpc; // calls to etcd
+mod keys; // writes the keys in their order
+mod leases; // grants the leases, and keeps them alive
+mod source; // what etcd has
+mod target; // what the cluster has
+
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use clerk::internal::Driver;
+use clerk::{AsyncClerk, RangeRead};
+
+use self::leases::Keepers;
+use self::source::Content;
+use self::target::Comparison;
+use crate::log;
+use crate::options::{ClusterOptions, time, url};
+
+const EXAMPLES: &str =
+    "Users and the history are not copied, and etcd is only read. If the cluster has \
+users, you must be an
+admin of all keys. After a failure, run the same command again.
+
+Examples:
+  kvetcd import http://127.0.0.1:12379 --endpoints 127.0.0.1:7117
+
+  kvetcd import https://etcd1:2379 --source-ca etcd-ca.crt --source-cert root.crt \\
+      --source-key root.key --endpoints db1,db2,db3 --cluster-tls client-admin.pem
+
+Exit codes: 0 both sides are equal, 1 refused or failed, 64 wrong usage";
+
+/// The interval of the lines that show the progress of a long step.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// The most bytes of a key that a message shows.
+const KEY_SHOWN_MAX: usize = 100;
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Options {
+    /// The client URL of a member of etcd
+    #[arg(value_name = "URL", value_parser = url)]
+    source: String,
+    /// For an https URL: the CA of etcd's certificate
+    #[arg(long, value_name = "FILE")]
+    source_ca: Option<PathBuf>,
+    /// The certificate to show to etcd
+    #[arg(long, value_name = "FILE", requires_all = ["source_ca", "source_key"])]
+    source_cert: Option<PathBuf>,
+    /// The private key of --source-cert
+    #[arg(long, value_name = "FILE", requires = "source_cert")]
+    source_key: Option<PathBuf>,
+    /// A user of etcd who may read all keys. The variable keeps the password out of `ps`
+    #[arg(long, value_name = "NAME:PASSWORD", env = "KVETCD_SOURCE_USER", hide_env_values = true)]
+    source_user: Option<String>,
+
+    #[command(flatten)]
+    cluster: ClusterOptions,
+    /// Go on if the cluster has other keys. They stay, unless etcd has keys of the same names
+    #[arg(long)]
+    merge: bool,
+    /// How long one request to either side may take
+    #[arg(long, value_name = "TIME", value_parser = time, default_value = "30s")]
+    timeout: Duration,
+}
+
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn run(options: &Options) -> Result<()> {
+    let settings = options.cluster.clerk()?.with_timeout(options.timeout);
+    let clerk = AsyncClerk::new(&options.cluster.endpoints, settings.clone())?;
+    let probe = clerk.range_page(RangeRead { limit: Some(0), ..RangeRead::default() });
+    let revision = probe.await.context("cannot read the cluster")?.revision.0;
+    let content = Arc::new(Content::read(options).await?);
+    check_revision(revision, content.revision)?;
+    keys::check_limits(&content)?;
+    let before = Comparison::of(&clerk, &content).await?;
+    before.check_leases()?;
+    if let Some(key) = before.first_other.as_ref().filter(|_| !options.merge) {
+        bail!(
+            "the cluster has keys that etcd does not have, or has with other values, such as {}. \
+             Nothing was changed. To keep the former and overwrite the latter, add --merge",
+            shown(key)
+        );
+    }
+
+    let copy = async {
+        let keepers = Keepers::start(&clerk, &content).await?;
+        // Leases of an earlier import may have expired meanwhile, and taken their keys with them.
+        let present = Comparison::of(&clerk, &content).await?;
+        let endpoints = options.cluster.endpoints.clone();
+        let shared = Arc::clone(&content);
+        let timeout = options.timeout;
+        let write =
+            move || keys::write(Driver::new(endpoints, settings)?, &shared, &present, timeout);
+        tokio::task::spawn_blocking(write).await??;
+
+        log("comparing both sides");
+        let after = Comparison::of(&clerk, &content).await?;
+        if let Some(record) = content.records.get(after.done_count()) {
+            bail!("{} has changed in the cluster: stop its clients", shown(&record.key));
+        }
+        content.confirm(options).await.with_context(|| options.source.clone())?;
+        keepers.finish().await
+    };
+    copy.await.context("the import is incomplete, and can be repeated")?;
+    let Content { revision, records, leases } = &*content;
+    let counts = format!("{} keys and {} leases", records.len(), leases.len());
+    Ok(writeln!(std::io::stdout(), "the cluster has all {counts} of etcd's revision {revision}")?)
+}
+
+fn check_revision(target: u64, source: i64) -> Result<()> {
+    ensure!(
+        source.cast_unsigned() < target,
+        "the cluster's revision, {target}, is not above etcd's, {source}, so clients would see \
+         revisions go back. Nothing was changed. A restored cluster begins far above that:
+  kvcli backup before-import.backup
+then stop all nodes, and on one of them:
+  kvnode restore --backup before-import.backup --data-dir NEW_DIR --new-cluster NAME=HOST:7217
+Start that node, add the others as it tells you, and import again"
+    );
+    Ok(())
+}
+
+fn shown(key: &[u8]) -> String {
+    key[..key.len().min(KEY_SHOWN_MAX)].escape_ascii().to_string()
+}
+
+/// Reports how far a step has come, in lines that suit both a terminal and a log.
+struct Progress {
+    what: &'static str,
+    shown: Instant,
+}
+
+impl Progress {
+    fn begin(what: &'static str) -> Progress {
+        Progress { what, shown: Instant::now() }
+    }
+
+    fn show(&mut self, done: usize, total: usize) {
+        if done == total || PROGRESS_INTERVAL <= self.shown.elapsed() {
+            self.shown = Instant::now();
+            log(format_args!("{done} of {total} {}", self.what));
+        }
+    }
+}

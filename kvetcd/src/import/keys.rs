@@ -1,0 +1,102 @@
+//! Writes the keys in the order in which etcd has created them, each at a position of its own. That
+//! order decides who holds a lock or leads an election, and who is next.
+//!
+//! Waiting for each write would take a sync per key. So many are sent at once, and each checks that
+//! the key before it exists. If one overtakes another, it fails with all after it, and is sent
+//! again.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use clerk::ClerkError;
+use clerk::internal::{Driver, Request};
+use wire::limits::SESSION_WINDOW;
+use wire::{Condition, Op, OwnedOp, TxnBuilder, Write, WriteOutcome, Written};
+
+use super::source::Content;
+use super::target::{Comparison, Found};
+use super::{Progress, shown};
+use crate::api::native_lease;
+use crate::messages::KeyValue;
+
+/// Fails if the cluster would reject a key or value.
+pub(super) fn check_limits(Content { records, .. }: &Content) -> Result<()> {
+    for (place, record) in records.iter().enumerate() {
+        if let Err(reason) = creation(records, place).validate() {
+            let error = ClerkError::Rejected { reason };
+            bail!(
+                "{}: {error}. Nothing was changed. Shorten or delete it in etcd",
+                shown(&record.key)
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Writes the keys that the cluster does not have yet, given what is `present`.
+pub(super) fn write(
+    mut driver: Driver,
+    Content { records, .. }: &Content,
+    present: &Comparison,
+    timeout: Duration,
+) -> Result<()> {
+    let mut done = present.done_count();
+    // A put would keep the position at which such a key was created.
+    let misplaced = (done..records.len()).filter(|place| present.copies[*place] != Found::Nothing);
+    let deletes = misplaced.map(|place| Op::delete(&records[place].key).into());
+    pipeline(&mut driver, deletes, timeout, |_| true)?;
+
+    let mut progress = Progress::begin("keys written");
+    while done < records.len() {
+        let first = done;
+        let creations = (first..records.len()).map(|place| creation(records, place));
+        pipeline(&mut driver, creations, timeout, |outcome| {
+            let is_created = matches!(outcome, WriteOutcome::Decided { .. });
+            done += usize::from(is_created);
+            progress.show(done, records.len());
+            is_created
+        })?;
+        if done == first {
+            bail!(
+                "cannot create {}: another client writes these keys, or a lease has ended",
+                shown(&records[done].key)
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Returns the transaction that creates the key at `place`, if the key before it exists.
+fn creation(records: &[KeyValue], place: usize) -> OwnedOp {
+    let KeyValue { key, value, lease, .. } = &records[place];
+    let mut txn = TxnBuilder::default();
+    if let Some(previous) = records[..place].last() {
+        txn.check(&previous.key, Condition::Present);
+    }
+    txn.write(key, Write::Put { lease: native_lease(*lease).map(Into::into), value });
+    txn.build()
+}
+
+/// Sends many writes at a time, and passes their outcomes to `go_on` in order until it returns
+/// false. No write is pending when this succeeds.
+fn pipeline(
+    driver: &mut Driver,
+    mut ops: impl Iterator<Item = OwnedOp>,
+    timeout: Duration,
+    mut go_on: impl FnMut(WriteOutcome) -> bool,
+) -> Result<()> {
+    let mut pending = VecDeque::new();
+    let mut is_going = true;
+    loop {
+        while is_going
+            && (pending.len() as u64) < SESSION_WINDOW
+            && let Some(op) = ops.next()
+        {
+            pending.push_back(driver.submit(Request::Write(op), timeout));
+        }
+        let Some(oldest) = pending.pop_front() else { return Ok(()) };
+        let written: Written = driver.wait(oldest)?.decode()?;
+        is_going = is_going && go_on(written.outcome);
+    }
+}

@@ -1,0 +1,160 @@
+//! Reads the keys and leases of etcd. No call here changes anything, not even the time of a lease.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result, bail};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+
+use super::grpc::Etcd;
+use super::{Options, Progress, shown};
+use crate::log;
+use crate::messages::{
+    KeyValue, LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest,
+    RangeResponse,
+};
+
+/// The keys in one response. etcd counts all remaining keys for each, so short pages take long, and
+/// it sends 2 GiB at most, which this many of the longest values stay below.
+const PAGE_KEYS: i64 = 1000;
+/// The number of leases that are read at the same time.
+const READS_AT_ONCE: usize = 32;
+
+/// What etcd has at one revision.
+pub(super) struct Content {
+    pub(super) revision: i64,
+    /// The keys, in the order of their creation.
+    pub(super) records: Vec<KeyValue>,
+    /// The granted TTL of each lease, in seconds.
+    pub(super) leases: BTreeMap<i64, u64>,
+}
+
+impl Content {
+    pub(super) async fn read(options: &Options) -> Result<Content> {
+        let read = async {
+            let etcd = Etcd::connect(options).await?;
+            // Leases come first, because they go on expiring, and have no revisions.
+            let leases = read_leases(&etcd).await?;
+            let (revision, records) = read_keys(&etcd).await?;
+            anyhow::Ok(Content { revision, records, leases })
+        };
+        let content = read.await.with_context(|| format!("cannot read {}", options.source))?;
+        match content.records.iter().find(|record| content.lacks_lease_of(record)) {
+            Some(record) => {
+                bail!("{} has just got a lease: stop etcd's writers", shown(&record.key))
+            }
+            None => Ok(content),
+        }
+    }
+
+    /// Reads etcd again, and fails if anything but the end of leases has changed it.
+    pub(super) async fn confirm(&self, options: &Options) -> Result<()> {
+        // The first connection may have been idle for longer than its login lasts.
+        let etcd = Etcd::connect(options).await?;
+        // Now leases come last, so that the lease of each expired key is gone, too.
+        let (revision, records) = read_keys(&etcd).await?;
+        self.check_unchanged(&Content { revision, records, leases: read_leases(&etcd).await? })
+    }
+
+    /// Fails unless `later` differs from this content only by leases that have ended.
+    fn check_unchanged(&self, later: &Content) -> Result<()> {
+        let mut left =
+            BTreeMap::from_iter(later.records.iter().map(|record| (&record.key, record)));
+        let mut expired_count = 0;
+        let mut changed = None;
+        for record in &self.records {
+            match left.remove(&record.key) {
+                Some(same) if same == record => {}
+                None if later.lacks_lease_of(record) => expired_count += 1,
+                _ => changed = changed.or(Some(&record.key)),
+            }
+        }
+        if let Some(key) = changed.or(left.into_keys().next()) {
+            bail!(
+                "{} has changed in etcd during the import. Stop its writers, and first remove the \
+                 outdated copy, for example with: kvcli delete --all",
+                shown(key)
+            );
+        }
+        if expired_count > 0 {
+            log(format_args!(
+                "{expired_count} keys have since ended with their leases in etcd. They stay in the \
+                 cluster for another TTL, or for as long as their clients renew them"
+            ));
+        }
+        Ok(())
+    }
+
+    fn lacks_lease_of(&self, record: &KeyValue) -> bool {
+        record.lease != 0 && !self.leases.contains_key(&record.lease)
+    }
+}
+
+async fn read_leases(etcd: &Etcd) -> Result<BTreeMap<i64, u64>> {
+    let LeaseLeasesResponse { leases, .. } = etcd.call("Lease/LeaseLeases", &()).await?;
+    let read = async |id| {
+        etcd.call("Lease/LeaseTimeToLive", &LeaseTimeToLiveRequest { id, keys: false }).await
+    };
+    let mut responses = stream::iter(&leases).map(|lease| read(lease.id)).buffered(READS_AT_ONCE);
+    let mut ttls = BTreeMap::new();
+    let mut progress = Progress::begin("leases read from etcd");
+    let mut count = 0;
+    while let Some(LeaseTimeToLiveResponse { id, granted_ttl, .. }) = responses.try_next().await? {
+        // A lease that has just ended has none.
+        if granted_ttl > 0 {
+            ttls.insert(id, granted_ttl.cast_unsigned());
+        }
+        count += 1;
+        progress.show(count, leases.len());
+    }
+    Ok(ttls)
+}
+
+/// Returns the present revision, and all its keys in the order of their creation.
+async fn read_keys(etcd: &Etcd) -> Result<(i64, Vec<KeyValue>)> {
+    let mut request =
+        RangeRequest { key: vec![0], range_end: vec![0], limit: PAGE_KEYS, ..Default::default() };
+    let mut records = Vec::new();
+    let mut progress = Progress::begin("keys read from etcd");
+    loop {
+        let page: RangeResponse = etcd.call("KV/Range", &request).await?;
+        if request.revision == 0 {
+            request.revision = page.header.context("a response has no revision")?.revision;
+        }
+        let total = records.len() + usize::try_from(page.count)?;
+        records.extend(page.kvs);
+        progress.show(records.len(), total);
+        let Some(last) = records.last().filter(|_| page.more) else { break };
+        request.key = [&last.key[..], &[0]].concat();
+    }
+    records.sort_by_key(|record| record.create_revision);
+    Ok((request.revision, records))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_end_of_a_lease_may_change_the_source_during_an_import() {
+        let record = |key: &str, lease| KeyValue { key: key.into(), lease, ..KeyValue::default() };
+        let content = |records: &[&KeyValue], leases: &[i64]| Content {
+            revision: 1,
+            records: records.iter().copied().cloned().collect(),
+            leases: leases.iter().map(|id| (*id, 10)).collect(),
+        };
+        let plain = record("plain", 0);
+        let leased = record("leased", 7);
+        let rewritten = KeyValue { mod_revision: 2, ..plain.clone() };
+        for (later, is_unchanged) in [
+            (content(&[&plain, &leased], &[7]), true),
+            (content(&[&plain], &[]), true),
+            (content(&[&plain], &[7]), false),
+            (content(&[], &[]), false),
+            (content(&[&rewritten, &leased], &[7]), false),
+            (content(&[&plain, &leased, &record("new", 0)], &[7]), false),
+        ] {
+            let result = content(&[&plain, &leased], &[7]).check_unchanged(&later);
+            assert_eq!(result.is_ok(), is_unchanged, "{:?}", later.records);
+        }
+    }
+}
