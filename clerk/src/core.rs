@@ -33,6 +33,7 @@ mod cluster; // checks that the endpoints are one cluster
 mod connections; // dials, greetings and frames
 mod credentials; // the token of the user
 mod latency; // what timeouts follow
+mod lists; // which server continues a list
 mod pending; // one request in flight
 mod refresh; // keeps the members and the leader up to date
 mod servers; // known servers and their connections

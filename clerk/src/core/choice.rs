@@ -123,7 +123,7 @@ fn choose(
     }
     let preferred = match &pending.request {
         Request::Read(Query::Events(_)) => servers.watched,
-        request if request.is_later_page() => servers.listing,
+        request if request.is_later_page() => servers.lists.server_of(request).or(servers.leader),
         request if request.prefers_leader() => servers.leader,
         _ => None,
     };

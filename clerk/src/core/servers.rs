@@ -8,6 +8,7 @@ use wire::limits::MEMBERS_MAX;
 use wire::{AccessToken, FrameBuffer, Welcome};
 
 use super::latency::{ATTEMPT_US_MAX, Latency};
+use super::lists::Lists;
 use super::timeouts::{DOUBLINGS_MAX, Timeouts};
 use crate::core::ConnectionId;
 use crate::reason::Reason;
@@ -172,9 +173,7 @@ pub(super) struct Servers {
     members: Vec<NodeId>,
     /// The server that last replied to a watch. The next watch goes there, too.
     pub(super) watched: Option<ServerId>,
-    /// The server that last sent a page of an unfinished list. The next page comes from there, too,
-    /// because another server might have to catch up first.
-    pub(super) listing: Option<ServerId>,
+    pub(super) lists: Lists,
 }
 
 impl Servers {

@@ -56,10 +56,8 @@ impl Core {
         }
         if is_result_of(&pending.request, &reply) {
             let answer = Answer::new(&pending.request, reply, server.link.connection());
-            if answer.next.as_ref().is_some_and(Request::is_later_page) {
-                self.servers.listing = Some(id);
-            } else if pending.request.is_later_page() {
-                self.servers.listing = None;
+            if let Some(next) = &answer.next {
+                self.servers.lists.expect(next, id);
             }
             return self.complete(number, id, answer);
         }

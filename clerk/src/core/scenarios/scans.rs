@@ -64,6 +64,14 @@ fn the_later_pages_of_a_list_come_from_the_node_that_has_sent_its_first() {
         assert_eq!(seen.address, address);
         script.reply(&seen, &Reply::Range(first_page));
         let next = script.outcome(first).unwrap().next.unwrap();
+
+        // Meanwhile another list ends, whose first page is not known.
+        let other = Query::later_page(RangeRead::prefix("b").at(Index(20)));
+        script.submit(Request::Read(other));
+        let seen = script.take();
+        assert_eq!(seen.address, "n2:1");
+        script.reply(&seen, &Reply::Range(wire::RangePage::default()));
+
         script.submit(next);
         assert_eq!(script.take().address, address);
     }
