@@ -43,6 +43,8 @@ pub(crate) const UNREAD_GRANTED_BYTES: usize = 4 * READ_BURST_LEN;
 pub(crate) const UNREAD_CHUNK_BYTES: usize = 128;
 /// The maximum length of a request's HTTP headers, in bytes.
 pub(crate) const HEAD_LEN_MAX: u32 = 32 << 10;
+/// The bytes that a call keeps of its path and of each header field. No valid token is that long.
+pub(crate) const FIELD_LEN_MAX: usize = 2 * wire::limits::TOKEN_LEN_MAX;
 /// The time after which an HTTP/1 connection without a request is closed.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(600);
 /// The seconds after which a silent client is probed, to find out whether its machine is gone.
@@ -87,7 +89,8 @@ pub(crate) const FEED_PAGES_BYTES_MAX: u32 = 128 << 20;
 /// How long a compaction waits for the watchers of all gateways. A busy node delays each reply to a
 /// watch by up to 100 ms.
 pub(crate) const COMPACTION_DELAY: Duration = Duration::from_millis(250);
-/// How much longer a compaction waits, in durations of a read, for the sake of slow disks and links.
+/// How much longer a compaction waits, in durations of a read, for the sake of slow disks and
+/// links.
 pub(crate) const COMPACTION_DELAY_READS: u32 = 4;
 /// The maximum number of cached key counts per access token. They save a paginated range read from
 /// counting all remaining keys again for each page.

@@ -102,7 +102,7 @@ impl Requests {
             }
             bytes
                 .extend_from_slice(&self.unread.split_to(self.unread.len().min(len - bytes.len())));
-            self.hold(bytes.len())?;
+            self.hold(bytes.capacity())?;
         }
         Ok(bytes.into())
     }
@@ -136,7 +136,7 @@ impl Requests {
             if text.len() > self.len_max || splitter.values > JSON_VALUES_MAX {
                 return Err(Error::TooLarge);
             }
-            self.hold(text.len())?;
+            self.hold(text.capacity())?;
         }
         Ok((!text.trim_ascii().is_empty()).then_some(text))
     }

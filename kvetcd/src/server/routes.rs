@@ -16,7 +16,9 @@ use super::{Connection, Server, unread};
 use crate::api::{Messages, cluster, election, lease, range, snapshot, txn, watch};
 use crate::errors::{Error, Result};
 use crate::gateway::WithoutLeader;
-use crate::limits::{CALL_BYTES, GUESSES_MAX, MESSAGE_LEN_MAX, OPEN_MESSAGE_LEN_MAX};
+use crate::limits::{
+    CALL_BYTES, FIELD_LEN_MAX, GUESSES_MAX, MESSAGE_LEN_MAX, OPEN_MESSAGE_LEN_MAX,
+};
 use crate::messages::parts::Format;
 use crate::metrics::{CallTimer, MethodName};
 use crate::users::{Caller, User};
@@ -102,6 +104,7 @@ const REPLACEMENTS: [(&str, &str); 4] = [
 
 pub(super) async fn respond(connection: &Connection, request: Request<Incoming>) -> Response {
     let (head, body) = request.into_parts();
+    let head = essentials(head);
     let body = match head.version {
         Version::HTTP_2 => connection.unread.clone().queued(body),
         _ => unread::on_demand(body),
@@ -130,7 +133,40 @@ pub(super) async fn respond(connection: &Connection, request: Request<Incoming>)
     result.unwrap_or_else(|status| failure(status, is_grpc(&head)))
 }
 
+/// The header fields that the gateway reads.
+const FIELDS: [&str; 8] = [
+    "authorization",
+    "content-type",
+    "grpc-encoding",
+    "grpc-metadata-hasleader",
+    "hasleader",
+    "origin",
+    "sec-fetch-site",
+    "token",
+];
+
+/// Returns a copy of what a call needs of its head. The whole head can take ten times the memory
+/// that is charged for a call, and each of its fields keeps the buffer of all others alive.
+fn essentials(whole: Parts) -> Parts {
+    fn cut(bytes: &[u8]) -> &[u8] {
+        &bytes[..bytes.len().min(FIELD_LEN_MAX)]
+    }
+    let (mut head, ()) = Request::new(()).into_parts();
+    head.version = whole.version;
+    head.method = whole.method;
+    let target = whole.uri.path_and_query().map_or("/", |target| target.as_str());
+    head.uri = cut(target.as_bytes()).try_into().unwrap_or_default();
+    for name in FIELDS {
+        if let Some(value) = whole.headers.get(name) {
+            let value = cut(value.as_bytes()).try_into().expect("a part of a value is valid");
+            head.headers.insert(name, value);
+        }
+    }
+    head
+}
+
 fn field<'a>(head: &'a Parts, name: &str) -> Option<&'a str> {
+    debug_assert!(FIELDS.contains(&name));
     head.headers
         .get(name)
         .map(|value| value.to_str().unwrap_or("?"))

@@ -274,3 +274,42 @@ fn queued_keep_alives_for_one_lease_are_merged_into_fewer_renewals_but_all_answe
     assert_eq!((0..6_100).filter(|_| stream.next().unwrap()["TTL"] == 1000).count(), 5_000);
     assert!(gateway.put("k", "").unwrap() - before < 5_000, "each has an entry of the log");
 }
+
+#[test]
+fn an_unfinished_upload_is_charged_for_its_whole_buffer() {
+    let (_cluster, gateway) = start("--client-timeout 1h");
+    let mut upload = gateway.open("kv/put");
+    upload.send_text(&format!(r#"{{"key": "{}"#, "a".repeat(600_000)));
+    // A buffer doubles when it is full, and so is soon far larger than its content.
+    let is_ahead = (61..150).any(|count| {
+        let sent = count * 10_000;
+        upload.send_text(&"a".repeat(10_000));
+        tests::wait_until("it has arrived", WAIT_MAX, || gateway.metric("buffer_bytes") >= sent);
+        gateway.metric("buffer_bytes") > sent + 200_000
+    });
+    assert!(is_ahead);
+}
+
+#[tokio::test]
+async fn open_calls_do_not_keep_their_header_fields() {
+    const CALL_COUNT: u64 = 500;
+    let (_cluster, gateway) = start("--client-timeout 1h");
+    gateway.put("k", "").unwrap();
+    let resident_kib = || tests::process::memory_kib(gateway.process.id(), "RssAnon:");
+    let before = resident_kib();
+    let streams = Streams::open(&gateway).await;
+    let mut head = hyper::Request::post("http://h/etcdserverpb.KV/Put");
+    for number in 0..800 {
+        head = head.header(format!("x{number}"), "");
+    }
+    let head = head.header("content-type", "application/grpc").body(()).unwrap();
+    let mut calls = Vec::new();
+    for _ in 0..CALL_COUNT {
+        let mut sender = streams.0.clone().ready().await.unwrap();
+        calls.push(sender.send_request(head.clone(), false).unwrap());
+    }
+    assert_eq!(streams.first_of(1, "Maintenance/Defragment", None).await, Code::Ok);
+    assert!(gateway.metric("buffer_bytes") >= CALL_COUNT * 16_000, "they are open");
+    let kib_per_call = resident_kib().saturating_sub(before) / CALL_COUNT;
+    assert!(kib_per_call < 60, "{kib_per_call}");
+}
