@@ -105,6 +105,10 @@ pub const QUEUE_CAPACITY_KEPT: usize = 1024;
 /// are due. Such an entry removes about four times as many, so expiry keeps up with any writer.
 pub(crate) const KEYS_PER_EXPIRY_MAX: usize = wire::limits::ENDED_PER_ENTRY_MAX / 4;
 
+/// The most entries that a leader logs at once to expire leases. They share one sync, so a slow
+/// disk does not hold up a burst of expiries.
+pub(crate) const EXPIRIES_AT_ONCE_MAX: usize = 32;
+
 /// The memory that all locks together get however full the store is, so that the consumers of a
 /// queue can empty it. It is enough for some 250 locks with short names.
 pub const GRANTED_LOCK_BYTES: u64 = 64 << 10;

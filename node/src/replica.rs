@@ -214,7 +214,7 @@ impl Replica {
 
     // The log.
 
-    /// Appends an otherwise empty entry if a lease is due to expire, unless such an entry is on its
+    /// Appends otherwise empty entries if leases are due to expire, unless such an entry is on its
     /// way and few keys were written since. Leases expire only when an entry is applied.
     pub(crate) fn expire_leases(&mut self, state: &State) {
         let leases = &state.keyspace.leases;
@@ -225,9 +225,15 @@ impl Replica {
         let is_due = leases.has_expired(now_ms);
         // If all nodes fail, the time of leases goes on from the last entry.
         let is_old = now_ms.saturating_sub(self.clock.last_entry_ms) >= limits::LEASE_CLOCK_MS;
-        let is_under_way = self.is_pending(self.last_expiry, state)
-            && self.keys_since_expiry < limits::KEYS_PER_EXPIRY_MAX;
-        if (is_due || is_old) && !is_under_way && self.accepts_renewals() && self.raft.is_leader() {
+        if !(is_due || is_old) || !self.accepts_renewals() || !self.raft.is_leader() {
+            return;
+        }
+        let entry_count = if self.is_pending(self.last_expiry, state) {
+            usize::from(limits::KEYS_PER_EXPIRY_MAX <= self.keys_since_expiry)
+        } else {
+            leases.entries_to_expire(now_ms, limits::EXPIRIES_AT_ONCE_MAX).max(1)
+        };
+        for _ in 0..entry_count {
             let mut payload = Vec::new();
             Command::Expire.encode(&mut payload);
             // If the log is busy, the next tick tries again.

@@ -121,6 +121,7 @@ fn a_leader_logs_an_expiry_before_a_write_and_more_of_them_among_many_writes() {
     let mut leader = Member::leader();
     leader.tick(1);
     let Member { mut node, .. } = leader;
+    node.replica.config.max_log_bytes = crate::MaxLogBytes::Never;
     let leases = &mut node.state.keyspace.leases;
     leases.grant(Index(1), 0, 0, crate::state::leases::LeaseKind::Explicit);
     let first = node.raft().log().last_index();
@@ -129,6 +130,22 @@ fn a_leader_logs_an_expiry_before_a_write_and_more_of_them_among_many_writes() {
         assert_eq!(write(&mut node, &Op::put(b"k", b"")), None);
     }
     assert_eq!(node.raft().log().last_index().0 - first.0, write_count + 3);
+}
+
+#[test]
+fn a_burst_of_expiries_is_logged_at_once_up_to_a_limit() {
+    for (lease_count, entry_count) in [(1, 1), (1_000, 8), (10_000, 32)] {
+        let mut leader = Member::leader();
+        leader.tick(1);
+        for id in 1..=lease_count {
+            let leases = &mut leader.node.state.keyspace.leases;
+            leases.grant(Index(id), 0, 0, crate::state::leases::LeaseKind::Explicit);
+        }
+        let first = leader.node.raft().log().last_index();
+        leader.tick(1);
+        leader.tick(1);
+        assert_eq!(leader.node.raft().log().last_index().0 - first.0, entry_count);
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use raft::Index;
-use wire::limits::LEASED_KEY_BYTES;
+use wire::limits::{ENDED_PER_ENTRY_MAX, LEASED_KEY_BYTES};
 use wire::snapshot::SavedLease;
 use wire::{Holder, KeyLease, LeaseId, LeaseStatus, NewLease};
 
@@ -163,6 +163,20 @@ impl Leases {
     /// Returns whether any lease has expired by this cluster time, and is still to be deleted.
     pub(crate) fn has_expired(&self, time_ms: u64) -> bool {
         self.by_deadline.first().is_some_and(|(end_ms, _)| is_past(*end_ms, time_ms))
+    }
+
+    /// Estimates how many entries it takes to remove the leases that have expired by `time_ms`. It
+    /// stops counting at `max`.
+    pub(crate) fn entries_to_expire(&self, time_ms: u64, max: usize) -> usize {
+        let mut steps = 0;
+        for &(end_ms, id) in &self.by_deadline {
+            if !is_past(end_ms, time_ms) || max * ENDED_PER_ENTRY_MAX <= steps {
+                break;
+            }
+            let lease_steps = usize::try_from(self.key_count(id) + 1).unwrap_or(usize::MAX);
+            steps += lease_steps.min(ENDED_PER_ENTRY_MAX);
+        }
+        steps.div_ceil(ENDED_PER_ENTRY_MAX).min(max)
     }
 
     /// Returns the keys of a lease in order, starting at `from`.
@@ -360,8 +374,6 @@ fn lease_digest(id: LeaseId, lease: &Lease) -> u64 {
 #[cfg(test)]
 mod tests {
     use wire::client::{WriteError, WriteOutcome};
-
-    use wire::limits::ENDED_PER_ENTRY_MAX;
     use wire::{Condition, LeaseOp, Op, TxnBuilder, Write};
 
     use super::*;
