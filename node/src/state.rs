@@ -266,10 +266,19 @@ impl State {
 
     /// Returns whether an operation uses a lease of another user, by an id that a client has
     /// chosen. Such an id can get a new owner after the leader has authorized the write.
+    /// Likewise, a lease without an owner can get the keys of another user.
     fn uses_foreign_lease(&self, user: &str, op: &DecodedOp<'_>) -> bool {
+        let is_renewal = matches!(op.op(), Op::Lease(wire::LeaseOp::Keep { .. }));
+        let checks_keys = wire::LEVEL_0_4 <= self.level.level && !is_renewal;
+        let has_foreign_keys = |lease| {
+            self.users.get(user).is_none_or(|user| self.keyspace.outside_of(lease, user).is_some())
+        };
         let is_foreign = |lease: wire::LeaseId| {
             let holder = self.keyspace.leases.holder(lease).filter(|_| lease.position().is_none());
-            holder.is_some_and(|holder| !holder.user.is_empty() && holder.user != user)
+            holder.is_some_and(|holder| match &*holder.user {
+                "" => checks_keys && has_foreign_keys(lease),
+                owner => owner != user,
+            })
         };
         !user.is_empty()
             && op.leases().into_iter().any(is_foreign)

@@ -146,6 +146,10 @@ impl<'a> Access<'a> {
                 need_range(user, Role::Read, &read.from, read.to.as_deref())
             }
             Query::Events(read) => need_range(user, Role::Read, &read.from, read.to.as_deref()),
+            // This returns no keys, only the TTL, which a gateway reads with each renewal.
+            Query::LeaseKeys { lease, from: None } if self.shares_imported_lease(user, *lease) => {
+                Ok(())
+            }
             Query::LeaseKeys { lease, .. } => {
                 need(user, Role::Read, b"").or_else(|_| self.need_lease(user, *lease))
             }
@@ -173,6 +177,7 @@ impl<'a> Access<'a> {
             Op::Lease(LeaseOp::Grant { .. } | LeaseOp::GrantAs { .. }) => {
                 need_any(user, Role::Write)
             }
+            Op::Lease(LeaseOp::Keep { lease }) if self.shares_imported_lease(user, lease) => Ok(()),
             Op::Lease(LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }) => {
                 self.need_lease(user, lease)
             }
@@ -242,6 +247,19 @@ impl<'a> Access<'a> {
         } else {
             Err(Missing::Lease(lease))
         }
+    }
+
+    /// Returns whether a lease has a chosen id, no owner, and a key that the user may write. In
+    /// etcd, the keys of several users can share a lease, and each of them can renew it.
+    fn shares_imported_lease(&self, user: &User, lease: LeaseId) -> bool {
+        let leases = &self.state.keyspace.leases;
+        let has_key_under = |prefix: &[u8]| {
+            leases.keys_from(lease, prefix).next().is_some_and(|key| key.starts_with(prefix))
+        };
+        let mut writable = user.grants.iter().filter(|grant| Role::Write <= grant.role);
+        lease.position().is_none()
+            && leases.holder(lease).is_some_and(|holder| holder.user.is_empty())
+            && writable.any(|grant| has_key_under(&grant.prefix))
     }
 
     fn need_claim(&self, user: &User, name: &[u8], token: Index) -> Check {

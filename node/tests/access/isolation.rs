@@ -548,6 +548,26 @@ fn only_an_admin_may_import_a_lease_and_only_the_writers_of_its_keys_may_use_it(
 }
 
 #[test]
+fn an_imported_lease_with_another_users_key_can_be_renewed_but_not_even_revoked_in_a_race() {
+    let mut world = World::of_two_users();
+    let lease = LeaseId(std::num::NonZeroU64::MAX);
+    world.done(ADMIN, Op::Lease(LeaseOp::Import { lease, ttl_ms: 60_000 }));
+    let birth_index = world.position();
+    let write_id = WriteId { session: SessionId(0), birth_index, seq: 1, first_unanswered: 1 };
+    let mut command = Vec::new();
+    wire::encode_write(&write_id, &Op::put_leased(b"b", b"", lease.into()), &mut command);
+    world.node.request(OTHER, 1, Request::Write { command: &command }, 0);
+    let revoke = Op::Lease(LeaseOp::Revoke { lease });
+    assert_eq!(world.write(USER, &revoke).len(), 2);
+
+    world.done(ADMIN, Op::put_leased(b"secret", b"", lease.into()));
+    assert_eq!(world.done(OTHER, Op::Lease(LeaseOp::Keep { lease })).outcome, WriteOutcome::Done);
+    assert!(is_denied(&world.answer(OTHER, revoke)));
+    let mut read = |from| only(world.ask(OTHER, Request::Read(Query::LeaseKeys { lease, from })));
+    assert!(!is_denied(&read(None)) && is_denied(&read(Some(Vec::new()))));
+}
+
+#[test]
 fn a_lease_with_a_chosen_id_belongs_to_its_user_even_before_its_grant_is_applied() {
     let mut world = World::of_two_users();
     let lease = LeaseId(std::num::NonZeroU64::MAX);
