@@ -125,7 +125,7 @@ impl From<ClerkError> for Error {
 /// Formats an error of the clerk with the option names of the gateway. The nodes and `clerk` advise
 /// the options of `kvcli`. Those of the gateway have other names, because its `--tls` is for its
 /// own clients.
-pub(crate) fn explain(error: &ClerkError) -> String {
+pub(crate) fn explain(error: &impl ToString) -> String {
     error.to_string().replace("--tls-", "--cluster-").replace("--tls", "--cluster-tls")
 }
 

@@ -10,14 +10,14 @@ mod source; // what etcd has
 mod target; // what the cluster has
 
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use clerk::internal::Driver;
-use clerk::{AsyncClerk, RangeRead};
+use clerk::{AsyncClerk, ClerkError, Index, RangeRead};
 
 use self::leases::Keepers;
 use self::source::Content;
@@ -36,7 +36,7 @@ Examples:
   kvetcd import https://etcd1:2379 --source-ca etcd-ca.crt --source-cert root.crt \\
       --source-key root.key --endpoints db1,db2,db3 --cluster-tls client-admin.pem
 
-Exit codes: 0 both sides are equal, 1 refused or failed, 64 wrong usage";
+Exit codes: 0 the cluster has all of etcd's keys and leases, 1 refused or failed, 64 wrong usage";
 
 /// The interval of the lines that show the progress of a long step.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -47,7 +47,7 @@ const KEY_SHOWN_MAX: usize = 100;
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Options {
     /// The client URL of a member of etcd
-    #[arg(value_name = "URL", value_parser = url)]
+    #[arg(value_name = "URL", value_parser = source_url)]
     source: String,
     /// For an https URL: the CA of etcd's certificate
     #[arg(long, value_name = "FILE")]
@@ -72,6 +72,15 @@ pub(crate) struct Options {
     timeout: Duration,
 }
 
+fn source_url(text: &str) -> Result<String> {
+    ensure!(
+        !Path::new(text).is_file(),
+        "that is a file, but the import reads a running etcd. Restore a snapshot with `etcdutl \
+         snapshot restore`, start etcd on the result, and give its URL"
+    );
+    url(text)
+}
+
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(options: &Options) -> Result<()> {
     let settings = options.cluster.clerk()?.with_timeout(options.timeout);
@@ -86,7 +95,8 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     if let Some(key) = before.first_other.as_ref().filter(|_| !options.merge) {
         bail!(
             "the cluster has keys that etcd does not have, or has with other values, such as {}. \
-             Nothing was changed. To keep the former and overwrite the latter, add --merge",
+             Nothing was changed. To keep the former and overwrite the latter, add --merge. If \
+             they are all from an earlier import, remove them instead: kvcli delete --all",
             shown(key)
         );
     }
@@ -102,9 +112,12 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
             move || keys::write(Driver::new(endpoints, settings)?, &shared, &present, timeout);
         tokio::task::spawn_blocking(write).await??;
 
+        compact_old_revisions(&clerk, content.revision).await?;
+
         log("comparing both sides");
         let after = Comparison::of(&clerk, &content).await?;
-        if let Some(record) = content.records.get(after.done_count()) {
+        if let Some(&place) = after.missing(&content).first() {
+            let record = &content.records[place];
             bail!("{} has changed in the cluster: stop its clients", shown(&record.key));
         }
         content.confirm(options).await.with_context(|| options.source.clone())?;
@@ -127,6 +140,17 @@ then stop all nodes, and on one of them:
 Start that node, add the others as it tells you, and import again"
     );
     Ok(())
+}
+
+/// Drops the cluster's history up to the revisions from which etcd's clients will resume their
+/// watches, so that they read the keys again. Otherwise a client that waits for a lock would go on
+/// with its old revision, find no older key, and believe that it holds the lock.
+async fn compact_old_revisions(clerk: &AsyncClerk, source: i64) -> Result<()> {
+    let resumed = Index(source.cast_unsigned() + 1);
+    match clerk.compact(resumed.next()).await {
+        Err(ClerkError::PositionGone { .. }) => Ok(()),
+        compacted => compacted.context("cannot drop the history up to etcd's revision"),
+    }
 }
 
 fn shown(key: &[u8]) -> String {

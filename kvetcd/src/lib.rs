@@ -53,7 +53,7 @@ pub fn main() -> ExitCode {
     };
     if let Some(options::Command::Import(options)) = options.command {
         let Err(error) = import::run(&options) else { return ExitCode::SUCCESS };
-        log(format_args!("{error:#}"));
+        log(errors::explain(&format!("{error:#}")));
         return ExitCode::FAILURE;
     }
     let Err(error) = server::run(options) else { return ExitCode::SUCCESS };

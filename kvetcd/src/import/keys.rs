@@ -23,7 +23,7 @@ use crate::messages::KeyValue;
 /// Fails if the cluster would reject a key or value.
 pub(super) fn check_limits(Content { records, .. }: &Content) -> Result<()> {
     for (place, record) in records.iter().enumerate() {
-        if let Err(reason) = creation(records, place).validate() {
+        if let Err(reason) = creation(record, records[..place].last()).validate() {
             let error = ClerkError::Rejected { reason };
             bail!(
                 "{}: {error}. Nothing was changed. Shorten or delete it in etcd",
@@ -37,20 +37,23 @@ pub(super) fn check_limits(Content { records, .. }: &Content) -> Result<()> {
 /// Writes the keys that the cluster does not have yet, given what is `present`.
 pub(super) fn write(
     mut driver: Driver,
-    Content { records, .. }: &Content,
+    content: &Content,
     present: &Comparison,
     timeout: Duration,
 ) -> Result<()> {
-    let mut done = present.done_count();
+    let missing = present.missing(content);
     // A put would keep the position at which such a key was created.
-    let misplaced = (done..records.len()).filter(|place| present.copies[*place] != Found::Nothing);
-    let deletes = misplaced.map(|place| Op::delete(&records[place].key).into());
+    let misplaced = missing.iter().filter(|place| present.copies[**place] != Found::Nothing);
+    let deletes = misplaced.map(|place| Op::delete(&content.records[*place].key).into());
     pipeline(&mut driver, deletes, timeout, |_| true)?;
 
+    let records = Vec::from_iter(missing.iter().map(|place| &content.records[*place]));
+    let mut done = 0;
     let mut progress = Progress::begin("keys written");
     while done < records.len() {
         let first = done;
-        let creations = (first..records.len()).map(|place| creation(records, place));
+        let creations = (first..records.len())
+            .map(|place| creation(records[place], records[..place].last().copied()));
         pipeline(&mut driver, creations, timeout, |outcome| {
             let is_created = matches!(outcome, WriteOutcome::Decided { .. });
             done += usize::from(is_created);
@@ -67,11 +70,11 @@ pub(super) fn write(
     Ok(())
 }
 
-/// Returns the transaction that creates the key at `place`, if the key before it exists.
-fn creation(records: &[KeyValue], place: usize) -> OwnedOp {
-    let KeyValue { key, value, lease, .. } = &records[place];
+/// Returns the transaction that creates the key of `record`, if that of `previous` exists.
+fn creation(record: &KeyValue, previous: Option<&KeyValue>) -> OwnedOp {
+    let KeyValue { key, value, lease, .. } = record;
     let mut txn = TxnBuilder::default();
-    if let Some(previous) = records[..place].last() {
+    if let Some(previous) = previous {
         txn.check(&previous.key, Condition::Present);
     }
     txn.write(key, Write::Put { lease: native_lease(*lease).map(Into::into), value });

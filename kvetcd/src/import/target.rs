@@ -75,16 +75,24 @@ impl Comparison {
         )
     }
 
-    /// Returns how many of etcd's records, from the first on, have equal copies that were created
-    /// in the same order.
-    pub(super) fn done_count(&self) -> usize {
+    /// Returns the places of the records that have no equal copy yet. A key with a lease may queue
+    /// for a lock, so its copy counts only if those before it were created in the right order.
+    pub(super) fn missing(&self, content: &Content) -> Vec<usize> {
+        let mut missing = Vec::new();
         let mut last_created = Index(0);
-        for (count, copy) in self.copies.iter().enumerate() {
+        let mut has_gap = false;
+        for (place, (copy, record)) in self.copies.iter().zip(&content.records).enumerate() {
             match *copy {
-                Found::Equal { created } if last_created < created => last_created = created,
-                _ => return count,
+                Found::Equal { .. } if record.lease == 0 => {}
+                Found::Equal { created } if !has_gap && last_created < created => {
+                    last_created = created;
+                }
+                _ => {
+                    has_gap |= record.lease != 0;
+                    missing.push(place);
+                }
             }
         }
-        self.copies.len()
+        missing
     }
 }

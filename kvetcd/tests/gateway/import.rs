@@ -108,6 +108,28 @@ fn a_repeated_import_restores_the_order_of_keys_but_overwrites_others_only_with_
     assert_eq!(listed(&gateway).len(), 4);
 }
 
+#[test]
+fn an_import_compacts_the_revisions_of_etcd_and_a_repeat_leaves_equal_keys_alone() {
+    if host::lacks("etcd", "an_import_compacts_the_revisions_of_etcd") {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let etcd = Server::etcd(&cluster);
+    let gateway = Server::gateway(&cluster, "");
+    for key in ["a", "b"].repeat(5) {
+        etcd.put(key, "v").unwrap();
+        gateway.put("own", "1").unwrap();
+        gateway.put("own", "2").unwrap();
+    }
+    let import = || import(&cluster, &format!("http://{}", etcd.address), "--merge").expect_code(0);
+    let read_after_etcd = || gateway.call("kv/range", json!({"key": "own", "revision": 12}));
+    read_after_etcd().unwrap();
+    import();
+    assert!(format!("{:?}", read_after_etcd()).contains("compacted"));
+    run(&cluster, "kvcli delete a");
+    import().expect_output(&["1 of 1 keys written"]);
+}
+
 /// The refusal shows that the import has logged in, and has read the revision of etcd.
 #[test]
 fn an_import_logs_in_with_tls_or_a_password_and_refuses_a_cluster_with_lower_revisions() {
@@ -156,4 +178,6 @@ fn commands_that_are_given_a_snapshot_of_etcd_point_to_the_import() {
         let advice = "snapshot of etcd.*kvetcd import";
         run(&cluster, &format!("{command} default.etcd/member/snap/db 2>&1 | grep '{advice}'"));
     }
+    let snapshot = "default.etcd/member/snap/db";
+    import(&cluster, snapshot, "").expect_code(64).expect_output(&["etcdutl snapshot restore"]);
 }
