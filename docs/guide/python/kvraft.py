@@ -45,6 +45,8 @@ class Client:
 
     def __init__(self, urls=None, token=None, timeout=60):
         self.urls = urls or os.environ.get("KVRAFT_URLS", DEFAULT_URL).split(",")
+        if not all(url.startswith(("http://", "https://")) for url in self.urls):
+            raise ValueError(f"{self.urls}: write URLs such as {DEFAULT_URL}")
         token = token or os.environ.get("KVRAFT_TOKEN")
         self.headers = {"Authorization": f"Bearer {token}"} if token else {}
         self.timeout = timeout

@@ -6,8 +6,13 @@ import sys
 
 import kvraft
 
+
+class Template(string.Template):
+    braceidpattern = "[^}]+"  # Any key can stand in braces.
+
+
 prefix, template, file, *reload = sys.argv[1:]
-template = string.Template(pathlib.Path(template).read_text())
+template = Template(pathlib.Path(template).read_text())
 kv = kvraft.Client()
 loaded = None
 since = 0
