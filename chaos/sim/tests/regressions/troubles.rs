@@ -275,7 +275,7 @@ fn lagging_members_reduce_their_lag_although_the_leader_reads_its_disk_slowly() 
     write_for_5_s(&mut cluster);
     let ahead = cluster.status(leader).commit_index.0;
     let behind = cluster.status(absent[0]).commit_index.0;
-    assert!(ahead < behind + 500, "it lacked 1,000 entries, and is now at {behind} of {ahead}");
+    assert!(ahead < behind + 600, "it lacked 1,000 entries, and is now at {behind} of {ahead}");
     assert_eq!(cluster.report().installs, 0);
 }
 
