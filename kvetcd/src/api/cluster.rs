@@ -41,12 +41,14 @@ pub(crate) async fn status(own: &User) -> Result<StatusResponse> {
     let revision = revision.unwrap_or(gateway.revision());
     let node = gateway.node.borrow().clone().ok_or(Error::NoLeader)?;
     let errors = [(!is_led, "etcdserver: no leader"), (is_full(&node), "alarm:NOSPACE")];
+    // Even an empty etcd has a size.
+    let db_size = node.data_bytes.max(1).cast_signed();
     Ok(StatusResponse {
         header: gateway.header(revision),
         version: gateway.options.etcd_version.clone(),
         // Tools take a difference between the two for space that a defrag would free.
-        db_size: node.data_bytes.cast_signed(),
-        db_size_in_use: node.data_bytes.cast_signed(),
+        db_size,
+        db_size_in_use: db_size,
         leader: if is_led { leading_member(gateway) } else { 0 },
         raft_index: node.commit_index.0.max(revision),
         raft_applied_index: node.applied_index.0.max(revision),
