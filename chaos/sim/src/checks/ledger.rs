@@ -166,6 +166,12 @@ impl Ledger {
             .map_or(0, |header| header.wall_ms)
     }
 
+    /// Returns whether the cluster time of the last entry is more than a second behind the real
+    /// time `now_us`, as it is after outages. Nodes tolerate a smaller doubt about a label.
+    pub(crate) fn has_lost_a_second(&self, now_us: u64) -> bool {
+        self.time_ms + 1_000 < now_us / 1_000
+    }
+
     /// Returns the leases after the last entry.
     pub(crate) fn leases(&self) -> Option<&Leases> {
         self.leases.last().map(|(_, leases)| leases)

@@ -66,9 +66,12 @@ pub(crate) fn note_outcome(world: &mut World, call_index: usize) {
     };
     match call.outcome.as_ref().expect("it is over") {
         Ok(reply) => judge.check_reply(reply),
-        // A read by time may be refused only if some wall clock is wrong.
+        // A read by time may be refused if some wall clock is wrong.
         Err(ClerkError::Rejected { reason: RejectedReason::UnreliableTime })
             if world.hosts.iter().any(|host| host.clock.wall_us(world.now_us) != world.now_us) => {}
+        // After an outage, the first label of a shortened history looks like that of a wrong clock.
+        Err(ClerkError::Rejected { reason: RejectedReason::UnreliableTime })
+            if judge.history_may_be_cut() && judge.ledger.has_lost_a_second(world.now_us) => {}
         Err(ClerkError::Unknown { .. }) => note_unknown(world, call_index),
         Err(
             ClerkError::NotDone { .. }
