@@ -130,6 +130,24 @@ fn an_import_compacts_the_revisions_of_etcd_and_a_repeat_leaves_equal_keys_alone
     import().expect_output(&["1 of 1 keys written"]);
 }
 
+#[test]
+fn after_an_import_the_leader_of_an_election_can_campaign_again_and_resign() {
+    if host::lacks("etcd", "after_an_import_the_leader_of_an_election") {
+        return;
+    }
+    let cluster = restored();
+    let etcd = Server::etcd(&cluster);
+    queue_for_lock(&etcd);
+    import(&cluster, &format!("http://{}", etcd.address), "").expect_code(0);
+
+    let gateway = Server::gateway(&cluster, "");
+    let name = "YXBwL2xvY2s="; // app/lock
+    let won = gateway.call("election/campaign", json!({"name": name, "lease": 3})).unwrap();
+    assert_eq!(listed(&gateway), listed(&etcd));
+    gateway.call("election/resign", json!({"leader": won["leader"]})).unwrap();
+    assert_eq!(listed(&gateway), listed(&etcd)[1..]);
+}
+
 /// The refusal shows that the import has logged in, and has read the revision of etcd.
 #[test]
 fn an_import_logs_in_with_tls_or_a_password_and_refuses_a_cluster_with_lower_revisions() {

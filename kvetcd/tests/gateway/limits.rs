@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 
 use hyper::body::Bytes;
 use serde_json::json;
-use tests::wait::WAIT_MAX;
+use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, unique};
 use tonic::Code;
 
@@ -312,4 +312,13 @@ async fn open_calls_do_not_keep_their_header_fields() {
     assert!(gateway.metric("buffer_bytes") >= CALL_COUNT * 16_000, "they are open");
     let kib_per_call = resident_kib().saturating_sub(before) / CALL_COUNT;
     assert!(kib_per_call < 60, "{kib_per_call}");
+}
+
+#[test]
+fn even_an_empty_store_reports_a_size() {
+    let cluster = Cluster::start(1);
+    let gateway = Server::gateway(&cluster, "");
+    let status = || gateway.call("maintenance/status", json!({}));
+    wait_until("the gateway knows a node", WAIT_MAX, || status().is_ok());
+    assert_eq!(status().unwrap()["dbSize"], 1);
 }
