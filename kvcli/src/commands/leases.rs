@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clerk::ClerkError;
 use clerk::internal::{KeepAlive, ListPage, requests, since_boot};
-use documents::LeaseFields;
+use documents::{Granted, LeaseFields};
 use serde::Serialize;
 use wire::{LeaseId, LeaseOp, LeaseStatus, Op, WriteError};
 
@@ -160,13 +160,6 @@ fn list(settings: &Settings) -> Result<(), Failure> {
         ]
     });
     say(|out| output::list(out, settings.mode, &shown, COLUMNS, rows))
-}
-
-#[derive(Serialize)]
-struct Granted {
-    #[serde(flatten)]
-    lease: LeaseFields,
-    position: u64,
 }
 
 #[derive(Serialize)]

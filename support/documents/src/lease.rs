@@ -62,3 +62,13 @@ impl Visitor<'_> for IdVisitor {
         id.parse().map_err(|_| E::invalid_value(Unexpected::Str(id), &self))
     }
 }
+
+/// The answer to the grant of a lease.
+#[derive(Serialize)]
+pub struct Granted {
+    /// The id of the new lease.
+    #[serde(flatten)]
+    pub lease: LeaseFields,
+    /// The log position of the grant.
+    pub position: u64,
+}

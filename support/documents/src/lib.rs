@@ -8,7 +8,7 @@ mod txn_request; // parses a transaction
 mod txn_result; // the outcome and the reads of a transaction
 
 pub use bytes::{bytes, from_base64, text_or_base64};
-pub use lease::LeaseFields;
+pub use lease::{Granted, LeaseFields};
 pub use record::{Pair, Record};
 pub use txn_request::{TxnError, TxnRequest};
 pub use txn_result::{TxnResult, explain};

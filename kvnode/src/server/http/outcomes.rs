@@ -1,6 +1,6 @@
 //! The responses to writes that the cluster has executed, and to questions about a lock.
 
-use documents::{LeaseFields, TxnResult};
+use documents::{Granted, LeaseFields, TxnResult};
 use raft::Index;
 use serde::Serialize;
 use wire::{ClaimState, LeaseId, NewLease, RangePage, WriteError, WriteOutcome, Written};
@@ -25,13 +25,6 @@ pub(crate) enum Subject {
 #[derive(Serialize)]
 struct Deleted {
     deleted: u32,
-    position: u64,
-}
-
-#[derive(Serialize)]
-struct Granted {
-    #[serde(flatten)]
-    lease: LeaseFields,
     position: u64,
 }
 
