@@ -28,6 +28,7 @@ pub mod process; // child processes that end with the test
 pub mod programs; // the binaries under test
 pub mod proxied; // Python clients behind nginx, under faults
 pub mod raw; // a bare connection
+pub mod site; // machines that are managed over SSH
 pub mod status; // `kvcli status -o json`, read
 pub mod strace; // system calls of a node, and delays in them
 pub mod unique; // addresses and directories that no other test uses

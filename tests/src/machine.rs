@@ -25,10 +25,8 @@ const JOIN: &str = r#"boot=$1; shift; while [ "$1" != -- ]; do echo 0 >"$1/cgrou
 exec unshare --mount --pid --fork --uts --ipc --net --cgroup --kill-child sh -ec "$boot" sh "$@""#;
 
 impl Machine {
-    /// Boots a simulated machine with the addresses 10.0.0.1 to 10.0.0.4, and builds a Debian
-    /// package of the programs under test in its `/srv`. `/tmp` would not do, because it is emptied
-    /// when the first service starts.
-    fn start() -> Machine {
+    /// Boots a simulated machine that has no network but loopback.
+    pub(crate) fn boot() -> Machine {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         sweep();
         let name =
@@ -43,9 +41,7 @@ impl Machine {
             .args(["-c", JOIN, "sh", include_str!("machine.sh")])
             .args(&control_groups)
             .arg("--");
-        let programs = programs::all();
-        let xtask = programs::example("xtask");
-        command.arg(root()).arg(&programs);
+        command.arg(root()).arg(programs::all());
         command.stdin(Stdio::null()).stdout(Stdio::null());
         let machine =
             Machine { unshare: process::spawn(command).expect("sh starts"), control_groups };
@@ -53,11 +49,18 @@ impl Machine {
             let ran = machine.try_run("systemctl is-system-running")?;
             if ran.stdout.starts_with(b"running") { Ok(()) } else { Err(ran.to_string()) }
         });
-        let programs = programs.display();
-        machine.run(&format!("{} dist --quick --programs {programs} /srv", xtask.display()));
         // After each installation, dpkg would read all manual pages of this system.
         machine.run("rm -f /var/lib/man-db/auto-update");
         machine
+    }
+
+    /// Builds a Debian package of the programs under test in the machine's `/srv`. `/tmp` would not
+    /// do, because it is emptied when the first service starts.
+    pub(crate) fn build_package(&self) {
+        let xtask = programs::example("xtask");
+        let programs = programs::all();
+        let programs = programs.display();
+        self.run(&format!("{} dist --quick --programs {programs} /srv", xtask.display()));
     }
 
     /// Starts a machine with the healthy services kvnode@n1 to kvnode@n3, installed by the commands
@@ -68,7 +71,9 @@ impl Machine {
     /// Panics if the machine does not boot, a command fails, or the cluster does not become
     /// healthy.
     pub fn with_services() -> Machine {
-        let machine = Machine::start();
+        let machine = Machine::boot();
+        machine.run("for n in 1 2 3 4; do ip address add 10.0.0.$n/32 dev lo; done");
+        machine.build_package();
         // As on the page, but in less time than `apt install` takes.
         machine.run("dpkg --install /srv/kvraft_*.deb");
         let [once, on_each, found, ..] = operate_md()[..] else { panic!("too few commands") };
@@ -137,6 +142,16 @@ impl Machine {
         Ok(CommandOutput::run(command, b""))
     }
 
+    /// Copies a file of the real machine, with its permissions, to the absolute path `to`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the machine does not run, or the copy fails.
+    pub fn copy_in(&self, from: &Path, to: &str) {
+        let pid = self.first_process().expect("systemd runs");
+        std::fs::copy(from, format!("/proc/{pid}/root{to}")).expect("a copy");
+    }
+
     /// Returns a numeric property of a systemd unit.
     ///
     /// # Panics
@@ -157,7 +172,7 @@ impl Machine {
     }
 
     /// Returns the process id of systemd, once it runs.
-    fn first_process(&self) -> Result<u32, String> {
+    pub(crate) fn first_process(&self) -> Result<u32, String> {
         let of = self.unshare.id();
         let children = std::fs::read_to_string(format!("/proc/{of}/task/{of}/children"))
             .map_err(|error| error.to_string())?;
@@ -201,6 +216,19 @@ pub fn operate_md() -> Vec<&'static str> {
 /// Returns the contents of the `sh` code blocks in Markdown text.
 pub fn shell_blocks(text: &str) -> impl Iterator<Item = &str> {
     text.split("```sh\n").skip(1).map(|rest| rest.split("```").next().expect("a text"))
+}
+
+/// Returns the `sh` code blocks between a heading of a Markdown page and the next heading.
+///
+/// # Panics
+///
+/// Panics if the page has no such heading, or no such block below it.
+pub fn blocks_under<'a>(page: &'a str, heading: &str) -> Vec<&'a str> {
+    let (_, rest) = page.split_once(&format!("# {heading}\n")).expect("the heading exists");
+    let section = rest.split("\n##").next().expect("a text");
+    let blocks = Vec::from_iter(shell_blocks(section));
+    assert!(!blocks.is_empty(), "no commands under {heading:?}");
+    blocks
 }
 
 /// Returns the root directory of the repository.

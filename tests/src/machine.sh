@@ -33,6 +33,5 @@ done
 pivot_root . mnt
 umount -l /mnt
 ip link set lo up
-for number in 1 2 3 4; do ip address add 10.0.0.$number/32 dev lo; done
 export container=kvraft-machine SYSTEMD_UNIT_PATH=/run/units:/etc/systemd/system:/usr/lib/systemd/system
 exec /lib/systemd/systemd --system --unit=machine.target --show-status=no --log-target=console --log-level=warning

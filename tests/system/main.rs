@@ -4,6 +4,7 @@
 
 mod acknowledged; // no acknowledged write is lost or done twice, whichever node is killed
 mod addresses; // addresses with a zone, that appear late, or that have all changed
+mod ansible; // the playbook, over SSH
 mod apply_trace; // `--apply-trace`
 mod attacks; // what an outsider can do, with and without TLS
 mod backpressure; // clients that send requests and do not read replies

@@ -78,6 +78,10 @@ fn collect(programs: &Path, usr: &Path) -> Result<()> {
     for file in crate::workspace::files()? {
         if let Some(name) = file.strip_prefix("chaos/systems/") {
             copy(&root().join(&file), &format!("share/kvraft/systems/{name}"), 0o644)?;
+        } else if let Some(name) = file.strip_prefix("packaging/ansible/")
+            && !name.starts_with("tests/")
+        {
+            copy(&root().join(&file), &format!("share/kvraft/ansible/{name}"), 0o644)?;
         } else if file.starts_with("docs/")
             || file.starts_with("LICENSE-")
             || (file.ends_with(".md") && !file.contains('/'))

@@ -13,7 +13,17 @@ use crate::{bench, cargo, labs, mutants, release, root, shell, simulate, target_
 
 /// The names of the jobs of `cargo xtask soak` that, unlike its load tests, accept no `=N` suffix
 /// for a duration or size.
-const JOBS: [&str; 7] = ["upgrade", "openapi", "simulate", "explore", "labs", "guard", "mutants"];
+const JOBS: [&str; 9] = [
+    "upgrade",
+    "ansible",
+    "ansible-upgrade",
+    "openapi",
+    "simulate",
+    "explore",
+    "labs",
+    "guard",
+    "mutants",
+];
 /// The names of the load tests of the program `soak`, which puts real nodes under load on a real
 /// disk.
 const LOADS: [&str; 12] = [
@@ -80,6 +90,8 @@ fn chosen(names: Vec<&str>) -> Result<Vec<&str>> {
 fn obstacle(part: &str) -> Option<String> {
     match name_of(part) {
         "upgrade" | "mixed" => release::obstacle(&root()),
+        "ansible" => ansible_obstacle(),
+        "ansible-upgrade" => ansible_obstacle().or_else(|| release::obstacle(&root())),
         "http" => host::unmet_need("nginx").map(|need| format!("needs {need}")),
         "openapi" if !schemathesis().exists() => {
             Some("needs Schemathesis, which --install gets".to_owned())
@@ -88,6 +100,11 @@ fn obstacle(part: &str) -> Option<String> {
         "mutants" => shell::missing_program("git"),
         _ => None,
     }
+}
+
+fn ansible_obstacle() -> Option<String> {
+    let facilities = ["ansible", "systemd", "ssh", "iptables", "jq", "openssl", "faketime"];
+    facilities.into_iter().find_map(host::unmet_need).map(|need| format!("needs {need}"))
 }
 
 fn run_part(part: &str, seed: u64) -> Result<()> {
@@ -103,7 +120,7 @@ fn run_part(part: &str, seed: u64) -> Result<()> {
         "labs" => labs::run(seed, &[]),
         "guard" => shell::run(&mut bench::build(&["--guard".into()])?),
         "mutants" => mutants::run(seed, None, &[]),
-        "upgrade" | "mixed" => {
+        "upgrade" | "mixed" | "ansible-upgrade" => {
             let old_programs = release::build()?;
             shell::run(build_soak(seed)?.args(part.split('=')).arg("--release").arg(old_programs))
         }

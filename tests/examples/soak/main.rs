@@ -1,6 +1,7 @@
 //! Tests that take too long for `cargo xtask test`, on real nodes and a real disk.
 //! `cargo xtask soak` runs this program once for each part. Measurements are in `tests/bench`.
 
+mod ansible; // the playbook over SSH, also from the last release
 mod bench; // `kvcli bench` as the load
 mod bursts; // 17,000 connections at once
 mod dumping; // dumps of 100,000 keys beside a writer and a bench
@@ -25,7 +26,7 @@ struct Args {
     /// Seconds, rounds or GiB
     length: Option<NonZeroU64>,
     /// The directory with kvnode and kvcli of the release to upgrade from
-    #[arg(long, required_if_eq_any([("part", "upgrade"), ("part", "mixed")]))]
+    #[arg(long, required_if_eq_any([("part", "upgrade"), ("part", "mixed"), ("part", "ansible-upgrade")]))]
     release: Option<PathBuf>,
 }
 
@@ -44,6 +45,8 @@ enum Part {
     ThreeNodes,
     Upgrade,
     Mixed,
+    Ansible,
+    AnsibleUpgrade,
 }
 
 fn main() -> ExitCode {
@@ -80,6 +83,8 @@ fn main() -> ExitCode {
         Part::ThreeNodes => volume::run(3, gib(2)),
         Part::Upgrade => upgrade::run(&release.expect("clap requires it")),
         Part::Mixed => upgrade::mixed::run(&release.expect("clap requires it"), seconds(600)),
+        Part::Ansible => ansible::life(),
+        Part::AnsibleUpgrade => ansible::upgrade(&release.expect("clap requires it")),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

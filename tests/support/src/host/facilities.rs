@@ -8,7 +8,9 @@ use std::sync::Mutex;
 use super::succeeds;
 
 /// The external programs that some tests need, each with the Debian package that provides it.
-const PACKAGES: [(&str, &str); 21] = [
+const PACKAGES: [(&str, &str); 26] = [
+    ("ansible-lint", "ansible-lint"),
+    ("ansible-playbook", "ansible-core"),
     ("chromium", "chromium"),
     ("curl", "curl"),
     ("etcd", "etcd-server"),
@@ -26,7 +28,10 @@ const PACKAGES: [(&str, &str); 21] = [
     ("redis-server", "redis-server"),
     ("script", "bsdutils"),
     ("setpriv", "util-linux"),
+    ("ssh", "openssh-client"),
+    ("sshd", "openssh-server"),
     ("strace", "strace"),
+    ("sudo", "sudo"),
     ("systemd-analyze", "systemd"),
     ("unshare", "util-linux"),
     ("yq", "yq"),
@@ -58,6 +63,7 @@ pub fn unmet_need(facility: &str) -> Option<&'static str> {
 
 fn probe(facility: &str) -> Option<&'static str> {
     let (need, works) = match facility {
+        "ansible" => ("Ansible and ansible-lint from the distribution", succeeds(ANSIBLE)),
         "browser" => ("chromium", succeeds("chromium --version")),
         "containers" => (
             "root, namespaces, iproute2, curl, openssl and the yq that wraps jq",
@@ -92,6 +98,7 @@ fn probe(facility: &str) -> Option<&'static str> {
         "python" => ("python3", succeeds("/usr/bin/python3 -V")),
         "redis" => ("Redis and python3", succeeds("redis-server -v; redis-cli -v; python3 -V")),
         "setuid" => ("root and util-linux", succeeds("setpriv --reuid=65534 --clear-groups true")),
+        "ssh" => ("OpenSSH's client and server, sudo and veth devices", succeeds(SSH)),
         "static" => ("user namespaces and a static glibc 2.34 or newer", succeeds(STATIC)),
         "systemd" => (
             "root, systemd, dpkg, iproute2, overlayfs and writable control groups",
@@ -115,6 +122,13 @@ fn probe(facility: &str) -> Option<&'static str> {
 /// in glibc 2.34.
 const STATIC: &str = "unshare --map-root-user --mount true
     echo 'int main() { closefrom(3); }' | cc -static -include unistd.h -x c -o /dev/null -";
+
+/// A script that probes for Ansible in the system's Python, where every user can run it.
+const ANSIBLE: &str = "test -x /usr/bin/ansible-playbook; command -v ansible-lint
+    /usr/bin/python3 -c 'import ansible, cryptography'";
+
+const SSH: &str = "command -v ssh; test -x /usr/sbin/sshd; command -v sudo
+    unshare --net sh -ec 'ip link add type bridge; ip link add type veth'";
 
 const REQUESTS: &str = "/usr/bin/python3 -c 'import requests'";
 

@@ -1,0 +1,460 @@
+"""Decides what the role does, from the inventory and from what it has found on the hosts.
+
+The functions here change nothing and only return data, so tests/test_role.py can try them without
+any host. In their arguments:
+
+- `wanted` has for each host what the inventory asks for, as collected in tasks/plan.yml.
+- `found` has for each host the result of the step `inspect` of the module kvraft_node.
+- `certs` is the result of the filter kvraft_read_certs.
+"""
+
+import difflib
+import hashlib
+import ipaddress
+import json
+import re
+import time
+
+from ansible.plugins.action import ActionBase
+
+# The first line of a node's settings. A file without it was written by hand.
+HEADER = "# Written by Ansible. Change kvraft_settings in the inventory instead of this file."
+
+VARIABLES = [
+    "kvraft_address", "kvraft_certificate_hosts", "kvraft_certs_dir", "kvraft_client_port",
+    "kvraft_found", "kvraft_group", "kvraft_listen", "kvraft_name", "kvraft_package",
+    "kvraft_peer_port", "kvraft_renew_days", "kvraft_settings", "kvraft_timeout_seconds",
+]
+
+# The settings of a node that follow from the role's variables.
+OWN_SETTINGS = [
+    "name", "cluster", "data-dir", "listen-client", "listen-peer", "advertise-client",
+    "advertise-peer", "tls", "tls-cert", "tls-key", "tls-ca",
+]
+
+DAY_SECONDS = 24 * 60 * 60
+
+
+class Problems(Exception):
+    """The reasons why the role must not change anything. Each argument says what to do."""
+
+
+def stop_at(problems):
+    problems = list(dict.fromkeys(problems))
+    if problems:
+        raise Problems(*problems)
+
+
+def check_inventory(wanted):
+    """Checks what can be checked without a host, and returns the addresses of the nodes."""
+    stop_at(problem for host, want in wanted.items() for problem in host_mistakes(host, want))
+    stop_at(duplicates(wanted))
+    return dict(
+        endpoints=[address(want, "client_port") for want in wanted.values()],
+        peer_addresses=[address(want, "peer_port") for want in wanted.values()],
+    )
+
+
+def host_mistakes(host, want):
+    for variable in sorted(set(want["variables"]) - set(VARIABLES)):
+        similar = difflib.get_close_matches(variable, VARIABLES, n=1, cutoff=0)
+        yield f"The role has no variable {variable}. Did you mean {similar[0]}?"
+    if "error" in want["package"]:
+        yield want["package"]["error"]
+    name = str(want["name"])
+    if not is_host_name(name) or name == "admin":
+        yield (f"{host}: a node cannot be called {name!r}. Set kvraft_name to a name such as n1, "
+               "with letters, digits and hyphens.")
+    extra_hosts = want["certificate_hosts"]
+    if not isinstance(extra_hosts, list):
+        yield f"{host}: kvraft_certificate_hosts must be a list, such as [kv.example.org]."
+        extra_hosts = []
+    for value in [want["address"], *extra_hosts]:
+        if not is_host_name(str(value)) and parse_ip(value) is None:
+            yield f"{host}: {value!r} is neither a host name nor an IP address. Leave out any port."
+    if want["listen"] and parse_ip(want["listen"]) is None:
+        yield f"{host}: kvraft_listen must be an IP address, not {want['listen']!r}."
+    for port in ("client_port", "peer_port"):
+        if not str(want[port]).isdecimal() or not 1024 <= int(want[port]) <= 65535:
+            yield f"{host}: kvraft_{port} must be a number from 1024 to 65535, not {want[port]!r}."
+    if not isinstance(want["settings"], dict):
+        yield f"{host}: kvraft_settings must be a mapping, such as {{max-data-bytes: 1GiB}}."
+        return
+    for key in want["settings"]:
+        if key in OWN_SETTINGS:
+            yield f"{host}: remove {key} from kvraft_settings, because the role sets it."
+
+
+def duplicates(wanted):
+    for field in ("name", "address"):
+        for value, hosts in group_hosts(wanted, lambda want: str(want[field]).lower()).items():
+            if len(hosts) > 1:
+                yield f"{listing(hosts)} have the same kvraft_{field}, {value}. Give each its own."
+
+
+def make_plan(wanted, found, certs, may_found, renew_days, now_seconds):
+    """Returns what to change and in which order. Raises `Problems` if nothing may be changed."""
+    stop_at(unreachable_hosts(wanted, found))
+    stop_at([certs["error"]] if "error" in certs else [])
+    # A host that is not the intended one would cause many misleading problems below.
+    stop_at(wrong_hosts(wanted, found))
+    stop_at(wrong_addresses(wanted, found))
+
+    has_data = any(facts["has_data"] for facts in found.values())
+    is_founding = may_found and not has_data
+    renew_before_seconds = now_seconds + renew_days * DAY_SECONDS
+    commands = certs_commands(wanted, certs, renew_before_seconds)
+    stop_at([
+        *missing_members(wanted, found),
+        *settings_that_would_be_lost(wanted, found),
+        *wrong_certificates(wanted, found, certs),
+        *obstacles_to_issuing(certs, commands),
+        *obstacles_to_founding(certs, is_founding),
+    ])
+
+    nodes = {host: plan_node(host, wanted, found, certs, commands, now_seconds) for host in wanted}
+    turns = [host for host, node in nodes.items() if node["is_serving"] and node["needs_start"]]
+    turns.sort(key=lambda host: turn_rank(wanted[host], found[host]))
+    plan = dict(
+        nodes=nodes,
+        turns=turns,
+        has_data=has_data,
+        founder=next(iter(wanted)) if is_founding else "",
+        needs_admin=is_founding or certs["is_admin_pending"],
+        certs_dir=certs["path"],
+        certs_commands=commands,
+        client_settings=client_settings(wanted),
+    )
+    changes = describe_changes(plan)
+    return dict(plan, has_changes=bool(changes), summary=changes or ["Nothing needs to change."])
+
+
+def unreachable_hosts(wanted, found):
+    for host, facts in found.items():
+        if facts.get("unreachable"):
+            yield f"{host} cannot be reached: {facts['msg'].strip()}"
+            yield ("Check its name in the inventory, or bring it back. If it is lost for good, put "
+                   "a new machine in its place, or take it out of the inventory after: "
+                   f"kvcli member remove {wanted[host]['name']}")
+        elif facts.get("failed"):
+            yield f"{host} cannot be inspected: {facts['msg'].strip()}"
+            yield "Each host needs systemd, Python 3, iproute2, and a user who can become root."
+
+
+def wrong_hosts(wanted, found):
+    for hosts in group_hosts(found, lambda facts: tuple(sorted(facts["addresses"]))).values():
+        if len(hosts) > 1:
+            yield f"{listing(hosts)} are the same machine. Correct their ansible_host."
+    for host, facts in found.items():
+        name = wanted[host]["name"]
+        package = wanted[host]["package"]
+        for other in facts["other_nodes"]:
+            yield (f"{host} has the node {other}, but the inventory calls its node {name}. Correct "
+                   f"the host or its kvraft_name. If {other} is obsolete, stop and disable "
+                   f"kvnode@{other}, and move /var/lib/kvnode/{other} away.")
+        if facts["is_serving"] and not facts["has_data"]:
+            yield (f"{host}: {name} runs, but /var/lib/kvnode/{name} has no data. If the data was "
+                   f"deleted, run `systemctl stop kvnode@{name}` there, and then the playbook.")
+        if package["architecture"] not in (None, facts["architecture"]):
+            yield (f"{host} is {facts['architecture']}, but {package['path']} is for "
+                   f"{package['architecture']}. Set kvraft_package for this host.")
+        if package["format"] == "deb" and facts["dpkg_status"] is None:
+            yield f"{host} has no dpkg. Set its kvraft_package to the tarball."
+    identities = {host: facts["identity"] for host, facts in found.items() if facts["identity"]}
+    clusters = group_hosts(identities, lambda identity: identity["cluster_id"])
+    if len(clusters) > 1:
+        parts = "; ".join(f"{listing(hosts)} to {id}" for id, hosts in clusters.items())
+        yield (f"The hosts belong to different clusters: {parts}. Correct the inventory, or see "
+               "'Two clusters by mistake' in docs/operate/backup.md.")
+
+
+def wrong_addresses(wanted, found):
+    """Checks that the address of each node leads to its host, as seen from every host."""
+    for host, want in wanted.items():
+        name = want["address"]
+        own = ips(found[host]["addresses"])
+        listen = parse_ip(want["listen"])
+        if listen and not listen.is_unspecified and listen not in own:
+            yield f"{host} does not have the address {listen}. Correct its kvraft_listen."
+        for viewer, facts in found.items():
+            resolved = ips(facts["resolved"][name])
+            remote = [ip for ip in resolved if not ip.is_loopback]
+            if not resolved:
+                yield (f"{viewer} cannot resolve {name}. Add it to DNS or to /etc/hosts, or set "
+                       f"the kvraft_address of {host} to an IP address.")
+            elif not remote and viewer != host:
+                yield (f"On {viewer}, {name} is the loopback address {resolved[0]}, which does not "
+                       f"lead to {host}. Set the kvraft_address of {host}.")
+            # Behind NAT a host lacks the address that others use, and kvraft_listen is set.
+            elif remote and not listen and not set(remote) & set(own):
+                yield (f"On {viewer}, {name} is {remote[0]}, but {host} does not have that "
+                       "address. Correct its kvraft_address, or set kvraft_listen if it is behind "
+                       "NAT.")
+
+
+def missing_members(wanted, found):
+    names = [want["name"] for want in wanted.values()]
+    for facts in found.values():
+        for member in facts["members"]:
+            if member["name"] not in names:
+                yield (f"The member {member['name']} at {member['peer_addr']} is not in the "
+                       "inventory. Add its host, or if it is gone for good, run as admin: "
+                       f"kvcli member remove {member['name']}")
+
+
+def settings_that_would_be_lost(wanted, found):
+    for host, facts in found.items():
+        settings = facts["settings"]
+        if settings is None or settings["first_line"] == HEADER:
+            continue
+        kept = OWN_SETTINGS + list(wanted[host]["settings"])
+        lost = [name for name in settings["names"] if name not in kept]
+        if lost:
+            yield (f"{host}: /etc/kvnode/{wanted[host]['name']}.toml was written by hand, and sets "
+                   f"{listing(lost)}. Copy that to kvraft_settings, or delete it from the file.")
+
+
+def wrong_certificates(wanted, found, certs):
+    """Checks that the certificates on the admin machine are those of this cluster."""
+    directory = certs["path"]
+    for host, facts in found.items():
+        path = f"/etc/kvnode/{wanted[host]['name']}.pem"
+        installed = facts["certificate"]
+        if installed is None and facts["is_serving"]:
+            yield (f"{host}: the node runs without a certificate in {path}. See 'From a cluster "
+                   "without TLS' in docs/operate/access.md.")
+        elif (installed or facts["has_data"]) and not certs["authorities"]:
+            yield (f"{host} has been set up before, but there is no {directory}/ca.crt. Set "
+                   "kvraft_certs_dir to the directory with the certificates of this cluster.")
+        elif installed and installed["issuer"] not in certs["authorities"]:
+            yield (f"{host}: {path} is from another CA than {directory}/ca.crt, so the host may "
+                   "belong to another cluster. Correct the host or kvraft_certs_dir.")
+    for file in [f"node-{want['name']}" for want in wanted.values()] + ["client-admin"]:
+        if certs["issued"].get(file, {}).get("is_revoked"):
+            yield (f"{directory}/{file}.pem is revoked. Delete {file}.* there, and the next run "
+                   "makes a new key and certificate.")
+
+
+def obstacles_to_issuing(certs, commands):
+    if commands and certs["authorities"] and not certs["has_ca_key"]:
+        owners = listing([command[1] for command in commands])
+        yield f"The certificates of {owners} must be issued, which needs {certs['path']}/ca.key."
+    if commands and not certs["has_kvnode"]:
+        yield "The admin machine needs kvnode to issue certificates. Install the package on it."
+
+
+def obstacles_to_founding(certs, is_founding):
+    if is_founding and certs["is_founded"]:
+        yield (f"No host has data, but {certs['path']}/founded says that a cluster was founded "
+               "before. Check the inventory, and that the disks are mounted.")
+        yield ("To restore that cluster from a backup, leave out kvraft_found. For another "
+               "cluster, set another kvraft_certs_dir. To start again with an empty cluster, "
+               "delete that file.")
+
+
+def certs_commands(wanted, certs, renew_before_seconds):
+    """Returns the arguments of the `kvnode certs` commands that bring all files up to date."""
+    def is_current(issued):
+        # Without the key of the CA, somebody else makes the files, and decides whom they trust.
+        has_current_cas = issued["has_current_cas"] or not certs["has_ca_key"]
+        return has_current_cas and renew_before_seconds < issued["until_seconds"]
+
+    commands = [] if certs["authorities"] else [["init"]]
+    for want in wanted.values():
+        issued = certs["issued"].get(f"node-{want['name']}")
+        hosts = certificate_hosts(want)
+        present = [canonical(host) for host in issued["hosts"]] if issued else []
+        if issued is None or not is_current(issued) or not set(hosts) <= set(present):
+            # Clients may rely on hosts that were added by hand, so those stay.
+            kept = [host for host in present if host != canonical(want["name"])]
+            commands.append(["node", want["name"], *dict.fromkeys(hosts + kept)])
+    admin = certs["issued"].get("client-admin")
+    if admin is None or not is_current(admin):
+        commands.append(["client", "admin"])
+    return commands
+
+
+def certificate_hosts(want):
+    hosts = [want["address"], *want["certificate_hosts"]]
+    listen = parse_ip(want["listen"])
+    if listen and not listen.is_unspecified:
+        hosts.append(listen)
+    return [canonical(host) for host in hosts]
+
+
+def plan_node(host, wanted, found, certs, commands, now_seconds):
+    want = wanted[host]
+    facts = found[host]
+    settings = node_settings(host, wanted, found)
+    installed = facts["certificate"]
+    is_reissued = any(command[:2] == ["node", want["name"]] for command in commands)
+
+    changes = []
+    if not has_package(want["package"], facts):
+        changes.append("package")
+    if (facts["settings"] or {}).get("checksum") != hashlib.sha256(settings.encode()).hexdigest():
+        changes.append("settings")
+    if is_reissued or not has_certificate(certs["issued"][f"node-{want['name']}"], installed):
+        changes.append("certificate")
+    return dict(
+        changes=changes,
+        needs_start=bool(changes) or facts["is_restart_pending"] or not facts["is_running"],
+        settings=settings,
+        peer_address=address(want, "peer_port"),
+        has_data=facts["has_data"],
+        has_expired=installed is not None and installed["until_seconds"] <= now_seconds,
+        is_enabled=facts["is_enabled"],
+        is_serving=facts["is_serving"],
+    )
+
+
+def has_package(package, facts):
+    if package["format"] == "deb" and facts["dpkg_status"] != "installed":
+        return False
+    # An interrupted installation of the tarball may have left all files, but no user.
+    if not facts["has_user"]:
+        return False
+    return all(facts["files"].get(path) == checksum for path, checksum in package["files"].items())
+
+
+def has_certificate(issued, installed):
+    if installed is None:
+        return False
+    return installed["has_right_mode"] and installed["checksum"] == issued["checksum"]
+
+
+def turn_rank(want, facts):
+    """Orders the restarts. An unhealthy node is first, because the others wait for it, and the
+    leader is last, so that leadership moves only once."""
+    for member in facts["members"]:
+        if member["name"] == want["name"] and member["reason"] is None:
+            return 2 if member["role"] == "leader" else 1
+    return 0
+
+
+def node_settings(host, wanted, found):
+    """Returns the content of /etc/kvnode/NAME.toml."""
+    want = wanted[host]
+    listen = dict(want, address=listen_host(want, found))
+    members = [f"{other['name']}={address(other, 'peer_port')}" for other in wanted.values()]
+    settings = {
+        "name": want["name"],
+        "cluster": ",".join(sorted(members)),
+        "listen-client": address(listen, "client_port"),
+        "listen-peer": address(listen, "peer_port"),
+        "advertise-client": address(want, "client_port"),
+        "advertise-peer": address(want, "peer_port"),
+        "tls": f"/etc/kvnode/{want['name']}.pem",
+        **dict(sorted(want["settings"].items())),
+    }
+    # The JSON of a string, a number, a boolean or a list of them is also valid TOML.
+    lines = [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in settings.items()]
+    return "\n".join([HEADER, *lines, ""])
+
+
+def listen_host(want, found):
+    """Returns the IP address that a node listens on.
+
+    A node with a host name listens on all addresses. Debian maps a machine's own name to
+    127.0.1.1, and the address behind a name may change.
+    """
+    if want["listen"] or parse_ip(want["address"]):
+        return want["listen"] or want["address"]
+    resolved = [ip for facts in found.values() for ip in ips(facts["resolved"][want["address"]])]
+    has_ipv6 = any(ip.version == 6 and not ip.is_loopback for ip in resolved)
+    return "::" if has_ipv6 else "0.0.0.0"
+
+
+def client_settings(wanted):
+    """Returns the content of the admin's settings file for kvcli."""
+    endpoints = [address(want, "client_port") for want in wanted.values()]
+    return f'# Written by Ansible.\nendpoints = {json.dumps(endpoints)}\ntls = "client-admin.pem"\n'
+
+
+def describe_changes(plan):
+    """Returns the plan as lines for people, in the order in which it is carried out."""
+    lines = ["Run: kvnode certs " + " ".join(command) for command in plan["certs_commands"]]
+    nodes = plan["nodes"]
+
+    def describe(host, verb):
+        changes = nodes[host]["changes"]
+        return f"{host}: " + (f"install the {listing(changes)}, and {verb}." if changes else
+                              f"{verb}.")
+
+    for host, node in nodes.items():
+        if node["needs_start"] and not node["is_serving"]:
+            lines.append(describe(host, "start the node"))
+        elif not node["is_enabled"]:
+            lines.append(f"{host}: start the node at boot.")
+    if plan["founder"]:
+        lines.append(f"Found a cluster of {listing(list(nodes))}.")
+    if plan["needs_admin"]:
+        lines.append("Create the user admin.")
+    return lines + [describe(host, "restart the node") for host in plan["turns"]]
+
+
+def address(want, port):
+    host = want["address"]
+    return f"[{host}]:{want[port]}" if ":" in host else f"{host}:{want[port]}"
+
+
+def is_host_name(text):
+    label = r"[A-Za-z0-9]([A-Za-z0-9_-]{0,61}[A-Za-z0-9])?"
+    return bool(re.fullmatch(rf"({label}\.)*{label}", text)) and not text.split(".")[-1].isdigit()
+
+
+def parse_ip(text):
+    try:
+        return ipaddress.ip_address(str(text))
+    except ValueError:
+        return None
+
+
+def ips(texts):
+    return [ipaddress.ip_address(text.partition("%")[0]) for text in texts]
+
+
+def canonical(host):
+    return str(parse_ip(host) or host).lower()
+
+
+def group_hosts(values, key):
+    """Returns the hosts of a mapping from hosts to values, grouped by `key` of their value."""
+    groups = {}
+    for host, value in values.items():
+        groups.setdefault(key(value), []).append(host)
+    return groups
+
+
+def listing(words):
+    return words[0] if len(words) == 1 else f"{', '.join(words[:-1])} and {words[-1]}"
+
+
+class ActionModule(ActionBase):
+    # One run decides for all hosts. This also makes Ansible refuse the strategy `free`, under which
+    # the hosts would not take turns.
+    BYPASS_HOST_LOOP = True
+
+    def run(self, tmp=None, task_vars=None):
+        result = super().run(tmp, task_vars)
+        try:
+            result.update(self.decide(self._task.args, task_vars))
+        except Problems as problems:
+            result.update(failed=True, msg="Nothing was changed.", advice=list(problems.args))
+            result["_ansible_verbose_always"] = True
+        return result
+
+    def decide(self, args, task_vars):
+        hosts = args["hosts"]
+        if not hosts or set(hosts) != set(task_vars["ansible_play_batch"]):
+            raise Problems(
+                "The role must run on all hosts of kvraft_group together, and on no others, so do "
+                "not use --limit or `serial`. It restarts one node at a time by itself."
+            )
+        hostvars = task_vars["hostvars"]
+        wanted = {host: hostvars[host]["_kvraft_wanted"] for host in hosts}
+        if args["stage"] == "inventory":
+            return check_inventory(wanted)
+        found = {host: hostvars[host]["_kvraft_found"] for host in hosts}
+        may_found = args["may_found"] is True
+        return make_plan(wanted, found, args["certs"], may_found, int(args["renew_days"]), time.time())

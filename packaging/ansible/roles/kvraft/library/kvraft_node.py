@@ -1,0 +1,568 @@
+#!/usr/bin/python
+"""The steps of the role that run on a host. They work with nodes of 0.3.0 and later."""
+
+DOCUMENTATION = """
+module: kvraft_node
+short_description: Inspects, updates or waits for the kvraft node of a host
+description: Carries out one step of the role kvraft. It is not meant for other roles.
+author: The kvraft authors
+options:
+  step:
+    description: The name of the method of the class Node to run.
+    type: str
+    required: true
+  name:
+    description: The name of the member.
+    type: str
+    required: true
+  endpoints:
+    description: The client addresses of all hosts of the inventory, as HOST:PORT.
+    type: list
+    elements: str
+    required: true
+  timeout_seconds:
+    description: How long a step may wait.
+    type: int
+    default: 300
+  package:
+    description: For the step install, the uploaded file. Its directory is deleted afterwards.
+    type: path
+  peer_address:
+    description: For the step join, where the other nodes reach this one.
+    type: str
+  has_cluster:
+    description: For the step join, whether any host has data.
+    type: bool
+"""
+
+import glob
+import grp
+import hashlib
+import json
+import os
+import platform
+import re
+import shutil
+import socket
+import time
+
+from ansible.module_utils.basic import AnsibleModule
+
+STATE_DIR = "/var/lib/kvnode"
+KVNODE = "/usr/bin/kvnode"
+KVCLI = "/usr/bin/kvcli"
+
+# This file exists from the first change of a node's files until its restart, so that the next run
+# finishes an interrupted one. A reboot restarts the node too, and empties /run.
+RESTART_PENDING = "/run/kvraft-restart-pending"
+
+# How long a node must stay healthy, so that one that fails just after its start stops the run.
+SETTLE_SECONDS = 3
+
+# The limit for things that take a moment if they work at all, such as opening a connection.
+SHORT_WAIT_SECONDS = 30
+
+# The exit code of kvcli for a request that the client has no role for.
+REFUSED = 5
+
+
+class Trouble(Exception):
+    """A reason to stop the run. Its arguments are the cause, and then lines of advice."""
+
+
+def obstacle_to_stopping(name, status):
+    """Returns why the member `name` must not be stopped now, or None if it may.
+
+    `status` is the document of `kvcli status`. An unhealthy member may stop while the others have
+    a healthy majority. A healthy one also waits for every other member, because the role stops at
+    the first trouble rather than use up the cluster's last reserve.
+    """
+    if status["verdict"] not in ("healthy", "degraded"):
+        return "the status of the cluster is " + status["verdict"]
+    members = members_of(status)
+    others = [member for member in members if member["name"] != name]
+    unhealthy = [member for member in others if member["reason"] is not None]
+    voter_count = sum(member["voter"] for member in members)
+    remaining_count = sum(member["voter"] for member in others if member not in unhealthy)
+    troubles = "".join(f"; {member['name']}: {member['reason']}" for member in unhealthy)
+    if remaining_count <= voter_count // 2:
+        return f"the majority needs it{troubles}"
+    if unhealthy and obstacle_to_health(name, status) is None:
+        return f"another member is not healthy{troubles}"
+    return None
+
+
+def obstacle_to_health(name, status):
+    """Returns why the member `name` is not healthy, or None if it is."""
+    if status["verdict"] not in ("healthy", "degraded"):
+        return "the status of the cluster is " + status["verdict"]
+    for member in members_of(status):
+        if member["name"] == name:
+            return member["reason"]
+    return "it is not a member"
+
+
+def members_of(status):
+    """Returns the rows of a status that are members, and not just endpoints that were asked."""
+    return [node for node in status["nodes"] if node["voter"] is not None]
+
+
+class Node:
+    """The node of this host. Each public method is a step, and returns the module's result."""
+
+    def __init__(self, module):
+        self.module = module
+        self.params = module.params
+        self.name = module.params["name"]
+        self.unit = f"kvnode@{self.name}"
+        self.data_dir = f"{STATE_DIR}/{self.name}"
+        self.settings = f"/etc/kvnode/{self.name}.toml"
+        self.certificate = f"/etc/kvnode/{self.name}.pem"
+
+    def inspect(self):
+        """Describes the host for the plan. The result contains no secret."""
+        if not os.path.isdir("/run/systemd/system"):
+            raise Trouble("This host does not run systemd, which the role needs.")
+        hosts = [split_address(endpoint)[0] for endpoint in self.params["endpoints"]]
+        files = glob.glob("/usr/bin/kv*") + glob.glob("/usr/lib/systemd/system/kv*")
+        is_serving = self._is_serving()
+        return dict(
+            architecture=platform.machine(),
+            addresses=self._own_addresses(),
+            resolved={host: resolve(host) for host in hosts},
+            files={path: checksum(path) for path in files},
+            dpkg_status=self._dpkg_status(),
+            has_user=service_group_id() is not None,
+            is_enabled=self._property("UnitFileState") == "enabled",
+            is_running=self._pid() != 0,
+            is_serving=is_serving,
+            is_restart_pending=os.path.exists(RESTART_PENDING) or self._runs_old_program(),
+            has_data=has_data(self.data_dir),
+            identity=read_identity(self.data_dir),
+            other_nodes=self._other_nodes(),
+            settings=self._describe_settings(),
+            certificate=self._describe_certificate(),
+            members=self._describe_members() if is_serving else [],
+        )
+
+    def install(self):
+        """Installs the package or the tarball, which restarts nothing."""
+        package = self.params["package"]
+        try:
+            # A sick node may be unable to report on the cluster. `restart` decides about it.
+            if self._is_serving() and not obstacle_to_health(self.name, self._status()):
+                self._wait_until_spare(self.certificate)
+            touch(RESTART_PENDING)
+            if package.endswith(".deb"):
+                self._install_deb(package)
+            else:
+                self._install_tarball(package)
+        finally:
+            shutil.rmtree(os.path.dirname(package))
+        return dict(changed=True)
+
+    def restart(self):
+        """Checks the files NAME.toml.new and NAME.pem.new, and starts the node with them."""
+        new_settings = self.settings + ".new"
+        new_certificate = self.certificate + ".new"
+        try:
+            self._check(new_settings, new_certificate)
+            # Asking with the new certificate also proves that the other nodes accept it.
+            self._wait_until_spare(new_certificate)
+            touch(RESTART_PENDING)
+            replace(new_certificate, self.certificate)
+            replace(new_settings, self.settings)
+        finally:
+            remove(new_settings)
+            remove(new_certificate)
+        code, _, error = self._try("systemctl", "restart", self.unit)
+        if code != 0:
+            raise Trouble(f"{self.name} does not start: {error.strip()}", *self._diagnosis())
+        if self._is_newer_than_process(self._pid("kvetcd"), "/usr/bin/kvetcd"):
+            self._run("systemctl", "try-restart", "kvetcd")
+        remove(RESTART_PENDING)
+        return dict(changed=True)
+
+    def wait(self):
+        """Waits until the node has been healthy for a few seconds in one process."""
+        def obstacle():
+            if self._property("ActiveState") in ("failed", "inactive"):
+                raise Trouble(f"{self.name} has stopped.", *self._diagnosis())
+            pid = self._pid()
+            deadline = time.monotonic() + SETTLE_SECONDS
+            while True:
+                why = obstacle_to_health(self.name, self._status())
+                if why is None and self._pid() != pid:
+                    why = "it has restarted"
+                if why is not None or deadline <= time.monotonic():
+                    return why
+                time.sleep(1)
+
+        why = wait_for(obstacle, self.params["timeout_seconds"])
+        if why is not None:
+            raise Trouble(f"{self.name} has not become healthy: {why}", *self._diagnosis())
+        return {}
+
+    def connect(self):
+        """Checks that this host can connect to each of the endpoints."""
+        def obstacle():
+            for endpoint in self.params["endpoints"]:
+                try:
+                    socket.create_connection(split_address(endpoint), timeout=5).close()
+                except OSError as error:
+                    return f"{endpoint}: {error}"
+            return None
+
+        why = wait_for(obstacle, self._short_wait_seconds())
+        if why is not None:
+            raise Trouble(
+                f"{self.name} cannot connect to {why}. Nothing was founded.",
+                "Open the client port and the peer port between all nodes, and run this again.",
+            )
+        return {}
+
+    def found(self):
+        """Founds the cluster. The node itself refuses if it reaches a member that has data."""
+        self._run(KVNODE, "found", "--data-dir", self.data_dir)
+        return dict(changed=True)
+
+    def join(self):
+        """Waits until an empty node has joined, and otherwise says which command it needs."""
+        if not self.params["has_cluster"]:
+            raise Trouble(
+                f"{self.name} is installed and waits, because no host has any data.",
+                "If this is a new cluster, run the playbook again with -e kvraft_found=true.",
+                "If the cluster has lost its data, restore it from a backup: see "
+                "docs/operate/ansible.md.",
+            )
+        def obstacle():
+            return None if has_data(self.data_dir) else "it has no data"
+
+        if wait_for(obstacle, self._short_wait_seconds()) is None:
+            return {}
+        raise Trouble(f"{self.name} has no data, and waits.", *self._advice_for_joining())
+
+    def create_admin(self):
+        """Makes the user `admin` an admin of all keys, unless the cluster has such a user."""
+        code, users, error = self._kvcli("user", "list", "-o", "json")
+        if code == REFUSED:
+            return {}  # roles are enforced
+        if code != 0:
+            raise Trouble(f"{self.name} cannot list the users: {error.strip()}")
+        commands = [
+            # The cluster refuses a first admin who has no token, unless that user asks. The
+            # admin's certificate stays off the nodes, so we make a token and throw it away.
+            ["token", "admin", "--replace"],
+            ["grant", "admin", "admin", "--all"],
+        ]
+        if not any(user["name"] == "admin" for user in json.loads(users)):
+            commands.insert(0, ["add", "admin"])
+        for command in commands:
+            code, _, error = self._kvcli("user", *command)
+            if code != 0:
+                raise Trouble(
+                    f"`kvcli user {command[0]}` has failed with exit code {code}: {error.strip()}",
+                    "The cluster has no admin yet. Run the playbook again to finish it.",
+                )
+        return dict(changed=True)
+
+    def _install_deb(self, package):
+        # apt-get would skip a package that was built again under the same version.
+        def obstacle():
+            code, _, error = self._try("dpkg", "--install", package)
+            if code != 0 and "lock" not in error:
+                raise Trouble("The package cannot be installed.", *error.splitlines())
+            return error.strip() if code != 0 else None
+
+        why = wait_for(obstacle, self.params["timeout_seconds"])
+        if why is not None:
+            raise Trouble(f"Another program keeps dpkg busy: {why}")
+
+    def _install_tarball(self, package):
+        self._run("tar", "--extract", "--file", package, "--directory", "/usr",
+                  "--strip-components=1", "--no-overwrite-dir")
+        self._run("systemd-sysusers", "kvnode.conf")
+        self._run("install", "-d", "/etc/kvnode", "/etc/kvetcd")
+        self._run("install", "-d", "-o", "kvnode", "-g", "kvnode", "-m", "0700", STATE_DIR)
+        self._run("systemctl", "daemon-reload")
+
+    def _check(self, settings, certificate):
+        code, _, error = self._try(KVNODE, "config", "check", "--config", settings,
+                                   "--tls", certificate, "--data-dir", self.data_dir)
+        if code != 0:
+            raise Trouble(
+                f"{self.name} would not start with the new files, so it keeps its old ones.",
+                *error.splitlines(),
+                "Correct the inventory, and run the playbook again.",
+            )
+
+    def _wait_until_spare(self, certificate):
+        """Waits until the cluster can do without this node."""
+        def obstacle():
+            if not self._is_serving():
+                return None
+            return obstacle_to_stopping(self.name, self._status(certificate))
+
+        why = wait_for(obstacle, self.params["timeout_seconds"])
+        if why is not None:
+            raise Trouble(
+                f"{self.name} was not restarted, because {why}.",
+                *self._doctor(certificate),
+                "Run the playbook again when the cluster is healthy. If you accept an outage "
+                f"instead, first run this on the host: systemctl stop {self.unit}",
+            )
+
+    def _advice_for_joining(self):
+        status = self._status()
+        says = "It says: " + self._property("StatusText")
+        unmounted = f"If its disk is only not mounted, stop {self.unit}, and mount {STATE_DIR}."
+        member = f"{self.name}={self.params['peer_address']}"
+        again = "Then run the playbook again."
+        if status["verdict"] == "no-quorum":
+            lost = "The others have no majority. See 'A majority is lost' in docs/operate/backup.md."
+            return [says, unmounted, lost]
+        if status["verdict"] not in ("healthy", "degraded"):
+            return [says, *self._doctor(self.certificate)]
+        if any(other["name"] == self.name for other in members_of(status)):
+            command = f"kvcli member replace {self.name} {member}"
+            return [says, unmounted, f"If its data is lost, run as admin: {command}", again]
+        return [says, f"To make it a new member, run as admin: kvcli member add {member}", again]
+
+    def _diagnosis(self):
+        """Returns the lines that explain why the node is unwell, and what to do."""
+        _, journal, _ = self._try("journalctl", "--quiet", "--output=cat", "--lines=8",
+                                  "--unit", self.unit)
+        return [
+            *self._doctor(self.certificate),
+            f"The end of `journalctl -u {self.unit}`:",
+            *("  " + line for line in journal.splitlines()),
+            "No further node was touched. Remove the cause, and run the playbook again.",
+        ]
+
+    def _doctor(self, certificate):
+        code, findings, error = self._kvcli("doctor", certificate=certificate)
+        lines = [] if code == 0 else (findings or error).splitlines()
+        return ["`kvcli doctor` says:", *("  " + line for line in lines)] if lines else []
+
+    def _status(self, certificate=None):
+        _, document, _ = self._kvcli("status", "-o", "json", certificate=certificate)
+        try:
+            return json.loads(document)
+        except ValueError:
+            return dict(verdict="unknown", nodes=[])
+
+    def _kvcli(self, *args, certificate=None):
+        """Runs kvcli with the certificate of the node, which has no role."""
+        # The inventory may have new addresses, at which no node listens yet.
+        present = self._read_settings()
+        own = [present.get(key, "").strip("\"'") for key in ("advertise-client", "listen-client")]
+        own = [address for address in own if address and not re.match(r"0\.0\.0\.0|\[::\]", address)]
+        endpoints = ",".join(dict.fromkeys(self.params["endpoints"] + own))
+        tls = certificate or self.certificate
+        return self._try(KVCLI, "--endpoints", endpoints, "--tls", tls, *args)
+
+    def _is_serving(self):
+        """Returns whether the node may be part of a majority. In doubt, it is."""
+        if self._pid() == 0:
+            return False
+        return has_data(self.data_dir) or "has no data" not in self._property("StatusText")
+
+    def _runs_old_program(self):
+        return self._is_newer_than_process(self._pid(), KVNODE)
+
+    @staticmethod
+    def _is_newer_than_process(pid, program):
+        """Returns whether `program` was replaced after the process `pid` had started from it."""
+        try:
+            return os.readlink(f"/proc/{pid}/exe") == program + " (deleted)"
+        except OSError:
+            return False
+
+    def _other_nodes(self):
+        """Returns the names of the other nodes that run on this host, or have their data here."""
+        _, units, _ = self._try("systemctl", "list-units", "--plain", "--no-legend",
+                                "--state=active,activating", "kvnode@*")
+        names = set(re.findall(r"kvnode@(\S+)\.service ", units))
+        for path in glob.glob(STATE_DIR + "/*"):
+            identity = read_identity(path)
+            # A directory that was moved aside no longer has the name of its member.
+            if identity and identity["name"] == os.path.basename(path):
+                names.add(identity["name"])
+        return sorted(names - {self.name})
+
+    def _own_addresses(self):
+        return re.findall(r" inet6? ([^/ ]+)", self._run("ip", "-oneline", "address"))
+
+    def _dpkg_status(self):
+        """Returns the state of the package, such as `installed`, or None without dpkg."""
+        if shutil.which("dpkg-query") is None:
+            return None
+        return self._try("dpkg-query", "--show", "--showformat=${db:Status-Status}", "kvraft")[1]
+
+    def _read_settings(self):
+        """Returns the keys of the node's settings, each with the first word of its value."""
+        return dict(re.findall(r"(?m)^\s*[\"']?([\w-]+)[\"']?\s*=\s*(\S+)", read(self.settings)))
+
+    def _describe_settings(self):
+        if not os.path.exists(self.settings):
+            return None
+        return dict(
+            checksum=checksum(self.settings),
+            first_line=read(self.settings).partition("\n")[0],
+            names=sorted(self._read_settings()),
+        )
+
+    def _describe_certificate(self):
+        # The file also has the private key, which must not get into the result.
+        pattern = r"(?s)-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----"
+        found = re.search(pattern, read(self.certificate))
+        if found is None:
+            return None
+        stat = os.stat(self.certificate)
+        return dict(
+            checksum=checksum(self.certificate),
+            pem=found.group(),
+            has_right_mode=stat.st_mode & 0o777 == 0o640 and stat.st_gid == service_group_id(),
+        )
+
+    def _describe_members(self):
+        fields = ("name", "peer_addr", "role", "reason")
+        return [{field: member[field] for field in fields} for member in members_of(self._status())]
+
+    def _short_wait_seconds(self):
+        return min(SHORT_WAIT_SECONDS, self.params["timeout_seconds"])
+
+    def _pid(self, unit=None):
+        return int(self._property("MainPID", unit) or 0)
+
+    def _property(self, name, unit=None):
+        return self._run("systemctl", "show", "--value", "--property", name, unit or self.unit)
+
+    def _run(self, *command):
+        code, output, error = self._try(*command)
+        if code != 0:
+            raise Trouble(f"`{' '.join(command)}` has failed.", *error.splitlines())
+        return output.strip()
+
+    def _try(self, *command):
+        """Runs a command, and returns its exit code, its output and its error messages."""
+        if shutil.which(command[0]) is None:
+            return 127, "", f"{command[0]} is not installed"
+        return self.module.run_command(list(command), expand_user_and_vars=False)
+
+
+def wait_for(obstacle, timeout_seconds):
+    """Calls `obstacle` until it returns None or the time is up, and returns its last result."""
+    deadline = time.monotonic() + timeout_seconds
+    while True:
+        why = obstacle()
+        if why is None or deadline <= time.monotonic():
+            return why
+        time.sleep(0.5)
+
+
+def has_data(data_dir):
+    """Returns whether a directory has any file of a member, even if the rest is damaged."""
+    patterns = ("identity", "identity.copy", "promised*", "log/*", "snapshot/*")
+    return any(glob.glob(f"{data_dir}/{pattern}") for pattern in patterns)
+
+
+def read_identity(data_dir):
+    """Returns the cluster id and the member's name in a data directory, or None if it has none.
+
+    The offsets are those in data/src/directory/identity.rs. The file is read directly, because the
+    package may not be installed yet.
+    """
+    try:
+        with open(data_dir + "/identity", "rb") as file:
+            content = file.read()
+    except OSError:
+        return None
+    if not content.startswith(b"kvraftid") or len(content) < 54:
+        return None
+    name_len = int.from_bytes(content[52:54], "little")
+    cluster_id = int.from_bytes(content[12:28], "little")
+    name = content[54:54 + name_len].decode(errors="replace")
+    return dict(cluster_id=f"{cluster_id:032x}", name=name)
+
+
+def service_group_id():
+    try:
+        return grp.getgrnam("kvnode").gr_gid
+    except KeyError:
+        return None
+
+
+def split_address(address):
+    host, _, port = address.rpartition(":")
+    return host.strip("[]"), int(port)
+
+
+def resolve(host):
+    try:
+        found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except (OSError, UnicodeError):
+        return []
+    return sorted({address[0] for *_, address in found})
+
+
+def read(path):
+    try:
+        with open(path, encoding="utf-8", errors="replace") as file:
+            return file.read()
+    except FileNotFoundError:
+        return ""
+
+
+def checksum(path):
+    if not os.path.isfile(path):
+        return None
+    with open(path, "rb") as file:
+        return hashlib.sha256(file.read()).hexdigest()
+
+
+def replace(new, path):
+    """Renames a file after syncing it, so that a power cut cannot leave an empty one."""
+    with open(new, "rb") as file:
+        os.fsync(file.fileno())
+    os.rename(new, path)
+
+
+def touch(path):
+    open(path, "a").close()
+
+
+def remove(path):
+    if os.path.exists(path):
+        os.remove(path)
+
+
+def main():
+    module = AnsibleModule(
+        argument_spec=dict(
+            step=dict(type="str", required=True),
+            name=dict(type="str", required=True),
+            endpoints=dict(type="list", elements="str", required=True),
+            timeout_seconds=dict(type="int", default=300),
+            package=dict(type="path"),
+            peer_address=dict(type="str"),
+            has_cluster=dict(type="bool"),
+        ),
+        supports_check_mode=True,  # where the role only runs `inspect`
+    )
+    # The programs must see neither the variables nor the settings of whoever has logged in.
+    for variable in list(os.environ):
+        if variable.startswith(("KVCLI_", "KVNODE_")):
+            del os.environ[variable]
+    os.environ["KVCLI_CONFIG"] = "/dev/null"
+    os.environ["LC_ALL"] = "C"
+    os.environ["PATH"] = os.environ.get("PATH", "") + ":/usr/sbin:/usr/bin:/sbin:/bin"
+    try:
+        result = getattr(Node(module), module.params["step"])()
+    except Trouble as trouble:
+        module.fail_json(msg=trouble.args[0], advice=list(trouble.args[1:]))
+    module.exit_json(**result)
+
+
+if __name__ == "__main__":
+    main()

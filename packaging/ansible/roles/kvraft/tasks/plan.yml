@@ -1,0 +1,51 @@
+---
+- name: Read the inventory and the package
+  ansible.builtin.set_fact:
+    _kvraft_wanted:
+      name: "{{ kvraft_name }}"
+      address: "{{ kvraft_address }}"
+      listen: "{{ kvraft_listen }}"
+      client_port: "{{ kvraft_client_port }}"
+      peer_port: "{{ kvraft_peer_port }}"
+      settings: "{{ kvraft_settings }}"
+      certificate_hosts: "{{ kvraft_certificate_hosts }}"
+      package: "{{ kvraft_package | kvraft_read_package(inventory_dir) }}"
+      variables: "{{ query('ansible.builtin.varnames', '^kvraft_') }}"
+
+- name: Check the inventory
+  kvraft_plan:
+    stage: inventory
+    hosts: "{{ groups[kvraft_group] | default([]) }}"
+  run_once: true # noqa: run-once[task]
+  register: _kvraft_inventory
+
+- name: Look at each host
+  kvraft_node:
+    step: inspect
+    name: "{{ kvraft_name }}"
+    endpoints: "{{ _kvraft_inventory.endpoints }}"
+  # The plan stops the run if a host does not answer, and explains what to do.
+  any_errors_fatal: false
+  ignore_errors: true
+  ignore_unreachable: true
+  register: _kvraft_inspected
+
+- name: Read the certificate of each host
+  ansible.builtin.set_fact:
+    _kvraft_found: "{{ _kvraft_inspected | kvraft_parse_certificate }}"
+
+- name: Decide what to change
+  kvraft_plan:
+    stage: hosts
+    hosts: "{{ groups[kvraft_group] }}"
+    certs: "{{ kvraft_certs_dir | kvraft_read_certs(inventory_dir) }}"
+    may_found: "{{ kvraft_found | bool }}"
+    renew_days: "{{ kvraft_renew_days }}"
+  run_once: true # noqa: run-once[task]
+  register: _kvraft_plan
+
+- name: Show the plan
+  ansible.builtin.debug:
+    msg: "{{ _kvraft_plan.summary }}"
+  run_once: true # noqa: run-once[task]
+  changed_when: ansible_check_mode and _kvraft_plan.has_changes

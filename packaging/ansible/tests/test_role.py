@@ -1,0 +1,340 @@
+"""Unit tests of the role's decisions, which need no host. KVNODE is the path of the program."""
+
+import copy
+import datetime
+import hashlib
+import importlib.util
+import os
+import pathlib
+import subprocess
+import tarfile
+import tempfile
+import unittest
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+
+ROLE = pathlib.Path(__file__).parent.parent / "roles/kvraft"
+
+
+def load(path):
+    spec = importlib.util.spec_from_file_location("tested", ROLE / path)
+    module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
+
+
+plan = load("action_plugins/kvraft_plan.py")
+node = load("library/kvraft_node.py")
+files = load("filter_plugins/kvraft_files.py")
+
+HOSTS = {"db1": "10.0.0.1", "db2": "10.0.0.2", "db3": "10.0.0.3"}
+NOW = 1_000_000_000
+YEAR = 365 * plan.DAY_SECONDS
+
+
+class Plan(unittest.TestCase):
+    """Each test begins with a healthy cluster that matches its inventory, and is led by db1."""
+
+    def setUp(self):
+        self.wanted = {}
+        self.found = {}
+        self.certs = dict(
+            path="/certs", authorities=["CN=ours"], has_ca_key=True, has_kvnode=True,
+            is_founded=True, is_admin_pending=False, issued={"client-admin": issued([])},
+        )
+        members = [
+            dict(name=host, peer_addr=f"{host}:7217", reason=None,
+                 role="leader" if host == "db1" else "follower")
+            for host in HOSTS
+        ]
+        for host, ip in HOSTS.items():
+            package = dict(path="/p.deb", format="deb", architecture="x86_64", files={"kvnode": "1"})
+            self.wanted[host] = dict(
+                name=host, address=host, listen="", client_port=7117, peer_port=7217, settings={},
+                certificate_hosts=[], package=package, variables=["kvraft_package"],
+            )
+            self.certs["issued"][f"node-{host}"] = issued([host])
+            self.found[host] = dict(
+                architecture="x86_64", addresses=["127.0.0.1", ip], files={"kvnode": "1"},
+                resolved={name: ["127.0.1.1" if name == host else HOSTS[name]] for name in HOSTS},
+                dpkg_status="installed", has_user=True, is_enabled=True, is_running=True,
+                is_serving=True, is_restart_pending=False, has_data=True, other_nodes=[],
+                identity=dict(cluster_id="a1", name=host), members=copy.deepcopy(members),
+                certificate=dict(issued([host]), has_right_mode=True),
+            )
+        for host, facts in self.found.items():
+            text = plan.node_settings(host, self.wanted, self.found)
+            checksum = hashlib.sha256(text.encode()).hexdigest()
+            facts["settings"] = dict(checksum=checksum, first_line=plan.HEADER, names=[])
+
+    def make_plan(self, may_found=False):
+        plan.check_inventory(self.wanted)
+        return plan.make_plan(self.wanted, self.found, self.certs, may_found, 60, NOW)
+
+    def expect_problem(self, words, may_found=False):
+        with self.assertRaises(plan.Problems) as caught:
+            self.make_plan(may_found)
+        self.assertIn(words, "\n".join(caught.exception.args))
+
+    def wipe(self, *hosts):
+        for host in hosts:
+            self.found[host].update(
+                has_data=False, identity=None, is_running=False, is_serving=False, members=[],
+            )
+
+    def test_a_cluster_that_matches_its_inventory_needs_no_change(self):
+        for may_found in (False, True):
+            self.assertFalse(self.make_plan(may_found)["has_changes"])
+
+    def test_founding_needs_the_variable(self):
+        self.wipe(*HOSTS)
+        self.certs["is_founded"] = False
+        self.assertEqual(self.make_plan()["founder"], "")
+        self.assertEqual(self.make_plan(may_found=True)["founder"], "db1")
+
+    def test_nothing_is_founded_while_one_host_has_data(self):
+        self.wipe("db1", "db2")
+        self.certs["is_founded"] = False
+        made = self.make_plan(may_found=True)
+        self.assertEqual(made["founder"], "")
+        self.assertFalse(made["needs_admin"])
+
+    def test_a_cluster_that_has_lost_all_disks_is_not_founded_again(self):
+        self.wipe(*HOSTS)
+        self.expect_problem("a cluster was founded before", may_found=True)
+
+    def test_nothing_is_founded_while_a_host_is_unreachable(self):
+        self.wipe(*HOSTS)
+        self.certs["is_founded"] = False
+        self.found["db3"] = dict(unreachable=True, msg="No route to host")
+        self.expect_problem("db3 cannot be reached: No route to host", may_found=True)
+        self.found["db3"] = dict(failed=True, msg="Missing sudo password")
+        self.expect_problem("db3 cannot be inspected: Missing sudo password", may_found=True)
+
+    def test_no_second_ca_is_made_for_hosts_that_were_set_up_before(self):
+        self.wipe(*HOSTS)
+        self.certs.update(authorities=[], issued={}, is_founded=False)
+        self.expect_problem("there is no /certs/ca.crt", may_found=True)
+
+    def test_an_interrupted_founding_still_gets_its_admin(self):
+        self.certs["is_admin_pending"] = True
+        self.assertTrue(self.make_plan()["needs_admin"])
+
+    def test_an_unhealthy_node_restarts_first_and_the_leader_last(self):
+        for want in self.wanted.values():
+            want["settings"] = {"log": "debug"}
+        self.assertEqual(self.make_plan()["turns"], ["db2", "db3", "db1"])
+        self.found["db3"]["members"][2]["reason"] = "knows no leader"
+        self.assertEqual(self.make_plan()["turns"], ["db3", "db2", "db1"])
+
+    def test_each_kind_of_difference_restarts_only_its_own_node(self):
+        for change in (
+            lambda facts: facts["files"].update(kvnode="0"),
+            lambda facts: facts.update(dpkg_status="half-configured"),
+            lambda facts: facts.update(has_user=False),
+            lambda facts: facts["settings"].update(checksum="0"),
+            lambda facts: facts["certificate"].update(checksum="0"),
+            lambda facts: facts["certificate"].update(has_right_mode=False),
+            lambda facts: facts.update(is_restart_pending=True),
+        ):
+            self.setUp()
+            change(self.found["db2"])
+            self.assertEqual(self.make_plan()["turns"], ["db2"])
+
+    def test_a_stopped_node_is_started_without_a_turn(self):
+        self.found["db2"].update(is_running=False, is_serving=False)
+        made = self.make_plan()
+        self.assertEqual(made["turns"], [])
+        self.assertEqual(made["summary"], ["db2: start the node."])
+
+    def test_mistakes_in_the_inventory_are_named_with_their_fix(self):
+        for mistake, words in (
+            (dict(variables=["kvraft_setings"]), "Did you mean kvraft_settings?"),
+            (dict(package=dict(error="cannot read it")), "cannot read it"),
+            (dict(name="admin"), "cannot be called 'admin'"),
+            (dict(name="10.0.0.3"), "Set kvraft_name"),
+            (dict(name="a; reboot"), "Set kvraft_name"),
+            (dict(name="db1"), "db1 and db3 have the same kvraft_name"),
+            (dict(address="DB1"), "db1 and db3 have the same kvraft_address"),
+            (dict(address="db3:7117"), "Leave out any port"),
+            (dict(address="10.0.0.333"), "neither a host name nor an IP address"),
+            (dict(certificate_hosts="lb"), "must be a list"),
+            (dict(listen="db3"), "must be an IP address"),
+            (dict(listen="10.0.0.2"), "db3 does not have the address 10.0.0.2"),
+            (dict(peer_port="72l7"), "kvraft_peer_port must be a number"),
+            (dict(settings=["log"]), "must be a mapping"),
+            (dict(settings={"tls": "x"}), "remove tls from kvraft_settings"),
+        ):
+            with self.subTest(words):
+                self.setUp()
+                self.wanted["db3"].update(mistake)
+                self.expect_problem(words)
+
+    def test_a_host_that_does_not_fit_the_inventory_stops_the_run(self):
+        for facts, words in (
+            (dict(addresses=["10.0.0.2", "127.0.0.1"]), "db2 and db3 are the same machine"),
+            (dict(other_nodes=["n3"]), "db3 has the node n3"),
+            (dict(has_data=False), "db3 runs, but /var/lib/kvnode/db3 has no data"),
+            (dict(architecture="aarch64"), "db3 is aarch64, but /p.deb is for x86_64"),
+            (dict(dpkg_status=None), "db3 has no dpkg"),
+            (dict(identity=dict(cluster_id="b2")), "db1 and db2 to a1; db3 to b2"),
+            (dict(certificate=None), "runs without a certificate"),
+            (dict(certificate=dict(issuer="CN=theirs")), "from another CA"),
+            (dict(settings=dict(first_line="", names=["name", "log"])), "by hand, and sets log."),
+        ):
+            with self.subTest(words):
+                self.setUp()
+                self.found["db3"].update(facts)
+                self.expect_problem(words)
+
+    def test_a_member_that_the_inventory_lacks_stops_the_run(self):
+        del self.wanted["db3"], self.found["db3"]
+        self.expect_problem("The member db3 at db3:7217 is not in the inventory")
+
+    def test_an_address_must_lead_to_its_host_from_every_other(self):
+        for resolved, words in (
+            ([], "db1 cannot resolve db3"),
+            (["::1", "127.0.0.1"], "On db1, db3 is the loopback address"),
+            (["10.0.0.2"], "On db1, db3 is 10.0.0.2, but db3 does not have that address"),
+        ):
+            self.found["db1"]["resolved"]["db3"] = resolved
+            self.expect_problem(words)
+        self.wanted["db3"]["listen"] = "0.0.0.0"  # as behind NAT
+        self.make_plan()
+
+    def test_a_node_listens_on_its_ip_address_or_with_a_name_on_all(self):
+        for address, resolved, listen in (
+            ("db1", "10.0.0.1", "0.0.0.0:7217"),
+            ("db1", "fd00::1", "[::]:7217"),
+            ("10.0.0.1", "10.0.0.1", "10.0.0.1:7217"),
+            ("fd00::1", "fd00::1", "[fd00::1]:7217"),
+        ):
+            self.wanted["db1"]["address"] = address
+            for facts in self.found.values():
+                facts["resolved"][address] = [resolved]
+            text = plan.node_settings("db1", self.wanted, self.found)
+            self.assertIn(f'listen-peer = "{listen}"\n', text)
+
+    def test_a_certificate_is_issued_again_with_all_its_hosts(self):
+        for change in (dict(until_seconds=NOW + YEAR // 12), dict(has_current_cas=False)):
+            self.certs["issued"]["node-db2"] = dict(issued(["db2", "lb"]), **change)
+            made = self.make_plan()
+            self.assertEqual(made["certs_commands"], [["node", "db2", "db2", "lb"]])
+            self.assertEqual(made["turns"], ["db2"])
+
+    def test_the_key_of_the_ca_is_needed_only_to_issue_a_certificate(self):
+        self.certs["has_ca_key"] = False
+        self.make_plan()
+        self.wanted["db2"]["certificate_hosts"] = ["lb"]
+        self.expect_problem("db2 must be issued, which needs /certs/ca.key")
+
+    def test_a_revoked_certificate_is_neither_renewed_nor_installed(self):
+        self.certs["issued"]["node-db2"].update(is_revoked=True, has_current_cas=False)
+        self.expect_problem("node-db2.pem is revoked")
+
+    def test_the_plan_knows_exactly_the_variables_of_the_role(self):
+        lines = (ROLE / "defaults/main.yml").read_text().splitlines()
+        defaults = [line.partition(":")[0] for line in lines if line.startswith("kvraft_")]
+        self.assertEqual(sorted(defaults), plan.VARIABLES)
+        page = (ROLE / "../../../../docs/operate/ansible.md").read_text()
+        for variable in defaults:
+            self.assertRegex(page, rf"\n\| [^|]*`{variable}`")
+
+
+def issued(hosts):
+    return dict(issuer="CN=ours", hosts=hosts, until_seconds=NOW + YEAR, checksum="1",
+                is_revoked=False, has_current_cas=True)
+
+
+class Stopping(unittest.TestCase):
+    def obstacle(self, members, verdict="degraded"):
+        """Asks about the first member. V is a voter and L a learner, in lower case if unhealthy."""
+        nodes = [
+            dict(name=f"n{number}", voter=kind in "Vv", reason=None if kind.isupper() else "sick")
+            for number, kind in enumerate(members)
+        ]
+        nodes.append(dict(name=None, voter=None, reason="an endpoint that is no member"))
+        return node.obstacle_to_stopping("n0", dict(verdict=verdict, nodes=nodes))
+
+    def test_a_node_may_stop_while_all_others_are_healthy(self):
+        for members in ("VVV", "vVV", "LV", "VVVV", "VVVVV"):
+            self.assertIsNone(self.obstacle(members), members)
+
+    def test_a_node_that_the_majority_needs_does_not_stop(self):
+        for members in ("V", "VV", "VVL", "VVv", "vVv", "vVVv", "vVVvv", "vVvLL"):
+            self.assertIn("the majority needs it", self.obstacle(members) or "", members)
+
+    def test_only_an_unhealthy_node_may_stop_beside_another_unhealthy_one(self):
+        self.assertIn("n4: sick", self.obstacle("VVVVv") or "")
+        self.assertIsNone(self.obstacle("vVVVv"))
+
+    def test_no_node_stops_while_the_state_of_the_cluster_is_in_doubt(self):
+        for verdict in ("partial", "no-quorum", "forming", "two-clusters", "unreachable", "unknown"):
+            self.assertIn(verdict, self.obstacle("VVV", verdict) or "")
+
+
+class Files(unittest.TestCase):
+    def setUp(self):
+        self.dir = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+    def kvnode(self, args):
+        command = [os.environ["KVNODE"], *args.split()]
+        return subprocess.run(command, cwd=self.dir, check=True, capture_output=True, text=True)
+
+    def test_a_revocation_list_marks_its_certificate_and_outdates_all_files(self):
+        self.kvnode("certs init --cluster n1=db1:7217,n2=10.0.0.2:7217")
+        before = files.read_certs("certs", self.dir)["issued"]
+        self.assertIn("10.0.0.2", before["node-n2"]["hosts"])
+        self.assertTrue(before["node-n2"]["has_current_cas"])
+
+        self.revoke("node-n1")
+        after = files.read_certs("certs", self.dir)
+        revoked = [name for name, file in after["issued"].items() if file["is_revoked"]]
+        self.assertEqual(revoked, ["node-n1"])
+        self.assertFalse(after["issued"]["node-n2"]["has_current_cas"])
+        self.assertNotIn("PRIVATE", str(after))
+
+    def revoke(self, name):
+        certs = self.dir / "certs"
+        key = serialization.load_pem_private_key((certs / "ca.key").read_bytes(), None)
+        certificate = x509.load_pem_x509_certificate((certs / f"{name}.crt").read_bytes())
+        time = datetime.datetime(2020, 1, 1)
+        entry = x509.RevokedCertificateBuilder(certificate.serial_number, time).build()
+        builder = x509.CertificateRevocationListBuilder(certificate.issuer, time, time)
+        revocations = builder.add_revoked_certificate(entry).sign(key, hashes.SHA256())
+        with open(certs / "ca.crt", "ab") as file:
+            file.write(revocations.public_bytes(serialization.Encoding.PEM))
+
+    def test_the_identity_of_a_data_directory_is_read_as_kvnode_writes_it(self):
+        self.assertFalse(node.has_data(self.dir / "data"))
+        self.kvnode("init --data-dir data --name n2 --cluster n1=a:1,n2=b:1")
+        identity = node.read_identity(f"{self.dir}/data")
+        self.assertEqual(identity["name"], "n2")
+        self.assertIn("cluster " + identity["cluster_id"], self.kvnode("dump data").stdout)
+        for path in self.dir.glob("data/identity*"):
+            path.unlink()
+        self.assertTrue(node.has_data(self.dir / "data"))
+
+    def test_a_package_that_is_missing_cut_or_foreign_is_an_error(self):
+        program = self.dir / "kvnode"
+        program.write_bytes(bytes(18) + (183).to_bytes(2, "little") + os.urandom(100_000))
+        for name, path in (("good", "kvraft/bin/kvnode"), ("foreign", "other/bin/other")):
+            with tarfile.open(self.dir / f"{name}.tar.gz", "w:gz") as tar:
+                tar.add(program, path)
+        good = (self.dir / "good.tar.gz").read_bytes()
+        header = b"!<arch>\n" + b"data.tar.gz".ljust(48) + str(len(good)).encode().ljust(12)
+        (self.dir / "good.deb").write_bytes(header + good)
+        (self.dir / "cut.deb").write_bytes(header + good[:50_000])
+        (self.dir / "cut.tar.gz").write_bytes(good[:50_000])
+
+        for name in ("good.tar.gz", "good.deb"):
+            package = files.read_package(name, self.dir)
+            self.assertEqual(package["architecture"], "aarch64")
+            self.assertEqual(list(package["files"]), ["/usr/bin/kvnode"])
+        for name in ("missing.deb", "cut.deb", "cut.tar.gz", "foreign.tar.gz"):
+            self.assertIn(name, files.read_package(name, self.dir)["error"])
+
+
+if __name__ == "__main__":
+    unittest.main()

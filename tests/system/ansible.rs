@@ -1,0 +1,71 @@
+//! Tests the playbook in packaging/ansible. `cargo xtask soak ansible` has the longer scenarios.
+
+use std::process::Command;
+
+use tests::site::{PLAYBOOK, Site};
+use tests::{CommandOutput, host, programs, unique};
+
+const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/ansible");
+
+#[test]
+fn the_decisions_of_the_ansible_role_pass_their_unit_tests() {
+    if host::lacks("ansible", "the_decisions_of_the_ansible_role_pass_their_unit_tests") {
+        return;
+    }
+    let mut python = Command::new("/usr/bin/python3");
+    python.args(["-B", "tests/test_role.py"]).current_dir(DIRECTORY);
+    python.env("KVNODE", programs::kvnode()).env("LC_ALL", "C.UTF-8");
+    CommandOutput::run(python, b"").expect_code(0);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn ansible_lint_accepts_the_playbook_and_its_role() {
+    if host::lacks("ansible", "ansible_lint_accepts_the_playbook_and_its_role") {
+        return;
+    }
+    // The linter and Python leave files in the home directory and beside the sources.
+    let home = unique::directory();
+    let mut lint = Command::new("sh");
+    let script =
+        r#"cp -r "$0" . && cd ansible && ansible-lint --offline --strict --profile production"#;
+    lint.args(["-c", script, DIRECTORY]).current_dir(home.path());
+    lint.env("HOME", home.path()).env("TMPDIR", home.path()).env("LC_ALL", "C.UTF-8");
+    CommandOutput::run(lint, b"").expect_code(0);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn the_playbook_installs_a_secure_cluster_and_restarts_one_node_at_a_time() {
+    let name = "the_playbook_installs_a_secure_cluster_and_restarts_one_node_at_a_time";
+    if Site::is_unavailable(name) {
+        return;
+    }
+    let site = Site::start(3);
+    site.follow("Set up a cluster");
+    assert_eq!(site.run("kvcli get greeting"), "hello");
+    site.run("kvnode certs client stranger");
+    site.expect_failure("kvcli --tls certs/client-stranger.pem get greeting", &["stranger"]);
+
+    // The first line of a key is the same for all keys, and the second is not.
+    let secret = |file: &str| site.run(&format!("sed -n 3p certs/{file}.key"));
+    for host in &site.hosts {
+        assert_eq!(host.run("systemctl is-enabled kvnode@$(hostname)"), "enabled");
+        for file in ["ca", "client-admin"] {
+            let places = "/etc/kvnode /home/ops /tmp /var/tmp /var/lib/kvnode";
+            assert_eq!(host.run(&format!("grep -rlF -- '{}' {places} || true", secret(file))), "");
+        }
+    }
+
+    let mut output = site.expect_no_change("-e kvraft_found=true -vvv --diff");
+    let change =
+        format!("{PLAYBOOK} -vvv --diff -e '{{kvraft_settings: {{max-data-bytes: 1GiB}}}}'");
+    output += &site.expect_rolling_restart(|| {
+        site.under_writes("", || site.run(&format!("kvnode certs renew; {change}")))
+    });
+    site.run("kvcli status -o json | jq -e 'all(.nodes[]; .max_data_bytes == 1073741824)'");
+    assert!(!output.contains("PRIVATE KEY"), "{output}");
+    for file in ["ca", "client-admin", "node-db1"] {
+        assert!(!output.contains(&secret(file)), "{output}");
+    }
+}
