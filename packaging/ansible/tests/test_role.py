@@ -108,7 +108,7 @@ class Plan(unittest.TestCase):
         self.wipe(*HOSTS)
         self.certs["is_founded"] = False
         self.found["db3"] = dict(unreachable=True, msg="No route to host")
-        self.expect_problem("db3 cannot be reached: No route to host", may_found=True)
+        self.expect_problem("db3 cannot be inspected: No route to host", may_found=True)
         self.found["db3"] = dict(failed=True, msg="Missing sudo password")
         self.expect_problem("db3 cannot be inspected: Missing sudo password", may_found=True)
 

@@ -62,7 +62,7 @@ fn mistype_the_inventory(site: &mut Site) {
         ("s/^kvraft:/kvarft:/", "no hosts in the group kvraft"),
         ("s/kvraft_package/kvraft_pakage/", "Did you mean kvraft_package?"),
         ("s/_amd64/_amd46/", "cannot read /home/ops/kvraft_0.4.0_amd46.deb"),
-        ("s/db3:/bd3:/", "bd3 cannot be reached"),
+        ("s/db3:/bd3:/", "bd3 cannot be inspected"),
         ("/db3:/d", "The member db3 at db3:7217 is not in the inventory"),
         ("s/db3:/db3: {kvraft_name: n3}/", "db3 has the node db3"),
         ("s/db3:/db3: {kvraft_address: 10.0.0.33}/", "db3 does not have that address"),
@@ -113,7 +113,7 @@ fn set_a_bad_setting(site: &mut Site) {
 fn take_a_host_down(site: &mut Site) {
     let before = site.pids();
     site.admin.run("ip link set db3 down");
-    let advice = ["db3 cannot be reached", "kvcli member remove db3"];
+    let advice = ["db3 cannot be inspected", "kvcli member remove db3"];
     site.expect_failure(&format!("{PLAYBOOK} {NEW_SETTING}"), &advice);
     site.admin.run("ip link set db3 up");
     site.run("kvcli wait --all");

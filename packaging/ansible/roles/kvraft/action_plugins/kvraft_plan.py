@@ -131,14 +131,12 @@ def make_plan(wanted, found, certs, may_found, renew_days, now_seconds):
 
 def unreachable_hosts(wanted, found):
     for host, facts in found.items():
-        if facts.get("unreachable"):
-            yield f"{host} cannot be reached: {facts['msg'].strip()}"
-            yield ("Check its name in the inventory, or bring it back. If it is lost for good, put "
-                   "a new machine in its place, or take it out of the inventory after: "
-                   f"kvcli member remove {wanted[host]['name']}")
-        elif facts.get("failed"):
+        if facts.get("unreachable") or facts.get("failed"):
             yield f"{host} cannot be inspected: {facts['msg'].strip()}"
-            yield "Each host needs systemd, Python 3, iproute2, and a user who can become root."
+            yield "Each host needs SSH, systemd, Python 3, iproute2, and a user who can become root."
+            yield (f"If {host} is down, bring it back. If it is lost for good, put a new machine in "
+                   "its place, or take it out of the inventory after: "
+                   f"kvcli member remove {wanted[host]['name']}")
 
 
 def wrong_hosts(wanted, found):

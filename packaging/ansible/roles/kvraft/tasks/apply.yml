@@ -1,5 +1,7 @@
 ---
 - name: Change the hosts
+  # SSH would wait for hours for a host that dies while it is connected.
+  timeout: "{{ 2 * kvraft_timeout_seconds | int + 600 }}"
   vars:
     _kvraft_node: "{{ _kvraft_plan.nodes[inventory_hostname] }}"
   module_defaults:

@@ -26,6 +26,7 @@
     endpoints: "{{ _kvraft_inventory.endpoints }}"
   # The plan stops the run if a host does not answer, and explains what to do.
   any_errors_fatal: false
+  timeout: 90
   ignore_errors: true
   ignore_unreachable: true
   register: _kvraft_inspected
