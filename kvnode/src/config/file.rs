@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::ErrorKind;
-use std::ops::Range;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::{Path, PathBuf};
 
 use clap::builder::{OsStr, Resettable};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use toml::de::{DeTable, DeValue};
+use cli::settings_file::{self, Entry};
+use toml::de::DeValue;
 
 use crate::config::flags::definition;
 use crate::exit::{Exit, Failure};
@@ -25,11 +25,8 @@ pub(crate) struct ConfigFile {
     settings: BTreeMap<String, Setting>,
 }
 
-#[derive(PartialEq, Eq, Debug)]
-struct Setting {
-    line: usize,
-    values: Vec<String>,
-}
+/// The arguments that a file gives to a flag.
+type Setting = Entry<Vec<String>>;
 
 impl ConfigFile {
     /// Reads the file named by `--config` in `arguments`, or by `KVNODE_CONFIG`.
@@ -51,16 +48,10 @@ impl ConfigFile {
             .strip_prefix(b"-")
             .map(|name| PathBuf::from(OsString::from_vec(name.to_vec())));
         let path = optional.as_deref().unwrap_or(name);
-        match std::fs::read_to_string(path) {
-            Ok(text) => match parse(&text) {
+        match std::fs::read(path) {
+            Ok(bytes) => match parse(path, &bytes) {
                 Ok(settings) => Ok(ConfigFile { path: Some(path.to_owned()), settings }),
-                Err(errors) => {
-                    let lines: Vec<String> = errors
-                        .iter()
-                        .map(|(line, error)| format!("{}:{line}: {error}", path.display()))
-                        .collect();
-                    Err(Exit::Config.with_message(lines.join("\n")))
-                }
+                Err(errors) => Err(Exit::Config.with_message(errors)),
             },
             Err(error) if error.kind() == ErrorKind::NotFound && optional.is_some() => {
                 Ok(ConfigFile::default())
@@ -76,7 +67,7 @@ impl ConfigFile {
     pub(crate) fn complete(&self, flag: Arg) -> Arg {
         match flag.get_long().and_then(|key| self.settings.get(key)) {
             Some(setting) if !crate::config::flags::is_overridden(&flag) => {
-                flag.required(false).default_values(&setting.values)
+                flag.required(false).default_values(&setting.value)
             }
             _ => flag,
         }
@@ -136,60 +127,11 @@ pub(crate) fn assignment(flag: &Arg, values: Vec<String>) -> String {
     if is_list { format!("{key} = [{values}]") } else { format!("{key} = {values}") }
 }
 
-/// Parses a configuration file into its settings. Fails with all errors and their line numbers, in
-/// the order of the file.
-fn parse(text: &str) -> Result<BTreeMap<String, Setting>, Vec<(usize, String)>> {
-    let line = |at: &Range<usize>| text[..at.start].matches('\n').count() + 1;
-    let table = DeTable::parse(text).map_err(|error| {
-        let line = line(&error.span().unwrap_or_default());
-        let quoted = quoted(text.lines().nth(line - 1).unwrap_or_default())
-            .map(|line| format!("a text needs quotes; write {line}"));
-        vec![(
-            line,
-            quoted.unwrap_or_else(|| {
-                format!(
-                    "{}; a line is KEY = VALUE, and each KEY may appear only once",
-                    error.message()
-                )
-            }),
-        )]
-    })?;
+/// Parses the content of a configuration file into its settings. Fails with all errors and their
+/// places.
+fn parse(path: &Path, bytes: &[u8]) -> Result<BTreeMap<String, Setting>, String> {
     let flags = settings();
-    let mut settings = BTreeMap::new();
-    let mut errors = Vec::new();
-    for (key, at, value) in entries("", table.get_ref()) {
-        match values(&flags, &key, value, &text[at.clone()]) {
-            Ok(values) => drop(settings.insert(key, Setting { line: line(&at), values })),
-            Err(error) => errors.push((line(&at), error)),
-        }
-    }
-    errors.sort();
-    if errors.is_empty() { Ok(settings) } else { Err(errors) }
-}
-
-/// Flattens a TOML table into its keys, each with the byte range of its value and the value. Keys
-/// in sections are `SECTION.KEY`: there is no such setting, but the error can name a similar one.
-fn entries<'a>(
-    section: &str,
-    table: &'a DeTable<'_>,
-) -> Vec<(String, Range<usize>, &'a DeValue<'a>)> {
-    let entry = |(key, value): (&'a toml::Spanned<_>, &'a toml::Spanned<DeValue<'a>>)| {
-        let key = format!("{section}{}", key.get_ref());
-        match value.get_ref() {
-            DeValue::Table(table) => entries(&format!("{key}."), table),
-            other => vec![(key, value.span(), other)],
-        }
-    };
-    table.iter().flat_map(entry).collect()
-}
-
-/// Returns `line` with its value in quotes, if missing quotes are its only error.
-fn quoted(line: &str) -> Option<String> {
-    let (key, value) = line.split_once('=')?;
-    let value = value.split('#').next().unwrap_or_default().trim();
-    let quoted = format!("{} = \"{value}\"", key.trim());
-    (!value.is_empty() && DeTable::parse(line).is_err() && DeTable::parse(&quoted).is_ok())
-        .then_some(quoted)
+    settings_file::parse(path, bytes, |key, value, source| values(&flags, key, value, source))
 }
 
 /// Validates the TOML value of `key`, and converts it to the arguments of the corresponding flag.
@@ -272,7 +214,7 @@ mod tests {
         );
         let file = ConfigFile {
             path: None,
-            settings: [("quiet".to_owned(), Setting { line: 1, values: vec!["true".to_owned()] })]
+            settings: [("quiet".to_owned(), Setting { line: 1, value: vec!["true".to_owned()] })]
                 .into(),
         };
         let command = Command::new("test").args(flags.map(|flag| file.complete(flag)));
@@ -319,12 +261,12 @@ mod tests {
             "UPDATE_GOLDENFILES=1 cargo test -p kvnode packaged"
         );
 
-        let parsed = parse(&defaults).unwrap();
+        let parsed = parse(Path::new(path), defaults.as_bytes()).unwrap();
         assert!(parsed.len() > 5, "{defaults}");
         for flag in settings() {
             let values = parsed
                 .get(flag.get_long().unwrap())
-                .map(|setting| setting.values.clone())
+                .map(|setting| setting.value.clone())
                 .unwrap_or_default();
             assert_eq!(values, flag.get_default_values(), "{flag}");
         }

@@ -5,6 +5,7 @@ mod pages; // manual pages and completions
 mod panics; // the exit code of a bug
 mod progress; // the progress of a long command
 mod service; // a node that the package runs
+pub mod settings_file; // settings in TOML
 mod table; // aligns columns
 mod variables; // misspelt environment variables
 pub mod words; // splits a line into words, and joins words

@@ -1,0 +1,104 @@
+//! Reads the TOML files that hold settings, and names the line of each mistake.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use toml::de::{DeTable, DeValue};
+
+/// The settings file of `kvcli` for all users of a machine.
+pub const SYSTEM_FILE: &str = "/etc/kvcli.toml";
+
+/// The value of a setting in a file, with the number of its line.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Entry<T> {
+    pub line: usize,
+    pub value: T,
+}
+
+/// Returns the settings files that `kvcli` reads without the option `--config`: the one in
+/// `KVCLI_CONFIG`, or else those of the user and of the system, as far as they exist.
+pub fn of_kvcli() -> Vec<PathBuf> {
+    let variable = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
+    if let Some(only) = variable("KVCLI_CONFIG") {
+        return vec![only];
+    }
+    let absolute = |name| variable(name).filter(|path| path.is_absolute());
+    let dir = absolute("XDG_CONFIG_HOME").or_else(|| Some(absolute("HOME")?.join(".config")));
+    let own = dir.map(|dir| dir.join("kvcli.toml"));
+    // A broken link counts, so that it is reported. Another user's home directory does not.
+    own.into_iter()
+        .chain([SYSTEM_FILE.into()])
+        .filter(|path| path.symlink_metadata().is_ok())
+        .collect()
+}
+
+/// Returns whether a `kvcli` with the environment of this process would read a settings file.
+pub fn kvcli_has_any() -> bool {
+    of_kvcli().iter().any(|path| path != "/dev/null")
+}
+
+/// Parses the content of the file `path` into its settings. `convert` checks one setting, given its
+/// key, its value, and that value as it is written.
+///
+/// # Errors
+///
+/// Fails with a line `FILE:LINE: MISTAKE` for each mistake, in the order of the file.
+pub fn parse<T>(
+    path: &Path,
+    bytes: &[u8],
+    convert: impl Fn(&str, &DeValue<'_>, &str) -> Result<T, String>,
+) -> Result<BTreeMap<String, Entry<T>>, String> {
+    let line_at = |offset| bytes[..offset].iter().filter(|byte| **byte == b'\n').count() + 1;
+    let located = |line: usize, mistake: &str| format!("{}:{line}: {mistake}", path.display());
+    let text = str::from_utf8(bytes)
+        .map_err(|error| located(line_at(error.valid_up_to()), "this is not text in UTF-8"))?;
+    let table = DeTable::parse(text).map_err(|error| {
+        let line = line_at(error.span().unwrap_or_default().start);
+        let mistake = match quoted(text.lines().nth(line - 1).unwrap_or_default()) {
+            Some(quoted) => format!("a text needs quotes; write {quoted}"),
+            None => format!(
+                "{}; a line is KEY = VALUE, and each KEY may appear only once",
+                error.message()
+            ),
+        };
+        located(line, &mistake)
+    })?;
+    let mut settings = BTreeMap::new();
+    let mut mistakes = Vec::new();
+    for (key, at, value) in entries("", table.get_ref()) {
+        let line = line_at(at.start);
+        match convert(&key, value, &text[at]) {
+            Ok(value) => drop(settings.insert(key, Entry { line, value })),
+            Err(mistake) => mistakes.push((line, mistake)),
+        }
+    }
+    mistakes.sort();
+    let lines: Vec<String> = mistakes.iter().map(|(line, text)| located(*line, text)).collect();
+    if lines.is_empty() { Ok(settings) } else { Err(lines.join("\n")) }
+}
+
+/// Flattens a TOML table into its keys, each with the byte range of its value and the value. Keys
+/// in sections are `SECTION.KEY`: there is no such setting, but the error can name a similar one.
+fn entries<'a>(
+    section: &str,
+    table: &'a DeTable<'_>,
+) -> Vec<(String, Range<usize>, &'a DeValue<'a>)> {
+    let entry = |(key, value): (&'a toml::Spanned<_>, &'a toml::Spanned<DeValue<'a>>)| {
+        let key = format!("{section}{}", key.get_ref());
+        match value.get_ref() {
+            DeValue::Table(table) => entries(&format!("{key}."), table),
+            other => vec![(key, value.span(), other)],
+        }
+    };
+    table.iter().flat_map(entry).collect()
+}
+
+/// Returns `line` with its value in quotes, if missing quotes are its only error.
+fn quoted(line: &str) -> Option<String> {
+    let (key, value) = line.split_once('=')?;
+    let value = value.split('#').next().unwrap_or_default().trim();
+    let quoted = format!("{} = \"{value}\"", key.trim());
+    (!value.is_empty() && DeTable::parse(line).is_err() && DeTable::parse(&quoted).is_ok())
+        .then_some(quoted)
+}
