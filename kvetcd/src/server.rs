@@ -91,6 +91,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     ));
     let _ = sd_notify::notify(&[NotifyState::Ready]);
     tokio::spawn(server.clone().run_background_tasks());
+    tokio::spawn(server.clone().warn_before_expiry(gateway.options.clerk()?.tls));
 
     let mut connections = JoinSet::new();
     let mut last_id = 0;
@@ -165,6 +166,18 @@ impl Server {
             self.gateway.events.close_unread(),
             reload
         );
+    }
+
+    /// Logs a warning now and once a day for each of the gateway's certificates that expires soon.
+    /// `own` has the one that it shows to the nodes.
+    async fn warn_before_expiry(self: Arc<Server>, own: Option<tls::Client>) {
+        loop {
+            let served = self.certificates.as_ref().and_then(Certificates::expiry_warning);
+            for warning in own.iter().filter_map(tls::Client::expiry_warning).chain(served) {
+                log(warning);
+            }
+            sleep(Duration::from_hours(24)).await;
+        }
     }
 
     /// Serves a connection until it ends. Returns `None` if it was refused, or its certificate is

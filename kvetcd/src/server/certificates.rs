@@ -41,6 +41,11 @@ impl Certificates {
         self.loaded.borrow().expiry_s()
     }
 
+    /// Returns a warning if the gateway's certificate expires soon.
+    pub(super) fn expiry_warning(&self) -> Option<String> {
+        tls::expiry_warning(&self.files.cert, self.expiry_s())
+    }
+
     /// Waits until one of these certificates is revoked.
     pub(super) async fn revocation(&self, chain: &[CertificateDer<'static>]) {
         let _ = self.loaded.subscribe().wait_for(|loaded| loaded.revokes(chain)).await;

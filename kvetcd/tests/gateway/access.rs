@@ -133,6 +133,32 @@ fn a_revoked_certificate_ends_its_connections_and_opens_no_new_one() {
 }
 
 #[test]
+fn the_gateway_warns_before_its_certificates_expire() {
+    if host::lacks("openssl", "the_gateway_warns_before_its_certificates_expire") {
+        return;
+    }
+    let cluster = Cluster::prepare(1);
+    run(
+        &cluster,
+        "kvnode certs init; kvnode certs server gw localhost; kvnode certs client gw; cd certs
+        for file in server-gw client-gw; do
+            openssl req -new -key $file.key -subj /CN=gw -addext subjectAltName=DNS:localhost |
+                openssl x509 -req -copy_extensions copy -CA ca.crt -CAkey ca.key -days 9 |
+                cat - $file.key ca.crt > $file.pem
+        done",
+    );
+    let args = "--tls certs/server-gw.pem --cluster-tls certs/client-gw.pem";
+    let gateway = Server::gateway(&cluster, args);
+    let host = gateway.address.split(':').next().unwrap();
+    tests::wait::wait_until("both are logged", tests::wait::WAIT_MAX, || {
+        let log = std::fs::read_to_string(cluster.path().join(format!("{host}.log"))).unwrap();
+        ["server", "client"]
+            .iter()
+            .all(|kind| log.contains(&format!("{kind}-gw.pem: the certificate expires in")))
+    });
+}
+
+#[test]
 fn a_handshake_that_never_begins_times_out() {
     let cluster = Cluster::prepare(1);
     run(&cluster, "kvnode certs init; kvnode certs server gw localhost");

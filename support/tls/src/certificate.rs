@@ -1,5 +1,7 @@
 //! Extracts names and purposes from X.509 certificates.
 
+use std::net::IpAddr;
+
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
 use crate::refusal::Refusal;
@@ -35,19 +37,37 @@ impl<'a> Certificate<'a> {
     }
 
     pub(crate) fn alternative_names(&self) -> impl Iterator<Item = &str> {
-        let names = self
-            .0
-            .subject_alternative_name()
-            .into_iter()
-            .flatten()
-            .flat_map(|names| &names.value.general_names);
-        names.filter_map(|name| {
+        self.general_names().filter_map(|name| {
             if let GeneralName::DNSName(name) | GeneralName::URI(name) = name {
                 Some(*name)
             } else {
                 None
             }
         })
+    }
+
+    /// Returns the DNS names and IP addresses that the certificate is valid for.
+    pub fn hosts(&self) -> Vec<String> {
+        let host = |name: &GeneralName<'_>| match *name {
+            GeneralName::DNSName(name) => Some(name.to_owned()),
+            GeneralName::IPAddress(bytes) => {
+                let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+                let ip = v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
+                Some(ip.ok()?.to_string())
+            }
+            _ => None,
+        };
+        self.general_names().filter_map(host).collect()
+    }
+
+    fn general_names(&self) -> impl Iterator<Item = &GeneralName<'_>> {
+        let extension = self.0.subject_alternative_name().into_iter().flatten();
+        extension.flat_map(|names| &names.value.general_names)
+    }
+
+    /// Returns when the certificate expires, in seconds since 1970.
+    pub fn expiry_s(&self) -> u64 {
+        u64::try_from(self.0.validity().not_after.timestamp()).unwrap_or(0)
     }
 
     /// Whether the certificate's subject has [`NODE_UNIT`].
@@ -60,6 +80,13 @@ impl<'a> Certificate<'a> {
         self.0
             .extended_key_usage()
             .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.server_auth))
+    }
+
+    /// Whether a client may use the certificate.
+    pub fn is_for_clients(&self) -> bool {
+        self.0
+            .extended_key_usage()
+            .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.client_auth))
     }
 
     /// Returns the certificate's `SubjectPublicKeyInfo`, in DER.

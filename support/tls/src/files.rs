@@ -23,7 +23,7 @@ use crate::refusal::Refusal;
 use crate::socket::{Socket, server_name};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long before the expiry of its certificate a node warns.
+/// How long before the expiry of its certificate a node or client warns.
 const EXPIRES_SOON: Duration = Duration::from_secs(30 * DAY.as_secs());
 
 /// The paths of the PEM files of a node or client.
@@ -130,6 +130,19 @@ struct Dialler {
     loaded: Arc<Loaded>,
 }
 
+impl Dialler {
+    fn reload_if_changed(&mut self) {
+        if let Some((files, versions)) = &mut self.source
+            && let now = Versions::of(files)
+            && now != *versions
+            && let Ok(new) = Loaded::new(files, self.loaded.own.is_some())
+        {
+            *versions = now;
+            self.loaded = Arc::new(new);
+        }
+    }
+}
+
 impl Client {
     /// Loads a client's TLS configuration from PEM files. `own` is the certificate to show and its
     /// key. Servers must have a certificate of a CA in the file `ca`.
@@ -142,6 +155,16 @@ impl Client {
         let versions = Versions::of(&files);
         let loaded = Arc::new(Loaded::new(&files, own.is_some())?);
         Ok(Client(Arc::new(Mutex::new(Dialler { source: Some((files, versions)), loaded }))))
+    }
+
+    /// Returns a warning if this client's own certificate expires within 30 days, or has expired.
+    /// A program that runs for long should log it daily.
+    pub fn expiry_warning(&self) -> Option<String> {
+        let mut dialler = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        dialler.reload_if_changed();
+        let (files, _) = dialler.source.as_ref()?;
+        let own = dialler.loaded.own.as_ref()?;
+        expiry_warning(&files.cert, pem::parsed(&own.cert[0]).expiry_s())
     }
 
     /// Returns the configuration for a client of HTTPS that does not use this crate's `Socket`. It
@@ -159,17 +182,10 @@ impl Client {
     /// If `host` is neither a valid DNS name nor an IP address, or no session can be created.
     #[doc(hidden)]
     pub fn connect<S>(&self, socket: S, host: &str) -> Result<Socket<S>, Refusal> {
-        let Dialler { source, loaded } =
-            &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((files, versions)) = source
-            && let now = Versions::of(files)
-            && now != *versions
-            && let Ok(new) = Loaded::new(files, loaded.own.is_some())
-        {
-            *versions = now;
-            *loaded = Arc::new(new);
-        }
-        let session = ClientConnection::new(Arc::clone(&loaded.config), server_name(host)?)?;
+        let mut dialler = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        dialler.reload_if_changed();
+        let config = Arc::clone(&dialler.loaded.config);
+        let session = ClientConnection::new(config, server_name(host)?)?;
         Ok(Socket::with_session(socket, Connection::Client(session)))
     }
 }
@@ -231,24 +247,17 @@ impl Node {
                         UnixTime::now(),
                     )?;
                     strict.verify_client_cert(&own.cert[0], &own.cert[1..], UnixTime::now())?;
-                    let ends = own.cert.iter().map(|der| {
-                        u64::try_from(pem::parsed(der).0.validity().not_after.timestamp())
-                            .unwrap_or(0)
-                    });
+                    let ends = own.cert.iter().map(|der| pem::parsed(der).expiry_s());
                     // An intermediate CA that has expired is not a part of the chain that was just
                     // accepted.
                     Ok(ends.filter(|end_s| UnixTime::now().as_secs() <= *end_s).min().unwrap_or(0))
                 });
         let expiry = match &valid {
-            Err(refusal) => Some(format!("others will refuse this node: {refusal}")),
-            Ok(until_s) => {
-                let left = Duration::from_secs(until_s.saturating_sub(UnixTime::now().as_secs()));
-                (left < EXPIRES_SOON).then(|| {
-                    format!("the certificate expires in {} days", left.as_secs() / DAY.as_secs())
-                })
+            Err(refusal) => {
+                Some(format!("{}: others will refuse this node: {refusal}", files.cert.display()))
             }
+            Ok(until_s) => expiry_warning(&files.cert, *until_s),
         };
-        let expiry = expiry.map(|what| format!("{}: {what}", files.cert.display()));
         let warnings = exposed_key(&files.key).into_iter().chain(expiry).collect();
         let config = |verifier, versions: &[&'static SupportedProtocolVersion]| {
             let builder = ServerConfig::builder_with_provider(provider())
@@ -280,13 +289,13 @@ impl Node {
 
     /// Whether a revocation list names one of these certificates.
     pub fn revokes(&self, chain: &[CertificateDer<'_>]) -> bool {
-        chain.iter().any(|der| self.loaded.trust.is_revoked(der))
+        chain.iter().any(|der| self.loaded.trust.revoked.contains(der))
     }
 
     /// Returns when the node's own certificate expires, in seconds since 1970.
     pub fn expiry_s(&self) -> u64 {
         let own = self.loaded.own.as_ref().expect("a node has a certificate");
-        u64::try_from(pem::parsed(&own.cert[0]).0.validity().not_after.timestamp()).unwrap_or(0)
+        pem::parsed(&own.cert[0]).expiry_s()
     }
 
     /// Returns the TLS configuration for HTTPS that `accept_http` uses, for a server that does not
@@ -332,6 +341,22 @@ impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Node") // never the key
     }
+}
+
+/// Returns a warning if the certificate in `file` expires soon or has expired. It is valid until
+/// `until_s`, in seconds since 1970.
+pub fn expiry_warning(file: &Path, until_s: u64) -> Option<String> {
+    let what = match until_s.checked_sub(UnixTime::now().as_secs()) {
+        None => "has expired".to_owned(),
+        Some(left_s) if left_s < EXPIRES_SOON.as_secs() => {
+            format!("expires in {} days", left_s / DAY.as_secs())
+        }
+        Some(_) => return None,
+    };
+    Some(format!(
+        "{}: the certificate {what}. Renew it where the CA is kept: kvnode certs renew",
+        file.display()
+    ))
 }
 
 /// Returns a warning if other users can read the file of a private key or another secret.

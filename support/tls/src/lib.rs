@@ -27,8 +27,8 @@ mod socket; // the connection
 mod tests;
 
 pub use certificate::{Certificate, NODE_UNIT};
-pub use files::{Client, Files, Node, Versions, exposed_key};
+pub use files::{Client, Files, Node, Versions, expiry_warning, exposed_key};
 pub use lookup::{look_up, look_up_all};
-pub use pem::{FileError, certificates};
+pub use pem::{FileError, Revocations, certificates};
 pub use refusal::Refusal;
 pub use socket::{Socket, check_name};

@@ -146,8 +146,7 @@ pub(crate) fn own(
 pub(crate) struct Trust {
     pub(crate) roots: Arc<RootCertStore>,
     pub(crate) lists: Vec<CertificateRevocationListDer<'static>>,
-    /// The issuer and serial number of every revoked certificate.
-    revoked: BTreeSet<(Vec<u8>, Vec<u8>)>,
+    pub(crate) revoked: Revocations,
 }
 
 impl Trust {
@@ -156,19 +155,11 @@ impl Trust {
     pub(crate) fn load(path: &Path, own: Option<&CertificateDer<'_>>) -> Result<Trust, FileError> {
         let mut roots = RootCertStore::empty();
         // Only the first list of a CA is consulted, and operators append newer ones.
-        let lists = read(path)?.into_iter().rev().collect();
-        let mut trust =
-            Trust { roots: Arc::new(RootCertStore::empty()), lists, revoked: BTreeSet::new() };
-        for der in &trust.lists {
-            let (_, list) =
-                CertificateRevocationList::from_der(der).map_err(|_| FileError::bad_list(path))?;
-            trust.revoked.extend(
-                list.iter_revoked_certificates()
-                    .map(|entry| (list.issuer().as_raw().to_vec(), entry.raw_serial().to_vec())),
-            );
-        }
+        let lists: Vec<_> = read(path)?.into_iter().rev().collect();
+        let mut revoked = Revocations::default();
+        revoked.add(path, &lists)?;
         for ca in
-            certificates(path)?.into_iter().filter(|der| Some(der) != own && !trust.is_revoked(der))
+            certificates(path)?.into_iter().filter(|der| Some(der) != own && !revoked.contains(der))
         {
             roots.add(ca).map_err(|_| FileError::damaged(path))?;
         }
@@ -179,14 +170,44 @@ impl Trust {
                  FILE",
             ));
         }
-        Ok(Trust { roots: Arc::new(roots), ..trust })
+        Ok(Trust { roots: Arc::new(roots), lists, revoked })
+    }
+}
+
+/// The certificates that revocation lists name, each by its issuer and serial number.
+#[derive(Default, Debug)]
+pub struct Revocations(BTreeSet<(Vec<u8>, Vec<u8>)>);
+
+impl Revocations {
+    /// Adds the revocation lists in a PEM file, if it has any.
+    ///
+    /// # Errors
+    /// If the file cannot be read, or a list is damaged.
+    pub fn add_file(&mut self, path: &Path) -> Result<(), FileError> {
+        self.add(path, &read(path)?)
     }
 
-    pub(crate) fn is_revoked(&self, der: &[u8]) -> bool {
+    fn add(
+        &mut self,
+        path: &Path,
+        lists: &[CertificateRevocationListDer<'_>],
+    ) -> Result<(), FileError> {
+        for der in lists {
+            let (_, list) =
+                CertificateRevocationList::from_der(der).map_err(|_| FileError::bad_list(path))?;
+            self.0.extend(
+                list.iter_revoked_certificates()
+                    .map(|entry| (list.issuer().as_raw().to_vec(), entry.raw_serial().to_vec())),
+            );
+        }
+        Ok(())
+    }
+
+    /// Whether a list names this certificate, which is in DER.
+    pub fn contains(&self, der: &[u8]) -> bool {
         let is_listed = |Certificate(parsed)| {
-            self.revoked
-                .contains(&(parsed.issuer().as_raw().to_vec(), parsed.raw_serial().to_vec()))
+            self.0.contains(&(parsed.issuer().as_raw().to_vec(), parsed.raw_serial().to_vec()))
         };
-        !self.revoked.is_empty() && Certificate::parse(der).is_some_and(is_listed)
+        !self.0.is_empty() && Certificate::parse(der).is_some_and(is_listed)
     }
 }
