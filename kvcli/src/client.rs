@@ -12,6 +12,7 @@ use clerk::{ClerkError, ResumeToken, Tried};
 use interrupts::Interrupts;
 
 use crate::command_line::settings::{Settings, clerk, resume_command};
+use crate::command_line::sources::Origin;
 use crate::failure::Failure;
 use crate::output::escape::escape;
 
@@ -128,8 +129,34 @@ fn waiting_message(clerk: &Driver, request_number: RequestNumber, settings: &Set
     text
 }
 
-/// Returns the advice to list more endpoints, if only one was given and it cannot be reached.
+/// Returns advice for a request that has failed because of where or how it was sent.
 pub(crate) fn hint(error: &ClerkError, settings: &Settings) -> Option<String> {
+    let hints = [endpoints_hint(error, settings), files_hint(error, settings)];
+    let lines: Vec<String> = hints.into_iter().flatten().collect();
+    (!lines.is_empty()).then(|| lines.join("\n"))
+}
+
+/// Names the settings that came from files, if no node has accepted this client. The user has not
+/// typed them, and may not know of them.
+fn files_hint(error: &ClerkError, settings: &Settings) -> Option<String> {
+    let is_unreached = matches!(error, ClerkError::NotDone { .. })
+        && error.endpoints().iter().all(|tried| tried.reason.is_before_greeting());
+    if !is_unreached && !matches!(error, ClerkError::Refused { .. }) {
+        return None;
+    }
+    let from_files: Vec<String> = settings
+        .chosen
+        .iter()
+        .filter(|setting| matches!(setting.origin, Origin::File { .. }))
+        .map(|setting| format!("{} ({})", setting.key, setting.origin))
+        .collect();
+    (!from_files.is_empty()).then(|| {
+        format!("settings from files: {}; --config /dev/null ignores them", from_files.join(", "))
+    })
+}
+
+/// Returns the advice to list more endpoints, if only one was given and it cannot be reached.
+fn endpoints_hint(error: &ClerkError, settings: &Settings) -> Option<String> {
     let [Tried { reason, .. }] = error.endpoints() else { return None };
     let is_up = !reason.is_before_greeting() || matches!(reason, clerk::Reason::Refused { .. });
     if is_up || settings.endpoints.len() > 1 {
@@ -137,7 +164,8 @@ pub(crate) fn hint(error: &ClerkError, settings: &Settings) -> Option<String> {
     }
     let others = "other members may be alive; name them, too: --endpoints HOST:PORT,HOST:PORT,... \
                   or KVCLI_ENDPOINTS";
-    Some(match settings.endpoints_are_default && matches!(error, ClerkError::NotDone { .. }) {
+    let is_default = settings.chosen.get("endpoints").is_none();
+    Some(match is_default && matches!(error, ClerkError::NotDone { .. }) {
         true => format!("{others}\nto try it out, start a node: kvnode dev"),
         false => others.into(),
     })
@@ -160,39 +188,30 @@ mod tests {
     use clerk::Reason;
 
     use super::*;
-    use crate::command_line::Mode;
+    use crate::command_line::{Command, Global};
 
     #[test]
     fn if_the_only_endpoint_is_unreachable_a_hint_shows_how_to_list_more() {
-        let settings = |count, endpoints_are_default| Settings {
-            endpoints: vec!["127.0.0.1:7117".into(); count],
-            endpoints_are_default,
-            endpoints_flag: None,
-            namespace: Default::default(),
-            namespace_given: false,
-            timeout: Duration::from_secs(1),
-            timeout_given: true,
-            tls: Default::default(),
-            mode: Mode::Plain,
-            resume: None,
-            shared_clerk: Default::default(),
+        let settings = |endpoints: Option<&str>| {
+            let global = Global { endpoints: endpoints.map(str::to_owned), ..Global::default() };
+            Settings::new(global, &Command::Doctor, |_| None, Default::default()).unwrap()
         };
         let not_done = |reason| ClerkError::NotDone {
             endpoints: vec![Tried { address: "127.0.0.1:7117".into(), reason }],
         };
         let nobody = not_done(Reason::Connect { message: "connection refused".into() });
-        let text = hint(&nobody, &settings(1, true)).unwrap();
+        let text = hint(&nobody, &settings(None)).unwrap();
         assert!(text.contains("kvnode dev") && text.contains("KVCLI_ENDPOINTS"), "{text}");
-        let text = hint(&nobody, &settings(1, false)).unwrap();
+        let text = hint(&nobody, &settings(Some("a"))).unwrap();
         assert!(
             text.contains("other members may be alive")
                 && text.contains("--endpoints")
                 && !text.contains("kvnode dev"),
             "{text}"
         );
-        assert_eq!(hint(&nobody, &settings(3, false)), None, "they are named");
+        assert_eq!(hint(&nobody, &settings(Some("a,b,c"))), None, "they are named");
         assert_eq!(
-            hint(&not_done(Reason::NotLeader { leader: None }), &settings(1, true)),
+            hint(&not_done(Reason::NotLeader { leader: None }), &settings(None)),
             None,
             "somebody is there"
         );

@@ -1,7 +1,9 @@
 //! The command line as defined with clap. docs/reference/commands.md has what scripts may rely on.
 
 pub(crate) mod parse; // refuses options in place of values
-pub(crate) mod settings; // options and environment variables
+pub(crate) mod settings; // the settings of a command
+pub(crate) mod settings_files; // `kvcli.toml`
+pub(crate) mod sources; // options, variables and files, and which of them wins
 pub(crate) mod suggestions; // hints for commands of other tools
 pub(crate) mod tls_files; // `--tls-ca`, `--token-file` and the like
 mod when; // positions, ages and times
@@ -67,6 +69,7 @@ Cluster:
 
 Tools:
   bench                measure throughput, latency and failover time
+  config show          print the settings in effect, and where each comes from
   shell                run one command per line, over one connection
   demo                 start three nodes, try them, kill the leader, clean up
   help [COMMAND]       describe a command and its options
@@ -133,6 +136,10 @@ pub(crate) struct Global {
     pub(crate) namespace: Option<String>,
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
+    /// Read settings only from FILE; /dev/null has none. Options and variables override them [env:
+    /// KVCLI_CONFIG] [default: ~/.config/kvcli.toml, then /etc/kvcli.toml].
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
     /// Settle the write, or continue the load, that printed this token. The write takes effect at
     /// most once. Run the command exactly as printed.
     #[arg(long, value_name = "TOKEN")]
@@ -142,17 +149,21 @@ pub(crate) struct Global {
 impl Global {
     /// Returns the names of the options that were given.
     pub(crate) fn given(&self) -> impl Iterator<Item = &'static str> {
-        let given = [
-            ("endpoints", self.endpoints.is_some()),
-            ("timeout", self.timeout.is_some()),
-            ("output", self.output.is_some()),
-            ("resume", self.resume.is_some()),
-            ("namespace", self.namespace.is_some()),
+        let others = [("resume", self.resume.is_some()), ("config", self.config.is_some())];
+        let others = others.into_iter().filter_map(|(name, is_given)| is_given.then_some(name));
+        self.settings().map(|(name, _)| name).chain(others)
+    }
+
+    /// Returns the name and value of each given option that a settings file can also set.
+    pub(crate) fn settings(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        let options = [
+            ("endpoints", &self.endpoints),
+            ("timeout", &self.timeout),
+            ("output", &self.output),
+            ("namespace", &self.namespace),
         ];
-        given
-            .into_iter()
-            .filter_map(|(name, is_given)| is_given.then_some(name))
-            .chain(self.tls.given().map(|(name, _)| name))
+        let given = options.into_iter().filter_map(|(name, text)| Some((name, text.as_ref()?)));
+        given.chain(self.tls.given())
     }
 }
 
@@ -397,6 +408,14 @@ pub(crate) enum Command {
     /// Takes two seconds. Exits 0 if it finds nothing, else 1.
     #[command(after_help = "Examples:\n  kvcli doctor\n  kvcli doctor -o jsonl | jq -r .finding")]
     Doctor,
+    /// Show the settings of kvcli. Needs no cluster.
+    #[command(
+        after_help = "Examples:\n  kvcli config show\n  kvcli --config test.toml config show"
+    )]
+    Config {
+        #[command(subcommand)]
+        command: ConfigCommand,
+    },
     /// Wait until a leader serves. Exits 3 if none does within the timeout (30s).
     #[command(after_help = "Examples:\n  kvcli wait\n  kvcli wait --all --timeout 2m")]
     Wait {
@@ -806,6 +825,12 @@ pub(crate) enum Mode {
     Json,
     /// One JSON document per line; errors too, on stderr.
     Jsonl,
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum ConfigCommand {
+    /// Print each setting in effect, and the option, variable or line of a file that it comes from.
+    Show,
 }
 
 impl Command {

@@ -2,6 +2,7 @@
 
 pub(crate) mod backups; // `kvcli backup`
 pub(crate) mod bench; // measures a cluster under load
+pub(crate) mod config; // `kvcli config`
 pub(crate) mod doctor; // `kvcli doctor`
 pub(crate) mod history; // reads of the past, and `revert`
 pub(crate) mod leases; // `kvcli lease`
@@ -32,7 +33,9 @@ use wire::{MemberRole, Op, WriteError, WriteOutcome, Written};
 use crate::client;
 use crate::client::interrupts::Interrupts;
 use crate::command_line::settings::{Settings, clerk};
-use crate::command_line::{ClusterCommand, Command, DeleteArgs, Expected, LeaseArgs, Mode, Write};
+use crate::command_line::{
+    ClusterCommand, Command, ConfigCommand, DeleteArgs, Expected, LeaseArgs, Mode, Write,
+};
 use crate::failure::{Failure, request_failure};
 use crate::input::value::Source;
 use crate::output::escape::escape;
@@ -80,6 +83,7 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
         Command::Backup(args) => backups::run(args, settings),
         Command::Status { watch: false } => status(settings),
         Command::Status { watch: true } => watch_status::run(&mut clerk(settings)?, settings),
+        Command::Config { command: ConfigCommand::Show } => config::show(settings),
         Command::Doctor => doctor::run(settings),
         Command::Wait { all } => wait(all, settings),
         Command::Member { command } => members::run(command, settings),
@@ -284,7 +288,7 @@ fn bench(args: &BenchArgs, settings: &Settings) -> Result<(), Failure> {
         let seconds = args.seconds;
         eprintln!("{prepared}{warmup} s are warm-up, {seconds} s are measured (Ctrl-C ends it)");
     }
-    let options = settings.tls.options()?;
+    let options = settings.tls.options(settings.mode)?;
     let report = match crate::commands::bench::run(
         args,
         &settings.endpoints,

@@ -105,13 +105,13 @@ fn run_steps(
         gateway.show()?;
     }
     if std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
-        let endpoints = demo.cluster.endpoints();
+        let variables = variables(&demo.cluster.endpoints());
         let kvcli = demo.kvcli_as_typed();
         let nodes = demo.cluster.nodes.iter().filter_map(|node| node.http_addr.clone());
         let page = page::serve(nodes.collect()).context("cannot serve the status page")?;
         say(&format!("\nIn a browser, the cluster as it changes:\n  http://{page}/"))?;
         say(&format!(
-            "\nIn a second terminal:\n  export KVCLI_ENDPOINTS={endpoints}\n  {kvcli} get \
+            "\nIn a second terminal:\n  export {variables}\n  {kvcli} get \
              greeting\n"
         ))?;
         say(r"Here: \kill leader, \status, any kvcli command, help; Ctrl-D ends it.")?;
@@ -120,17 +120,24 @@ fn run_steps(
     Ok(())
 }
 
+/// Returns the variables with which the user's own `kvcli` reaches the demo's nodes, even if this
+/// machine has settings for another cluster.
+fn variables(endpoints: &str) -> String {
+    let config = if cli::settings_file::kvcli_has_any() { " KVCLI_CONFIG=/dev/null" } else { "" };
+    format!("KVCLI_ENDPOINTS={endpoints}{config}")
+}
+
 fn stop(mut demo: DemoContext, dir: DemoDir) -> anyhow::Result<()> {
     let stopped = demo.cluster.stop();
     if dir.is_kept() {
         let commands: String = (0..NODES).map(|at| format!("\n  {}", demo.run_line(at))).collect();
         let dir = dir.path().display();
-        let endpoints = demo.cluster.endpoints();
+        let variables = variables(&demo.cluster.endpoints());
         say(&format!(
             "stopped; kept in {dir}. Start it again with these, each in a terminal of its \
              own:{commands}"
         ))?;
-        say(&format!("and for kvcli:\n  export KVCLI_ENDPOINTS={endpoints}"))?;
+        say(&format!("and for kvcli:\n  export {variables}"))?;
     } else {
         dir.leave().context("cannot remove the temporary directory")?;
         say("stopped; nothing left")?;

@@ -8,6 +8,7 @@ use wire::RejectedReason;
 
 use crate::client::shared_clerk::SharedClerk;
 use crate::command_line::settings::Settings;
+use crate::command_line::settings_files::SettingsFiles;
 use crate::command_line::{Cli, Command, Mode};
 use crate::failure::Failure;
 use crate::output;
@@ -34,17 +35,20 @@ pub(crate) const SIGNAL_BASE: u8 = 128;
 /// The exit code for a closed output pipe, as if SIGPIPE had killed the process.
 pub(crate) const CLOSED_PIPE: u8 = 141;
 
-/// Runs a command and returns its exit code.
+/// Runs a command with the settings in `files`, and returns its exit code.
 pub(crate) fn run(
     cli: Cli,
+    files: Result<SettingsFiles, Failure>,
     shared_clerk: &SharedClerk,
     command: impl FnOnce(Command, &Settings) -> Result<u8, Failure>,
 ) -> u8 {
     let mode = match &cli.command {
         Command::Bench(args) if args.json => Mode::Json,
-        _ => error_mode(cli.global.output.as_deref()),
+        _ => error_mode(cli.global.output.as_deref(), files.as_ref().ok()),
     };
-    let settings = Settings::new(cli.global, &cli.command, |name| std::env::var_os(name));
+    let settings = files.and_then(|files| {
+        Settings::new(cli.global, &cli.command, |name| std::env::var_os(name), files)
+    });
     let settings =
         settings.map(|settings| Settings { shared_clerk: shared_clerk.clone(), ..settings });
     report(settings.and_then(|settings| command(cli.command, &settings)), mode)
@@ -118,10 +122,12 @@ pub(crate) fn report_parse_error(error: &clap::Error, words: &[OsString], mode: 
     }
 }
 
-/// Returns the mode in which errors are printed, `Json` or `Plain`, given the text of `--output`.
-pub(crate) fn error_mode(output: Option<&str>) -> Mode {
-    let variable = std::env::var("KVCLI_OUTPUT").ok();
-    match output.or(variable.as_deref()) {
+/// Returns the mode in which errors are printed, `Json` or `Plain`, given the text of `--output`
+/// and the settings files, if they could be read.
+pub(crate) fn error_mode(output: Option<&str>, files: Option<&SettingsFiles>) -> Mode {
+    let variable = std::env::var("KVCLI_OUTPUT").ok().filter(|text| !text.is_empty());
+    let in_file = files.and_then(|files| files.iter().find_map(|file| file.get("output")));
+    match output.or(variable.as_deref()).or(in_file.map(|setting| &*setting.text)) {
         Some("json" | "jsonl") => Mode::Json,
         _ => Mode::Plain,
     }
@@ -142,5 +148,5 @@ fn requested_error_mode(words: &[OsString]) -> Option<Mode> {
         arg.strip_prefix("--output=").or(arg.strip_prefix("-o").filter(|rest| !rest.is_empty()))
     });
     let flag = separate.chain(joined).last().map(|mode| mode.trim_start_matches('=').to_string());
-    flag.map(|mode| error_mode(Some(&mode)))
+    flag.map(|mode| error_mode(Some(&mode), None))
 }

@@ -4,7 +4,8 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use crate::client::shared_clerk::SharedClerk;
-use crate::command_line::settings::VARIABLES;
+use crate::command_line::settings_files::SettingsFiles;
+use crate::command_line::sources;
 use crate::command_line::{self, Cli, Command, Mode, parse};
 use crate::{commands, demo, exit, output, shell, supervisor};
 
@@ -23,16 +24,17 @@ pub fn main() -> ExitCode {
         Ok(Cli { command: Command::Demo(args), .. }) => demo::run(&args, shell::run_in_demo),
         Ok(cli) => {
             let global = cli.global.clone();
-            let mode = exit::error_mode(global.output.as_deref());
-            for warning in cli::unknown_variables("KVCLI_", &VARIABLES) {
+            let files = SettingsFiles::read(global.config.as_deref());
+            let mode = exit::error_mode(global.output.as_deref(), files.as_ref().ok());
+            for warning in cli::unknown_variables("KVCLI_", &sources::variables()) {
                 output::warn(mode, &warning);
             }
-            exit::run(cli, &SharedClerk::default(), |command, settings| match command {
+            exit::run(cli, files, &SharedClerk::default(), |command, settings| match command {
                 Command::Shell => shell::run(&global, settings),
                 command => commands::run(command, settings).map(|()| 0),
             })
         }
-        Err(error) => exit::report_parse_error(&error, &words, exit::error_mode(None)),
+        Err(error) => exit::report_parse_error(&error, &words, exit::error_mode(None, None)),
     })
 }
 

@@ -20,6 +20,7 @@ use self::completion::Completion;
 use self::prompt::Prompt;
 use crate::client::shared_clerk::SharedClerk;
 use crate::command_line::settings::Settings;
+use crate::command_line::settings_files::SettingsFiles;
 use crate::command_line::{self, Cli, Command, Global, Mode};
 use crate::commands;
 use crate::demo::Controls;
@@ -35,6 +36,8 @@ const HELP: &str = "In this shell:
 struct Shell<'a> {
     /// The global options that the shell was started with, which are the defaults for its commands.
     global: &'a Global,
+    /// The settings files as they were at the start, so that the shell stays with one cluster.
+    files: &'a SettingsFiles,
     shared_clerk: SharedClerk,
     is_script: bool,
 }
@@ -61,7 +64,8 @@ enum Step {
 /// read.
 pub(crate) fn run(global: &Global, settings: &Settings) -> Result<u8, Failure> {
     let is_script = !(io::stdin().is_terminal() && io::stdout().is_terminal());
-    let shell = Shell { global, shared_clerk: SharedClerk::default(), is_script };
+    let shell =
+        Shell { global, files: &settings.files, shared_clerk: SharedClerk::default(), is_script };
     if is_script {
         return shell.script();
     }
@@ -70,7 +74,7 @@ pub(crate) fn run(global: &Global, settings: &Settings) -> Result<u8, Failure> {
     let completion = Completion {
         endpoints,
         namespace,
-        options: settings.tls.options()?,
+        options: settings.tls.options(settings.mode)?,
         controls: Vec::new(),
         nodes: Vec::new(),
     };
@@ -84,6 +88,7 @@ pub(crate) fn run(global: &Global, settings: &Settings) -> Result<u8, Failure> {
 pub(crate) fn run_in_demo(controls: &mut Controls<'_>) -> anyhow::Result<()> {
     let shell = Shell {
         global: &Global::default(),
+        files: &SettingsFiles::default(),
         shared_clerk: SharedClerk::default(),
         is_script: false,
     };
@@ -114,7 +119,7 @@ impl Shell<'_> {
             }
             if std::mem::take(&mut is_first)
                 && byte_order_mark::skip(&mut line).map_err(Failure::Usage)?
-                && exit::error_mode(self.global.output.as_deref()) != Mode::Json
+                && self.error_mode() != Mode::Json
             {
                 // ignore errors of stderr
                 let _ = writeln!(io::stderr(), "{}", byte_order_mark::SKIPPED);
@@ -168,7 +173,7 @@ impl Shell<'_> {
     /// Parses a line, prints help or a usage error if that is all it needs, and returns what to do
     /// next. `more_help` is printed after the help of the shell.
     fn interpret(&self, line: &[u8], more_help: &str) -> Step {
-        let mode = exit::error_mode(self.global.output.as_deref());
+        let mode = self.error_mode();
         let refuse = |why: String| Step::Done(report(Err(Failure::Usage(why)), mode));
         let words = match parse(line) {
             Ok(Line::Nothing) => return Step::Done(0),
@@ -203,19 +208,31 @@ impl Shell<'_> {
         }
     }
 
+    fn error_mode(&self) -> Mode {
+        exit::error_mode(self.global.output.as_deref(), Some(self.files))
+    }
+
     /// Runs a command in this process, and returns its exit code.
     fn run(&self, cli: Cli) -> u8 {
+        let files = match &cli.global.config {
+            Some(file) => SettingsFiles::read(Some(file)),
+            None => Ok(self.files.clone()),
+        };
         let global = Global {
             endpoints: cli.global.endpoints.or_else(|| self.global.endpoints.clone()),
             timeout: cli.global.timeout.or_else(|| self.global.timeout.clone()),
             output: cli.global.output.or_else(|| self.global.output.clone()),
             namespace: cli.global.namespace.or_else(|| self.global.namespace.clone()),
             tls: cli.global.tls.or(&self.global.tls),
+            config: cli.global.config.or_else(|| self.global.config.clone()),
             resume: cli.global.resume,
         };
-        exit::run(Cli { global, command: cli.command }, &self.shared_clerk, |command, settings| {
-            commands::run(command, settings).map(|()| 0)
-        })
+        exit::run(
+            Cli { global, command: cli.command },
+            files,
+            &self.shared_clerk,
+            |command, settings| commands::run(command, settings).map(|()| 0),
+        )
     }
 }
 

@@ -255,7 +255,7 @@ fn the_printed_commands_restart_a_kept_demo_cluster_with_its_data() {
                 .unwrap()
         })
         .collect();
-    let got = Command::new(programs::kvcli())
+    let got = programs::command(programs::kvcli())
         .args(["--endpoints", endpoint, "--timeout", "30s", "get", "greeting"])
         .output()
         .unwrap();

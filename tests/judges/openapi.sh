@@ -8,7 +8,7 @@ net=127.$((RANDOM % 250 + 1)).$((RANDOM % 250))
 dir=$(mktemp -d)
 trap 'kill $(jobs -p); wait; rm -rf "$dir"' EXIT
 cd "$dir"
-export KVCLI_ENDPOINTS=$net.1 no_proxy='*'
+export KVCLI_CONFIG=/dev/null KVCLI_ENDPOINTS=$net.1 no_proxy='*'
 
 for n in 1 2 3; do
     kvnode init --data-dir n$n --name n$n --cluster "n1=$net.1:7217,n2=$net.2:7217,n3=$net.3:7217" \

@@ -8,7 +8,7 @@ set -euo pipefail
 here=$(realpath "$(dirname "$0")") installed=$(realpath -m "$3")
 examples=$here/../../kvetcd/examples guide=$(cd "$here/../.." && realpath docs/guide/etcd.md)
 PATH=$(realpath "$2"):$installed/etcd/usr/bin:$installed/conda/usr/bin:$PATH
-export no_proxy='*' NO_PROXY='*' KVCLI_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s
+export no_proxy='*' NO_PROXY='*' KVCLI_CONFIG=/dev/null KVCLI_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s
 unset {http,https,grpc}_proxy {HTTP,HTTPS}_PROXY
 ip link set lo up
 mount -t tmpfs judge /dev/shm

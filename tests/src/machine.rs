@@ -139,6 +139,7 @@ impl Machine {
             ("KVCLI_TLS", "/srv/certs/client-admin.pem"),
             ("TMPDIR", "/tmp"),
         ]);
+        command.env_remove("KVCLI_CONFIG"); // the machine has settings files of its own
         Ok(CommandOutput::run(command, b""))
     }
 

@@ -32,6 +32,7 @@ for target in sysinit basic shutdown network-online machine; do
 done
 pivot_root . mnt
 umount -l /mnt
+rm -f /etc/kvcli.toml ~/.config/kvcli.toml
 ip link set lo up
 export container=kvraft-machine SYSTEMD_UNIT_PATH=/run/units:/etc/systemd/system:/usr/lib/systemd/system
 exec /lib/systemd/systemd --system --unit=machine.target --show-status=no --log-target=console --log-level=warning

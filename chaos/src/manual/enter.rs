@@ -52,6 +52,7 @@ fn run(dir: &Path, host: &str, command: &[OsString], on_kill: OnKill) -> Result<
     child
         .args(arguments)
         .env("KVCLI_ENDPOINTS", field("endpoints"))
+        .env("KVCLI_CONFIG", "/dev/null") // this machine's settings are for another cluster
         .env("CHAOS_ENDPOINTS", field("endpoints"))
         .env("CHAOS_HTTP", field("http"))
         .env("CHAOS_HOST", host)

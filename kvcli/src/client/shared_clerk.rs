@@ -6,6 +6,7 @@ use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
 use std::time::Duration;
 
+use clerk::Tls;
 use clerk::internal::Driver;
 
 use crate::command_line::settings::Settings;
@@ -31,6 +32,8 @@ struct StoredClerk {
     timeout: Duration,
     timeout_given: bool,
     tls: TlsFiles,
+    /// The certificates that were loaded from those files.
+    certificates: Option<Tls>,
 }
 
 impl SharedClerk {
@@ -50,7 +53,8 @@ impl SharedClerk {
         let stored = match self.0.take().filter(fits) {
             Some(stored) => stored,
             None => {
-                let options = tls.options()?.with_timeout(settings.request_timeout());
+                let options = tls.options(settings.mode)?.with_timeout(settings.request_timeout());
+                let certificates = options.tls.clone();
                 let clerk =
                     Driver::new(endpoints.iter().cloned(), options).map_err(request_failure)?;
                 StoredClerk {
@@ -59,10 +63,18 @@ impl SharedClerk {
                     timeout,
                     timeout_given,
                     tls: tls.clone(),
+                    certificates,
                 }
             }
         };
         Ok(ClerkGuard { stored: Some(stored), slot: self.clone() })
+    }
+}
+
+impl ClerkGuard {
+    /// Returns a warning if this client's certificate expires soon.
+    pub(crate) fn expiry_warning(&self) -> Option<String> {
+        self.stored.as_ref()?.certificates.as_ref()?.expiry_warning()
     }
 }
 

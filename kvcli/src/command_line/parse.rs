@@ -196,6 +196,7 @@ mod tests {
             let command = match command {
                 "member" => "member list",
                 "cluster" => "cluster level",
+                "config" => "config show",
                 "lease" => "lease list",
                 "user" => "user list",
                 "backup" => "backup file",

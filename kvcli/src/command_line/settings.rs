@@ -1,7 +1,8 @@
-//! The settings of a command. Options override environment variables, which override the defaults.
+//! The settings of a command, parsed and completed with their defaults.
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,36 +12,27 @@ use clerk::{Namespace, ResumeToken, Timeout, parse_endpoints};
 use cli::words::quote;
 
 use crate::client::shared_clerk::{ClerkGuard, SharedClerk};
+use crate::command_line::settings_files::SettingsFiles;
+use crate::command_line::sources::Chosen;
 use crate::command_line::tls_files::TlsFiles;
 use crate::command_line::{Command, Global, Mode, parse_timeout, uses};
 use crate::failure::Failure;
 
-const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7117";
+pub(crate) const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7117";
 const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The names of all environment variables that configure `kvcli`.
-pub(crate) const VARIABLES: [&str; 9] = [
-    "KVCLI_ENDPOINTS",
-    "KVCLI_TIMEOUT",
-    "KVCLI_OUTPUT",
-    "KVCLI_NAMESPACE",
-    "KVCLI_TLS",
-    "KVCLI_TLS_CA",
-    "KVCLI_TLS_CERT",
-    "KVCLI_TLS_KEY",
-    "KVCLI_TOKEN_FILE",
-];
 
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) endpoints: Vec<String>,
-    /// Whether no endpoints were given. An error then also explains how to start a node.
-    pub(crate) endpoints_are_default: bool,
-    /// The text of `--endpoints`, which suggested commands must repeat.
-    pub(crate) endpoints_flag: Option<String>,
+    /// The text and origin of each setting that does not have its default.
+    pub(crate) chosen: Chosen,
+    /// The settings files that were read.
+    pub(crate) files: SettingsFiles,
+    /// The options that select the cluster, which suggested commands must repeat.
+    pub(crate) cluster_flags: String,
     pub(crate) namespace: Namespace,
-    /// Whether an option or a variable has set the namespace, even to an empty one. Suggested
-    /// commands must then repeat it.
+    /// Whether the user has set the namespace, even to an empty one. Suggested commands must then
+    /// repeat it.
     pub(crate) namespace_given: bool,
     pub(crate) timeout: Duration,
     /// Whether the user has set the timeout. If so, it is not extended while the cluster is slow.
@@ -54,7 +46,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Combines options, environment variables and defaults into the settings of `command`.
+    /// Combines options, environment variables, files and defaults into the settings of `command`.
     ///
     /// # Errors
     ///
@@ -63,23 +55,19 @@ impl Settings {
         global: Global,
         command: &Command,
         env: impl Fn(&str) -> Option<OsString>,
+        files: SettingsFiles,
     ) -> Result<Settings, Failure> {
-        let endpoints = given(&global.endpoints, "--endpoints", "KVCLI_ENDPOINTS", &env)?;
-        let timeout = given(&global.timeout, "--timeout", "KVCLI_TIMEOUT", &env)?;
-        let output = given(&global.output, "--output", "KVCLI_OUTPUT", &env)?;
-        let namespace = match uses(command.name(), "namespace") {
-            true => given(&global.namespace, "--namespace", "KVCLI_NAMESPACE", &env)?,
-            false => None,
-        };
+        let chosen = Chosen::new(&global, env, &files)?;
+        let timeout = chosen.get("timeout");
+        let namespace = chosen.get("namespace").filter(|_| uses(command.name(), "namespace"));
         let default_timeout = if matches!(command, Command::Wait { .. }) {
             DEFAULT_WAIT_TIMEOUT
         } else {
             Timeout::Adaptive.shortest()
         };
-        let mode = match output {
+        let mode = match chosen.get("output") {
             Some(given) => {
-                let mode = given
-                    .parse(|text| Mode::from_str(text, false).map_err(|_| unknown_mode(text)))?;
+                let mode = given.parse(parse_mode)?;
                 if !command.takes(mode) {
                     let several = if matches!(command, Command::Get { .. }) {
                         " of several keys"
@@ -97,19 +85,23 @@ impl Settings {
             }
             None => default_mode(command, std::io::stdout().is_terminal()),
         };
-        let tls = TlsFiles::new(&global.tls, |flag, name, variable| {
-            Ok(given(flag, name, variable, &env)?.map(|given| given.text))
-        })?;
+        let tls = TlsFiles::new(&global.tls, &chosen)?;
         check_resume(global.resume.as_ref(), command)?;
+        let mut cluster_flags = String::new();
+        if let Some(file) = &global.config {
+            cluster_flags += &format!(" --config {}", quote(file.as_os_str().as_bytes()));
+        }
+        if let Some(endpoints) = &global.endpoints {
+            cluster_flags += &format!(" --endpoints {}", quote(endpoints.as_bytes()));
+        }
         Ok(Settings {
-            endpoints_are_default: endpoints.is_none(),
-            endpoints: match endpoints {
+            endpoints: match chosen.get("endpoints") {
                 Some(given) => {
                     given.parse(|text| parse_endpoints(text).map_err(|error| error.to_string()))?
                 }
                 None => vec![DEFAULT_ENDPOINTS.into()],
             },
-            endpoints_flag: global.endpoints,
+            cluster_flags,
             namespace_given: namespace.is_some(),
             namespace: namespace.map(|given| Namespace::new(&given.text)).unwrap_or_default(),
             timeout_given: timeout.is_some(),
@@ -121,6 +113,8 @@ impl Settings {
             mode,
             resume: global.resume,
             shared_clerk: SharedClerk::default(),
+            chosen,
+            files,
         })
     }
 
@@ -151,41 +145,11 @@ fn check_resume(token: Option<&ResumeToken>, command: &Command) -> Result<(), Fa
     }
 }
 
-/// The text of a setting, and the name of the option or variable that it came from.
-struct Setting {
-    text: String,
-    origin: &'static str,
-}
-
-impl Setting {
-    fn parse<T>(&self, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, Failure> {
-        parse(&self.text).map_err(|why| Failure::Usage(format!("{}: {why}", self.origin)))
-    }
-}
-
-/// Returns the value of an option, or else that of its environment variable.
-fn given(
-    flag: &Option<String>,
-    flag_name: &'static str,
-    variable: &'static str,
-    env: &impl Fn(&str) -> Option<OsString>,
-) -> Result<Option<Setting>, Failure> {
-    debug_assert!(VARIABLES.contains(&variable), "{variable} would be called unknown");
-    if let Some(text) = flag {
-        return Ok(Some(Setting { text: text.clone(), origin: flag_name }));
-    }
-    // `KVCLI_TIMEOUT= kvcli ...` unsets a variable for one command.
-    match env(variable).filter(|text| !text.is_empty()).map(OsString::into_string) {
-        None => Ok(None),
-        Some(Ok(text)) => Ok(Some(Setting { text, origin: variable })),
-        Some(Err(text)) => {
-            Err(Failure::Usage(format!("{variable}: {} is not UTF-8", text.display())))
-        }
-    }
-}
-
-fn unknown_mode(text: &str) -> String {
-    format!("{text:?} is not an output mode (expected table, plain, raw, json or jsonl)")
+/// Parses the name of an output mode.
+pub(crate) fn parse_mode(text: &str) -> Result<Mode, String> {
+    Mode::from_str(text, false).map_err(|_| {
+        format!("{text:?} is not an output mode (expected table, plain, raw, json or jsonl)")
+    })
 }
 
 fn default_mode(command: &Command, on_terminal: bool) -> Mode {
@@ -220,19 +184,14 @@ pub(crate) fn state_dir() -> Option<PathBuf> {
     Some(state.join("kvcli")).filter(|dir| std::fs::create_dir_all(dir).is_ok())
 }
 
-/// Returns the `--endpoints` and `--namespace` options that a suggested command needs to address
-/// the same keys.
+/// Returns the options that a suggested command needs to address the same keys.
 pub(crate) fn cluster_and_namespace_options(settings: &Settings) -> String {
-    let endpoints = settings
-        .endpoints_flag
-        .as_ref()
-        .map(|given| format!(" --endpoints {}", quote(given.as_bytes())));
     // Also repeat a namespace from the environment, and an empty one that has replaced it: on
     // another machine the key would differ.
     let namespace = settings
         .namespace_given
         .then(|| format!(" --namespace={}", quote(settings.namespace.prefix())));
-    format!("{}{}", endpoints.unwrap_or_default(), namespace.unwrap_or_default())
+    format!("{}{}", settings.cluster_flags, namespace.unwrap_or_default())
 }
 
 /// Borrows the client of the cluster for a command. Fails like [`SharedClerk::acquire`].
@@ -251,14 +210,13 @@ mod tests {
         let look_up = |name: &str| {
             env.iter().find(|(known, _)| *known == name).map(|(_, value)| OsString::from(value))
         };
-        Settings::new(cli.global, &cli.command, look_up)
+        Settings::new(cli.global, &cli.command, look_up, SettingsFiles::default())
     }
 
     #[test]
     fn options_override_the_environment_and_the_environment_overrides_defaults() {
         let env = [("KVCLI_ENDPOINTS", "a,b:1"), ("KVCLI_TIMEOUT", "2s"), ("KVCLI_OUTPUT", "json")];
         let by_default = settings(&["get", "k"], &[]).unwrap();
-        assert!(by_default.endpoints_are_default);
         assert_eq!(
             (by_default.endpoints, by_default.timeout),
             (vec!["127.0.0.1:7117".into()], Duration::from_secs(5))
@@ -284,7 +242,7 @@ mod tests {
             &[("KVCLI_ENDPOINTS", ""), ("KVCLI_TIMEOUT", ""), ("KVCLI_OUTPUT", "")],
         )
         .unwrap();
-        assert!(settings.endpoints_are_default);
+        assert_eq!(settings.endpoints, [DEFAULT_ENDPOINTS]);
     }
 
     #[test]

@@ -1,12 +1,15 @@
 //! The options for TLS and tokens: `--tls-ca`, `--tls-cert`, `--tls-key` and `--token-file`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::Args;
 use clerk::{AccessToken, Options, Tls};
 use cli::words::quote;
 
+use crate::command_line::Mode;
+use crate::command_line::sources::{Chosen, Setting};
 use crate::failure::Failure;
+use crate::output;
 
 #[derive(Args, Clone, Default, Debug)]
 pub(crate) struct TlsArgs {
@@ -70,9 +73,9 @@ impl TlsArgs {
 /// is no TLS.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct TlsFiles {
-    ca: Option<PathBuf>,
+    ca: Option<Setting>,
     own: Option<ClientFiles>,
-    token: Option<PathBuf>,
+    token: Option<Setting>,
     /// The TLS and token options as they were typed, which suggested commands must repeat.
     pub(crate) flags: String,
 }
@@ -80,115 +83,81 @@ pub(crate) struct TlsFiles {
 /// The files with the client's own certificate and its private key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct ClientFiles {
-    cert: PathBuf,
-    key: PathBuf,
+    cert: Setting,
+    key: Setting,
 }
 
-/// The result of looking up an option or its environment variable.
-type Setting = Result<Option<String>, Failure>;
-
 impl TlsFiles {
-    /// Determines the paths from `args`. `file` looks up an option, or else its environment
-    /// variable.
+    /// Determines the paths from the `chosen` settings. `args` are those of the command line.
     ///
     /// # Errors
     ///
     /// `Failure::Usage` if the options conflict, or if a certificate, its key or the CA is missing.
-    pub(crate) fn new(
-        args: &TlsArgs,
-        file: impl Fn(&Option<String>, &'static str, &'static str) -> Setting,
-    ) -> Result<TlsFiles, Failure> {
-        let token = file(&args.token_file, "--token-file", "KVCLI_TOKEN_FILE")?;
-        let three = [&args.tls_ca, &args.tls_cert, &args.tls_key];
-        // `KVCLI_TLS` overrides the variables for the three separate files, but not their options.
-        let one = match three.iter().any(|option| option.is_some()) {
-            true if args.tls.is_some() => {
-                return Err(Failure::Usage(
+    pub(crate) fn new(args: &TlsArgs, chosen: &Chosen) -> Result<TlsFiles, Failure> {
+        let refuse = |why: &str| Err(Failure::Usage(why.to_owned()));
+        let separate = ["tls-ca", "tls-cert", "tls-key"].map(|name| chosen.get(name));
+        let [ca, cert, key] = match chosen.get("tls") {
+            Some(_) if separate.iter().any(Option::is_some) => {
+                return refuse(
                     "--tls has everything in one file: leave out --tls-ca, --tls-cert and \
-                     --tls-key"
-                        .into(),
-                ));
+                     --tls-key",
+                );
             }
-            true => None,
-            false => file(&args.tls, "--tls", "KVCLI_TLS")?.map(PathBuf::from),
+            Some(one) => [Some(one); 3],
+            None => separate,
         };
-        let files = match one {
-            Some(one) => TlsFiles {
-                ca: Some(one.clone()),
-                own: Some(ClientFiles { cert: one.clone(), key: one }),
-                ..TlsFiles::default()
-            },
-            None => TlsFiles::from_separate_files(args, &file)?,
+        let own = match (cert, key) {
+            (Some(cert), Some(_)) if ca.is_none() => {
+                let cert = cert.name();
+                return refuse(&format!("{cert} needs the CA of the nodes: set --tls-ca"));
+            }
+            (Some(cert), Some(key)) => Some(ClientFiles { cert: cert.clone(), key: key.clone() }),
+            (None, None) => None,
+            (Some(cert), None) => {
+                return refuse(&format!("{} needs its key: set --tls-key", cert.name()));
+            }
+            (None, Some(key)) => {
+                return refuse(&format!("{} needs its certificate: set --tls-cert", key.name()));
+            }
         };
         let flags = args
             .given()
             .map(|(name, file)| format!(" --{name} {}", quote(file.as_bytes())))
             .collect();
-        Ok(TlsFiles { token: token.map(Into::into), flags, ..files })
-    }
-
-    /// Determines the TLS paths from the separate options for the CA, the certificate and the key.
-    fn from_separate_files(
-        args: &TlsArgs,
-        file: impl Fn(&Option<String>, &'static str, &'static str) -> Setting,
-    ) -> Result<TlsFiles, Failure> {
-        let ca = file(&args.tls_ca, "--tls-ca", "KVCLI_TLS_CA")?;
-        let cert = file(&args.tls_cert, "--tls-cert", "KVCLI_TLS_CERT")?;
-        let key = file(&args.tls_key, "--tls-key", "KVCLI_TLS_KEY")?;
-        let own = match (cert, key) {
-            (Some(cert), Some(key)) => Some(ClientFiles { cert: cert.into(), key: key.into() }),
-            (None, None) => None,
-            (Some(_), None) => {
-                return Err(Failure::Usage("--tls-cert needs its key: set --tls-key".into()));
-            }
-            (None, Some(_)) => {
-                return Err(Failure::Usage(
-                    "--tls-key needs its certificate: set --tls-cert".into(),
-                ));
-            }
-        };
-        if ca.is_none() && own.is_some() {
-            return Err(Failure::Usage(
-                "--tls-cert needs the CA of the nodes: set --tls-ca".into(),
-            ));
-        }
-        Ok(TlsFiles { ca: ca.map(PathBuf::from), own, ..TlsFiles::default() })
+        Ok(TlsFiles { ca: ca.cloned(), own, token: chosen.get("token-file").cloned(), flags })
     }
 
     pub(crate) fn is_used(&self) -> bool {
         self.ca.is_some()
     }
 
-    /// Reads the files, and returns clerk options that use them.
+    /// Reads the files, and returns clerk options that use them. Prints warnings about them in the
+    /// form of `mode`.
     ///
     /// # Errors
     ///
     /// `Failure::Usage` if a file is unreadable or invalid.
-    pub(crate) fn options(&self) -> Result<Options, Failure> {
-        // The clerk may read this file again for a new token, but a pipe can be read only once.
-        let token_file = self.token.clone().filter(|path| path.is_file());
-        Ok(Options::default()
-            .with_tls(self.tls()?)
-            .with_token(self.token.as_deref().map(read_token).transpose()?)
-            .with_token_file(token_file))
-    }
-
-    /// Returns the name of the option with which `path` was given, for error messages.
-    fn option(&self, path: &Path) -> &'static str {
-        match &self.own {
-            Some(own) if self.ca.as_ref() == Some(&own.cert) => "--tls",
-            Some(own) if own.cert == path => "--tls-cert",
-            Some(own) if own.key == path => "--tls-key",
-            _ => "--tls-ca",
+    pub(crate) fn options(&self, mode: Mode) -> Result<Options, Failure> {
+        let tls = self.tls()?;
+        if let Some(warning) = tls.as_ref().and_then(Tls::expiry_warning) {
+            output::warn(mode, &format!("warning: {warning}"));
         }
+        // The clerk may read this file again for a new token, but a pipe can be read only once.
+        let token_file = self.token.as_ref().map(Setting::path).filter(|path| path.is_file());
+        Ok(Options::default()
+            .with_tls(tls)
+            .with_token(self.token.as_ref().map(read_token).transpose()?)
+            .with_token_file(token_file.map(Path::to_owned)))
     }
 
     fn tls(&self) -> Result<Option<Tls>, Failure> {
         let Some(ca) = &self.ca else { return Ok(None) };
-        let own: Option<(&Path, &Path)> =
-            self.own.as_ref().map(|own| (own.cert.as_path(), own.key.as_path()));
-        let tls = Tls::load(ca, own)
-            .map_err(|error| Failure::Usage(format!("{} {error}", self.option(&error.path))))?;
+        let own = self.own.as_ref().map(|own| (own.cert.path(), own.key.path()));
+        let tls = Tls::load(ca.path(), own).map_err(|error| {
+            let mut files = self.own.iter().flat_map(|own| [&own.cert, &own.key]);
+            let bad = files.find(|file| file.path() == error.path).unwrap_or(ca);
+            Failure::Usage(format!("{} {error}", bad.name()))
+        })?;
         if let Some(warning) = own.and_then(|(_, key)| tls::exposed_key(key)) {
             eprintln!("kvcli: warning: {warning}");
         }
@@ -196,11 +165,10 @@ impl TlsFiles {
     }
 }
 
-fn read_token(path: &Path) -> Result<AccessToken, Failure> {
-    let shown = format!("--token-file {}", path.display());
-    let token =
-        clerk::read_token(path).map_err(|error| Failure::Usage(format!("{shown}: {error}")))?;
-    if let Some(warning) = tls::exposed_key(path) {
+fn read_token(file: &Setting) -> Result<AccessToken, Failure> {
+    let token = clerk::read_token(file.path())
+        .map_err(|error| Failure::Usage(format!("{} {}: {error}", file.name(), file.text)))?;
+    if let Some(warning) = tls::exposed_key(file.path()) {
         eprintln!("kvcli: warning: {warning}");
     }
     Ok(token)
@@ -209,6 +177,7 @@ fn read_token(path: &Path) -> Result<AccessToken, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command_line::Global;
 
     #[test]
     fn the_error_for_a_bad_tls_file_names_its_option() {
@@ -216,7 +185,9 @@ mod tests {
         let broken = dir.path().join("broken.pem").display().to_string();
         std::fs::write(&broken, "no certificate").unwrap();
         let message = |args: TlsArgs| {
-            let files = TlsFiles::new(&args, |option, _, _| Ok(option.clone())).unwrap();
+            let global = Global { tls: args, ..Global::default() };
+            let chosen = Chosen::new(&global, |_| None, &Default::default()).unwrap();
+            let files = TlsFiles::new(&global.tls, &chosen).unwrap();
             files.tls().unwrap_err().text()
         };
         let one = TlsArgs { tls: Some(broken.clone()), ..TlsArgs::default() };

@@ -63,6 +63,7 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
         .into_iter()
         .chain(clocks)
         .chain(warnings(&overview))
+        .chain(clerk.expiry_warning().map(own_certificate_expires))
         .map(|finding| for_service(&overview, finding))
         .collect();
     if !matches!(settings.mode, Mode::Json | Mode::Jsonl) {
@@ -96,6 +97,12 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
     } else {
         Err(Failure::NotHealthy(format!("{} findings", findings.len())))
     }
+}
+
+/// Returns the finding for a warning about this client's own certificate.
+fn own_certificate_expires(warning: String) -> Finding {
+    let next = "then replace its copies, and see that this finding ends: kvcli doctor";
+    Finding { member: None, finding: format!("this client, {warning}"), next: vec![next.into()] }
 }
 
 /// Rewrites the advice of a finding to use `systemctl` and the package's paths, if the member runs

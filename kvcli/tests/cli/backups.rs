@@ -109,8 +109,14 @@ fn a_backup_that_fails_leaves_no_file() {
         env!("CARGO_BIN_EXE_kvcli"),
         text(&file),
     ]);
-    let ran = CommandOutput::from(limited.env("KVCLI_ENDPOINTS", &node.address).output().unwrap())
-        .expect(74);
+    let ran = CommandOutput::from(
+        limited
+            .env("KVCLI_CONFIG", "/dev/null")
+            .env("KVCLI_ENDPOINTS", &node.address)
+            .output()
+            .unwrap(),
+    )
+    .expect(74);
     assert!(ran.stderr.contains(&format!("cannot write {}", file.display())), "{ran:?}");
     assert_eq!(names(&dir), Vec::<String>::new());
 }

@@ -87,6 +87,7 @@ fn resuming_a_cas_after_a_lost_reply_returns_its_original_success() {
             let line = format!("{} {finish}", env!("CARGO_BIN_EXE_kvcli"));
             let ran = std::process::Command::new("bash")
                 .args(["-c", &line])
+                .env("KVCLI_CONFIG", "/dev/null")
                 .env("KVCLI_ENDPOINTS", &node.address)
                 .output()
                 .unwrap();

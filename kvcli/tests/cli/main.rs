@@ -15,6 +15,7 @@ mod program; // runs kvcli
 mod reading; // `scan`, and stale reads
 mod resumed_load; // a load that is resumed while its earlier writes may still arrive
 mod resuming; // a write whose reply was lost
+mod settings_files; // `kvcli.toml`, and `kvcli config`
 mod shell; // `kvcli shell`
 mod status; // `kvcli status` and `wait`
 mod values; // values and keys of any bytes

@@ -59,7 +59,7 @@ pub(crate) fn command() -> Command {
     for variable in ["KVCLI_ENDPOINTS", "KVCLI_TIMEOUT", "KVCLI_OUTPUT", "KVCLI_NAMESPACE"] {
         command.env_remove(variable);
     }
-    command.env("NO_COLOR", "1").stdin(Stdio::null());
+    command.env("KVCLI_CONFIG", "/dev/null").env("NO_COLOR", "1").stdin(Stdio::null());
     command
 }
 
@@ -123,6 +123,7 @@ pub(crate) fn run_resume_reading(node: &Fake, finish: &str, stdin: &[u8]) -> Com
     shell.args(["-c", &format!("{} {finish}", env!("CARGO_BIN_EXE_kvcli"))]);
     shell
         .env("KVCLI_ENDPOINTS", &node.address)
+        .env("KVCLI_CONFIG", "/dev/null")
         .env_remove("KVCLI_TIMEOUT")
         .env_remove("KVCLI_OUTPUT");
     feed(shell, stdin)

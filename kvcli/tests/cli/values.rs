@@ -135,6 +135,7 @@ fn an_endless_value_is_refused_in_bounded_memory() {
         "ulimit -v 200000; exec {} --endpoints 127.0.0.1:1 put k - < /dev/zero",
         env!("CARGO_BIN_EXE_kvcli")
     );
-    let output = Command::new("sh").args(["-c", &script]).output().unwrap();
+    let output =
+        Command::new("sh").args(["-c", &script]).env("KVCLI_CONFIG", "/dev/null").output().unwrap();
     assert_eq!(output.status.code(), Some(6), "{output:?}");
 }

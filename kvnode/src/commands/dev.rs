@@ -76,11 +76,13 @@ pub(crate) fn dev(args: &DevArgs) -> Result<(), Failure> {
         Tuning { logging: args.logging.clone(), insecure: args.insecure, ..Tuning::default() };
     check_tuning(&tuning)?;
     let kept = if args.data_dir.is_some() { "" } else { ", gone when this ends" };
+    // Such settings are for another cluster.
+    let config = if cli::settings_file::kvcli_has_any() { " --config /dev/null" } else { "" };
     let end = serve(&dir, &identity, &addresses, &tuning, signals, |clients| {
         let clients = reachable(clients);
         say(format_args!(
-            "one node at {clients}, data in {}{kept}. Try:\n  kvcli --endpoints {clients} put \
-             hello world",
+            "one node at {clients}, data in {}{kept}. Try:\n  kvcli{config} --endpoints \
+             {clients} put hello world",
             dir.display()
         ));
     })?;

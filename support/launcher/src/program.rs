@@ -40,7 +40,8 @@ fn is_executable(path: &Path) -> bool {
 }
 
 /// Returns a command that does not inherit our `KVNODE_`, `KVCLI_` and `KVETCD_` variables, which
-/// are settings for other nodes and clients.
+/// are settings for other nodes and clients. For the same reason, a `kvcli` that it runs reads no
+/// settings file.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
@@ -51,5 +52,6 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
             command.env_remove(name);
         }
     }
+    command.env("KVCLI_CONFIG", "/dev/null");
     command
 }

@@ -1,0 +1,229 @@
+//! The settings files of `kvcli`: TOML, with the names of the long options as keys.
+
+use std::path::{Path, PathBuf};
+
+use clerk::parse_endpoints;
+use cli::settings_file::{self, Entry};
+use toml::de::DeValue;
+
+use crate::command_line::parse_timeout;
+use crate::command_line::settings::parse_mode;
+use crate::command_line::sources::{CREDENTIALS, KEYS, Origin, SEPARATE_TLS_FILES, Setting};
+use crate::failure::Failure;
+
+/// How similar an unknown key must be to a setting, from 0 to 1, to be taken for a misspelling.
+const SIMILARITY_MIN: f64 = 0.8;
+
+/// The settings files that a command uses, the strongest first.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct SettingsFiles(Vec<SettingsFile>);
+
+/// The valid settings of one file.
+#[derive(Clone, Debug)]
+pub(crate) struct SettingsFile(pub(crate) Vec<Setting>);
+
+impl SettingsFiles {
+    /// Reads the file of the option `--config`, or without one the usual files.
+    ///
+    /// # Errors
+    ///
+    /// `Failure::Usage` if a file cannot be read or has a mistake. Going on without it could send
+    /// a write to another cluster.
+    pub(crate) fn read(only: Option<&Path>) -> Result<SettingsFiles, Failure> {
+        let paths = only.map_or_else(settings_file::of_kvcli, |path| vec![path.to_owned()]);
+        let files = paths.iter().map(|path| SettingsFile::read(path));
+        files.collect::<Result<_, _>>().map(SettingsFiles).map_err(Failure::Usage)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &SettingsFile> {
+        self.0.iter()
+    }
+}
+
+impl SettingsFile {
+    pub(crate) fn get(&self, key: &str) -> Option<&Setting> {
+        self.0.iter().find(|setting| setting.key == key)
+    }
+
+    fn read(path: &Path) -> Result<SettingsFile, String> {
+        let bytes = std::fs::read(path).map_err(|error| {
+            format!(
+                "cannot read the settings file {}: {error}. To do without: --config /dev/null",
+                path.display()
+            )
+        })?;
+        SettingsFile::parse(path, &bytes)
+    }
+
+    fn parse(path: &Path, bytes: &[u8]) -> Result<SettingsFile, String> {
+        let mut entries = settings_file::parse(path, bytes, checked_text)?;
+        let mut file = SettingsFile(Vec::new());
+        for key in KEYS {
+            let Some(Entry { line, value }) = entries.remove(key) else { continue };
+            let text = match CREDENTIALS.contains(&key) {
+                true => located(&value, path).display().to_string(),
+                false => value,
+            };
+            file.0.push(Setting { key, text, origin: Origin::File { path: path.into(), line } });
+        }
+        file.check_tls()?;
+        Ok(file)
+    }
+
+    /// Checks that the file has at most one form of TLS settings, and a key for its certificate.
+    fn check_tls(&self) -> Result<(), String> {
+        let separate = SEPARATE_TLS_FILES.iter().find_map(|key| self.get(key));
+        if let Some(separate) = separate.filter(|_| self.get("tls").is_some()) {
+            let name = separate.name();
+            return Err(format!("{name} conflicts with tls, which has everything in one file"));
+        }
+        match (self.get("tls-cert"), self.get("tls-key")) {
+            (Some(cert), None) => Err(format!("{} needs tls-key in the same file", cert.name())),
+            (None, Some(key)) => Err(format!("{} needs tls-cert in the same file", key.name())),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns the file that `text` names in the settings file `from`. A relative path starts beside
+/// that file, and `~/` in the user's home directory.
+fn located(text: &str, from: &Path) -> PathBuf {
+    match (text.strip_prefix("~/"), std::env::home_dir()) {
+        (Some(rest), Some(home)) => home.join(rest),
+        _ => from.with_file_name("").join(text),
+    }
+}
+
+/// Checks the value of `key`, and returns it as the option of that name would take it. `source` is
+/// the value as it is written.
+fn checked_text(key: &str, value: &DeValue<'_>, source: &str) -> Result<String, String> {
+    if !KEYS.contains(&key) {
+        return Err(unknown(key));
+    }
+    let text = match value {
+        DeValue::String(text) => Some(text.to_string()),
+        DeValue::Array(list) if key == "endpoints" => {
+            let texts: Option<Vec<&str>> = list.iter().map(|one| one.get_ref().as_str()).collect();
+            texts.map(|texts| texts.join(","))
+        }
+        _ => None,
+    };
+    let wrong = |why: &str| format!("{key} = {source}: {why}");
+    let example = match key {
+        "endpoints" => r#"["db1:7117", "db2"]"#,
+        "timeout" => r#""5s""#,
+        "output" => r#""json""#,
+        "namespace" => r#""NAME""#,
+        _ => r#""FILE""#,
+    };
+    // An empty namespace overrides that of a weaker file.
+    let text = text.filter(|text| !text.is_empty() || key == "namespace");
+    let text = text.ok_or_else(|| wrong(&format!("write it like {key} = {example}")))?;
+    let mistake = match key {
+        "endpoints" => parse_endpoints(&text).err().map(|error| error.to_string()),
+        "timeout" => parse_timeout(&text).err(),
+        "output" => parse_mode(&text).err(),
+        _ => None,
+    };
+    mistake.map_or(Ok(text), |why| Err(wrong(&why)))
+}
+
+/// Returns the error for a key that is no setting. It leaves out the value, which may be a secret.
+fn unknown(key: &str) -> String {
+    let name = key.rsplit('.').next().unwrap_or(key).to_lowercase();
+    let similarity = |known: &str| strsim::jaro(known, &name);
+    let closest = KEYS.into_iter().max_by(|a, b| similarity(a).total_cmp(&similarity(b)));
+    match closest.filter(|known| SIMILARITY_MIN <= similarity(known)) {
+        Some(known) => format!("unknown setting {key}; did you mean {known}?"),
+        None => format!("unknown setting {key}; the settings are {}", KEYS.join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command_line::parse::parse;
+    use crate::command_line::sources::Chosen;
+
+    /// Returns the settings that result from these options and variables, and from the content of
+    /// the files `/user/f` and `/system/f`.
+    fn chosen(options: &str, variables: &[(&str, &str)], files: [&str; 2]) -> String {
+        let words = cli::words::split(format!("kvcli {options} get k").as_bytes()).unwrap();
+        let files = ["/user/f", "/system/f"].into_iter().zip(files);
+        let files = files.map(|(path, text)| SettingsFile::parse(path.as_ref(), text.as_bytes()));
+        let files = SettingsFiles(files.map(Result::unwrap).collect());
+        let env = |name: &str| Some(variables.iter().find(|(set, _)| *set == name)?.1.into());
+        let chosen = Chosen::new(&parse(&words).unwrap().global, env, &files).unwrap();
+        let texts = KEYS.map(|key| Some(format!("{key}={}", chosen.get(key)?.text)));
+        texts.into_iter().flatten().collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn options_override_variables_which_override_the_users_file_and_then_the_systems() {
+        let user = "endpoints = 'u'\ntimeout = '3s'\noutput = 'plain'";
+        let system = "endpoints = 's'\ntimeout = '4s'\noutput = 'json'\nnamespace = 'system'";
+        let variables = [("KVCLI_ENDPOINTS", "v"), ("KVCLI_TIMEOUT", "2s")];
+        assert_eq!(
+            chosen("--endpoints o", &variables, [user, system]),
+            "endpoints=o timeout=2s output=plain namespace=system"
+        );
+    }
+
+    #[test]
+    fn endpoints_may_be_a_list_and_paths_are_relative_to_their_file() {
+        let user = "endpoints = ['a:1', 'b']\ntoken-file = 'secrets/token'";
+        assert_eq!(
+            chosen("", &[], [user, "tls-ca = '/ca.crt'"]),
+            "endpoints=a:1,b tls-ca=/ca.crt token-file=/user/secrets/token"
+        );
+    }
+
+    #[test]
+    fn a_file_never_changes_the_user_that_a_stronger_source_has_chosen() {
+        let admin = "tls = 'admin.pem'\ntoken-file = 'admin.token'";
+        let separate = "tls-ca = 'ca'\ntoken-file = 'admin.token'";
+        for (options, system, expected) in [
+            (
+                "--endpoints a",
+                admin,
+                "endpoints=a tls=/system/admin.pem token-file=/system/admin.token",
+            ),
+            ("--tls app.pem", admin, "tls=app.pem"),
+            ("--tls app.pem", separate, "tls=app.pem"),
+            ("--tls-ca ca", admin, "tls-ca=ca"),
+            ("--tls-ca ca --token-file t", admin, "tls-ca=ca token-file=t"),
+            ("--token-file t", admin, "tls=/system/admin.pem token-file=t"),
+            ("--tls-cert c --tls-key k", separate, "tls-ca=/system/ca tls-cert=c tls-key=k"),
+        ] {
+            assert_eq!(chosen(options, &[], ["", system]), expected, "{options}");
+        }
+        assert_eq!(chosen("", &[("KVCLI_TLS_CA", "ca")], ["", admin]), "tls-ca=ca");
+        assert_eq!(chosen("", &[], ["tls = 'app.pem'", admin]), "tls=/user/app.pem");
+    }
+
+    #[test]
+    fn a_mistake_in_a_settings_file_is_named_with_its_line() {
+        for (line, expected) in [
+            (&b"endpoint = 'a'"[..], "unknown setting endpoint; did you mean endpoints?"),
+            (b"tls_ca = 'a'", "did you mean tls-ca?"),
+            (b"colour = 'a'", "the settings are endpoints, timeout,"),
+            (b"endpoints = db1", "write endpoints = \"db1\""),
+            (b"endpoints = []", "write it like endpoints = [\"db1:7117\""),
+            (b"endpoints = ['a', 1]", "write it like endpoints"),
+            (b"endpoints = ['a:x']", "\"a:x\" is not an address"),
+            (b"timeout = 5", "write it like timeout = \"5s\""),
+            (b"timeout = 'soon'", "is not a duration"),
+            (b"output = 'xml'", "is not an output mode"),
+            (b"tls = ''", "write it like tls = \"FILE\""),
+            (b"tls-ca = 'a'\ntls = 'b'", "tls-ca conflicts with tls"),
+            (b"tls-cert = 'a'", "tls-cert needs tls-key"),
+            (b"tls-key = 'a'", "tls-key needs tls-cert"),
+            (b"namespace = 'again'", "may appear only once"),
+            (b"tls = '\xff'", "not text in UTF-8"),
+        ] {
+            let bytes = [b"# a comment\nnamespace = ''\n", line].concat();
+            let error = SettingsFile::parse("f.toml".as_ref(), &bytes).unwrap_err();
+            assert!(error.starts_with("f.toml:3: ") && error.contains(expected), "{error}");
+        }
+    }
+}
