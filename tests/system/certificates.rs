@@ -12,23 +12,29 @@ use wire::Kind;
 use crate::tls::Secure;
 
 /// Shell code that defines `issue FILE SUBJECT CA EXTENSION...`, which makes FILE.crt, FILE.key and
-/// FILE.pem.
+/// FILE.pem, and `revoke FILE`, which appends a revocation list with FILE.crt to ca.crt.
 const FUNCTIONS: &str = r#"umask 077
 issue() {
     openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:${CURVE:-P-256} -nodes -multivalue-rdn -subj "$2" -keyout $1.key |
-        openssl x509 -req -CA $3.crt -CAkey $3.key -CAcreateserial -days 90 -extfile <(printf '%s\n' "${@:4}") -out $1.crt
+        openssl x509 -req -CA $3.crt -CAkey $3.key -CAcreateserial -days ${DAYS:-90} -extfile <(printf '%s\n' "${@:4}") -out $1.crt
     cat $1.crt $1.key $3.crt ca.crt > $1.pem
+}
+revoke() {
+    printf '%s\n' [ca] default_ca=own [own] database=index crlnumber=number default_md=sha256 certificate=ca.crt private_key=ca.key > conf
+    touch index; test -e number || echo 01 > number
+    openssl ca -config conf -revoke $1.crt
+    openssl ca -config conf -gencrl -crldays 30 >> ca.crt
 }
 "#;
 
 impl Secure {
-    fn shell(&self, script: &str) {
+    pub(crate) fn shell(&self, script: &str) {
         let mut command = programs::command("bash");
         command.args(["-ec", &format!("{FUNCTIONS}{script}")]).current_dir(&self.certs);
         CommandOutput::run(command, b"").expect_code(0);
     }
 
-    fn kvcli_with(&self, file: &str, args: &[&str]) -> CommandOutput {
+    pub(crate) fn kvcli_with(&self, file: &str, args: &[&str]) -> CommandOutput {
         self.kvcli(&[&[&*format!("--tls={}/{file}.pem", self.certs.display())], args].concat())
     }
 
@@ -57,7 +63,7 @@ impl Secure {
         header.last() == Some(&(Kind::PeerWelcome as u8))
     }
 
-    fn start(&mut self) {
+    pub(crate) fn start(&mut self) {
         self.cluster.start_all();
         self.kvcli(&["wait", "--all", "--timeout", "100s"]).expect_code(0);
     }
@@ -138,13 +144,7 @@ fn nodes_honour_certificate_chains_subjects_and_revocation_lists_made_by_openssl
     let mut hello = Vec::new();
     wire::encode_hello(&wire::Hello::Client { cluster_id: None, token: None }, &mut hello);
     open.write_all(&hello).and_then(|()| open.read_exact(&mut [0])).expect("a welcome");
-    secure.shell(
-        "printf '%s\n' [ca] default_ca=own [own] database=index crlnumber=number \
-         default_md=sha256 certificate=ca.crt private_key=ca.key > conf
-        touch index; echo 01 > number
-        openssl ca -config conf -revoke nameless.crt; openssl ca -config conf -gencrl -crldays 30 \
-         -out list; cat list >> ca.crt",
-    );
+    secure.shell("revoke nameless");
     open.read_to_end(&mut Vec::new())
         .expect("the node closes a connection with a revoked certificate");
     secure.kvcli_with("nameless", &["get", "k"]).expect_code(5).expect_output(&["revoked"]);

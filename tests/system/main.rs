@@ -51,6 +51,7 @@ mod recipes; // the scripts of docs/guide/recipes.md
 mod reconnected; // a restarted follower does not wait for the next heartbeat
 mod recorded; // data of earlier versions is read
 mod recover; // a surviving directory becomes a new cluster
+mod renewal; // `kvnode certs renew`, and warnings before a certificate expires
 mod resumed; // a write of unknown outcome is settled, and takes effect at most once
 mod rust_client; // the library and its examples
 mod simulated_disks; // `kvnode dump` reads the disks of simulated nodes

@@ -46,9 +46,17 @@ impl Secure {
         &self,
         args: impl IntoIterator<Item = A>,
     ) -> CommandOutput {
+        self.try_certs(args).expect_code(0)
+    }
+
+    /// Runs `kvnode certs` in the directory of the certificates, and accepts any exit code.
+    pub(crate) fn try_certs<A: AsRef<OsStr>>(
+        &self,
+        args: impl IntoIterator<Item = A>,
+    ) -> CommandOutput {
         let mut command = programs::command(programs::kvnode());
         command.arg("certs").args(args).arg("--certs-dir").arg(&self.certs);
-        CommandOutput::run(command, b"").expect_code(0)
+        CommandOutput::run(command, b"")
     }
 
     /// Returns the options `--tls-ca`, `--tls-cert` and `--tls-key` for the certificate `name`.

@@ -1,18 +1,22 @@
 //! `kvnode certs`: a CA for one cluster, and the certificates that it signs. The CA may also come
 //! from another tool.
 
+mod renew; // `kvnode certs renew`
+mod revoked; // keys that must not be signed again
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cli::Service;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData as _,
 };
-use time::{Duration, OffsetDateTime};
+use time::{Date, Duration, OffsetDateTime};
 
+use self::revoked::RevokedKeys;
 use crate::config::flags::{CertsArgs, CertsCommand, Cluster};
 use crate::exit::{Exit, Failure, OrExit, say};
 
@@ -31,6 +35,22 @@ const NODE_PURPOSES: [ExtendedKeyUsagePurpose; 2] =
 /// The hosts in the certificate of a node if none are given.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
+/// What a certificate says about its owner.
+struct Subject {
+    /// The common name, which is also the name of the user.
+    name: String,
+    hosts: Vec<String>,
+    purposes: Vec<ExtendedKeyUsagePurpose>,
+    is_node: bool,
+}
+
+impl Subject {
+    /// Returns whom the certificate is for, in words.
+    fn description(&self) -> String {
+        if self.hosts.is_empty() { self.name.clone() } else { self.hosts.join(", ") }
+    }
+}
+
 pub(crate) fn certs(command: &CertsCommand) -> Result<(), Failure> {
     match command {
         CertsCommand::Init { cluster, args } => {
@@ -45,6 +65,9 @@ pub(crate) fn certs(command: &CertsCommand) -> Result<(), Failure> {
         CertsCommand::Node { name, host, args } => node(args, name, host),
         CertsCommand::Server { name, host, args } => server(args, name, host),
         CertsCommand::Client { name, args } => client(args, name),
+        CertsCommand::Renew { names, expiring_within, args } => {
+            renew::renew(&args.certs_dir, names, *expiring_within)
+        }
     }
 }
 
@@ -53,15 +76,21 @@ fn node(args: &CertsArgs, name: &str, hosts: &[String]) -> Result<(), Failure> {
     let old = args.certs_dir.join(format!("node-{name}.crt"));
     if hosts.is_empty() && old.exists() {
         let message = format!(
-            "{} may be for other hosts. Name them again: kvnode certs node {name} HOST",
+            "{} may be for other hosts. Name them again: kvnode certs node {name} HOST. Or keep \
+             them: kvnode certs renew node-{name}",
             old.display()
         );
         return Err(Exit::Usage.with_message(message));
     }
     let is_here = hosts.iter().all(|host| LOOPBACK.contains(&host.as_str()));
     let hosts = if is_here { LOOPBACK.map(str::to_owned).to_vec() } else { hosts.to_vec() };
-    let names = [vec![name.to_owned()], hosts].concat();
-    let file = sign(args, &format!("node-{name}"), name, names, NODE_PURPOSES.to_vec())?;
+    let subject = Subject {
+        name: name.to_owned(),
+        hosts: [vec![name.to_owned()], hosts].concat(),
+        purposes: NODE_PURPOSES.to_vec(),
+        is_node: true,
+    };
+    let file = create(args, &format!("node-{name}"), &subject)?;
     say(format_args!("  kvnode run --tls {file} ..."));
     if Service::of(&Path::new(Service::STATE_DIR).join(name)).is_some() {
         say(format_args!(
@@ -75,20 +104,18 @@ fn node(args: &CertsArgs, name: &str, hosts: &[String]) -> Result<(), Failure> {
 /// authentication, so it gives no access to a node.
 fn server(args: &CertsArgs, name: &str, hosts: &[String]) -> Result<(), Failure> {
     let purposes = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    let file = sign(args, &format!("server-{name}"), name, hosts.to_vec(), purposes)?;
+    let subject =
+        Subject { name: name.to_owned(), hosts: hosts.to_vec(), purposes, is_node: false };
+    let file = create(args, &format!("server-{name}"), &subject)?;
     say(format_args!("  kvetcd --tls {file} ..."));
     Ok(())
 }
 
 /// Issues the certificate of a client. It has no host name, so it cannot be used to pose as a node.
 fn client(args: &CertsArgs, name: &str) -> Result<(), Failure> {
-    let file = sign(
-        args,
-        &format!("client-{name}"),
-        name,
-        Vec::new(),
-        vec![ExtendedKeyUsagePurpose::ClientAuth],
-    )?;
+    let purposes = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    let subject = Subject { name: name.to_owned(), hosts: Vec::new(), purposes, is_node: false };
+    let file = create(args, &format!("client-{name}"), &subject)?;
     say(format_args!("  kvcli --tls {file} ..."));
     Ok(())
 }
@@ -121,34 +148,50 @@ fn init(dir: &Path, next: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Issues `FILE.crt` for the key in `FILE.key`, which is generated if it is missing. Returns the
-/// path of `FILE.pem`, which bundles the certificate, the key and all CAs.
-fn sign(
-    args: &CertsArgs,
-    file: &str,
-    name: &str,
-    names: Vec<String>,
-    purposes: Vec<ExtendedKeyUsagePurpose>,
-) -> Result<String, Failure> {
-    for name in &names {
-        tls::check_name(name).map_err(|error| Exit::Usage.with_message(error))?;
+/// Issues `FILE.crt` for the key in `FILE.key`, which is generated if it is missing, and prints the
+/// result. Returns the path of `FILE.pem`.
+fn create(args: &CertsArgs, file: &str, subject: &Subject) -> Result<String, Failure> {
+    for host in &subject.hosts {
+        tls::check_name(host).map_err(|error| Exit::Usage.with_message(error))?;
     }
     let dir = &args.certs_dir;
-    let ca_key = dir.join("ca.key");
-    let ca_key = match std::fs::read_to_string(&ca_key) {
-        Ok(pem) => parse_key(&ca_key, &pem)?,
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            return Err(missing_key(dir));
-        }
+    let ca_key = ca_key(dir)?;
+    let (key, is_new) = key(&dir.join(format!("{file}.key")))?;
+    if !is_new && RevokedKeys::in_dir(dir)?.contains(&key.subject_public_key_info()) {
+        return Err(Exit::Config.with_message(revoked::refusal(dir, file)));
+    }
+    let until = sign(dir, file, subject, &key, &ca_key)?;
+    let all = dir.join(format!("{file}.pem")).display().to_string();
+    let owner = subject.description();
+    say(format_args!("{all} is for {owner}, until {until}. It has a key, so keep it secret:"));
+    Ok(all)
+}
+
+/// Reads the private key of the CA in `dir`.
+fn ca_key(dir: &Path) -> Result<KeyPair, Failure> {
+    let path = dir.join("ca.key");
+    match std::fs::read_to_string(&path) {
+        Ok(pem) => parse_key(&path, &pem),
+        Err(error) if error.kind() == ErrorKind::NotFound => Err(missing_key(dir)),
         Err(error) => {
-            return Err(Exit::Io.with_message(format!("cannot read {}: {error}", ca_key.display())));
+            Err(Exit::Io.with_message(format!("cannot read {}: {error}", path.display())))
         }
-    };
-    let hosts = names.join(", ");
-    let mut params = CertificateParams::new(names)
-        .or_exit(Exit::Usage, || format!("no certificate can name {hosts}"))?;
-    params.distinguished_name.push(DnType::CommonName, name);
-    if purposes == NODE_PURPOSES {
+    }
+}
+
+/// Writes a new certificate for `key` to `FILE.crt`, and to `FILE.pem` together with the key and
+/// all CAs. Returns the day on which it expires.
+fn sign(
+    dir: &Path,
+    file: &str,
+    subject: &Subject,
+    key: &KeyPair,
+    ca_key: &KeyPair,
+) -> Result<Date, Failure> {
+    let mut params = CertificateParams::new(subject.hosts.clone())
+        .or_exit(Exit::Usage, || format!("no certificate can name {}", subject.description()))?;
+    params.distinguished_name.push(DnType::CommonName, &*subject.name);
+    if subject.is_node {
         params.distinguished_name.push(DnType::OrganizationalUnitName, tls::NODE_UNIT);
     }
     // By default the serial number is derived from the key, and browsers refuse two certificates
@@ -158,22 +201,18 @@ fn sign(
     })?;
     params.serial_number = Some(number.into());
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = purposes;
+    params.extended_key_usages.clone_from(&subject.purposes);
     params.use_authority_key_identifier_extension = true;
     set_validity(&mut params, VALID);
-    let (key, _) = key(&dir.join(format!("{file}.key")))?;
     let ca_path = dir.join("ca.crt");
     let cas = std::fs::read_to_string(&ca_path)
         .or_exit(Exit::Io, || format!("cannot read {}", ca_path.display()))?;
-    let until = params.not_after.date();
-    let certificate = issue(&params, &key, &ca_path, ca_key)?;
+    let certificate = issue(&params, key, &ca_path, ca_key)?;
+    // `FILE.crt` comes last, because it decides whether a renewal is still due after a crash.
+    let all = format!("{certificate}{}{cas}", key.serialize_pem());
+    replace(&dir.join(format!("{file}.pem")), &all, 0o600)?;
     replace(&dir.join(format!("{file}.crt")), &certificate, 0o644)?;
-    let all = dir.join(format!("{file}.pem"));
-    replace(&all, &format!("{certificate}{}{cas}", key.serialize_pem()), 0o600)?;
-    let all = all.display();
-    let hosts = if hosts.is_empty() { name } else { &hosts };
-    say(format_args!("{all} is for {hosts}, until {until}. It has a key, so keep it secret:"));
-    Ok(all.to_string())
+    Ok(params.not_after.date())
 }
 
 /// Signs a certificate and returns it as PEM. The issuer is the CA in the file `cas` that belongs
@@ -182,7 +221,7 @@ fn issue(
     params: &CertificateParams,
     key: &KeyPair,
     cas: &Path,
-    ca_key: KeyPair,
+    ca_key: &KeyPair,
 ) -> Result<String, Failure> {
     let unusable = |why: &str| Exit::Config.with_message(format!("{}: {why}", cas.display()));
     let all = tls::certificates(cas).map_err(|error| Exit::Config.with_message(error))?;
@@ -203,6 +242,16 @@ fn issue(
              made it",
         )
     })
+}
+
+/// Returns the files in `dir` that have one of these extensions, in the order of their names.
+fn files_in(dir: &Path, extensions: &[&str]) -> Result<Vec<PathBuf>, Failure> {
+    let paths: io::Result<Vec<PathBuf>> =
+        dir.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut paths = paths.or_exit(Exit::Io, || format!("cannot read {}", dir.display()))?;
+    paths.retain(|path| extensions.iter().any(|one| path.extension() == Some(one.as_ref())));
+    paths.sort();
+    Ok(paths)
 }
 
 fn parse_key(path: &Path, pem: &str) -> Result<KeyPair, Failure> {

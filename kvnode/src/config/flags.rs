@@ -136,6 +136,17 @@ pub(crate) enum CertsCommand {
         #[command(flatten)]
         args: CertsArgs,
     },
+    /// Renew certificates for another year, with the same hosts and keys. Revoked ones are left out
+    Renew {
+        /// The certificates, as their files are named: node-n1, client-admin [default: all]
+        #[arg(value_name = "NAME")]
+        names: Vec<String>,
+        /// Renew only those that expire within this time, such as 60d
+        #[arg(long, value_name = "TIME", value_parser = parse_period)]
+        expiring_within: Option<Duration>,
+        #[command(flatten)]
+        args: CertsArgs,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -614,6 +625,10 @@ fn parse_tick(text: &str) -> Result<Duration, String> {
     } else {
         Err("a tick is from 1ms to 1s".to_owned())
     }
+}
+
+fn parse_period(text: &str) -> Result<Duration, String> {
+    cli::parse_duration(text).map_err(|error| format!("{error}; write 60d"))
 }
 
 fn parse_size(text: &str) -> Result<u64, String> {

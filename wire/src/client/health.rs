@@ -143,10 +143,9 @@ const FREE_MEMORY: &[&str] = &[
     "or restart all members with a higher limit, up to a quarter of the smallest one's memory: \
      kvnode run --max-data-bytes SIZE",
 ];
-const RENEW: &[&str] = &[
-    "renew it where the CA is kept: kvnode certs node NAME HOST",
-    "copy the new file to its machine: the node uses it at once",
-];
+const RENEW: &[&str] =
+    &["renew it where the CA is kept: kvnode certs renew node-NAME", COPY_CERTIFICATE];
+const COPY_CERTIFICATE: &str = "copy the new file to its machine: the node uses it at once";
 
 /// The health problem of a node that knows no leader. Other nodes may be the cause.
 pub const NO_LEADER: Rule =
@@ -238,7 +237,7 @@ const AUDIT_STALLED: Rule = Rule {
 const CERTIFICATE_REFUSED: Rule = Rule {
     severity: Severity::Refusing,
     summary: "others refuse its certificate; its log says why",
-    next: RENEW,
+    next: &["issue a new one where the CA is kept: kvnode certs node NAME HOST", COPY_CERTIFICATE],
 };
 const WOULD_NOT_START: Rule = Rule {
     severity: Severity::AtRisk,
