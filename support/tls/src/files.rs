@@ -18,6 +18,7 @@ use rustls::{
     SupportedProtocolVersion,
 };
 
+use crate::localhost::OrLocalhost;
 use crate::pem::{self, FileError, Trust};
 use crate::refusal::Refusal;
 use crate::socket::{Socket, server_name};
@@ -107,7 +108,8 @@ fn client_config(
     let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(versions)
         .expect("ring has these versions");
-    let builder = builder.with_webpki_verifier(Arc::clone(verifier));
+    let verifier = Arc::new(OrLocalhost(Arc::clone(verifier)));
+    let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     let mut config = match own {
         None => builder.with_no_client_auth(),
         Some(own) => {

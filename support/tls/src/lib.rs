@@ -19,6 +19,7 @@
 
 mod certificate; // what a certificate says
 mod files; // the configuration of new connections
+mod localhost; // one more name for the loopback addresses
 mod lookup; // from host names to socket addresses
 mod pem; // reading certificates, keys and revocation lists
 mod refusal; // error messages

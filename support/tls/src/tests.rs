@@ -92,6 +92,11 @@ fn error_text(error: &io::Error) -> String {
 /// Lets a client dial `n1` and exchange five bytes with the server. Returns the text or error that
 /// the server has received, and then that of the client.
 fn exchange(server: Option<&Node>, client: Option<&Client>) -> [String; 2] {
+    exchange_at("n1", server, client)
+}
+
+/// Like `exchange`, but the client takes the server for `host`.
+fn exchange_at(host: &str, server: Option<&Node>, client: Option<&Client>) -> [String; 2] {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let dialled = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let accepted = listener.accept().unwrap().0;
@@ -101,7 +106,7 @@ fn exchange(server: Option<&Node>, client: Option<&Client>) -> [String; 2] {
     );
     let mut dialled = client.map_or_else(
         || Socket::Plain(dialled.try_clone().unwrap()),
-        |client| client.connect(dialled.try_clone().unwrap(), "n1").unwrap(),
+        |client| client.connect(dialled.try_clone().unwrap(), host).unwrap(),
     );
     let mut bytes = [0; 5];
     thread::scope(|scope| {
@@ -541,5 +546,28 @@ fn tls_over_small_socket_buffers_delivers_every_byte_exactly_once() {
             }
         }
         assert!(received == sent, "with buffers of {capacity} bytes");
+    }
+}
+
+#[test]
+fn a_certificate_for_localhost_is_valid_at_its_two_addresses_and_no_other() {
+    let ca = Ca::new();
+    let client = client(&ca.file(), &ca.node("app"));
+    let answer = |files: &Files, host| {
+        let [_, answer] = exchange_at(host, Some(&node(files)), Some(&client));
+        answer
+    };
+    let localhost = ca.node("localhost");
+    let accepted = answer(&localhost, "localhost");
+    for host in ["127.0.0.1", "::1"] {
+        assert_eq!(answer(&localhost, host), accepted);
+    }
+    for (files, host, why) in [
+        (&localhost, "127.0.0.2", "does not name 127.0.0.2"),
+        (&localhost, "n1", "does not name n1"),
+        (&ca.node("n1"), "127.0.0.1", "does not name 127.0.0.1"),
+        (&ca.sign("localhost", &BOTH, [-9, -1]), "127.0.0.1", "has expired"),
+    ] {
+        assert!(answer(files, host).contains(why), "{host}: {why}");
     }
 }
