@@ -22,7 +22,7 @@ impl<A> Default for Names<A> {
     }
 }
 
-impl<A: Copy + PartialEq> Names<A> {
+impl<A: Clone> Names<A> {
     /// Returns whether to start a lookup of this name, which must end with `looked_up`. Call it at
     /// each dial, since a peer that has to be dialled may have moved.
     pub fn begin_lookup(&mut self, name: &str) -> bool {
@@ -40,7 +40,7 @@ impl<A: Copy + PartialEq> Names<A> {
 
     /// The address to dial. `None`: no lookup of this name has succeeded yet.
     pub fn address(&self, name: &str) -> Option<A> {
-        self.addresses.get(name).copied()
+        self.addresses.get(name).cloned()
     }
 
     /// Forgets the addresses of names that no member has any more.

@@ -68,6 +68,20 @@ pub(crate) fn invitation(
     }
 }
 
+/// Connects to the first address of a member that accepts. The error says what its name stands for.
+fn connect(member: &Address) -> anyhow::Result<TcpStream> {
+    let mut errors = Vec::new();
+    for socket in tls::look_up_all(member).map_err(anyhow::Error::msg)? {
+        match TcpStream::connect_timeout(&socket, ANSWER_MAX) {
+            Ok(stream) => return Ok(stream),
+            Err(error) if member.literal().is_some() => return Err(error.into()),
+            Err(error) => errors.push(format!("{}: {error}", socket.ip())),
+        }
+    }
+    errors.sort(); // name servers change the order, and each new text would be logged
+    anyhow::bail!(errors.join(", "))
+}
+
 /// Connects to a member, greets it and decodes its answer. With TLS its certificate must name
 /// `named`.
 pub(crate) fn greet<T>(
@@ -77,8 +91,7 @@ pub(crate) fn greet<T>(
     tls: Option<&tls::Client>,
     decode: impl Fn(Frame<'_>) -> Result<T, DecodeError>,
 ) -> anyhow::Result<(T, Socket<TcpStream>)> {
-    let stream =
-        TcpStream::connect_timeout(&tls::look_up(member).map_err(anyhow::Error::msg)?, ANSWER_MAX)?;
+    let stream = connect(member)?;
     stream.set_read_timeout(Some(ANSWER_MAX))?;
     let mut stream = match tls {
         Some(tls) => tls.connect(stream, named)?,

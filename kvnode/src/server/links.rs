@@ -29,7 +29,7 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_micros(900);
 pub(crate) struct Links {
     timeouts: LinkTimeouts,
     peers: BTreeMap<NodeId, Peer>,
-    names: Names<SocketAddr>,
+    names: Names<Vec<SocketAddr>>,
     random: fastrand::Rng,
     /// When the timers for dialling and pinging peers were last checked. `None` forces a check,
     /// since a dial may be due.
@@ -39,6 +39,10 @@ pub(crate) struct Links {
 struct Peer {
     name: String,
     address: Address,
+    /// The one of its name's addresses that was dialled last.
+    socket: Option<SocketAddr>,
+    /// Whether the last dial has failed, so that the next one tries another of these addresses.
+    tries_next: bool,
     links: PeerLinks,
     /// The outgoing connection to this peer for each kind of traffic, indexed by `Purpose::number`.
     slots: [Slot; 3],
@@ -122,6 +126,8 @@ impl Links {
                     let peer = Peer {
                         name,
                         address,
+                        socket: None,
+                        tries_next: false,
                         links: PeerLinks::new(self.timeouts, now),
                         slots: Default::default(),
                         reachability: Reachability::Unknown { since: now },
@@ -185,15 +191,20 @@ impl Links {
         peer: NodeId,
         look_up: impl FnOnce(&Address),
     ) -> Option<SocketAddr> {
-        let address = &self.peers.get(&peer)?.address;
-        if let Some(socket) = address.literal() {
+        let peer = self.peers.get_mut(&peer)?;
+        if let Some(socket) = peer.address.literal() {
             return Some(socket);
         }
-        let name = address.to_string();
+        let name = peer.address.to_string();
         if self.names.begin_lookup(&name) {
-            look_up(address);
+            look_up(&peer.address);
         }
-        self.names.address(&name)
+        // The peer listens on only one of the addresses of its name.
+        let all = self.names.address(&name)?;
+        let step = usize::from(std::mem::take(&mut peer.tries_next));
+        let last = all.iter().position(|socket| Some(*socket) == peer.socket);
+        peer.socket = Some(all[last.map_or(0, |index| (index + step) % all.len())]);
+        peer.socket
     }
 
     /// Records the result of a name lookup. Peers whose name has resolved for the first time are
@@ -201,10 +212,10 @@ impl Links {
     pub(crate) fn resolved(
         &mut self,
         address: &Address,
-        outcome: Result<SocketAddr, String>,
+        outcome: Result<Vec<SocketAddr>, String>,
         now: Instant,
     ) {
-        let is_first = self.names.looked_up(&address.to_string(), outcome.as_ref().ok().copied());
+        let is_first = self.names.looked_up(&address.to_string(), outcome.as_ref().ok().cloned());
         for peer in self.peers.values_mut().filter(|peer| peer.address == *address) {
             if let Err(error) = &outcome {
                 peer.log_once(error);
@@ -298,7 +309,7 @@ impl Links {
             if was_greeting {
                 peer.is_plain = !was_plain; // it may want the other way
             }
-            peer.log_unreachable(reason, first_greeting_max, now);
+            peer.note_unreachable(reason, first_greeting_max, now);
         }
         event
     }
@@ -316,7 +327,7 @@ impl Links {
         if let Some(peer) = self.peers.get_mut(&peer)
             && purpose == Purpose::Control
         {
-            peer.log_unreachable(reason, first_greeting_max, now);
+            peer.note_unreachable(reason, first_greeting_max, now);
         }
     }
 
@@ -348,14 +359,15 @@ impl Links {
 }
 
 impl Peer {
-    /// Logs once that the connection for control messages to this peer is down. A refusal is logged
-    /// elsewhere, with its reason.
-    fn log_unreachable(
+    /// Records that the connection for control messages to this peer is down, and logs that once. A
+    /// refusal is logged elsewhere, with its reason.
+    fn note_unreachable(
         &mut self,
         reason: &CloseReason,
         first_greeting_max: Duration,
         now: Instant,
     ) {
+        self.tries_next = self.reachability != Reachability::Reached;
         match self.reachability {
             _ if matches!(reason.disconnect(), Disconnect::Refused) => {
                 self.reachability = Reachability::Lost
@@ -366,7 +378,9 @@ impl Peer {
             }
             Reachability::Unknown { since } if now.duration_since(since) >= first_greeting_max => {
                 self.reachability = Reachability::Lost;
-                tracing::warn!("{} ({}) does not answer: {reason}", self.name, self.address);
+                let socket = self.socket.filter(|_| self.address.literal().is_none());
+                let at = socket.map(|it| format!(" at {}", it.ip())).unwrap_or_default();
+                tracing::warn!("{} ({}) does not answer{at}: {reason}", self.name, self.address);
             }
             Reachability::Unknown { .. } | Reachability::Lost => {}
         }
@@ -447,6 +461,31 @@ mod tests {
         }
         let later = (4_000..15_000).step_by(10).flat_map(|ms| closed(&mut links, at(ms)));
         assert_eq!(later.collect::<Vec<_>>(), Purpose::ALL);
+    }
+
+    #[test]
+    fn the_addresses_of_a_name_are_dialled_in_turn_until_one_answers() {
+        let peer = NodeId(2);
+        let now = Instant::now();
+        let key = KeyData::from_ffi(1).into();
+        let all: [SocketAddr; 2] = ["[fd00::2]:1", "10.0.0.2:1"].map(|it| it.parse().unwrap());
+        let mut links = Links::new(PACE, 1);
+        links.set_members(vec![(peer, "n2".into(), "db2:1".into())], now);
+        links.resolved(&"db2:1".parse().unwrap(), Ok(all.into()), now);
+        let mut dial = |is_answered: bool| {
+            let socket = links.destination(peer, |_| {}).unwrap();
+            assert_eq!(links.destination(peer, |_| {}), Some(socket), "for all its links");
+            links.dialled(peer, Purpose::Control, key);
+            if is_answered {
+                links.connected(peer, Purpose::Control, now);
+                links.greeted(peer, Purpose::Control, Incarnation(1), now);
+            }
+            let reason = CloseReason::Link(Disconnect::ByPeer);
+            links.ended(peer, Purpose::Control, Some(key), &reason, now);
+            socket
+        };
+        let dialled = [false, false, false, true, true].map(&mut dial);
+        assert_eq!(dialled, [all[0], all[1], all[0], all[1], all[1]]);
     }
 
     #[test]

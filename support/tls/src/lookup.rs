@@ -1,30 +1,31 @@
 //! Finds the socket addresses of a host.
 
-use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 
 use wire::address::Address;
 
-/// Asks the system for all socket addresses of the host. For a name this can take seconds.
-///
-/// # Errors
-/// The resolver's error, for example if the name is unknown.
-pub fn look_up_all(address: &Address) -> io::Result<Vec<SocketAddr>> {
-    Ok((address.host_with_zone(), address.port).to_socket_addrs()?.collect())
-}
-
-/// Returns the first socket address of the host. This can take seconds, unless the address is a
-/// [literal](Address::literal).
+/// Returns all socket addresses of the host, of which there is at least one. This can take seconds,
+/// unless the address is a [literal](Address::literal).
 ///
 /// # Errors
 /// Returns a message for the user if the lookup fails or finds no address.
-pub fn look_up(address: &Address) -> Result<SocketAddr, String> {
+pub fn look_up_all(address: &Address) -> Result<Vec<SocketAddr>, String> {
     if let Some(socket) = address.literal() {
-        return Ok(socket);
+        return Ok(vec![socket]);
     }
-    let no_address = || io::Error::other("the name has no address");
-    let found = look_up_all(address).and_then(|all| all.first().copied().ok_or_else(no_address));
-    found.map_err(|error| format!("cannot resolve {address}: {error}"))
+    match (address.host_with_zone(), address.port).to_socket_addrs().map(Vec::from_iter) {
+        Ok(all) if all.is_empty() => Err(format!("cannot resolve {address}: it has no address")),
+        Ok(all) => Ok(all),
+        Err(error) => Err(format!("cannot resolve {address}: {error}")),
+    }
+}
+
+/// Returns the first socket address of the host.
+///
+/// # Errors
+/// As for [`look_up_all`].
+pub fn look_up(address: &Address) -> Result<SocketAddr, String> {
+    look_up_all(address).map(|all| all[0])
 }
 
 #[cfg(test)]

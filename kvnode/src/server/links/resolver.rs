@@ -10,8 +10,8 @@ use wire::address::Address;
 
 pub(crate) struct Resolved {
     pub(crate) address: Address,
-    /// The first address found, or an error.
-    pub(crate) outcome: Result<SocketAddr, String>,
+    /// All addresses found, or an error.
+    pub(crate) outcome: Result<Vec<SocketAddr>, String>,
 }
 
 pub(crate) struct Resolver {
@@ -39,7 +39,7 @@ impl Resolver {
         let lookup = {
             let finish = finish.clone();
             let address = address.clone();
-            move || finish(address.clone(), tls::look_up(&address))
+            move || finish(address.clone(), tls::look_up_all(&address))
         };
         let thread = std::thread::Builder::new().name("resolver".to_owned()).stack_size(256 << 10);
         if let Err(error) = thread.spawn(lookup) {
