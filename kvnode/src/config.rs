@@ -1,5 +1,6 @@
 //! Flags, the configuration file, and their defaults.
 
+pub(crate) mod addresses; // which sockets to listen on
 pub(crate) mod check; // what a start needs besides valid settings
 pub(crate) mod file; // the file of `--config`
 pub(crate) mod flags; // the command line

@@ -11,7 +11,8 @@ pub(crate) enum Exit {
     /// A bug in kvnode.
     Internal = 70,
     Io = 74,
-    /// Another process uses the data directory or an address. A retry may succeed.
+    /// Another process uses the data directory or an address, or this machine lacks the address. A
+    /// retry may succeed.
     InUse = 75,
     /// The configuration does not fit the data directory or the machine.
     Config = 78,

@@ -77,7 +77,7 @@ fn run_command() -> Result<ExitCode, Failure> {
         }
         Some(Command::Init(args)) => init::init(&args)?,
         Some(Command::Run(args)) => run::run(&args)?,
-        Some(Command::Found { data_dir }) => found::found(&data_dir)?,
+        Some(Command::Found { data_dir }) => found::found(data_dir)?,
         Some(Command::Config(_)) => {}
         Some(Command::Dev(args)) => dev::dev(&args)?,
         Some(Command::Certs(command)) => certs::certs(&command)?,

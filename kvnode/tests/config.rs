@@ -232,7 +232,7 @@ fn config_check_detects_unusable_directories_files_and_addresses() {
         assert!(output.status.code() == Some(code) && errors.contains(said), "{text}\n{errors}");
     };
     check("", 78, "never initialised");
-    check("name = 'n1'\ncluster = 'n1=h:1'", 0, "");
+    check("name = 'n1'\ncluster = 'n1=127.0.0.1:1'", 0, "");
     assert!(kvnode("", &["init", "--name=n1", "--cluster=n1=127.0.0.1:1"], &data).status.success());
     check("audit-log = 'audit'", 0, "");
     check("audit-log = 'missing/audit'", 78, "cannot use missing/audit");

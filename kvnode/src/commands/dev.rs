@@ -8,8 +8,10 @@ use node::first_entry;
 use wire::address::Address;
 
 use crate::commands::init::{initial_identity, lock, read_identity};
-use crate::commands::run::{Addresses, End, reachable, serve};
-use crate::config::flags::{Cluster, DevArgs, Tuning};
+use crate::commands::run::ports::reachable;
+use crate::commands::run::{End, serve};
+use crate::config::addresses::Addresses;
+use crate::config::flags::{AddressArgs, Cluster, DevArgs, Tuning};
 use crate::config::settings::check_tuning;
 use crate::exit::{Exit, Failure, OrExit, say};
 use crate::server::signals::{OnHangup, Signals};
@@ -63,15 +65,12 @@ pub(crate) fn dev(args: &DevArgs) -> Result<(), Failure> {
         }
     };
     drop(disk);
-    let addresses = Addresses {
-        listen_client: args.listen_client.clone(),
-        listen_peer: address("127.0.0.1:0")?,
+    let own = AddressArgs {
+        listen_peer: Some(address("127.0.0.1:0")?),
         listen_http: args.listen_http.clone(),
-        advertise_client: None,
-        advertise_peer: None,
-        advertise_http: None,
-        bootstrap_addresses: Vec::new(),
+        ..AddressArgs::for_clients(args.listen_client.clone())
     };
+    let addresses = Addresses { own, others: Vec::new() };
     let tuning =
         Tuning { logging: args.logging.clone(), insecure: args.insecure, ..Tuning::default() };
     check_tuning(&tuning)?;

@@ -9,9 +9,10 @@ use std::io::{self, Read as _, Write as _};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use cli::Service;
 use data::RealDisk;
 use nix::sys::socket::{getsockopt, sockopt};
 use nix::unistd::geteuid;
@@ -25,7 +26,8 @@ const CONNECT_EVERY: Duration = Duration::from_millis(50);
 /// The beginning of the node's answer if it has founded the cluster.
 const FOUNDED: &str = "founded";
 
-pub(crate) fn found(dir: &Path) -> Result<(), Failure> {
+pub(crate) fn found(dir: Option<PathBuf>) -> Result<(), Failure> {
+    let dir = &dir.map_or_else(dir_of_only_service, Ok)?;
     refuse_earlier_build(dir)?;
     let mut answer = String::new();
     // A connection that breaks is a missing answer.
@@ -39,6 +41,18 @@ pub(crate) fn found(dir: &Path) -> Result<(), Failure> {
     }
     say(answer);
     Ok(())
+}
+
+/// Returns the data directory of the node that the package runs on this machine. Fails unless there
+/// is exactly one.
+fn dir_of_only_service() -> Result<PathBuf, Failure> {
+    let dirs: Vec<String> = Service::all().iter().map(Service::data_dir).collect();
+    let why = match &dirs[..] {
+        [only] => return Ok(only.into()),
+        [] => "no service kvnode@NAME has been started on this machine".to_owned(),
+        _ => format!("this machine has several nodes, in {}", dirs.join(", ")),
+    };
+    Err(Exit::Usage.with_message(format!("{why}. Name the one that waits: --data-dir DIR")))
 }
 
 /// Connects to the node that waits in `dir`. Fails if the directory is already initialised, or if

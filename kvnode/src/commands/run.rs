@@ -3,9 +3,9 @@
 pub(crate) mod first_start; // `kvnode run` with an empty directory
 pub(crate) mod loading; // refuses clients while the data is loaded
 pub(crate) mod port_owner; // which process uses a port
+pub(crate) mod ports; // opens the listening sockets
 
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,42 +16,27 @@ use data::{Identity, OpenError, Options, Promised, RealDisk, SnapshotDamage, Sna
 use loading::Loading;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use node::{Bounds, MaxLogBytes, Node, NodeConfig, NodeError, SnapshotContentError, Stored};
+use ports::{Port, Ports, open_ports};
 use raft::Incarnation;
-use wire::address::Address;
 use wire::{DecodeError, LEVEL_MAX, SessionId, TokenHash};
 
 use crate::commands::first_admin;
 use crate::commands::init::{lock, open_disk, random_id, read_identity};
-use crate::config::flags::{AddressArgs, LogBytes, RunArgs, Tuning};
+use crate::config::addresses::Addresses;
+use crate::config::flags::{LogBytes, RunArgs, Tuning};
 use crate::config::memory;
-use crate::config::settings::exposed;
 use crate::exit::{Exit, Failure, OrExit};
 use crate::logs::apply_trace::ApplyTrace;
 use crate::logs::audit_log::AuditLog;
 use crate::logs::logging;
 use crate::logs::logging::Log;
 use crate::server::signals::{OnHangup, Signals};
-use crate::server::{
-    Certificates, Inviter, Listener, Parts, SelfCheck, Server, TlsMode, fatal, notify,
-};
+use crate::server::{Certificates, Inviter, Parts, SelfCheck, Server, TlsMode, fatal, notify};
 
-/// Interval of retries while this machine does not have the listen address yet.
-const LISTEN_RETRY_MS: u16 = 1000;
 /// A hash that no token has. It keeps access closed while the first admin's hash is unreadable.
 const HASH_OF_NO_TOKEN: TokenHash = TokenHash([0; 32]);
 /// The usual limit of open files, which is assumed if the real one cannot be read.
 const DESCRIPTORS_DEFAULT: u64 = 1024;
-
-/// The addresses that a node listens on, those that it advertises, and its bootstrap addresses.
-pub(crate) struct Addresses {
-    pub(crate) listen_client: Address,
-    pub(crate) listen_peer: Address,
-    pub(crate) listen_http: Option<Address>,
-    pub(crate) advertise_client: Option<Address>,
-    pub(crate) advertise_peer: Option<Address>,
-    pub(crate) advertise_http: Option<Address>,
-    pub(crate) bootstrap_addresses: Vec<Address>,
-}
 
 pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
     let signals =
@@ -61,32 +46,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
         return Ok(());
     }
     let identity = existing_identity(dir)?;
-    let own = identity.members.iter().find(|member| member.id == identity.node);
-    let own = own.ok_or_else(|| {
-        Exit::Corrupt
-            .with_message(format!("{}/identity: it does not list its own node", dir.display()))
-    })?;
-    let peer_addr: Address = own.peer_addr.parse().map_err(|error| {
-        Exit::Corrupt.with_message(format!("{}/identity: {error}", dir.display()))
-    })?;
-    let AddressArgs {
-        listen_client,
-        listen_peer,
-        listen_http,
-        advertise_client,
-        advertise_peer,
-        advertise_http,
-        peer,
-    } = &args.addresses;
-    let addresses = Addresses {
-        listen_client: listen_client.clone(),
-        listen_peer: listen_peer.clone().unwrap_or(peer_addr),
-        listen_http: listen_http.clone(),
-        advertise_client: advertise_client.clone(),
-        advertise_peer: advertise_peer.clone(),
-        advertise_http: advertise_http.clone(),
-        bootstrap_addresses: peer.clone(),
-    };
+    let addresses = Addresses::of(&args.addresses, &identity);
     match serve(dir, &identity, &addresses, &args.tuning, signals, |_| {})? {
         End::Stopped => Ok(()),
         End::Invited(member) if first_start::join_anew(args, &identity, &member)?.is_break() => {
@@ -202,13 +162,26 @@ pub(crate) fn start(
     let trace = tuning.apply_trace.as_deref().map(ApplyTrace::open).transpose()?;
     let audit = tuning.audit_log.as_deref().map(AuditLog::open).transpose()?;
     let descriptors = raise_descriptor_limit();
-    let self_check = SelfCheck::new(dir, tuning, descriptors);
 
-    let Some(ports) = open_ports(addresses, &signals, log)? else { return Ok(Started::Stopped) };
-    check_exposure(&ports, certificates.as_ref(), tuning)?;
+    let Some(Ports { client, peer, http, faults }) =
+        open_ports(dir, addresses, tuning, &signals, log)?
+    else {
+        return Ok(Started::Stopped);
+    };
+    let peer = peer.ok_or_else(|| {
+        let message = format!("{}/identity: it has no address of its own node", dir.display());
+        Exit::Corrupt.with_message(message)
+    })?;
+    if tuning.insecure {
+        tracing::warn!(
+            "--insecure: connections without TLS are accepted, and anyone who can connect can \
+             read and write everything"
+        );
+    }
+    let self_check = SelfCheck::new(dir, tuning, descriptors, &faults);
     let loading = Loading::begin(
-        Some(&ports.client.listener.socket),
-        ports.http.as_ref().map(|http| &http.listener.socket),
+        Some(&client.listener.socket),
+        http.as_ref().map(|http| &http.listener.socket),
         &identity.name,
         certificates.clone(),
     )
@@ -220,16 +193,19 @@ pub(crate) fn start(
     // A damaged file matters only if the cluster turns out to have no admin yet.
     let first_admin = first_admin::read(dir);
     let admin_token = *first_admin.as_ref().unwrap_or(&Some(HASH_OF_NO_TOKEN));
-    let config = node_config(identity, tuning, &ports, &disk, admin_token)?;
+    let config = node_config(identity, tuning, &client, &peer, http.as_ref(), &disk, admin_token)?;
     let memory = config.memory_bytes;
     let mut node = load_node(dir, disk, config, log)?;
     node.process.settings.clone_from(&tuning.reported);
+    node.process.warnings = faults.join("; ");
     node.process.service = Service::of(dir).map(|Service(name)| name);
     if audit.is_some() {
         node.keep_audit();
     }
 
-    let Ports { client, peer, http } = ports;
+    if let Some(http) = &http {
+        tracing::info!("HTTP at {}", http.listener.address);
+    }
     let client_socket = client.listener.address;
     let mut listeners = vec![client.listener, peer.listener];
     listeners.extend(http.map(|http| http.listener));
@@ -251,7 +227,7 @@ pub(crate) fn start(
         election_ticks: tuning.election_ticks,
         seed: random_u64()?,
         first_session: SessionId(random_id()?),
-        bootstrap_addresses: addresses.bootstrap_addresses.clone(),
+        bootstrap_addresses: addresses.own.peer.clone(),
         descriptors,
         memory,
         start: Instant::now(),
@@ -270,62 +246,6 @@ pub(crate) fn start(
     notify::ready(&format!("{} waits for a leader", identity.name));
     ready(client_socket);
     Ok(Started::Running { server: Box::new(server), _lock: lock })
-}
-
-/// A listening socket, and the address that is advertised for it.
-struct Port {
-    listener: Listener,
-    advertised: String,
-}
-
-/// All listening sockets of a node.
-struct Ports {
-    client: Port,
-    peer: Port,
-    http: Option<Port>,
-}
-
-/// Opens all listening sockets. Returns `None` if a signal stops the node while it waits for one.
-fn open_ports(
-    addresses: &Addresses,
-    signals: &Signals,
-    log: &Log,
-) -> Result<Option<Ports>, Failure> {
-    let open = |kind, address, advertise| listen(kind, address, advertise, signals, log);
-    let client = open("client", &addresses.listen_client, addresses.advertise_client.as_ref())?;
-    let Some(client) = client else { return Ok(None) };
-    let peer = open("peer", &addresses.listen_peer, addresses.advertise_peer.as_ref())?;
-    let Some(peer) = peer else { return Ok(None) };
-    let mut ports = Ports { client, peer, http: None };
-    if let Some(address) = &addresses.listen_http {
-        let Some(http) = open("http", address, addresses.advertise_http.as_ref())? else {
-            return Ok(None);
-        };
-        tracing::info!("HTTP at {}", http.listener.address);
-        ports.http = Some(http);
-    }
-    Ok(Some(ports))
-}
-
-/// Fails if other machines could reach a port without TLS. With `--insecure`, it only warns.
-fn check_exposure(
-    ports: &Ports,
-    certificates: Option<&Certificates>,
-    tuning: &Tuning,
-) -> Result<(), Failure> {
-    let ports = [&ports.client, &ports.peer].into_iter().chain(&ports.http);
-    let sockets = ports.map(|port| port.listener.address);
-    if let Some(message) = exposed(sockets, certificates.is_some(), tuning.insecure) {
-        return Err(Exit::Config.with_message(message));
-    }
-    if tuning.insecure {
-        tracing::warn!(
-            "--insecure: connections without TLS are accepted, and anyone who can connect can \
-             read and write everything"
-        );
-    }
-
-    Ok(())
 }
 
 /// Removes the access of other users to the data directory. A failure is only logged.
@@ -347,7 +267,9 @@ fn restrict_permissions(dir: &Path, disk: &RealDisk) {
 fn node_config(
     identity: &Identity,
     tuning: &Tuning,
-    ports: &Ports,
+    client: &Port,
+    peer: &Port,
+    http: Option<&Port>,
     disk: &RealDisk,
     first_admin: Option<TokenHash>,
 ) -> Result<NodeConfig, Failure> {
@@ -361,9 +283,9 @@ fn node_config(
         identity: identity.clone(),
         incarnation: Incarnation(random_u64()?),
         seed: random_u64()?,
-        client_addr: ports.client.advertised.clone(),
-        peer_addr: ports.peer.advertised.clone(),
-        http_addr: ports.http.as_ref().map(|http| http.advertised.clone()).unwrap_or_default(),
+        client_addr: client.advertised.clone(),
+        peer_addr: peer.advertised.clone(),
+        http_addr: http.map(|http| http.advertised.clone()).unwrap_or_default(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         first_admin,
         level_max: LEVEL_MAX,
@@ -445,82 +367,6 @@ impl Started {
             }
             invited_by => Ok(invited_by?.map_or(End::Stopped, End::Invited)),
         }
-    }
-}
-
-/// Opens a listening socket, and returns it with the address to advertise.
-///
-/// Retries while the name does not resolve or the machine lacks the address, and returns `None` if
-/// a signal stops the node meanwhile.
-fn listen(
-    port_kind: &str,
-    listen: &Address,
-    advertise: Option<&Address>,
-    signals: &Signals,
-    log: &Log,
-) -> Result<Option<Port>, Failure> {
-    // At boot the address may be configured after this process has started.
-    let mut logged = String::new();
-    let listener = loop {
-        let why = match tls::look_up(listen) {
-            Err(error) => error,
-            Ok(socket) => match Listener::bind(socket) {
-                Ok(listener) => break listener,
-                Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
-                    let fix = format!(
-                        "--listen-{port_kind} with an address of this machine, and --advertise-{port_kind} \
-                         {listen}"
-                    );
-                    format!("{listen} is not an address of this machine. Behind NAT, use {fix}")
-                }
-                Err(error) => return Err(listen_failure(port_kind, listen, socket, &error)),
-            },
-        };
-        if why != logged {
-            tracing::warn!("--listen-{port_kind}: {why}; trying again every second");
-            notify::status(&format!("cannot listen yet: {why}"));
-            logged = why;
-        }
-        log.flush();
-        signals.wait(LISTEN_RETRY_MS);
-        if signals.ask_to_stop() {
-            return Ok(None);
-        }
-    };
-    let advertised = match advertise {
-        Some(advertise) => advertise.to_string(),
-        // only `kvnode dev` allows that
-        None if listen.is_wildcard() => reachable(listener.address).to_string(),
-        None => listen.with_port(listener.address.port()).to_string(),
-    };
-    Ok(Some(Port { listener, advertised }))
-}
-
-/// Returns the address at which local clients reach a listening socket: loopback for a wildcard.
-pub(crate) fn reachable(socket: SocketAddr) -> SocketAddr {
-    if socket.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, socket.port()).into() } else { socket }
-}
-
-fn listen_failure(
-    port_kind: &str,
-    listen: &Address,
-    socket: SocketAddr,
-    error: &io::Error,
-) -> Failure {
-    let cannot = format!("--listen-{port_kind}: cannot listen on {listen}");
-    match error.kind() {
-        io::ErrorKind::AddrInUse => {
-            let holder = port_owner::find(socket)
-                .map_or("another process".to_owned(), |(pid, name)| {
-                    format!("process {pid} ({name})")
-                });
-            let fix =
-                format!("stop that, or give this node another address with --listen-{port_kind}");
-            Exit::InUse.with_message(format!("{cannot}: it is in use by {holder}; {fix}"))
-        }
-        io::ErrorKind::PermissionDenied => Exit::Config
-            .with_message(format!("{cannot}: {error}; ports below 1024 need a privilege")),
-        _ => Exit::Io.with_message(format!("{cannot}: {error}")),
     }
 }
 

@@ -15,6 +15,7 @@ use nix::unistd::{AccessFlags, faccessat};
 use crate::commands::first_admin;
 use crate::commands::init::RESTORING;
 use crate::commands::run::port_owner;
+use crate::config::addresses::{Addresses, Planner, PortSettings, Remark, Severity};
 use crate::config::file::ConfigFile;
 use crate::config::flags::{AddressArgs, FirstStartArgs, Tuning};
 use crate::config::service;
@@ -44,9 +45,17 @@ pub(crate) fn check(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure
             needs(path, can_append(path))?;
         }
     }
-    // Without data, these may be the settings for another machine.
-    if let Some(identity) = &identity {
-        check_addresses(identity, addresses, &tuning)?;
+    let name = first_start.name.as_deref().unwrap_or_default();
+    let listed = first_start.cluster.as_ref().map_or(&[][..], |cluster| &cluster.0);
+    let listed = Addresses::new(&addresses, name, listed);
+    if !service::is_run_by_node() {
+        report(Planner::new(&listed, &tuning).remarks_on_others())?;
+    }
+    let addresses = identity.as_ref().map_or(listed, |it| Addresses::of(&addresses, it));
+    match check_addresses(&addresses, &tuning) {
+        // Without a data directory, these may be the settings for another machine.
+        Err(failure) if dir.is_none() => say(format_args!("warning: on this machine, {failure}")),
+        outcome => outcome?,
     }
     check_certificate(&tuning, identity.map(|identity| identity.name).or(first_start.name))
 }
@@ -78,31 +87,67 @@ fn check_directory(dir: &Path, args: &FirstStartArgs) -> Result<Option<Identity>
     }
 }
 
-/// Checks that the node could listen on its addresses, and would not be exposed without TLS. The
-/// node itself may use the ports, and a name may resolve again by the next start, so neither is an
-/// error.
-fn check_addresses(identity: &Identity, args: AddressArgs, tuning: &Tuning) -> Result<(), Failure> {
-    let own = identity.members.iter().find(|member| member.id == identity.node);
-    let peer = args.listen_peer.or_else(|| own?.peer_addr.parse().ok());
-    let addresses = [Some(args.listen_client), peer, args.listen_http];
-    let sockets: Vec<SocketAddr> = addresses.iter().flatten().flat_map(tls::look_up).collect();
-    for (place, socket) in sockets.iter().enumerate() {
-        if socket.port() != 0 && sockets[..place].contains(socket) {
+/// Checks that the node could listen on its addresses, that the other members could connect, and
+/// that it would not be exposed without TLS. The node itself may use the ports.
+fn check_addresses(addresses: &Addresses, tuning: &Tuning) -> Result<(), Failure> {
+    let planner = Planner::new(addresses, tuning);
+    let mut sockets: Vec<SocketAddr> = Vec::new();
+    let mut remarks = Vec::new();
+    for port in addresses.ports() {
+        let plan = match planner.plan(port) {
+            Ok(plan) => plan,
+            // The name has worked at the start, and may resolve again by the next one.
+            Err(_) if service::is_run_by_node() => continue,
+            Err(why) => return Err(Exit::Config.with_message(why)),
+        };
+        let plan =
+            plan.narrowed().filter(|_| check_socket(port, plan.socket).is_err()).unwrap_or(plan);
+        let socket = plan.socket;
+        if socket.port() != 0 && sockets.contains(&socket) {
             return Err(Exit::Config.with_message(format!("two --listen settings name {socket}")));
         }
-        if let Some((pid, name)) = port_owner::find(*socket)
-            && !name.starts_with("kvnode")
-            && !(service::is_run_by_node() && pid == std::os::unix::process::parent_id())
-        {
-            return Err(Exit::Config.with_message(format!("process {pid} ({name}) uses {socket}")));
+        check_socket(port, socket)?;
+        sockets.push(socket);
+        // None of them would keep the node from starting.
+        if !service::is_run_by_node() {
+            remarks.extend(planner.remarks(port, &plan));
         }
-        let mut any_port = *socket;
-        any_port.set_port(0);
-        TcpListener::bind(any_port)
-            .or_exit(Exit::Config, || format!("cannot listen on {socket}"))?;
     }
+    report(remarks)?;
     exposed(sockets, matches!(tuning.tls.files(), Ok(Some(_))), tuning.insecure)
         .map_or(Ok(()), |message| Err(Exit::Config.with_message(message)))
+}
+
+/// Checks that this machine has the address of `socket`, and that no other program uses its port.
+fn check_socket(port: PortSettings<'_>, socket: SocketAddr) -> Result<(), Failure> {
+    let mut any_port = socket;
+    any_port.set_port(0);
+    match TcpListener::bind(any_port) {
+        Err(error) if error.kind() == ErrorKind::AddrNotAvailable => {
+            return Err(Exit::Config.with_message(port.not_of_this_machine(socket)));
+        }
+        bound => drop(bound.or_exit(Exit::Config, || format!("cannot listen on {socket}"))?),
+    }
+    if let Some((pid, name)) = port_owner::find(socket)
+        && !name.starts_with("kvnode")
+        && !(service::is_run_by_node() && pid == std::os::unix::process::parent_id())
+    {
+        return Err(Exit::Config.with_message(format!("process {pid} ({name}) uses {socket}")));
+    }
+    Ok(())
+}
+
+/// Prints remarks about addresses. Fails if the other members could not connect to this node.
+fn report(remarks: Vec<Remark>) -> Result<(), Failure> {
+    let mut outcome = Ok(());
+    for Remark { severity, text } in remarks {
+        match severity {
+            Severity::Info => say(format_args!("note: {text}")),
+            Severity::Doubtful | Severity::Faulty => say(format_args!("warning: {text}")),
+            Severity::CutOff => outcome = Err(Exit::Config.with_message(text)),
+        }
+    }
+    outcome
 }
 
 /// Fails if the certificate cannot be loaded, or if peers would refuse it.

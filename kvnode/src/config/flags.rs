@@ -54,9 +54,10 @@ pub(crate) enum Command {
     /// Tell the node that waits in an empty DIR to found its cluster. Run it once, for one member.
     /// It refuses if a member that the node can reach has data
     Found {
-        /// The data directory of the waiting node
+        /// The data directory of the waiting node [default: that of this machine's only service
+        /// kvnode@NAME]
         #[arg(long, value_name = "DIR", env = "KVNODE_DATA_DIR")]
-        data_dir: PathBuf,
+        data_dir: Option<PathBuf>,
     },
     /// Check or show the settings of `kvnode run`
     #[command(subcommand)]
@@ -243,7 +244,7 @@ pub(crate) struct FirstStartArgs {
     pub(crate) admin_token_file: Option<PathBuf>,
 }
 
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 pub(crate) struct AddressArgs {
     /// Where clients connect
     #[arg(
@@ -543,6 +544,21 @@ fn without_void_variables(command: clap::Command) -> clap::Command {
             flag
         }
     })
+}
+
+impl AddressArgs {
+    /// Returns the settings of a node that only says where it listens for clients.
+    pub(crate) fn for_clients(listen_client: Address) -> AddressArgs {
+        AddressArgs {
+            listen_client,
+            listen_peer: None,
+            listen_http: None,
+            advertise_client: None,
+            advertise_peer: None,
+            advertise_http: None,
+            peer: Vec::new(),
+        }
+    }
 }
 
 impl TlsArgs {

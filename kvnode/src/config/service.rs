@@ -1,6 +1,6 @@
 //! Gives `kvnode config` the environment that `packaging/systemd/kvnode@.service` gives a node.
 
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
@@ -43,40 +43,10 @@ pub(crate) fn enter(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure
             command.arg("--config").arg(path);
         }
     }
-    match variables(&service) {
+    match service.variables() {
         Ok(variables) => _ = command.envs(variables),
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => warn(format_args!("{} is not checked: {error}", service.environment_file())),
     }
     Err(command.env(ENTERED, "1").exec()).or_exit(Exit::Io, || "cannot run this program again")
-}
-
-/// Returns the settings in the environment file of a service.
-pub(crate) fn variables(service: &Service) -> io::Result<Vec<(String, String)>> {
-    std::fs::read_to_string(service.environment_file()).map(|text| parse(&text))
-}
-
-/// Parses the `KVNODE_` variables of an environment file. Supports the comments, continued lines
-/// and quoted values of `EnvironmentFile=`, but no escapes.
-fn parse(text: &str) -> Vec<(String, String)> {
-    let variable = |line: &str| {
-        let (name, value) =
-            line.split_once('=').map(|(name, value)| (name.trim(), value.trim()))?;
-        let inside = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
-        let value = inside('"').or(inside('\'')).unwrap_or(value);
-        name.starts_with("KVNODE_").then(|| (name.to_owned(), value.to_owned()))
-    };
-    text.replace("\\\n", "").lines().filter_map(variable).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn environment_files_are_parsed_with_comments_quotes_and_continued_lines() {
-        let found = parse("#KVNODE_A=1\n KVNODE_B = \"a b\" \nPATH=/\nKVNODE_C=n1=h,\\\nn2=i\n");
-        let expected = [("KVNODE_B", "a b"), ("KVNODE_C", "n1=h,n2=i")];
-        assert_eq!(found, expected.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    }
 }

@@ -4,6 +4,11 @@ use std::time::{Duration, Instant};
 
 use sd_notify::NotifyState;
 
+/// Returns whether a service manager has started this process, and waits for its messages.
+pub(crate) fn has_manager() -> bool {
+    std::env::var_os("NOTIFY_SOCKET").is_some()
+}
+
 /// Tells the service manager that the node has recovered and listens. It may not have a leader yet;
 /// the status says what it waits for.
 pub(crate) fn ready(status: &str) {

@@ -14,7 +14,7 @@ use node::Node;
 use super::limits::DESCRIPTORS_MIN;
 use crate::commands::run::own_program;
 use crate::config::flags::{Tuning, unknown_variables};
-use crate::config::service::{RUN_BY_NODE, variables};
+use crate::config::service::RUN_BY_NODE;
 
 /// The interval between two checks that the node could restart with its configuration, while no
 /// watched file changes. Also the time that a check may take.
@@ -50,7 +50,12 @@ impl SelfCheck {
     /// Prepares the periodic check that the node could restart with its configuration. Returns
     /// `None` if the node was not started by `kvnode run`, or has read settings or certificates
     /// from a pipe.
-    pub(crate) fn new(dir: &Path, tuning: &Tuning, descriptors: u64) -> Option<SelfCheck> {
+    pub(crate) fn new(
+        dir: &Path,
+        tuning: &Tuning,
+        descriptors: u64,
+        address_faults: &[String],
+    ) -> Option<SelfCheck> {
         let mut watched = tuning.config_files.clone()?;
         let tls = tuning.tls.files().ok()?;
         watched.extend(tls.iter().flat_map(|tls| [&tls.cert, &tls.key, &tls.ca]).cloned());
@@ -59,7 +64,7 @@ impl SelfCheck {
         }
         let service = Service::of(dir);
         watched.extend(service.iter().map(|service| service.environment_file().into()));
-        let mut warnings = unknown_variables();
+        let mut warnings = [address_faults, &unknown_variables()].concat();
         if tls.is_some() && tuning.insecure {
             warnings.push("it has a certificate, but --insecure makes TLS optional".to_owned());
         }
@@ -69,7 +74,7 @@ impl SelfCheck {
         Some(SelfCheck {
             versions: versions(&watched),
             watched,
-            from_file: service.iter().flat_map(variables).flatten().collect(),
+            from_file: service.iter().flat_map(Service::variables).flatten().collect(),
             warnings,
             key: tls.map(|tls| tls.key),
             child: None,

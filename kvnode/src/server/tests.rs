@@ -11,8 +11,9 @@ use wire::limits::HELLO_BODY_LEN_MAX;
 
 use super::*;
 use crate::commands::init::initial_identity;
-use crate::commands::run::{Addresses, Started, start};
-use crate::config::flags::{Cluster, LogBytes, LogFormat, Tuning};
+use crate::commands::run::{Started, start};
+use crate::config::addresses::Addresses;
+use crate::config::flags::{AddressArgs, Cluster, LogBytes, LogFormat, Tuning};
 
 /// Starts a server that is the only member of its cluster.
 pub(crate) fn server(dir: &std::path::Path) -> Box<Server> {
@@ -21,15 +22,8 @@ pub(crate) fn server(dir: &std::path::Path) -> Box<Server> {
         initial_identity(&Cluster(vec![("n1".to_owned(), anywhere())]), "n1", "").unwrap();
     data::init(&mut RealDisk::create(dir).unwrap(), &identity, &first_entry(&identity.members))
         .unwrap();
-    let addresses = Addresses {
-        listen_client: anywhere(),
-        listen_peer: anywhere(),
-        listen_http: Some(anywhere()),
-        advertise_client: None,
-        advertise_peer: None,
-        advertise_http: None,
-        bootstrap_addresses: Vec::new(),
-    };
+    let own = AddressArgs { listen_http: Some(anywhere()), ..AddressArgs::for_clients(anywhere()) };
+    let addresses = Addresses::of(&own, &identity);
     let tuning = Tuning { max_log_bytes: Some(LogBytes::Above(1 << 20)), ..Tuning::default() };
     let signals = Signals::block(crate::server::signals::OnHangup::Stop).unwrap();
     match start(dir, &identity, &addresses, &tuning, signals, &Log::new(LogFormat::Text), |_| {}) {

@@ -1,5 +1,7 @@
 //! The paths and commands of a node that runs as the systemd service `kvnode@NAME`.
 
+use std::collections::BTreeSet;
+use std::io;
 use std::path::Path;
 
 const UNIT: &str = "/usr/lib/systemd/system/kvnode@.service";
@@ -18,6 +20,30 @@ impl Service {
         let service = Service(path.file_name()?.to_str()?.trim_end_matches(".toml").to_owned());
         let is_own = path == service.data_dir() || path == service.config_file();
         (is_own && Path::new(UNIT).exists()).then_some(service)
+    }
+
+    /// Returns the services on this machine that have settings and have been started, by name.
+    pub fn all() -> Vec<Service> {
+        let files = Path::new("/etc/kvnode").read_dir().into_iter().flatten().flatten();
+        let names: BTreeSet<String> = files
+            .filter_map(|file| file.file_name().into_string().ok())
+            .filter(|file| file != "backup.env") // it belongs to the backup timer
+            .filter_map(|file| {
+                Some(file.strip_suffix(".toml").or(file.strip_suffix(".env"))?.into())
+            })
+            .collect();
+        // Only root and the services' user can tell whether the directory exists.
+        let has_started = |it: &Service| Path::new(&it.data_dir()).try_exists().unwrap_or(true);
+        names.into_iter().map(Service).filter(has_started).collect()
+    }
+
+    /// Returns the `KVNODE_` variables in the environment file of this service.
+    ///
+    /// # Errors
+    ///
+    /// If that file is missing or cannot be read.
+    pub fn variables(&self) -> io::Result<Vec<(String, String)>> {
+        std::fs::read_to_string(self.environment_file()).map(|text| parse_variables(&text))
     }
 
     pub fn data_dir(&self) -> String {
@@ -59,9 +85,30 @@ impl Service {
     }
 }
 
+/// Parses the `KVNODE_` variables of an environment file. Supports the comments, continued lines
+/// and quoted values of `EnvironmentFile=`, but no escapes.
+fn parse_variables(text: &str) -> Vec<(String, String)> {
+    let variable = |line: &str| {
+        let (name, value) =
+            line.split_once('=').map(|(name, value)| (name.trim(), value.trim()))?;
+        let inside = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+        let value = inside('"').or(inside('\'')).unwrap_or(value);
+        name.starts_with("KVNODE_").then(|| (name.to_owned(), value.to_owned()))
+    };
+    text.replace("\\\n", "").lines().filter_map(variable).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn environment_files_are_parsed_with_comments_quotes_and_continued_lines() {
+        let found =
+            parse_variables("#KVNODE_A=1\n KVNODE_B = \"a b\" \nPATH=/\nKVNODE_C=n1=h,\\\nn2=i\n");
+        let expected = [("KVNODE_B", "a b"), ("KVNODE_C", "n1=h,n2=i")];
+        assert_eq!(found, expected.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    }
 
     #[test]
     fn advice_for_a_systemd_service_uses_systemctl_and_the_paths_of_that_service() {

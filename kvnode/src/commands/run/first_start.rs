@@ -25,8 +25,9 @@ use crate::commands::init::{
     read_identity, write,
 };
 use crate::commands::join::greet;
-use crate::commands::run::listen;
 use crate::commands::run::loading::Loading;
+use crate::commands::run::ports::{Ports, open_ports};
+use crate::config::addresses::Addresses;
 use crate::config::flags::{FirstStartArgs, RunArgs};
 use crate::exit::{Exit, Failure, OrExit};
 use crate::logs::logging::Log;
@@ -120,13 +121,10 @@ pub(crate) fn prepare(args: &RunArgs, signals: &Signals) -> Result<ControlFlow<(
         }
         None => {}
     }
-    let own = cluster.0.iter().find(|(listed, _)| listed == name).map(|(_, address)| address);
-    let others = cluster.0.iter().filter(|(listed, _)| listed != name).cloned();
-    let members: Vec<_> = others
-        .chain(args.addresses.peer.iter().map(|address| (address.host(), address.clone())))
-        .collect();
+    let addresses = Addresses::new(&args.addresses, name, &cluster.0);
+    let is_listed = cluster.0.iter().any(|(listed, _)| listed == name);
     let token = cluster_token.as_deref().unwrap_or_default();
-    let founder = own.map(|_| initial_identity(cluster, name, token)).transpose()?;
+    let founder = is_listed.then(|| initial_identity(cluster, name, token)).transpose()?;
     // If that fails, the node can still join.
     let requests = FoundListener::bind(dir);
     let command = match &requests {
@@ -137,7 +135,7 @@ pub(crate) fn prepare(args: &RunArgs, signals: &Signals) -> Result<ControlFlow<(
         let request = requests.as_ref().ok().and_then(FoundListener::accept);
         founding(survey, name, founder.as_ref(), admin_token_file.is_some(), request, &command)
     };
-    match decide(args, name, own, &members, signals, judge)? {
+    match decide(args, name, &addresses, signals, judge)? {
         Decision::Stop => return Ok(ControlFlow::Break(())),
         Decision::Join(invitation) => {
             write(dir, &mut disk, &joined(&invitation, name, new_disk_id()?), None)?;
@@ -231,12 +229,13 @@ pub(crate) fn join_anew(
 ) -> Result<ControlFlow<()>, Failure> {
     let signals =
         Signals::block(OnHangup::Reload).or_exit(Exit::Internal, || "cannot block signals")?;
-    let members =
-        [(member.clone(), address.parse().map_err(|error| Exit::Internal.with_message(error))?)];
+    let address = address.parse().map_err(|error| Exit::Internal.with_message(error))?;
+    let addresses =
+        Addresses { own: args.addresses.clone(), others: vec![(member.clone(), address)] };
     let until_gone = |survey: &Survey<'_>| {
         survey.occupied.clone().map_or(ControlFlow::Break(()), ControlFlow::Continue)
     };
-    let invitation = match decide(args, &identity.name, None, &members, &signals, until_gone)? {
+    let invitation = match decide(args, &identity.name, &addresses, &signals, until_gone)? {
         Decision::Join(invitation) => invitation,
         Decision::Other(()) => return Ok(ControlFlow::Continue(())),
         Decision::Stop => return Ok(ControlFlow::Break(())),
@@ -255,36 +254,25 @@ pub(crate) fn join_anew(
 /// node.
 ///
 /// With `Continue`, `judge` gives the reason for waiting, which is logged and sent to clients.
-/// `own` is this node's address in `--cluster`.
 fn decide<T>(
     args: &RunArgs,
     name: &str,
-    own: Option<&Address>,
-    members: &[(String, Address)],
+    addresses: &Addresses,
     signals: &Signals,
     judge: impl Fn(&Survey<'_>) -> ControlFlow<T, String>,
 ) -> Result<Decision<T>, Failure> {
-    let RunArgs { data_dir, addresses, tuning, .. } = args;
+    let RunArgs { data_dir, tuning, .. } = args;
     let _lock = lock(data_dir)?;
     let log = Log::start(name, &tuning.logging).map_err(|error| Exit::Io.with_message(error))?;
     let certificates =
         Certificates::given(&tuning.tls, name, TlsMode::optional_if(tuning.insecure))?;
-    let own = addresses.listen_peer.as_ref().or(own);
-    let mut clients = None;
-    let mut peers = None;
-    let mut http = None;
-    for (port_kind, address, socket) in [
-        ("client", Some(&addresses.listen_client), &mut clients),
-        ("peer", own, &mut peers),
-        ("http", addresses.listen_http.as_ref(), &mut http),
-    ] {
-        if let Some(address) = address {
-            let Some(port) = listen(port_kind, address, None, signals, &log)? else {
-                return Ok(Decision::Stop);
-            };
-            *socket = Some(port.listener.socket);
-        }
-    }
+    let Some(Ports { client, peer, http, faults }) =
+        open_ports(data_dir, addresses, tuning, signals, &log)?
+    else {
+        return Ok(Decision::Stop);
+    };
+    let [clients, peers, http] = [Some(client), peer, http].map(|port| Some(port?.listener.socket));
+    let fault = faults.first().map(|worst| format!("{worst}. ")).unwrap_or_default();
     let mut probes =
         Loading::begin(None::<&TcpListener>, http.as_ref(), name, certificates.clone())
             .or_exit(Exit::Io, || "cannot use the listening sockets")?;
@@ -308,13 +296,14 @@ fn decide<T>(
             .map(|_| Asked { name: member, address, answer: None, dialled_at: None })
     };
     let mut members: Vec<Asked> =
-        members.iter().cloned().enumerate().map(ask).collect::<Result<_, _>>()?;
+        addresses.others.iter().cloned().enumerate().map(ask).collect::<Result<_, _>>()?;
     let began = Instant::now();
     let listen_time = LISTEN_TIME + tuning.tick * tuning.election_ticks;
-    let peer_addr = addresses
+    let own = &addresses.own;
+    let peer_addr = own
         .advertise_peer
         .as_ref()
-        .or(own)
+        .or(own.listen_peer.as_ref())
         .map_or("HOST:PORT".to_owned(), Address::to_string);
     let mut clients =
         WaitingPort { listener: clients, accept: tls::Node::accept_anyone, open: vec![] };
@@ -345,7 +334,7 @@ fn decide<T>(
         if occupied.is_some() || has_all && listen_time <= began.elapsed() {
             let message = match judge(&Survey { members: &members, occupied }) {
                 ControlFlow::Break(decision) => return Ok(Decision::Other(decision)),
-                ControlFlow::Continue(why) => why.replace("HOST:PORT", &peer_addr),
+                ControlFlow::Continue(why) => fault.clone() + &why.replace("HOST:PORT", &peer_addr),
             };
             if message != probes.message {
                 tracing::warn!("{message}");

@@ -1,0 +1,395 @@
+//! Decides which sockets a node listens on, and finds the addresses that others cannot use. The
+//! start and `kvnode config check` both ask here, so they cannot disagree.
+//!
+//! Debian and Ubuntu map a machine's own name to 127.0.1.1, while all other machines know that name
+//! by its real address. A node that is to listen on such a name listens on all addresses instead,
+//! but only if it requires TLS, and unless its cluster is on this machine alone.
+
+use std::cell::OnceCell;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::mpsc::channel;
+use std::time::{Duration, Instant};
+
+use data::Identity;
+use wire::address::Address;
+
+use crate::config::flags::{AddressArgs, Tuning};
+
+/// How long to wait for names that the node does not listen on. The name server of a member that is
+/// down may hang, and must not hold up the start.
+const LOOKUP_MAX: Duration = Duration::from_secs(1);
+
+/// The addresses of a node, and those of the other members.
+pub(crate) struct Addresses {
+    /// The node's settings, in which `listen_peer` defaults to its address as a member.
+    pub(crate) own: AddressArgs,
+    /// The names and peer addresses of the other members, as of the node's first start.
+    pub(crate) others: Vec<(String, Address)>,
+}
+
+/// Whom a port serves. It is displayed as in the names of its flags.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, strum::Display)]
+#[strum(serialize_all = "lowercase")]
+pub(crate) enum PortKind {
+    Client,
+    Peer,
+    Http,
+}
+
+/// The settings of one port.
+#[derive(Clone, Copy)]
+pub(crate) struct PortSettings<'a> {
+    pub(crate) kind: PortKind,
+    pub(crate) listen: &'a Address,
+    pub(crate) advertise: Option<&'a Address>,
+}
+
+/// Something that the operator should know about an address.
+#[derive(Debug)]
+pub(crate) struct Remark {
+    pub(crate) severity: Severity,
+    pub(crate) text: String,
+}
+
+/// How serious a remark is. The mildest variant comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Severity {
+    /// The address works, but not in the obvious way.
+    Info,
+    /// The address may be a mistake, or may be intended.
+    Doubtful,
+    /// Clients on other machines cannot use the address. The node reports that to `kvcli doctor`.
+    Faulty,
+    /// The other members cannot use the address. `kvnode config check` also fails.
+    CutOff,
+}
+
+impl Addresses {
+    /// Combines the settings of the node `name` with a list of members, which may include it.
+    pub(crate) fn new(args: &AddressArgs, name: &str, members: &[(String, Address)]) -> Addresses {
+        let listed = members.iter().find(|(member, _)| member == name);
+        let listen_peer = args.listen_peer.as_ref().or(listed.map(|(_, address)| address)).cloned();
+        let others = members.iter().filter(|(member, _)| member != name).cloned();
+        let moved = args.peer.iter().map(|address| (address.host(), address.clone()));
+        Addresses {
+            own: AddressArgs { listen_peer, ..args.clone() },
+            others: others.chain(moved).collect(),
+        }
+    }
+
+    /// Combines the settings of a node with the members in its data directory.
+    pub(crate) fn of(args: &AddressArgs, identity: &Identity) -> Addresses {
+        let members: Vec<(String, Address)> = identity
+            .members
+            .iter()
+            // An earlier member may have had this node's name.
+            .filter(|member| member.id == identity.node || member.name != identity.name)
+            .filter_map(|member| Some((member.name.clone(), member.peer_addr.parse().ok()?)))
+            .collect();
+        Addresses::new(args, &identity.name, &members)
+    }
+
+    /// Returns the settings of each port that the node has.
+    pub(crate) fn ports(&self) -> impl Iterator<Item = PortSettings<'_>> {
+        let own = &self.own;
+        let ports = [
+            (PortKind::Client, Some(&own.listen_client), &own.advertise_client),
+            (PortKind::Peer, own.listen_peer.as_ref(), &own.advertise_peer),
+            (PortKind::Http, own.listen_http.as_ref(), &own.advertise_http),
+        ];
+        ports.into_iter().filter_map(|(kind, listen, advertise)| {
+            Some(PortSettings { kind, listen: listen?, advertise: advertise.as_ref() })
+        })
+    }
+}
+
+impl PortSettings<'_> {
+    /// Returns the error for a `socket` that this machine does not have.
+    pub(crate) fn not_of_this_machine(&self, socket: SocketAddr) -> String {
+        let PortSettings { kind, listen, .. } = self;
+        let what = match listen.literal() {
+            Some(_) => "it".to_owned(),
+            None => socket.ip().to_string(),
+        };
+        format!(
+            "cannot listen on {listen}: {what} is not an address of this machine. Correct {}. \
+             Behind NAT, set --listen-{kind} to an address of this machine, and --advertise-{kind} \
+             to {listen}",
+            self.flags()
+        )
+    }
+
+    /// Returns the flags that the address to listen on may have come from.
+    fn flags(&self) -> String {
+        match self.kind {
+            PortKind::Peer => "--cluster or --listen-peer".to_owned(),
+            kind => format!("--listen-{kind}"),
+        }
+    }
+}
+
+/// Finds out what a node's addresses mean on this machine.
+pub(crate) struct Planner<'a> {
+    addresses: &'a Addresses,
+    requires_tls: bool,
+    /// Looked up only if an address turns out to be on loopback.
+    layout: OnceCell<Layout>,
+}
+
+/// The socket that a port is to listen on.
+#[derive(Clone, Copy)]
+pub(crate) struct Plan {
+    pub(crate) socket: SocketAddr,
+    /// The result of the lookup, which differs from `socket` if that stands for all addresses.
+    found: SocketAddr,
+}
+
+impl Plan {
+    /// Returns the plan to fall back on if the port is in use at another address, for example by a
+    /// proxy that forwards to this node. Returns `None` if there is none.
+    pub(crate) fn narrowed(&self) -> Option<Plan> {
+        (self.socket != self.found).then_some(Plan { socket: self.found, found: self.found })
+    }
+}
+
+/// Where the other members are.
+#[derive(Default)]
+struct Layout {
+    /// The name of a member that is on another machine.
+    elsewhere: Option<String>,
+    has_local: bool,
+    has_unresolved: bool,
+    has_ipv6: bool,
+}
+
+impl<'a> Planner<'a> {
+    pub(crate) fn new(addresses: &'a Addresses, tuning: &Tuning) -> Planner<'a> {
+        let requires_tls = matches!(tuning.tls.files(), Ok(Some(_))) && !tuning.insecure;
+        Planner { addresses, requires_tls, layout: OnceCell::new() }
+    }
+
+    /// Chooses the socket of a port. This machine may lack its address. Fails with a message if the
+    /// name cannot be resolved.
+    pub(crate) fn plan(&self, port: PortSettings<'_>) -> Result<Plan, String> {
+        let all = tls::look_up_all(port.listen).map_err(|error| {
+            format!("cannot listen: {error}. Correct {}, or add the name to DNS", port.flags())
+        })?;
+        // The first address decides whether other machines can connect.
+        let mut alike = all.iter().copied().filter(|one| is_loopback(one) == is_loopback(&all[0]));
+        let found = alike.find(is_of_this_machine).unwrap_or(all[0]);
+        let is_misleading = is_loopback(&found) && !means_loopback(port.listen);
+        if !(is_misleading && self.requires_tls && self.is_for_other_machines(port.listen, &all)) {
+            return Ok(Plan { socket: found, found });
+        }
+        // A socket for all IPv6 addresses accepts IPv4, too.
+        let has_ipv6 = self.layout().has_ipv6 || all.iter().any(SocketAddr::is_ipv6);
+        let socket = match has_ipv6 && UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok() {
+            true => (Ipv6Addr::UNSPECIFIED, found.port()).into(),
+            false => (Ipv4Addr::UNSPECIFIED, found.port()).into(),
+        };
+        Ok(Plan { socket, found })
+    }
+
+    /// Returns whether other machines are meant to connect to a `name` that is on loopback here.
+    /// The nodes of a cluster on one machine may use the same port at different loopback addresses,
+    /// so none of them may take it for all addresses.
+    fn is_for_other_machines(&self, name: &Address, all: &[SocketAddr]) -> bool {
+        let is_known_outside = is_host_name(name) || !all.iter().all(is_loopback);
+        match self.layout() {
+            Layout { elsewhere: Some(_), .. } => true,
+            // At boot, the name server may not answer yet.
+            Layout { has_unresolved: true, has_local, .. } => !has_local || is_known_outside,
+            Layout { has_local, .. } => !has_local && is_known_outside,
+        }
+    }
+
+    /// Returns what the operator should know about a port with this plan.
+    pub(crate) fn remarks(&self, port: PortSettings<'_>, plan: &Plan) -> Vec<Remark> {
+        let advertised = port.advertise.and_then(|address| self.on_advertised(port, address, plan));
+        self.on_listened(port, plan).into_iter().chain(advertised).collect()
+    }
+
+    fn on_listened(&self, port: PortSettings<'_>, plan: &Plan) -> Option<Remark> {
+        let PortSettings { kind, listen, advertise } = port;
+        if !is_loopback(&plan.found) {
+            return None;
+        }
+        if means_loopback(listen) {
+            return advertise.is_none().then(|| self.on_loopback(kind, listen, &port.flags()))?;
+        }
+        let host = listen.host();
+        let meaning = format!("{host} is {} on this machine", plan.found.ip());
+        if plan.socket != plan.found {
+            let text = format!("{meaning}, so the {kind} port listens on {}", plan.socket);
+            return Some(Remark { severity: Severity::Info, text });
+        }
+        let layout = self.layout();
+        let severity = match &layout.elsewhere {
+            // A proxy may forward from the advertised address.
+            Some(_) if advertise.is_some_and(|other| other != listen) => Severity::Doubtful,
+            Some(_) if kind == PortKind::Peer => Severity::CutOff,
+            Some(_) => Severity::Faulty,
+            None if layout.has_local && !is_host_name(listen) => return None,
+            None => Severity::Doubtful,
+        };
+        let text = format!(
+            "{meaning}, a loopback address, so other machines cannot connect to {listen}. Give \
+             {host} its real address in /etc/hosts, or set --listen-{kind} to that address"
+        );
+        Some(Remark { severity, text })
+    }
+
+    fn on_advertised(
+        &self,
+        port: PortSettings<'_>,
+        address: &Address,
+        plan: &Plan,
+    ) -> Option<Remark> {
+        let flag = format!("--advertise-{}", port.kind);
+        if means_loopback(address) {
+            return self.on_loopback(port.kind, address, &flag);
+        }
+        let is_listened_on = |one: &SocketAddr| {
+            plan.socket.ip().is_unspecified() || plan.socket.ip() == one.ip() || !is_loopback(one)
+        };
+        let text = match look_up_briefly([address]).remove(0)? {
+            Err(error) => format!("{flag}: {error}"),
+            Ok(all) if all.iter().any(is_listened_on) => return None,
+            Ok(all) => format!(
+                "{flag}: {} is {} on this machine, but the node listens on {}, so programs on this \
+                 machine cannot connect to {address}. Correct that name in /etc/hosts",
+                address.host(),
+                all[0].ip(),
+                plan.socket
+            ),
+        };
+        Some(Remark { severity: Severity::Doubtful, text })
+    }
+
+    /// Returns the remark about an `address` such as 127.0.0.1 that is announced to others. It is
+    /// wrong only if a member is on another machine.
+    fn on_loopback(&self, kind: PortKind, address: &Address, flags: &str) -> Option<Remark> {
+        let (severity, caller) = match kind {
+            PortKind::Http => return None, // it is often meant for a local proxy or browser
+            PortKind::Peer => (Severity::CutOff, self.layout().elsewhere.as_deref()?),
+            PortKind::Client => {
+                self.layout().elsewhere.as_ref()?;
+                (Severity::Doubtful, "clients")
+            }
+        };
+        let text = format!(
+            "{address} is a loopback address, so {caller} cannot connect to it from another \
+             machine. Correct {flags}"
+        );
+        Some(Remark { severity, text })
+    }
+
+    /// Returns remarks about the addresses of the other members.
+    pub(crate) fn remarks_on_others(&self) -> Vec<Remark> {
+        let Addresses { own, others } = self.addresses;
+        let own = own.advertise_peer.as_ref().or(own.listen_peer.as_ref());
+        let own_found = look_up_briefly(own).pop().flatten().and_then(Result::ok);
+        let is_spread = self.layout().elsewhere.is_some()
+            || own_found.is_some_and(|all| !all.iter().any(is_loopback));
+        let outcomes = look_up_briefly(others.iter().map(|(_, address)| address));
+        let mut remarks = Vec::new();
+        for ((name, address), outcome) in others.iter().zip(outcomes) {
+            let has_own_host = own.is_some_and(|own| own.host() == address.host());
+            let text = match outcome {
+                None => format!("the address of {name}: the lookup of {address} is slow or hangs"),
+                Some(Err(error)) => format!("the address of {name}: {error}"),
+                Some(Ok(all)) if is_spread && !has_own_host && all.iter().all(is_loopback) => {
+                    format!(
+                        "the address of {name}, {address}, is {} here, so {name} must run on this \
+                         machine. Otherwise correct --cluster or /etc/hosts",
+                        all[0].ip()
+                    )
+                }
+                Some(Ok(_)) => continue,
+            };
+            remarks.push(Remark { severity: Severity::Doubtful, text });
+        }
+        remarks
+    }
+
+    fn layout(&self) -> &Layout {
+        self.layout.get_or_init(|| {
+            let others = &self.addresses.others;
+            let outcomes = look_up_briefly(others.iter().map(|(_, address)| address));
+            let mut layout = Layout::default();
+            for ((name, _), outcome) in others.iter().zip(outcomes) {
+                let Some(Ok(all)) = outcome else {
+                    layout.has_unresolved = true;
+                    continue;
+                };
+                layout.has_ipv6 |= all.iter().any(SocketAddr::is_ipv6);
+                if all.iter().any(|one| is_loopback(one) || is_of_this_machine(one)) {
+                    layout.has_local = true;
+                } else {
+                    layout.elsewhere.get_or_insert_with(|| name.clone());
+                }
+            }
+            layout
+        })
+    }
+}
+
+/// Looks up addresses side by side. The outcome is `None` for those that take over `LOOKUP_MAX`.
+fn look_up_briefly<'a>(
+    addresses: impl IntoIterator<Item = &'a Address>,
+) -> Vec<Option<Result<Vec<SocketAddr>, String>>> {
+    let deadline = Instant::now() + LOOKUP_MAX;
+    let (sender, received) = channel();
+    let mut outcomes = Vec::new();
+    for (index, address) in addresses.into_iter().enumerate() {
+        outcomes.push(address.literal().map(|socket| Ok(vec![socket])));
+        if outcomes[index].is_none() {
+            let sender = sender.clone();
+            let address = address.clone();
+            let lookup = move || drop(sender.send((index, tls::look_up_all(&address))));
+            // Without a thread, the outcome stays unknown.
+            let _ = std::thread::Builder::new().name("resolver".to_owned()).spawn(lookup);
+        }
+    }
+    drop(sender);
+    while let Ok((index, outcome)) =
+        received.recv_timeout(deadline.saturating_duration_since(Instant::now()))
+    {
+        outcomes[index] = Some(outcome);
+    }
+    outcomes
+}
+
+fn is_loopback(socket: &SocketAddr) -> bool {
+    socket.ip().to_canonical().is_loopback()
+}
+
+/// Returns whether an address says by itself that it is on loopback, as 127.0.0.1 and
+/// `ip6-localhost` do.
+fn means_loopback(address: &Address) -> bool {
+    let is_reserved = |label: &str| {
+        matches!(
+            label,
+            "localhost" | "localhost4" | "localhost6" | "ip6-localhost" | "ip6-loopback"
+        )
+    };
+    match address.literal() {
+        Some(socket) => is_loopback(&socket),
+        None => address.host().to_ascii_lowercase().split('.').any(is_reserved),
+    }
+}
+
+/// Returns whether the host of `address` is the name of this machine, with or without a domain.
+fn is_host_name(address: &Address) -> bool {
+    let short = |name: &str| name.split('.').next().map(str::to_ascii_lowercase);
+    nix::sys::utsname::uname()
+        .is_ok_and(|own| short(&own.nodename().to_string_lossy()) == short(&address.host()))
+}
+
+/// Returns whether this machine has the IP address of `socket`. Nothing is sent. Binding alone
+/// would prove nothing, because the kernel may be set to allow any address.
+fn is_of_this_machine(socket: &SocketAddr) -> bool {
+    let mut any_port = *socket;
+    any_port.set_port(0);
+    UdpSocket::bind(any_port).and_then(|udp| udp.connect(udp.local_addr()?)).is_ok()
+}
