@@ -67,6 +67,14 @@ struct Connection {
 pub(crate) async fn run(options: Options) -> Result<()> {
     let address = tls::look_up(&options.listen).map_err(anyhow::Error::msg).context("--listen")?;
     options.check_exposure(address.ip().is_loopback())?;
+    if address.ip().is_loopback() && options.listen.literal().is_none() {
+        log(format_args!(
+            "--listen: {} is {} on this machine, a loopback address, so other machines cannot \
+             connect. To let them, listen on the machine's real address, or on 0.0.0.0",
+            options.listen.host(),
+            address.ip()
+        ));
+    }
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     // The sandbox of the systemd unit forbids it.
     let files_max = setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map_or(soft, |()| hard);

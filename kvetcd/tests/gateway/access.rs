@@ -159,6 +159,21 @@ fn the_gateway_warns_before_its_certificates_expire() {
 }
 
 #[test]
+fn the_gateway_says_so_if_the_name_that_it_listens_on_is_on_loopback() {
+    if host::lacks("userns", "the_gateway_says_so_if_the_name_that_it_listens_on_is_on_loopback") {
+        return;
+    }
+    let script = "ip link set lo up; echo 127.0.1.1 db1 > hosts; mount --bind hosts /etc/hosts
+        $0 --listen db1 2> log &
+        timeout 60 sh -c 'until grep -q serving log; do sleep 0.02; done'; cat log";
+    let dir = tests::unique::directory();
+    let mut command = launcher::command("unshare");
+    command.args(["--map-root-user", "--net", "--mount", "--pid", "--fork", "--kill-child"]);
+    command.args(["sh", "-ec", script, env!("CARGO_BIN_EXE_kvetcd")]).current_dir(dir.path());
+    tests::CommandOutput::run(command, b"").expect_stdout(&["db1 is 127.0.1.1 on this machine"]);
+}
+
+#[test]
 fn a_handshake_that_never_begins_times_out() {
     let cluster = Cluster::prepare(1);
     run(&cluster, "kvnode certs init; kvnode certs server gw localhost");
