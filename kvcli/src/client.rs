@@ -162,9 +162,19 @@ fn endpoints_hint(error: &ClerkError, settings: &Settings) -> Option<String> {
     if is_up || settings.endpoints.len() > 1 {
         return None;
     }
+    let is_default = settings.chosen.get("endpoints").is_none();
+    if is_default
+        && let Some(node) = settings.files.local_node()
+        && let Some(endpoints) = node.get("endpoints")
+    {
+        return Some(format!(
+            "the node of this machine is at {}. Name it and your certificate with --endpoints and \
+             --tls, or as endpoints and tls in /etc/kvcli.toml",
+            endpoints.text
+        ));
+    }
     let others = "other members may be alive; name them, too: --endpoints HOST:PORT,HOST:PORT,... \
                   or KVCLI_ENDPOINTS";
-    let is_default = settings.chosen.get("endpoints").is_none();
     Some(match is_default && matches!(error, ClerkError::NotDone { .. }) {
         true => format!("{others}\nto try it out, start a node: kvnode dev"),
         false => others.into(),

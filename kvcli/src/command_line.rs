@@ -1,5 +1,6 @@
 //! The command line as defined with clap. docs/reference/commands.md has what scripts may rely on.
 
+pub(crate) mod local_node; // the node that the package runs on this machine
 pub(crate) mod parse; // refuses options in place of values
 pub(crate) mod settings; // the settings of a command
 pub(crate) mod settings_files; // `kvcli.toml`

@@ -154,6 +154,43 @@ fn config_check_and_doctor_use_the_files_and_user_of_the_systemd_service() {
     machine.wait_healthy();
 }
 
+#[test]
+fn a_service_with_a_wrong_address_fails_its_start_and_comes_up_once_the_address_appears() {
+    if host::lacks(
+        "systemd",
+        "a_service_with_a_wrong_address_fails_its_start_and_comes_up_once_the_address_appears",
+    ) {
+        return;
+    }
+    let machine = Machine::with_services();
+    let fails = |script: &str, code| machine.try_run(script).expect("it runs").expect_code(code);
+    fails("kvnode found", 64).expect_output(&["several nodes", "/var/lib/kvnode/n3"]);
+    machine.run(
+        "systemctl stop kvnode.target; rm -r /var/lib/kvnode/n* /etc/kvnode/n[23].toml
+        sed -i 's/10.0.0.1:7117/10.0.0.5:7117/; s/,n2=.*/\"/' /etc/kvnode/n1.toml
+        cd /srv; kvnode certs node n1 10.0.0.5
+        install -m 0640 -g kvnode certs/node-n1.pem /etc/kvnode/n1.pem",
+    );
+    let named = "10.0.0.5:7117: it is not an address of this machine";
+    fails("kvnode config check --config /etc/kvnode/n1.toml", 78).expect_output(&[named]);
+    fails("systemctl start kvnode@n1", 1).expect_output(&["exited with error code"]);
+    wait_for_journal(&machine, "--priority=err --identifier=kvnode", named);
+
+    machine.run("ip address add 10.0.0.5/32 dev lo");
+    wait_until("systemd has started it", WAIT_MAX, || {
+        machine.property("kvnode@n1", "ActiveState") == "active"
+    });
+    machine.run(
+        "kvnode found; export KVCLI_ENDPOINTS=10.0.0.5
+        kvcli user add admin; kvcli user grant admin admin --all",
+    );
+    // Without any settings, only the commands that look at the cluster use this machine's node.
+    assert!(machine.run("unset KVCLI_TLS; kvcli status").starts_with("healthy"));
+    fails("unset KVCLI_TLS; kvcli put k v --timeout 1s", 3)
+        .expect_output(&["the node of this machine is at 10.0.0.5:7117"]);
+    fails("KVCLI_CONFIG=/dev/null kvcli status", 3);
+}
+
 /// Sends `signal` to a service, and waits until systemd has restarted it and the cluster is
 /// healthy.
 fn systemd_restarts(machine: &Machine, name: &str, signal: &str) {

@@ -57,7 +57,14 @@ impl Settings {
         env: impl Fn(&str) -> Option<OsString>,
         files: SettingsFiles,
     ) -> Result<Settings, Failure> {
-        let chosen = Chosen::new(&global, env, &files)?;
+        let mut chosen = Chosen::new(&global, env, &files)?;
+        // Other commands must not reach a cluster by a guess, or act with the identity of a node.
+        if matches!(command, Command::Status { .. } | Command::Doctor)
+            && chosen.get("endpoints").is_none()
+            && let Some(node) = files.local_node()
+        {
+            chosen.add_file(&node);
+        }
         let timeout = chosen.get("timeout");
         let namespace = chosen.get("namespace").filter(|_| uses(command.name(), "namespace"));
         let default_timeout = if matches!(command, Command::Wait { .. }) {

@@ -6,9 +6,9 @@ use clerk::parse_endpoints;
 use cli::settings_file::{self, Entry};
 use toml::de::DeValue;
 
-use crate::command_line::parse_timeout;
 use crate::command_line::settings::parse_mode;
 use crate::command_line::sources::{CREDENTIALS, KEYS, Origin, SEPARATE_TLS_FILES, Setting};
+use crate::command_line::{local_node, parse_timeout};
 use crate::failure::Failure;
 
 /// How similar an unknown key must be to a setting, from 0 to 1, to be taken for a misspelling.
@@ -16,7 +16,11 @@ const SIMILARITY_MIN: f64 = 0.8;
 
 /// The settings files that a command uses, the strongest first.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct SettingsFiles(Vec<SettingsFile>);
+pub(crate) struct SettingsFiles {
+    files: Vec<SettingsFile>,
+    /// Whether the user has named no file, so that the settings of this machine apply.
+    are_usual: bool,
+}
 
 /// The valid settings of one file.
 #[derive(Clone, Debug)]
@@ -30,13 +34,20 @@ impl SettingsFiles {
     /// `Failure::Usage` if a file cannot be read or has a mistake. Going on without it could send
     /// a write to another cluster.
     pub(crate) fn read(only: Option<&Path>) -> Result<SettingsFiles, Failure> {
-        let paths = only.map_or_else(settings_file::of_kvcli, |path| vec![path.to_owned()]);
-        let files = paths.iter().map(|path| SettingsFile::read(path));
-        files.collect::<Result<_, _>>().map(SettingsFiles).map_err(Failure::Usage)
+        let only = only.map(Path::to_owned).or_else(settings_file::named_for_kvcli);
+        let are_usual = only.is_none();
+        let paths = only.map_or_else(settings_file::usual_for_kvcli, |path| vec![path]);
+        let files: Result<_, _> = paths.iter().map(|path| SettingsFile::read(path)).collect();
+        Ok(SettingsFiles { files: files.map_err(Failure::Usage)?, are_usual })
+    }
+
+    /// Returns the settings for the node of this machine, if it has one and no file was named.
+    pub(crate) fn local_node(&self) -> Option<SettingsFile> {
+        self.are_usual.then(local_node::settings)?
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &SettingsFile> {
-        self.0.iter()
+        self.files.iter()
     }
 }
 
@@ -151,7 +162,7 @@ mod tests {
         let words = cli::words::split(format!("kvcli {options} get k").as_bytes()).unwrap();
         let files = ["/user/f", "/system/f"].into_iter().zip(files);
         let files = files.map(|(path, text)| SettingsFile::parse(path.as_ref(), text.as_bytes()));
-        let files = SettingsFiles(files.map(Result::unwrap).collect());
+        let files = SettingsFiles { files: files.map(Result::unwrap).collect(), are_usual: false };
         let env = |name: &str| Some(variables.iter().find(|(set, _)| *set == name)?.1.into());
         let chosen = Chosen::new(&parse(&words).unwrap().global, env, &files).unwrap();
         let texts = KEYS.map(|key| Some(format!("{key}={}", chosen.get(key)?.text)));

@@ -133,6 +133,7 @@ fn scrub_summary(row: &Row) -> Option<String> {
 fn problems(overview: &Overview, has_tls: bool) -> Vec<Finding> {
     let mut findings: Vec<Finding> =
         overview.rows.iter().filter_map(|row| problem(overview, row, has_tls)).collect();
+    findings.extend(overview.rows.iter().filter_map(|row| unreached_by_peers(overview, row)));
     if overview.verdict == Verdict::TwoClusters {
         let own = overview.rows.iter().filter(|row| row.answer.is_ok()).map(|row| &*row.address);
         let endpoints = own.collect::<Vec<_>>().join(",");
@@ -158,8 +159,66 @@ fn problems(overview: &Overview, has_tls: bool) -> Vec<Finding> {
     findings
 }
 
+/// The step that shows what a member's addresses mean on its machine.
+const CHECK_ADDRESSES: &str = "on its machine, see where it listens: kvnode config check";
+
+/// Returns the names of the members that have no connection to the voter of `row`.
+fn cut_off_from<'a>(overview: &'a Overview, row: &Row) -> Vec<&'a str> {
+    let lacks_it = |node: &NodeStatus| {
+        row.member.as_ref().is_some_and(|member| node.setup.unreached.contains(&member.id))
+    };
+    let members = overview.rows.iter().filter(|other| other.member.is_some());
+    members.filter(|other| other.status().is_some_and(lacks_it)).map(Row::name).collect()
+}
+
+/// Returns a finding if a member runs, but others cannot connect to its address for peers.
+fn unreached_by_peers(overview: &Overview, row: &Row) -> Option<Finding> {
+    // A member that is refused has a finding with the reason, which is not an address.
+    let is_refused = |name: &str| {
+        let mut nodes = overview.rows.iter().filter_map(Row::status);
+        nodes.any(|node| node.name == name && !node.refused.is_empty())
+    };
+    let member = row.member.as_ref().filter(|it| row.answer.is_ok() && !is_refused(&it.name))?;
+    let mut names = cut_off_from(overview, row);
+    names.retain(|name| !is_refused(name));
+    let names = match names.split_last()? {
+        (only, []) => (*only).to_owned(),
+        (last, first) => format!("{} and {last}", first.join(", ")),
+    };
+    let finding = format!("{names} cannot reach {}, its address for peers", member.peer_addr);
+    let next = "see whether that address is right, and whether firewalls let them connect. Their \
+                logs have the error: kvcli member list";
+    Some(Finding::of(&member.name, finding, &[next, CHECK_ADDRESSES]))
+}
+
+/// Returns a finding if the others are connected to a member, but this client cannot connect.
+fn unreached_by_client(overview: &Overview, row: &Row) -> Option<Finding> {
+    let why = match row.answer.as_ref().err()? {
+        Some(
+            reason
+            @ (Reason::Connect { .. } | Reason::ConnectTimeout | Reason::Unresolvable { .. }),
+        ) => reason.to_string(),
+        None if !row.address.is_empty() => "another node answers there".to_owned(),
+        _ => return None,
+    };
+    let has_witness = overview.rows.iter().any(|other| other.is_voter() && other.answer.is_ok());
+    if !row.is_voter() || !has_witness || !cut_off_from(overview, row).is_empty() {
+        return None;
+    }
+    let finding = format!(
+        "it runs, but this client cannot reach {}, its address for clients: {why}",
+        row.address
+    );
+    let next = "open that port in the firewalls, or correct the address: kvnode run \
+                --listen-client HOST:PORT";
+    Some(Finding::of(row.name(), finding, &[CHECK_ADDRESSES, next]))
+}
+
 fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
     let problem = row.problem.as_ref()?;
+    if let Some(finding) = unreached_by_client(overview, row) {
+        return Some(finding);
+    }
     let name = row.name();
     let VoterCount { voters, up } = overview.voters();
     // A node that is fetching lost log entries again may be unable to vote.
@@ -188,12 +247,17 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
         }
         Problem::NoAnswer(_) if row.member.is_none() => {
             vec![
-                "correct --endpoints or KVCLI_ENDPOINTS; the members are: kvcli member list"
+                "correct --endpoints, KVCLI_ENDPOINTS or the settings file; the members are: kvcli \
+                 member list"
                     .to_owned(),
             ]
         }
         Problem::NoAnswer(_) if row.member.as_ref().is_some_and(|member| !member.announced) => {
-            vec![format!("on its machine: {}", start_line(overview, name, peer_addr, has_tls))]
+            let start = start_line(overview, name, peer_addr, has_tls);
+            vec![
+                format!("if it runs, the others cannot reach {peer_addr}; {CHECK_ADDRESSES}"),
+                format!("otherwise, on its machine: {start}"),
+            ]
         }
         Problem::NoAnswer(Some(Reason::Refused { reason: RefusedReason::Other, .. })) => {
             let node = format!(

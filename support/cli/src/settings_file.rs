@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use toml::de::{DeTable, DeValue};
 
 /// The settings file of `kvcli` for all users of a machine.
-pub const SYSTEM_FILE: &str = "/etc/kvcli.toml";
+const SYSTEM_FILE: &str = "/etc/kvcli.toml";
 
 /// The value of a setting in a file, with the number of its line.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -16,13 +16,18 @@ pub struct Entry<T> {
     pub value: T,
 }
 
-/// Returns the settings files that `kvcli` reads without the option `--config`: the one in
-/// `KVCLI_CONFIG`, or else those of the user and of the system, as far as they exist.
-pub fn of_kvcli() -> Vec<PathBuf> {
-    let variable = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
-    if let Some(only) = variable("KVCLI_CONFIG") {
-        return vec![only];
-    }
+/// Returns the only settings file that `kvcli` is to read, if `KVCLI_CONFIG` names one.
+pub fn named_for_kvcli() -> Option<PathBuf> {
+    variable("KVCLI_CONFIG")
+}
+
+fn variable(name: &str) -> Option<PathBuf> {
+    std::env::var_os(name).filter(|text| !text.is_empty()).map(PathBuf::from)
+}
+
+/// Returns the settings files that `kvcli` reads unless one is named: those of the user and of the
+/// system, as far as they exist.
+pub fn usual_for_kvcli() -> Vec<PathBuf> {
     let absolute = |name| variable(name).filter(|path| path.is_absolute());
     let dir = absolute("XDG_CONFIG_HOME").or_else(|| Some(absolute("HOME")?.join(".config")));
     let own = dir.map(|dir| dir.join("kvcli.toml"));
@@ -35,7 +40,7 @@ pub fn of_kvcli() -> Vec<PathBuf> {
 
 /// Returns whether a `kvcli` with the environment of this process would read a settings file.
 pub fn kvcli_has_any() -> bool {
-    of_kvcli().iter().any(|path| path != "/dev/null")
+    named_for_kvcli().map_or_else(|| !usual_for_kvcli().is_empty(), |path| path != *"/dev/null")
 }
 
 /// Parses the content of the file `path` into its settings. `convert` checks one setting, given its

@@ -131,7 +131,7 @@ fn is_set(node: &NodeStatus, name: &str) -> Option<String> {
 }
 
 const CHECK_LINKS: &[&str] =
-    &["see whether it and the others reach each other at their peer addresses: kvcli member list"];
+    &["see whether the others reach it at HOST:PORT, and it reaches them: kvcli member list"];
 const FREE_DISK: &[&str] = &[
     "free space on the disk with its data, or enlarge it to four times the data and 1 GiB at \
      least; the node resumes automatically: df DIR",

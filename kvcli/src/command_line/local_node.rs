@@ -1,0 +1,69 @@
+//! Finds the nodes that the package runs on this machine, for a `kvcli` that has no endpoints.
+
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::Duration;
+
+use cli::{Service, settings_file};
+use toml::de::DeValue;
+
+use crate::command_line::settings::DEFAULT_ENDPOINTS;
+use crate::command_line::settings_files::SettingsFile;
+use crate::command_line::sources::{Origin, Setting};
+
+/// How long a connection to the default address may take. It is on loopback.
+const CONNECT_MAX: Duration = Duration::from_secs(1);
+
+/// Returns the settings with which a client reaches a node of this machine: the addresses of all of
+/// them, and the certificate of the first. Returns `None` if there is no such node, or if another
+/// one listens at the default address.
+pub(crate) fn settings() -> Option<SettingsFile> {
+    let services = Service::all();
+    let first = services.first()?;
+    let endpoints: Vec<Option<Setting>> = services.iter().map(endpoint).collect();
+    let addresses: Vec<&str> =
+        endpoints.iter().map(|one| one.as_ref().map_or(DEFAULT_ENDPOINTS, |it| &it.text)).collect();
+    let default = DEFAULT_ENDPOINTS.parse().expect("it is a socket address");
+    if !addresses.contains(&DEFAULT_ENDPOINTS)
+        && TcpStream::connect_timeout(&default, CONNECT_MAX).is_ok()
+    {
+        return None;
+    }
+    let text = addresses.join(",");
+    let endpoints = endpoints.into_iter().flatten().next();
+    let mut found = Vec::from_iter(endpoints.map(|one| Setting { key: "endpoints", text, ..one }));
+    // Only root can read the node's key, so do without it if the node allows that.
+    if setting(first, "insecure").is_none_or(|insecure| insecure.text != "true") {
+        let separate = ["tls-ca", "tls-cert", "tls-key"].map(|key| setting(first, key));
+        match setting(first, "tls") {
+            Some(one) => found.push(one),
+            None => found.extend(separate.into_iter().flatten()),
+        }
+    }
+    Some(SettingsFile(found))
+}
+
+/// Returns the address at which clients reach the node of a service, unless that is the default.
+fn endpoint(service: &Service) -> Option<Setting> {
+    setting(service, "advertise-client").or_else(|| setting(service, "listen-client"))
+}
+
+/// Returns a setting of a service's node, from its environment file or else its configuration file.
+/// Mistakes in these files are left to `kvnode config check`.
+fn setting(service: &Service, key: &'static str) -> Option<Setting> {
+    let variable = format!("KVNODE_{}", key.to_uppercase().replace('-', "_"));
+    let variables = service.variables().unwrap_or_default();
+    let set = variables.into_iter().rfind(|(name, _)| *name == variable);
+    if let Some((name, text)) = set.filter(|(_, text)| !text.is_empty()) {
+        let origin = Origin::Variable(format!("{name} in {}", service.environment_file()));
+        return Some(Setting { key, text, origin });
+    }
+    let file = service.config_file();
+    let path = Path::new(&file);
+    let text = |_: &str, value: &DeValue<'_>, source: &str| {
+        Ok(value.as_str().unwrap_or(source).to_owned())
+    };
+    let entry = settings_file::parse(path, &std::fs::read(path).ok()?, text).ok()?.remove(key)?;
+    let origin = Origin::File { path: path.to_owned(), line: entry.line };
+    Some(Setting { key, text: entry.value, origin })
+}
