@@ -128,6 +128,7 @@ fn config_check_names_each_address_that_cannot_work() {
         ("10.0.0.1", "far", "--insecure --advertise-client db1:1", "0 listens on 127.0.0.1:7117"),
         ("10.0.0.1", "far", "--insecure --advertise-peer [::1]:1", "78 Correct --advertise-peer"),
         ("10.0.0.1", "far", "--insecure --advertise-peer typo:1", "0 cannot resolve typo:1"),
+        ("10.0.0.1", "far", "--insecure --advertise-peer far:1", "0 far:1 is not on this machine"),
         ("10.0.0.1", "typo", TLS, "0 warning: the address of n2: cannot resolve typo:7217"),
         ("10.0.0.1", "db2", TLS, "0 warning: the address of n2, db2:7217, is 127.0.1.2 here"),
         ("10.0.0.7", "far", TLS, "78 10.0.0.7:7217: it is not an address of this machine"),
@@ -158,6 +159,19 @@ fn config_check_names_each_address_that_cannot_work() {
         let (code, words) = case.3.split_once(' ').expect("two parts");
         assert!(line.starts_with(code) && line.contains(words), "{case:?}: {line}");
     }
+}
+
+#[test]
+fn config_check_names_a_mistyped_member_of_an_initialised_directory() {
+    if host::lacks("userns", "config_check_names_a_mistyped_member_of_an_initialised_directory") {
+        return;
+    }
+    run_isolated(
+        "kvnode init --data-dir n1 --name n1 --cluster n1=127.0.0.1:7217,n2=typo:7217
+        kvnode config check --data-dir n1",
+    )
+    .expect_code(0)
+    .expect_stdout(&["warning: the address of n2: cannot resolve typo:7217"]);
 }
 
 #[test]

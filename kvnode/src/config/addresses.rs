@@ -254,6 +254,13 @@ impl<'a> Planner<'a> {
         };
         let text = match look_up_briefly([address]).remove(0)? {
             Err(error) => format!("{flag}: {error}"),
+            Ok(all) if !all.iter().any(|one| is_loopback(one) || is_of_this_machine(one)) => {
+                let text = format!(
+                    "{flag}: {address} is not on this machine, so something must forward it to {}",
+                    plan.socket
+                );
+                return Some(Remark { severity: Severity::Info, text });
+            }
             Ok(all) if all.iter().any(is_listened_on) => return None,
             Ok(all) => format!(
                 "{flag}: {} is {} on this machine, but the node listens on {}, so programs on this \

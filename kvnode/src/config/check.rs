@@ -48,11 +48,14 @@ pub(crate) fn check(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure
     let name = first_start.name.as_deref().unwrap_or_default();
     let listed = first_start.cluster.as_ref().map_or(&[][..], |cluster| &cluster.0);
     let listed = Addresses::new(&addresses, name, listed);
+    let stored = identity.as_ref().map(|identity| Addresses::of(&addresses, identity));
+    let addresses = stored.as_ref().unwrap_or(&listed);
     if !service::is_run_by_node() {
-        report(Planner::new(&listed, &tuning).remarks_on_others())?;
+        // The operator can correct `--cluster`, but not the list in the directory.
+        let members = if first_start.cluster.is_some() { &listed } else { addresses };
+        report(Planner::new(members, &tuning).remarks_on_others())?;
     }
-    let addresses = identity.as_ref().map_or(listed, |it| Addresses::of(&addresses, it));
-    match check_addresses(&addresses, &tuning) {
+    match check_addresses(addresses, &tuning) {
         // Without a data directory, these may be the settings for another machine.
         Err(failure) if dir.is_none() => say(format_args!("warning: on this machine, {failure}")),
         outcome => outcome?,
