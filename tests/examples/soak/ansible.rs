@@ -13,9 +13,13 @@ const IMPATIENT: &str = "-e kvraft_timeout_seconds=10";
 /// The option of the playbook that changes a setting of all nodes.
 const NEW_SETTING: &str = "-e '{kvraft_settings: {log: debug}}'";
 
+/// A step in the life of the cluster. It leaves the cluster healthy, for the next step.
+type Step = fn(&mut Site);
+
+/// Takes one cluster through all steps.
 pub(crate) fn life() -> bool {
     let mut site = Site::start(3);
-    let steps: [(&str, fn(&mut Site)); 13] = [
+    let steps: [(&str, Step); 13] = [
         ("founding needs the variable, and open ports", found),
         ("a mistyped inventory changes nothing", mistype_the_inventory),
         ("a new setting and a new package", change_and_upgrade),

@@ -26,7 +26,7 @@ struct Args {
     /// Seconds, rounds or GiB
     length: Option<NonZeroU64>,
     /// The directory with kvnode and kvcli of the release to upgrade from
-    #[arg(long, required_if_eq_any([("part", "upgrade"), ("part", "mixed"), ("part", "ansible-upgrade")]))]
+    #[arg(long, required_if_eq_any(["upgrade", "mixed", "ansible-upgrade"].map(|it| ("part", it))))]
     release: Option<PathBuf>,
 }
 
