@@ -1,16 +1,17 @@
-# A node in a container, without a shell or libraries: docker build --file packaging/Dockerfile --tag kvraft .
-# One to try: docker run --rm --publish 127.0.0.1:7117:7117 kvraft dev --insecure
-# The gateway for etcd's clients: docker run --entrypoint kvetcd kvraft --help
-# Clusters: compose.yaml, kubernetes/, and docs/operate/containers.md.
+# Compiles kvraft, and makes an image without a shell or libraries. See docs/operate/containers.md.
+# release.Dockerfile makes the same image from a release's tarball, without a compiler.
 FROM rust:1.95-bookworm AS build
 COPY . /src
 WORKDIR /src
-RUN cargo xtask dist /dist && tar --extract --file /dist/kvraft-*-linux.tar.gz --directory /dist --strip-components=1 && mkdir /dist/data
+RUN cargo xtask dist /dist && \
+    tar --extract --file /dist/kvraft-*-linux.tar.gz --directory /dist --strip-components=1 && \
+    mkdir /data
 
 FROM scratch
 COPY --from=build /dist/bin/kvnode /dist/bin/kvcli /dist/bin/kvetcd /usr/bin/
-COPY --from=build /dist/share/doc/kvraft/copyright /dist/share/doc/kvraft/LICENSE* /usr/share/doc/kvraft/
-COPY --from=build --chown=10001:10001 /dist/data /data
+COPY --from=build /dist/share/doc/kvraft/copyright /usr/share/doc/kvraft/
+COPY --from=build /dist/share/doc/kvraft/LICENSE* /usr/share/doc/kvraft/
+COPY --from=build --chown=10001:10001 /data /data
 USER 10001:10001
 VOLUME /data
 ENV TMPDIR=/data KVNODE_DATA_DIR=/data/node KVNODE_LISTEN_CLIENT=0.0.0.0:7117

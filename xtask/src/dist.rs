@@ -69,6 +69,7 @@ fn collect(programs: &Path, usr: &Path) -> Result<()> {
         ("packaging/systemd/kvnode.sysusers.conf", "lib/sysusers.d/kvnode.conf"),
         ("packaging/systemd/chaos.conf", "share/kvraft/chaos.conf"),
         ("packaging/kvnode.toml", "share/kvraft/kvnode.toml"),
+        ("packaging/release.Dockerfile", "share/kvraft/Dockerfile"),
         ("packaging/monitoring/alerts.yml", "share/kvraft/monitoring/alerts.yml"),
         ("packaging/monitoring/dashboard.json", "share/kvraft/monitoring/dashboard.json"),
         ("packaging/debian/copyright", "share/doc/kvraft/copyright"),
