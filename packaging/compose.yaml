@@ -1,26 +1,33 @@
-# Three nodes on one machine: docker compose --file packaging/compose.yaml up --detach
-# The first time only: docker compose --file packaging/compose.yaml exec n1 kvnode found
-# There is no TLS: every user of this machine, and every container of this network, can read and write. See docs/operate/containers.md.
+# Three nodes on one machine, for development. See docs/operate/containers.md.
+#
+#     docker compose --file packaging/compose.yaml up --detach
+#     docker compose --file packaging/compose.yaml exec n1 kvnode found    # the first time only
+#
+# There is no TLS: every user of this machine, and every container of this network, can read and
+# write.
 name: kvraft
 
 x-node: &node
-  image: kvraft
-  pull_policy: never # build it from the Dockerfile beside this file
+  image: kvraft:0.4.0
+  pull_policy: never # it is in no registry
   restart: unless-stopped
   stop_grace_period: 30s
   read_only: true
   cap_drop: [ALL]
 
 x-settings: &settings
+  # The first members. It stays as it is when the cluster grows.
   KVNODE_CLUSTER: n1=n1:7217,n2=n2:7217,n3=n3:7217
   KVNODE_LISTEN_PEER: 0.0.0.0:7217
   KVNODE_LISTEN_HTTP: 0.0.0.0:7317
-  KVNODE_HTTP_HOSTS: n1,n2,n3
+  KVNODE_HTTP_HOSTS: n1,n2,n3,n4,n5
   KVNODE_INSECURE: "true"
 
 services:
   n1:
     <<: *node
+    # If the image is missing, it is built once for all services.
+    build: {context: .., dockerfile: packaging/Dockerfile}
     environment:
       <<: *settings
       KVNODE_NAME: n1
@@ -49,7 +56,30 @@ services:
       KVNODE_ADVERTISE_HTTP: 127.0.0.1:7319
     ports: ["127.0.0.1:7119:7117", "127.0.0.1:7319:7317"]
     volumes: ["n3:/data"]
-  # For etcd's clients, with `--profile etcd`: etcdctl --endpoints 127.0.0.1:2379 put greeting hello
+  # Two more nodes, which start only if you name them or their profile.
+  n4:
+    <<: *node
+    profiles: [five]
+    environment:
+      <<: *settings
+      KVNODE_NAME: n4
+      KVNODE_ADVERTISE_CLIENT: n4:7117
+      KVNODE_ADVERTISE_PEER: n4:7217
+      KVNODE_ADVERTISE_HTTP: 127.0.0.1:7320
+    ports: ["127.0.0.1:7120:7117", "127.0.0.1:7320:7317"]
+    volumes: ["n4:/data"]
+  n5:
+    <<: *node
+    profiles: [five]
+    environment:
+      <<: *settings
+      KVNODE_NAME: n5
+      KVNODE_ADVERTISE_CLIENT: n5:7117
+      KVNODE_ADVERTISE_PEER: n5:7217
+      KVNODE_ADVERTISE_HTTP: 127.0.0.1:7321
+    ports: ["127.0.0.1:7121:7117", "127.0.0.1:7321:7317"]
+    volumes: ["n5:/data"]
+  # The gateway for etcd's clients.
   etcd:
     <<: *node
     profiles: [etcd]
@@ -59,9 +89,12 @@ services:
       KVETCD_ENDPOINTS: n1,n2,n3
       KVETCD_INSECURE: "true"
     healthcheck: {disable: true} # that of the image is for a node
+    tmpfs: [/data] # otherwise each new container would leave an empty volume behind
     ports: ["127.0.0.1:2379:2379"]
 
 volumes:
   n1:
   n2:
   n3:
+  n4:
+  n5:
