@@ -1,6 +1,11 @@
-# kubectl apply --kustomize packaging/kubernetes. See docs/operate/containers.md.
+# kubectl apply --kustomize packaging/kubernetes. See docs/operate/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
-resources: [kvraft.yaml, certificates.yaml] # for etcd's clients, add kvetcd.yaml
+# Without cert-manager, remove certificates.yaml. For etcd's clients, add kvetcd.yaml.
+resources: [kvraft.yaml, keep-pods.yaml, certificates.yaml]
 images:
-  - {name: kvraft, newName: kvraft, newTag: latest} # where you have pushed the image
+  - name: kvraft
+    # Where you have pushed the image.
+    newName: kvraft
+    # A version, because a machine does not pull a tag again that it already has.
+    newTag: 0.4.0

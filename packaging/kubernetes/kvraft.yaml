@@ -1,4 +1,4 @@
-# Three nodes with TLS. The secrets come from certificates.yaml.
+# Three nodes with TLS. See docs/operate/kubernetes.md.
 # The first time only: kubectl exec --namespace kvraft kvraft-0 -- kvnode found
 apiVersion: v1
 kind: Namespace
@@ -39,8 +39,12 @@ spec:
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: kvraft, namespace: kvraft}
+metadata:
+  name: kvraft
+  namespace: kvraft
+  labels: {app.kubernetes.io/name: kvraft}
 spec:
+  # One pod for each member. See keep-pods.yaml before you lower it.
   replicas: 3
   serviceName: peers
   podManagementPolicy: Parallel # no pod becomes ready alone
