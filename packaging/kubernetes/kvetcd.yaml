@@ -1,29 +1,4 @@
-# Two gateways for etcd's clients, at https://etcd.kvraft.svc:2379. See docs/guide/etcd.md.
-# The gateways show this certificate to their clients, and to the nodes as the user `kvetcd`.
-apiVersion: cert-manager.io/v1
-kind: Certificate
-metadata: {name: kvetcd, namespace: kvraft}
-spec:
-  secretName: kvetcd-tls
-  commonName: kvetcd
-  dnsNames: [etcd, etcd.kvraft, etcd.kvraft.svc, etcd.kvraft.svc.cluster.local]
-  usages: [digital signature, server auth, client auth]
-  duration: 8760h
-  privateKey: {algorithm: ECDSA, size: 256, encoding: PKCS8}
-  issuerRef: {name: ca}
----
-# A client with this certificate acts as the user `kvetcd`. Others need a user and its token.
-apiVersion: cert-manager.io/v1
-kind: Certificate
-metadata: {name: etcd-client, namespace: kvraft}
-spec:
-  secretName: etcd-client-tls
-  commonName: etcd-client
-  usages: [digital signature, client auth]
-  duration: 8760h
-  privateKey: {algorithm: ECDSA, size: 256, encoding: PKCS8}
-  issuerRef: {name: ca}
----
+# Two gateways for etcd's clients, at https://etcd.kvraft.svc:2379. See docs/operate/kubernetes.md.
 apiVersion: v1
 kind: Service
 metadata: {name: etcd, namespace: kvraft}
@@ -70,9 +45,9 @@ spec:
             - --tls-cert=/tls/tls.crt
             - --tls-key=/tls/tls.key
             - --tls-ca=/tls/ca.crt
-            - --cluster-cert=/tls/tls.crt
-            - --cluster-key=/tls/tls.key
-            - --cluster-ca=/tls/ca.crt
+            - --cluster-cert=/cluster-tls/tls.crt
+            - --cluster-key=/cluster-tls/tls.key
+            - --cluster-ca=/cluster-tls/ca.crt
             - --lend-to=etcd-client
             - --max-buffer-bytes=384MiB
           ports:
@@ -89,6 +64,9 @@ spec:
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           volumeMounts:
             - {name: tls, mountPath: /tls, readOnly: true}
+            - {name: cluster-tls, mountPath: /cluster-tls, readOnly: true}
       volumes:
         - name: tls
           secret: {secretName: kvetcd-tls, defaultMode: 288} # 0440
+        - name: cluster-tls
+          secret: {secretName: kvetcd-cluster-tls, defaultMode: 288}
