@@ -1,4 +1,5 @@
-# A new volume for kvraft-0, and a pod that restores a backup from its standard input into it. See docs/operate/containers.md.
+# A new volume for kvraft-0, and a pod that restores a backup from its standard input into it.
+# See docs/operate/kubernetes.md.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -26,7 +27,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: restore
-      image: kvraft # as in kustomization.yaml
+      image: kvraft # that of the StatefulSet
       imagePullPolicy: IfNotPresent
       args: [restore, --backup=-, --data-dir=/data/node, "--new-cluster=kvraft-0=kvraft-0.peers.kvraft.svc:7217"]
       stdin: true
