@@ -1,20 +1,42 @@
 #!/usr/bin/env bash
 # install.sh DIR NAME...: installs judges from their packages into DIR/NAME, unless they are there.
-# `cargo xtask compat --install` runs it, after it has installed the Debian packages that they need.
+# The jobs of `cargo xtask` run it for `--install`, after installing the Debian packages they need.
 set -euo pipefail
 
-# etcd 3.5 is in Debian 13, and its programs run on Debian 12, too.
-install_etcd() {
+# Prints the address of the mirror of Debian that this machine uses.
+mirror() {
+    apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p | grep . ||
+        { echo "apt knows no mirror of Debian: run apt-get update" >&2; exit 1; }
+}
+
+# Unpacks packages of Debian 13, whose programs in Go run on Debian 12, too.
+unpack_from_trixie() {
     local mirror package apt=(apt-get -qq -o Dir::Etc::SourceList="$PWD/sources.list"
         -o Dir::Etc::SourceParts=- -o Dir::State::Lists="$PWD/lists" -o Dir::Cache="$PWD")
-    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
-    [ -n "$mirror" ] || { echo "apt knows no mirror of Debian: run apt-get update" >&2; exit 1; }
+    mirror=$(mirror)
     echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" \
         > sources.list
     mkdir -p lists/partial
     "${apt[@]}" update
-    "${apt[@]}" download etcd-server etcd-client
+    "${apt[@]}" download "$@"
     for package in *.deb; do dpkg -x "$package" .; done
+}
+
+# etcd 3.5
+install_etcd() { unpack_from_trixie etcd-server etcd-client; }
+
+# Debian 12 has only version 1, which is not a plugin of `docker`.
+install_compose() { unpack_from_trixie docker-compose; }
+
+# What Rust's image adds to Rust, for the stage of packaging/Dockerfile that compiles.
+install_debian() {
+    mmdebstrap --quiet --variant=essential --include=gcc,libc6-dev bookworm root.tar "$(mirror)"
+}
+
+install_kubernetes() {
+    micromamba create --quiet --yes --prefix "$PWD/usr" --channel conda-forge \
+        kubernetes-{server,node,client}=1.34 coredns cni-plugins
+    unpack_from_trixie docker-registry
 }
 
 install_conda() {

@@ -1,39 +1,95 @@
-//! Tests the container files in packaging/ by running their commands, variables, mounts and probes
-//! in namespaces. See `containers.sh`.
+//! Tests the files for containers in packaging/. `cargo xtask soak` runs their other commands, and
+//! the manifests on a real Kubernetes.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
 
 use tests::cli::LONG_TIMEOUT;
-use tests::{CommandOutput, host, programs, unique};
+use tests::wait::{WAIT_MAX, wait_until};
+use tests::{CommandOutput, host, process, programs, unique};
 
-fn run_scenario(scenario: &str, test: &str) {
-    if host::lacks("containers", test) {
+/// The script that runs docs/operate/containers.md with a Docker Engine of its own.
+const DOCKER_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/containers/docker.sh");
+
+#[test]
+#[ignore = "full tier"]
+fn compose_founds_a_cluster_that_survives_a_kill_and_is_restored_from_a_backup() {
+    let name = "compose_founds_a_cluster_that_survives_a_kill_and_is_restored_from_a_backup";
+    if host::lacks("docker", name) {
+        return;
+    }
+    let dist = unique::directory();
+    let mut pack = programs::command(programs::example("xtask"));
+    pack.args(["dist", "--programs"]).arg(programs::all()).arg(dist.path());
+    CommandOutput::run(pack, b"").expect_code(0);
+    let mut script = programs::command(DOCKER_SCRIPT);
+    script.arg("short").env("DIST", dist.path());
+    CommandOutput::run(script, b"").expect_code(0);
+}
+
+/// The engine's files and networks are in namespaces, which end with their last process. A control
+/// group cannot be removed before its processes have ended.
+#[test]
+#[ignore = "full tier"]
+fn a_killed_test_leaves_no_engine_and_no_control_group_behind() {
+    if host::lacks("docker", "a_killed_test_leaves_no_engine_and_no_control_group_behind") {
+        return;
+    }
+    let mut script = programs::command(DOCKER_SCRIPT);
+    script.args(["sleep", "infinity"]).stdout(Stdio::piped());
+    let mut script = process::spawn(script).unwrap();
+    let mut output = BufReader::new(script.stdout.take().unwrap()).lines();
+    assert!(output.any(|line| line.unwrap().starts_with("Docker Engine")));
+    let name = format!("kvraft-containers-{}", script.id());
+    let has_groups = || {
+        let found = Command::new("find").args(["/sys/fs/cgroup", "-name", &name]).output();
+        !found.unwrap().stdout.is_empty()
+    };
+    assert!(has_groups());
+    script.kill().unwrap();
+    script.wait().unwrap();
+    wait_until("its control groups are gone", WAIT_MAX, || !has_groups());
+}
+
+#[test]
+fn both_dockerfiles_make_the_same_image() {
+    let last_stage = |dockerfile: &'static str| dockerfile.rsplit_once("FROM scratch").unwrap().1;
+    let compiling = last_stage(include_str!("../../packaging/Dockerfile"));
+    let release = last_stage(include_str!("../../packaging/release.Dockerfile"));
+    assert_eq!(compiling.replace("--from=build /dist/", "").replace("/dist/", ""), release);
+}
+
+#[test]
+fn the_container_files_and_their_pages_name_the_image_of_this_version() {
+    let files = [
+        ("kvraft:", include_str!("../../packaging/compose.yaml")),
+        ("newTag: ", include_str!("../../packaging/kubernetes/kustomization.yaml")),
+        ("kvraft:", include_str!("../../docs/operate/containers.md")),
+        ("repository:", include_str!("../../docs/operate/kubernetes.md")),
+        ("newTag: ", include_str!("../../docs/operate/kubernetes.md")),
+    ];
+    for (prefix, text) in files {
+        let tags = text.split(prefix).skip(1).filter(|rest| rest.starts_with(char::is_numeric));
+        let tags = Vec::from_iter(tags.filter_map(|rest| rest.lines().next()));
+        assert!(!tags.is_empty(), "no version follows {prefix}");
+        for tag in tags {
+            assert!(tag.starts_with(env!("CARGO_PKG_VERSION")), "{prefix}{tag}");
+        }
+    }
+}
+
+/// Runs the commands, variables, mounts and probes of the manifests in namespaces, which needs no
+/// Kubernetes. See `manifests.sh`.
+#[test]
+fn the_kubernetes_stateful_set_can_bootstrap_restore_and_scale_up_a_cluster() {
+    let name = "the_kubernetes_stateful_set_can_bootstrap_restore_and_scale_up_a_cluster";
+    if host::lacks("containers", name) {
         return;
     }
     let dir = unique::directory();
     let mut command = programs::command("unshare");
     command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash"]);
-    command.args([
-        concat!(env!("CARGO_MANIFEST_DIR"), "/system/containers.sh"),
-        scenario,
-        LONG_TIMEOUT,
-    ]);
+    command.args([concat!(env!("CARGO_MANIFEST_DIR"), "/system/manifests.sh"), LONG_TIMEOUT]);
     command.arg(programs::all()).current_dir(dir.path());
     CommandOutput::run(command, b"").expect_code(0);
-}
-
-#[test]
-fn a_single_container_runs_a_working_trial_node() {
-    run_scenario("try", "a_single_container_runs_a_working_trial_node");
-}
-
-#[test]
-fn the_compose_file_founds_a_cluster_and_replaces_a_lost_volume() {
-    run_scenario("compose", "the_compose_file_founds_a_cluster_and_replaces_a_lost_volume");
-}
-
-#[test]
-fn the_kubernetes_stateful_set_can_bootstrap_restore_and_scale_up_a_cluster() {
-    run_scenario(
-        "kubernetes",
-        "the_kubernetes_stateful_set_can_bootstrap_restore_and_scale_up_a_cluster",
-    );
 }

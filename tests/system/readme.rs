@@ -191,8 +191,8 @@ fn run_commands(commands: &str) -> CommandOutput {
     ran
 }
 
-/// Runs the commands of the Dockerfile in the environment that it sets. Building the image itself
-/// would need a container runtime.
+/// Runs the commands of the Dockerfile in the environment that it sets. Unlike the tests of the
+/// image itself, this needs neither Docker nor root.
 #[test]
 fn the_commands_of_the_dockerfile_start_a_node_and_find_it_healthy() {
     let dockerfile = include_str!("../../packaging/Dockerfile");

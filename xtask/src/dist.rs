@@ -177,8 +177,7 @@ fn licences_of_crates() -> Result<String> {
     tree.args(["tree", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}: {l} {r}"]);
     let tree = tree.args(PROGRAMS.map(|program| format!("--package={program}"))).output()?;
     ensure!(tree.status.success(), "cargo tree: {}", String::from_utf8_lossy(&tree.stderr));
-    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
-    let home = home.or_else(|| Some(std::env::home_dir()?.join(".cargo"))).context("no HOME")?;
+    let home = crate::workspace::cargo_home()?;
     let registries = Vec::from_iter(std::fs::read_dir(home.join("registry/src"))?.flatten());
     let mut all = String::new();
     let mut texts = BTreeMap::<_, BTreeSet<_>>::new();

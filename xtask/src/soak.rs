@@ -9,11 +9,11 @@ use anyhow::{Context, Result, bail, ensure};
 use test_support::effort;
 use test_support::host;
 
-use crate::{bench, cargo, labs, mutants, release, root, shell, simulate, target_dir};
+use crate::{bench, cargo, containers, labs, mutants, release, root, shell, simulate, target_dir};
 
 /// The names of the jobs of `cargo xtask soak` that, unlike its load tests, accept no `=N` suffix
 /// for a duration or size.
-const JOBS: [&str; 9] = [
+const JOBS: [&str; 12] = [
     "upgrade",
     "ansible",
     "ansible-upgrade",
@@ -22,6 +22,9 @@ const JOBS: [&str; 9] = [
     "explore",
     "labs",
     "guard",
+    "containers",
+    "kubernetes",
+    "image",
     "mutants",
 ];
 /// The names of the load tests of the program `soak`, which puts real nodes under load on a real
@@ -50,6 +53,11 @@ pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
         shell::install(["python3-venv"])?;
         let mut script = Command::new(root().join("tests/judges/install.sh"));
         shell::run(script.arg(target_dir().join("compat")).arg("schemathesis"))?;
+    }
+    for part in ["containers", "kubernetes", "image"] {
+        if install && parts.contains(&part) {
+            containers::install(part)?;
+        }
     }
     let mut summary = String::new();
     let mut failed = Vec::new();
@@ -96,6 +104,7 @@ fn obstacle(part: &str) -> Option<String> {
         "openapi" if !schemathesis().exists() => {
             Some("needs Schemathesis, which --install gets".to_owned())
         }
+        "containers" | "kubernetes" | "image" => containers::obstacle(part),
         "guard" => shell::missing_program("valgrind"),
         "mutants" => shell::missing_program("git"),
         _ => None,
@@ -117,6 +126,9 @@ fn run_part(part: &str, seed: u64) -> Result<()> {
             script.arg(target_dir().join("release")).arg(schemathesis());
             shell::run(script.arg(seed.to_string()))
         }
+        "containers" => containers::run("docker.sh", &["all"]),
+        "kubernetes" => containers::run("kubernetes.sh", &[]),
+        "image" => containers::compile_image(),
         "labs" => labs::run(seed, &[]),
         "guard" => shell::run(&mut bench::build(&["--guard".into()])?),
         "mutants" => mutants::run(seed, None, &[]),

@@ -21,6 +21,7 @@ pub(crate) fn run(
 ) -> Result<()> {
     if install {
         shell::install(host::missing_packages())?;
+        crate::containers::install_compose()?;
     }
     let name = format!("kvraft-run-{}", std::process::id());
     let temp = workspace::temp_dir(&name)?;

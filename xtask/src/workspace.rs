@@ -39,6 +39,12 @@ pub(crate) fn target_dir() -> PathBuf {
     }
 }
 
+/// Returns the directory in which Cargo keeps the crates that it has downloaded.
+pub(crate) fn cargo_home() -> Result<PathBuf> {
+    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
+    home.or_else(|| Some(std::env::home_dir()?.join(".cargo"))).context("no HOME")
+}
+
 /// Builds programs with a profile of `Cargo.toml`, and returns their directory.
 ///
 /// It selects the whole workspace, because the selected packages decide the features of their

@@ -8,11 +8,12 @@ use std::sync::Mutex;
 use super::succeeds;
 
 /// The external programs that some tests need, each with the Debian package that provides it.
-const PACKAGES: [(&str, &str); 26] = [
+const PACKAGES: [(&str, &str); 27] = [
     ("ansible-lint", "ansible-lint"),
     ("ansible-playbook", "ansible-core"),
     ("chromium", "chromium"),
     ("curl", "curl"),
+    ("dockerd", "docker.io"),
     ("etcd", "etcd-server"),
     ("faketime", "faketime"),
     ("git", "git"),
@@ -70,6 +71,10 @@ fn probe(facility: &str) -> Option<&'static str> {
             succeeds(CONTAINERS),
         ),
         "curl" => ("curl", succeeds("curl --version")),
+        "docker" => (
+            "root, Docker Engine with Compose 2, iproute2, curl, overlayfs and control groups",
+            succeeds(DOCKER),
+        ),
         "dpkg" => ("dpkg", succeeds("dpkg-deb --version")),
         "etcd" => ("etcd, curl and python3", succeeds("etcd --version; curl -V; python3 -V")),
         "faketime" => ("faketime and space in /dev/shm", succeeds("faketime -f +1 date")),
@@ -135,6 +140,15 @@ const REQUESTS: &str = "/usr/bin/python3 -c 'import requests'";
 /// A script that probes for the tools and namespaces with which tests imitate a container engine.
 const CONTAINERS: &str = "curl --version; openssl version; echo 'a: 1' | yq --arg b c .a
     unshare --net --pid --fork --mount-proc sh -ec 'ip link add type bridge; ip link add type veth'";
+
+/// A script that probes for what tests need to start a Docker Engine of their own. They do not see
+/// the plugins in the user's home directory.
+const DOCKER: &str = "dockerd --version; HOME=/nonexistent docker compose version; curl --version
+    test -w /sys/fs/cgroup/cgroup.procs || test -w /sys/fs/cgroup/devices/cgroup.procs
+    unshare --mount --pid --fork --uts --ipc --net --cgroup sh -ec '
+        ip link add type bridge; ip link add type veth; iptables -w -t nat -S
+        mount -t tmpfs probe /mnt; mkdir /mnt/upper /mnt/work /mnt/root
+        mount -t overlay probe -o lowerdir=/,upperdir=/mnt/upper,workdir=/mnt/work /mnt/root'";
 
 /// A script that probes whether strace may attach to a process. With seccomp, a strict container or
 /// Yama, strace fails only when it attaches to a process that is not its child.

@@ -1,7 +1,8 @@
-# containers.sh SCENARIO TIMEOUT PROGRAMS: stands in for a container engine. Each container has its own network, and a root that only its user's
-# volume makes writable. Arguments and variables come from the files in packaging/. This is process 1 of its namespaces, so nothing outlives it.
+# manifests.sh TIMEOUT PROGRAMS: stands in for Kubernetes and cert-manager. Each pod has its own
+# network, and a root that only its user's volume makes writable. Arguments and variables come from
+# the files in packaging/. This is process 1 of its namespaces, so nothing outlives it.
 set -euo pipefail
-packaging=$(dirname "$0")/../../packaging timeout=$2 programs=$3
+packaging=$(dirname "$0")/../../packaging timeout=$1 programs=$2
 trap '[ $? = 0 ] || { echo "failed: $BASH_COMMAND"; tail -n 15 ./*.log; } >&2' EXIT
 umask 022
 mount -t tmpfs run /run
@@ -37,35 +38,6 @@ is_healthy() { inside "$1" kvcli status | grep "^healthy: $2/$2 voters"; }
 # obey NAME OTHER: runs in OTHER the command that NAME waits for
 obey() { inside "$2" $(soon grep -om1 'kvcli member .*' "$1.log"); }
 
-try() {
-    create try try </dev/null
-    start try $(image '# One to try: docker run .* kvraft')
-    "$programs/kvcli" --endpoints "${address[try]}" --timeout "$timeout" put k v
-    inside try kvcli $(image 'HEALTHCHECK .* CMD' | jq -r '.[1:][]')
-}
-
-compose() {
-    for name in n1 n2 n3; do
-        create $name $name < <(yq -r ".services.$name.environment | to_entries[] | .key + \"=\" + .value" "$packaging/compose.yaml")
-        start $name $(image CMD | jq -r '.[]')
-    done
-    soon grep 'kvnode found' n1.log
-    [[ $(ip netns exec n1 chroot --userspec=65534:65534 n1 /programs/kvnode found --data-dir /data/node 2>&1) = *'only root and the user'* ]]
-    inside n1 kvnode found
-    soon is_healthy n1 3
-    # As on the host, where the names of the services do not resolve.
-    "$programs/kvcli" --endpoints "${address[n1]},${address[n2]},${address[n3]}" --timeout "$timeout" put k v
-    lose n3
-    start n3 $(image CMD | jq -r '.[]')
-    obey n3 n1
-    soon is_healthy n1 3
-    [ "$(soon curl --header 'Host: n3:7317' "http://${address[n3]}:7317/kv/k")" = v ]
-
-    create etcd etcd < <(yq -r '.services.etcd.environment | to_entries[] | .key + "=" + .value' "$packaging/compose.yaml")
-    enter etcd $(yq -r '.services.etcd.entrypoint[]' "$packaging/compose.yaml") 2>etcd.log &
-    soon curl "http://${address[etcd]}:2379/v3/kv/range" --data '{"key": "aw=="}' | grep dg==
-}
-
 pod() { jq -r "select(.kind == \"StatefulSet\").spec.template.spec | $1" manifests.json; }
 probe() { curl --insecure "$(pod ".containers[0].$2Probe.httpGet | \"\(.scheme)://${address[$1]}:\(.port)\(.path)\"")"; }
 
@@ -77,7 +49,7 @@ issue() {
     openssl req "${new_key[@]}" -keyout "$1/tls.key" -subj "$(spec "$1" '["/OU=" + .subject.organizationalUnits[]?, "/CN=" + .commonName] | add')" |
         openssl x509 -req -days 365 -CA ca.crt -CAkey ca.key -CAcreateserial -out "$1/tls.crt" -extfile <(
             spec "$1" '"extendedKeyUsage=" + ([.usages[] | select(endswith(" auth")) | sub(" a"; "A")] | join(","))'
-            spec "$1" '.dnsNames // empty | "subjectAltName=DNS:" + join(",DNS:")')
+            spec "$1" '["DNS:" + .dnsNames[]?, "IP:" + .ipAddresses[]?] | select(any) | "subjectAltName=" + join(",")')
 }
 
 kubernetes() {
@@ -97,9 +69,11 @@ kubernetes() {
     soon probe kvraft-0 liveness
     if probe kvraft-0 readiness; then false; fi
     for name in kvraft-{1,2}; do start $name $args; done
+    [[ $(ip netns exec kvraft-0 chroot --userspec=65534:65534 kvraft-0 /programs/kvnode found --data-dir /data/node 2>&1) = *'only root and the user'* ]]
     inside kvraft-0 kvnode found
     soon probe kvraft-2 readiness
-    inside kvraft-0 kvcli put k v
+    # As behind `kubectl port-forward`.
+    inside kvraft-0 kvcli --endpoints 127.0.0.1 put k v
     inside kvraft-1 kvcli backup - >backup
 
     for name in kvraft-{0,1,2}; do lose $name; done
@@ -111,12 +85,13 @@ kubernetes() {
     [ "$(inside kvraft-3 kvcli get k)" = v ]
 
     create etcd etcd.kvraft.svc </dev/null
-    for secret in kvetcd-tls etcd-client-tls; do issue $secret; done
+    for secret in kvetcd-tls kvetcd-cluster-tls etcd-client-tls; do issue $secret; done
     install -D -g "$group" -m 440 -t etcd/tls kvetcd-tls/*
+    install -D -g "$group" -m 440 -t etcd/cluster-tls kvetcd-cluster-tls/*
     enter etcd $(jq -r 'select(.kind == "Deployment").spec.template.spec.containers[0] | .command[], .args[]' manifests.json) 2>etcd.log &
     soon curl --insecure "https://${address[etcd]}:2379/readyz"
     soon curl --cacert ca.crt --cert etcd-client-tls/tls.crt --key etcd-client-tls/tls.key --resolve "etcd.kvraft.svc:2379:${address[etcd]}" \
         https://etcd.kvraft.svc:2379/v3/kv/range --data '{"key": "aw=="}' | grep dg==
 }
 
-"$1"
+kubernetes
