@@ -53,7 +53,7 @@ impl AsFd for Tun {
 fn attach(file: &File, name: &str, flags: libc::c_short) -> io::Result<()> {
     let mut ifr_name = [0; libc::IFNAMSIZ];
     for (to, from) in ifr_name[..libc::IFNAMSIZ - 1].iter_mut().zip(name.bytes()) {
-        *to = from.cast_signed();
+        *to = libc::c_char::from_ne_bytes([from]); // signed on x86-64, but not on arm64
     }
     let request =
         libc::ifreq { ifr_name, ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_flags: flags } };
