@@ -8,6 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::architecture::{Architecture, NATIVE, RELEASED};
 use crate::install::{PROGRAMS, copy_programs};
 use crate::{cargo, read, root, shell, target_dir};
 
@@ -19,22 +20,28 @@ const MODES: &str = "u=rwX,go=rX";
 /// the workspace root and whose comment says why it is needed.
 const STATIC: &str = "-Ctarget-feature=+crt-static -Clink-arg=packaging/static-lookups.c";
 
-pub(crate) fn run(programs: Option<PathBuf>, quick: bool, to: Option<PathBuf>) -> Result<()> {
+pub(crate) fn run(
+    architecture: Architecture,
+    programs: Option<PathBuf>,
+    quick: bool,
+    to: Option<PathBuf>,
+) -> Result<()> {
+    architecture.check_tools(programs.is_none())?;
     let to = to.unwrap_or_else(|| target_dir().join("dist"));
     let files = to.join("kvraft-files");
     if files.exists() {
         std::fs::remove_dir_all(&files)
             .with_context(|| format!("cannot remove {}", files.display()))?;
     }
-    collect(&programs.map_or_else(build, Ok)?, &files.join("usr"))?;
+    let programs = programs.map_or_else(|| build(architecture), Ok)?;
+    collect(architecture, &programs, &files.join("usr"))?;
     if quick {
-        pack_deb(&files, &to, "-Znone")?;
+        pack_deb(architecture, &files, &to, "-Znone")?;
     } else {
-        collect_licences(&files.join("usr/share/doc/kvraft"))?;
-        let tarball = pack_tarball(&files, &to)?;
-        let deb = pack_deb(&files, &to, "-Zxz")?;
-        let sums = std::fs::File::create(to.join("SHA256SUMS"))?;
-        shell::run(Command::new("sha256sum").arg(tarball).args(deb).current_dir(&to).stdout(sums))?;
+        collect_licences(architecture, &files.join("usr/share/doc/kvraft"))?;
+        pack_tarball(architecture, &files, &to)?;
+        pack_deb(architecture, &files, &to, "-Zxz")?;
+        write_checksums(&to)?;
     }
     std::fs::remove_dir_all(&files)?;
     println!("the packages are in {}", to.display());
@@ -43,22 +50,27 @@ pub(crate) fn run(programs: Option<PathBuf>, quick: bool, to: Option<PathBuf>) -
 
 /// Builds statically linked programs, and returns their directory. They run on every Linux of this
 /// architecture, whatever its C library.
-fn build() -> Result<PathBuf> {
-    let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
+fn build(architecture: Architecture) -> Result<PathBuf> {
+    let target = architecture.target();
     let mut build = cargo();
+    if architecture != NATIVE {
+        let linker = format!("CARGO_TARGET_{}_LINKER", target.to_uppercase().replace('-', "_"));
+        build.env(linker, architecture.tool("gcc"));
+        build.envs(architecture.rustc().map(|rustc| ("RUSTC", rustc)));
+    }
     build.args(["build", "--locked", "--profile", "dist", "--target", &target]).arg("--bins");
     shell::run(build.env("RUSTFLAGS", STATIC))?;
     Ok(target_dir().join(target).join("dist"))
 }
 
 /// Copies the programs, systemd units and documentation into `usr`, laid out as they are installed.
-fn collect(programs: &Path, usr: &Path) -> Result<()> {
+fn collect(architecture: Architecture, programs: &Path, usr: &Path) -> Result<()> {
     let copy = |from: &Path, to: &str, mode: u32| {
         let bytes =
             std::fs::read(from).with_context(|| format!("cannot read {}", from.display()))?;
         write(&usr.join(to), &bytes, mode)
     };
-    copy_programs(programs, usr)?;
+    copy_programs(architecture, programs, usr)?;
     copy(&root().join("packaging/systemd/backup"), "lib/kvraft/backup", 0o755)?;
     for (from, to) in [
         ("packaging/systemd/kvnode@.service", "lib/systemd/system/kvnode@.service"),
@@ -93,34 +105,42 @@ fn collect(programs: &Path, usr: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Packs `files` into a tarball in the directory `to`, and returns its file name.
-fn pack_tarball(files: &Path, to: &Path) -> Result<String> {
-    let name = format!("kvraft-{VERSION}-{}-linux", std::env::consts::ARCH);
-    let tarball = format!("{name}.tar.gz");
+/// Returns the file name of a tarball.
+pub(crate) fn tarball_name(architecture: Architecture) -> String {
+    format!("kvraft-{VERSION}-{}-linux.tar.gz", architecture.name())
+}
+
+/// Returns the file name of a Debian package, given Debian's name of its architecture.
+fn deb_name(debian_name: &str) -> String {
+    format!("kvraft_{VERSION}_{debian_name}.deb")
+}
+
+/// Packs `files` into a tarball in the directory `to`.
+fn pack_tarball(architecture: Architecture, files: &Path, to: &Path) -> Result<()> {
+    let tarball = tarball_name(architecture);
+    let name = tarball.trim_end_matches(".tar.gz");
     let mut tar = Command::new("tar");
     tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--sort=name", "--mode", MODES]);
     tar.arg("--file").arg(to.join(&tarball)).arg("--directory").arg(files);
-    shell::run(tar.arg(format!("--transform=s/^usr/{name}/")).arg("usr"))?;
-    Ok(tarball)
+    shell::run(tar.arg(format!("--transform=s/^usr/{name}/")).arg("usr"))
 }
 
-/// Packs `files` into a Debian package in the directory `to`. Returns its file name, or `None` if
-/// dpkg is missing.
-fn pack_deb(files: &Path, to: &Path, compression: &str) -> Result<Option<String>> {
-    let Some(architecture) = shell::output("dpkg", &["--print-architecture"]) else {
+/// Packs `files` into a Debian package in the directory `to`, unless dpkg is missing.
+fn pack_deb(architecture: Architecture, files: &Path, to: &Path, compression: &str) -> Result<()> {
+    let has_dpkg = shell::missing_program("dpkg-deb").is_none();
+    let Some(debian_name) = architecture.debian_name().filter(|_| has_dpkg) else {
         println!("the .deb is left out: it needs dpkg, which Debian and its relatives have");
-        return Ok(None);
+        return Ok(());
     };
     // Where zsh looks for the completions of packages on Debian.
     let zsh = files.join("usr/share/zsh");
     std::fs::rename(zsh.join("site-functions"), zsh.join("vendor-completions"))?;
-    let architecture = architecture.trim();
     let size = shell::output("du", &["--summarize", "--block-size=1K", &files.to_string_lossy()])
         .context("cannot run du")?;
     let mut control = read("packaging/debian/control")?;
     for (name, value) in [
         ("@version@", VERSION),
-        ("@architecture@", architecture),
+        ("@architecture@", &debian_name),
         ("@kib@", size.split('\t').next().unwrap_or_default()),
     ] {
         control = control.replace(name, value);
@@ -134,11 +154,23 @@ fn pack_deb(files: &Path, to: &Path, compression: &str) -> Result<Option<String>
         )?;
     }
     shell::run(Command::new("chmod").args(["--recursive", MODES]).arg(files))?;
-    let deb = format!("kvraft_{VERSION}_{architecture}.deb");
+    let deb = deb_name(&debian_name);
     let mut dpkg = Command::new("dpkg-deb");
     dpkg.args(["--root-owner-group", compression, "--build"]).arg(files).arg(to.join(&deb));
-    shell::run(&mut dpkg)?;
-    Ok(Some(deb))
+    shell::run(&mut dpkg)
+}
+
+/// Writes `SHA256SUMS` for the files of this version in `dir`. It includes those that an earlier
+/// run has made for another architecture, because a release has only one such list.
+fn write_checksums(dir: &Path) -> Result<()> {
+    let mut names = BTreeSet::new();
+    for architecture in RELEASED.into_iter().chain([NATIVE]) {
+        names.insert(tarball_name(architecture));
+        names.extend(architecture.debian_name().as_deref().map(deb_name));
+    }
+    names.retain(|name| dir.join(name).exists());
+    let sums = std::fs::File::create(dir.join("SHA256SUMS"))?;
+    shell::run(Command::new("sha256sum").args(names).current_dir(dir).stdout(sums))
 }
 
 fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<()> {
@@ -152,19 +184,27 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<()> {
 
 /// Writes to `doc` the licences of everything that is linked statically: crates, Rust's standard
 /// library and the C library.
-fn collect_licences(doc: &Path) -> Result<()> {
-    let rust = shell::output("rustc", &["--print=sysroot"]).context("cannot run rustc")?;
-    let rust = format!("{}/share/doc/rust/COPYRIGHT-library.html", rust.trim());
+fn collect_licences(architecture: Architecture, doc: &Path) -> Result<()> {
+    let rustc = architecture.rustc().unwrap_or_else(|| "rustc".to_owned());
+    let sysroot = shell::output(&rustc, &["--print=sysroot"]).context("cannot run rustc")?;
+    let of_rustup = format!("{}/share/doc/rust/COPYRIGHT-library.html", sysroot.trim());
+    let of_debian = format!("{}/share/doc/libstd-rust-web-dev/copyright", sysroot.trim());
+    let rust = if Path::new(&of_debian).exists() {
+        (of_debian.as_str(), "LICENSES-RUST")
+    } else {
+        (of_rustup.as_str(), "LICENSES-RUST.html")
+    };
+    let glibc = format!("/usr/share/doc/{}/copyright", architecture.c_library_package());
     for (from, name) in [
-        (rust.as_str(), "LICENSES-RUST.html"),
-        ("/usr/share/doc/libc6/copyright", "LICENSES-GLIBC"),
+        rust,
+        (glibc.as_str(), "LICENSES-GLIBC"),
         ("/usr/share/common-licenses/LGPL-2.1", "LICENSES-GLIBC-LGPL"),
     ] {
         if let Err(error) = std::fs::copy(from, doc.join(name)) {
             println!("{name} is left out, so do not publish these packages: {from}: {error}");
         }
     }
-    write(&doc.join("LICENSES-LIBRARIES"), licences_of_crates()?.as_bytes(), 0o644)
+    write(&doc.join("LICENSES-LIBRARIES"), licences_of_crates(architecture)?.as_bytes(), 0o644)
 }
 
 /// Returns a list of the crates in the programs, with licence and repository. Then each text of a
@@ -172,9 +212,10 @@ fn collect_licences(doc: &Path) -> Result<()> {
 ///
 /// With cargo-about, every machine that packs would first have to build that program, and its
 /// configuration and template would replace only this one function.
-fn licences_of_crates() -> Result<String> {
+fn licences_of_crates(architecture: Architecture) -> Result<String> {
     let mut tree = cargo();
     tree.args(["tree", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}: {l} {r}"]);
+    tree.args(["--target", &architecture.target()]);
     let tree = tree.args(PROGRAMS.map(|program| format!("--package={program}"))).output()?;
     ensure!(tree.status.success(), "cargo tree: {}", String::from_utf8_lossy(&tree.stderr));
     let home = crate::workspace::cargo_home()?;
@@ -253,7 +294,7 @@ END
             grep -q debug_info kvnode; ln kvnode kvcli; ln kvnode kvetcd; ln kvnode chaos"#;
         sh(make_programs).unwrap();
         let quick = false;
-        run(Some(dir.path().into()), quick, Some(dir.path().into())).unwrap();
+        run(NATIVE, Some(dir.path().into()), quick, Some(dir.path().into())).unwrap();
         let check = "sha256sum *.tar.gz *.deb | cmp - SHA256SUMS; tar xf *.tar.gz; dpkg -x *.deb .
             for prefix in usr kvraft-*-linux; do
                 $prefix/bin/kvnode
@@ -261,5 +302,22 @@ END
                 grep -q 'Microsoft Corporation' $prefix/share/doc/kvraft/LICENSES-LIBRARIES
             done";
         sh(check).unwrap();
+    }
+
+    #[test]
+    fn the_checksums_cover_both_architectures_but_no_other_version() {
+        let dir = tempfile::tempdir().unwrap();
+        let released = [
+            format!("kvraft-{VERSION}-aarch64-linux.tar.gz"),
+            format!("kvraft-{VERSION}-x86_64-linux.tar.gz"),
+            format!("kvraft_{VERSION}_arm64.deb"),
+        ];
+        for name in released.iter().chain([&"kvraft_0.1.0_amd64.deb".to_owned()]) {
+            std::fs::write(dir.path().join(name), name).unwrap();
+        }
+        write_checksums(dir.path()).unwrap();
+        let sums = std::fs::read_to_string(dir.path().join("SHA256SUMS")).unwrap();
+        let listed = sums.lines().map(|line| line.split_once("  ").unwrap().1);
+        assert_eq!(Vec::from_iter(listed), released);
     }
 }

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
+use crate::architecture::{Architecture, NATIVE};
 use crate::{shell, workspace};
 
 pub(crate) const PROGRAMS: [&str; 4] = ["kvnode", "kvcli", "kvetcd", "chaos"];
@@ -14,7 +15,7 @@ pub(crate) fn run(prefix: Option<PathBuf>) -> Result<()> {
     let prefix = prefix.map_or_else(default_prefix, Ok)?;
     // Use the profile of the packages. It takes a few minutes longer to build than `--release`, and
     // serves about a tenth more writes per second.
-    copy_programs(&workspace::build("dist", &PROGRAMS)?, &prefix)?;
+    copy_programs(NATIVE, &workspace::build("dist", &PROGRAMS)?, &prefix)?;
     let bin = prefix.join("bin");
     let share = prefix.join("share");
     println!("installed {} in {}", PROGRAMS.join(", "), bin.display());
@@ -37,18 +38,19 @@ pub(crate) fn run(prefix: Option<PathBuf>) -> Result<()> {
 
 /// Copies the programs to `prefix`, and writes their manual pages and completions. The copies have
 /// no debug information, but keep their symbols, so that a backtrace names functions.
-pub(crate) fn copy_programs(built: &Path, prefix: &Path) -> Result<()> {
+pub(crate) fn copy_programs(architecture: Architecture, built: &Path, prefix: &Path) -> Result<()> {
     let bin = prefix.join("bin");
     std::fs::create_dir_all(&bin).with_context(|| format!("cannot create {}", bin.display()))?;
     for program in PROGRAMS {
         // A running program cannot be written to, but it can be replaced.
         let new = bin.join(format!(".{program}.new"));
         let place = bin.join(program);
-        let mut strip = Command::new("strip");
+        architecture.check_program(&built.join(program))?;
+        let mut strip = Command::new(architecture.tool("strip"));
         shell::run(strip.arg("--strip-debug").arg(built.join(program)).arg("-o").arg(&new))?;
         std::fs::rename(&new, &place)
             .with_context(|| format!("cannot replace {}", place.display()))?;
-        shell::run(Command::new(&place).arg("--write-pages").arg(prefix.join("share")))?;
+        shell::run(architecture.command(&place).arg("--write-pages").arg(prefix.join("share")))?;
     }
     Ok(())
 }

@@ -61,7 +61,7 @@ pub(crate) fn run_reading(
 }
 
 /// Installs Debian packages, if any are given. Fails without root or apt-get.
-pub(crate) fn install(packages: impl IntoIterator<Item = &'static str>) -> Result<()> {
+pub(crate) fn install<'a>(packages: impl IntoIterator<Item = &'a str>) -> Result<()> {
     let packages = Vec::from_iter(packages).join(" ");
     if packages.is_empty() {
         return Ok(());

@@ -1,0 +1,213 @@
+//! The processor architectures that programs can be built for, and the tools that this takes if the
+//! machine has another one.
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::{root, shell, target_dir};
+
+/// A processor architecture, under the name that Rust and `uname -m` have for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Architecture(&'static str);
+
+pub(crate) const NATIVE: Architecture = Architecture(std::env::consts::ARCH);
+pub(crate) const ARM64: Architecture = Architecture("aarch64");
+pub(crate) const X86_64: Architecture = Architecture("x86_64");
+/// The architectures of a release. Any other one can only be built on a machine of its own kind.
+pub(crate) const RELEASED: [Architecture; 2] = [ARM64, X86_64];
+
+/// The name under which `tests/judges/install.sh` unpacks Debian's Rust for arm64.
+const DEBIANS_RUST: &str = "rust-arm64";
+
+impl Architecture {
+    /// Returns the architecture of a Rust target. Fails if there are no packages for that target.
+    pub(crate) fn from_target(target: &str) -> Result<Architecture> {
+        let found = RELEASED.into_iter().chain([NATIVE]).find(|known| known.target() == target);
+        found.with_context(|| format!("use {}", RELEASED.map(Architecture::target).join(" or ")))
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        self.0
+    }
+
+    /// Returns the name of Rust's target.
+    pub(crate) fn target(self) -> String {
+        format!("{}-unknown-linux-gnu", self.0)
+    }
+
+    /// Returns the name in Debian's packages, or `None` if only the missing `dpkg` knows it.
+    pub(crate) fn debian_name(self) -> Option<String> {
+        match self {
+            ARM64 => Some("arm64".to_owned()),
+            X86_64 => Some("amd64".to_owned()),
+            _ => Some(shell::output("dpkg", &["--print-architecture"])?.trim().to_owned()),
+        }
+    }
+
+    /// Returns the program that does the work of a GNU tool, such as `gcc` or `strip`, for this
+    /// architecture.
+    pub(crate) fn tool(self, name: &str) -> String {
+        if self == NATIVE { name.to_owned() } else { format!("{}-linux-gnu-{name}", self.0) }
+    }
+
+    /// Returns a command that runs a program of this architecture, emulated if necessary.
+    pub(crate) fn command(self, program: &Path) -> Command {
+        if self == NATIVE {
+            return Command::new(program);
+        }
+        let mut emulator = Command::new(self.emulator());
+        // A program that is not linked statically finds its C library there.
+        emulator.args(["-L", &format!("/usr/{}-linux-gnu", self.0)]).arg(program);
+        emulator
+    }
+
+    fn emulator(self) -> String {
+        format!("qemu-{}", self.0)
+    }
+
+    /// Returns the Debian package with the C library that is linked into the programs.
+    pub(crate) fn c_library_package(self) -> String {
+        match self.debian_name() {
+            Some(name) if self != NATIVE => format!("libc6-dev-{name}-cross"),
+            _ => "libc6".to_owned(),
+        }
+    }
+
+    /// Returns a Rust compiler that has the standard library for this architecture: the usual one,
+    /// or else the one that [`Architecture::install_tools`] has unpacked.
+    pub(crate) fn rustc(self) -> Option<String> {
+        let usual = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".to_owned());
+        let unpacked = judges_dir().join(DEBIANS_RUST).join("rustc").display().to_string();
+        [usual, unpacked].into_iter().find(|rustc| {
+            // rustc prints this directory even if the target is not installed.
+            shell::output(rustc, &["--print=target-libdir", "--target", &self.target()])
+                .and_then(|dir| std::fs::read_dir(dir.trim()).ok()?.next())
+                .is_some()
+        })
+    }
+
+    /// Returns the Debian packages that this machine lacks to link, strip and run programs of this
+    /// architecture.
+    fn missing_packages(self) -> Vec<String> {
+        let mut missing = Vec::new();
+        if self == NATIVE {
+            return missing;
+        }
+        let gcc = self.tool("gcc");
+        if shell::missing_program(&gcc).is_some() {
+            missing.push(format!("gcc-{}-linux-gnu", self.0.replace('_', "-")));
+        }
+        // If gcc does not find the file, it prints the bare name.
+        let library = shell::output(&gcc, &["-print-file-name=libc.a"]);
+        if !library.is_some_and(|path| path.starts_with('/')) {
+            missing.push(self.c_library_package());
+        }
+        if shell::missing_program(&self.emulator()).is_some() {
+            missing.push("qemu-user".to_owned());
+        }
+        missing
+    }
+
+    /// Fails if this machine lacks tools to pack programs of this architecture, or to build them if
+    /// `must_build`. The error has the commands that install all of them.
+    pub(crate) fn check_tools(self, must_build: bool) -> Result<()> {
+        let mut commands = Vec::new();
+        if must_build && self.rustc().is_none() {
+            commands.push(format!("`rustup target add {}`", self.target()));
+        }
+        let packages = self.missing_packages();
+        if !packages.is_empty() {
+            commands.push(format!("`apt install {}`", packages.join(" ")));
+        }
+        ensure!(
+            commands.is_empty(),
+            "tools for {} are missing: install them with {}",
+            self.0,
+            commands.join(" and ")
+        );
+        Ok(())
+    }
+
+    /// Installs the tools for this architecture. Fails without root or apt-get.
+    pub(crate) fn install_tools(self) -> Result<()> {
+        shell::install(self.missing_packages().iter().map(String::as_str))?;
+        if self.rustc().is_some() {
+            return Ok(());
+        }
+        let added = shell::run(Command::new("rustup").args(["target", "add", &self.target()]));
+        if added.is_ok() || self != ARM64 {
+            return added;
+        }
+        println!("rustup cannot add the target, so Debian's Rust will build for it");
+        let mut script = Command::new(root().join("tests/judges/install.sh"));
+        shell::run(script.arg(judges_dir()).arg(DEBIANS_RUST))
+    }
+
+    /// Fails if `program` is unreadable, or was built for another architecture of a release.
+    pub(crate) fn check_program(self, program: &Path) -> Result<()> {
+        let mut header = [0; 20];
+        std::fs::File::open(program)
+            .and_then(|mut file| file.read_exact(&mut header))
+            .with_context(|| format!("cannot read {}", program.display()))?;
+        // The field `e_machine` of the ELF header.
+        let found = match u16::from_le_bytes([header[18], header[19]]) {
+            62 => X86_64,
+            183 => ARM64,
+            _ => return Ok(()),
+        };
+        if found != self {
+            bail!(
+                "{} is a program for {}: pack it with --target {}",
+                program.display(),
+                found.0,
+                found.target()
+            );
+        }
+        Ok(())
+    }
+}
+
+fn judges_dir() -> PathBuf {
+    target_dir().join("compat")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_target_is_refused_with_the_known_ones() {
+        assert_eq!(Architecture::from_target("aarch64-unknown-linux-gnu").unwrap(), ARM64);
+        for target in ["arm64", "aarch64-unknown-linux-musl", "aarch64-apple-darwin", ""] {
+            assert_eq!(
+                Architecture::from_target(target).unwrap_err().to_string(),
+                "use aarch64-unknown-linux-gnu or x86_64-unknown-linux-gnu"
+            );
+        }
+    }
+
+    #[test]
+    fn missing_tools_are_named_with_the_commands_that_install_them() {
+        let uninstalled = Architecture("no_such");
+        let error = |must_build| uninstalled.check_tools(must_build).unwrap_err().to_string();
+        assert!(error(true).contains("`rustup target add no_such-unknown-linux-gnu` and `apt"));
+        assert!(!error(false).contains("rustup"));
+        assert!(error(false).contains("`apt install gcc-no-such-linux-gnu libc6"));
+        assert!(error(false).ends_with(" qemu-user`"));
+        NATIVE.check_tools(true).unwrap();
+    }
+
+    #[test]
+    fn a_program_of_another_architecture_is_refused_with_its_target() {
+        let dir = tempfile::tempdir().unwrap();
+        let program = dir.path().join("kvnode");
+        std::fs::write(&program, b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0\x02\0\xb7\0").unwrap();
+        ARM64.check_program(&program).unwrap();
+        let error = X86_64.check_program(&program).unwrap_err().to_string();
+        assert!(error.ends_with("pack it with --target aarch64-unknown-linux-gnu"), "{error}");
+        NATIVE.check_program(&std::env::current_exe().unwrap()).unwrap();
+    }
+}
